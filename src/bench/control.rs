@@ -1,13 +1,20 @@
 //! The controls: the same bytes through a bare journal (append + sync) and a bare socket, without any code of Geminga. A figure
 //! of the product is worth quoting only beside these, taken in the same run on the same disk.
 
-use std::{fs::File, io, os::unix::fs::FileExt, path::Path, time::Duration};
+use std::{
+    fs::File,
+    io,
+    os::unix::fs::FileExt,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
     time::Instant,
 };
+use tokio_util::sync::CancellationToken;
 
 use super::report::{Latencies, Percentiles};
 
@@ -19,6 +26,18 @@ pub(crate) struct Control {
     pub(crate) batch_ms: Option<Percentiles>,
 }
 
+/// A new file that is removed however the control ends.
+struct Scratch {
+    file: File,
+    path: PathBuf,
+}
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_file(&self.path);
+    }
+}
+
 /// Appends `batches` of `batch_bytes` to one file per copy in `directory`, and syncs after each, one after the other.
 ///
 /// # Errors
@@ -28,24 +47,28 @@ pub(crate) fn journal(
     batch_bytes: usize,
     batches: u64,
     copies: usize,
+    stop: &CancellationToken,
 ) -> io::Result<Control> {
-    let names: Vec<_> = (0..copies).map(|i| directory.join(format!("control-{i}"))).collect();
-    let files = names.iter().map(File::create).collect::<io::Result<Vec<_>>>()?;
+    let create = |copy| {
+        let path = directory.join(format!("control-{}-{copy}", std::process::id()));
+        Ok(Scratch { file: File::create_new(&path)?, path })
+    };
+    let files = (0..copies).map(create).collect::<io::Result<Vec<_>>>()?;
     let batch = vec![0xa5u8; batch_bytes];
     let mut latencies = Latencies::new();
     let start = Instant::now();
     for i in 0..batches {
+        if stop.is_cancelled() {
+            return Err(io::ErrorKind::Interrupted.into());
+        }
         let begun = Instant::now();
-        for file in &files {
+        for Scratch { file, .. } in &files {
             file.write_all_at(&batch, i * batch_bytes as u64)?;
             file.sync_data()?;
         }
         latencies.record(begun.elapsed());
     }
     let elapsed = start.elapsed();
-    for name in names {
-        std::fs::remove_file(name)?;
-    }
     Ok(Control { elapsed, batch_ms: latencies.percentiles() })
 }
 
@@ -104,7 +127,8 @@ mod tests {
     #[test]
     fn the_journal_control_writes_and_leaves_nothing_behind() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let control = journal(directory.path(), 4096, 8, 3).expect("the disk works");
+        let control = journal(directory.path(), 4096, 8, 3, &CancellationToken::new())
+            .expect("the disk works");
         assert!(control.elapsed > Duration::ZERO && control.batch_ms.is_some());
         assert_eq!(std::fs::read_dir(directory.path()).expect("readable").count(), 0);
     }

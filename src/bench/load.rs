@@ -1,30 +1,30 @@
 //! The load: producers and consumers through the SDK, over real connections.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use bytes::{BufMut, Bytes, BytesMut};
-use futures::{StreamExt, future::try_join_all};
+use futures::{FutureExt, Stream, StreamExt, future::try_join_all};
 use geminga_client::{
-    Batching, Client, Message, Pending, Producer, Reason, Routing, Start, topic_name,
+    Batching, Client, Consumer, Error, Pending, Producer, Received, Routing, Start,
 };
-use geminga_runtime::random::Random;
 use tokio::{
-    signal::ctrl_c,
     sync::mpsc,
     time::{Instant, sleep_until, timeout},
 };
 
 use super::{
-    LoadArgs,
+    CatchUpArgs, CommonArgs, LoadArgs,
     report::{Latencies, Report},
-    server,
+    server::Meter,
+    topics::{all, on_topics, subscribe},
+    values::{Stamp, Values},
 };
-use crate::cli::{Global, exit::Failure, output::note};
+use crate::cli::{Global, exit::Failure};
 
-/// Bytes at the beginning of every value: the moment it was sent, and its number.
-pub(super) const STAMP_BYTES: usize = 16;
+const SUBSCRIPTION: &str = "bench";
+/// A consumer that catches up accepts so many messages of a segment at once.
+const ACCEPT_EVERY: u64 = 1_000;
 /// Messages of one producer that wait for their receipts at a time; bounds the bench's own memory.
-const IN_FLIGHT_MAX: usize = 50_000;
+pub(super) const IN_FLIGHT_MAX: usize = 50_000;
 /// How long a bench waits for the next message before it gives up.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The end-to-end bench's rate when none is given, messages a second.
@@ -37,43 +37,14 @@ struct Published {
     latencies: Latencies,
 }
 
-fn topic_names(args: &LoadArgs) -> Vec<String> {
-    let id = Random::from_os().u64();
-    (0..args.topics).map(|n| format!("public/default/bench-{id:016x}-{n}")).collect()
-}
-
-/// Runs a bench on topics of its own, which are deleted at its end, however it ends.
-async fn on_topics(
-    args: &LoadArgs,
-    global: &Global,
-    bench: impl AsyncFnOnce(&Client, &[String]) -> Result<Report, Failure>,
-) -> Result<Report, Failure> {
-    let client = global.client().await?;
-    let topics = topic_names(args);
-    let run = async {
-        for topic in &topics {
-            client.admin().create_topic(&topic_name(topic)?, args.segments).await?;
-        }
-        bench(&client, &topics).await
-    };
-    let report = tokio::select! {
-        report = run => report,
-        _ = ctrl_c() => Err(Failure::failed("interrupted")),
-    };
-    for topic in topics.iter().filter(|_| !args.keep) {
-        match client.admin().delete_topic(&topic_name(topic)?).await {
-            Err(error) if error.reason() != Some(Reason::TopicNotFound) => {
-                note(&format!("{topic} is still there: {error}"));
-            }
-            _ => {}
-        }
-    }
-    report
-}
-
-async fn producer(client: &Client, topic: &str, args: &LoadArgs) -> Result<Producer, Failure> {
+pub(super) async fn producer(
+    client: &Client,
+    topic: &str,
+    args: &CommonArgs,
+) -> Result<Producer, Failure> {
     let producer = client
         .producer(topic)
+        .create_topic(false) // or it could bring back what was just cleaned up
         .routing(Routing::StickyBatch)
         .batching(Batching {
             bytes_max: args.batch_bytes,
@@ -86,18 +57,28 @@ async fn producer(client: &Client, topic: &str, args: &LoadArgs) -> Result<Produ
     Ok(producer)
 }
 
-/// A value of the wanted size; its tail looks like text, so that compression has something to do.
-fn value(tail: &[u8], epoch: Instant, number: u64) -> Bytes {
-    let mut value = BytesMut::with_capacity(STAMP_BYTES + tail.len());
-    value.put_u64_le(epoch.elapsed().as_nanos() as u64);
-    value.put_u64_le(number);
-    value.put_slice(tail);
-    value.freeze()
+/// One consumer a topic, from its start.
+pub(super) async fn consumers(client: &Client, topics: &[String]) -> Result<Vec<Consumer>, Error> {
+    let open = |topic| client.consumer(topic, SUBSCRIPTION).start(Start::Earliest).build();
+    all(topics.iter().map(open)).await
 }
 
-fn sent_at(value: &[u8]) -> Duration {
-    let stamp = value.first_chunk::<8>().copied().unwrap_or_default();
-    Duration::from_nanos(u64::from_le_bytes(stamp))
+pub(super) async fn next_message(
+    messages: &mut (impl Stream<Item = Result<Received, Error>> + Unpin),
+    received: u64,
+    expected: u64,
+) -> Result<Received, Failure> {
+    // A message that is there costs no timer.
+    let next = match messages.next().now_or_never() {
+        Some(next) => Ok(next),
+        None => timeout(SILENCE_MAX, messages.next()).await,
+    };
+    let why = match next {
+        Ok(Some(message)) => return Ok(message?),
+        Ok(None) => "the consumers ended".to_owned(),
+        Err(_) => format!("nothing came for {} s", SILENCE_MAX.as_secs()),
+    };
+    Err(Failure::failed(format!("{why}; {received} of {expected} received")))
 }
 
 /// One producer's share of the load.
@@ -108,25 +89,20 @@ async fn publish_share(
     rate: Option<f64>,
     epoch: Instant,
 ) -> Result<(u64, Latencies), Failure> {
-    let tail: Vec<u8> = b"the quick brown fox jumps over the lazy dog; "
-        .iter()
-        .copied()
-        .cycle()
-        .take(args.size - STAMP_BYTES)
-        .collect();
+    let values = Values::new(args.common.size);
     let (sent, mut receipts) = mpsc::channel::<(Instant, Pending)>(IN_FLIGHT_MAX);
     let begun = Instant::now();
     let send = async {
         let sent = sent;
         for number in 0..share {
-            if begun.elapsed() >= args.time_limit() {
-                break;
-            }
             if let Some(rate) = rate {
                 sleep_until(begun + Duration::from_secs_f64(number as f64 / rate)).await;
             }
-            let message = Message::new(value(&tail, epoch, number));
             let at = Instant::now();
+            if at - begun >= args.time_limit() {
+                break;
+            }
+            let message = values.message(Stamp { at: at - epoch, number });
             let receipt = producer.send(message).await?;
             if sent.send((at, receipt)).await.is_err() {
                 break; // the task that awaits the receipts failed, and says why
@@ -164,7 +140,7 @@ async fn publish(
     {
         let share = args.count / shares + u64::from((n as u64) < args.count % shares);
         let rate = rate.filter(|rate| *rate > 0).map(|rate| rate as f64 / shares as f64);
-        tasks.push((producer(client, topic, &args).await?, share, rate));
+        tasks.push((producer(client, topic, &args.common).await?, share, rate));
     }
     let begun = Instant::now();
     let tasks = tasks.into_iter().map(|(producer, share, rate)| {
@@ -177,93 +153,53 @@ async fn publish(
     Ok(Published { messages: measured.iter().map(|(n, _)| n).sum(), elapsed, latencies })
 }
 
-/// Reads `expected` messages from the start of every topic; returns how long it took and the latencies since `epoch`.
+/// Reads `expected` messages from the start of every topic; returns their number and the latencies since `epoch`.
 async fn consume_all(
     client: &Client,
     topics: &[String],
     expected: u64,
     epoch: Instant,
 ) -> Result<(u64, Latencies), Failure> {
-    let mut consumers = Vec::new();
-    for topic in topics {
-        consumers
-            .push(client.consumer(topic.as_str(), "bench").start(Start::Earliest).build().await?);
-    }
+    let mut messages = futures::stream::select_all(consumers(client, topics).await?);
     let mut latencies = Latencies::new();
-    let mut received = 0u64;
-    let mut all = futures::stream::select_all(consumers.iter_mut());
-    while received < expected {
-        let next = timeout(SILENCE_MAX, all.next()).await.map_err(|_| {
-            let seconds = SILENCE_MAX.as_secs();
-            Failure::failed(format!(
-                "nothing came for {seconds} s; {received} of {expected} received"
-            ))
-        })?;
-        let Some(message) = next else { break };
-        let message = message?;
-        latencies.record(epoch.elapsed().saturating_sub(sent_at(&message.value)));
-        received += 1;
+    for received in 0..expected {
+        let message = next_message(&mut messages, received, expected).await?;
+        latencies.record(epoch.elapsed().saturating_sub(Stamp::of(&message.value).at));
     }
-    drop(all);
-    for consumer in consumers {
-        consumer.close().await?;
-    }
-    Ok((received, latencies))
+    all(messages.into_iter().map(Consumer::close)).await?;
+    Ok((expected, latencies))
 }
 
-/// Adds the CPU time and memory that the server used during the run.
-async fn with_usage(mut report: Report, before: Option<server::Usage>, args: &LoadArgs) -> Report {
-    if let (Some(before), Some(after)) = (before, server::usage(&args.metrics).await) {
-        let million = report.messages as f64 / 1e6;
-        report.server_cpu_seconds_per_million =
-            Some((after.cpu_seconds - before.cpu_seconds) / million);
-        report.server_rss_mb = Some(after.rss_bytes / 1e6);
-    }
-    report
-}
-
-async fn usage_before(args: &LoadArgs) -> Option<server::Usage> {
-    if args.metrics.is_empty() {
-        return None;
-    }
-    let usage = server::usage(&args.metrics).await;
-    if usage.is_none() {
-        note(&format!(
-            "hint: no metrics at {}; name the server's health port with --metrics",
-            args.metrics
-        ));
-    }
-    usage
-}
-
-fn settings(args: &LoadArgs) -> serde_json::Value {
+pub(super) fn settings(args: &impl serde::Serialize) -> serde_json::Value {
     serde_json::to_value(args).unwrap_or_default()
 }
 
 pub(super) async fn produce(args: &LoadArgs, global: &Global) -> Result<Report, Failure> {
     args.check()?;
-    on_topics(args, global, async |client, topics| {
-        let before = usage_before(args).await;
+    on_topics(args.topics, args.segments, &args.common, global, async |client, topics| {
+        let meter = Meter::start(&args.common.metrics).await;
         let published = publish(client, topics, args, args.rate, Instant::now()).await?;
-        let bytes = published.messages * args.size as u64;
+        let bytes = published.messages * args.common.size as u64;
         let mut report =
             Report::new("produce", published.messages, bytes, published.elapsed, settings(args));
         report.publish_ms = published.latencies.percentiles();
-        Ok(with_usage(report, before, args).await)
+        meter.stop(report.messages, &mut report).await;
+        Ok(report)
     })
     .await
 }
 
 pub(super) async fn consume(args: &LoadArgs, global: &Global) -> Result<Report, Failure> {
     args.check()?;
-    on_topics(args, global, async |client, topics| {
+    on_topics(args.topics, args.segments, &args.common, global, async |client, topics| {
         let published = publish(client, topics, args, args.rate, Instant::now()).await?;
-        let before = usage_before(args).await;
+        let meter = Meter::start(&args.common.metrics).await;
         let begun = Instant::now();
         let (received, _) = consume_all(client, topics, published.messages, begun).await?;
-        let bytes = received * args.size as u64;
-        let report = Report::new("consume", received, bytes, begun.elapsed(), settings(args));
-        Ok(with_usage(report, before, args).await)
+        let bytes = received * args.common.size as u64;
+        let mut report = Report::new("consume", received, bytes, begun.elapsed(), settings(args));
+        meter.stop(report.messages, &mut report).await;
+        Ok(report)
     })
     .await
 }
@@ -276,17 +212,64 @@ pub(super) async fn end_to_end(args: &LoadArgs, global: &Global) -> Result<Repor
     if let Some(seconds) = args.duration {
         args.count = args.count.min(rate.saturating_mul(seconds)).max(1);
     }
-    on_topics(&args, global, async |client, topics| {
-        let before = usage_before(&args).await;
+    on_topics(args.topics, args.segments, &args.common, global, async |client, topics| {
+        let meter = Meter::start(&args.common.metrics).await;
         let epoch = Instant::now();
-        let publishing = publish(client, topics, &args, Some(rate), epoch);
+        // The consumers wait for the whole count, so it is sent also when that takes longer.
+        let whole = LoadArgs { duration: None, ..args.clone() };
+        let publishing = publish(client, topics, &whole, Some(rate), epoch);
         let consuming = consume_all(client, topics, args.count, epoch);
         let (published, (received, latencies)) = tokio::try_join!(publishing, consuming)?;
-        let bytes = received * args.size as u64;
+        let bytes = received * args.common.size as u64;
         let mut report = Report::new("e2e", received, bytes, epoch.elapsed(), settings(&args));
         report.publish_ms = published.latencies.percentiles();
         report.end_to_end_ms = latencies.percentiles();
-        Ok(with_usage(report, before, &args).await)
+        meter.stop(report.messages, &mut report).await;
+        Ok(report)
+    })
+    .await
+}
+
+/// Counts from opening the consumer until its last accept is durable.
+pub(super) async fn catch_up(args: &CatchUpArgs, global: &Global) -> Result<Report, Failure> {
+    let (common, segments) = (&args.common, args.segments);
+    common.check()?;
+    if args.backlog == 0 {
+        return Err(Failure::usage("--backlog must be at least 1 byte", "bench catch-up"));
+    }
+    let count = args.backlog.div_ceil(common.size) as u64;
+    let fill = LoadArgs {
+        rate: None,
+        count,
+        duration: None,
+        topics: 1,
+        segments,
+        producers: 1,
+        common: common.clone(),
+    };
+    on_topics(1, segments, common, global, async |client, topics| {
+        subscribe(client, &topics[0], SUBSCRIPTION).await?; // first: it holds the backlog
+        publish(client, topics, &fill, None, Instant::now()).await?;
+        tokio::time::sleep(Duration::from_secs(args.rest)).await;
+        let meter = Meter::start(&common.metrics).await;
+        let begun = Instant::now();
+        let mut consumer = client.consumer(&topics[0], SUBSCRIPTION).build().await?;
+        let mut unaccepted = BTreeMap::new();
+        for received in 0..count {
+            let id = next_message(&mut consumer, received, count).await?.id;
+            if id.offset.is_multiple_of(ACCEPT_EVERY) {
+                drop(consumer.accept_up_to(id));
+                unaccepted.remove(&id.segment);
+            } else {
+                unaccepted.insert(id.segment, id);
+            }
+        }
+        try_join_all(unaccepted.into_values().map(|id| consumer.accept_up_to(id))).await?;
+        consumer.close().await?;
+        let bytes = count * common.size as u64;
+        let mut report = Report::new("catch-up", count, bytes, begun.elapsed(), settings(args));
+        meter.stop(count, &mut report).await;
+        Ok(report)
     })
     .await
 }

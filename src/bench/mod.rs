@@ -1,12 +1,17 @@
 //! `geminga bench`: measures a running server from outside, and the bare disk and socket beside it.
 
 mod control;
+mod interrupt;
 mod load;
 mod report;
 mod server;
+mod steady;
+mod topics;
+mod values;
 
 use std::{path::PathBuf, time::Duration};
 
+use clap::value_parser;
 use serde_json::json;
 
 use crate::cli::{
@@ -25,6 +30,10 @@ pub(crate) enum Command {
     Consume(LoadArgs),
     /// Publish at a rate and measure the time from send to receive.
     E2e(LoadArgs),
+    /// Many topics at a steady rate each; every message is published, received and accepted by itself.
+    Topics(TopicsArgs),
+    /// Build a backlog, then measure how fast one consumer reads and accepts it.
+    CatchUp(CatchUpArgs),
     /// The same bytes through a bare journal (append + sync) and a bare socket.
     Control(ControlArgs),
 }
@@ -32,43 +41,95 @@ pub(crate) enum Command {
 /// The load. All benches use topics of their own, bench-<id>-<n> in public/default, and delete them at their end.
 #[derive(Clone, Debug, clap::Args, serde::Serialize)]
 pub(crate) struct LoadArgs {
-    /// A message's value, such as 1KiB; a bare number is of bytes.
-    #[arg(long, default_value = "1KiB", value_name = "SIZE", value_parser = args::bytes)]
-    pub(crate) size: usize,
     /// Messages a second over all producers; 0 = as fast as possible. End to end: 10,000 when left out.
     #[arg(long)]
-    pub(crate) rate: Option<u64>,
+    rate: Option<u64>,
     /// Messages in all.
     #[arg(long, default_value_t = 1_000_000)]
-    pub(crate) count: u64,
+    count: u64,
     /// Stop after so long, such as 30s, whatever the count; a bare number is of seconds.
     #[arg(long, value_name = "TIME", value_parser = args::seconds)]
-    pub(crate) duration: Option<u64>,
+    duration: Option<u64>,
     /// Topics.
     #[arg(long, default_value_t = 1)]
-    pub(crate) topics: u32,
+    topics: u32,
     /// Segments of each topic.
     #[arg(long, default_value_t = 1)]
-    pub(crate) segments: u32,
+    segments: u32,
     /// Producers of each topic.
     #[arg(long, default_value_t = 1)]
-    pub(crate) producers: u32,
+    producers: u32,
+    #[command(flatten)]
+    #[serde(flatten)]
+    common: CommonArgs,
+}
+
+#[derive(Clone, Debug, clap::Args, serde::Serialize)]
+pub(crate) struct TopicsArgs {
+    /// Topics, each with one producer and one consumer.
+    #[arg(long, default_value_t = 1_000, value_parser = value_parser!(u32).range(1..=1_000_000))]
+    topics: u32,
+    /// Messages a second on each topic.
+    #[arg(long, default_value_t = 10, value_parser = value_parser!(u32).range(1..=1_000_000))]
+    topic_rate: u32,
+    /// How long the load runs before anything is counted; a bare number is of seconds.
+    #[arg(long, default_value = "5s", value_name = "TIME", value_parser = seconds_from::<0>)]
+    warmup: u64,
+    /// How long it is measured; a bare number is of seconds.
+    #[arg(long, default_value = "20s", value_name = "TIME", value_parser = seconds_from::<1>)]
+    duration: u64,
+    #[command(flatten)]
+    #[serde(flatten)]
+    common: CommonArgs,
+}
+
+#[derive(Clone, Debug, clap::Args, serde::Serialize)]
+pub(crate) struct CatchUpArgs {
+    /// The values of the backlog together, such as 2GiB; a bare number is of bytes.
+    #[arg(long, default_value = "2GiB", value_name = "SIZE", value_parser = args::bytes)]
+    backlog: usize,
+    /// Segments of the topic.
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u32).range(1..))]
+    segments: u32,
+    /// Time between publishing and reading, in which the server finishes its writing; a bare number is of seconds.
+    #[arg(long, default_value = "2s", value_name = "TIME", value_parser = seconds_from::<0>)]
+    rest: u64,
+    #[command(flatten)]
+    #[serde(flatten)]
+    common: CommonArgs,
+}
+
+/// At most a week, so that the number of messages fits at any rate.
+fn seconds_from<const LEAST: u64>(text: &str) -> Result<u64, String> {
+    let seconds = args::seconds(text)?;
+    let allowed = (LEAST..=7 * 24 * 3600).contains(&seconds);
+    allowed.then_some(seconds).ok_or_else(|| format!("give a time from {LEAST}s to 7d"))
+}
+
+#[derive(Clone, Debug, clap::Args, serde::Serialize)]
+struct CommonArgs {
+    /// A message's value, such as 1KiB; a bare number is of bytes.
+    #[arg(long, default_value = "1KiB", value_name = "SIZE", value_parser = args::bytes)]
+    size: usize,
+    /// Subscriptions of each topic that no consumer is attached to.
+    #[arg(long, default_value_t = 0, value_name = "COUNT")]
+    idle_subscriptions: u32,
     /// A batch is sent when it has so much, such as 64KiB; a bare number is of bytes.
     #[arg(long, default_value = "64KiB", value_name = "SIZE", value_parser = args::bytes)]
-    pub(crate) batch_bytes: usize,
+    batch_bytes: usize,
     /// How long a batch may wait for more messages, such as 5ms; a bare number is of milliseconds.
     #[arg(long, default_value = "1ms", value_name = "TIME", value_parser = args::milliseconds)]
-    pub(crate) linger_ms: u64,
+    linger_ms: u64,
     /// How batches are compressed.
     #[arg(long, value_enum, default_value_t = CompressionArg::None)]
-    pub(crate) compression: CompressionArg,
+    compression: CompressionArg,
     /// Leave the topics in place.
     #[arg(long)]
     #[serde(skip)]
-    pub(crate) keep: bool,
+    keep: bool,
     /// Where the server's metrics are, for its CPU time and memory; empty: not asked.
     #[arg(long, default_value = "127.0.0.1:8651", env = "GEMINGA_METRICS")]
-    pub(crate) metrics: String,
+    metrics: String,
 }
 
 #[derive(Clone, Debug, clap::Args, serde::Serialize)]
@@ -91,12 +152,15 @@ pub(crate) struct ControlArgs {
 }
 
 pub(crate) async fn run(command: Command, global: &Global) -> Result<(), Failure> {
-    match command {
-        Command::Produce(args) => print(&load::produce(&args, global).await?, global.output),
-        Command::Consume(args) => print(&load::consume(&args, global).await?, global.output),
-        Command::E2e(args) => print(&load::end_to_end(&args, global).await?, global.output),
-        Command::Control(args) => run_control(&args, global).await,
-    }
+    let report = match command {
+        Command::Produce(args) => Box::pin(load::produce(&args, global)).await,
+        Command::Consume(args) => Box::pin(load::consume(&args, global)).await,
+        Command::E2e(args) => Box::pin(load::end_to_end(&args, global)).await,
+        Command::Topics(args) => Box::pin(steady::run(&args, global)).await,
+        Command::CatchUp(args) => Box::pin(load::catch_up(&args, global)).await,
+        Command::Control(args) => return run_control(&args, global).await,
+    };
+    print(&report?, global.output)
 }
 
 fn print(report: &Report, format: Format) -> Result<(), Failure> {
@@ -137,10 +201,12 @@ async fn run_control(args: &ControlArgs, global: &Global) -> Result<(), Failure>
     let batches = args.count.div_ceil(per_batch);
     let bytes = batches * args.batch_bytes as u64;
     let (dir, batch_bytes, copies) = (args.dir.clone(), args.batch_bytes, args.copies);
+    let interrupts = interrupt::Interrupts::catch()?;
     // Only this command runs, so blocking its thread delays nothing else.
-    let journal =
-        tokio::task::block_in_place(|| control::journal(&dir, batch_bytes, batches, copies))?;
-    let socket = control::socket(args.batch_bytes, batches).await?;
+    let journal = tokio::task::block_in_place(|| {
+        control::journal(&dir, batch_bytes, batches, copies, &interrupts.first)
+    })?;
+    let socket = interrupts.end(async { Ok(control::socket(batch_bytes, batches).await?) }).await?;
     let settings = |what: &str| json!({"what": what, "size": args.size, "batch_bytes": args.batch_bytes, "copies": args.copies});
     let messages = batches * per_batch;
     let mut disk =
@@ -162,14 +228,21 @@ impl LoadArgs {
     }
 
     fn check(&self) -> Result<(), Failure> {
-        if self.size < load::STAMP_BYTES || self.size > 5 * 1024 * 1024 {
-            return Err(Failure::usage("--size must be 16 to 5242880 bytes", "bench"));
-        }
+        self.common.check()?;
         if self.topics == 0 || self.producers == 0 || self.segments == 0 || self.count == 0 {
             return Err(Failure::usage(
                 "--topics, --segments, --producers and --count must be at least 1",
                 "bench",
             ));
+        }
+        Ok(())
+    }
+}
+
+impl CommonArgs {
+    fn check(&self) -> Result<(), Failure> {
+        if self.size < values::STAMP_BYTES || self.size > 5 * 1024 * 1024 {
+            return Err(Failure::usage("--size must be 16 to 5242880 bytes", "bench"));
         }
         Ok(())
     }

@@ -8,18 +8,52 @@ use tokio::{
     time::timeout,
 };
 
+use super::report::Report;
+use crate::cli::output::note;
+
+/// The server's use of CPU from one moment on.
+pub(super) struct Meter<'a> {
+    address: &'a str,
+    before: Option<Usage>,
+}
+
+impl<'a> Meter<'a> {
+    /// An empty `address` is not asked.
+    pub(super) async fn start(address: &'a str) -> Self {
+        let before = if address.is_empty() { None } else { usage(address).await };
+        if before.is_none() && !address.is_empty() {
+            note(&format!(
+                "hint: no metrics at {address}; name the server's health port with --metrics"
+            ));
+        }
+        Self { address, before }
+    }
+
+    /// Adds the CPU time that so many messages took, and the memory that the server has now.
+    pub(super) async fn stop(self, messages: u64, report: &mut Report) {
+        if let Some(before) = self.before
+            && let Some(after) = usage(self.address).await
+        {
+            let seconds = after.cpu_seconds - before.cpu_seconds;
+            report.server_cpu_seconds_per_million =
+                (messages > 0).then(|| seconds * 1e6 / messages as f64);
+            report.server_rss_mb = Some(after.rss_bytes / 1e6);
+        }
+    }
+}
+
 /// CPU and memory of the server process at one moment.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Usage {
-    pub(super) cpu_seconds: f64,
-    pub(super) rss_bytes: f64,
+struct Usage {
+    cpu_seconds: f64,
+    rss_bytes: f64,
 }
 
 /// Largest metrics page that is read.
 const PAGE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// Asks `address` (host:port); none when there is no answer within 5 s, or the figures are missing.
-pub(super) async fn usage(address: &str) -> Option<Usage> {
+async fn usage(address: &str) -> Option<Usage> {
     let ask = async {
         let mut stream = TcpStream::connect(address).await.ok()?;
         let request =

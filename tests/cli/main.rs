@@ -1,7 +1,9 @@
 //! The binary as its user meets it: real processes, real files, real sockets, kill -9.
 
+mod bench;
 mod check;
 mod contexts;
+mod footprint;
 mod harness;
 mod loads;
 mod misuse;

@@ -1,0 +1,55 @@
+//! Signals that end a bench. They are caught, so that it removes what it made.
+
+use std::io;
+
+use geminga_runtime::tasks::Tasks;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio_util::sync::CancellationToken;
+
+use crate::cli::exit::Failure;
+
+/// Ctrl-C, SIGTERM and SIGHUP alike.
+pub(super) struct Interrupts {
+    /// Stop and clean up.
+    pub(super) first: CancellationToken,
+    /// Do not wait for that either.
+    pub(super) second: CancellationToken,
+    tasks: Tasks,
+}
+
+impl Interrupts {
+    pub(super) fn catch() -> io::Result<Self> {
+        let mut interrupt = signal(SignalKind::interrupt())?;
+        let mut terminate = signal(SignalKind::terminate())?;
+        let mut hangup = signal(SignalKind::hangup())?;
+        let tokens = [CancellationToken::new(), CancellationToken::new()];
+        let [first, second] = tokens.clone();
+        let tasks = Tasks::new("bench");
+        tasks.spawn("signals", async move {
+            for token in tokens {
+                tokio::select! {
+                    _ = interrupt.recv() => {}
+                    _ = terminate.recv() => {}
+                    _ = hangup.recv() => {}
+                }
+                token.cancel();
+            }
+        });
+        Ok(Self { first, second, tasks })
+    }
+
+    /// Drops `work` at the first signal.
+    pub(super) async fn end<T>(
+        &self,
+        work: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        let done = self.first.run_until_cancelled(work).await;
+        done.unwrap_or_else(|| Err(Failure::failed("interrupted")))
+    }
+}
+
+impl Drop for Interrupts {
+    fn drop(&mut self) {
+        self.tasks.abort();
+    }
+}
