@@ -64,11 +64,23 @@ pub(crate) struct Cluster {
     settings: Vec<(&'static str, String)>,
     environment: Vec<(&'static str, String)>,
     directory: TempDir,
+    /// Whether the members go round their proxies.
+    direct: bool,
 }
 
 impl Cluster {
     /// Starts all members and waits until they are ready.
     pub(crate) async fn start(spec: ClusterSpec) -> Self {
+        Self::start_as(spec, false).await
+    }
+
+    /// As [`Self::start`], without paths that can be cut: their proxies would be part of a measured time.
+    #[allow(dead_code, reason = "each test target uses a part of the harness")]
+    pub(crate) async fn start_direct(spec: ClusterSpec) -> Self {
+        Self::start_as(spec, true).await
+    }
+
+    async fn start_as(spec: ClusterSpec, direct: bool) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let etcd = Etcd::start(directory.path(), spec.etcd_members).await;
         let mut cluster = Self {
@@ -77,6 +89,7 @@ impl Cluster {
             settings: spec.settings.clone(),
             environment: spec.environment.clone(),
             directory,
+            direct,
         };
         for (number, bookie) in spec.bookies.iter().enumerate() {
             cluster.add_bookie(&format!("bookie-{number}"), bookie).await;
@@ -94,19 +107,20 @@ impl Cluster {
     pub(crate) async fn add_bookie(&mut self, id: &str, spec: &BookieSpec) {
         let (port, health) = (ports::free(), format!("127.0.0.1:{}", ports::free()));
         let proxy = Proxy::start(format!("127.0.0.1:{port}")).await;
+        let address =
+            if self.direct { format!("127.0.0.1:{port}") } else { proxy.address().to_owned() };
         let data = spec.data.clone().unwrap_or_else(|| self.directory.path().join(id));
         let mut command = vec![
             "bookie".to_owned(),
             flag("bookie-id", id),
             flag("bookie-data-dir", &data.to_string_lossy()),
             flag("bookie-listen", &format!("127.0.0.1:{port}")),
-            flag("bookie-advertise", proxy.address()),
+            flag("bookie-advertise", &address),
             flag("bookie-health-listen", &health),
             flag("bookie-zone", spec.zone),
             flag("metadata-endpoints", &self.etcd.endpoints()),
         ];
         command.extend(self.settings_for("broker-").chain(&spec.settings).map(|(k, v)| flag(k, v)));
-        let address = proxy.address().to_owned();
         let member = Member { process: None, command, address, health, data, proxy };
         self.members.insert(id.to_owned(), member);
         self.start_member(id);
@@ -117,7 +131,7 @@ impl Cluster {
         let address = format!("127.0.0.1:{}", ports::free());
         let health = format!("127.0.0.1:{}", ports::free());
         let proxy = Proxy::start(self.etcd.address(0)).await;
-        let endpoints = if self.etcd.endpoints().contains(',') {
+        let endpoints = if self.direct || self.etcd.endpoints().contains(',') {
             self.etcd.endpoints()
         } else {
             format!("http://{}", proxy.address())
@@ -147,6 +161,7 @@ impl Cluster {
                 && !(broker_only
                     && (key.starts_with("tier-")
                         || key.starts_with("backup-")
+                        || key.starts_with("ledger-idle")
                         || key.starts_with("ledger-roll")))
         })
     }
@@ -208,6 +223,7 @@ impl Cluster {
 
     /// The path of a member that a test can cut: for a bookie from all others, for a broker to etcd.
     pub(crate) fn path(&self, id: &str) -> &Proxy {
+        assert!(!self.direct, "a direct cluster has no path to cut");
         &self.members[id].proxy
     }
 
@@ -232,13 +248,7 @@ impl Cluster {
 
     /// One value of a member's `/metrics`; none if it is missing.
     pub(crate) async fn metric(&self, id: &str, name: &str) -> Option<f64> {
-        let page = http_get(&self.members[id].health, "/metrics").await?;
-        let lines = page.lines().filter(|line| !line.starts_with('#'));
-        let values: Vec<f64> = lines
-            .filter(|line| line.split([' ', '{']).next() == Some(name))
-            .filter_map(|line| line.rsplit(' ').next()?.parse().ok())
-            .collect();
-        (!values.is_empty()).then(|| values.iter().sum())
+        metric(&self.members[id].health, name).await
     }
 
     /// A member's whole `/metrics` page.
@@ -290,13 +300,26 @@ fn flag(key: &str, value: &str) -> String {
     format!("--{key}={value}")
 }
 
-/// The command, without inherited configuration.
+/// The command, without inherited configuration. `MEASURED_EXECUTABLE` names another build than the test's own.
 pub(crate) fn geminga() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_geminga"));
+    let executable = std::env::var_os("MEASURED_EXECUTABLE").filter(|path| !path.is_empty());
+    let mut command =
+        Command::new(executable.unwrap_or_else(|| env!("CARGO_BIN_EXE_geminga").into()));
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("GEMINGA_")) {
         command.env_remove(name);
     }
     command
+}
+
+/// The sum over all labels of one metric at an address.
+pub(super) async fn metric(address: &str, name: &str) -> Option<f64> {
+    let page = http_get(address, "/metrics").await?;
+    let lines = page.lines().filter(|line| !line.starts_with('#'));
+    let values: Vec<f64> = lines
+        .filter(|line| line.split([' ', '{']).next() == Some(name))
+        .filter_map(|line| line.rsplit(' ').next()?.parse().ok())
+        .collect();
+    (!values.is_empty()).then(|| values.iter().sum())
 }
 
 /// The body of the answer to a plain HTTP GET; none without an answer within a second.

@@ -156,6 +156,12 @@ impl Etcd {
         (kvs.len() as u64, bytes)
     }
 
+    /// One value of the first member's `/metrics`.
+    #[allow(dead_code, reason = "each test target uses a part of the harness")]
+    pub(crate) async fn metric(&self, name: &str) -> f64 {
+        eventually(name, async || super::cluster::metric(&self.address(0), name).await).await
+    }
+
     /// The member that leads at this moment.
     pub(crate) async fn leader(&self) -> usize {
         eventually("etcd has a leader", async || {

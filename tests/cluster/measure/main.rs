@@ -9,18 +9,15 @@ mod backups;
 #[allow(dead_code, unused_imports, reason = "each test target uses a part of the harness")]
 #[path = "../harness/mod.rs"]
 mod harness;
+mod pauses;
+mod probe;
+mod rounds;
 mod subscriptions;
 
-use std::{
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::time::Duration;
 
 use futures::StreamExt;
-use geminga_client::{Batching, Message, Routing, Start, topic_name};
+use geminga_client::{Message, Start, topic_name};
 use rand::{RngCore, SeedableRng, rngs::SmallRng};
 use tokio::time::{Instant, sleep};
 
@@ -42,162 +39,6 @@ fn show(what: &str, mut samples: Vec<Duration>) {
         ms(at(0.99)),
         ms(at(1.0))
     );
-}
-
-/// From `kill -9` of the owner to the first new receipt at a client.
-#[tokio::test(flavor = "multi_thread")]
-async fn failover() {
-    let mut cluster = Cluster::start(ClusterSpec { brokers: 3, ..ClusterSpec::default() }).await;
-    let client = harness::client(&cluster).await;
-    client.admin().create_topic(&topic_name("one").expect("a name"), 1).await.expect("created");
-    let probe = Probe::start(&client, "one", 0).await;
-    let mut samples = Vec::new();
-    for _ in 0..number("ROUNDS", 50) {
-        let owner = cluster.owner("one").await;
-        let killed = Instant::now();
-        cluster.kill(&owner);
-        samples.push(probe.first_receipt_sent_after(killed).await - killed);
-        cluster.start_member(&owner);
-        cluster.ready(&owner).await;
-    }
-    show("kill -9 of the owner to the first new receipt (lease 5 s)", samples);
-}
-
-/// The longest time a segment gave no receipt while it moved, seen by a client that sends every 2 ms.
-#[tokio::test(flavor = "multi_thread")]
-async fn planned_move() {
-    const SEGMENTS: u32 = 16;
-    let cluster = Cluster::start(ClusterSpec::default()).await;
-    let client = harness::client(&cluster).await;
-    let name = topic_name("many").expect("a name");
-    client.admin().create_topic(&name, SEGMENTS).await.expect("created");
-    let mut probes = Vec::new();
-    for segment in 0..SEGMENTS {
-        probes.push(Probe::start(&client, "many", segment).await);
-    }
-    let mut samples = Vec::new();
-    let mut still = Vec::new();
-    while samples.len() < number("SAMPLES", 50) as usize {
-        for broker in ["broker-0", "broker-1"] {
-            sleep(Duration::from_secs(2)).await;
-            still.extend(probes.iter().map(Probe::take_longest_gap));
-            sleep(Duration::from_secs(2)).await;
-            still.extend(probes.iter().map(Probe::take_longest_gap));
-            let before = client.admin().locate_topic(&name).await.expect("answered");
-            client.admin().drain_broker(broker, false).await.expect("it drains");
-            eventually("it has nothing", async || {
-                let brokers = client.admin().brokers().await.ok()?;
-                brokers.iter().find(|b| b.id == broker).filter(|b| b.bundles == 0).map(drop)
-            })
-            .await;
-            sleep(Duration::from_secs(1)).await;
-            for (place, probe) in before.iter().zip(&probes) {
-                let gap = probe.take_longest_gap();
-                if place.broker == broker {
-                    samples.push(gap);
-                }
-            }
-            client.admin().drain_broker(broker, true).await.expect("taken back");
-            sleep(Duration::from_secs(25)).await; // the broker gets its share again
-        }
-    }
-    show("pause of a segment in a planned move", samples);
-    show("the same client's longest gap in 2 s without a move", still);
-}
-
-/// A producer that sends one message every 2 ms and waits for no receipt before the next.
-struct Probe {
-    receipts: Arc<Mutex<Receipts>>,
-    stop: Arc<AtomicBool>,
-}
-
-#[derive(Default)]
-struct Receipts {
-    /// When the last receipt came, and when its message was sent.
-    last: Option<(Instant, Instant)>,
-    longest_gap: Duration,
-    /// The first receipt of a message that was sent after `wanted`.
-    wanted: Option<Instant>,
-    found: Option<Instant>,
-}
-
-impl Probe {
-    async fn start(client: &geminga_client::Client, topic: &str, segment: u32) -> Self {
-        let producer = client
-            .producer(topic)
-            .routing(Routing::Segment(segment))
-            .batching(Batching { linger: Duration::ZERO, ..Batching::default() })
-            .message_timeout(Duration::from_secs(120))
-            .build()
-            .await
-            .expect("opened");
-        let receipts: Arc<Mutex<Receipts>> = Arc::default();
-        let stop = Arc::new(AtomicBool::new(false));
-        let (shared, stopped) = (Arc::clone(&receipts), Arc::clone(&stop));
-        tokio::spawn(async move {
-            let mut pace = tokio::time::interval(Duration::from_millis(2));
-            pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-            while !stopped.load(Ordering::SeqCst) {
-                pace.tick().await;
-                let sent = Instant::now();
-                let pending = producer.send(Message::new("probe")).await.expect("taken");
-                let (shared, stopped) = (Arc::clone(&shared), Arc::clone(&stopped));
-                tokio::spawn(async move {
-                    match pending.await {
-                        Ok(_) => shared.lock().expect("no panic").came(sent),
-                        Err(error) => {
-                            assert!(stopped.load(Ordering::SeqCst), "at the client: {error}")
-                        }
-                    }
-                });
-            }
-        });
-        let probe = Self { receipts, stop };
-        let begun = Instant::now();
-        probe.first_receipt_sent_after(begun).await;
-        probe
-    }
-
-    /// When the first receipt came of a message sent after `then`.
-    async fn first_receipt_sent_after(&self, then: Instant) -> Instant {
-        {
-            let mut receipts = self.receipts.lock().expect("no panic");
-            (receipts.wanted, receipts.found) = (Some(then), None);
-        }
-        let deadline = then + harness::PATIENCE;
-        loop {
-            if let Some(found) = self.receipts.lock().expect("no panic").found {
-                return found;
-            }
-            assert!(Instant::now() < deadline, "no receipt within {:?}", harness::PATIENCE);
-            sleep(Duration::from_millis(1)).await;
-        }
-    }
-
-    fn take_longest_gap(&self) -> Duration {
-        let mut receipts = self.receipts.lock().expect("no panic");
-        let open = receipts.last.map_or(Duration::ZERO, |(came, _)| came.elapsed());
-        std::mem::take(&mut receipts.longest_gap).max(open)
-    }
-}
-
-impl Receipts {
-    fn came(&mut self, sent: Instant) {
-        let now = Instant::now();
-        if let Some((last, _)) = self.last {
-            self.longest_gap = self.longest_gap.max(now - last);
-        }
-        self.last = Some((now, sent));
-        if self.found.is_none() && self.wanted.is_some_and(|wanted| sent > wanted) {
-            self.found = Some(now);
-        }
-    }
-}
-
-impl Drop for Probe {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::SeqCst);
-    }
 }
 
 /// CPU seconds of all server processes for a million 1 KiB messages, published as fast as they are taken.
@@ -249,7 +90,9 @@ async fn re_replication() {
     };
     let mut cluster = Cluster::start(spec).await;
     let count = number("COUNT", 1_000_000).to_string();
-    cluster.cli(&["bench", "produce", "--count", &count, "--segments", "4", "--metrics", ""]).await;
+    cluster
+        .cli(&["bench", "produce", "--count", &count, "--segments", "4", "--metrics=", "--keep"])
+        .await;
     cluster.kill("bookie-1");
     eventually("the loss is seen", async || {
         let status = cluster.cli(&["cluster", "status"]).await;

@@ -227,7 +227,7 @@ async fn key_shared() {
                 numbers[key as usize] += 1;
                 let value = format!("{key} {} {}", numbers[key as usize], now_ms());
                 let message = Message::new(value).with_key(key.to_be_bytes().to_vec());
-                producer.send(message).await.expect("taken");
+                let _awaited_by_close = producer.send(message).await.expect("taken");
             }
             producer.close().await.expect("stored");
         })
