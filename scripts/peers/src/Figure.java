@@ -1,0 +1,15 @@
+/** What a run can measure, and where the document of `geminga bench` has it. */
+enum Figure {
+    RATE("msg/s", "messages_per_second"),
+    P50("end to end p50, ms", "end_to_end_ms.p50"),
+    P99("end to end p99, ms", "end_to_end_ms.p99"),
+    CPU("server CPU, us a message", "server_cpu_seconds_per_million");
+
+    final String heading;
+    final String field;
+
+    Figure(String heading, String field) {
+        this.heading = heading;
+        this.field = field;
+    }
+}

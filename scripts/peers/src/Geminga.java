@@ -1,0 +1,50 @@
+import com.google.gson.JsonElement;
+import com.google.gson.JsonParser;
+import java.io.IOException;
+import java.nio.file.Path;
+import java.util.EnumMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+
+/** A new standalone for each run, so that its work in the background never falls into a peer's turn. */
+record Geminga(Path executable) {
+    /** Milliseconds. */
+    record Sync(double p50, double p99) {}
+
+    Map<Figure, Double> bench(int bookies, String workload) throws Exception {
+        try (Server server = new Server()) {
+            String address = "127.0.0.1:" + Machine.freePort();
+            int health = Machine.freePort();
+            server.start(command("standalone --data-dir data --bookies %d --listen %s --health-listen 127.0.0.1:%d".formatted(bookies, address, health)),
+                () -> Server.answers(health, "/readyz"));
+            JsonElement report = json("bench %s --keep --server http://%s --metrics 127.0.0.1:%d".formatted(workload, address, health));
+            Map<Figure, Double> result = new EnumMap<>(Figure.class);
+            for (Figure figure : Figure.values()) number(report, figure.field).ifPresent(value -> result.put(figure, value));
+            if (!result.containsKey(Figure.CPU)) throw new IOException("the server's metrics did not answer in time: " + report);
+            return result;
+        }
+    }
+
+    /** The bare disk under the servers' directories. */
+    Sync sync() throws Exception {
+        JsonElement report = json("bench control --size 4KiB --batch-bytes 4KiB --count 200");
+        return new Sync(number(report, "journal.publish_ms.p50").orElseThrow(), number(report, "journal.publish_ms.p99").orElseThrow());
+    }
+
+    private ProcessBuilder command(String line) {
+        ProcessBuilder command = Machine.command(executable).directory(Machine.WORK.toFile());
+        command.command().addAll(List.of(line.split(" ")));
+        return command;
+    }
+
+    private JsonElement json(String line) throws Exception {
+        return JsonParser.parseString(Machine.output(command(line + " -o json")));
+    }
+
+    private static Optional<Double> number(JsonElement document, String field) {
+        Optional<JsonElement> found = Optional.of(document);
+        for (String name : field.split("\\.")) found = found.map(element -> element.getAsJsonObject().get(name));
+        return found.map(JsonElement::getAsDouble);
+    }
+}

@@ -1,0 +1,76 @@
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.atomic.AtomicReference;
+import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.producer.KafkaProducer;
+import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.Uuid;
+import org.apache.kafka.common.serialization.ByteArrayDeserializer;
+import org.apache.kafka.common.serialization.ByteArraySerializer;
+
+/** One node that is broker and controller, with one partition. */
+final class Kafka {
+    private static final TopicPartition BACKLOG = new TopicPartition("backlog", 0);
+
+    final String name;
+    private final Server server;
+    private final String address = "127.0.0.1:" + Machine.freePort();
+
+    Kafka(Server server) throws Exception {
+        this.server = server;
+        Path home = Machine.install("kafka");
+        name = home.getFileName().toString();
+        String controller = "127.0.0.1:" + Machine.freePort();
+        Path settings = Files.write(server.directory.resolve("settings"), List.of(
+            "node.id=0", "process.roles=controller,broker", "log.dirs=" + server.directory.resolve("data"),
+            "listeners=PLAINTEXT://" + address + ",QUORUM://" + controller, "controller.listener.names=QUORUM",
+            "controller.quorum.voters=0@" + controller, "offsets.topic.num.partitions=1", "offsets.topic.replication.factor=1"));
+        Machine.output(java(home, "kafka.tools.StorageTool", "format", "--config=" + settings, "--cluster-id=" + Uuid.randomUuid()));
+        server.start(java(home, "kafka.Kafka", settings.toString()), () -> server.wrote("Kafka Server started"));
+    }
+
+    /** In batches as large as Geminga's. */
+    void fill(long messages) throws Exception {
+        Map<String, Object> settings = Map.of("bootstrap.servers", address, "batch.size", 64 << 10);
+        AtomicReference<Exception> failed = new AtomicReference<>();
+        try (KafkaProducer<byte[], byte[]> producer = new KafkaProducer<>(settings, new ByteArraySerializer(), new ByteArraySerializer())) {
+            ProducerRecord<byte[], byte[]> message = new ProducerRecord<>(BACKLOG.topic(), new byte[Steady.VALUE_BYTES]);
+            producer.send(message).get(); // creates the topic
+            for (long sent = 1; sent < messages && failed.get() == null; sent++) {
+                producer.send(message, (stored, failure) -> failed.compareAndSet(null, failure));
+            }
+        }
+        if (failed.get() != null) throw failed.get();
+    }
+
+    /** From the start until the end is committed. It waits for no group to form, and checks no checksums. */
+    Map<Figure, Double> read(long messages) throws Exception {
+        Map<String, Object> settings = Map.of("bootstrap.servers", address, "group.id", "bench", "receive.buffer.bytes", 2 << 20, "check.crcs", false);
+        try (KafkaConsumer<byte[], byte[]> consumer = new KafkaConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
+            consumer.assign(List.of(BACKLOG));
+            consumer.seek(BACKLOG, 0);
+            consumer.commitSync(); // finds the coordinator before the clock runs
+            return server.measure(() -> {
+                for (long left = messages; left > 0; ) {
+                    int count = consumer.poll(Duration.ofSeconds(Machine.PATIENCE)).count();
+                    if (count == 0) throw new IOException(left + " messages did not come");
+                    left -= count;
+                }
+                consumer.commitSync();
+                return messages;
+            });
+        }
+    }
+
+    private ProcessBuilder java(Path home, String... words) {
+        ProcessBuilder command = Machine.command(Path.of(System.getProperty("java.home"), "bin", "java"), "-Xms1g", "-Xmx1g", "-XX:+UseG1GC",
+            "-XX:MaxGCPauseMillis=20", "-XX:-UsePerfData", "-Djava.io.tmpdir=" + server.directory, "-cp", home.resolve("lib/*"));
+        command.command().addAll(List.of(words));
+        return command;
+    }
+}

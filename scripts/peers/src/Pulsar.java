@@ -1,0 +1,81 @@
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.function.IntFunction;
+import org.apache.pulsar.client.api.Consumer;
+import org.apache.pulsar.client.api.Producer;
+import org.apache.pulsar.client.api.PulsarClient;
+
+/** Pulsar's standalone by its own script and settings, except that the journal is synced before a receipt. */
+final class Pulsar {
+    private static final int CALLS_MAX = 64;
+
+    final String name;
+    private final Server server;
+    private final int port = Machine.freePort();
+
+    Pulsar(Server server) throws Exception {
+        this.server = server;
+        Path home = Machine.install("pulsar");
+        name = home.getFileName().toString();
+        int http = Machine.freePort();
+        Map<String, Object> changes = Map.of("journalSyncData", true, "brokerServicePort", port, "webServicePort", http,
+            "bindAddress", "127.0.0.1", "advertisedAddress", "127.0.0.1", "listeningInterface", "lo", "allowLoopback", true,
+            "brokerDeleteInactiveTopicsEnabled", false); // they are inactive in Geminga's turns
+        List<String> settings = new ArrayList<>(Files.readAllLines(home.resolve("conf/standalone.conf")));
+        settings.removeIf(line -> changes.containsKey(line.split("=", 2)[0]));
+        changes.forEach((key, value) -> settings.add(key + "=" + value));
+        Path directory = server.directory;
+        ProcessBuilder command = Machine.command(home.resolve("bin/pulsar"), "standalone", "--no-functions-worker", "--no-stream-storage",
+            "--metadata-dir", directory.resolve("metadata"), "--bookkeeper-dir", directory.resolve("bookie"), "--bookkeeper-port", Machine.freePort());
+        command.environment().putAll(Map.of("PULSAR_STANDALONE_CONF", Files.write(directory.resolve("settings"), settings).toString(),
+            "PULSAR_LOG_DIR", directory.toString(), "JAVA_TOOL_OPTIONS", "-XX:-UsePerfData -Djava.io.tmpdir=" + directory));
+        server.start(command, () -> Server.answers(http, "/admin/v2/namespaces/public/default"));
+    }
+
+    /** One producer as fast as it goes, with the large batches of pulsar-perf. */
+    Map<Figure, Double> flood(int seconds) throws Exception {
+        try (PulsarClient client = connect()) {
+            Producer<byte[]> producer = client.newProducer().topic("flood").blockIfQueueFull(true).batchingMaxBytes(4 << 20).create();
+            byte[] value = new byte[Steady.VALUE_BYTES];
+            return server.measure(() -> {
+                Receipts receipts = new Receipts();
+                long sent = 0;
+                for (long begun = System.nanoTime(); Machine.secondsSince(begun) < seconds; sent++) receipts.expect(producer.sendAsync(value));
+                receipts.await();
+                return sent;
+            });
+        }
+    }
+
+    Map<Figure, Double> steady(Steady load) throws Exception {
+        Steady.Run run = load.new Run();
+        try (PulsarClient client = connect()) {
+            List<Consumer<byte[]>> consumers = each(load.topics(), n -> client.newConsumer().topic("steady-" + n).subscriptionName("bench")
+                .messageListener((consumer, message) -> {
+                    run.received(message.getData());
+                    consumer.acknowledgeAsync(message);
+                }).subscribeAsync());
+            List<Producer<byte[]>> producers = each(load.topics(), n -> client.newProducer().topic("steady-" + n).blockIfQueueFull(true).createAsync());
+            Map<Figure, Double> result = run.drive(server, (topic, value) -> producers.get(topic).sendAsync(value));
+            each(load.topics(), n -> consumers.get(n).unsubscribeAsync()); // nothing of this run comes again in the next
+            return result;
+        }
+    }
+
+    private PulsarClient connect() throws Exception {
+        return PulsarClient.builder().serviceUrl("pulsar://127.0.0.1:" + port).build();
+    }
+
+    private static <T> List<T> each(int count, IntFunction<CompletableFuture<T>> call) {
+        List<CompletableFuture<T>> calls = new ArrayList<>();
+        for (int n = 0; n < count; n++) {
+            if (n >= CALLS_MAX) calls.get(n - CALLS_MAX).join();
+            calls.add(call.apply(n));
+        }
+        return calls.stream().map(CompletableFuture::join).toList();
+    }
+}

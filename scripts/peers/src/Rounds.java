@@ -1,0 +1,66 @@
+import java.util.ArrayList;
+import java.util.EnumSet;
+import java.util.List;
+import java.util.Locale;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.Callable;
+import java.util.stream.Stream;
+
+/** Runs systems in turns and prints their table. */
+record Rounds(int count, Geminga geminga) {
+    record Entrant(String name, Callable<Map<Figure, Double>> run, List<Map<Figure, Double>> results) {
+        Entrant(String name, Callable<Map<Figure, Double>> run) {
+            this(name, run, new ArrayList<>());
+        }
+
+        double middle(Figure figure) {
+            return median(results.stream().map(result -> result.get(figure)));
+        }
+    }
+
+    /** The first entrant is the peer. */
+    void run(String title, Entrant... entrants) throws Exception {
+        List<Geminga.Sync> syncs = new ArrayList<>();
+        int disturbed = 0;
+        for (int round = 0; round < count; round++) {
+            for (int turn = 0; turn < entrants.length; turn++) {
+                Entrant entrant = entrants[(round + turn) % entrants.length]; // another one begins each round
+                if (!Machine.settle()) disturbed++;
+                syncs.add(geminga.sync());
+                Map<Figure, Double> result = entrant.run().call();
+                entrant.results().add(result);
+                List<String> figures = result.keySet().stream().sorted().map(f -> f.heading + " " + text(result.get(f))).toList();
+                System.err.printf("round %d, %s: %s%n", round + 1, entrant.name(), String.join("; ", figures));
+            }
+        }
+        print(title, entrants);
+        System.out.printf("%nAppend and sync of 4 KiB: p50 %s ms, p99 %s ms. Runs that began on a busy machine: %d of %d.%n",
+            text(median(syncs.stream().map(Geminga.Sync::p50))), text(median(syncs.stream().map(Geminga.Sync::p99))), disturbed, syncs.size());
+    }
+
+    private static void print(String title, Entrant[] entrants) {
+        Entrant peer = entrants[0];
+        Set<Figure> figures = EnumSet.copyOf(peer.results().get(0).keySet());
+        StringBuilder table = new StringBuilder("\n| " + title + " |");
+        figures.forEach(figure -> table.append(" " + figure.heading + " |"));
+        table.append("\n|" + "---|".repeat(figures.size() + 1));
+        for (Entrant entrant : entrants) {
+            table.append("\n| " + entrant.name() + " |");
+            for (Figure figure : figures) {
+                String ratio = entrant == peer ? "" : " (" + text(entrant.middle(figure) / peer.middle(figure)) + "x)";
+                table.append(" " + text(entrant.middle(figure)) + ratio + " |");
+            }
+        }
+        System.out.println(table);
+    }
+
+    private static double median(Stream<Double> values) {
+        List<Double> sorted = values.sorted().toList();
+        return (sorted.get((sorted.size() - 1) / 2) + sorted.get(sorted.size() / 2)) / 2;
+    }
+
+    private static String text(double value) {
+        return String.format(Locale.ROOT, value < 100 ? "%.2f" : "%,.0f", value);
+    }
+}
