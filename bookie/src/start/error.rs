@@ -1,0 +1,53 @@
+//! Why a bookie did not start.
+
+use std::io;
+
+use geminga_metadata::StoreError;
+
+use crate::{cookie::CookieError, newer::is_newer};
+
+/// Why a bookie did not start. Nothing was served.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// Another process, or another bookie of this one, holds the directory: stop it first.
+    #[error("the bookie's directory is in use by another process")]
+    Locked,
+    /// Directory and store do not fit together: an operator decides (D7).
+    #[error(transparent)]
+    Cookie(#[from] CookieError),
+    /// Both checkpoints are unreadable: flags and sets are lost, and with them the incarnation (D5(c)). Start with
+    /// `take_new_incarnation` to go on as a new one.
+    #[error("no readable checkpoint is left: the incarnation is lost")]
+    IncarnationLost,
+    /// The metadata store did not answer in time: try again.
+    #[error("the metadata store is needed to start: {0}")]
+    Store(String),
+    /// No room for the first group of this start: free some space, and start again.
+    #[error("no space for the first journal group: give the disk more room, and start again")]
+    NoSpace,
+    /// This process, or the machine, has as many files open as it may: raise the limit, or try again.
+    #[error("no file can be opened now: {0}")]
+    NoDescriptors(#[source] io::Error),
+    /// A newer version wrote to the directory: start that one. Nothing was changed, even with `take_new_incarnation`.
+    #[error("the bookie's directory is of a newer version: {0}")]
+    Newer(#[source] io::Error),
+    /// The disk failed (D3).
+    #[error("disk: {0}")]
+    Io(#[source] io::Error),
+}
+
+impl From<io::Error> for StartError {
+    fn from(error: io::Error) -> Self {
+        match error.kind() {
+            io::ErrorKind::ResourceBusy => Self::NoDescriptors(error),
+            _ if is_newer(&error) => Self::Newer(error),
+            _ => Self::Io(error),
+        }
+    }
+}
+
+impl From<StoreError> for StartError {
+    fn from(error: StoreError) -> Self {
+        Self::Store(error.to_string())
+    }
+}

@@ -1,0 +1,228 @@
+//! Which incarnation a directory is, and of which generation of the cluster; a new one is formatted (D7, G4).
+
+use std::io;
+
+use geminga_metadata::{Cluster, keys};
+use geminga_proto::{ids::Incarnation, storage::v1 as wire};
+use geminga_runtime::disk::{BlockBuffer, SharedDisk};
+use prost::Message;
+use tokio::time::Instant;
+
+use super::{StartError, patience::patiently};
+use crate::{
+    bookie::BookieParts,
+    config::BookieConfig,
+    cookie::{self, CookieError, Identity, Local, Replace},
+    crash_points::{CrashPoint, CrashPoints},
+    journal::{
+        files::{Files, Purpose},
+        format::GroupBuilder,
+    },
+    ledger_storage::checkpoint::{self, BY_FILE, Checkpoint, FileInfo, INDEXED, Mark},
+    state::ROWS_BY_FILE_SINCE,
+    store_revision,
+};
+
+/// Makes the directory part of the cluster's generation, durably and before anything is served: from then on owners of an earlier one
+/// get no acknowledgement here (G4).
+pub(super) async fn join(
+    parts: &BookieParts,
+    cluster: &Cluster,
+    identity: Identity,
+) -> Result<Identity, StartError> {
+    let (generation, restore) = (cluster.generation, cluster.restore);
+    if (identity.generation, identity.restore) == (generation, restore) {
+        let (disk, wanted) = (parts.disk.clone(), cluster.clone());
+        let here = parts.read_io.run(move || store_revision::noted(&*disk, &wanted)).await?;
+        let in_store = parts.store.get(&keys::cluster()).await?.0;
+        return match in_store < here {
+            true => Err(CookieError::OlderStore { here: here.0, in_store: in_store.0 }.into()),
+            false => Ok(identity),
+        };
+    }
+    if identity.generation < generation {
+        let identity = Identity { generation, restore, ..identity };
+        let (disk, crash) = (parts.disk.clone(), parts.crash_points.clone());
+        let (cluster, id, joined) = (cluster.clone(), parts.config.id.clone(), identity.clone());
+        let work = move || cookie::write_final(&*disk, &crash, &cluster, &id, &joined);
+        parts.read_io.run(work).await?;
+        tracing::info!(bookie_id = parts.config.id, generation, "part of the restored cluster");
+        return Ok(identity);
+    }
+    if !cluster.restoring {
+        let (here, in_store) = (identity.generation, generation);
+        return Err(CookieError::EarlierGeneration { here, in_store }.into());
+    }
+    // An earlier restore had this number, and its ids are in use: the next one is taken. Everybody starts again.
+    let (_, found) = parts.store.get(&keys::cluster()).await?;
+    let Some(next) = identity.generation.checked_add(1) else {
+        return Err(StartError::Store("the cluster's generations are used up".to_owned()));
+    };
+    let next = Cluster { generation: next, restore: parts.random.uuid(), ..cluster.clone() };
+    parts.store.txn(next.replace(found.as_ref())).await?;
+    Err(StartError::Store(format!("the restored cluster becomes generation {}", next.generation)))
+}
+
+/// Finds out which incarnation this directory is; formats it if it is new (D7).
+pub(super) async fn identify(
+    parts: &BookieParts,
+    cluster: &Cluster,
+    deadline: Instant,
+) -> Result<Identity, StartError> {
+    let id = parts.config.id.clone();
+    let (disk, wanted, name) = (parts.disk.clone(), cluster.clone(), id.clone());
+    let mut local = parts.read_io.run(move || cookie::read_local(&*disk, &wanted, &name)).await?;
+    let in_store =
+        patiently(deadline, "the cookie", || cookie::read_store(&parts.store, &id)).await?;
+    let repair = parts.config.take_new_incarnation;
+    if let Ok(Local::Known(identity)) = &local
+        && cluster.restoring
+        && in_store.as_ref().is_none_or(|known| known.cookie.incarnation < identity.incarnation.0)
+    {
+        let (store, clock) = (&parts.store, &parts.clock);
+        cookie::restate(store, clock, cluster, &id, identity, in_store.as_ref()).await?;
+        return Ok(identity.clone());
+    }
+    if let Ok(Local::Known(identity)) = &local {
+        let fits = match &in_store {
+            None => {
+                let absent = patiently(deadline, "the drain", || cookie::absent(&parts.store, &id));
+                Err(absent.await?)
+            }
+            Some(found) => found.check(identity),
+        };
+        let disk = parts.disk.clone();
+        let lost = repair
+            && parts
+                .read_io
+                .run(move || checkpoint::read_all(&disk))
+                .await?
+                .iter()
+                .all(|c| c.1.is_none());
+        match fits {
+            Ok(()) if !lost => return Ok(identity.clone()),
+            Ok(()) => {}
+            Err(error) => local = Err(error),
+        }
+    }
+    if let Err(foreign @ CookieError::Foreign { .. }) = &local {
+        return Err(foreign.clone().into()); // whoever it belongs to may need what it has
+    }
+    let (identity, replace) = match (local, repair) {
+        (Ok(Local::Empty), _) => {
+            if let (Some(found), false) = (&in_store, repair) {
+                let incarnation = Incarnation(found.cookie.incarnation);
+                if cluster.restoring {
+                    let why = format!(
+                        "the restore waits for incarnation {incarnation} of this bookie, and this is an empty directory"
+                    );
+                    return Err(StartError::Store(why));
+                }
+                return Err(CookieError::EmptyVolume { bookie: id, incarnation }.into());
+            }
+            let replace = if repair { Replace::Revoke } else { Replace::Nobody };
+            (cookie::mint(&parts.random), replace)
+        }
+        (Ok(Local::Unfinished(identity)), _) => {
+            // The provisional cookie does not say whether to revoke an incarnation: the operator has to ask for it again.
+            (identity, if repair { Replace::Revoke } else { Replace::Nobody })
+        }
+        (Ok(Local::Known(_)) | Err(_), true) => (cookie::mint(&parts.random), Replace::Revoke),
+        (Err(error), false) => return Err(error.into()),
+        (Ok(Local::Known(identity)), false) => return Ok(identity),
+    };
+    if let (Some(found), Replace::Revoke) = (&in_store, replace) {
+        let old = Incarnation(found.cookie.incarnation);
+        until_gone(parts, &id, old, deadline).await?;
+    }
+    let stored = in_store.is_some_and(|found| *found.cookie.incarnation_uuid == identity.uuid);
+    if !stored {
+        let (disk, crash, config) =
+            (parts.disk.clone(), parts.crash_points.clone(), parts.config.clone());
+        let (cluster, identity) = (cluster.clone(), identity.clone());
+        let formatted = parts
+            .read_io
+            .run(move || format_directory(&disk, &crash, &config, &cluster, &identity));
+        formatted.await?;
+    }
+    let identity = patiently(deadline, "the cookie", || {
+        cookie::intern(
+            &parts.store,
+            &parts.clock,
+            cluster,
+            &id,
+            &identity,
+            replace,
+            parts.config.start_timeout,
+        )
+    })
+    .await??;
+    let (disk, crash) = (parts.disk.clone(), parts.crash_points.clone());
+    let (cluster, named) = (cluster.clone(), identity.clone());
+    let work = move || {
+        crash.pass(CrashPoint::CookieStored)?;
+        cookie::write_final(&*disk, &crash, &cluster, &id, &named)
+    };
+    parts.read_io.run(work).await?;
+    tracing::info!(
+        bookie_id = parts.config.id,
+        incarnation = identity.incarnation.0,
+        "directory formatted"
+    );
+    Ok(identity)
+}
+
+/// Waits until the incarnation that is to be replaced is not registered any more: after a kill its lease stands for a while.
+async fn until_gone(
+    parts: &BookieParts,
+    bookie: &str,
+    old: Incarnation,
+    deadline: Instant,
+) -> Result<(), StartError> {
+    let key = keys::available(bookie);
+    loop {
+        let (_, found) = patiently(deadline, "the registration", || parts.store.get(&key)).await?;
+        let found = found.and_then(|found| wire::Available::decode(found.value).ok());
+        let Some(found) = found.filter(|found| found.incarnation == old.0) else { return Ok(()) };
+        if Instant::now() >= deadline {
+            let (bookie, address) = (bookie.to_owned(), found.address);
+            return Err(CookieError::Running { bookie, address }.into());
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+    }
+}
+
+/// Writes what a directory needs before its cookie counts: provisional cookie, first journal file, checkpoint, reserve.
+fn format_directory(
+    disk: &SharedDisk,
+    crash: &CrashPoints,
+    config: &BookieConfig,
+    cluster: &Cluster,
+    identity: &Identity,
+) -> io::Result<()> {
+    cookie::write_provisional(&**disk, crash, cluster, &config.id, identity)?;
+    let files = Files::open(
+        disk.clone(),
+        crash.clone(),
+        &identity.nonce,
+        (config.journal_file_bytes, config.free_files_max),
+    )?;
+    let (number, file) = files.take(Purpose::Normal)?;
+    let group = GroupBuilder::new(BlockBuffer::default()).finish(&identity.nonce, number, 1, 1);
+    file.write_all_at(&group, 0)?;
+    file.sync()?;
+    crash.pass(CrashPoint::FormatJournalSynced)?;
+    let info = FileInfo { first: 1, last: 1, ..FileInfo::default() };
+    let by_file = cluster.feature_level >= ROWS_BY_FILE_SINCE;
+    let first = Checkpoint {
+        format: if by_file { BY_FILE } else { INDEXED },
+        sequence: 1,
+        mark: Mark { number: 1, file: number, position: 0 },
+        files: vec![(number, info)],
+        next_file: number + 1,
+        ..Checkpoint::default()
+    };
+    checkpoint::write(disk, crash, &first)?;
+    crash.pass(CrashPoint::FormatCheckpointDone)?;
+    files.fill_reserve()
+}
