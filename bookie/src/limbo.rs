@@ -14,13 +14,14 @@ use tokio::time::Instant;
 
 use crate::{auto_recovery::is_settled, state::BookieState};
 
-/// Pause between two scans, at least; they take a tenth of the time at most.
+/// Pause between two looks, at least; they take a tenth of the time at most.
 const SETTLED_EVERY: Duration = Duration::from_secs(60);
 
 /// Looks whether the limbo is settled, until it is.
 pub(crate) async fn run(shared: Arc<BookieState>) -> io::Result<()> {
     let cancelled = shared.tasks.token();
     let (mut took, own) = (Duration::ZERO, shared.identity.incarnation);
+    let mut open = Vec::new();
     loop {
         let Some(bound) = shared.core().ledgers.limbo() else { return Ok(()) };
         let pause = SETTLED_EVERY.max(10 * took);
@@ -28,7 +29,7 @@ pub(crate) async fn run(shared: Arc<BookieState>) -> io::Result<()> {
             return Ok(());
         }
         let begun = Instant::now();
-        if is_settled(&shared.store, own, bound).await.unwrap_or(false) {
+        if is_settled(&shared.store, own, bound, &mut open).await.unwrap_or(false) {
             tracing::info!(
                 bookie_id = shared.config.id,
                 "limbo is settled: no open ledger is older"

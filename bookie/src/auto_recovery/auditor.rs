@@ -1,9 +1,11 @@
 //! The auditor: one loop that declares incarnations lost, lists ledgers that lack copies, and proves that a bookie is drained
 //! (A1, DC1). Its decisions are in the store, so another auditor goes on where this one ended.
+//!
+//! It reads all ledgers when it begins, when it has somebody new to look for, and for proofs. In between it follows their changes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    time::Duration,
+    pin::pin,
 };
 
 use geminga_ledger::ensemble::LimboBound;
@@ -16,13 +18,8 @@ use prost::Message;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    AutoRecoveryParts,
-    absences::Absences,
-    drain,
-    forget::{self, Record, Scans},
-    repair,
-    scan::{self, Scan, Wanted},
-    view::View,
+    AutoRecoveryParts, absences::Absences, candidates::Wanted, drain, listing, news::News,
+    picture::Picture, repair, scan::Scan, view::View,
 };
 
 /// State of the auditor's task. It may be lost: the next auditor builds its own.
@@ -31,19 +28,14 @@ pub(crate) struct Auditor {
     election: Election,
     leads: bool,
     absences: Absences,
-    scanned: Option<Instant>,
-    /// How long the last scan took.
-    scan_took: Duration,
-    /// Incarnations that ledgers named at the last scan.
-    named: BTreeSet<Incarnation>,
+    /// None before the first scan of a term.
+    picture: Option<Picture>,
     /// Bookies in limbo whose ledgers this auditor has listed.
     limbo_listed: BTreeMap<Incarnation, LimboBound>,
     /// The widest ensemble that the draining bookie was found in.
     ensemble: usize,
     /// The first of two scans that found no ledger naming this incarnation.
     unnamed: Option<(Incarnation, Instant)>,
-    /// Some earlier scans.
-    scans: Option<Scans>,
     check: Check,
 }
 
@@ -65,13 +57,10 @@ impl Auditor {
             election,
             leads: false,
             absences: Absences::default(),
-            scanned: None,
-            scan_took: Duration::ZERO,
-            named: BTreeSet::new(),
+            picture: None,
             limbo_listed: BTreeMap::new(),
             ensemble,
             unnamed: None,
-            scans: None,
             check: Check { due, after: None },
         }
     }
@@ -79,9 +68,9 @@ impl Auditor {
     /// Stands for the role and audits while it has it, until cancelled.
     pub(crate) async fn run(mut self) {
         let cancelled = self.parts.tasks.token();
-        while cancelled.run_until_cancelled(sleep(self.parts.config.audit_interval)).await.is_some()
-        {
-            match cancelled.run_until_cancelled(self.turn()).await {
+        let mut news = News::default();
+        while cancelled.run_until_cancelled(self.listen(&mut news)).await.is_some() {
+            match cancelled.run_until_cancelled(self.turn(&mut news)).await {
                 None | Some(Ok(())) => {}
                 Some(Err(StoreError::Refused(why))) => tracing::warn!(why, "audit ended early"),
                 Some(Err(error)) => tracing::debug!(%error, "audit ended early"),
@@ -89,9 +78,23 @@ impl Auditor {
         }
     }
 
-    async fn turn(&mut self) -> Result<(), StoreError> {
+    /// Takes note of what changes until the next turn.
+    async fn listen(&mut self, news: &mut News) {
+        let mut next_turn = pin!(sleep(self.parts.config.audit_interval));
+        let Some(picture) = &mut self.picture else { return next_turn.await };
+        news.connect(&self.parts.store).await;
+        loop {
+            tokio::select! {
+                biased;
+                () = &mut next_turn => return,
+                changes = news.next() => changes.iter().for_each(|change| picture.note(change)),
+            }
+        }
+    }
+
+    async fn turn(&mut self, news: &mut News) -> Result<(), StoreError> {
         if !self.election.is_leader() {
-            self.leads = false;
+            (self.leads, self.picture, *news) = (false, None, News::default());
             return Ok(());
         }
         if !self.leads {
@@ -100,14 +103,17 @@ impl Auditor {
             *self = Self { leads: true, ..Self::new(parts, election) };
             tracing::info!(bookie_id = self.parts.bookie_id, "bookie audits");
         }
-        self.audit().await
+        self.audit(news).await
     }
 
-    async fn audit(&mut self) -> Result<(), StoreError> {
+    async fn audit(&mut self, news: &mut News) -> Result<(), StoreError> {
         let mut view = View::read(&self.parts.store).await?;
         let now = Instant::now();
         let current = view.cookies.values().map(|cookie| cookie.incarnation);
-        let known: BTreeSet<_> = current.chain(self.named.iter().copied()).collect();
+        let mut known: BTreeSet<_> = current.collect();
+        if let Some(picture) = &self.picture {
+            known.extend(picture.candidates.named());
+        }
         self.absences.look(&known, |incarnation| view.is_registered(incarnation), now);
         self.parts.metrics.lost.set(view.lost.len() as i64);
         self.welcome_back(&view).await?;
@@ -116,25 +122,62 @@ impl Auditor {
         }
         self.admit(&mut view).await?;
         let missing = self.absences.ripe(self.parts.config.lost_after, now);
-        let busy = !view.lost.is_empty() || !missing.is_empty();
-        let due = self.scanned.is_none_or(|at| at + self.scan_pause(&view, busy) <= now);
-        if due || self.new_limbo(&view).is_some() {
-            self.scan(&view, &missing).await?;
+        let scanned = self.scan_if_due(&view, &missing, news).await?;
+        self.judge_losses(&view, &missing).await?;
+        if let Some(picture) = &mut self.picture {
+            picture.tend(&self.parts, &view).await?;
         }
+        self.drain(view, scanned).await?;
         self.check_copies().await
     }
 
-    /// Pause between two full scans. A drain advances, and is proven, by scans alone. While a bookie drains they take up to a
-    /// tenth of the time, so that it waits little where the ledgers are few.
-    fn scan_pause(&self, view: &View, busy: bool) -> Duration {
-        let config = &self.parts.config;
-        if view.draining().is_some() {
-            (10 * self.scan_took).max(config.audit_interval).min(config.scan_interval)
-        } else if busy || !view.wishes.is_empty() {
-            config.scan_interval
-        } else {
-            config.idle_scan_interval
+    /// Reads all ledgers if their changes do not tell enough. True if it did.
+    async fn scan_if_due(
+        &mut self,
+        view: &View,
+        missing: &[Incarnation],
+        news: &mut News,
+    ) -> Result<bool, StoreError> {
+        let mut condemned = view.condemned();
+        condemned.extend(missing);
+        let wanted = Wanted { condemned, draining: view.draining().map(|draining| draining.1) };
+        let limbo = self.new_limbo(view);
+        let knows = self.picture.as_mut().is_some_and(|known| known.candidates.narrow_to(&wanted));
+        if knows && limbo.is_empty() && !self.is_scan_due(view, news.has_gap()) {
+            return Ok(false);
         }
+        let earlier = self.picture.as_ref().map(|picture| picture.dues.scans);
+        let picture = Picture::scan(&self.parts, view, wanted, &limbo, earlier).await?;
+        *news = News::after(picture.scan.revision);
+        self.picture = Some(picture);
+        self.limbo_listed.extend(limbo);
+        Ok(true)
+    }
+
+    /// Whether a scan would prove something, or find what the picture lacks.
+    fn is_scan_due(&self, view: &View, has_gap: bool) -> bool {
+        let Some(Picture { scan, scanned, candidates, dues, .. }) = &self.picture else {
+            return true;
+        };
+        let config = &self.parts.config;
+        let proves_drain = view.draining().is_some_and(|(_, going)| {
+            may_go(view, going) && !candidates.need(going) && !self.is_between_proofs(going)
+        });
+        if scanned.elapsed() < config.scan_interval {
+            return proves_drain && scan.unreadable == 0; // somebody waits for it
+        }
+        proves_drain
+            || view.lost.keys().any(|lost| !view.is_registered(*lost) && !candidates.need(*lost))
+            || has_gap
+            || candidates.wants_more()
+            || (view.confirmed && dues.wants_more(self.parts.clock.now().0))
+            || scanned.elapsed() >= config.idle_scan_interval
+    }
+
+    /// Whether the first scan of a drain's proof is done, and it is too early for the second.
+    fn is_between_proofs(&self, going: Incarnation) -> bool {
+        let apart = self.parts.config.proof_apart;
+        self.unnamed.is_some_and(|(first, at)| first == going && at.elapsed() < apart)
     }
 
     /// Removes the `lost/` key of an incarnation that is back (A1).
@@ -199,42 +242,24 @@ impl Auditor {
     }
 
     /// Registered bookies in limbo whose ledgers this auditor has not listed yet (D8, I5).
-    fn new_limbo(&self, view: &View) -> Option<BTreeMap<Incarnation, LimboBound>> {
-        let limbo: BTreeMap<_, _> = view
-            .registered
+    fn new_limbo(&self, view: &View) -> BTreeMap<Incarnation, LimboBound> {
+        view.registered
             .iter()
             .filter_map(|(incarnation, found)| Some((*incarnation, found.available.limbo?)))
             .filter(|(incarnation, bound)| self.limbo_listed.get(incarnation) != Some(bound))
-            .collect();
-        (!limbo.is_empty()).then_some(limbo)
+            .collect()
     }
 
-    async fn scan(&mut self, view: &View, missing: &[Incarnation]) -> Result<(), StoreError> {
-        let parts = &self.parts;
-        let mut condemned = view.condemned();
-        condemned.extend(missing);
-        let limbo = self.new_limbo(view).unwrap_or_default();
-        let draining = view.draining();
-        let draining_incarnation = draining.map(|draining| draining.1);
-        let wanted = Wanted { condemned, limbo, draining: draining_incarnation, away: view.away() };
-        let begun = Instant::now();
-        let scan = scan::scan(&parts.store, &wanted).await?;
-        parts.metrics.scans.inc();
-        self.scanned = Some(Instant::now());
-        self.scan_took = begun.elapsed();
-        self.named.clone_from(&scan.named);
-        // An incarnation that no ledger names gets no `lost/` key: the next scan would remove it.
-        for lost in missing.iter().filter(|missing| scan.named.contains(missing)) {
-            self.declare_lost(view, *lost).await?;
+    /// Gives a `lost/` key to each missing incarnation that a ledger names, and removes those of which a later scan found none (A1).
+    async fn judge_losses(&self, view: &View, missing: &[Incarnation]) -> Result<(), StoreError> {
+        let Some(picture) = &self.picture else { return Ok(()) };
+        for lost in missing {
+            if picture.candidates.need(*lost) {
+                self.declare_lost(view, *lost).await?;
+            }
         }
-        let parts = &self.parts;
-        let pause = parts.config.listing_pause;
-        let reason = "a holder is lost, revoked, in limbo or leaves, or a slot is vacant";
-        let listed = scan::list(&parts.store, &parts.clock, &scan.to_list, reason, pause).await?;
-        parts.metrics.listed_by_audit.inc_by(listed);
-        self.limbo_listed.extend(wanted.limbo);
         for (lost, revision) in &view.lost {
-            if *revision <= scan.revision && scan.proves_unnamed(*lost) {
+            if *revision <= picture.scan.revision && picture.proves_unnamed(*lost) {
                 tracing::info!(
                     incarnation = lost.0,
                     "no ledger names the lost incarnation any more"
@@ -242,23 +267,6 @@ impl Auditor {
                 self.unlose(*lost, *revision).await?;
             }
         }
-        self.forget(view, &scan).await?;
-        self.drain(view.clone(), &scan).await
-    }
-
-    /// Removes records of ledgers that were deleted long enough ago.
-    async fn forget(&mut self, view: &View, scan: &Scan) -> Result<(), StoreError> {
-        let after = self.parts.config.forget_after;
-        let scans = *self.scans.insert(Scans::with(self.scans, scan.revision, after));
-        if !view.confirmed {
-            return Ok(()); // G3
-        }
-        let (parts, now) = (&self.parts, self.parts.clock.now().0);
-        let is_over = |record: &&Record| forget::is_over(record, &scans, now, after);
-        let records: Vec<Record> = scan.deleted.iter().filter(is_over).copied().collect();
-        let pause = parts.config.listing_pause;
-        let removed = forget::remove(&parts.store, view.cluster, &records, pause).await?;
-        parts.metrics.forgotten.inc_by(removed);
         Ok(())
     }
 
@@ -276,41 +284,37 @@ impl Auditor {
 
     /// Writes how far the drain is. It ends once two scans, a while apart, found no ledger naming the incarnation while it was
     /// out of service (DC1). One scan alone could miss a ledger that was planned before the bookie left service, and is created
-    /// after the scan.
-    async fn drain(&mut self, mut view: View, scan: &Scan) -> Result<(), StoreError> {
+    /// after the scan. `scanned`: there was one since this view was read.
+    async fn drain(&mut self, mut view: View, scanned: bool) -> Result<(), StoreError> {
+        let Some(picture) = &self.picture else { return Ok(()) };
         let Some((wish, incarnation)) = view.draining() else {
             self.unnamed = None;
             self.ensemble = self.parts.config.ensemble_size;
             return Ok(());
         };
         let bookie = wish.bookie.clone();
-        let value = drain::progress(&wish.value, scan.left);
+        let left = picture.candidates.left();
+        let value = drain::progress(&wish.value, left);
         let changed = value != wish.value;
-        self.ensemble = self.parts.config.ensemble_size.max(scan.left.ensemble);
+        self.ensemble = self.parts.config.ensemble_size.max(left.ensemble);
         let Some(at) = view.wishes.iter().position(|wish| wish.bookie == bookie) else {
             return Ok(());
         };
         if changed {
             self.write_wish(&mut view, at, value).await?;
         }
-        let in_service = view.registered.get(&incarnation).is_some_and(|r| !r.available.draining);
-        if in_service || !view.confirmed || !scan.proves_unnamed(incarnation) {
+        if !may_go(&view, incarnation) || !picture.proves_unnamed(incarnation) {
             self.unnamed = None;
             return Ok(());
         }
-        let now = Instant::now();
-        match self.unnamed {
-            Some((first, at)) if first == incarnation => {
-                if at + self.parts.config.proof_apart > now {
-                    return Ok(());
-                }
-            }
-            _ => {
-                self.unnamed = Some((incarnation, now));
-                return Ok(());
-            }
+        if !scanned || self.is_between_proofs(incarnation) {
+            return Ok(());
         }
-        self.finish(&view, at, scan).await
+        if self.unnamed.is_none_or(|(first, _)| first != incarnation) {
+            self.unnamed = Some((incarnation, Instant::now()));
+            return Ok(());
+        }
+        self.finish(&view, at, &picture.scan).await
     }
 
     /// Removes the cookie, with the proof, in one transaction; only then may the volume go (DC1, D7, T17).
@@ -365,7 +369,7 @@ impl Auditor {
         }
         let reason = "the periodic check found a copy short";
         let clock = &self.parts.clock;
-        let listed = scan::list(store, clock, &short, reason, config.listing_pause).await?;
+        let listed = listing::list(store, clock, &short, reason, config.listing_pause).await?;
         self.parts.metrics.listed_by_audit.inc_by(listed);
         self.check.after = page.items.last().map(|last| last.key.clone()).filter(|_| page.more);
         if self.check.after.is_none() {
@@ -373,4 +377,9 @@ impl Auditor {
         }
         Ok(())
     }
+}
+
+/// Whether a scan counts for the proof of this incarnation's drain: it is out of service, and no restore is in doubt (DC1, G3).
+fn may_go(view: &View, going: Incarnation) -> bool {
+    view.confirmed && view.registered.get(&going).is_none_or(|found| found.available.draining)
 }

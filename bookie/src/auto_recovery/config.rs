@@ -9,10 +9,12 @@ pub struct AutoRecoveryConfig {
     pub audit_interval: Duration,
     /// An incarnation is lost when the auditor itself saw it missing for so long (A1).
     pub lost_after: Duration,
-    /// Pause between full scans while an incarnation is lost or missing; the longest one while a bookie drains.
+    /// Pause between two looks at the listings of ledgers that need another holder, and before a full scan that is not urgent.
     pub scan_interval: Duration,
-    /// Pause between full scans otherwise.
+    /// Pause between full scans that nothing asks for: they find what the store's changes did not tell (MD2).
     pub idle_scan_interval: Duration,
+    /// Ledgers that need another holder, and records of deleted ones, that the auditor remembers: so many of each.
+    pub remembered_max: usize,
     /// Pause between two transactions that list up to 32 ledgers each: it avoids a storm of copies (T16).
     pub listing_pause: Duration,
     /// Pause between periodic checks of all copies (A1).
@@ -43,7 +45,8 @@ impl Default for AutoRecoveryConfig {
             audit_interval: Duration::from_secs(10),
             lost_after: Duration::from_secs(600),
             scan_interval: Duration::from_secs(60),
-            idle_scan_interval: Duration::from_secs(600),
+            idle_scan_interval: Duration::from_secs(6 * 3600),
+            remembered_max: 100_000,
             listing_pause: Duration::from_millis(100),
             check_interval: Duration::from_secs(7 * 24 * 3600),
             check_batch: 100,

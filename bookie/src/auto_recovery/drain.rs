@@ -10,7 +10,7 @@ use super::{
     view::{View, Wish},
 };
 
-/// Ledgers that still name a draining bookie, as a full scan found them.
+/// Ledgers that still name a draining bookie, as far as the auditor knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Left {
     pub(crate) ledgers: u64,
@@ -23,6 +23,13 @@ pub(crate) struct Left {
 }
 
 impl Left {
+    pub(crate) fn add(&mut self, more: Self) {
+        self.ledgers += more.ledgers;
+        self.open += more.open;
+        self.bytes += more.bytes;
+        self.ensemble = self.ensemble.max(more.ensemble);
+    }
+
     /// Adds a ledger, if it names the incarnation and is not Deleted.
     pub(crate) fn take(&mut self, metadata: &LedgerMetadata, incarnation: Incarnation) {
         let named: Vec<_> = (0..metadata.fragments.len())
@@ -89,7 +96,7 @@ pub(crate) fn refusal(view: &View, wish: &Wish, ensemble: usize) -> Option<Strin
     }
 }
 
-/// The wish with the progress that a scan found.
+/// The wish with its progress.
 pub(crate) fn progress(wish: &wire::Draining, left: Left) -> wire::Draining {
     let all_open = left.ledgers > 0 && left.open == left.ledgers;
     let blocked = if all_open {

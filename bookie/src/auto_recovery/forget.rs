@@ -7,15 +7,15 @@ use geminga_metadata::{Compare, Op, Revision, SharedStore, StoreError, Txn, TxnO
 use geminga_proto::ids::{Incarnation, LedgerId};
 use tokio::time::Instant;
 
-/// Records that one transaction removes.
-const RECORDS_PER_TXN: usize = 50;
+use super::scan::{self, LEDGERS_AT_ONCE};
+
 /// However long a bookie is away that a record names, the record goes after this many times the usual time.
 const AWAY_TIMES: u64 = 30;
 
 /// The record of a deleted ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Record {
-    pub(crate) ledger: LedgerId,
+struct Record {
+    ledger: LedgerId,
     revision: Revision,
     /// 0: whoever deleted the ledger did not say when.
     at_ms: u64,
@@ -25,10 +25,7 @@ pub(crate) struct Record {
 
 impl Record {
     /// The ledger's record, if it was deleted.
-    pub(crate) fn of(
-        ledger: &Versioned<LedgerMetadata>,
-        away: &BTreeSet<Incarnation>,
-    ) -> Option<Self> {
+    fn of(ledger: &Versioned<LedgerMetadata>, away: &BTreeSet<Incarnation>) -> Option<Self> {
         let LedgerState::Deleted { at_ms, .. } = ledger.value.state else { return None };
         let is_awaited = ledger
             .value
@@ -43,7 +40,7 @@ impl Record {
 
 /// A scan some time ago: what it found deleted was so since then at least.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Scanned {
+struct Scanned {
     revision: Revision,
     at: Instant,
 }
@@ -67,41 +64,107 @@ impl Scans {
     }
 }
 
-/// Whether the record is of no use any more. A wrong clock only makes it go early or late: who meets an absent key waits longer (G1).
-pub(crate) fn is_over(record: &Record, scans: &Scans, now_ms: u64, after: Duration) -> bool {
+/// From when on the record is of no use; none: a later scan tells. A wrong clock only makes it go early or late: who meets an absent key
+/// waits longer (G1).
+fn due_ms(record: &Record, scans: &Scans, after: Duration) -> Option<u64> {
     let after = match record.is_awaited {
         true => after.saturating_mul(AWAY_TIMES as u32),
         false => after,
     };
     match record.at_ms {
-        0 => record.revision <= scans.older.revision && scans.older.at.elapsed() >= after,
-        at_ms => now_ms.saturating_sub(at_ms) >= after.as_millis() as u64,
+        0 => (record.revision <= scans.older.revision && scans.older.at.elapsed() >= after)
+            .then_some(0),
+        at_ms => Some(at_ms.saturating_add(after.as_millis() as u64)),
     }
 }
 
-/// Removes these records, each as it was read, while nobody changes the cluster's own (G3). Returns how many went; the others are seen by
-/// the next scan.
-pub(crate) async fn remove(
-    store: &SharedStore,
-    cluster: Revision,
-    records: &[Record],
-    pause: Duration,
-) -> Result<u64, StoreError> {
-    let mut removed = 0;
-    for some in records.chunks(RECORDS_PER_TXN) {
+fn is_over(record: &Record, scans: &Scans, now_ms: u64, after: Duration) -> bool {
+    due_ms(record, scans, after).is_some_and(|due_ms| due_ms <= now_ms)
+}
+
+/// The records that are to go next, by their time. Each is read again before it goes (MD2).
+#[derive(Debug)]
+pub(crate) struct Dues {
+    pub(crate) scans: Scans,
+    /// Incarnations that are not here and may come back.
+    pub(crate) away: BTreeSet<Incarnation>,
+    after: Duration,
+    kept: BTreeSet<(u64, LedgerId)>,
+    kept_max: usize,
+    /// When the first one is due for which there was no room.
+    beyond_ms: u64,
+}
+
+impl Dues {
+    pub(crate) fn new(
+        scans: Scans,
+        away: BTreeSet<Incarnation>,
+        after: Duration,
+        kept_max: usize,
+    ) -> Self {
+        Self { scans, away, after, kept: BTreeSet::new(), kept_max, beyond_ms: u64::MAX }
+    }
+
+    /// Takes note of the ledger, if it was deleted.
+    pub(crate) fn note(&mut self, ledger: &Versioned<LedgerMetadata>) {
+        if let Some(record) = Record::of(ledger, &self.away) {
+            self.keep(&record);
+        }
+    }
+
+    fn keep(&mut self, record: &Record) {
+        self.kept.extend(due_ms(record, &self.scans, self.after).map(|due| (due, record.ledger)));
+        if self.kept.len() > self.kept_max
+            && let Some((due_ms, _)) = self.kept.pop_last()
+        {
+            self.beyond_ms = self.beyond_ms.min(due_ms);
+        }
+    }
+
+    /// Whether a record is due that only a scan finds.
+    pub(crate) fn wants_more(&self, now_ms: u64) -> bool {
+        self.beyond_ms <= now_ms
+    }
+
+    /// Removes some records that are due, each as it was read, while nobody changes the cluster's own (G3). Returns how many went; none if
+    /// nothing more can be done now.
+    pub(crate) async fn remove_some(
+        &mut self,
+        store: &SharedStore,
+        cluster: Revision,
+        now_ms: u64,
+    ) -> Result<Option<u64>, StoreError> {
+        let due = self.kept.range(..=(now_ms, LedgerId(u64::MAX))).take(LEDGERS_AT_ONCE);
+        let mut ledgers: Vec<LedgerId> = due.map(|(_, ledger)| *ledger).collect();
+        let taken = ledgers.len();
+        if taken == 0 {
+            return Ok(None);
+        }
+        // One may be due twice, and a transaction changes a key once.
+        ledgers.sort_unstable();
+        ledgers.dedup();
+        let found = scan::some(store, &ledgers).await?;
+        let (over, later): (Vec<Record>, Vec<Record>) = found
+            .iter()
+            .flatten()
+            .filter_map(|ledger| Record::of(ledger, &self.away))
+            .partition(|record| is_over(record, &self.scans, now_ms, self.after));
         let mut txn = Txn::new().when(Compare::ModRevision(keys::cluster(), cluster));
-        for record in some {
+        for record in &over {
             let key = keys::ledger(record.ledger);
             txn =
                 txn.when(Compare::ModRevision(key.clone(), record.revision)).then(Op::Delete(key));
         }
         // A late removal does no harm: no ledger comes back under its id (MD3).
-        if let TxnOutcome::Done(_) = store.txn(txn).await? {
-            removed += some.len() as u64;
+        if !over.is_empty() && !matches!(store.txn(txn).await?, TxnOutcome::Done(_)) {
+            return Ok(None);
         }
-        tokio::time::sleep(pause).await;
+        for _ in 0..taken {
+            self.kept.pop_first();
+        }
+        later.iter().for_each(|record| self.keep(record));
+        Ok(Some(over.len() as u64))
     }
-    Ok(removed)
 }
 
 #[cfg(test)]

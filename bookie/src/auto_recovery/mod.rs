@@ -3,7 +3,9 @@
 //! ```text
 //! auditor (one, elected)      view.rs    who is registered, lost, revoked, draining
 //!                             absences.rs, drain.rs   what follows from it (pure)
-//!                             scan.rs    all ledgers at one revision -> underreplicated/, lost/, proof
+//!                             scan.rs    all ledgers at one revision, seldom: for a beginning, and for proofs
+//!                             news.rs    their changes since then; picture.rs has both
+//!                             candidates.rs (pure), listing.rs   who needs another holder -> underreplicated/
 //!                             forget.rs  records of deleted ledgers go
 //! replicator (every bookie)   plan.rs    which slots lack what (pure)
 //!                             repair.rs  survey, copy, swap one slot, survey again, unlist
@@ -14,17 +16,23 @@
 
 mod absences;
 mod auditor;
+mod candidates;
 mod config;
 mod copy;
 mod drain;
 mod forget;
+mod listing;
+mod news;
+mod picture;
 mod plan;
 mod repair;
 mod replicator;
 mod scan;
 mod view;
 
-use geminga_ledger::{LedgerClient, bookie_rpc::SharedBookies, ensemble::LimboBound};
+use geminga_ledger::{
+    LedgerClient, LedgerMetadata, Versioned, bookie_rpc::SharedBookies, ensemble::LimboBound,
+};
 use geminga_metadata::{Election, LeaseKeeper, Revision, SharedStore, StoreError};
 use geminga_proto::{
     ids::{Incarnation, LedgerId},
@@ -81,16 +89,31 @@ impl AutoRecoveryParts {
 
 /// Whether every ledger that names this incarnation and was created below its bound is Closed: then nobody's recovery waits for what a
 /// bookie in limbo cannot tell (D8). It stays so, since the incarnation gets no slot of older ledgers.
+///
+/// `open` keeps some that were not Closed for the next call: while one of them stays so, no others are read.
 pub(crate) async fn is_settled(
     store: &SharedStore,
     incarnation: Incarnation,
     bound: Bound,
+    open: &mut Vec<LedgerId>,
 ) -> Result<bool, StoreError> {
     let bound =
         LimboBound { generation: bound.generation.into(), revision: Revision(bound.revision) };
-    let limbo = [(incarnation, bound)].into_iter().collect();
-    let found = scan::scan(store, &scan::Wanted { limbo, ..scan::Wanted::default() }).await?;
-    Ok(found.unreadable == 0 && found.open_in_limbo == 0)
+    let is_open = |ledger: &Versioned<LedgerMetadata>| {
+        !ledger.value.is_closed() && scan::is_in_limbo(ledger, incarnation, &bound)
+    };
+    if scan::some(store, open).await?.iter().flatten().any(is_open) {
+        return Ok(false);
+    }
+    open.clear();
+    let each = |ledger: &Versioned<LedgerMetadata>| {
+        if is_open(ledger) {
+            open.truncate(scan::LEDGERS_AT_ONCE - 1); // with the newest, which tends to close last
+            open.push(ledger.value.id);
+        }
+    };
+    let scan = scan::all(store, each).await?;
+    Ok(scan.unreadable == 0 && open.is_empty())
 }
 
 /// Lists ledgers for repair (A1).
@@ -101,7 +124,7 @@ pub(crate) async fn list_ledgers(
     reason: &str,
 ) -> Result<u64, StoreError> {
     let pause = AutoRecoveryConfig::default().listing_pause;
-    scan::list(store, clock, ledgers, reason, pause).await
+    listing::list(store, clock, ledgers, reason, pause).await
 }
 
 /// What a wish's `blocked` begins with while its drain has not started; that long the bookie stays in service (DC1).

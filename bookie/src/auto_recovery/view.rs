@@ -42,6 +42,7 @@ pub(crate) struct Wish {
 /// The bookies of the cluster as the store has them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct View {
+    pub(crate) revision: Revision,
     pub(crate) registered: BTreeMap<Incarnation, Registered>,
     /// By bookie id.
     pub(crate) cookies: BTreeMap<String, Known>,
@@ -69,6 +70,7 @@ impl View {
             .and_then(Option::as_ref)
             .and_then(|found| Cluster::decode(&found.value).ok());
         let mut view = Self {
+            revision,
             paused: found.get(1).is_some_and(Option::is_some),
             confirmed: cluster.as_ref().is_some_and(|c| c.generation == c.confirmed),
             bundles: cluster.map_or(1, |cluster| cluster.bundles),

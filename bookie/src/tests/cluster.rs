@@ -24,7 +24,10 @@ use geminga_runtime::{
 };
 use prost::Message;
 
-use super::harness::{World, deadline};
+use super::{
+    counted_store::CountedStore,
+    harness::{World, deadline},
+};
 use crate::{AutoRecoveryConfig, AutoRecoveryMetrics, AutoRecoveryParts, Bookie, StartError};
 
 pub(super) const SEGMENT: SegmentId = SegmentId { topic: TopicId(1), segment: 0 };
@@ -38,6 +41,8 @@ pub(super) struct Node {
 
 pub(super) struct Cluster {
     pub(super) store: MemoryStore,
+    /// The same, as auditors and replicators have it.
+    pub(super) counted: Arc<CountedStore>,
     pub(super) loopback: Loopback,
     pub(super) random: Random,
     pub(super) config: AutoRecoveryConfig,
@@ -53,7 +58,9 @@ impl Cluster {
         let tasks = Tasks::new("client");
         let client = client(&store, &loopback, &random, &tasks);
         let config = AutoRecoveryConfig::default();
-        let mut cluster = Self { store, loopback, random, config, nodes: BTreeMap::new(), client };
+        let counted = Arc::new(CountedStore::new(store.clone()));
+        let mut cluster =
+            Self { store, counted, loopback, random, config, nodes: BTreeMap::new(), client };
         for bookie in 1..=n {
             cluster.add(bookie).await;
         }
@@ -74,7 +81,7 @@ impl Cluster {
         let metrics = AutoRecoveryMetrics::default();
         let random = self.random.fork();
         AutoRecoveryParts {
-            store: Arc::new(self.store.clone()),
+            store: self.counted.clone(),
             client: client(&self.store, &self.loopback, &random, &tasks),
             bookies: Arc::new(self.loopback.clone()),
             clock: Arc::new(ManualClock::new(Timestamp(1_000))),

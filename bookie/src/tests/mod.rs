@@ -1,9 +1,11 @@
 //! The whole bookie on a disk and a store in memory: kills, power cuts, damage, full disks, cookies, garbage; and
 //! several of them that repair each other.
 
+mod audits;
 mod cluster;
 mod cookies;
 mod costs;
+mod counted_store;
 mod crashes;
 mod damage;
 mod damaged_files;

@@ -44,7 +44,10 @@ impl Upkeep {
             forget_after: Duration::from_secs(60) + 5 * audit_interval,
             lost_after: seconds(5, 40),
             scan_interval: seconds(2, 10),
-            idle_scan_interval: seconds(20, 100),
+            // In half of the runs no scan makes up for what the auditor fails to learn from changes.
+            idle_scan_interval: Some(seconds(20, 100))
+                .filter(|pause| pause.as_secs() < 60)
+                .unwrap_or(AutoRecoveryConfig::default().idle_scan_interval),
             listing_pause: Duration::from_millis(100),
             check_interval: if random.chance(0.3) {
                 seconds(60, 100)

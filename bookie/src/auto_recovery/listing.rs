@@ -1,0 +1,55 @@
+//! Lists ledgers for repair: `underreplicated/<ledger>` (A1).
+
+use std::time::Duration;
+
+use geminga_metadata::{Compare, Op, SharedStore, StoreError, Txn, TxnOutcome, keys};
+use geminga_proto::{ids::LedgerId, storage::v1 as wire};
+use geminga_runtime::clock::SharedClock;
+use prost::Message;
+
+use super::scan::LEDGERS_AT_ONCE;
+
+/// Those of these ledgers, at most [`LEDGERS_AT_ONCE`], that are not listed.
+pub(crate) async fn unlisted(
+    store: &SharedStore,
+    ledgers: &[LedgerId],
+) -> Result<Vec<LedgerId>, StoreError> {
+    let keys: Vec<_> = ledgers.iter().copied().map(keys::under_replicated).collect();
+    let (_, found) = store.get_many(&keys).await?;
+    Ok(ledgers.iter().zip(found).filter(|(_, found)| found.is_none()).map(|(id, _)| *id).collect())
+}
+
+/// Lists the ledgers that are not listed yet, at a bounded pace (T16). Returns how many those were. A standing listing is not
+/// touched, because a change would void the proof of a running repair (A2).
+///
+/// # Errors
+/// [`StoreError`]; some may be listed.
+pub(crate) async fn list(
+    store: &SharedStore,
+    clock: &SharedClock,
+    ledgers: &[LedgerId],
+    reason: &str,
+    pause: Duration,
+) -> Result<u64, StoreError> {
+    let mut listed = 0;
+    for some in ledgers.chunks(LEDGERS_AT_ONCE) {
+        let value =
+            wire::UnderReplicated { format: 1, reason: reason.to_owned(), at_ms: clock.now().0 }
+                .encode_to_vec();
+        let mut left = unlisted(store, some).await?;
+        while !left.is_empty() {
+            let mut txn = Txn::new();
+            for key in left.iter().copied().map(keys::under_replicated) {
+                txn = txn.when(Compare::Absent(key.clone())).then(Op::put(key, value.clone()));
+            }
+            let outcome = store.txn(txn).await?;
+            tokio::time::sleep(pause).await;
+            if let TxnOutcome::Done(_) = outcome {
+                listed += left.len() as u64;
+                break;
+            }
+            left = unlisted(store, &left).await?; // somebody else listed one of them
+        }
+    }
+    Ok(listed)
+}

@@ -1,0 +1,130 @@
+//! What the auditor knows of the ledgers: what its last full scan found, with the changes since then.
+
+use std::collections::BTreeMap;
+
+use geminga_ledger::{LedgerMetadata, Versioned, ensemble::LimboBound};
+use geminga_metadata::{
+    Change, StoreError,
+    keys::{self, ParsedKey},
+};
+use geminga_proto::ids::Incarnation;
+use tokio::time::{Instant, sleep};
+
+use super::{
+    AutoRecoveryParts,
+    candidates::{Candidates, Wanted},
+    forget::{Dues, Scans},
+    listing,
+    scan::{self, LEDGERS_AT_ONCE, Scan},
+    view::View,
+};
+
+/// Ledgers of bookies in limbo that one scan lists; the periodic check finds others.
+const IN_LIMBO_MAX: usize = 100_000;
+
+/// See the module's text.
+#[derive(Debug)]
+pub(crate) struct Picture {
+    pub(crate) scan: Scan,
+    pub(crate) scanned: Instant,
+    pub(crate) candidates: Candidates,
+    pub(crate) dues: Dues,
+    /// When listings and records were last seen to.
+    tended: Option<Instant>,
+}
+
+impl Picture {
+    /// Reads all ledgers, and lists those that these bookies in limbo may lack (D8).
+    pub(crate) async fn scan(
+        parts: &AutoRecoveryParts,
+        view: &View,
+        wanted: Wanted,
+        limbo: &BTreeMap<Incarnation, LimboBound>,
+        earlier: Option<Scans>,
+    ) -> Result<Self, StoreError> {
+        let AutoRecoveryParts { store, clock, config, metrics, .. } = parts;
+        let scans = Scans::with(earlier, view.revision, config.forget_after);
+        let mut dues = Dues::new(scans, view.away(), config.forget_after, config.remembered_max);
+        let mut candidates = Candidates::new(wanted, config.remembered_max);
+        let mut in_limbo = Vec::new();
+        let each = |ledger: &Versioned<LedgerMetadata>| {
+            candidates.on_found(&ledger.value);
+            dues.note(ledger);
+            if in_limbo.len() < IN_LIMBO_MAX
+                && limbo.iter().any(|(holder, bound)| scan::is_in_limbo(ledger, *holder, bound))
+            {
+                in_limbo.push(ledger.value.id);
+            }
+        };
+        let scan = scan::all(store, each).await?;
+        metrics.scans.inc();
+        let reason = "a holder is in limbo";
+        let listed = listing::list(store, clock, &in_limbo, reason, config.listing_pause).await?;
+        metrics.listed_by_audit.inc_by(listed);
+        Ok(Self { scan, scanned: Instant::now(), candidates, dues, tended: None })
+    }
+
+    pub(crate) fn note(&mut self, change: &Change) {
+        match change {
+            Change::Put(put) => {
+                // Scans tell of what cannot be read.
+                let Ok(ledger) = LedgerMetadata::from_key_value(put) else { return };
+                self.candidates.on_changed(&ledger.value);
+                self.dues.note(&ledger);
+            }
+            Change::Deleted { key, .. } => {
+                if let Some(ParsedKey::Ledger(ledger)) = keys::parse(key) {
+                    self.candidates.on_gone(ledger);
+                }
+            }
+        }
+    }
+
+    /// Whether the scan proved that no ledger named this incarnation, and nothing says that one did since.
+    pub(crate) fn proves_unnamed(&self, incarnation: Incarnation) -> bool {
+        self.scan.unreadable == 0 && !self.candidates.named().contains(&incarnation)
+    }
+
+    /// Lists candidates and removes old records, if it is time for that.
+    pub(crate) async fn tend(
+        &mut self,
+        parts: &AutoRecoveryParts,
+        view: &View,
+    ) -> Result<(), StoreError> {
+        self.dues.away = view.away();
+        if self.tended.is_some_and(|at| at.elapsed() < parts.config.scan_interval) {
+            return Ok(());
+        }
+        self.list(parts).await?;
+        let now_ms = parts.clock.now().0;
+        while view.confirmed // G3
+            && let Some(removed) = self.dues.remove_some(&parts.store, view.cluster, now_ms).await?
+        {
+            parts.metrics.forgotten.inc_by(removed);
+            sleep(parts.config.listing_pause).await;
+        }
+        self.tended = Some(Instant::now());
+        Ok(())
+    }
+
+    /// Lists each candidate that is not listed, also a second time: a replicator that has not heard of a loss yet finds the ledger whole.
+    /// It is read first, so that no listing rests on the watch (MD2).
+    async fn list(&mut self, parts: &AutoRecoveryParts) -> Result<(), StoreError> {
+        let AutoRecoveryParts { store, clock, config, metrics, .. } = parts;
+        let reason = "a holder is lost, revoked or leaves, or a slot is vacant";
+        for some in self.candidates.ledgers().chunks(LEDGERS_AT_ONCE) {
+            let mut short = listing::unlisted(store, some).await?;
+            let found = scan::some(store, &short).await?;
+            for (ledger, found) in short.iter().zip(found) {
+                match found {
+                    Some(found) => self.candidates.on_changed(&found.value),
+                    None => self.candidates.on_gone(*ledger),
+                }
+            }
+            short.retain(|ledger| self.candidates.has(*ledger));
+            let listed = listing::list(store, clock, &short, reason, config.listing_pause).await?;
+            metrics.listed_by_audit.inc_by(listed);
+        }
+        Ok(())
+    }
+}
