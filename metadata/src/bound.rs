@@ -11,11 +11,18 @@ use std::{
 };
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::{
     Cluster, Compare, Key, KeyValue, LeaseId, MetadataStore, Page, RangeRequest, Revision,
     SharedStore, StoreError, StoreSpace, Txn, TxnOutcome, Watch,
 };
+
+const LOST: &str = "the metadata store is not that of this cluster's generation any more: \
+    if it came back empty run `geminga restore latest`, if as an old copy `geminga restore --in-place`";
+/// How often the log says so.
+const SAY_EVERY: Duration = Duration::from_secs(60);
 
 /// See the module's text.
 pub struct BoundStore {
@@ -23,6 +30,7 @@ pub struct BoundStore {
     generation: Key,
     /// The highest revision seen.
     highest: AtomicI64,
+    said: Mutex<Option<Instant>>,
 }
 
 impl fmt::Debug for BoundStore {
@@ -31,18 +39,26 @@ impl fmt::Debug for BoundStore {
     }
 }
 
-fn lost() -> StoreError {
-    StoreError::Unavailable(
-        "the metadata store is not that of this cluster's generation any more: it was lost or restored"
-            .to_owned(),
-    )
-}
-
 impl BoundStore {
     /// The store of the generation that this record is of.
     #[must_use]
     pub fn new(inner: SharedStore, cluster: &Cluster) -> Self {
-        Self { inner, generation: cluster.generation_key(), highest: AtomicI64::new(0) }
+        Self {
+            inner,
+            generation: cluster.generation_key(),
+            highest: AtomicI64::new(0),
+            said: Mutex::new(None),
+        }
+    }
+
+    /// Logged here: callers wait quietly for a store that is away, and this one does not come back by itself.
+    fn lost(&self) -> StoreError {
+        let mut said = self.said.lock();
+        if said.is_none_or(|at| at.elapsed() >= SAY_EVERY) {
+            *said = Some(Instant::now());
+            tracing::error!("{LOST}");
+        }
+        StoreError::Unavailable(LOST.to_owned())
     }
 
     fn highest(&self) -> i64 {
@@ -52,7 +68,7 @@ impl BoundStore {
     /// Believes an answer at this revision, unless an earlier one was newer: reads are linearizable.
     fn believe(&self, revision: Revision, before: i64) -> Result<(), StoreError> {
         self.highest.fetch_max(revision.0, Ordering::Relaxed);
-        if revision.0 < before { Err(lost()) } else { Ok(()) }
+        if revision.0 < before { Err(self.lost()) } else { Ok(()) }
     }
 
     async fn stands(&self) -> bool {
@@ -97,7 +113,7 @@ impl MetadataStore for BoundStore {
             }
             TxnOutcome::Conflict { revision, mut found } => match found.pop().flatten() {
                 Some(_) => Ok(TxnOutcome::Conflict { revision, found }),
-                None => Err(lost()),
+                None => Err(self.lost()),
             },
         }
     }
@@ -108,7 +124,7 @@ impl MetadataStore for BoundStore {
 
     async fn keep_alive(&self, lease: LeaseId) -> Result<(), StoreError> {
         match self.inner.keep_alive(lease).await {
-            Err(StoreError::LeaseGone(_)) if !self.stands().await => Err(lost()),
+            Err(StoreError::LeaseGone(_)) if !self.stands().await => Err(self.lost()),
             // Who is not to believe the store must not look alive in it.
             Ok(()) => self.get(&self.generation).await.map(drop),
             answer => answer,
@@ -172,7 +188,10 @@ mod tests {
         let (revision, _) = bound.get(&keys::cluster()).await.expect("read");
         let behind = BoundStore { inner: Arc::new(empty), ..bound };
         assert!(behind.highest() == revision.0 && revision.0 > 0);
-        assert!(matches!(behind.get(&keys::cluster()).await, Err(StoreError::Unavailable(_))));
+        let told = behind.get(&keys::cluster()).await;
+        assert!(
+            matches!(told, Err(StoreError::Unavailable(why)) if why.contains("geminga restore"))
+        );
         let request = RangeRequest { prefix: keys::topics(), after: None, limit: 0, at: None };
         assert!(matches!(behind.range(request).await, Err(StoreError::Unavailable(_))));
     }

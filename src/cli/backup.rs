@@ -1,10 +1,19 @@
 //! `geminga backup` and `geminga restore`: the metadata store's backups, and the way back when it was lost. They work on the store itself,
 //! with a broker's settings, since without it no broker answers.
 
-use std::{fs::File, io::Write, path::PathBuf, sync::Arc, time::Duration};
+mod in_place;
+
+use std::{
+    fs::File,
+    io::{self, Read, Write},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
 use clap::Subcommand;
 use geminga_broker::{
+    ColdStorage, ColdStorageConfig,
     backup_files::{BackupFileError, BackupStorage, Packed, unpack},
     restore::{self, Away, Report, RestoreError},
     salvage::{SalvageError, SalvageParts},
@@ -33,6 +42,8 @@ use crate::{
 
 /// Pause between two looks at which bookies are there.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// How long bookies are waited for without which nothing is lost: nobody serves meanwhile.
+const SPARE_AWAITED: Duration = Duration::from_secs(15);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct BackupArgs {
@@ -76,10 +87,13 @@ pub(crate) struct RestoreArgs {
     /// The metadata store was restored by its own tools: make what is there fit to the bookies.
     #[arg(long, conflicts_with = "backup")]
     in_place: bool,
+    /// Restore in place although no bookie says that the metadata store is old: all brokers and bookies start again.
+    #[arg(long, conflicts_with = "backup")]
+    yes: bool,
     /// Only say what the backup has.
     #[arg(long)]
     dry_run: bool,
-    /// How long to wait for all bookies, such as 10m; a bare number is of seconds.
+    /// How long to wait for bookies without which messages could be lost, such as 10m; a bare number is of seconds.
     #[arg(long, default_value = "5m", value_name = "TIME", value_parser = args::seconds)]
     wait: u64,
     /// Go on where acknowledged messages may be lost, since too many bookies are gone for good.
@@ -108,17 +122,37 @@ fn settings(flags: &BrokerFlags) -> Result<Effective, Failure> {
 }
 
 const LS: &str = "geminga backup ls";
+const SHOW: &str = "geminga config show broker";
 
 fn failed(error: &BackupFileError) -> Failure {
-    let code = match error {
-        BackupFileError::Store(_) | BackupFileError::Storage(_) => Code::Unavailable,
-        BackupFileError::Unusable(_) => Code::ProofFailed,
+    let (code, next) = match error {
+        BackupFileError::Store(_) | BackupFileError::Storage(_) => (Code::Unavailable, SHOW),
+        BackupFileError::Url(_) => (Code::Usage, SHOW),
+        BackupFileError::Refused { .. } => (Code::Refused, SHOW),
+        BackupFileError::NotFound { .. } => (Code::NotFound, LS),
+        BackupFileError::Unusable(_) => (Code::ProofFailed, LS),
     };
-    Failure::new(code, error.to_string(), LS)
+    Failure::new(code, error.to_string(), next)
+}
+
+fn file_failed(file: &Path, error: &io::Error) -> Failure {
+    let code = match error.kind() {
+        io::ErrorKind::NotFound => Code::NotFound,
+        io::ErrorKind::PermissionDenied => Code::Refused,
+        _ => Code::Failed,
+    };
+    Failure::new(code, format!("{}: {error}", file.display()), "geminga backup --help")
+}
+
+/// Refuses a URL from which nothing can be read, so that a mistyped one is not taken for a storage that is empty.
+fn must_exist(settings: &Effective, set: Option<(&'static str, &str)>) -> Result<(), Failure> {
+    let Some((key, url)) = set else { return Ok(()) };
+    let found = ColdStorage::existing(url, "", ColdStorageConfig::default());
+    Ok(found.map(drop).map_err(|error| settings.invalid(key, error.to_string()))?)
 }
 
 fn unanswered(error: &StoreError) -> Failure {
-    Failure::new(Code::Unavailable, error.to_string(), "geminga config show broker")
+    Failure::new(Code::Unavailable, error.to_string(), SHOW)
 }
 
 /// Where the backups of this cluster lie; without an id that of the only one there is.
@@ -129,7 +163,7 @@ async fn storage(
 ) -> Result<BackupStorage, Failure> {
     let Some((key, url)) = roles::broker::backup_url(settings) else {
         let why = "no object storage is set: name a file, or give --backup-url";
-        return Err(Failure::new(Code::Usage, why, "geminga config show broker"));
+        return Err(Failure::new(Code::Usage, why, SHOW));
     };
     let cluster = match cluster {
         Some(cluster) => cluster,
@@ -142,7 +176,7 @@ async fn storage(
                 [only] => only.clone(),
                 [] => {
                     let why = format!("there is no cluster's backup at {url}");
-                    return Err(Failure::new(Code::NotFound, why, "geminga config show broker"));
+                    return Err(Failure::new(Code::NotFound, why, SHOW));
                 }
                 several => {
                     let why = format!(
@@ -173,11 +207,14 @@ async fn read(
     store: &SharedStore,
     named: &str,
 ) -> Result<(String, Backup), Failure> {
-    if std::path::Path::new(named).is_file() {
-        let packed = std::fs::read(named)?;
+    let named = named.strip_prefix("file://").unwrap_or(named);
+    let file = Path::new(named);
+    if file.is_file() || named.starts_with(['/', '.']) {
+        let packed = std::fs::read(file).map_err(|error| file_failed(file, &error))?;
         let backup = unpack(&packed).map_err(|error| failed(&error.into()))?;
         return Ok((named.to_owned(), backup));
     }
+    must_exist(settings, roles::broker::backup_url(settings))?;
     let (cluster, name) = match named.split_once('/') {
         Some((cluster, name)) => (Some(cluster.to_owned()), name),
         None => (cluster_id(store).await, named),
@@ -188,7 +225,12 @@ async fn read(
             let all = storage.all().await.map_err(|error| failed(&error))?;
             let newest = all.first().map(|newest| newest.name.clone());
             newest.ok_or_else(|| {
-                Failure::new(Code::NotFound, "there is no backup", "geminga backup now")
+                let url = roles::broker::backup_url(settings).unwrap_or_default().1;
+                Failure::new(
+                    Code::NotFound,
+                    format!("there is no backup of this cluster at {url}"),
+                    SHOW,
+                )
             })?
         }
         name => name.to_owned(),
@@ -240,6 +282,7 @@ pub(crate) async fn backup(args: BackupArgs, global: &Global) -> Result<(), Fail
         }
         BackupCommand::Ls { flags } => {
             let settings = settings(&flags)?;
+            must_exist(&settings, roles::broker::backup_url(&settings))?;
             let store = roles::store(&settings).await?;
             let storage = storage(&settings, &store, cluster_id(&store).await).await?;
             let all = storage.all().await.map_err(|error| failed(&error))?;
@@ -257,15 +300,22 @@ pub(crate) async fn backup(args: BackupArgs, global: &Global) -> Result<(), Fail
 }
 
 /// Writes a backup beside the file first: one that is there stays until the new one is whole.
-async fn write_file(file: &std::path::Path, reader: BackupReader) -> Result<(), Failure> {
+async fn write_file(file: &Path, reader: BackupReader) -> Result<(), Failure> {
+    let mut start = Vec::new();
+    let found = File::open(file).and_then(|there| there.take(4).read_to_end(&mut start));
+    if found.is_ok_and(|bytes| bytes > 0) && start != zstd::zstd_safe::MAGICNUMBER.to_le_bytes() {
+        let why = format!("{} is there, and is no backup: name another file", file.display());
+        return Err(Failure::new(Code::Refused, why, "geminga backup now --help"));
+    }
     let part = file.with_extension("part");
-    let mut out = File::create(&part)?;
+    let unwritten = |error: io::Error| file_failed(file, &error);
+    let mut out = File::create(&part).map_err(unwritten)?;
     let mut packed = Packed::new(reader)?;
     while let Some(next) = packed.next().await.map_err(|error| unanswered(&error))? {
-        out.write_all(&next)?;
+        out.write_all(&next).map_err(unwritten)?;
     }
-    out.sync_all()?;
-    Ok(std::fs::rename(&part, file)?)
+    out.sync_all().map_err(unwritten)?;
+    std::fs::rename(&part, file).map_err(unwritten)
 }
 
 pub(crate) async fn restore(args: RestoreArgs, global: &Global) -> Result<(), Failure> {
@@ -291,17 +341,27 @@ pub(crate) async fn restore(args: RestoreArgs, global: &Global) -> Result<(), Fa
             output::note(&format!("{name} was written at {}", output::time(backup.at_ms)));
             Some(backup)
         }
-        None if args.dry_run => return status(&store, global).await,
+        None if args.dry_run => {
+            if !args.yes {
+                in_place::must_be_needed(&store, Random::from_os()).await?;
+            }
+            return status(&store, global).await;
+        }
         None => None,
     };
+    // Whatever can be refused is so before the cluster stops for it.
+    let quorum = roles::quorum(&settings)?;
+    must_exist(&settings, settings.text("tier.url").map(|url| ("tier.url", url)))?;
     let random = Random::from_os();
+    if backup.is_none() && !args.yes {
+        in_place::must_be_needed(&store, random.fork()).await?;
+    }
     let begun = restore::begin(&store, &random, backup.as_ref()).await;
     let cluster = begun.map_err(|error| not_restored(&error))?;
     output::note(&format!(
         "the cluster becomes generation {}; bookies start again by themselves, and join it",
         cluster.generation
     ));
-    let quorum = roles::quorum(&settings)?;
     let cold = roles::broker::cold_storage(&settings, &cluster.id)?;
     let away = wait_for_bookies(&store, &args, quorum).await?;
     let cluster = restore::state(&store).await.map_err(|error| not_restored(&error))?;
@@ -348,7 +408,8 @@ async fn wait_for_bookies(
 ) -> Result<usize, Failure> {
     let wait = Duration::from_secs(args.wait);
     let needed = quorum.ensemble() - quorum.vacant_max();
-    let (mut deadline, mut told) = (Instant::now() + wait, Vec::new());
+    let began = Instant::now();
+    let (mut deadline, mut told) = (began + wait, Vec::new());
     loop {
         let Away { missing, lost, there } =
             restore::away(store).await.map_err(|error| not_restored(&error))?;
@@ -362,10 +423,13 @@ async fn wait_for_bookies(
                 true => format!("{} more bookies", needed.saturating_sub(there)),
                 false => missing.join(", "),
             };
-            output::note(&format!("waits for {whom}"));
+            output::note(&format!(
+                "waits for {whom}, at most {wait:?} (--wait); nothing is served meanwhile"
+            ));
             told.clone_from(&missing);
         }
-        if Instant::now() < deadline {
+        let are_spare = away < quorum.ack() && there >= needed && !args.accept_loss;
+        if Instant::now() < if are_spare { deadline.min(began + SPARE_AWAITED) } else { deadline } {
             sleep(LOOK_EVERY).await;
             continue;
         }
@@ -413,7 +477,7 @@ async fn status(store: &SharedStore, global: &Global) -> Result<(), Failure> {
 
 fn not_restored(error: &RestoreError) -> Failure {
     let (code, next) = match error {
-        RestoreError::Store(_) => (Code::Unavailable, "geminga config show broker"),
+        RestoreError::Store(_) => (Code::Unavailable, SHOW),
         RestoreError::InUse { .. } => (Code::Refused, "geminga cluster status"),
         RestoreError::Empty => (Code::NotFound, LS),
         RestoreError::Changed | RestoreError::Salvage(SalvageError::Silent(..)) => {

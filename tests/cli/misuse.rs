@@ -119,3 +119,60 @@ fn a_second_process_on_one_data_directory_is_refused() {
     assert!(refusal.contains("another process"), "{refusal}");
     first.ok_with(&["produce", "orders"], "still here\n");
 }
+
+/// A command of backups whose metadata store never answers; its exit code and its error.
+fn without_store(mut command: std::process::Command, args: &[&str]) -> (Option<i32>, String) {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let endpoints = format!("--metadata-endpoints=http://{}", silent.local_addr().expect("bound"));
+    let output = command.args(args).arg(endpoints).output().expect("it runs");
+    (output.status.code(), text(&output.stderr))
+}
+
+#[test]
+fn a_wrong_backup_url_is_a_usage_error_and_makes_no_directory() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let mistyped = directory.path().join("bakcups");
+    for url in [&format!("file://{}", mistyped.display())[..], "file://relative", "backups"] {
+        for command in [["backup", "ls"], ["backup", "verify"], ["restore", "latest"]] {
+            let (code, error) =
+                without_store(geminga(), &[command, ["--backup-url", url]].concat());
+            assert!(code == Some(USAGE) && error.contains(url), "{command:?}: {code:?} {error}");
+        }
+    }
+    assert!(!mistyped.exists());
+}
+
+#[test]
+fn a_backup_that_is_absent_or_forbidden_is_named() {
+    use std::{
+        fs,
+        os::unix::{fs::PermissionsExt, process::CommandExt},
+    };
+    const NOBODY: u32 = 65_534;
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let root = directory.path().display();
+    let file = format!("{root}/c/backups/00-01");
+    fs::create_dir_all(directory.path().join("c/backups")).expect("writable");
+    fs::write(&file, "a backup").expect("writable");
+    fs::set_permissions(&file, fs::Permissions::from_mode(0o000)).expect("ours");
+    fs::set_permissions(&directory, fs::Permissions::from_mode(0o755)).expect("ours");
+    // Root may read everything, and another user may not reach the binary where it was built.
+    let binary = directory.path().join("geminga");
+    let built = env!("CARGO_BIN_EXE_geminga");
+    if fs::hard_link(built, &binary).is_err() {
+        // By a process of its own: a file that a thread of this one has open for writing cannot be run.
+        let copied = std::process::Command::new("cp").arg(built).arg(&binary).status();
+        assert!(copied.expect("cp runs").success());
+    }
+    let url = format!("--backup-url=file://{root}");
+    for (named, expected) in [("c/00-01", REFUSED), (&file[..], REFUSED), ("c/00-02", NOT_FOUND)] {
+        let mut command = std::process::Command::new(&binary);
+        command.env_clear().current_dir(&directory);
+        if rustix::process::geteuid().is_root() {
+            command.uid(NOBODY).gid(NOBODY);
+        }
+        let (code, error) = without_store(command, &["backup", "verify", named, &url]);
+        assert_eq!(code, Some(expected), "{named}: {error}");
+        assert!(error.contains(&format!("{root}/c/backups/00-0")), "{error}");
+    }
+}

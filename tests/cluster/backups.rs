@@ -44,6 +44,9 @@ async fn etcd_loses_everything_under_load_and_nothing_acknowledged_is_lost() {
     sleep(Duration::from_secs(3)).await;
     cluster.etcd.wipe().await;
     load.goes_on("etcd is there and empty").await;
+    for member in cluster.bookies().into_iter().chain(cluster.brokers()) {
+        cluster.process(&member).wrote("geminga restore latest").await;
+    }
     let backup = known["backup"].as_str().expect("a name");
     let named = format!("{}/{backup}", known["cluster"].as_str().expect("an id"));
     let report = on_store(&cluster, &url, &["restore", &named]).await.expect("restored");
@@ -185,4 +188,19 @@ async fn who_starts_on_an_older_copy_of_etcd_waits_for_the_restore_and_nothing_i
         cluster.ready(broker).await;
     }
     assert_eq!(consume(&cluster, "orders", 60).await, (0..60).collect::<Vec<_>>());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sound_cluster_is_restored_in_place_only_when_one_insists() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let url = format!("file://{}", directory.path().display());
+    let cluster = Cluster::start(ClusterSpec::default()).await;
+    let generation = async || {
+        on_store(&cluster, &url, &["restore", "status"]).await.expect("told")["generation"].clone()
+    };
+    let refused = on_store(&cluster, &url, &["restore", "--in-place"]).await.expect_err("sound");
+    assert!(refused.contains("as new as the bookies") && refused.contains("--yes"), "{refused}");
+    assert_eq!(generation().await, 0);
+    on_store(&cluster, &url, &["restore", "--in-place", "--yes"]).await.expect("restored");
+    assert_eq!(generation().await, 1);
 }

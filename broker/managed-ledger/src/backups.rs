@@ -25,18 +25,21 @@ pub enum BackupFileError {
     /// The metadata store did not answer.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// Object storage did not take it, or does not give it.
+    /// The URL leads to no object storage.
+    #[error(transparent)]
+    Url(#[from] ColdStorageError),
+    /// Object storage is certain that it is not there.
+    #[error("{object} does not exist")]
+    NotFound { object: String },
+    /// To try again helps nothing.
+    #[error("{object} is refused, check the URL and this user's permissions: {why}")]
+    Refused { object: String, why: String },
+    /// Object storage did not take it, or does not give it, for now.
     #[error("{0}")]
     Storage(String),
     /// It can be had, and not be used.
     #[error(transparent)]
     Unusable(#[from] BackupError),
-}
-
-impl From<ColdError> for BackupFileError {
-    fn from(error: ColdError) -> Self {
-        Self::Storage(error.to_string())
-    }
 }
 
 /// The bytes of a backup as they are written, a piece at a time.
@@ -106,7 +109,11 @@ pub struct Written {
 
 /// Where a cluster's backups lie. Clones share it.
 #[derive(Clone, Debug)]
-pub struct BackupStorage(ColdStorage);
+pub struct BackupStorage {
+    cold: ColdStorage,
+    /// What errors put in front of an object's name.
+    url: String,
+}
 
 impl BackupStorage {
     /// The backups of a cluster below this URL, as of [`ColdStorage::from_url`].
@@ -114,17 +121,37 @@ impl BackupStorage {
     /// # Errors
     /// [`ColdStorageError`].
     pub fn from_url(url: &str, cluster: &str) -> Result<Self, ColdStorageError> {
-        ColdStorage::from_url(url, cluster, ColdStorageConfig::default()).map(Self)
+        let cold = ColdStorage::from_url(url, cluster, ColdStorageConfig::default())?;
+        Ok(Self { cold, url: format!("{}/{cluster}", url.trim_end_matches('/')) })
     }
 
     /// Clusters that have something below this URL.
     ///
     /// # Errors
-    /// [`ColdStorageError`]; [`BackupFileError::Storage`].
+    /// [`BackupFileError`].
     pub async fn clusters(url: &str) -> Result<Vec<String>, BackupFileError> {
-        let root = ColdStorage::from_url(url, "", ColdStorageConfig::default());
-        let root = root.map_err(|error| BackupFileError::Storage(error.to_string()))?;
-        Ok(root.folders("").await?)
+        let cold = match ColdStorage::existing(url, "", ColdStorageConfig::default()) {
+            Err(ColdStorageError::NoDirectory { .. }) => return Ok(Vec::new()),
+            cold => cold?,
+        };
+        let root = Self { cold, url: url.trim_end_matches('/').to_owned() };
+        root.cold.folders("").await.map_err(|error| root.failed(error))
+    }
+
+    fn failed(&self, error: ColdError) -> BackupFileError {
+        let whole = |object: String| format!("{}/{object}", self.url);
+        match error {
+            ColdError::NotFound { object } => BackupFileError::NotFound { object: whole(object) },
+            ColdError::Refused { object, why } => {
+                BackupFileError::Refused { object: whole(object), why }
+            }
+            ColdError::Conflict { object } => {
+                BackupFileError::Storage(format!("{} exists with another content", whole(object)))
+            }
+            ColdError::Unavailable { object, why } => {
+                BackupFileError::Storage(format!("{} cannot be reached: {why}", whole(object)))
+            }
+        }
     }
 
     /// What a backup of this revision is called.
@@ -142,22 +169,22 @@ impl BackupStorage {
         name: &str,
         reader: BackupReader,
     ) -> Result<Written, BackupFileError> {
-        let mut object = ObjectWrite::new(&self.0, format!("{FOLDER}/{name}"));
+        let mut object = ObjectWrite::new(&self.cold, format!("{FOLDER}/{name}"));
         let mut packed =
             Packed::new(reader).map_err(|error| BackupFileError::Storage(error.to_string()))?;
         let mut bytes = 0;
         while let Some(next) = packed.next().await? {
             bytes += next.len() as u64;
-            object.write(next).await?;
+            object.write(next).await.map_err(|error| self.failed(error))?;
         }
-        object.finish().await?;
+        object.finish().await.map_err(|error| self.failed(error))?;
         Ok(Written { bytes, keys: packed.keys() })
     }
 
     /// Every backup there is, the newest first.
     ///
     /// # Errors
-    /// [`BackupFileError::Storage`].
+    /// [`BackupFileError`].
     pub async fn all(&self) -> Result<Vec<BackupFile>, BackupFileError> {
         let mut all = Vec::new();
         let each = |found: crate::cold::store::Found| {
@@ -171,7 +198,7 @@ impl BackupStorage {
                 all.push(BackupFile { name: found.rest, written_ms: found.modified_ms });
             }
         };
-        self.0.list(FOLDER, each).await?;
+        self.cold.list(FOLDER, each).await.map_err(|error| self.failed(error))?;
         all.sort_by(|a, b| b.name.cmp(&a.name));
         Ok(all)
     }
@@ -182,17 +209,17 @@ impl BackupStorage {
     /// [`BackupFileError`].
     pub async fn read(&self, name: &str) -> Result<Backup, BackupFileError> {
         let object = format!("{FOLDER}/{name}");
-        let size = self.0.size(&object).await?;
-        let packed = self.0.read(&object, 0..size).await?;
+        let size = self.cold.size(&object).await.map_err(|error| self.failed(error))?;
+        let packed = self.cold.read(&object, 0..size).await.map_err(|error| self.failed(error))?;
         Ok(unpack(&packed)?)
     }
 
     /// Removes a backup that is not wanted any more.
     ///
     /// # Errors
-    /// [`BackupFileError::Storage`].
+    /// [`BackupFileError`].
     pub async fn remove(&self, name: &str) -> Result<(), BackupFileError> {
-        Ok(self.0.delete(&format!("{FOLDER}/{name}")).await?)
+        self.cold.delete(&format!("{FOLDER}/{name}")).await.map_err(|error| self.failed(error))
     }
 }
 
@@ -207,7 +234,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_backup_is_read_as_it_was_written_and_names_sort_by_age() {
-        let storage = BackupStorage(ColdStorage::in_memory());
+        let storage = BackupStorage { cold: ColdStorage::in_memory(), url: "memory".to_owned() };
         let store: SharedStore = Arc::new(MemoryStore::new());
         ensure_cluster(&store, &Random::from_seed(1), Timestamp(1), 4).await.expect("made");
         let reader = async || BackupReader::new(store.clone(), 9).await.expect("a cluster");
@@ -222,6 +249,6 @@ mod tests {
         assert_eq!(names, hex);
         assert_eq!(storage.read(names[0]).await.expect("whole").at_ms, 9);
         storage.remove(names[0]).await.expect("removed");
-        assert!(matches!(storage.read(names[0]).await, Err(BackupFileError::Storage(_))));
+        assert!(matches!(storage.read(names[0]).await, Err(BackupFileError::NotFound { .. })));
     }
 }

@@ -15,7 +15,7 @@ pub(crate) mod s3_server;
 mod tests;
 mod write;
 
-use std::{fmt, future::Future, ops::Range, path::PathBuf, sync::Arc, time::Duration};
+use std::{fmt, future::Future, io, ops::Range, path::PathBuf, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -290,6 +290,21 @@ fn again(why: impl Into<String>) -> StoreError {
     StoreError::Generic { store: "cold storage", source: why.into().into() }
 }
 
+/// Refusals to which `object_store` gives no kind: those of a file system, and of a bucket's listing, whose status only the text has.
+fn is_refusal(error: &StoreError) -> bool {
+    let StoreError::Generic { store, source } = error else { return false };
+    if *store != "LocalFileSystem" {
+        let text = source.to_string();
+        return ["401 Unauthorized", "403 Forbidden", "404 Not Found"]
+            .iter()
+            .any(|status| text.contains("list request") && text.contains(status));
+    }
+    let first: &(dyn std::error::Error + 'static) = error;
+    std::iter::successors(Some(first), |cause| (*cause).source())
+        .filter_map(|cause| cause.downcast_ref::<io::Error>())
+        .any(|cause| cause.kind() == io::ErrorKind::PermissionDenied)
+}
+
 /// Why a try failed.
 #[derive(Debug)]
 enum Failed {
@@ -308,6 +323,7 @@ impl Failed {
             | StoreError::NotImplemented { .. }
             | StoreError::InvalidPath { .. }
             | StoreError::UnknownConfigurationKey { .. } => Self::Never(error.to_string()),
+            _ if is_refusal(error) => Self::Never(error.to_string()),
             _ => Self::Later(error.to_string()),
         }
     }

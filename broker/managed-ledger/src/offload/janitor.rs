@@ -48,11 +48,13 @@ pub(crate) async fn sweep(
     let old = |found: &Found| now.has_passed(found.modified_ms, AGE_MIN_MS);
     // A hint only, so that no candidate is wasted on an object that is named; the list read after the listing decides.
     let named = named_uploads(resources, segment).await?;
-    let mut candidates = Vec::new();
+    let (mut candidates, mut has_others) = (Vec::new(), false);
     let mut keep = |found: Found| {
         let leftover = Leftover::parse(&found.rest);
         let object = leftover.map_or(&found.rest[..], |(_, object)| object);
-        if let Some((_, uuid)) = ObjectId::parse(object)
+        let parsed = ObjectId::parse(object);
+        has_others |= parsed.is_none() && old(&found);
+        if let Some((_, uuid)) = parsed
             && old(&found)
             && !named.contains(&uuid)
             && candidates.len() < deletes_max
@@ -64,6 +66,9 @@ pub(crate) async fn sweep(
     cold.list(&prefix, &mut keep).await.map_err(not_now)?;
     cold.staged(&prefix).await.map_err(not_now)?.into_iter().for_each(keep);
     if candidates.is_empty() {
+        if !has_others || !named.is_empty() {
+            return Ok(0); // no copy of cursors can be due
+        }
         return remove_cursor_copies(resources, cold, segment, deletes_max, old).await;
     }
     let named = named_uploads(resources, segment).await?;

@@ -23,16 +23,39 @@ pub enum ColdStorageError {
     /// Region, endpoint or credentials of the environment make no sense.
     #[error("cold storage at {url} cannot be set up: {why}")]
     Setup { url: String, why: String },
+    /// Nobody has ever used this directory.
+    #[error("{url} names a directory that does not exist: check the spelling, or mount it")]
+    NoDirectory { url: String },
 }
 
 impl ColdStorage {
     /// Cold storage at `s3://bucket/prefix`, `gs://bucket/prefix`, `az://container/prefix` or `file:///directory`, below
-    /// `cluster_id`. No request is made here. The environment gives credentials, region and endpoint (`AWS_*`, `GOOGLE_*`,
+    /// `cluster_id`. A directory is made; no request is. The environment gives credentials, region and endpoint (`AWS_*`, `GOOGLE_*`,
     /// `AZURE_*`).
     ///
     /// # Errors
     /// [`ColdStorageError`].
     pub fn from_url(
+        url: &str,
+        cluster_id: &str,
+        config: ColdStorageConfig,
+    ) -> Result<Self, ColdStorageError> {
+        match Self::existing(url, cluster_id, config.clone()) {
+            Err(ColdStorageError::NoDirectory { .. }) => {
+                std::fs::create_dir_all(url.trim_start_matches("file://")).map_err(|error| {
+                    ColdStorageError::Setup { url: url.to_owned(), why: error.to_string() }
+                })?;
+                Self::existing(url, cluster_id, config)
+            }
+            found => found,
+        }
+    }
+
+    /// As [`Self::from_url`], for who only reads: no directory is made.
+    ///
+    /// # Errors
+    /// [`ColdStorageError`].
+    pub fn existing(
         url: &str,
         cluster_id: &str,
         config: ColdStorageConfig,
@@ -50,10 +73,13 @@ impl ColdStorage {
             if !rest.starts_with('/') {
                 return Err(refuse("the directory is not absolute"));
             }
-            std::fs::create_dir_all(rest).map_err(|error| ColdStorageError::Setup {
-                url: url.to_owned(),
-                why: error.to_string(),
-            })?;
+            match std::fs::metadata(rest) {
+                Ok(found) if !found.is_dir() => return Err(refuse("it names a file")),
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                    return Err(ColdStorageError::NoDirectory { url: url.to_owned() });
+                }
+                _ => {} // the store tells what else is wrong
+            }
             // An object survives a power cut before anybody counts on it.
             let store = LocalFileSystem::new_with_prefix(rest).map_err(setup)?.with_fsync(true);
             let directory = Some(rest.into());

@@ -223,3 +223,17 @@ fn only_urls_without_credentials_are_understood() {
     refused("s3://key:secret@bucket/prefix");
     refused("s3://bucket/prefix?secret=x");
 }
+
+#[tokio::test]
+async fn a_listing_with_a_wrong_key_or_bucket_is_refused_and_not_to_be_tried_again() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let tasks = Tasks::new("test");
+    let server = s3_server::start(directory.path(), &tasks).await;
+    let wrong_key = s3_server::at(&server).with_secret_access_key("mistyped");
+    for (builder, bucket) in [(wrong_key, s3_server::BUCKET), (s3_server::at(&server), "clod")] {
+        let store = Arc::new(connect::s3(builder, bucket, &config()).expect("a store"));
+        let listed = ColdStorage::over(store, "", "", config()).folders("").await;
+        assert!(matches!(listed, Err(ColdError::Refused { .. })), "{listed:?}");
+    }
+    tasks.abort();
+}
