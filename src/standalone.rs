@@ -96,6 +96,25 @@ pub(crate) enum StartError {
     Health { address: SocketAddr, source: io::Error },
 }
 
+impl StartError {
+    /// What brings a bookie back that did not start. A new incarnation gives up its copies, so it is advised only where they are lost.
+    fn way_back(&self) -> &'static str {
+        use geminga_bookie::StartError::{Cookie, IncarnationLost, Io};
+        match self {
+            Self::Directory { source, .. } | Self::Bookie { source: Io(source), .. }
+                if source.kind() == io::ErrorKind::StorageFull =>
+            {
+                "give the disk more room, and start again"
+            }
+            Self::Directory { .. }
+            | Self::Bookie { source: Cookie(_) | IncarnationLost | Io(_), .. } => {
+                "geminga standalone --take-new-incarnation, if its disk is gone for good"
+            }
+            _ => "keep its directory, and start again once that is mended",
+        }
+    }
+}
+
 pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
@@ -350,7 +369,7 @@ async fn start_bookies(
         return Err(failures.remove(0));
     }
     for error in failures {
-        let next = "geminga standalone --take-new-incarnation, if its disk is gone for good";
+        let next = error.way_back();
         tracing::error!(%error, next, "the others go on without it, and its copies are missing");
     }
     Ok(bookies)
@@ -460,6 +479,16 @@ fn bookie_count(directory: &Path, asked: Option<u32>) -> Result<u32, StartError>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_bookie_that_only_lacks_room_is_not_told_to_give_up_its_copies() {
+        use geminga_bookie::StartError::{IncarnationLost, Io, NoSpace};
+        let gives_up = |source| {
+            StartError::Bookie { number: 0, source }.way_back().contains("new-incarnation")
+        };
+        assert!(!gives_up(NoSpace) && !gives_up(Io(io::ErrorKind::StorageFull.into())));
+        assert!(gives_up(IncarnationLost));
+    }
 
     #[test]
     fn a_directory_is_one_process_s_at_a_time() {

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     Global, args, check,
     exit::{Code, Failure},
-    output,
+    output::{self, Format},
 };
 use crate::{
     roles,
@@ -142,14 +142,16 @@ pub(crate) async fn bookie(args: BookieArgs, global: &Global) -> Result<(), Fail
     let admin = global.client().await?.admin();
     match command {
         BookieCommand::Ls => {
-            let rows: Vec<Value> = admin.bookies().await?.iter().map(bookie_row).collect();
+            let bookies = admin.bookies().await?;
+            let rows: Vec<Value> =
+                bookies.iter().map(|one| bookie_row(one, global.output)).collect();
             let columns =
                 ["id", "incarnation", "state", "address", "zone", "disk_free_bytes", "drain"];
             output::list(global.output, &columns, &rows)?;
         }
         BookieCommand::Drain { id, cancel } => {
             let bookie = admin.drain_bookie(&id, cancel).await?;
-            output::object(global.output, &bookie_row(&bookie))?;
+            output::object(global.output, &bookie_row(&bookie, global.output))?;
         }
     }
     Ok(())
@@ -291,7 +293,24 @@ fn broker_row(broker: &pb::Broker) -> Value {
     })
 }
 
-fn bookie_row(bookie: &pb::Bookie) -> Value {
+/// How far a drain is, and what comes next, for people.
+fn drain_words(drain: &pb::bookie::Drain) -> String {
+    let pb::bookie::Drain { bytes_total, bytes_left, ledgers_left, blocked, .. } = drain;
+    if drain.proven {
+        return "done: no ledger names it, its volume may go".to_owned();
+    }
+    let (left, total) = (output::size(*bytes_left), output::size(*bytes_total));
+    let progress = match (ledgers_left, bytes_total) {
+        _ if !blocked.is_empty() => blocked.clone(),
+        (0, 0) => "no ledger of it was found so far, and that is being checked".to_owned(),
+        (0, _) => format!("all {total} are copied, and that is being checked"),
+        (1, _) => format!("1 ledger with {left} of {total} is left to copy"),
+        _ => format!("{ledgers_left} ledgers with {left} of {total} are left to copy"),
+    };
+    format!("{progress}; keep its volume")
+}
+
+fn bookie_row(bookie: &pb::Bookie, format: Format) -> Value {
     let state = match bookie {
         pb::Bookie { drain: Some(drain), .. } if drain.proven => "drained",
         pb::Bookie { lost: true, .. } => "lost",
@@ -302,6 +321,9 @@ fn bookie_row(bookie: &pb::Bookie) -> Value {
         _ => "writable",
     };
     let drain = bookie.drain.as_ref().map(|drain| {
+        if format == Format::Table {
+            return drain_words(drain).into();
+        }
         json!({
             "bytes_total": drain.bytes_total,
             "bytes_left": drain.bytes_left,
@@ -355,9 +377,35 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_drain_tells_people_what_is_left_and_whether_the_volume_may_go() {
+        let shown = |ledgers_left, bytes_left, proven, format| {
+            let bytes_total = 4 << 20;
+            let drain = pb::bookie::Drain {
+                ledgers_left,
+                bytes_left,
+                bytes_total,
+                proven,
+                ..Default::default()
+            };
+            bookie_row(&pb::Bookie { drain: Some(drain), ..Default::default() }, format)["drain"]
+                .clone()
+        };
+        assert_eq!(
+            shown(3, 1 << 20, false, Format::Table),
+            "3 ledgers with 1.0MiB of 4.0MiB are left to copy; keep its volume"
+        );
+        assert_eq!(
+            shown(0, 0, false, Format::Table),
+            "all 4.0MiB are copied, and that is being checked; keep its volume"
+        );
+        assert_eq!(shown(0, 0, true, Format::Table), "done: no ledger names it, its volume may go");
+        assert_eq!(shown(3, 1, false, Format::Json)["ledgers_left"], 3);
+    }
+
+    #[test]
     fn the_state_of_a_bookie_is_the_worst_that_is_known() {
         let sound = pb::Bookie { registered: true, writable: true, ..pb::Bookie::default() };
-        let state = |bookie: pb::Bookie| bookie_row(&bookie)["state"].clone();
+        let state = |bookie: pb::Bookie| bookie_row(&bookie, Format::Json)["state"].clone();
         assert_eq!(state(sound.clone()), "writable");
         assert_eq!(state(pb::Bookie { writable: false, ..sound.clone() }), "read-only");
         assert_eq!(state(pb::Bookie { registered: false, ..sound.clone() }), "down");

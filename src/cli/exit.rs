@@ -32,13 +32,15 @@ pub(crate) struct Failure {
     pub(crate) message: String,
     /// The next command to try.
     pub(crate) next: String,
+    /// What failed may have happened all the same.
+    pub(crate) is_uncertain: bool,
     /// Nobody reads the output any more: end without a message.
     quiet: bool,
 }
 
 impl Failure {
     pub(crate) fn new(code: Code, message: impl Into<String>, next: impl Into<String>) -> Self {
-        Self { code, message: message.into(), next: next.into(), quiet: false }
+        Self { code, message: message.into(), next: next.into(), is_uncertain: false, quiet: false }
     }
 
     pub(crate) fn failed(message: impl Into<String>) -> Self {
@@ -93,8 +95,12 @@ impl From<Error> for Failure {
                 Self::new(Code::Refused, error.to_string(), "geminga explain INVALID_HANDLE")
             }
             Error::Indeterminate(_) => {
-                let next = named_in(&error, "geminga explain SEGMENT_FENCED");
-                Self::new(Code::Failed, error.to_string(), next)
+                // The advice for a refusal says that nothing happened, which is not known here.
+                let next = match error.to_string().contains(Reason::NotEnoughBookies.as_str()) {
+                    true => "geminga bookie ls".to_owned(),
+                    false => named_in(&error, "geminga cluster status"),
+                };
+                Self { is_uncertain: true, ..Self::new(Code::Failed, error.to_string(), next) }
             }
             Error::Closed | Error::Damaged(_) => {
                 Self::new(Code::Failed, error.to_string(), "geminga explain READ_DAMAGED")

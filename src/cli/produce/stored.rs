@@ -32,6 +32,8 @@ pub(super) struct Stored {
     /// First and last of each run of messages.
     runs: Vec<(Place, Place)>,
     failed: Option<(Place, Failure)>,
+    /// Some message that failed, the first or a later one, may be stored all the same.
+    is_uncertain: bool,
     /// How many of the stored messages an earlier load had stored.
     before: u64,
 }
@@ -61,6 +63,7 @@ impl Stored {
 
     /// Notes a failure. The first one of the input is reported.
     pub(super) fn fail(&mut self, place: Place, failure: Failure) {
+        self.is_uncertain |= failure.is_uncertain;
         if self.failed.as_ref().is_none_or(|(first, _)| place.message < first.message) {
             self.failed = Some((place, failure));
         }
@@ -79,8 +82,12 @@ impl Stored {
         let (count, line) = (self.messages(), place.line);
         let before = self.runs.first().is_some_and(|(_, last)| last.message + 1 == place.message);
         let told = match self.runs.len() {
+            0 if self.is_uncertain => "no message has a receipt".to_owned(),
             0 => "nothing is stored".to_owned(),
             _ if once => format!("{count} messages are stored; run it again with the whole input"),
+            1 if before && self.is_uncertain => format!(
+                "all {count} messages before it are stored; to go on there may store some twice: tail -n +{line}"
+            ),
             1 if before => {
                 format!("{count} messages are stored, all before it; go on there: tail -n +{line}")
             }
@@ -112,6 +119,28 @@ mod tests {
         failed.iter().for_each(|line| stored.fail(place(*line), Failure::failed("why")));
         assert_eq!(stored.messages(), stored_lines.len() as u64);
         stored.outcome(false).map_or_else(|failure| failure.message, |()| String::new())
+    }
+
+    #[test]
+    fn what_may_have_been_stored_on_a_full_disk_is_not_called_absent() {
+        let why = "no receipt within 30s: NOT_ENOUGH_BOOKIES".to_owned();
+        let mut stored = Stored::default();
+        stored
+            .fail(Place { line: 1, message: 1 }, geminga_client::Error::Indeterminate(why).into());
+        let failure = stored.outcome(false).expect_err("it failed");
+        assert!(failure.message.ends_with("no message has a receipt"), "{failure:?}");
+        assert_eq!(failure.next, "geminga bookie ls");
+    }
+
+    #[test]
+    fn a_line_of_unknown_outcome_behind_one_that_was_not_sent_is_warned_of() {
+        let (mut stored, first) = (Stored::default(), Place { line: 1, message: 1 });
+        stored.add(first);
+        stored.fail(first.next(), Failure::failed("not sent"));
+        stored
+            .fail(first.next().next(), geminga_client::Error::Indeterminate("late".into()).into());
+        let failure = stored.outcome(false).expect_err("it failed");
+        assert!(failure.message.contains("may store some twice"), "{failure:?}");
     }
 
     #[test]
