@@ -2,10 +2,16 @@
 
 use std::{io, ops::RangeInclusive, sync::Arc, time::Duration};
 
+use geminga_ledger::bookie_rpc::AddAnswer;
 use geminga_runtime::disk::{Space, is_refusal};
 use tokio::time::sleep;
 
-use crate::{config::DiskLimits, fencing::Room, state::BookieState};
+use crate::{
+    config::DiskLimits,
+    fencing::Room,
+    journal::queue::Item,
+    state::{BookieState, Core},
+};
 
 /// The thresholds with their hysteresis. Pure.
 ///
@@ -106,7 +112,7 @@ pub(crate) async fn check(shared: &Arc<BookieState>, guard: &mut DiskGuard) -> i
         let ran_full = std::mem::take(&mut core.ran_full);
         let room = guard.measure(space, own_free, ran_full);
         let changed = room != core.room;
-        core.room = room;
+        set_room(&mut core, room);
         core.space = (space.free, space.total);
         core.unseen_bytes = 0;
         core.written_per_second = (guard.written / SPARE_FOR.as_secs_f64()) as u64;
@@ -121,6 +127,35 @@ pub(crate) async fn check(shared: &Arc<BookieState>, guard: &mut DiskGuard) -> i
         tell(shared, room, space);
     }
     Ok(())
+}
+
+/// Plain adds that wait when the threshold is reached are refused like those that come later: the queue may hold more than the last
+/// tenth of a small disk.
+fn set_room(core: &mut Core, room: Room) {
+    let before = std::mem::replace(&mut core.room, room);
+    if before != Room::Writable || room == Room::Writable {
+        return;
+    }
+    let waiting: Vec<Item> = std::iter::from_fn(|| core.queue.pop()).collect();
+    for item in waiting {
+        match item {
+            Item::Add { entry, urgent: false, ticket, answer, .. } => {
+                core.ledgers.withdraw(entry.ledger, entry.id, ticket);
+                let _gone = answer.send(AddAnswer::ReadOnly);
+            }
+            item => core.queue.push(item),
+        }
+    }
+}
+
+/// Bytes that the disk takes before plain adds are refused, as last measured.
+pub(crate) fn headroom(shared: &BookieState, core: &Core) -> u64 {
+    let (free, total) = core.space;
+    let used = used(Space { total, free }, shared.files.free_bytes());
+    match core.room {
+        Room::Writable => ((shared.config.disk.read_only_at - used).max(0.0) * total as f64) as u64,
+        Room::RecoveryOnly | Room::Full => 0,
+    }
 }
 
 /// The log and the registration say which adds are taken now.
@@ -146,7 +181,7 @@ pub(crate) async fn note_written(shared: &Arc<BookieState>, bytes: u64) {
         Room::Writable if used >= limits.read_only_at => Room::RecoveryOnly,
         _ => return,
     };
-    core.room = room;
+    set_room(&mut core, room);
     drop(core);
     tell(shared, room, space);
 }

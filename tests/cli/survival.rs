@@ -257,3 +257,24 @@ fn a_full_disk_refuses_what_is_new_keeps_what_is_stored_and_recovers_with_its_sp
     let consumed = server.ok(&["consume", "small", "-s", "all", "--from", "earliest", "-n", "2"]);
     assert_eq!(consumed, "stays\nback\n");
 }
+
+#[test]
+fn three_bookies_leave_room_on_a_small_disk_and_all_start_again() {
+    let disk = SmallDisk::mount(200);
+    let data = disk.0.path().join("data");
+    let mut server = Standalone::start(&data, 3);
+    let line = format!("{}\n", "x".repeat(1_300_000));
+    let output = server.run_with(&["produce", "large", "--timeout", "12s"], &line.repeat(70));
+    assert!(!output.status.success());
+    server.kill();
+    let space = rustix::fs::statvfs(&data).expect("it is mounted");
+    let (free, all) = (space.f_bavail, space.f_blocks);
+    assert!(free * 100 > all * 3, "settling stops with {free} blocks left of {all}");
+    let server = Standalone::start(&data, 3);
+    let log = server.log();
+    assert!(!log.contains("did not start"), "{log}");
+    let consumed = server.ok(&["consume", "large", "-s", "all", "--from", "earliest", "-n", "1"]);
+    assert!(consumed == line);
+    server.ok(&["topic", "delete", "large"]);
+    server.ok(&["cluster", "wait", "--bookies", "3"]);
+}

@@ -379,14 +379,22 @@ pub(crate) fn write(
     crash: &CrashPoints,
     checkpoint: &Checkpoint,
 ) -> io::Result<u64> {
+    write_bytes(disk, crash, checkpoint.sequence, &checkpoint.encode())
+}
+
+fn write_bytes(
+    disk: &SharedDisk,
+    crash: &CrashPoints,
+    sequence: u64,
+    bytes: &[u8],
+) -> io::Result<u64> {
     remove_if_there(&**disk, PART)?;
-    let bytes = checkpoint.encode();
     if bytes.len() > HEADER_BYTES + BODY_BYTES_MAX {
         let why = format!("a checkpoint of {} bytes could not be read again", bytes.len());
         return Err(io::Error::new(io::ErrorKind::StorageFull, why));
     }
     let file = disk.open(PART, OpenMode::CreateNew)?;
-    let written = file.write_all_at(&bytes, 0).and_then(|()| file.sync());
+    let written = file.write_all_at(bytes, 0).and_then(|()| file.sync());
     if let Err(error) = written {
         if error.kind() == io::ErrorKind::StorageFull {
             remove_if_there(&**disk, PART)?;
@@ -397,7 +405,7 @@ pub(crate) fn write(
         return Err(unread("a checkpoint"));
     }
     crash.pass(CrashPoint::CheckpointSynced)?;
-    disk.rename(PART, &name(checkpoint.sequence))?;
+    disk.rename(PART, &name(sequence))?;
     crash.pass(CrashPoint::CheckpointRenamed)?;
     disk.sync_dir()?;
     crash.pass(CrashPoint::CheckpointDone)?;
@@ -505,6 +513,7 @@ pub(crate) fn remove_if_there(disk: &dyn Disk, name: &str) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use geminga_runtime::{disk::MemoryDisk, random::Random};
     use proptest::prelude::*;
 
     use super::*;
@@ -571,6 +580,18 @@ mod tests {
         let crc = crc32c(&bytes[HEADER_BYTES..]);
         bytes[8..12].copy_from_slice(&crc.to_le_bytes());
         assert_eq!(Checkpoint::decode(&bytes), Err(Newer { what: "a checkpoint", found: 7 }));
+    }
+
+    #[test]
+    fn a_checkpoint_too_large_to_be_read_is_refused_and_the_one_before_stands() {
+        let disk: SharedDisk = std::sync::Arc::new(MemoryDisk::new(1 << 20, Random::from_seed(1)));
+        let crash = CrashPoints::default();
+        write(&disk, &crash, &sample()).expect("room");
+        let huge = vec![0; HEADER_BYTES + BODY_BYTES_MAX + 1]; // never touched, so it takes no memory
+        let error = write_bytes(&disk, &crash, 8, &huge).expect_err("too large");
+        assert!(geminga_runtime::disk::is_refusal(&error), "it ends no bookie");
+        assert!(error.to_string().contains("could not be read again"), "{error}");
+        assert_eq!(read_all(&disk).expect("readable"), [(7, Some(sample()))]);
     }
 
     proptest! {

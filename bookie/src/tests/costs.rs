@@ -2,6 +2,7 @@
 
 use std::{io, sync::Arc, time::Duration};
 
+use futures::future::join_all;
 use geminga_ledger::bookie_rpc::{AddAnswer, Unknown};
 use geminga_runtime::disk::RealDisk;
 use parking_lot::Mutex;
@@ -181,4 +182,27 @@ async fn a_directory_of_the_first_format_that_is_nearly_full_frees_itself_once_i
     assert_eq!(world.metrics.ledgers_dropped.get(), 1);
     let moved = world.metrics.moved_bytes.get();
     assert_eq!(add(&bookie, 3, 0).await, AddAnswer::Ok, "{moved} bytes were moved in a day");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_checkpoint_grows_with_files_plus_ledgers_and_not_with_their_product() {
+    let world = World::quiet(25);
+    let bookie = world.started().await;
+    // Every file has entries of 30 ledgers whose ids lie far apart.
+    let ledgers = || (1..=30).map(|n| 1_000_000 + n * 33);
+    let mut sizes = Vec::new();
+    for id in 0..40 {
+        let adds: Vec<_> = ledgers().map(|ledger| add(&bookie, ledger, id)).collect();
+        assert!(join_all(adds).await.iter().all(|answer| *answer == AddAnswer::Ok));
+        assert!(bookie.checkpoint().await.expect("room"));
+        let core = bookie.shared().core();
+        sizes.push((core.files.len() as u64, core.kept.0.bytes));
+    }
+    let (files, bytes) = (sizes[39].0 - sizes[9].0, sizes[39].1 - sizes[9].1);
+    assert!(files >= 30 && bytes < 40 * files, "{bytes} bytes for {files} more files");
+    bookie.kill();
+    let bookie = world.started().await;
+    for ledger in ledgers() {
+        assert_eq!(held(&bookie, ledger, 0..40).await, 40);
+    }
 }

@@ -1,6 +1,13 @@
 //! A full disk refuses adds with a reason, still fences, and never ends the bookie (D10).
 
-use std::time::Duration;
+use std::{
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures::future::join_all;
@@ -10,9 +17,13 @@ use geminga_ledger::{
 };
 
 use geminga_proto::ids::EntryId;
+use geminga_runtime::disk::{Disk, MemoryDisk};
 
 use super::harness::*;
-use crate::StartError;
+use crate::{
+    StartError,
+    crash_points::{CrashHook, CrashPoint, CrashPoints},
+};
 
 #[tokio::test(start_paused = true)]
 async fn at_the_end_of_the_disk_adds_are_refused_fences_answered_and_restarts_work() {
@@ -219,4 +230,50 @@ async fn a_disk_that_others_fill_as_well_is_read_only_before_it_is_full() {
         }
     };
     assert_eq!(refused, AddAnswer::ReadOnly);
+}
+
+#[tokio::test(start_paused = true)]
+async fn plain_adds_that_wait_when_the_threshold_is_reached_are_not_written() {
+    let mut world = World::new(10);
+    world.config.journal_file_bytes = 1 << 20;
+    let total = 8 << 20;
+    world.disk.set_capacity(total);
+    let bookie = world.started().await;
+    let adds: Vec<_> =
+        (0..5_000).map(|id| bookie.add(add_request(&bookie, 1, id, false))).collect();
+    let urgent = urgent_add(&bookie, 2, 0).await;
+    let stored = join_all(adds).await.iter().take_while(|answer| **answer == AddAnswer::Ok).count();
+    assert!(world.used() < total * 93 / 100, "{} of {total} are used", world.used());
+    assert_eq!(urgent, AddAnswer::Ok);
+    assert_eq!(held(&bookie, 1, 0..stored as u64).await, stored);
+    assert_eq!(read(&bookie, 1, stored as u64).await, EntryAnswer::Absent);
+}
+
+/// The least room that the disk had at any step.
+struct LeastFree(MemoryDisk, AtomicU64);
+
+impl CrashHook for LeastFree {
+    fn reached(&self, _: CrashPoint) -> io::Result<()> {
+        self.1.fetch_min(self.0.space()?.free, Ordering::Relaxed);
+        Ok(())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn sorting_entries_does_not_fill_the_disk() {
+    for (percent, most) in [(60, 90), (91, 92)] {
+        let mut world = World::new(11);
+        let least = Arc::new(LeastFree(world.disk.clone(), u64::MAX.into()));
+        world.crash_points = CrashPoints::new(least.clone());
+        let bookie = world.started().await;
+        world.put_ledger(1, false).await;
+        fill_files(&bookie, 1, 2_000).await;
+        bookie.checkpoint().await.expect("room");
+        let total = world.used() * 100 / percent;
+        world.disk.set_capacity(total);
+        tokio::time::sleep(Duration::from_secs(300)).await;
+        let used = total.saturating_sub(least.1.load(Ordering::Relaxed));
+        assert!(used < total * most / 100, "from {percent} % to {used} of {total}");
+        assert_eq!(world.names("run-").is_empty(), percent > 90);
+    }
 }

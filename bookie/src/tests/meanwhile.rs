@@ -16,6 +16,7 @@ use geminga_runtime::{
     io::Io,
 };
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 
 use super::{harness::*, hooked_disk::HookedDisk};
 use crate::{
@@ -28,7 +29,7 @@ async fn start_with(world: &World, upkeep_io: Io, now_ms: u64) -> Bookie {
     let parts = BookieParts {
         disk: world.seen_disk.clone().unwrap_or_else(|| Arc::new(world.disk.clone())),
         journal_io: Io::inline(),
-        read_io: Io::inline(),
+        read_io: world.read_io.clone(),
         upkeep_io,
         store: Arc::new(world.store.clone()),
         clock: Arc::new(ManualClock::new(Timestamp(now_ms))),
@@ -143,4 +144,39 @@ async fn files_whose_live_bytes_were_not_counted_yet_are_not_taken_for_dead() {
         "nothing is dead in {files} files, {} runs",
         world.names("run-").len()
     );
+}
+
+/// Holds up who writes the next table of extents: it tells that it is there, and waits to be let go.
+#[derive(Default)]
+struct Gate(Mutex<Option<(oneshot::Sender<()>, oneshot::Receiver<()>)>>);
+
+impl CrashHook for Gate {
+    fn reached(&self, point: CrashPoint) -> io::Result<()> {
+        let gate = self.0.lock().take_if(|_| point == CrashPoint::TableWritten);
+        if let Some((there, go)) = gate {
+            let _the_test_may_have_ended = (there.send(()), go.blocking_recv());
+        }
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn reads_and_adds_do_not_wait_for_a_checkpoint_that_merges_tables() {
+    let mut world = World::quiet(21);
+    let gate = Arc::new(Gate::default());
+    world.crash_points = CrashPoints::new(gate.clone());
+    world.read_io = Io::thread("read");
+    let bookie = start_with(&world, Io::thread("upkeep"), 1_000).await;
+    fill(&bookie, 1, 0..5).await;
+    bookie.checkpoint().await.expect("room");
+    fill(&bookie, 1, 5..10).await;
+    let ((there, is_there), (go, may_go)) = (oneshot::channel(), oneshot::channel());
+    *gate.0.lock() = Some((there, may_go));
+    let meanwhile = async {
+        is_there.await.expect("a table is written");
+        fill(&bookie, 1, 10..12).await;
+        assert_eq!(held(&bookie, 1, 0..12).await, 12);
+        drop(go);
+    };
+    assert!(tokio::join!(bookie.checkpoint(), meanwhile).0.expect("room"));
 }

@@ -19,6 +19,8 @@ pub(super) struct File {
     pub(super) live: u64,
     /// A run in which the average ledger has little.
     pub(super) is_short: bool,
+    /// False for a file of the first format: only its move tells what lives in it.
+    pub(super) is_counted: bool,
 }
 
 /// When a file is moved.
@@ -33,6 +35,8 @@ pub(super) struct Limits {
     pub(super) journal_bytes: u64,
     /// Whether files that are mostly dead may move: not if that freed nothing last time, and nothing has died since.
     pub(super) may_free: bool,
+    /// Whether the disk has room for a move that frees nothing.
+    pub(super) may_sort: bool,
     /// Files for which the disk has room while others are joined.
     pub(super) room_files: u64,
 }
@@ -83,7 +87,15 @@ pub(super) fn choose(mut files: Vec<File>, others: u64, limits: &Limits) -> Choi
         files.into_iter().partition(|file| file.kind == Kind::Journal);
     let crowded = journal.len() as u64 * limits.file_bytes > limits.journal_bytes;
     let is_old = |file: &&File| crowded || file.age >= limits.move_after;
-    let old: Vec<File> = journal.iter().filter(is_old).copied().collect();
+    let mut old: Vec<File> = journal.iter().filter(is_old).copied().collect();
+    if !limits.may_sort {
+        old.sort_by_key(|file| (file.live, file.number));
+        let deadest = freeing(u64::MAX, &old, limits);
+        if !deadest.is_empty() {
+            return Choice { files: deadest, aim: Aim::Sort };
+        }
+        old.retain(|file| !file.is_counted);
+    }
     let chosen = fitting(&old, limits);
     let bytes: u64 = old[..chosen].iter().map(|file| file.live).sum();
     // A run is worth its file when it is about full, or when its entries waited twice as long as they have to.
@@ -141,11 +153,19 @@ mod tests {
         file_bytes: 100,
         journal_bytes: 1 << 40,
         may_free: true,
+        may_sort: true,
         room_files: 0,
     };
 
     fn file(number: u64, kind: Kind, minutes: u64, live: u64) -> File {
-        File { number, kind, age: Duration::from_secs(60 * minutes), live, is_short: false }
+        File {
+            number,
+            kind,
+            age: Duration::from_secs(60 * minutes),
+            live,
+            is_short: false,
+            is_counted: true,
+        }
     }
 
     #[test]
@@ -157,6 +177,16 @@ mod tests {
         assert!(choose(vec![journal(1, 61, 9)], 1, &LIMITS).is_empty(), "not worth a file yet");
         assert_eq!(choose(vec![journal(1, 120, 9)], 1, &LIMITS), [1]);
         assert!(choose(vec![file(1, Kind::Run, 999, 90)], 1, &LIMITS).is_empty());
+    }
+
+    #[test]
+    fn without_room_only_what_may_free_a_file_is_sorted() {
+        let limits = Limits { may_sort: false, ..LIMITS };
+        let old = |number, live| file(number, Kind::Journal, 600, live);
+        assert!(choose(vec![old(1, 90), old(2, 65)], 1, &limits).is_empty());
+        assert_eq!(choose(vec![old(1, 90), old(2, 30), old(3, 40)], 1, &limits), [2, 3]);
+        let unknown = File { is_counted: false, ..old(2, 100) };
+        assert_eq!(choose(vec![old(1, 90), unknown], 1, &limits), [2]);
     }
 
     /// `choose_sources` gives a file that is about to go by itself the age 0.

@@ -28,10 +28,18 @@ pub(crate) use self::{
     merging::{small_tables, write_counting},
     moving::Move,
 };
-use crate::{fencing::Room, ledger_storage::checkpoint::BY_FILE, pace::Pace, state::BookieState};
+use crate::{
+    disk_guard, fencing::Room, ledger_storage::checkpoint::BY_FILE, pace::Pace, state::BookieState,
+};
 
 /// Files are joined only while so much of the disk stays free, in tenths: it takes room for as many again.
 const FREE_TENTHS: u64 = 2;
+
+/// A move takes at most this part of the room below the disk's threshold: its entries lie there twice for a while, and journals and other
+/// bookies write meanwhile.
+const HEADROOM_PART: u64 = 16;
+/// Entries are sorted only while there is room for so many files below the threshold.
+const HEADROOM_FILES: u64 = 4;
 
 /// What the task remembers between two turns. It may be lost with the process.
 #[derive(Debug)]
@@ -147,14 +155,27 @@ fn choose_sources(shared: &BookieState, may_free: bool) -> Choice {
         // What index files have of a file is not counted.
         let live = if info.has_rows { info.live } else { config.journal_file_bytes };
         let is_short = !goes && !info.joined && info.live < info.ledgers_live * config.short_bytes;
-        files.push(choose::File { number, kind: info.kind, age, live, is_short });
+        files.push(choose::File {
+            number,
+            kind: info.kind,
+            age,
+            live,
+            is_short,
+            is_counted: info.has_rows,
+        });
     }
-    let short = core.room != Room::Writable;
+    let headroom = disk_guard::headroom(shared, &core);
     let (free, total) = core.space;
     let room = (free + shared.files.free_bytes()).saturating_sub(total / 10 * FREE_TENTHS);
     let limits = choose::Limits {
         move_after: config.move_after,
-        move_bytes: if short { config.journal_file_bytes } else { config.move_bytes },
+        move_bytes: match core.room {
+            Room::Writable => {
+                (headroom / HEADROOM_PART).max(config.journal_file_bytes).min(config.move_bytes)
+            }
+            Room::RecoveryOnly | Room::Full => config.journal_file_bytes,
+        },
+        may_sort: headroom >= HEADROOM_FILES * config.journal_file_bytes,
         file_bytes: config.journal_file_bytes,
         journal_bytes: total / 10,
         room_files: room / config.journal_file_bytes,
