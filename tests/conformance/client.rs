@@ -12,9 +12,9 @@ use geminga_proto::{
     key_hash::key_hash,
     reason::{DOMAIN, Reason},
     v1::{
-        Batch, PayloadFormat, Policies, PublishRequest, Receipt, Record, RecordBatch, RecordIndex,
-        SubscriptionSettings, SubscriptionStart, SubscriptionType,
-        publisher_client::PublisherClient, subscriber_client::SubscriberClient,
+        Batch, ExplainRequest, PayloadFormat, Policies, PublishRequest, Receipt, Record,
+        RecordBatch, RecordIndex, SegmentExplained, SubscriptionSettings, SubscriptionStart,
+        SubscriptionType, publisher_client::PublisherClient, subscriber_client::SubscriberClient,
     },
 };
 use prost::Message;
@@ -120,14 +120,30 @@ impl Client {
         .await
     }
 
-    /// The state of a segment, as its owner describes it.
+    /// The state of a segment, as its owner describes it. An owner that is slow to answer is left out, and asked again.
     pub(crate) async fn state(&self, topic: &str, segment: u32) -> SegmentState {
-        let described = retrying("describe the topic", async || {
-            let request = DescribeTopicRequest { name: topic.to_owned() };
-            self.admin().describe_topic(request).await
+        eventually("the owner describes its segment", async || {
+            let described = retrying("describe the topic", async || {
+                let request = DescribeTopicRequest { name: topic.to_owned() };
+                self.admin().describe_topic(request).await
+            })
+            .await;
+            described.segments.into_iter().find(|of| of.segment == segment && of.loaded)
         })
-        .await;
-        described.segments.into_iter().find(|of| of.segment == segment).expect("it has it")
+        .await
+    }
+
+    /// What holds up a subscription's messages on segment 0. An owner that is slow to answer passes for moving, and is asked again.
+    pub(crate) async fn explain(&self, topic: &str, subscription: &str) -> SegmentExplained {
+        eventually("the owner explains its segment", async || {
+            let (topic, subscription) = (topic.to_owned(), subscription.to_owned());
+            let request = ExplainRequest { topic, subscription, segment: Some(0) };
+            let told =
+                retrying("explain", async || self.subscriber().explain(request.clone()).await)
+                    .await;
+            told.segments.into_iter().find(|segment| !segment.broker.is_empty())
+        })
+        .await
     }
 
     /// Sets policies of a scope; absent ones stay as they are.

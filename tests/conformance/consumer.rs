@@ -19,7 +19,10 @@ use tokio::{sync::mpsc, time::Instant};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use crate::client::{Client, in_time, passing, reason};
+use crate::{
+    client::{Client, in_time, passing, reason},
+    pace::Missed,
+};
 
 /// A message of a delivery.
 #[derive(Clone, Debug)]
@@ -277,19 +280,40 @@ impl Consumer {
 
     /// Waits until everything that the server has sent so far has arrived: it answers frames in order.
     pub(crate) async fn in_step(&mut self) {
+        assert!(self.in_step_or_end().await, "a ping met the stream's end: {:?}", self.ended);
+    }
+
+    /// As [`Self::in_step`]; false if the stream ended first.
+    pub(crate) async fn in_step_or_end(&mut self) -> bool {
         self.token += 1;
         let token = self.token;
         self.send(Frame::Ping(Ping { token })).await;
-        self.until("a ping is answered", |consumer| consumer.pong >= token).await;
+        self.until("a ping is answered", |it| it.pong >= token || it.ended.is_some()).await;
+        self.pong >= token
+    }
+
+    /// A message that comes within a while in which the server could have delivered one.
+    pub(crate) async fn anything(&mut self) -> Option<Got> {
+        for _ in 0..3 {
+            self.in_step().await;
+            if let Some(got) = self.within(Duration::from_millis(60)).await.into_iter().next() {
+                return Some(got);
+            }
+        }
+        None
     }
 
     /// Checks that nothing is delivered for a while, although the server could have done it.
     pub(crate) async fn gets_nothing(&mut self, why: &str) {
-        for _ in 0..3 {
-            self.in_step().await;
-            let got = self.within(Duration::from_millis(60)).await;
-            assert!(got.is_empty(), "{why}: got {:?}", got.first());
-        }
+        let got = self.anything().await;
+        assert!(got.is_none(), "{why}: got {got:?}");
+    }
+
+    /// Whether the server has revoked this delivery.
+    pub(crate) fn has_lost(&self, got: &Got) -> bool {
+        let of_handle = self.revoked.iter().filter(|revoked| revoked.handle == got.handle);
+        let mut ranges = of_handle.flat_map(|revoked| &revoked.ranges);
+        ranges.any(|range| (range.first..=range.last).contains(&got.offset))
     }
 
     /// Waits for the end of the stream.
@@ -309,10 +333,15 @@ impl Consumer {
     }
 
     /// Closes this half of the stream and waits for the server's: a clean end.
-    pub(crate) async fn leave(mut self) {
-        self.frames = None;
-        let end = self.end().await;
+    pub(crate) async fn leave(self) {
+        let end = self.close().await;
         assert!(end.is_ok(), "a clean end: {end:?}");
+    }
+
+    /// Closes this half of the stream; returns how the server ended its own.
+    pub(crate) async fn close(mut self) -> Result<(), Status> {
+        self.frames = None;
+        self.end().await
     }
 
     /// Sends a settle; its answer comes with [`Self::answer`].
@@ -373,9 +402,13 @@ impl Consumer {
         self.settled("reject", Verb::Reject(verb)).await;
     }
 
-    pub(crate) async fn extend(&mut self, got: &Got, lease_ms: u64) {
-        let (ranges, handle) = (range(got.offset), got.handle.clone());
-        self.settled("extend", Verb::Extend(Extend { ranges, handle, lease_ms })).await;
+    /// Settles a message whose lease may run out first. That is the only refusal allowed, and the server must have revoked it.
+    pub(crate) async fn within_lease(&mut self, got: &Got, verb: Verb) -> Result<(), Missed> {
+        let Err(refused) = self.settle(verb).await else { return Ok(()) };
+        assert_eq!(refused.reason, "INVALID_HANDLE", "{refused:?}");
+        self.in_step().await;
+        assert!(self.has_lost(got), "refused, and not revoked: {refused:?}");
+        Err(Missed(format!("the lease of {} ran out before its settle", got.offset)))
     }
 
     /// The reason for which a settle is refused.
@@ -403,6 +436,10 @@ pub(crate) fn accept(got: &Got) -> Verb {
 pub(crate) fn release(got: &Got, delay_ms: Option<u64>, counts: bool) -> Verb {
     let (ranges, handle) = (range(got.offset), got.handle.clone());
     Verb::Release(Release { ranges, handle, delay_ms, counts })
+}
+
+pub(crate) fn extension(got: &Got, lease_ms: u64) -> Verb {
+    Verb::Extend(Extend { ranges: range(got.offset), handle: got.handle.clone(), lease_ms })
 }
 
 /// The claim that a consumer presents for a message when it comes back.

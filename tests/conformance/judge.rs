@@ -55,6 +55,15 @@ impl Judge {
         self.steps.push(Step::Delivered { offset: got.offset, attempt: got.attempt });
     }
 
+    /// Whether a later attempt of this message was seen, or its accept.
+    pub(crate) fn is_past(&self, got: &Got) -> bool {
+        self.steps.iter().any(|step| match *step {
+            Step::Delivered { offset, attempt } => offset == got.offset && attempt > got.attempt,
+            Step::Accepted(offset) => offset == got.offset,
+            Step::Asked(_) | Step::Unanswered(_) => false,
+        })
+    }
+
     pub(crate) fn asked(&mut self, offset: u64) {
         self.steps.push(Step::Asked(offset));
     }

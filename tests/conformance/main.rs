@@ -5,6 +5,9 @@
 //! `ROWS=text` runs only the rows whose promise or name has the text, and leaves the page alone.
 //!
 //! The rows speak the protocol frame by frame, so that they see what any client may see, and say nothing of the SDK.
+//!
+//! Any step may stall for seconds. A row asserts that something is not early, never that it is in time; what must not come lies an
+//! hour ahead; and a row that needs a step within a window goes through `pace`.
 
 #![allow(
     clippy::disallowed_methods,
@@ -19,6 +22,7 @@ mod client;
 mod consumer;
 mod http;
 mod judge;
+mod pace;
 mod page;
 mod producer;
 mod rows;

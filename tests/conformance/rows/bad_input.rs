@@ -15,7 +15,7 @@ use tonic::Status;
 use super::{lease, retry, shared, topic};
 use crate::{
     client::{Client, Outgoing, batch, numbered, refusal},
-    consumer::{at_offset, open, range},
+    consumer::{accept, at_offset, open, range},
     producer,
     world::World,
 };
@@ -445,7 +445,7 @@ pub(crate) async fn idle_consumers(world: Arc<World>) {
     for chunk in numbered(MESSAGES).chunks(20) {
         client.publish(&topic, 0, chunk).await;
     }
-    lazy.take(50).await;
+    lazy.until("it has used its credit", |lazy| lazy.received == 50).await;
     let mut other = client.consume(open(&topic, "other", "o"), 10_000).await;
     assert_eq!(other.take(MESSAGES).await.len(), MESSAGES, "another subscription is not held up");
     // A third consumer gets everything, also what the others held once their leases run out.
@@ -453,9 +453,11 @@ pub(crate) async fn idle_consumers(world: Arc<World>) {
     let mut accepted = std::collections::BTreeSet::new();
     while accepted.len() < MESSAGES {
         let got = works.next().await;
-        works.accept(&got).await;
-        accepted.insert(got.offset);
-        works.grant(1).await;
+        // Its own leases are as short: what it loses comes again.
+        if works.within_lease(&got, accept(&got)).await.is_ok() {
+            accepted.insert(got.offset);
+        }
+        works.has_credit(50).await;
     }
     let cursor = client.describe(&topic, "work").await.cursors[0].clone();
     assert_eq!(cursor.mark_delete_next, MESSAGES as u64);

@@ -2,16 +2,18 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use futures::future::join_all;
 use geminga_proto::{
     admin::v1::{CancelDelayedRequest, ListDelayedRequest},
     v1::OffsetRange,
 };
 use geminga_runtime::clock::{Clock, SystemClock};
 
-use super::{offsets, shared, topic};
+use super::{HOUR_MS, offsets, shared, topic};
 use crate::{
     client::{Client, Outgoing, settings},
-    consumer::open,
+    consumer::{accept, open},
+    pace::{Missed, stretched},
     world::World,
 };
 
@@ -34,34 +36,43 @@ async fn publish(
             ..Outgoing::new(format!("{}", due(number)))
         })
         .collect();
-    let mut dues = BTreeMap::new();
-    for (number, message) in (0..).zip(messages.chunks(1)) {
-        dues.insert(client.publish(topic, 0, message).await, due(number));
-    }
-    dues
+    let published = messages.chunks(1).map(|message| client.publish(topic, 0, message));
+    join_all(published).await.into_iter().zip((0..count).map(due)).collect()
 }
 
 pub(crate) async fn none_early_none_skipped(world: Arc<World>) {
-    let topic = topic("deliver-at");
+    stretched(async |stretch| in_order_of_time(&world, stretch).await).await;
+}
+
+async fn in_order_of_time(world: &World, stretch: u64) -> Result<(), Missed> {
+    let topic = topic(&format!("deliver-at-{stretch}"));
     let client = world.client().await;
     client.topic(&topic, 1).await;
     client.subscription(&topic, "work", shared()).await;
     let mut a = client.consume(open(&topic, "work", "a"), 1_000).await;
-    let mut due = publish(&client, &topic, 40, now_ms() + 5_000, 1_500).await;
+    publish(&client, &topic, 1, now_ms() + HOUR_MS, 1).await;
     let at_once = client.publish(&topic, 0, &[Outgoing::new("now")]).await;
     assert_eq!(a.next().await.offset, at_once, "what is not delayed is not held up");
-    let mut last = 0;
+    let first = now_ms() + 2_000 + 500 * stretch;
+    let mut due = publish(&client, &topic, 40, first, 1_500 * stretch).await;
+    let (mut last, mut order, mut accepts) = (0, Ok(()), Vec::new());
     while !due.is_empty() {
         let got = a.next().await;
         let at = due.remove(&got.offset).expect("each comes once");
         assert!(now_ms() >= at, "{} comes {} ms early", got.offset, at.saturating_sub(now_ms()));
-        // Messages that are due within one turn of the timer may come in any order.
-        assert!(at + 250 >= last, "{} is due at {at}, after one due at {last}", got.offset);
+        // Messages that come due within one turn of the server come in the order of the log, and a stall is one turn.
+        if at + 250 * stretch < last {
+            order = Err(Missed(format!("{} is due at {at}, after one due at {last}", got.offset)));
+        }
         last = last.max(at);
         assert_eq!(got.attempt, 1);
-        a.accept(&got).await;
+        accepts.push(a.ask(accept(&got)).await);
+    }
+    for token in accepts {
+        a.answer(token).await.expect("accepted");
     }
     a.gets_nothing("each comes once").await;
+    order
 }
 
 pub(crate) async fn exclusive_keeps_order(world: Arc<World>) {
@@ -80,13 +91,13 @@ pub(crate) async fn survive_kills(world: Arc<World>) {
     client.topic(&topic, 1).await;
     client.subscription(&topic, "work", shared()).await;
     let mut a = client.consume(open(&topic, "work", "a"), 1_000).await;
-    let mut due = publish(&client, &topic, 30, now_ms() + 4_000, 3_000).await;
     // A message that was released with a delay, beside those with a deliver-at.
     let first = client.publish(&topic, 0, &[Outgoing::new("now")]).await;
     let got = a.next().await;
     assert_eq!(got.offset, first);
+    let mut due = publish(&client, &topic, 30, now_ms() + 4_000, 3_000).await;
+    due.insert(first, now_ms() + 5_000);
     a.release(&got, Some(5_000), true).await;
-    due.insert(first, now_ms() + 5_000 - 1_000);
     world.kill_owner(&topic).await;
     let client = world.client().await;
     let mut b = client.consume(open(&topic, "work", "b"), 1_000).await;

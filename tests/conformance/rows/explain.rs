@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use geminga_proto::v1::{ExplainRequest, HeldBy, SegmentExplained};
+use geminga_proto::v1::{HeldBy, SegmentExplained};
 use geminga_runtime::clock::{Clock, SystemClock};
 
 use super::{key_shared, lease, shared, topic};
@@ -10,24 +10,16 @@ use crate::{
     client::{Client, Mortal, Outgoing, numbered},
     consumer::open,
     harness::eventually,
+    pace::{Missed, stretched},
     world::World,
 };
-
-async fn explain(client: &Client, topic: &str) -> SegmentExplained {
-    let request =
-        ExplainRequest { topic: topic.to_owned(), subscription: "work".into(), segment: Some(0) };
-    let response = client.subscriber().explain(request).await.expect("explained").into_inner();
-    let segment = response.segments.into_iter().next().expect("the segment asked for");
-    assert!(!segment.broker.is_empty(), "it is served");
-    segment
-}
 
 /// Waits until `Explain` shows these causes, each with this number of messages. The counts must always add up to the backlog.
 async fn shows(client: &Client, topic: &str, wanted: &[(HeldBy, u64)]) -> SegmentExplained {
     let mut last = None;
     let found = tokio::time::timeout(std::time::Duration::from_secs(15), async {
         eventually("the picture", async || {
-            let explained = explain(client, topic).await;
+            let explained = client.explain(topic, "work").await;
             let sum: u64 = explained.held.iter().map(|held| held.messages).sum();
             let mut held: Vec<(HeldBy, u64)> =
                 explained.held.iter().map(|held| (held.by(), held.messages)).collect();
@@ -49,7 +41,11 @@ async fn shows(client: &Client, topic: &str, wanted: &[(HeldBy, u64)]) -> Segmen
 }
 
 pub(crate) async fn names_causes(world: Arc<World>) {
-    let topic = topic("explain");
+    stretched(async |stretch| causes_are_named(&world, stretch).await).await;
+}
+
+async fn causes_are_named(world: &Arc<World>, stretch: u64) -> Result<(), Missed> {
+    let topic = topic(&format!("explain-{stretch}"));
     let client = world.client().await;
     client.topic(&topic, 1).await;
     client.subscription(&topic, "work", lease(shared(), 60_000)).await;
@@ -64,7 +60,7 @@ pub(crate) async fn names_causes(world: Arc<World>) {
     let nobody = shows(&client, &topic, &[(HeldBy::NoConsumer, 10)]).await;
     assert_eq!((nobody.mark_delete_next, nobody.next_offset), (0, 10));
 
-    let process = Mortal::start(&world).await;
+    let process = Mortal::start(world).await;
     let mut a = process.client.consume(open(&topic, "work", "a"), 0).await;
     let starved = shows(&client, &topic, &[(HeldBy::NoCredit, 10)]).await;
     assert_eq!(starved.consumers.len(), 1);
@@ -93,14 +89,18 @@ pub(crate) async fn names_causes(world: Arc<World>) {
     shows(&client, &topic, &mixed).await;
     // The consumer's connection broke, and its messages wait for it for a while.
     drop(process);
-    let lost = eventually("its messages wait for it", async || {
-        let explained = explain(&client, &topic).await;
-        let grace = explained.held.iter().find(|held| held.by() == HeldBy::Grace)?.clone();
-        (grace.messages == 6).then_some((grace, explained))
+    let lost = eventually("its loss is noticed", async || {
+        let explained = client.explain(&topic, "work").await;
+        explained.consumers.iter().all(|consumer| !consumer.connected).then_some(explained)
     })
     .await;
-    assert_eq!(lost.0.first_offset, 2);
-    assert_eq!(lost.1.held.iter().map(|held| held.messages).sum::<u64>(), 9, "{lost:?}");
+    assert_eq!(lost.held.iter().map(|held| held.messages).sum::<u64>(), 9, "{lost:?}");
+    if lost.consumers.is_empty() {
+        return Err(Missed("the grace was over before it was explained".into()));
+    }
+    let grace = lost.held.iter().find(|held| held.by() == HeldBy::Grace);
+    assert_eq!(grace.map(|held| (held.messages, held.first_offset)), Some((6, 2)), "{lost:?}");
+    Ok(())
 }
 
 pub(crate) async fn names_the_holder_of_a_key(world: Arc<World>) {
@@ -117,7 +117,7 @@ pub(crate) async fn names_the_holder_of_a_key(world: Arc<World>) {
     let mut b = client.consume(open(&topic, "work", "b"), 100).await;
     b.gets_nothing("its key is with a").await;
     let explained = eventually("the cause is named", async || {
-        let explained = explain(&client, &topic).await;
+        let explained = client.explain(&topic, "work").await;
         let by = |held: &geminga_proto::v1::Held| {
             matches!(held.by(), HeldBy::Key | HeldBy::NoCredit) && held.messages == 2
         };

@@ -1,15 +1,19 @@
 //! Failover subscriptions: one active consumer for each segment; the consumers share the segments.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use geminga_proto::v1::SubscriptionType;
 
 use super::{offsets, topic};
 use crate::{
     client::{Client, numbered, settings},
-    consumer::{Consumer, open},
+    consumer::{Consumer, Got, accept, open},
+    pace::{Missed, stretched},
     world::World,
 };
+
+/// How long a former active consumer keeps what it holds, less what the server's clock cuts off.
+const GRACE: Duration = Duration::from_millis(4_999);
 
 fn failover() -> geminga_proto::v1::SubscriptionSettings {
     settings(SubscriptionType::Failover)
@@ -140,7 +144,11 @@ pub(crate) async fn shares_the_segments_out(world: Arc<World>) {
 }
 
 pub(crate) async fn waits_for_what_is_held(world: Arc<World>) {
-    let topic = topic("failover-held");
+    stretched(async |stretch| takes_over_once_settled(&world, stretch).await).await;
+}
+
+async fn takes_over_once_settled(world: &World, stretch: u64) -> Result<(), Missed> {
+    let topic = topic(&format!("failover-held-{stretch}"));
     let client = world.client().await;
     client.topic(&topic, 1).await;
     client.subscription(&topic, "group", failover()).await;
@@ -149,20 +157,31 @@ pub(crate) async fn waits_for_what_is_held(world: Arc<World>) {
     client.publish(&topic, 0, &numbered(4)).await;
     let mut former = None;
     for name in ["m", "a", "z", "0", "zz"] {
+        let joined = tokio::time::Instant::now();
         let mut joining = client.consume(open(&topic, "group", name), 100).await;
-        let Some((mut active, held)): Option<(Consumer, Vec<crate::consumer::Got>)> = former.take()
-        else {
+        let Some((mut active, held)): Option<(Consumer, Vec<Got>)> = former.take() else {
             let held = joining.take(4).await;
             former = Some((joining, held));
             continue;
         };
-        joining.gets_nothing("the other one holds everything").await;
-        assert!(!is_active(&joining), "not before the former one has settled");
+        let mut kept = joining.anything().await.is_none() && !is_active(&joining);
+        // Answers are read afterwards, so that only one sync has to fit into the grace.
+        let mut accepts = Vec::new();
         for got in &held[..held.len() - 1] {
-            active.accept(got).await;
+            accepts.push(active.ask(accept(got)).await);
         }
         client.publish(&topic, 0, &numbered(3)).await;
-        active.accept(&held[held.len() - 1]).await;
+        accepts.push(active.ask(accept(&held[held.len() - 1])).await);
+        for token in accepts {
+            kept &= active.answer(token).await.is_ok();
+        }
+        if !kept {
+            assert!(
+                joined.elapsed() >= GRACE,
+                "{name} took over before the former one had settled"
+            );
+            return Err(Missed("the former one did not settle within the grace".into()));
+        }
         active.in_step().await;
         joining.in_step().await;
         if is_active(&active) && !is_active(&joining) {
@@ -171,7 +190,7 @@ pub(crate) async fn waits_for_what_is_held(world: Arc<World>) {
             former = Some((active, held));
         } else {
             joining.until("it is active", is_active).await;
-            let mut next = active.within(std::time::Duration::from_millis(50)).await;
+            let mut next = active.within(Duration::from_millis(50)).await;
             assert!(next.is_empty(), "the former one gets nothing new: {next:?}");
             next.extend(joining.take(3).await);
             assert!(next.is_sorted_by_key(|got| got.offset));
@@ -179,4 +198,5 @@ pub(crate) async fn waits_for_what_is_held(world: Arc<World>) {
             former = Some((joining, next));
         }
     }
+    Ok(())
 }

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use super::{key_shared, lease, offsets, topic};
 use crate::{
     client::{Client, Outgoing},
-    consumer::{Got, accept, open, release},
+    consumer::{Consumer, Got, accept, open, release},
     judge::{Judge, Order},
     world::World,
 };
@@ -90,23 +90,19 @@ async fn agent(
                 continue;
             }
             let got = consumer.inbox.pop_front().expect("not empty");
+            consumer.revoked.clear();
+            // Streams are read in any order, so another agent may be ahead. Then this one's loss is on its way to it.
+            let is_past = judge.lock().is_past(&got);
+            if is_past && (!consumer.in_step_or_end().await || consumer.has_lost(&got)) {
+                continue;
+            }
             judge.lock().delivered(&got);
             match whim(&random, calm) {
                 Whim::Leave => break true,
                 Whim::Vanish => break false,
                 Whim::Stall => {
-                    let revoked = |consumer: &crate::consumer::Consumer| {
-                        consumer.ended.is_some()
-                            || consumer.revoked.iter().any(|revoked| {
-                                revoked.handle == got.handle
-                                    && revoked
-                                        .ranges
-                                        .iter()
-                                        .any(|r| (r.first..=r.last).contains(&got.offset))
-                            })
-                    };
-                    consumer.revoked.clear();
-                    consumer.until("a lease runs out", revoked).await;
+                    let lost = |it: &Consumer| it.ended.is_some() || it.has_lost(&got);
+                    consumer.until("a lease runs out", lost).await;
                 }
                 Whim::Release { counts } => {
                     let token = consumer.ask(release(&got, Some(0), counts)).await;
@@ -129,7 +125,9 @@ async fn agent(
             }
         };
         if leaves && consumer.ended.is_none() {
-            let _ = tokio::time::timeout(Duration::from_secs(10), consumer.leave()).await;
+            // The owner may be killed or moved just then.
+            let end = consumer.close().await;
+            assert!(end.is_ok() || !calm, "a clean end: {end:?}");
         }
     }
 }

@@ -8,46 +8,58 @@ use tokio::time::Instant;
 use super::{lease, offsets, shared, topic};
 use crate::{
     client::numbered,
-    consumer::{Got, accept, claim, open},
+    consumer::{Got, accept, claim, extension, open},
+    pace::{Missed, stretched},
     world::World,
 };
 
 pub(crate) async fn expire(world: Arc<World>) {
-    let topic = topic("lease-expires");
+    stretched(async |stretch| expires(&world, stretch).await).await;
+}
+
+async fn expires(world: &World, stretch: u64) -> Result<(), Missed> {
+    let topic = topic(&format!("lease-expires-{stretch}"));
+    let lease_ms = 1_000 * stretch;
     let client = world.client().await;
     client.topic(&topic, 1).await;
-    client.subscription(&topic, "work", lease(shared(), 1_000)).await;
+    client.subscription(&topic, "work", lease(shared(), lease_ms)).await;
     let mut a = client.consume(open(&topic, "work", "a"), 2).await;
     let began = Instant::now();
     client.publish(&topic, 0, &numbered(2)).await;
     let held = a.take(2).await;
-    assert!(held.iter().all(|got| got.lease_ms == 1_000), "{held:?}");
+    assert!(held.iter().all(|got| got.lease_ms == lease_ms), "{held:?}");
     let mut b = client.consume(open(&topic, "work", "b"), 100).await;
     a.until("the messages are revoked", |a| !a.revoked.is_empty()).await;
     let mut again = b.take(2).await;
     again.sort_by_key(|got| got.offset);
     assert_eq!(offsets(&again), [0, 1]);
     assert!(again.iter().all(|got| got.attempt == 2), "{again:?}");
-    assert!(again[0].at - began >= Duration::from_millis(1_000), "not early");
+    assert!(again[0].at - began >= Duration::from_millis(lease_ms), "not early");
     assert_eq!(a.refused(accept(&held[0])).await, "INVALID_HANDLE");
-    b.accept(&again[0]).await;
+    b.within_lease(&again[0], accept(&again[0])).await
 }
 
 pub(crate) async fn extend(world: Arc<World>) {
-    let topic = topic("lease-extended");
+    stretched(async |stretch| is_extended(&world, stretch).await).await;
+}
+
+async fn is_extended(world: &World, stretch: u64) -> Result<(), Missed> {
+    let topic = topic(&format!("lease-extended-{stretch}"));
+    let lease_ms = 1_000 * stretch;
     let client = world.client().await;
     client.topic(&topic, 1).await;
-    client.subscription(&topic, "work", lease(shared(), 1_000)).await;
+    client.subscription(&topic, "work", lease(shared(), lease_ms)).await;
     client.publish(&topic, 0, &numbered(2)).await;
     let mut a = client.consume(open(&topic, "work", "a"), 2).await;
     let held = a.take(2).await;
-    a.extend(&held[1], 120_000).await;
+    a.within_lease(&held[1], extension(&held[1], 120_000)).await?;
     let mut b = client.consume(open(&topic, "work", "b"), 100).await;
     let got = b.next().await;
     assert_eq!((got.offset, got.attempt), (0, 2), "the one that was not extended");
-    let got = b.within(Duration::from_millis(1_300)).await;
+    let got = b.within(Duration::from_millis(lease_ms + 300)).await;
     assert!(got.iter().all(|got| got.offset == 0), "the extended one stays: {got:?}");
     a.accept(&held[1]).await;
+    Ok(())
 }
 
 pub(crate) async fn claims_after_a_kill(world: Arc<World>) {

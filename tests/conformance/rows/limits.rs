@@ -8,7 +8,7 @@ use geminga_proto::{
         GetPoliciesRequest, PoliciesResponse,
     },
     reason::Reason,
-    v1::{BacklogAction, ExplainRequest, HeldBy, OpenConsume, Policies},
+    v1::{BacklogAction, BatchRefused, HeldBy, OpenConsume, Policies},
 };
 use tokio::time::{Instant, timeout};
 
@@ -16,7 +16,8 @@ use super::{offsets, shared, topic};
 use crate::{
     client::{Client, Outgoing, batch, numbered, reason, refusal, retrying, settings},
     consumer::open,
-    harness::eventually,
+    harness::{PATIENCE, eventually},
+    pace::{Missed, stretched},
     producer::{self, Producer},
     world::World,
 };
@@ -50,9 +51,16 @@ pub(crate) async fn ttl_expires(world: Arc<World>) {
         (next == 5).then_some(())
     })
     .await;
-    client.publish(&topic, 0, &numbered(3)).await;
     let mut a = client.consume(open(&topic, "work", "a"), 100).await;
-    assert_eq!(offsets(&a.take(3).await), [5, 6, 7], "those that are young are delivered");
+    let young = eventually("those that are young are delivered", async || {
+        // They may grow old on their way: then others follow.
+        let base = client.publish(&topic, 0, &numbered(3)).await;
+        let come = a.until("they come", |a| a.inbox.iter().any(|got| got.offset == base + 2));
+        timeout(TTL, come).await.ok().map(|()| [base, base + 1, base + 2])
+    })
+    .await;
+    let got = offsets(a.inbox.make_contiguous());
+    assert!(got[0] >= 5 && got.ends_with(&young), "all young ones, and no old one: {got:?}");
 }
 
 /// Creates a topic whose slowest subscription may have a backlog of 100,000 bytes, with this action beyond it.
@@ -112,21 +120,36 @@ pub(crate) async fn quota_rejects(world: Arc<World>) {
 }
 
 pub(crate) async fn quota_holds(world: Arc<World>) {
-    let topic = topic("quota-hold");
+    stretched(async |stretch| waits_for_room(&world, stretch).await).await;
+}
+
+async fn waits_for_room(world: &World, stretch: u64) -> Result<(), Missed> {
+    let topic = topic(&format!("quota-hold-{stretch}"));
     let client = world.client().await;
     with_quota(&client, &topic, BacklogAction::Hold).await;
     let mut producer = client.produce(producer::open(&topic, "p")).await;
     let mut acked = 0;
-    loop {
+    let sent = loop {
+        let sent = Instant::now();
         send(&mut producer).await;
-        let Ok(outcome) = timeout(Duration::from_secs(2), producer.outcome()).await else { break };
-        outcome.expect("the stream goes on").expect("nothing is refused at once");
+        // What fits is never held, however long it takes.
+        let patience = if acked < 10 { PATIENCE } else { Duration::from_secs(2) };
+        let Ok(outcome) = timeout(patience, producer.outcome()).await else { break sent };
+        outcome.expect("the stream goes on").map_err(|refused| held_too_long(sent, &refused))?;
         acked += 1;
         assert!(acked < 100, "ten times the quota was taken");
-    }
+    };
     drain(&client, &topic, acked).await;
-    let receipt = producer.receipt().await;
+    let outcome = producer.outcome().await.expect("the stream goes on");
+    let receipt = outcome.map_err(|refused| held_too_long(sent, &refused))?;
     assert_eq!(receipt.base_offset, acked as u64, "it waited for room, and was stored then");
+    Ok(())
+}
+
+/// A batch is refused only after it has waited ten seconds for room.
+fn held_too_long(sent: Instant, refused: &BatchRefused) -> Missed {
+    assert!(sent.elapsed() >= Duration::from_secs(10), "refused early: {refused:?}");
+    Missed(format!("room came too late: {refused:?}"))
 }
 
 pub(crate) async fn quota_evicts(world: Arc<World>) {
@@ -160,6 +183,9 @@ pub(crate) async fn retention_keeps_and_lets_go(world: Arc<World>) {
     let client = world.client().await;
     client.topic(&topic, 1).await;
     client.subscription(&topic, "work", settings(Default::default())).await;
+    let keep = Policies { retention_ms: Some(3_600_000), ..Policies::default() };
+    client.set_policies(&topic, keep).await;
+    client.in_force(&topic, |policies| policies.retention_ms == Some(3_600_000)).await;
     client.publish(&topic, 0, &numbered(10)).await;
     let mut a = client.consume(open(&topic, "work", "a"), 100).await;
     let got = a.take(10).await;
@@ -170,8 +196,6 @@ pub(crate) async fn retention_keeps_and_lets_go(world: Arc<World>) {
     let client = world.client().await;
     client.publish(&topic, 0, &numbered(5)).await;
     let first = async |client: &Client| client.state(&topic, 0).await.first_offset;
-    let keep = Policies { retention_ms: Some(3_600_000), ..Policies::default() };
-    client.set_policies(&topic, keep).await;
     client.in_force(&topic, |policies| policies.retention_ms == Some(3_600_000)).await;
     let reads = async |client: &Client, wanted: Vec<u64>| {
         let reader =
@@ -272,8 +296,12 @@ pub(crate) async fn publish_rate(world: Arc<World>) {
 }
 
 pub(crate) async fn deliver_rate(world: Arc<World>) {
+    stretched(async |stretch| waits_for_the_rate(&world, stretch).await).await;
+}
+
+async fn waits_for_the_rate(world: &World, stretch: u64) -> Result<(), Missed> {
     const MESSAGES: u64 = 120;
-    let topic = topic("deliver-rate");
+    let topic = topic(&format!("deliver-rate-{stretch}"));
     let client = world.client().await;
     client.topic(&topic, 1).await;
     client.subscription(&topic, "work", shared()).await;
@@ -287,19 +315,20 @@ pub(crate) async fn deliver_rate(world: Arc<World>) {
     let mut a = client.consume(open(&topic, "work", "a"), 10_000).await;
     a.take(1).await;
     let held = eventually("the rate limit is named", async || {
-        let request =
-            ExplainRequest { topic: topic.clone(), subscription: "work".into(), segment: Some(0) };
-        let explained = client.subscriber().explain(request).await.expect("explained");
-        let segment = explained.into_inner().segments.into_iter().next().expect("one");
-        segment.held.into_iter().find(|held| held.by() == HeldBy::RateLimit)
+        let segment = client.explain(&topic, "work").await;
+        let all_given = segment.held.iter().all(|held| held.by() == HeldBy::Lease);
+        let held = segment.held.into_iter().find(|held| held.by() == HeldBy::RateLimit);
+        (all_given || held.is_some()).then_some(held)
     })
     .await;
-    assert!(held.messages > 0 && held.until_ms > 0, "it says until when: {held:?}");
     let mut seen = a.take(MESSAGES as usize - 1).await;
     let took = began.elapsed();
     assert!(took >= Duration::from_secs(4), "{MESSAGES} messages at 20 a second took {took:?}");
     seen.sort_by_key(|got| got.offset);
     assert_eq!(offsets(&seen), (1..MESSAGES).collect::<Vec<_>>(), "every one, once");
+    let held = held.ok_or_else(|| Missed("all were delivered before it was explained".into()))?;
+    assert!(held.messages > 0 && held.until_ms > 0, "it says until when: {held:?}");
+    Ok(())
 }
 
 pub(crate) async fn counts(world: Arc<World>) {
@@ -322,6 +351,7 @@ pub(crate) async fn counts(world: Arc<World>) {
     let topic = "public/counted/one".to_owned();
     client.topic(&topic, 1).await;
     client.topic("public/counted/two", 1).await;
+    client.in_force(&topic, |policies| policies.producers_max == Some(1)).await;
     let third = || CreateTopicRequest { name: "public/counted/three".into(), segments: 1 };
     let refused = eventually("the limit of topics is known", async || {
         match client.admin().create_topic(third()).await {
@@ -334,7 +364,6 @@ pub(crate) async fn counts(world: Arc<World>) {
     let auto = producer::open("public/counted/four", "p");
     let refused = refusal(client.try_produce(auto).await);
     assert!(refused.starts_with("TOO_MANY") || refused == "TOPIC_NOT_FOUND", "{refused}");
-    client.in_force(&topic, |policies| policies.producers_max == Some(1)).await;
 
     let mut first = client.produce(producer::open(&topic, "first")).await;
     let second = refusal(client.try_produce(producer::open(&topic, "second")).await);
@@ -358,7 +387,10 @@ pub(crate) async fn counts(world: Arc<World>) {
     // When producers and consumers leave, others may come.
     drop(first);
     a.leave().await;
-    let mut again = client.produce(producer::open(&topic, "second")).await;
+    let mut again = eventually("the producer's end is noticed", async || {
+        client.try_produce(producer::open(&topic, "second")).await.ok()
+    })
+    .await;
     again.send(&numbered(1)).await;
     again.receipt().await;
     let mut b = client.consume(open(&topic, "work", "b"), 100).await;

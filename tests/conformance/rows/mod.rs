@@ -118,6 +118,9 @@ pub(crate) fn table() -> Vec<Row> {
     }
 }
 
+/// Longer than any row takes.
+pub(crate) const HOUR_MS: u64 = 3_600_000;
+
 /// The row's own topic.
 pub(crate) fn topic(name: &str) -> String {
     format!("public/default/{name}")

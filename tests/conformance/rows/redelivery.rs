@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use geminga_proto::v1::RetryPolicy;
 use tokio::time::Instant;
 
-use super::{lease, offsets, retry, shared, topic};
+use super::{HOUR_MS, lease, offsets, retry, shared, topic};
 use crate::{
     client::{Mortal, numbered},
     consumer::open,
@@ -37,15 +37,17 @@ pub(crate) async fn release_waits_for_its_delay(world: Arc<World>) {
     client.publish(&topic, 0, &numbered(3)).await;
     let mut a = client.consume(open(&topic, "work", "a"), 100).await;
     let got = a.take(3).await;
-    let began = Instant::now();
-    a.release(&got[0], Some(900), true).await;
-    a.release(&got[1], Some(400), false).await;
-    let first = a.next().await;
-    assert_eq!((first.offset, first.attempt), (1, 1), "the one that is due first");
-    assert!(first.at - began >= Duration::from_millis(400), "not early: {:?}", first.at - began);
-    let second = a.next().await;
-    assert_eq!((second.offset, second.attempt), (0, 2));
-    assert!(second.at - began >= Duration::from_millis(900), "not early: {:?}", second.at - began);
+    // The first in the log, and the first to be released, is the last to be due: it holds up neither of the others.
+    a.release(&got[0], Some(HOUR_MS), true).await;
+    for (got, delay_ms, counts, attempt) in [(&got[2], 400, false, 1), (&got[1], 900, true, 2)] {
+        let began = Instant::now();
+        a.release(got, Some(delay_ms), counts).await;
+        let again = a.next().await;
+        assert_eq!((again.offset, again.attempt), (got.offset, attempt), "the one that is due");
+        let waited = again.at - began;
+        assert!(waited >= Duration::from_millis(delay_ms), "not early: {waited:?}");
+    }
+    a.gets_nothing("the other one is not due").await;
 }
 
 pub(crate) async fn backoff_doubles(world: Arc<World>) {
