@@ -9,6 +9,8 @@ use std::{
 
 use geminga_proto::key_hash::key_hash;
 
+use crate::looked::look;
+
 /// The consumer that has `segment` of `segments`; none if there are no names. The shares of consumers differ by one segment at
 /// most. A consumer that comes or goes moves few segments but its own. Names must be distinct; their order does not count.
 ///
@@ -17,25 +19,82 @@ use geminga_proto::key_hash::key_hash;
 #[must_use]
 pub fn active_on<'a>(names: &[&'a str], segment: u32, segments: u32) -> Option<&'a str> {
     let segments = segments.max(segment.saturating_add(1));
-    match names {
-        [] => return None,
-        [one] => return Some(one),
-        _ => {}
+    choose(names.iter().map(|name| (0, *name)), segment, segments)
+}
+
+/// The names among which [`active_on`] chooses, kept so that a choice looks at about as many as there are segments.
+#[derive(Debug)]
+pub(crate) struct Candidates {
+    segment: u32,
+    segments: u32,
+    /// Each name, behind the best rank of its pairs.
+    ranked: BTreeSet<(u32, String)>,
+}
+
+impl Candidates {
+    pub(crate) fn new(segment: u32, segments: u32) -> Self {
+        Self { segment, segments: segments.max(segment.saturating_add(1)), ranked: BTreeSet::new() }
     }
-    let mut text = String::new();
-    let mut pairs = Vec::with_capacity(names.len() * segments as usize);
-    for (at, name) in names.iter().enumerate() {
-        for number in 0..segments {
-            text.clear();
-            write!(text, "{number}/{name}").expect("a string takes it");
-            pairs.push(Reverse((key_hash(text.as_bytes()), *name, number, at)));
+
+    pub(crate) fn set(&mut self, name: String, is_one: bool) {
+        let best = ranks(&name, self.segments).min().unwrap_or(0);
+        if is_one {
+            self.ranked.insert((best, name));
+        } else {
+            self.ranked.remove(&(best, name));
         }
     }
-    // Only the best pairs are looked at, until the segment has its consumer.
-    let mut pairs = BinaryHeap::from(pairs);
+
+    /// They share so many segments from now on. False: these are not more than before, and nothing changes.
+    pub(crate) fn share(&mut self, segments: u32) -> bool {
+        let more = segments > self.segments;
+        if more {
+            self.segments = segments;
+            std::mem::take(&mut self.ranked).into_iter().for_each(|(_, name)| self.set(name, true));
+        }
+        more
+    }
+
+    pub(crate) fn active(&self) -> Option<&str> {
+        let names = self.ranked.iter().map(|(best, name)| (*best, name.as_str()));
+        choose(names, self.segment, self.segments)
+    }
+}
+
+/// The ranks of a name's pairs, by segment.
+fn ranks(name: &str, segments: u32) -> impl Iterator<Item = u32> {
+    look();
+    let mut text = String::new();
+    (0..segments).map(move |number| {
+        text.clear();
+        write!(text, "{number}/{name}").expect("a string takes it");
+        key_hash(text.as_bytes())
+    })
+}
+
+/// Each name comes with a rank that none of its pairs beats, in the order of these. It is looked at only when the choice gets
+/// that far.
+fn choose<'a>(
+    names: impl ExactSizeIterator<Item = (u32, &'a str)>,
+    segment: u32,
+    segments: u32,
+) -> Option<&'a str> {
+    let mut names = names.peekable();
+    if names.len() < 2 {
+        return names.next().map(|(_, name)| name);
+    }
     let (share, mut larger) = (segments as usize / names.len(), segments as usize % names.len());
-    let (mut taken, mut given) = (vec![0; names.len()], BTreeSet::new());
-    while let Some(Reverse((_, name, number, at))) = pairs.pop() {
+    let mut pairs: BinaryHeap<Reverse<(u32, &str, u32, usize)>> = BinaryHeap::new();
+    let (mut taken, mut given) = (Vec::new(), BTreeSet::new());
+    loop {
+        while let Some((_, name)) =
+            names.next_if(|(best, _)| pairs.peek().is_none_or(|Reverse(next)| *best <= next.0))
+        {
+            let of_name = ranks(name, segments).zip(0..);
+            pairs.extend(of_name.map(|(rank, number)| Reverse((rank, name, number, taken.len()))));
+            taken.push(0);
+        }
+        let Reverse((_, name, number, at)) = pairs.pop()?;
         let has = &mut taken[at];
         let room = *has < share || (*has == share && larger > 0);
         if room && given.insert(number) {
@@ -46,7 +105,6 @@ pub fn active_on<'a>(names: &[&'a str], segment: u32, segments: u32) -> Option<&
             *has += 1;
         }
     }
-    None
 }
 
 #[cfg(test)]
@@ -60,6 +118,21 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn candidates_that_come_and_go_choose_as_if_all_were_looked_at(
+            steps in prop::collection::vec((0u8..40, any::<bool>(), 1u32..12), 1..60), segment in 0u32..6
+        ) {
+            let (mut candidates, mut names, mut most) = (Candidates::new(segment, 1), BTreeSet::<String>::new(), 1u32);
+            for (name, comes, segments) in steps {
+                candidates.set(name.to_string(), comes);
+                candidates.share(segments);
+                most = most.max(segments);
+                if comes { names.insert(name.to_string()) } else { names.remove(&name.to_string()) };
+                let names: Vec<&str> = names.iter().map(String::as_str).collect();
+                prop_assert_eq!(candidates.active(), active_on(&names, segment, most));
+            }
+        }
+
         #[test]
         fn every_segment_has_one_and_shares_differ_by_one(names in 1usize..9, segments in 1u32..33) {
             let names: Vec<String> = (0..names).map(|n| format!("consumer-{n}")).collect();

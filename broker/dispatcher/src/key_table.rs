@@ -1,5 +1,7 @@
 //! Which consumer of a key-shared subscription has which key hashes: a table over all hashes, kept as ranges (L5).
 
+use std::collections::BTreeMap;
+
 /// Key hashes `first..=last` go to this consumer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyRange {
@@ -9,7 +11,7 @@ pub struct KeyRange {
 }
 
 /// Hashes move in this many equal slots.
-const SLOTS: usize = 1_024;
+pub(crate) const SLOTS: usize = 1_024;
 const SLOT_BITS: u32 = 22;
 
 /// The consumer that has a hash.
@@ -27,10 +29,14 @@ pub fn rebalanced(table: &[KeyRange], members: &[&str]) -> Vec<KeyRange> {
         return Vec::new();
     }
     let members = &members[..members.len().min(SLOTS)];
-    let index = |name: &str| members.iter().position(|member| *member == name);
-    let mut slots: Vec<Option<usize>> = (0..SLOTS)
-        .map(|slot| hash_owner(table, (slot as u32) << SLOT_BITS).and_then(index))
-        .collect();
+    let index: BTreeMap<&str, usize> = members.iter().copied().zip(0..).collect();
+    let mut slots: Vec<Option<usize>> = vec![None; SLOTS];
+    for range in table {
+        let (first, last) = (range.first.div_ceil(1 << SLOT_BITS), range.last >> SLOT_BITS);
+        if let Some(slots) = slots.get_mut(first as usize..=last as usize) {
+            slots.fill(index.get(range.consumer.as_str()).copied());
+        }
+    }
     let mut has = vec![0usize; members.len()];
     slots.iter().flatten().for_each(|member| has[*member] += 1);
     // The larger shares go to consumers that have most now, so that nothing moves for the sake of one slot.

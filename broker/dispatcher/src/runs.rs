@@ -75,12 +75,11 @@ impl<T: Copy + PartialEq> RunMap<T> {
         if start >= end {
             return (gone, came);
         }
-        // Also the neighbours, which may join.
-        let from = match self.runs.range(..start).next_back() {
-            Some((s, (e, _))) if *e >= start => *s,
-            _ => start,
-        };
-        gone.extend(self.runs.range(from..=end).map(|(s, (e, value))| (*s, *e, *value)));
+        // Also the neighbours that join. The others stay as they are, with all that is made of them.
+        let near = self.runs.range(..=end).rev().map(|(s, (e, old))| (*s, *e, *old));
+        let changes = |(s, e, old): &Run<T>| (*s < end && *e > start) || Some(*old) == value;
+        gone.extend(near.take_while(|run| run.1 >= start).filter(changes));
+        gone.reverse();
         let (mut left, mut right) = (start, end);
         for (s, e, old) in &gone {
             look();

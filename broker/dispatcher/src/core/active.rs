@@ -6,7 +6,7 @@ impl<B: Batch> Core<B> {
     /// Sees to it that the right consumer is active. The former one is given nothing more. The next one is told only when the
     /// former one holds nothing, or the grace has passed.
     pub(super) fn choose_active(&mut self) {
-        if self.terms.kind() != Kind::Failover {
+        if self.terms.kind() != Kind::Failover || self.assignment.awaits_former(self.terms.now()) {
             return;
         }
         let wanted = self.assignment.wanted(&self.members);

@@ -14,38 +14,48 @@ impl<B: Batch> Core<B> {
             return None;
         }
         let any = self.offsets.unacked() < self.terms.limits().unacked_messages_max;
-        let (mut missing, mut found) = (None, None);
-        for consumer in self.keys.able(self.members.served()) {
-            let first = self.keys.heads(consumer, 0, u64::MAX).next()?;
-            if !any && first != self.offsets.mark_delete() {
-                continue;
-            }
-            if let Some(batch) = self.reading.at_hand(first) {
-                found = Some((consumer, first, batch));
-                break;
-            }
-            missing = missing.or(Some(first));
-        }
-        self.reading.set_missing(missing);
-        let (consumer, first, batch) = found?;
+        let (consumer, first, batch) = if any { self.next_turn()? } else { self.owed_turn()? };
         let State::Ready { attempt } = self.offsets.state(first)? else { return None };
         let room = self.room(self.members.get(consumer)?);
         let (until, mut runs, mut messages) = (self.lease_until(consumer), Vec::new(), 0);
+        let mut from = first;
         while messages < room
             && runs.len() < RUNS_MAX
-            && let Some(offset) = self.head_in(consumer, attempt, &batch)
+            && let Some(offset) = self.head_in(consumer, attempt, (from, batch.end()))
         {
             // The next message of its key may be given too, once this one is held.
             self.put(offset, offset + 1, Some(State::Held { by: consumer, attempt, until }));
             runs.push((offset, offset + 1));
-            messages += 1;
+            (messages, from) = (messages + 1, offset + 1);
         }
         Some(self.give(consumer, batch, joined(runs), attempt))
     }
 
-    fn head_in(&self, consumer: u64, attempt: u32, batch: &B) -> Option<u64> {
+    /// The next consumer whose first message is in memory, that message and its batch. If there is none, a batch may be missing.
+    fn next_turn(&mut self) -> Option<(u64, u64, B)> {
+        let turns = self.keys.turns();
+        while let Some((consumer, first)) = turns.next(self.members.served()) {
+            match self.reading.at_hand(first) {
+                Some(batch) => return Some((consumer, first, batch)),
+                None => turns.step_aside(consumer),
+            }
+        }
+        self.reading.set_missing(turns.to_read(self.reading.replayed_from()));
+        None
+    }
+
+    /// As [`Self::next_turn`], when only the first message that is not settled may be given.
+    fn owed_turn(&mut self) -> Option<(u64, u64, B)> {
+        let first = self.offsets.mark_delete();
+        let consumer = self.keys.head_taker(first).filter(|id| self.members.is_free(*id))?;
+        let batch = self.reading.at_hand(first);
+        self.reading.set_missing(batch.is_none().then_some(first));
+        Some((consumer, first, batch?))
+    }
+
+    fn head_in(&self, consumer: u64, attempt: u32, (from, to): (u64, u64)) -> Option<u64> {
         let ready = Some(State::Ready { attempt });
-        let mut heads = self.keys.heads(consumer, batch.base(), batch.end());
+        let mut heads = self.keys.heads(consumer, from, to);
         heads.find(|offset| self.offsets.state(*offset) == ready)
     }
 

@@ -1,6 +1,8 @@
 //! What a consumer brings back from an earlier stream or an earlier owner (L4).
 
-use super::{Batch, Claimed, Core, State};
+use std::collections::BTreeSet;
+
+use super::{Batch, Claimed, Core, State, parts::StateRun};
 
 impl<B: Batch> Core<B> {
     /// Gives a consumer what counts of its claims; `earlier`: the instance of its name before. Returns it by attempt.
@@ -51,6 +53,38 @@ impl<B: Batch> Core<B> {
             }
         }
         granted
+    }
+
+    /// The consumer has resumed: what was kept for it and is not claimed, it has never seen.
+    pub(super) fn free_kept(&mut self, name: &str) {
+        let runs = self.members.take_kept(name);
+        for run in self.states_of(runs.into_iter()) {
+            if matches!(run.2, State::Kept { by, .. } if self.members.earlier_name(by) == name) {
+                self.make_ready(run);
+            }
+        }
+    }
+
+    /// On key-shared subscriptions, what the instances of these claims were settling, as if it were with the claimant. That one
+    /// never hears whether the records fail, and has no handle for the next owner: it may not go on with the same keys.
+    pub(super) fn unanswered(&self, to: u64, claims: &[Claimed]) -> Vec<StateRun> {
+        if !self.terms.by_key() || self.members.get(to).is_none_or(|known| known.held().is_empty())
+        {
+            return Vec::new();
+        }
+        let of_this_owner = claims.iter().filter(|claim| !claim.presented.earlier);
+        let instances: BTreeSet<u64> =
+            of_this_owner.map(|claim| claim.presented.consumer).collect();
+        let former = instances.into_iter().filter_map(|id| self.members.get(id));
+        let former =
+            former.filter(|known| !known.is_here() || known.name() == self.members.name_of(to));
+        let mut runs = self.states_of(former.flat_map(|known| known.held().iter()));
+        runs.retain_mut(|run| {
+            let State::Settling { by, .. } = &mut run.2 else { return false };
+            *by = to;
+            true
+        });
+        runs
     }
 
     /// The runs of `[start, end)` that a handle of an earlier owner still stands for: what is not settled, was not delivered

@@ -1,6 +1,9 @@
 //! Consumers come, by a stream or by single calls.
 
-use super::{Action, Attached, Batch, Claimed, Core, Kind, parts::Link};
+use super::{
+    Action, Attached, Batch, Claimed, Core, Kind,
+    parts::{Link, NAMELESS},
+};
 
 /// Why a consumer was not attached.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -13,6 +16,8 @@ pub enum AttachRefused {
 
 /// A caller that was answered keeps its share of the keys for so long: most call again at once, and the table is a record.
 const SHARE_STAYS_MS: u64 = 1_000;
+/// How long consumers that come back to a new owner with empty hands wait for the one that was active, milliseconds.
+const ACTIVE_AWAITED_MS: u64 = 200;
 
 impl<B: Batch> Core<B> {
     /// A consumer comes, by a stream. If its name is there already, it is the same consumer, come again: its earlier stream ends.
@@ -57,6 +62,7 @@ impl<B: Batch> Core<B> {
         self.enter_consumer(consumer, name, Link::Stream);
         let attached = Attached { granted: self.grant(consumer, earlier, claims) };
         let lost_nothing = !attached.granted.is_empty();
+        let unanswered = self.unanswered(consumer, claims);
         if let Some(earlier) = earlier {
             if self.members.get(earlier).is_some_and(|known| known.link() == Link::Stream) {
                 self.out.push(Action::Replaced { consumer: earlier });
@@ -64,6 +70,7 @@ impl<B: Batch> Core<B> {
             self.let_go(earlier, !lost_nothing && !resumes);
         }
         if resumes {
+            self.free_kept(name);
             // The consumer may have had no name of its own before: its handles say which instances it was.
             let was = claims.iter().map(|claim| claim.presented).filter(|who| !who.earlier);
             for who in was {
@@ -77,14 +84,18 @@ impl<B: Batch> Core<B> {
             let others = self.members.ids().into_iter().filter(|id| *id != consumer);
             others.for_each(|id| self.let_go(id, !lost_nothing));
         }
+        self.revoke_followers(&unanswered);
         // In order nobody is given anything beside a consumer that holds something.
+        let is_vacant = self.terms.kind() == Kind::Failover && self.assignment.active().is_none();
+        if is_vacant && resumes && earlier.is_none() {
+            self.assignment.await_former(self.terms.now() + ACTIVE_AWAITED_MS);
+        }
         if was_active || (self.terms.kind() == Kind::Failover && lost_nothing) {
             self.assignment.make_active(consumer);
             self.say_active(consumer);
         } else {
             self.say_standby(consumer);
         }
-        self.members_changed();
         Ok(attached)
     }
 
@@ -152,13 +163,10 @@ impl<B: Batch> Core<B> {
     }
 
     fn link_call(&mut self, consumer: u64, until: u64, share_until: u64, stays: bool) {
-        let (now, by_key) = (self.terms.now(), self.terms.by_key());
-        let share_until = if by_key { share_until } else { 0 };
-        let link = Link::Pull { until, share_until, stays };
-        let share_moves = self.change_consumer(consumer, |known| known.set_call(link, now));
-        if by_key && share_moves == Some(true) {
-            self.members_changed();
-        }
+        let share_until = if self.terms.by_key() { share_until } else { 0 };
+        self.change_consumer(consumer, |known| {
+            known.set_call(Link::Pull { until, share_until, stays })
+        });
     }
 
     /// A name for a caller that gives none, which no consumer can choose. On key-shared subscriptions it is the first one that
@@ -166,23 +174,13 @@ impl<B: Batch> Core<B> {
     #[must_use]
     pub fn name_for_call(&mut self, instance: u64) -> String {
         if !self.terms.by_key() {
-            return format!("pull#{instance:016x}");
+            return format!("{NAMELESS}{instance:016x}");
         }
-        let mut number = 1u64;
-        loop {
-            let name = format!("pull#{number}");
-            let Some(id) = self.members.named(&name) else { return name };
-            let now = self.terms.now();
-            let in_use = self.members.get(id).is_some_and(|known| {
-                let calls = matches!(known.link(), Link::Pull { until, .. } if until > now);
-                calls || !known.held().is_empty()
-            });
-            if !in_use {
-                // The next caller is another instance: handles of this one stand for nothing that it gets.
-                self.let_go(id, false);
-                return name;
-            }
-            number += 1;
+        let name = self.members.unused_name();
+        if let Some(id) = self.members.named(&name) {
+            // The next caller is another instance: handles of this one stand for nothing that it gets.
+            self.let_go(id, false);
         }
+        name
     }
 }

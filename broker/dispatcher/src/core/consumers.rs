@@ -4,7 +4,7 @@ use super::{
     Batch, Change, Core,
     parts::{Consumer, Link, What},
 };
-use crate::{KeyRange, looked::look};
+use crate::KeyRange;
 
 impl<B: Batch> Core<B> {
     /// A consumer's totals for its stream; lower ones than before are ignored (S7).
@@ -24,7 +24,6 @@ impl<B: Batch> Core<B> {
 
     /// Messages that this consumer may get now.
     pub(super) fn room(&self, consumer: &Consumer) -> u64 {
-        look();
         let limits = self.terms.limits();
         let room = consumer.room(limits.unacked_per_consumer_max);
         if room == 0 { 0 } else { room.min(self.unacked_left()) }
@@ -47,9 +46,14 @@ impl<B: Batch> Core<B> {
     }
 
     /// Consumers came or went: another one may have to be active, or have keys.
-    pub(super) fn members_changed(&mut self) {
-        self.assignment.look_again();
-        self.keys.look_again();
+    pub(super) fn follow_candidates(&mut self) {
+        while let Some((name, is_one)) = self.members.take_changed() {
+            if self.terms.by_key() {
+                self.keys.set_candidate(name, is_one);
+            } else {
+                self.assignment.set_candidate(name, is_one);
+            }
+        }
     }
 
     /// Consumers that do not come back by now lose their place, and what they hold.
@@ -62,8 +66,7 @@ impl<B: Batch> Core<B> {
                     if until.max(share_until) <= now && known.held().is_empty() {
                         self.let_go(id, false);
                     } else {
-                        self.look_at(id);
-                        self.members_changed(); // its share of the keys moves on
+                        self.look_at(id); // its share of the keys moves on
                     }
                 }
                 _ => self.let_go(id, true),
@@ -79,18 +82,15 @@ impl<B: Batch> Core<B> {
             return;
         }
         let now = self.terms.now();
-        let members = self.members.iter().map(|(_, consumer)| consumer).inspect(|_| look());
-        let members = members.filter(|one| one.shares_keys(now)).map(Consumer::name).collect();
-        if let Some(table) = self.keys.next_table(members, self.members.in_grace(now)) {
+        if let Some(table) = self.keys.next_table(self.members.in_grace(now)) {
             self.record(What::Keys(table.clone()), Change::Keys(table));
         }
     }
 
     /// This key table is durable.
     pub(super) fn set_keys(&mut self, table: Vec<KeyRange>) {
-        let consumers = self.members.iter().map(|(id, consumer)| (id, consumer.name()));
-        let moved = self.keys.set_table(table, consumers);
+        let named = |name: &str| self.members.named(name).map(|id| (id, self.members.is_free(id)));
+        let moved = self.keys.set_table(table, named);
         self.out.count(|tally| tally.key_ranges_moved += moved);
-        self.members.ids().into_iter().for_each(|id| self.look_at(id));
     }
 }

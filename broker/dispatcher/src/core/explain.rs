@@ -91,10 +91,10 @@ impl<B: Batch> Core<B> {
     pub fn explain(&self) -> Explained {
         let mut classes = Classes::default();
         let (mark_delete, end) = (self.offsets.mark_delete(), self.offsets.end());
-        for run in self.offsets.all().take_while(|run| run.0 < end) {
-            self.classify(&mut classes, run);
-        }
         let reason = self.why_no_taker();
+        for run in self.offsets.all().take_while(|run| run.0 < end) {
+            self.classify(&mut classes, run, reason);
+        }
         for run in self.offsets.fresh(mark_delete, end) {
             let rest = self.classify_behind(&mut classes, run, reason);
             self.classify_fresh(&mut classes, rest, reason);
@@ -155,7 +155,7 @@ impl<B: Batch> Core<B> {
         wait.map_or(0, |wait| self.terms.now().saturating_add(wait))
     }
 
-    fn classify(&self, classes: &mut Classes, (start, end, state): StateRun) {
+    fn classify(&self, classes: &mut Classes, (start, end, state): StateRun, general: HeldBy) {
         let run = (start, end);
         match state {
             State::Held { by, until, .. } => {
@@ -180,14 +180,13 @@ impl<B: Batch> Core<B> {
             State::Dead => classes.add(HeldBy::DeadLetter, run, "", 0),
             State::Ready { .. } if self.terms.by_key() => {
                 for offset in start..end {
-                    let (by, consumer) = self.why_not_by_key(offset);
+                    let (by, consumer) = self.why_not_by_key(offset, general);
                     classes.add(by, (offset, offset + 1), consumer, self.until_of(by));
                 }
             }
             State::Ready { .. } => {
-                let by = self.why_no_taker();
-                let run = self.classify_behind(classes, run, by);
-                classes.add(by, run, "", self.until_of(by));
+                let run = self.classify_behind(classes, run, general);
+                classes.add(general, run, "", self.until_of(general));
             }
         }
     }

@@ -25,7 +25,6 @@ impl<B: Batch> Core<B> {
         if !holds && !keeps_place {
             self.leave_consumer(consumer);
         }
-        self.members_changed();
     }
 
     /// A consumer loses its place, and what it holds is delivered again; `counts`: as a failed attempt.
@@ -41,7 +40,6 @@ impl<B: Batch> Core<B> {
         } else {
             self.give_back(&held);
         }
-        self.members_changed();
     }
 
     /// These never reached their consumer: what it still holds of them is delivered again, and no attempt has ended.

@@ -27,7 +27,8 @@
 //! something deliverable, `step` returns an action. Else [`Core::explain`] names the class of every message that is held up, and
 //! the classes add up to the backlog.
 //!
-//! **Cost.** An event costs by what it touches, not by what waits: whatever is looked for has an index.
+//! **Cost.** An event costs by what it touches, not by what waits: whatever is looked for has an index. A consumer that
+//! changes the key table touches all of it, which is 1,024 ranges at most: the table is one record.
 //!
 //! **Byte credit.** A delivery begins only while some is left, and may exceed it by the rest of that one batch. A batch cannot be
 //! cut, and a consumer whose whole grant is smaller than one batch must not be stuck for ever.
@@ -126,11 +127,11 @@ impl<B: Batch> Core<B> {
         }
         // A lease may lie above what is pending under the same attempt (L2).
         for lease in leases {
-            for (start, end) in lease.runs {
+            for &(start, end) in &lease.runs {
                 let kept = State::Kept { by: lease.consumer, attempt: lease.attempt };
                 self.put_unsettled(start, end, kept);
             }
-            self.members.may_come_back(lease.consumer, lease.name);
+            self.members.may_come_back(lease.consumer, lease.name, lease.runs);
         }
         for letter in dead {
             self.put_unsettled(letter.offset, letter.offset + 1, State::Dead);
@@ -145,6 +146,7 @@ impl<B: Batch> Core<B> {
         }
         self.retry_records();
         self.record_decision();
+        self.follow_candidates();
         self.choose_active();
         self.share_keys();
         if self.out.is_empty()

@@ -2,26 +2,14 @@
 
 use super::{Action, Batch, Core, Kind, ReadOf, State};
 
-/// Messages that one read asks for.
-const READ_MESSAGES: u64 = 100_000;
-
 impl<B: Batch> Core<B> {
-    /// Messages and bytes that consumers would take now, as far as one read goes.
+    /// Messages and bytes that consumers would take now.
     fn wanted(&self) -> (u64, u64) {
-        let bytes_max = self.terms.limits().read_ahead_bytes_max;
-        let one = match self.terms.kind() {
-            Kind::Exclusive | Kind::Failover => self.taker().map(|(id, _)| id),
-            Kind::Shared | Kind::KeyShared => None,
+        let of_one = |(id, room)| Some((room, self.members.get(id)?.credit_bytes()));
+        let (messages, bytes) = match self.terms.kind() {
+            Kind::Exclusive | Kind::Failover => self.taker().and_then(of_one).unwrap_or_default(),
+            Kind::Shared | Kind::KeyShared => self.members.wanted(),
         };
-        let all = self.members.free().filter(|_| self.terms.is_shared());
-        let (mut messages, mut bytes) = (0u64, 0u64);
-        for consumer in one.into_iter().chain(all).filter_map(|id| self.members.get(id)) {
-            messages = messages.saturating_add(self.room(consumer));
-            bytes = bytes.saturating_add(consumer.credit_bytes());
-            if messages >= READ_MESSAGES && bytes >= bytes_max {
-                break;
-            }
-        }
         (messages.min(self.unacked_left()), bytes)
     }
 
@@ -33,7 +21,8 @@ impl<B: Batch> Core<B> {
         let (bytes_max, generation) =
             (self.terms.limits().read_ahead_bytes_max, self.records.generation());
         if self.reading.misses_batch() {
-            let replay = self.reading.read_missing(self.wanted(), bytes_max, generation);
+            let replay =
+                self.reading.read_missing(&self.offsets, self.wanted(), bytes_max, generation);
             if replay.is_some() {
                 return replay;
             }
@@ -68,6 +57,9 @@ impl<B: Batch> Core<B> {
         }
         if batches.is_empty() {
             self.reading.has_failed(); // there should have been something: no busy loop
+        }
+        if let (Some(first), Some(last)) = (batches.first(), batches.last()) {
+            self.keys.turns().were_read(first.base(), last.end());
         }
         for batch in batches {
             self.reading.add(of, batch, &self.offsets);

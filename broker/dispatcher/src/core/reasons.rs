@@ -54,9 +54,8 @@ impl<B: Batch> Core<B> {
     }
 
     /// As [`Self::why_not`], of a ready message of a key-shared subscription, which only one consumer may get. Also the name of
-    /// the consumer that it waits for.
-    pub(super) fn why_not_by_key(&self, offset: u64) -> (HeldBy, &str) {
-        let general = self.why_no_taker();
+    /// the consumer that it waits for. `general` is what [`Self::why_no_taker`] says.
+    pub(super) fn why_not_by_key(&self, offset: u64, general: HeldBy) -> (HeldBy, &str) {
         if general == HeldBy::NoConsumer || offset >= self.offsets.frontier() {
             return (general, "");
         }

@@ -61,8 +61,8 @@ impl<B: Batch> Core<B> {
             }
             What::Reset => {}
             _ if !counts => {}
-            What::Accept { runs, .. } => self.unsettle(&runs, true),
-            What::UpTo { end, .. } => self.unsettle(&[(self.offsets.mark_delete(), end)], true),
+            What::Accept { runs, .. } => self.not_accepted(&runs),
+            What::UpTo { end, .. } => self.not_accepted(&[(self.offsets.mark_delete(), end)]),
             What::Release(items) => {
                 let runs: Vec<_> = items.iter().map(|item| (item.start, item.end)).collect();
                 self.unsettle(&runs, false);
@@ -76,6 +76,11 @@ impl<B: Batch> Core<B> {
                 self.records.try_again(what);
             }
         }
+    }
+
+    fn not_accepted(&mut self, runs: &[(u64, u64)]) {
+        let runs = self.offsets.accept_failed(runs);
+        self.unsettle(&runs, true);
     }
 
     /// The settles of these messages were not recorded: they are held as before. If their consumer left meanwhile, or is not the

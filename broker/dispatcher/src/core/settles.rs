@@ -82,6 +82,10 @@ impl<B: Batch> Core<B> {
             let (by, attempt, until) = match *state {
                 State::Held { by, attempt, until } => (by, attempt, until),
                 State::Kept { by, attempt } => (by, attempt, 0),
+                State::Settling { .. } => {
+                    self.offsets.accepted_again((*start, *end, *state));
+                    continue;
+                }
                 _ => continue,
             };
             self.put(*start, *end, Some(State::Settling { by, attempt, until, accept }));

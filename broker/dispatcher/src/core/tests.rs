@@ -2,6 +2,7 @@
 
 mod coming;
 mod costs;
+mod crowds;
 mod cursor;
 mod delays;
 mod explained;

@@ -537,7 +537,7 @@ impl<'a> Dispatch<'a> {
     }
 
     /// A consumer has the answer to its settle: it no longer holds the messages, or holds them as before.
-    fn settle_ended(&self, id: u64, settled: bool) {
+    fn settle_ended(&mut self, id: u64, settled: bool) {
         let id = (self.owner(), id);
         let mut agents = self.subscription.agents.lock().expect("no panic in here");
         let mut back = Vec::new();
@@ -546,8 +546,13 @@ impl<'a> Dispatch<'a> {
                 agent.held.retain(|held| held.settling != Some(id));
             }
             for held in agent.held.iter_mut().filter(|held| held.settling == Some(id)) {
-                held.settling = None;
-                back.push((held.instance, held.offset));
+                // It may have accepted the message once more, and waits for that answer now.
+                let again = self.changes.iter().find(|(_, change)| accepts(change, held.offset));
+                held.settling = again.map(|(record, _)| (id.0, *record));
+                match again {
+                    Some((record, _)) => self.up_to.entry(*record).or_default().push(held.offset),
+                    None => back.push((held.instance, held.offset)),
+                }
             }
         }
         drop(agents);
@@ -740,6 +745,14 @@ impl<'a> Dispatch<'a> {
         let leases = self.core.stop().into_iter().map(lease_record).collect();
         let written = self.serving.ledger.settle(ID, Settlement::Leases(leases));
         let _as_far_as_possible = timeout(CALLER_PATIENCE, written).await;
+    }
+}
+
+fn accepts(change: &Change, offset: u64) -> bool {
+    match change {
+        Change::Accept(runs) => runs.iter().any(|run| (run.0..run.1).contains(&offset)),
+        Change::UpTo(end) => offset < *end,
+        _ => false,
     }
 }
 

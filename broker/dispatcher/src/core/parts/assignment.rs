@@ -1,31 +1,32 @@
 //! Which consumer of a failover subscription is the active one, and which one is to be.
 
 use super::Members;
-use crate::{Owner, active_on};
+use crate::{Owner, failover::Candidates};
 
 /// The active consumer of a failover subscription on this segment. Its epoch rises with each change that is told to a consumer,
 /// so that consumers know which is the latest. On other subscriptions nobody is active.
 #[derive(Debug)]
 pub(crate) struct Assignment {
-    segment: u32,
-    segments: u32,
+    candidates: Candidates,
     active: Option<u64>,
     /// Who is to be active, of those who are here. None: not looked for since the consumers changed.
     wanted: Option<Option<u64>>,
     epoch: u64,
     /// The active consumer must be rid of what it holds by then, because another one is to be active.
     drain_until: Option<u64>,
+    /// Until then nobody is made active but by its claims.
+    awaited_until: Option<u64>,
 }
 
 impl Assignment {
     pub(crate) fn new(owner: Owner) -> Self {
         Self {
-            segment: owner.segment,
-            segments: owner.segments,
+            candidates: Candidates::new(owner.segment, owner.segments),
             active: None,
             wanted: None,
             epoch: owner.epoch << 32,
             drain_until: None,
+            awaited_until: None,
         }
     }
 
@@ -43,27 +44,36 @@ impl Assignment {
     }
 
     pub(crate) fn next_time(&self) -> Option<u64> {
-        self.drain_until
+        self.drain_until.or(self.awaited_until)
     }
 
-    /// Consumers came or went: another one may have to be active.
-    pub(crate) fn look_again(&mut self) {
+    /// The consumer that was active at the last owner has until then to bring its claims. The time that was set first stands.
+    pub(crate) fn await_former(&mut self, time: u64) {
+        self.awaited_until.get_or_insert(time);
+    }
+
+    pub(crate) fn awaits_former(&mut self, now: u64) -> bool {
+        self.awaited_until.take_if(|until| *until <= now);
+        self.awaited_until.is_some()
+    }
+
+    /// A consumer came or went: another one may have to be active.
+    pub(crate) fn set_candidate(&mut self, name: String, is_one: bool) {
+        self.candidates.set(name, is_one);
         self.wanted = None;
     }
 
     pub(crate) fn topic_has(&mut self, segments: u32) {
-        if segments > self.segments {
-            self.segments = segments;
+        if self.candidates.share(segments) {
             self.wanted = None;
         }
     }
 
     /// Who is to be active: a function of nothing but the names of those who are here, and the segment.
     pub(crate) fn wanted(&mut self, members: &Members) -> Option<u64> {
-        *self.wanted.get_or_insert_with(|| {
-            let names: Vec<&str> = members.here().map(|consumer| consumer.name()).collect();
-            active_on(&names, self.segment, self.segments).and_then(|name| members.named(name))
-        })
+        *self
+            .wanted
+            .get_or_insert_with(|| self.candidates.active().and_then(|name| members.named(name)))
     }
 
     /// The active consumer has until then to settle what it holds. Returns the time that was set first.
@@ -76,7 +86,7 @@ impl Assignment {
     }
 
     pub(crate) fn make_active(&mut self, consumer: u64) {
-        self.active = Some(consumer);
+        (self.active, self.awaited_until) = (Some(consumer), None);
     }
 
     pub(crate) fn has_left(&mut self, consumer: u64) {
@@ -93,6 +103,7 @@ impl Assignment {
     }
 
     pub(crate) fn clock_is_set(&mut self, moved: impl Fn(u64) -> u64) {
+        self.awaited_until = self.awaited_until.map(&moved);
         self.drain_until = self.drain_until.map(moved);
     }
 }

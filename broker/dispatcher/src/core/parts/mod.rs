@@ -29,7 +29,7 @@ mod terms;
 pub(crate) use assignment::Assignment;
 pub(crate) use dead_letters::DeadLetters;
 pub(crate) use keys::Keys;
-pub(crate) use members::{Consumer, Link, Members};
+pub(crate) use members::{Consumer, Link, Members, NAMELESS};
 pub(crate) use offsets::{Offsets, StateRun};
 pub(crate) use outgoing::Outgoing;
 pub(crate) use rate::Throttled;

@@ -213,3 +213,82 @@ fn a_call_keeps_its_leases_and_gives_its_place_back() {
     assert_eq!(core.take_tally().leases_expired, 1);
     assert_eq!(policy.kind, Kind::Shared);
 }
+
+/// Accepts offset 0 as consumer 1. Returns the record, which is on its way.
+fn accept_unanswered(core: &mut Core<Stored>) -> u64 {
+    accept(core, 0);
+    let Some(Action::Record { id, .. }) = core.step() else { panic!("it is recorded") };
+    id
+}
+
+#[test]
+fn a_message_that_was_accepted_twice_comes_again_only_when_both_records_have_failed() {
+    for kind in KINDS {
+        for (fails_first, other) in [(0, Ok(1)), (1, Ok(1)), (0, Err(RecordFailed))] {
+            let mut core = core_of(kind, 1);
+            assert_eq!(deliveries(&mut core), [(0, 1)]);
+            let records = [accept_unanswered(&mut core), accept_unanswered(&mut core)];
+            core.resume(2, "a", &[]).expect("it is the same");
+            core.on_credit(2, 100, 1_000_000);
+            core.on_recorded(records[fails_first], Err(RecordFailed));
+            assert_eq!(deliveries(&mut core), [], "{kind:?}: the other one may settle it");
+            let again = if other.is_ok() { vec![] } else { vec![(0, 1)] };
+            core.on_recorded(records[1 - fails_first], other);
+            assert_eq!(deliveries(&mut core), again, "{kind:?}");
+        }
+    }
+}
+
+/// Offsets 0 and 5 have one key. If the owner died now, the next one would take an accept of 5, and deliver 0 after it.
+#[test]
+fn who_comes_back_does_not_go_on_behind_an_accept_that_it_has_no_answer_to() {
+    let mut core = core_of(Kind::KeyShared, 6);
+    assert_eq!(deliveries(&mut core).len(), 6);
+    let record = accept_unanswered(&mut core);
+    core.resume(2, "a", &[claim(1, vec![(0, 6)], false)]).expect("it is the same");
+    core.on_credit(2, 100, 1_000_000);
+    assert_eq!(deliveries(&mut core), []);
+    let who = Presented { consumer: 2, attempt: 1, earlier: false };
+    let behind = core.settle(who, Verb::Accept { runs: vec![(5, 6)] });
+    assert_eq!(behind, Err(SettleRefused::NotHeld(5)));
+    core.on_recorded(record, Ok(1));
+    assert_eq!(deliveries(&mut core), [(5, 1)], "uncounted, and other keys stay with it");
+}
+
+/// A core at time 1 whose former owner had given all four messages to consumer "a".
+fn moved(kind: Kind) -> Core<Stored> {
+    let lease =
+        Lease { consumer: 1, name: "a".into(), runs: vec![(0, 4)], attempt: 1, left_ms: 60 };
+    let all = crate::KeyRange { first: 0, last: u32::MAX, consumer: "a".into() };
+    let keys = (kind == Kind::KeyShared).then_some(all).into_iter().collect();
+    let restored = Restored { leases: vec![lease], keys, ..Restored::default() };
+    Core::new(policy_of(kind), LIMITS, OWNER, restored, (4, 1))
+}
+
+#[test]
+fn at_a_new_owner_what_a_resuming_consumer_never_saw_waits_for_no_grace() {
+    for kind in KINDS {
+        let mut core = moved(kind);
+        assert_eq!(deliveries(&mut core), []);
+        core.resume(2, "a", &[claim(1, vec![(0, 2)], true)]).expect("free");
+        core.on_credit(2, 100, 1_000_000);
+        assert_eq!(deliveries(&mut core), [(2, 1), (3, 1)], "{kind:?}");
+    }
+}
+
+#[test]
+fn at_a_new_owner_a_standby_leaves_the_active_consumer_a_moment_to_bring_its_claims() {
+    for comes in [true, false] {
+        let mut core = moved(Kind::Failover);
+        core.resume(3, "standby", &[]).expect("free");
+        core.on_credit(3, 100, 1_000_000);
+        assert_eq!(deliveries(&mut core), []);
+        if comes {
+            let attached = core.resume(2, "a", &[claim(1, vec![(0, 2)], true)]).expect("free");
+            assert_eq!(attached.granted, [(1, vec![(0, 2)])]);
+        } else {
+            core.on_time(core.next_time().expect("the moment ends"));
+            assert_eq!(deliveries(&mut core).len(), 4);
+        }
+    }
+}

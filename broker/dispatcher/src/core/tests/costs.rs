@@ -19,7 +19,7 @@ fn core_of(kind: Kind, messages: u64) -> Core<Stored> {
 }
 
 /// An event costs the same whether little else is there or much, but for some work that follows the depth of a tree.
-fn same(little: u64, much: u64, what: &str) {
+pub(super) fn same(little: u64, much: u64, what: &str) {
     assert!(much <= little + little / 4 + 8, "{what}: {much} looked at beside much, else {little}");
 }
 

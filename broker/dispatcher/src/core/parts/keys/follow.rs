@@ -2,11 +2,19 @@
 
 use super::{
     super::{State, offsets::Changed},
-    Keys,
+    Keys, Turns,
 };
 
 impl Keys {
     pub(crate) fn follow(&mut self, changed: &Changed) {
+        // An accept on its way changes nothing for the keys.
+        if let [(start, end, State::Held { by: holder, .. })] = changed.before()
+            && let Some(State::Settling { by, accept: true, .. }) = changed.state()
+            && ((*start, *end), *holder) == (changed.run(), by)
+            && !changed.orphaned()
+        {
+            return;
+        }
         self.set(changed.run(), changed.state(), changed.orphaned());
     }
 
@@ -26,7 +34,7 @@ impl Keys {
         let known: Vec<(u64, u32)> = known.map(|(offset, hash)| (*offset, *hash)).collect();
         for (offset, hash) in &known {
             let key = (*hash, *offset);
-            self.held.remove(&key);
+            let was_held = self.held.remove(&key).is_some();
             let waits = match state {
                 // A settle of a consumer that left may fail yet: what comes after it waits for that.
                 Some(State::Held { by, .. } | State::Settling { by, accept: true, .. })
@@ -41,7 +49,9 @@ impl Keys {
                 }
                 Some(state) => Some(state.is_ready()),
             };
-            self.set_waiting(key, waits);
+            if !was_held || waits.is_some() {
+                self.set_waiting(key, waits);
+            }
         }
         for (_, hash) in known {
             self.find_head(hash);
@@ -65,18 +75,18 @@ impl Keys {
         self.looked_past = 0;
         self.head_of.clear();
         self.heads.clear();
-        self.able.clear();
+        self.turns = Turns::default();
     }
 
     /// A consumer takes its seat, if the table has one for it.
     pub(crate) fn sit_down(&mut self, name: &str, consumer: u64) {
         if let Some(before) = self.seats.sit_down(name, consumer) {
-            self.able.remove(&before);
+            self.turns.set(before, None);
         }
     }
 
     pub(crate) fn stand_up(&mut self, consumer: u64) {
-        self.able.remove(&consumer);
+        self.turns.set(consumer, None);
         self.seats.stand_up(consumer);
     }
 
@@ -89,11 +99,8 @@ impl Keys {
 
     fn look_at_seat(&mut self, seat: u32) {
         let Some((consumer, free)) = self.seats.taken(seat) else { return };
-        if free && self.heads_of_seat(seat, 0, u64::MAX).next().is_some() {
-            self.able.insert(consumer);
-        } else {
-            self.able.remove(&consumer);
-        }
+        let first = if free { self.heads_of_seat(seat, 0, u64::MAX).next() } else { None };
+        self.turns.set(consumer, first);
     }
 
     pub(super) fn find_head(&mut self, hash: u32) {

@@ -3,12 +3,13 @@
 mod follow;
 mod seats;
 mod table;
+mod turns;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use self::seats::Seats;
+use self::{seats::Seats, turns::Turns};
 use super::StateRun;
-use crate::{KeyRange, RangeSet};
+use crate::{KeyRange, RangeSet, looked::look};
 
 /// Messages that are looked past because their consumer or key is not ready.
 const LOOK_PAST_MAX: u64 = 100_000;
@@ -28,6 +29,8 @@ pub(crate) struct Keys {
     recording: bool,
     /// The consumers that are to have keys may be others than those in the table.
     outdated: bool,
+    /// The names of those who are to have keys.
+    candidates: BTreeSet<String>,
     seats: Seats,
     /// The hash of each unsettled message that was looked at.
     hash_of: BTreeMap<u64, u32>,
@@ -41,7 +44,7 @@ pub(crate) struct Keys {
     head_of: BTreeMap<u32, (u32, u64)>,
     heads: BTreeSet<(u32, u64)>,
     /// Index: consumers that could take something, and have a head.
-    able: BTreeSet<u64>,
+    turns: Turns,
     /// From here on no handle of an earlier owner counts: the attempt of a message ended whose key is not known yet, and messages
     /// behind it may be of the same key (L4).
     doubt: u64,
@@ -55,6 +58,7 @@ impl Keys {
             table,
             recording: false,
             outdated: true,
+            candidates: BTreeSet::new(),
             seats,
             hash_of: BTreeMap::new(),
             held: BTreeMap::new(),
@@ -62,7 +66,7 @@ impl Keys {
             looked_past: 0,
             head_of: BTreeMap::new(),
             heads: BTreeSet::new(),
-            able: BTreeSet::new(),
+            turns: Turns::default(),
             doubt: u64::MAX,
         }
     }
@@ -74,13 +78,14 @@ impl Keys {
 
     /// The first message of this hash that waits, and whether it is ready.
     fn first_waiting(&self, hash: u32) -> Option<(u64, bool)> {
-        let of_hash = self.waiting.range((hash, 0)..=(hash, u64::MAX));
-        of_hash.map(|((_, offset), ready)| (*offset, *ready)).next()
+        let ((of, offset), ready) = self.waiting.range((hash, 0)..).next()?;
+        (*of == hash).then_some((*offset, *ready))
     }
 
     /// Who holds messages of this hash.
     fn holder(&self, hash: u32) -> Option<u64> {
-        self.held.range((hash, 0)..=(hash, u64::MAX)).next().map(|(_, by)| *by)
+        let ((of, _), by) = self.held.range((hash, 0)..).next()?;
+        (*of == hash).then_some(*by)
     }
 
     /// Who holds messages of this one's key.
@@ -118,6 +123,7 @@ impl Keys {
         from: u64,
         to: u64,
     ) -> impl Iterator<Item = u64> + '_ {
+        look();
         let seat = self.seats.of_consumer(consumer);
         seat.into_iter().flat_map(move |seat| self.heads_of_seat(seat, from, to))
     }
@@ -126,10 +132,9 @@ impl Keys {
         self.heads.range((seat, from)..(seat, to.max(from))).map(|(_, offset)| *offset)
     }
 
-    /// Consumers that could take something and may get something: those behind `served` first.
-    pub(crate) fn able(&self, served: u64) -> impl Iterator<Item = u64> + '_ {
-        let after = self.able.range(served.saturating_add(1)..);
-        after.chain(self.able.range(..=served)).copied()
+    /// Consumers that could take something and may get something.
+    pub(crate) fn turns(&mut self) -> &mut Turns {
+        &mut self.turns
     }
 
     /// Whether the keys of all these messages are known.

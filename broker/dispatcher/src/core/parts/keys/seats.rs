@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::KeyRange;
+use crate::{KeyRange, key_table::SLOTS};
 
 /// Seats by name and by hash, and which consumer sits there. A name keeps its seat as long as the table has the name.
 #[derive(Debug, Default)]
@@ -18,13 +18,16 @@ pub(super) struct Seats {
 }
 
 impl Seats {
-    /// This table is in force. Returns the hashes, as `first..=last`, that have another seat than before.
-    pub(super) fn set(&mut self, table: &[KeyRange]) -> Vec<(u32, u32)> {
+    /// This table is in force. Returns the hashes, as `first..=last`, that have another seat than before; and the names that got a
+    /// seat or lost it.
+    pub(super) fn set(&mut self, table: &[KeyRange]) -> (Vec<(u32, u32)>, Vec<String>) {
         let named: BTreeSet<&str> = table.iter().map(|range| range.consumer.as_str()).collect();
-        self.names.retain(|name, _| named.contains(name.as_str()));
-        for name in named {
-            if !self.names.contains_key(name) {
-                self.names.insert(name.to_owned(), self.next);
+        let seated: BTreeSet<&str> = self.names.keys().map(String::as_str).collect();
+        let names: Vec<String> =
+            named.symmetric_difference(&seated).map(|name| (*name).to_owned()).collect();
+        for name in &names {
+            if self.names.remove(name).is_none() {
+                self.names.insert(name.clone(), self.next);
                 self.next += 1;
             }
         }
@@ -45,7 +48,13 @@ impl Seats {
             }
             first = last.saturating_add(1);
         }
-        moved
+        (moved, names)
+    }
+
+    /// Whether the table is full of names that come before this one.
+    pub(super) fn are_all_before(&self, name: &str) -> bool {
+        self.names.len() >= SLOTS
+            && self.names.last_key_value().is_some_and(|(last, _)| last.as_str() < name)
     }
 
     pub(super) fn of_hash(&self, hash: u32) -> Option<u32> {
@@ -108,7 +117,7 @@ mod tests {
             let mut seats = Seats::default();
             seats.set(&before);
             let was = seats.names.clone();
-            let changed = seats.set(&after);
+            let (changed, _) = seats.set(&after);
             for hash in hashes.into_iter().chain([0, u32::MAX]) {
                 let [a, b] = [&before, &after].map(|table| crate::hash_owner(table, hash));
                 let named = changed.iter().any(|(first, last)| (*first..=*last).contains(&hash));

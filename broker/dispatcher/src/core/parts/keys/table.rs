@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Keys;
-use crate::{KeyRange, hash_owner, rebalanced};
+use crate::{KeyRange, hash_owner, key_table::SLOTS, looked::look, rebalanced};
 
 impl Keys {
     /// The consumers that are to have keys may be others now.
@@ -11,19 +11,25 @@ impl Keys {
         self.outdated = true;
     }
 
+    /// Whether this name is to have keys.
+    pub(crate) fn set_candidate(&mut self, name: String, is_one: bool) {
+        // A table outlives its last consumer, so a full one may have room.
+        let counts = self.candidates.len() < SLOTS || !self.seats.are_all_before(&name);
+        let changed =
+            if is_one { self.candidates.insert(name) } else { self.candidates.remove(&name) };
+        self.outdated |= changed && counts;
+    }
+
     /// Whether the table is to be compared with the consumers, which is done now.
     pub(crate) fn take_outdated(&mut self) -> bool {
         !self.recording && std::mem::take(&mut self.outdated)
     }
 
-    /// The table for these consumers, if it is another one. It must be recorded now, and takes effect by [`Self::set_table`].
+    /// The table for the candidates, if it is another one. It must be recorded now, and takes effect by [`Self::set_table`].
     /// `in_grace`: those who have keys keep them, for they may come back.
-    pub(crate) fn next_table(
-        &mut self,
-        members: BTreeSet<&str>,
-        in_grace: bool,
-    ) -> Option<Vec<KeyRange>> {
-        let mut members: BTreeSet<&str> = members;
+    pub(crate) fn next_table(&mut self, in_grace: bool) -> Option<Vec<KeyRange>> {
+        let first = self.candidates.iter().take(SLOTS).inspect(|_| look());
+        let mut members: BTreeSet<&str> = first.map(String::as_str).collect();
         if in_grace {
             members.extend(self.table.iter().map(|range| range.consumer.as_str()));
         }
@@ -42,19 +48,21 @@ impl Keys {
         self.outdated = true;
     }
 
-    /// This table is in force, among these consumers by instance and name. They may be free or not: look at each of them after.
-    /// Returns how many of its ranges had another consumer before.
-    pub(crate) fn set_table<'a>(
+    /// This table is in force. `named` gives the consumer of a name, and whether it is free. Returns how many of the table's
+    /// ranges had another consumer before.
+    pub(crate) fn set_table(
         &mut self,
         table: Vec<KeyRange>,
-        consumers: impl Iterator<Item = (u64, &'a str)>,
+        named: impl Fn(&str) -> Option<(u64, bool)>,
     ) -> u64 {
         let moved = moved(&self.table, &table);
-        let changed = self.seats.set(&table);
+        let (changed, names) = self.seats.set(&table);
         self.table = table;
-        for (id, name) in consumers {
+        for name in names {
+            let Some((id, free)) = named(&name) else { continue };
             self.stand_up(id);
-            self.sit_down(name, id);
+            self.sit_down(&name, id);
+            self.set_free(id, free);
         }
         for (first, last) in changed {
             let waiting = self.waiting.range((first, 0)..=(last, u64::MAX));

@@ -1,7 +1,7 @@
 //! One consumer: how it is connected, what it may still take, and what it holds.
 
 use super::accepted::Accepted;
-use crate::{ConsumerSeen, RangeSet};
+use crate::{ConsumerSeen, Kind, RangeSet};
 
 /// How a consumer is connected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +38,12 @@ pub(crate) struct Consumer {
     pub(super) accepted: Accepted,
     /// The time under which [`super::Members`] has it in `timed`.
     pub(super) due: Option<u64>,
+    /// The messages and bytes that it has in the sum of what is wanted; no messages: it is not free.
+    pub(super) wants: (u64, u64),
+    /// Whether it was a candidate when it was last looked at.
+    pub(super) candidate: bool,
+    /// The number in its name, if it is a caller that gave none.
+    pub(super) number: Option<u64>,
 }
 
 impl Consumer {
@@ -54,6 +60,9 @@ impl Consumer {
             lease_ms: 0,
             accepted: Accepted::default(),
             due: None,
+            wants: (0, 0),
+            candidate: false,
+            number: None,
         }
     }
 
@@ -99,9 +108,20 @@ impl Consumer {
         self.credit().min(held_max.saturating_sub(self.held.len()))
     }
 
-    /// Whether it has, or keeps, a share of the keys.
-    pub(crate) fn shares_keys(&self, now_ms: u64) -> bool {
-        !matches!(self.link, Link::Pull { share_until, .. } if share_until <= now_ms)
+    /// Whether keys, or the segment of a failover subscription, may be given to it.
+    pub(super) fn is_candidate(&self, kind: Kind, now_ms: u64) -> bool {
+        match kind {
+            Kind::KeyShared => {
+                !matches!(self.link, Link::Pull { share_until, .. } if share_until <= now_ms)
+            }
+            Kind::Failover => self.is_here(),
+            Kind::Exclusive | Kind::Shared => false,
+        }
+    }
+
+    /// Whether its call goes on, or it holds something.
+    pub(super) fn is_at_work(&self, now_ms: u64) -> bool {
+        matches!(self.link, Link::Pull { until, .. } if until > now_ms) || !self.held.is_empty()
     }
 
     /// The lease of what is given to it now, when others have this one; 0: as long as it is connected.
@@ -172,11 +192,9 @@ impl Consumer {
         self.link = Link::Broken { since: now_ms };
     }
 
-    /// It is connected by a call. Returns whether it has a share of the keys now and had none before, or the reverse.
-    pub(crate) fn set_call(&mut self, link: Link, now_ms: u64) -> bool {
-        let had = self.shares_keys(now_ms);
+    /// It is connected by a call.
+    pub(crate) fn set_call(&mut self, link: Link) {
         self.link = link;
-        had != self.shares_keys(now_ms)
     }
 
     pub(crate) fn set_lease(&mut self, lease_ms: u64) {

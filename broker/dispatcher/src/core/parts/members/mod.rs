@@ -2,26 +2,27 @@
 
 mod accepted;
 mod consumer;
+mod indexes;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use self::accepted::AcceptedByLeft;
 pub(crate) use self::consumer::{Consumer, Link};
-use super::{Terms, offsets::Changed};
-use crate::{Batch, Core, RangeSet};
+use self::{accepted::AcceptedByLeft, indexes::Indexes};
+use super::offsets::Changed;
+use crate::{Batch, Core, RangeSet, looked::look};
+
+/// How the names of callers begin that gave none.
+pub(crate) const NAMELESS: &str = "pull#";
 
 /// The consumers that are here or may come back, by their instance.
 ///
-/// What each holds follows the states of offsets: `Core::put` alone changes it, by a [`Changed`]. The indexes `free` and `timed`
+/// What each holds follows the states of offsets: `Core::put` alone changes it, by a [`Changed`]. The indexes
 /// follow each change of a consumer: nobody gets one to change but by [`Core::change_consumer`], which sees to them.
 #[derive(Debug)]
 pub(crate) struct Members {
     consumers: BTreeMap<u64, Consumer>,
     by_name: BTreeMap<String, u64>,
-    /// Index: those that could take something now, but for limits of the whole subscription.
-    free: BTreeSet<u64>,
-    /// Index: those whose connection changes by time alone, as (when, who).
-    timed: BTreeSet<(u64, u64)>,
+    indexes: Indexes,
     /// Who was given something last: on shared subscriptions the next one behind it has its turn.
     served: u64,
     accepted_by_left: AcceptedByLeft,
@@ -29,6 +30,8 @@ pub(crate) struct Members {
     grace_until: u64,
     /// The names of consumers of the owner before.
     earlier_names: BTreeMap<u64, String>,
+    /// What is kept for them, by name.
+    kept: BTreeMap<String, Vec<(u64, u64)>>,
 }
 
 impl Members {
@@ -36,29 +39,30 @@ impl Members {
         Self {
             consumers: BTreeMap::new(),
             by_name: BTreeMap::new(),
-            free: BTreeSet::new(),
-            timed: BTreeSet::new(),
+            indexes: Indexes::default(),
             served: 0,
             accepted_by_left: AcceptedByLeft::default(),
             grace_until,
             earlier_names: BTreeMap::new(),
+            kept: BTreeMap::new(),
         }
     }
 
     pub(crate) fn get(&self, id: u64) -> Option<&Consumer> {
+        look();
         self.consumers.get(&id)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &Consumer)> + '_ {
-        self.consumers.iter().map(|(id, consumer)| (*id, consumer))
+        self.consumers.iter().inspect(|_| look()).map(|(id, consumer)| (*id, consumer))
     }
 
     pub(crate) fn here(&self) -> impl Iterator<Item = &Consumer> + '_ {
-        self.consumers.values().filter(|consumer| consumer.is_here())
+        self.consumers.values().inspect(|_| look()).filter(|consumer| consumer.is_here())
     }
 
     pub(crate) fn ids(&self) -> Vec<u64> {
-        self.consumers.keys().copied().collect()
+        self.consumers.keys().inspect(|_| look()).copied().collect()
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -75,13 +79,35 @@ impl Members {
     }
 
     pub(crate) fn free(&self) -> impl Iterator<Item = u64> + '_ {
-        self.free.iter().copied()
+        self.indexes.free.iter().copied()
+    }
+
+    /// The messages and bytes that free consumers would take together.
+    pub(crate) fn wanted(&self) -> (u64, u64) {
+        let capped = |sum: u128| u64::try_from(sum).unwrap_or(u64::MAX);
+        (capped(self.indexes.wanted.0), capped(self.indexes.wanted.1))
+    }
+
+    /// A name that may have become a candidate or ceased to be one, and whether it is one now.
+    pub(crate) fn take_changed(&mut self) -> Option<(String, bool)> {
+        let name = self.indexes.changed.pop_first()?;
+        let known = self.named(&name).and_then(|id| self.get(id));
+        Some((name, known.is_some_and(|known| known.candidate)))
+    }
+
+    /// The first name for nameless callers under which nobody is at work.
+    pub(crate) fn unused_name(&self) -> String {
+        format!("{NAMELESS}{}", self.indexes.numbers.next_outside(1))
+    }
+
+    pub(crate) fn is_free(&self, id: u64) -> bool {
+        self.indexes.free.contains(&id)
     }
 
     /// The free consumer whose turn it is.
     pub(crate) fn next_free(&self) -> Option<u64> {
-        let after = self.free.range(self.served.saturating_add(1)..).next();
-        after.or_else(|| self.free.first()).copied()
+        let after = self.indexes.free.range(self.served.saturating_add(1)..).next();
+        after.or_else(|| self.indexes.free.first()).copied()
     }
 
     pub(crate) fn served(&self) -> u64 {
@@ -93,13 +119,13 @@ impl Members {
     }
 
     pub(crate) fn next_time(&self) -> Option<u64> {
-        self.timed.first().map(|(due, _)| *due)
+        self.indexes.timed.first().map(|(due, _)| *due)
     }
 
     /// A consumer whose connection changes by this time.
     pub(crate) fn take_due(&mut self, now_ms: u64) -> Option<u64> {
-        let (due, id) = self.timed.first().copied().filter(|(due, _)| *due <= now_ms)?;
-        self.timed.remove(&(due, id));
+        let (due, id) = self.indexes.timed.first().copied().filter(|(due, _)| *due <= now_ms)?;
+        self.indexes.timed.remove(&(due, id));
         if let Some(known) = self.consumers.get_mut(&id) {
             known.due = None;
         }
@@ -136,7 +162,8 @@ impl Members {
         self.grace_until = moved(self.grace_until);
     }
 
-    pub(crate) fn may_come_back(&mut self, earlier: u64, name: String) {
+    pub(crate) fn may_come_back(&mut self, earlier: u64, name: String, runs: Vec<(u64, u64)>) {
+        self.kept.entry(name.clone()).or_default().extend(runs);
         self.earlier_names.insert(earlier, name);
     }
 
@@ -145,48 +172,33 @@ impl Members {
         self.earlier_names.get(&id).map_or("", String::as_str)
     }
 
+    pub(crate) fn take_kept(&mut self, name: &str) -> Vec<(u64, u64)> {
+        self.kept.remove(name).unwrap_or_default()
+    }
+
     pub(crate) fn nobody_comes_back(&mut self) {
+        self.kept.clear();
         self.earlier_names.clear();
     }
 
     /// A consumer takes its place, and the name: one that had it before is to leave next.
     fn enter(&mut self, id: u64, name: &str, link: Link) {
-        self.consumers.insert(id, Consumer::new(name, link));
+        let mut consumer = Consumer::new(name, link);
+        let number = name.strip_prefix(NAMELESS).and_then(|number| number.parse::<u32>().ok());
+        consumer.number = number.map(u64::from);
+        self.consumers.insert(id, consumer);
         self.by_name.insert(name.to_owned(), id);
     }
 
     fn leave(&mut self, id: u64) -> Option<RangeSet> {
-        let left = self.consumers.remove(&id)?;
+        let mut left = self.consumers.remove(&id)?;
         if self.named(left.name()) == Some(id) {
             self.by_name.remove(left.name());
         }
-        if let Some(due) = left.due {
-            self.timed.remove(&(due, id));
-        }
-        self.free.remove(&id);
+        self.indexes.forget(id, &mut left);
         let (held, accepted) = left.leave();
         self.accepted_by_left.keep(id, accepted);
         Some(held)
-    }
-
-    /// Sees to the indexes after a consumer changed. Returns whether it is free.
-    fn index(&mut self, id: u64, terms: &Terms) -> Option<bool> {
-        let known = self.consumers.get_mut(&id)?;
-        let free = known.room(terms.limits().unacked_per_consumer_max) > 0;
-        let due = known.next_due(terms.now(), terms.limits().grace_ms);
-        let before = std::mem::replace(&mut known.due, due);
-        if before != due {
-            if let Some(before) = before {
-                self.timed.remove(&(before, id));
-            }
-            self.timed.extend(due.map(|due| (due, id)));
-        }
-        if free {
-            self.free.insert(id);
-        } else {
-            self.free.remove(&id);
-        }
-        Some(free)
     }
 }
 
@@ -212,26 +224,36 @@ impl<B: Batch> Core<B> {
         id: u64,
         change: impl FnOnce(&mut Consumer) -> T,
     ) -> Option<T> {
-        let changed = change(self.members.consumers.get_mut(&id)?);
-        self.look_at(id);
+        look();
+        let known = self.members.consumers.get_mut(&id)?;
+        let was_free = known.wants.0 > 0;
+        let changed = change(known);
+        self.members.indexes.follow(id, known, &self.terms);
+        if was_free != (known.wants.0 > 0) {
+            self.keys.set_free(id, !was_free);
+        }
         Some(changed)
     }
 
-    /// Sees to the indexes that a consumer is in, after it, its seat or the time changed.
+    /// Sees to the indexes that a consumer is in, after the time changed.
     pub(crate) fn look_at(&mut self, id: u64) {
-        if let Some(free) = self.members.index(id, &self.terms) {
-            self.keys.set_free(id, free);
-        }
+        self.change_consumer(id, |_| ());
     }
 
     /// What consumers hold follows the states of offsets.
     pub(crate) fn holders_follow(&mut self, changed: &Changed) {
+        let holder = changed.state().and_then(super::State::holder);
+        if let [(start, end, before)] = changed.before()
+            && ((*start, *end), before.holder()) == (changed.run(), holder)
+        {
+            return;
+        }
         for (start, end, state) in changed.before() {
             if let Some(by) = state.holder() {
                 self.change_consumer(by, |known| known.hold_no_more(*start, *end));
             }
         }
-        if let Some(by) = changed.state().and_then(super::State::holder) {
+        if let Some(by) = holder {
             let (start, end) = changed.run();
             self.change_consumer(by, |known| known.hold(start, end));
         }

@@ -91,6 +91,11 @@ impl Offsets {
         self.ready.next_inside(offset)
     }
 
+    /// The offset behind the last ready one below `end`.
+    pub(crate) fn ready_end_below(&self, end: u64) -> u64 {
+        self.ready.end_below(end)
+    }
+
     /// In order, nothing from here on is given.
     pub(crate) fn barrier(&self) -> u64 {
         self.barriers.next_inside(self.mark_delete).unwrap_or(u64::MAX)

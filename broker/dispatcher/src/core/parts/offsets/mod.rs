@@ -2,6 +2,7 @@
 
 mod changes;
 mod find;
+mod repeats;
 
 use std::collections::BTreeSet;
 
@@ -38,6 +39,8 @@ pub(crate) struct Offsets {
     barriers: RangeSet,
     counts: Counts,
 
+    /// Of settling offsets, how many records beyond the first accept them.
+    repeats: RunMap<u32>,
     /// Ready offsets that waited as one run: some of their messages may not be due yet.
     unsorted: RangeSet,
     /// Runs of settled messages, and of ended attempts, that the cursor may have.
@@ -113,6 +116,7 @@ impl Offsets {
             leases: BTreeSet::new(),
             barriers: RangeSet::default(),
             counts: Counts::default(),
+            repeats: RunMap::default(),
             unsorted: RangeSet::default(),
             cursor_runs_max: usize::MAX,
             cursor_pending_runs: 0,
@@ -170,6 +174,9 @@ impl Offsets {
     }
 
     fn put(&mut self, start: u64, end: u64, state: Option<State>, orphaned: bool) -> Changed {
+        if !self.repeats.is_empty() && !matches!(state, Some(State::Settling { .. })) {
+            self.repeats.put(start, end, None);
+        }
         let (gone, came) = self.states.put(start, end, state);
         for (s, e, run) in &gone {
             if let Some(due) = run.timer() {

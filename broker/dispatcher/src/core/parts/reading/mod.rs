@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use self::replay::Replay;
 use super::Offsets;
-use crate::{Action, Batch, ReadOf};
+use crate::{Action, Batch, ReadOf, looked::look};
 
 /// Messages that one read for a redelivery asks for.
 const REPLAY_MESSAGES: u64 = 1_024;
@@ -27,6 +27,8 @@ pub(crate) struct Reading<B> {
     fresh_from: Option<u64>,
     /// Where the read for a redelivery began that is on its way.
     replay_from: Option<u64>,
+    /// Where the last one began.
+    replayed_from: Option<u64>,
     /// A read failed: none begins until the pause after it is over.
     failed: bool,
 }
@@ -42,6 +44,7 @@ impl<B: Batch> Reading<B> {
             missing: None,
             fresh_from: None,
             replay_from: None,
+            replayed_from: None,
             failed: false,
         }
     }
@@ -71,6 +74,7 @@ impl<B: Batch> Reading<B> {
 
     /// A batch in memory that holds this offset, which is to be delivered again.
     pub(crate) fn at_hand(&self, offset: u64) -> Option<B> {
+        look();
         let holds = |batch: &&B| batch.base() <= offset && offset < batch.end();
         let replayed = self.replay.at(offset).filter(holds);
         replayed.or_else(|| self.queue.iter().take(2).find(holds)).cloned()
@@ -102,6 +106,7 @@ impl<B: Batch> Reading<B> {
     /// Begins the read for a redelivery, if a batch is missing and consumers would take something.
     pub(crate) fn read_missing(
         &mut self,
+        offsets: &Offsets,
         (messages, bytes): (u64, u64),
         bytes_max: u64,
         generation: u64,
@@ -110,17 +115,19 @@ impl<B: Batch> Reading<B> {
         if messages == 0 || bytes == 0 {
             return None;
         }
+        // Batches behind the last ready message would be dropped unused.
+        let until = offsets.ready_end_below(from + messages.min(REPLAY_MESSAGES));
         let half = (bytes_max / 2).max(1);
         if self.replay.bytes() > half {
             self.replay.clear(); // what is not wanted first makes room: it is read again
         }
-        self.replay_from = Some(from);
+        (self.replay_from, self.replayed_from) = (Some(from), Some(from));
         Some(Action::Read {
             of: ReadOf::Replay,
             generation,
             from,
             bytes_max: bytes.min(half),
-            messages_max: messages.min(REPLAY_MESSAGES),
+            messages_max: until.saturating_sub(from).max(1),
         })
     }
 
@@ -189,6 +196,11 @@ impl<B: Batch> Reading<B> {
 
     pub(crate) fn failed(&self) -> bool {
         self.failed
+    }
+
+    /// Where the last read for a redelivery began.
+    pub(crate) fn replayed_from(&self) -> Option<u64> {
+        self.replayed_from
     }
 
     /// Whether any read is on its way.

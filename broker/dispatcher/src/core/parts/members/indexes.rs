@@ -1,0 +1,75 @@
+//! What is known of all consumers without looking at each.
+
+use std::collections::BTreeSet;
+
+use super::{super::Terms, Consumer};
+use crate::RangeSet;
+
+/// Indexes and sums over the consumers. Each consumer remembers what it has in them, so only differences are written.
+#[derive(Debug, Default)]
+pub(super) struct Indexes {
+    /// Those that could take something now, but for limits of the whole subscription.
+    pub(super) free: BTreeSet<u64>,
+    /// The messages and bytes that they would take together.
+    pub(super) wanted: (u128, u128),
+    /// Those whose connection changes by time alone, as (when, who).
+    pub(super) timed: BTreeSet<(u64, u64)>,
+    /// Names that may have become candidates, or ceased to be.
+    pub(super) changed: BTreeSet<String>,
+    /// The numbers of nameless callers that are at work.
+    pub(super) numbers: RangeSet,
+}
+
+impl Indexes {
+    /// A consumer or the time changed.
+    pub(super) fn follow(&mut self, id: u64, known: &mut Consumer, terms: &Terms) {
+        let room = known.room(terms.limits().unacked_per_consumer_max);
+        self.set_wants(id, known, (room, if room > 0 { known.credit_bytes() } else { 0 }));
+        self.set_due(id, known, known.next_due(terms.now(), terms.limits().grace_ms));
+        self.set_candidate(known, known.is_candidate(terms.kind(), terms.now()));
+        self.set_at_work(known, known.is_at_work(terms.now()));
+    }
+
+    /// A consumer leaves.
+    pub(super) fn forget(&mut self, id: u64, known: &mut Consumer) {
+        self.set_wants(id, known, (0, 0));
+        self.set_due(id, known, None);
+        self.set_candidate(known, false);
+        self.set_at_work(known, false);
+    }
+
+    fn set_wants(&mut self, id: u64, known: &mut Consumer, wants: (u64, u64)) {
+        let before = std::mem::replace(&mut known.wants, wants);
+        self.wanted.0 = self.wanted.0 + u128::from(wants.0) - u128::from(before.0);
+        self.wanted.1 = self.wanted.1 + u128::from(wants.1) - u128::from(before.1);
+        if before.0 == 0 && wants.0 > 0 {
+            self.free.insert(id);
+        } else if before.0 > 0 && wants.0 == 0 {
+            self.free.remove(&id);
+        }
+    }
+
+    fn set_due(&mut self, id: u64, known: &mut Consumer, due: Option<u64>) {
+        let before = std::mem::replace(&mut known.due, due);
+        if before != due {
+            if let Some(before) = before {
+                self.timed.remove(&(before, id));
+            }
+            self.timed.extend(due.map(|due| (due, id)));
+        }
+    }
+
+    fn set_candidate(&mut self, known: &mut Consumer, candidate: bool) {
+        if std::mem::replace(&mut known.candidate, candidate) != candidate {
+            self.changed.insert(known.name().to_owned());
+        }
+    }
+
+    fn set_at_work(&mut self, known: &Consumer, at_work: bool) {
+        match known.number {
+            Some(number) if at_work => self.numbers.insert(number, number + 1),
+            Some(number) => self.numbers.remove(number, number + 1),
+            None => {}
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! A core with many consumers, over a log of single messages whose keys all differ.
+
+use std::collections::VecDeque;
+
+use super::*;
+
+/// Messages that each consumer takes ahead.
+pub(super) const CREDIT: u64 = 2;
+/// Bytes of a message.
+const BYTES: u64 = 100;
+/// A time that never comes.
+const FAR: u64 = 1 << 40;
+
+/// A batch of one message.
+#[derive(Clone, Debug)]
+pub(super) struct Single {
+    offset: u64,
+    delayed: bool,
+}
+
+impl Batch for Single {
+    fn base(&self) -> u64 {
+        self.offset
+    }
+    fn count(&self) -> u32 {
+        1
+    }
+    fn bytes(&self) -> u64 {
+        BYTES
+    }
+    fn key_hash(&self, _: u32) -> u32 {
+        (self.offset as u32).wrapping_mul(0x9E37_79B1)
+    }
+    fn deliver_at(&self, _: u32) -> u64 {
+        if self.delayed { FAR + u64::from(self.key_hash(0)) } else { 0 }
+    }
+    fn has_delays(&self) -> bool {
+        self.delayed
+    }
+}
+
+pub(super) struct Crowd {
+    pub(super) core: Core<Single>,
+    /// What was delivered and is not accepted, as (consumer, offset), the oldest first.
+    pub(super) held: VecDeque<(u64, u64)>,
+    /// Reads are not answered.
+    pub(super) reads_hang: bool,
+    /// The first so many messages wait, each for a time of its own.
+    parked: u64,
+}
+
+impl Crowd {
+    /// Consumers are numbered from 1. Limits are the broker's, but for their number.
+    pub(super) fn new(kind: Kind, consumers: u64, parked: u64) -> Self {
+        let policy =
+            Policy { kind, attempts_max: 0, backoff_ms: 0, backoff_ms_max: 0, lease_ms: 300_000 };
+        let limits = CoreLimits {
+            unacked_messages_max: 500_000,
+            unacked_per_consumer_max: 500_000,
+            consumers_max: usize::MAX,
+            parked_messages_max: 2_000_000,
+            read_ahead_bytes_max: 2 << 20,
+            ..LIMITS
+        };
+        let core = Core::new(policy, limits, OWNER, Restored::default(), (0, 1));
+        let mut crowd = Self { core, held: VecDeque::new(), reads_hang: false, parked };
+        (1..=consumers).for_each(|id| crowd.join(id, &name(id)));
+        crowd.run();
+        crowd.publish(parked);
+        assert_eq!(crowd.core.gauges(), (parked, consumers));
+        crowd
+    }
+
+    pub(super) fn join(&mut self, id: u64, name: &str) {
+        self.core.attach(id, name, &[]).expect("room");
+        self.core.on_credit(id, CREDIT, FAR);
+    }
+
+    pub(super) fn publish(&mut self, messages: u64) {
+        self.core.on_end(self.core.offsets.end() + messages);
+        self.run();
+    }
+
+    pub(super) fn pass(&mut self, ms: u64) {
+        self.core.on_time(self.core.terms.now() + ms);
+        self.run();
+    }
+
+    /// The whole way of one message: one is published, and the oldest one that is held is accepted and its credit given back.
+    pub(super) fn one_message(&mut self) {
+        self.core.on_time(self.core.terms.now() + 1);
+        self.publish(1);
+        let (consumer, offset) = self.held.pop_front().expect("something is held");
+        let who = Presented { consumer, attempt: 1, earlier: false };
+        self.core.settle(who, Verb::Accept { runs: vec![(offset, offset + 1)] }).expect("held");
+        let left = self.core.members.get(consumer).expect("here").credit();
+        self.core.set_credit(consumer, left + 1, FAR);
+        self.run();
+    }
+
+    /// Carries out all actions at once.
+    pub(super) fn run(&mut self) {
+        while let Some(action) = self.core.step() {
+            match action {
+                Action::Read { of, generation, from, bytes_max, messages_max }
+                    if !self.reads_hang =>
+                {
+                    let most = messages_max.min(bytes_max.div_ceil(BYTES));
+                    let offsets = from..self.core.offsets.end().min(from + most);
+                    let single = |offset| Single { offset, delayed: offset < self.parked };
+                    self.core.on_read(of, generation, offsets.map(single).collect());
+                }
+                Action::Deliver(given) => self.held.push_back((given.consumer, given.batch.offset)),
+                Action::Record { id, change } => {
+                    let mark = match (change, self.core.mark_delete()) {
+                        (Change::Accept(runs), mark) if runs[0].0 == mark => {
+                            self.core.offsets.next_unsettled(runs[0].1)
+                        }
+                        (_, mark) => mark,
+                    };
+                    self.core.on_recorded(id, Ok(mark));
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+pub(super) fn name(id: u64) -> String {
+    format!("consumer-{id:06}")
+}
