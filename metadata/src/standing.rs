@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use geminga_runtime::waits::Seldom;
 use tokio::sync::watch;
 
 /// Read side: asked before a metadata change is *started*. Clones share it.
@@ -43,6 +44,17 @@ impl Standing {
         if confirmed.wait_for(|confirmed| *confirmed).await.is_err() {
             std::future::pending::<()>().await;
         }
+    }
+
+    /// Resolves when [`Self::confirmed`] is no longer `known`.
+    pub fn turns(&self, known: bool) -> Seldom<'static, ()> {
+        let standing = self.clone();
+        Seldom::new(async move {
+            match known {
+                true => standing.until_provisional().await,
+                false => standing.until_confirmed().await,
+            }
+        })
     }
 
     /// Waits until it is provisional; for ever if that never comes. Cancel-safe.

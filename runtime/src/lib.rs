@@ -5,6 +5,7 @@
 //! - [`io`]: where blocking disk work runs: a thread of its own, or inline in the simulation.
 //! - [`limits`]: how many files the process may open.
 //! - [`tasks`]: every task has an owner that cancels it, waits for it and learns of its failure.
+//! - [`waits`]: timers and rare events that cost a busy loop next to nothing.
 //! - [`budget`]: a bounded number of bytes, taken when work is accepted and given back when it is settled.
 //! - [`telemetry`]: logs, the metrics registry, the health endpoint, trace context.
 //! - [`units`]: sizes and times in configuration.
@@ -20,3 +21,4 @@ pub mod random;
 pub mod tasks;
 pub mod telemetry;
 pub mod units;
+pub mod waits;

@@ -14,7 +14,7 @@ use std::{
     fmt::{self, Display},
     future::{Future, poll_fn},
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
-    pin::pin,
+    pin::{Pin, pin},
     sync::{
         Arc, Weak,
         atomic::{AtomicU64, AtomicUsize, Ordering},
@@ -96,6 +96,10 @@ impl Tasks {
     /// # Panics
     /// Outside a tokio runtime.
     pub fn spawn(&self, name: &'static str, future: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_boxed(name, Box::pin(future));
+    }
+
+    fn spawn_boxed(&self, name: &'static str, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
         let owner = Arc::clone(&self.0);
         drop(self.start(async move {
             if let Err(panic) = caught(future).await {
@@ -114,7 +118,7 @@ impl Tasks {
         name: &'static str,
         future: impl Future<Output = T> + Send + 'static,
     ) -> JoinHandle<T> {
-        let owner = Arc::clone(&self.0);
+        let (owner, future) = (Arc::clone(&self.0), Box::pin(future));
         self.start(async move {
             match caught(future).await {
                 Ok(result) => result,
@@ -136,7 +140,7 @@ impl Tasks {
         name: &'static str,
         future: impl Future<Output = Result<(), E>> + Send + 'static,
     ) {
-        let owner = Arc::clone(&self.0);
+        let (owner, future) = (Arc::clone(&self.0), Box::pin(future));
         drop(self.start(async move {
             let cause = match caught(future).await {
                 Ok(Ok(())) => return,
@@ -342,9 +346,11 @@ impl Drop for Entry {
     }
 }
 
-/// Runs the future; a panic in it becomes an error. The future is not polled again after a panic.
-async fn caught<F: Future>(future: F) -> Result<F::Output, Box<dyn Any + Send>> {
-    let mut future = pin!(future);
+/// Runs the future; a panic in it becomes an error. The future is not polled again after a panic. It comes in a box, because
+/// each `async` around it would keep room for another copy of it.
+async fn caught<T>(
+    mut future: Pin<Box<dyn Future<Output = T> + Send>>,
+) -> Result<T, Box<dyn Any + Send>> {
     poll_fn(|context| match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(context))) {
         Ok(Poll::Pending) => Poll::Pending,
         Ok(Poll::Ready(output)) => Poll::Ready(Ok(output)),

@@ -57,7 +57,11 @@ impl JournalWriter {
     }
 
     /// Runs until cancelled or until a write or sync fails (D3).
-    pub(crate) async fn run(mut self) -> Result<(), io::Error> {
+    pub(crate) async fn run(self) -> Result<(), io::Error> {
+        self.shared.journal_io.clone().host(self.write_groups()).await
+    }
+
+    async fn write_groups(mut self) -> Result<(), io::Error> {
         let cancelled = self.shared.tasks.token();
         loop {
             let batch = self.take();
