@@ -45,6 +45,7 @@ use crate::{
     metrics::Metrics,
     ownership::{Ownership, OwnershipParts},
     peers::{Peers, RelayBytes},
+    presence::own_address,
     publish::PublisherService,
     segments::{self, SegmentsService},
     subscription::SubscriberService,
@@ -167,6 +168,7 @@ impl Broker {
         let listener = TcpListener::bind(config.listen).await.map_err(listen)?;
         let address = listener.local_addr().map_err(listen)?;
         let advertised = config.advertise.clone().unwrap_or_else(|| address.to_string());
+        let own_address = own_address(address, &advertised).await;
         let lease = LeaseKeeper::start(store.clone(), config.lease_ttl, tasks);
         if !matches!(timeout(LEASE_DEADLINE, lease.held()).await, Ok(Some(_))) {
             return Err(StartError::Lease);
@@ -187,6 +189,7 @@ impl Broker {
         let ownership = Ownership::start(OwnershipParts {
             config: config.clone(),
             instance: random.uuid(),
+            own_address,
             address: advertised,
             started_at_ms: clock.now().0,
             told,

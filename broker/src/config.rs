@@ -28,7 +28,7 @@ pub struct BrokerConfig {
     pub http_hosts: Vec<String>,
     /// Length of the ownership lease (O1).
     pub lease_ttl: Duration,
-    /// Time that clients have to move their streams when a segment is handed to another broker.
+    /// Time that producers have to leave a segment that is handed to another broker, and any client to leave an old stream.
     pub move_drain: Duration,
     /// Time that a broker that stops serves on while no other broker can take over; at most a third of its time to stop. Zero
     /// where no other broker will come.

@@ -10,7 +10,7 @@ use geminga_proto::{
     reason::Reason,
     v1::{GoAway, OwnerHint},
 };
-use geminga_runtime::{budget::ByteBudget, random::Random, tasks::Tasks};
+use geminga_runtime::{budget::ByteBudget, random::Random, tasks::Tasks, waits::Seldom};
 use parking_lot::Mutex;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -92,7 +92,7 @@ impl Context {
         self.gate.check(connection.principal(), request)
     }
 
-    /// Resolves when streams on a segment are to be told to go: it moves to another broker, or this broker stops.
+    /// Resolves when producers on a segment are to be told to go: it moves to another broker, or this broker stops.
     /// Cancel-safe.
     pub(crate) async fn told_to_go(&self, segment: &Segment) -> GoAway {
         tokio::select! {
@@ -102,10 +102,14 @@ impl Context {
                 let drain_by_ms = u32::try_from(left).unwrap_or(u32::MAX);
                 GoAway { drain_by_ms, owner: Some(moving.to) }
             }
-            () = self.draining.started() => {
-                self.draining.go_away(self.ownership.next_owner(segment.id()))
-            }
+            go_away = self.told_of_stop(segment) => go_away,
         }
+    }
+
+    /// Resolves when this broker stops, with what streams on this segment tell their clients. Cancel-safe.
+    pub(crate) async fn told_of_stop(&self, segment: &Segment) -> GoAway {
+        self.draining.started().await;
+        self.draining.go_away(self.ownership.next_owner(segment.id()))
     }
 
     /// The life of a stream that begins now.
@@ -147,7 +151,9 @@ impl Context {
         self: &Arc<Self>,
         kind: &'static str,
         request: Request<Streaming<F>>,
-        serve: impl FnOnce(SharedContext, Connection, Streaming<F>, Outbox<R>) -> S + Send + 'static,
+        serve: impl FnOnce(SharedContext, Connection, Box<Streaming<F>>, Outbox<R>) -> S
+        + Send
+        + 'static,
     ) -> Result<Response<OutboxStream<R>>, Status>
     where
         F: Send + 'static,
@@ -158,7 +164,7 @@ impl Context {
         let connection = Connection::of(&request, &shared.config.limits);
         let slot = shared.stream_slot(&connection).map_err(|refusal| shared.refused(refusal))?;
         let (sender, stream) = outbox(shared.config.limits.outbox_bytes_max);
-        let inbound = request.into_inner();
+        let inbound = Box::new(request.into_inner());
         let task = async move {
             let _slot = slot;
             let _open = shared.metrics.stream(kind);
@@ -179,12 +185,12 @@ impl Context {
     /// Runs a stream, but ends it when the broker's time to stop is over, open or not.
     pub(crate) async fn until_over(
         &self,
-        stream: impl Future<Output = Result<(), Refusal>>,
+        stream: BoxFuture<'_, Result<(), Refusal>>,
     ) -> Result<(), Refusal> {
         tokio::select! {
             biased;
             ended = stream => ended,
-            () = self.draining.over() => Err(shutting_down()),
+            () = Seldom::new(self.draining.over()) => Err(shutting_down()),
         }
     }
 

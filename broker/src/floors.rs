@@ -7,7 +7,7 @@ use std::{
 };
 
 /// From the lowest module up to the one that puts the broker together.
-const ORDER: [&str; 27] = [
+const ORDER: [&str; 28] = [
     "errors",
     "metrics",
     "config",
@@ -22,6 +22,7 @@ const ORDER: [&str; 27] = [
     "limits",
     "listener",
     "dispatchers",
+    "presence",
     "ownership",
     "context",
     "spans",

@@ -22,6 +22,7 @@
 //! subscription ─► publish ─► lifecycle ─► relay the ways of messages, of topics, and to another broker
 //! context   spans                               what every service needs
 //! ownership                                     which segments are here, and each of them with its registries
+//! presence                                      which brokers are there, and which have crashed
 //! dispatchers   listener   limits   peers       registry of dispatchers, connections, rates, other brokers
 //! catalog                                       what exists, from the store and as a mirror
 //! errors   auth   config   metrics ...          how a refusal looks, who may
@@ -50,6 +51,7 @@ pub mod metrics;
 mod mirror;
 pub mod ownership;
 mod peers;
+pub mod presence;
 mod publish;
 mod relay;
 pub mod restore;

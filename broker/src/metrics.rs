@@ -78,6 +78,10 @@ pub const BUNDLES: &str = "broker.bundles";
 pub const BUNDLES_MOVED: &str = "broker.bundles.moved";
 /// Bundles whose claim ran out and which this broker claimed again before another one did.
 pub const BUNDLES_RECLAIMED: &str = "broker.bundles.reclaimed";
+/// Leases of crashed brokers that this one revoked (O5).
+pub const LEASES_REVOKED: &str = "broker.leases.revoked";
+/// Other brokers whose crash this one would notice at once.
+pub const PEERS_WATCHED: &str = "broker.peers.watched";
 /// 1 while the claims are provisional (O3).
 pub const PROVISIONAL: &str = "broker.provisional";
 /// Complete rounds of the janitor over cold storage (X4).
@@ -151,6 +155,8 @@ pub struct Metrics {
     pub bundles: Gauge,
     pub bundles_moved: Counter,
     pub bundles_reclaimed: Counter,
+    pub leases_revoked: Counter,
+    pub peers_watched: Gauge,
     pub provisional: Gauge,
     pub sweeps: Counter,
     pub sweep_failures: Counter,
@@ -193,6 +199,8 @@ impl Default for Metrics {
             bundles: Gauge::default(),
             bundles_moved: Counter::default(),
             bundles_reclaimed: Counter::default(),
+            leases_revoked: Counter::default(),
+            peers_watched: Gauge::default(),
             provisional: Gauge::default(),
             sweeps: Counter::default(),
             sweep_failures: Counter::default(),
@@ -319,6 +327,10 @@ impl Metrics {
         registry.register(name(BUNDLES_MOVED), moved, self.bundles_moved.clone());
         let reclaimed = "Bundles whose claim ran out and was made again";
         registry.register(name(BUNDLES_RECLAIMED), reclaimed, self.bundles_reclaimed.clone());
+        let revoked = "Leases of crashed brokers that this one revoked";
+        registry.register(name(LEASES_REVOKED), revoked, self.leases_revoked.clone());
+        let watched = "Other brokers whose crash this one would notice at once";
+        registry.register(name(PEERS_WATCHED), watched, self.peers_watched.clone());
         let provisional = "1 while the claims are unconfirmed for too long";
         registry.register(name(PROVISIONAL), provisional, self.provisional.clone());
         let sweeps = "Rounds over cold storage that came to their end";

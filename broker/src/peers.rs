@@ -105,10 +105,8 @@ impl Peers {
         Refusal::new(Reason::DeadlineExceeded, message)
     }
 
-    async fn channel(&self, address: &str) -> Result<Channel, Refusal> {
-        if let Some(channel) = self.channels.lock().get(address) {
-            return Ok(channel.clone());
-        }
+    /// How a connection to this address is made.
+    pub(crate) fn endpoint(&self, address: &str) -> Result<Endpoint, Refusal> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|error| Refusal::internal(format!("broker address {address:?}: {error}")))?
             .connect_timeout(CONNECT_TIMEOUT)
@@ -118,6 +116,14 @@ impl Peers {
             .keep_alive_while_idle(true)
             .initial_stream_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES);
+        Ok(endpoint)
+    }
+
+    async fn channel(&self, address: &str) -> Result<Channel, Refusal> {
+        if let Some(channel) = self.channels.lock().get(address) {
+            return Ok(channel.clone());
+        }
+        let endpoint = self.endpoint(address)?;
         let channel =
             endpoint.connect().await.map_err(|error| unreachable(address, &error.to_string()))?;
         let mut channels = self.channels.lock();

@@ -2,12 +2,16 @@
 
 use std::time::Duration;
 
-use futures::{FutureExt, future::BoxFuture};
+use futures::{
+    FutureExt, StreamExt,
+    future::BoxFuture,
+    stream::{self, BoxStream},
+};
 use geminga_proto::{
     admin::v1::SegmentState,
     ids::{SegmentId, SubscriptionId, TopicId},
     internal::v1::{
-        SegmentReply, SegmentRequest,
+        PresenceReply, PresenceRequest, SegmentReply, SegmentRequest,
         segment_request::{EnsureCursor, Verb},
         segments_server::Segments,
     },
@@ -51,7 +55,7 @@ async fn performed(
         Verb::Expect(expect) => {
             ownership.expect(id, Duration::from_millis(u64::from(expect.within_ms)))?;
         }
-        Verb::Take(_) => drop(ownership.segment(id).await?),
+        Verb::Take(_) => ownership.take(id),
         Verb::Describe(_) => {
             reply.state = Some(match ownership.loaded(id) {
                 Some(segment) => describe::segment_state(&segment),
@@ -144,6 +148,22 @@ pub(crate) struct SegmentsService(pub(crate) SharedContext);
 
 #[tonic::async_trait]
 impl Segments for SegmentsService {
+    type PresenceStream = BoxStream<'static, Result<PresenceReply, Status>>;
+
+    async fn presence(
+        &self,
+        request: Request<PresenceRequest>,
+    ) -> Result<Response<Self::PresenceStream>, Status> {
+        let context = self.0.clone();
+        let connection = Connection::of(&request, &context.config.limits);
+        context
+            .admit(&connection, request.get_ref())
+            .map_err(|refusal| context.refused(refusal))?;
+        let greeting = PresenceReply { instance: context.ownership.instance() };
+        let line = stream::iter([Ok(greeting)]).chain(stream::pending());
+        Ok(Response::new(line.take_until(async move { context.draining.started().await }).boxed()))
+    }
+
     type WalkStream = Steps;
 
     async fn walk(&self, request: Request<SegmentRequest>) -> Result<Response<Steps>, Status> {

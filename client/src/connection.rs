@@ -15,9 +15,8 @@ use geminga_proto::{
     admin::v1::admin_client::AdminClient,
     reason::Retry,
     v1::{
-        ConsumeFrame, ConsumeReply, GoAway, PublishFrame, PublishReply, Route,
-        discovery_client::DiscoveryClient, publisher_client::PublisherClient,
-        subscriber_client::SubscriberClient,
+        ConsumeFrame, ConsumeReply, PublishFrame, PublishReply, discovery_client::DiscoveryClient,
+        publisher_client::PublisherClient, subscriber_client::SubscriberClient,
     },
 };
 use parking_lot::Mutex;
@@ -42,6 +41,9 @@ use crate::{
 
 /// A silent connection is pinged this often, and given up when a ping is not answered for as long.
 const KEEPALIVE: Duration = Duration::from_secs(10);
+/// The same for connections of watches. They tell where topics went when a host was lost, so they must have left that host before its
+/// lease has run out; and to give one up in vain costs no message anything.
+const WATCH_KEEPALIVE: Duration = Duration::from_secs(2);
 /// Largest gRPC message in either direction, bytes.
 const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// HTTP/2 flow control, bytes: a batch of the largest size fits.
@@ -62,10 +64,25 @@ pub(crate) struct Connections(Arc<Inner>);
 struct Inner {
     /// The configured servers.
     dialer: Dialer,
-    /// None: to any of the configured servers.
-    channels: Mutex<BTreeMap<Option<Address>, Vec<Pooled>>>,
+    channels: Mutex<BTreeMap<To, Vec<Pooled>>>,
     /// Streams on a new connection: fewer once a connection did not take as many.
     streams_max: AtomicUsize,
+}
+
+/// Where a channel leads.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum To {
+    /// To any of the configured servers.
+    Any,
+    /// The same, for watches alone.
+    Watches,
+    Owner(Address),
+}
+
+impl To {
+    fn of(owner: Option<&str>) -> Self {
+        owner.and_then(|owner| Address::parse(owner).ok()).map_or(Self::Any, Self::Owner)
+    }
 }
 
 /// A channel and the streams on it.
@@ -81,41 +98,6 @@ pub(crate) type Outgoing<T> = Frames<ReceiverStream<T>>;
 /// A call that opens a stream.
 pub(crate) type Opening<R> = BoxFuture<'static, Result<Response<Streaming<R>>, Status>>;
 
-/// Where a segment's next stream is opened, and how: at the owner that a refusal or the layout names, else at the
-/// configured server. When a named owner cannot be dialed, the configured server is asked to relay: behind a load
-/// balancer the owners' own addresses need not be reachable.
-#[derive(Debug, Default)]
-pub(crate) struct Way {
-    owner: Option<String>,
-    /// The present attempt went to a named owner.
-    named: bool,
-    relay: bool,
-}
-
-impl Way {
-    /// For the next attempt; `known` is the owner by the layout. None: the configured server.
-    pub(crate) fn next(&mut self, known: Option<&str>) -> (Option<String>, Route) {
-        if std::mem::take(&mut self.relay) {
-            self.named = false;
-            return (None, Route::Relay);
-        }
-        let owner = self.owner.take().or_else(|| known.map(ToOwned::to_owned));
-        self.named = owner.is_some();
-        (owner, Route::Auto)
-    }
-
-    /// The attempt failed, or its stream broke.
-    pub(crate) fn on_broken(&mut self, error: &Error) {
-        self.owner = error.owner().map(ToOwned::to_owned);
-        self.relay = self.named && matches!(error, Error::Unavailable(_));
-    }
-
-    /// The server asks the client to leave, and may name another owner.
-    pub(crate) fn on_go_away(&mut self, go_away: GoAway) {
-        self.owner = go_away.owner.map(|owner| owner.address).filter(|address| !address.is_empty());
-    }
-}
-
 impl Connections {
     /// Connections to the servers in `server`; `named_by`: the source of these addresses, for errors.
     pub(crate) fn new(server: &str, named_by: Option<String>) -> Result<Self, Error> {
@@ -124,17 +106,18 @@ impl Connections {
         Ok(Self(Arc::new(Inner { dialer, channels, streams_max })))
     }
 
-    /// A channel to this address, or to any of the configured servers. It connects when used and reconnects by itself.
-    fn connect(&self, address: Option<&Address>) -> Pooled {
-        let dialer = match address {
-            Some(address) => Dialer::owner(address.clone()),
-            None => self.0.dialer.clone(),
+    /// A channel that connects when used and reconnects by itself.
+    fn connect(&self, to: &To) -> Pooled {
+        let (dialer, keepalive) = match to {
+            To::Any => (self.0.dialer.clone(), KEEPALIVE),
+            To::Watches => (self.0.dialer.clone(), WATCH_KEEPALIVE),
+            To::Owner(address) => (Dialer::owner(address.clone()), KEEPALIVE),
         };
         let connector = service_fn({
             let dialer = dialer.clone();
             move |_| dialer.clone().dial()
         });
-        let channel = endpoint(&dialer).connect_with_connector_lazy(connector);
+        let channel = endpoint(&dialer, keepalive).connect_with_connector_lazy(connector);
         self.share(channel)
     }
 
@@ -143,20 +126,15 @@ impl Connections {
     }
 
     /// Looks at the channels to this address, of which at least one has room; it is given with its place among them.
-    fn with_room<T>(
-        &self,
-        owner: Option<&str>,
-        look: impl FnOnce(&mut Vec<Pooled>, usize) -> T,
-    ) -> T {
-        let address = owner.and_then(|owner| Address::parse(owner).ok());
+    fn with_room<T>(&self, to: &To, look: impl FnOnce(&mut Vec<Pooled>, usize) -> T) -> T {
         let mut channels = self.0.channels.lock();
-        if channels.len() >= ADDRESSES_MAX && !channels.contains_key(&address) {
+        if channels.len() >= ADDRESSES_MAX && !channels.contains_key(to) {
             // Open streams keep their channels, the others connect again. The configured servers stay.
-            channels.retain(|address, _| address.is_none());
+            channels.retain(|to, _| !matches!(to, To::Owner(_)));
         }
-        let shared = channels.entry(address.clone()).or_default();
+        let shared = channels.entry(to.clone()).or_default();
         let at = shared.iter().position(|one| one.places.has_room()).unwrap_or_else(|| {
-            shared.push(self.connect(address.as_ref()));
+            shared.push(self.connect(to));
             shared.len() - 1
         });
         look(shared, at)
@@ -164,12 +142,12 @@ impl Connections {
 
     /// The channel for a call.
     fn channel(&self, owner: Option<&str>) -> Channel {
-        self.with_room(owner, |shared, at| shared[at].channel.clone())
+        self.with_room(&To::of(owner), |shared, at| shared[at].channel.clone())
     }
 
     /// A channel with room for a stream, and the stream's place on it.
-    fn for_stream(&self, owner: Option<&str>) -> (Channel, Place) {
-        self.with_room(owner, |shared, at| {
+    fn for_stream(&self, to: &To) -> (Channel, Place) {
+        self.with_room(to, |shared, at| {
             let place = (shared[at].channel.clone(), Place::on(&shared[at].places));
             // The first one stays for calls.
             let mut first = true;
@@ -187,7 +165,7 @@ impl Connections {
         call: impl Fn(Channel, Outgoing<T>) -> Opening<R>,
     ) -> Result<(mpsc::Sender<T>, Streaming<R>), Status> {
         loop {
-            let (channel, place) = self.for_stream(owner);
+            let (channel, place) = self.for_stream(&To::of(owner));
             let (frames, outgoing) = mpsc::channel(frames_max);
             frames.try_send(first.clone()).expect("a new queue has room");
             let (taking, outgoing) = place.with(ReceiverStream::new(outgoing));
@@ -222,12 +200,12 @@ impl Connections {
         loop {
             let dialed = dialer.clone();
             let connector = service_fn(move |_| dialed.clone().dial());
-            let endpoint = endpoint(dialer);
+            let endpoint = endpoint(dialer, KEEPALIVE);
             let connect = endpoint.connect_with_connector(connector);
             let words = match timeout_at(deadline, connect).await {
                 Ok(Ok(channel)) => {
                     let first = || vec![self.share(channel)];
-                    self.0.channels.lock().entry(None).or_insert_with(first);
+                    self.0.channels.lock().entry(To::Any).or_insert_with(first);
                     return Ok(());
                 }
                 Ok(Err(error)) => innermost(&error),
@@ -299,7 +277,7 @@ impl Connections {
         within: Duration,
         call: impl FnOnce(DiscoveryClient<Channel>) -> Opening<R>,
     ) -> Result<(Streaming<R>, Place), Error> {
-        let (channel, place) = self.for_stream(None);
+        let (channel, place) = self.for_stream(&To::Watches);
         match timeout(within, call(DiscoveryClient::new(channel))).await {
             Ok(Ok(answer)) => {
                 place.take();
@@ -325,12 +303,12 @@ fn subscriber(channel: Channel) -> SubscriberClient<Channel> {
         .max_encoding_message_size(FRAME_BYTES_MAX)
 }
 
-fn endpoint(dialer: &Dialer) -> Endpoint {
+fn endpoint(dialer: &Dialer, keepalive: Duration) -> Endpoint {
     Endpoint::from_shared(dialer.url())
         .expect("the address was parsed")
         .connect_timeout(CONNECT_TIMEOUT)
-        .http2_keep_alive_interval(KEEPALIVE)
-        .keep_alive_timeout(KEEPALIVE)
+        .http2_keep_alive_interval(keepalive)
+        .keep_alive_timeout(keepalive)
         .keep_alive_while_idle(true)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
@@ -340,52 +318,32 @@ fn endpoint(dialer: &Dialer) -> Endpoint {
 mod tests {
     use super::*;
 
-    #[test]
-    fn an_owner_that_cannot_be_dialed_is_reached_through_the_configured_server() {
-        let mut way = Way::default();
-        assert_eq!(way.next(None), (None, Route::Auto));
-        way.on_broken(&Error::Unavailable("refused".into()));
-        assert_eq!(
-            way.next(Some("owner:1")),
-            (Some("owner:1".into()), Route::Auto),
-            "nobody named was dialed before"
-        );
-        way.on_broken(&Error::Unavailable("refused".into()));
-        assert_eq!(way.next(Some("owner:1")), (None, Route::Relay));
-        way.on_broken(&Error::Unavailable("refused".into()));
-        assert_eq!(
-            way.next(Some("owner:1")),
-            (Some("owner:1".into()), Route::Auto),
-            "and around again"
-        );
-    }
-
     #[tokio::test]
     async fn many_addresses_of_owners_leave_the_channels_to_the_configured_servers_alone() {
         let connections = Connections::new("127.0.0.1:1", None).expect("an address");
-        let (_, _place) = connections.for_stream(None);
+        let (_, _place) = connections.for_stream(&To::Any);
         let known = || connections.0.channels.lock().len();
         for owner in 0..ADDRESSES_MAX {
             connections.channel(Some(&format!("127.0.0.1:{}", owner + 2)));
             assert!(known() <= ADDRESSES_MAX);
         }
         assert_eq!(known(), 2, "the owners known before went");
-        let open = connections.with_room(None, |shared, _| shared[0].places.open());
+        let open = connections.with_room(&To::Any, |shared, _| shared[0].places.open());
         assert_eq!(open, 1, "the stream is still on the channel that new calls take");
     }
 
     #[tokio::test]
     async fn a_connection_takes_so_many_streams_and_one_more_is_made_for_the_next() {
         let connections = Connections::new("127.0.0.1:1", None).expect("an address");
-        let count = || connections.0.channels.lock()[&None].len();
+        let count = || connections.0.channels.lock()[&To::Any].len();
         let mut places: Vec<_> =
-            (0..=STREAMS_MAX).map(|_| connections.for_stream(None).1).collect();
+            (0..=STREAMS_MAX).map(|_| connections.for_stream(&To::Any).1).collect();
         assert_eq!(count(), 2);
         places.drain(..STREAMS_MAX);
-        places.push(connections.for_stream(None).1);
+        places.push(connections.for_stream(&To::Any).1);
         assert_eq!(count(), 2, "one is left on the second");
         places.clear();
-        drop(connections.for_stream(None));
+        drop(connections.for_stream(&To::Any));
         assert_eq!(count(), 1, "nobody needs the second any more");
     }
 }

@@ -1,6 +1,7 @@
 //! Reaches servers, and says in words what stands in the way: the address, who named it, and the likely mistake.
 
 use std::{
+    collections::BTreeMap,
     io,
     pin::Pin,
     sync::{
@@ -12,10 +13,11 @@ use std::{
 };
 
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
-    time::timeout,
+    time::{Instant, timeout},
 };
 
 use crate::{
@@ -27,6 +29,9 @@ use crate::{
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 /// The part of it that the dials of all servers have together.
 const DIALS_TIMEOUT: Duration = Duration::from_millis(3_800);
+/// A connection that ends after its server has said nothing for so long may have led to a lost host: others are dialed first for a while.
+const SILENT_AFTER: Duration = Duration::from_millis(1_500);
+const SHUNNED_FOR: Duration = Duration::from_secs(30);
 
 /// One or several servers. Each new connection goes to the next one that can be dialed, so that a client leaves a server
 /// that is gone, or silent, without being told where to go.
@@ -41,6 +46,8 @@ struct Servers {
     next: AtomicUsize,
     /// Connections since the last good one whose other side is no server of ours.
     strangers: AtomicUsize,
+    /// Until when servers are dialed last.
+    shunned: Mutex<BTreeMap<Address, Instant>>,
 }
 
 impl Dialer {
@@ -64,8 +71,8 @@ impl Dialer {
     }
 
     fn to(addresses: Vec<Address>, named_by: Option<String>) -> Self {
-        let (next, strangers) = Default::default();
-        Self(Arc::new(Servers { addresses, named_by, next, strangers }))
+        let (next, strangers, shunned) = Default::default();
+        Self(Arc::new(Servers { addresses, named_by, next, strangers, shunned }))
     }
 
     /// The first address, as one name for all.
@@ -94,8 +101,11 @@ impl Dialer {
         let addresses = &self.0.addresses;
         let first = self.0.next.fetch_add(1, Ordering::Relaxed);
         let (mut kind, mut failures) = (io::ErrorKind::NotConnected, Vec::new());
-        for turn in 0..addresses.len() {
-            let server = &addresses[first.wrapping_add(turn) % addresses.len()];
+        let server = |turn: usize| (turn, &addresses[first.wrapping_add(turn) % addresses.len()]);
+        let mut servers: Vec<_> = (0..addresses.len()).map(server).collect();
+        let (shunned, now) = (self.0.shunned.lock().clone(), Instant::now());
+        servers.sort_by_key(|(_, server)| shunned.get(server).filter(|until| **until > now));
+        for (turn, server) in servers {
             let dial = TcpStream::connect(server.to_string());
             let error = match timeout(DIALS_TIMEOUT / addresses.len() as u32, dial).await {
                 Ok(Ok(stream)) => {
@@ -107,6 +117,7 @@ impl Dialer {
                         dialer: self.clone(),
                         server: server.clone(),
                         heard,
+                        asked_at: None,
                     }));
                 }
                 Ok(Err(error)) => error,
@@ -149,6 +160,16 @@ pub(crate) struct Wire {
     dialer: Dialer,
     server: Address,
     heard: bool,
+    /// The first write since something was read.
+    asked_at: Option<Instant>,
+}
+
+impl Drop for Wire {
+    fn drop(&mut self) {
+        if self.asked_at.is_some_and(|at| at.elapsed() >= SILENT_AFTER) {
+            self.dialer.0.shunned.lock().insert(self.server.clone(), Instant::now() + SHUNNED_FOR);
+        }
+    }
 }
 
 impl Wire {
@@ -188,6 +209,7 @@ impl AsyncRead for Wire {
         let this = self.get_mut();
         let before = buffer.filled().len();
         ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
+        this.asked_at = None;
         match buffer.filled().get(before) {
             Some(first) if !this.heard => Poll::Ready(this.hear(*first)),
             _ => Poll::Ready(Ok(())),
@@ -201,6 +223,7 @@ impl AsyncWrite for Wire {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        self.asked_at.get_or_insert_with(Instant::now);
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
@@ -209,6 +232,7 @@ impl AsyncWrite for Wire {
         context: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.asked_at.get_or_insert_with(Instant::now);
         Pin::new(&mut self.stream).poll_write_vectored(context, slices)
     }
 
@@ -227,9 +251,27 @@ impl AsyncWrite for Wire {
 
 #[cfg(test)]
 mod tests {
-    use tokio::net::TcpListener;
+    use tokio::{io::AsyncWriteExt, net::TcpListener};
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_server_that_takes_connections_and_stayed_silent_is_dialed_last() {
+        let listen = async || TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let listeners = [listen().await, listen().await];
+        let [frozen, other] = listeners.each_ref().map(|one| one.local_addr().expect("bound"));
+        let dialer = Dialer::parse(&format!("{frozen},{other}"), None).expect("two");
+        let dial = async || dialer.clone().dial().await.expect("both listen").into_inner();
+        let mut wire = dial().await;
+        wire.write_all(b"ping").await.expect("its kernel takes it");
+        tokio::time::pause();
+        tokio::time::advance(SILENT_AFTER).await;
+        tokio::time::resume();
+        drop(wire);
+        for _ in 0..3 {
+            assert_eq!(dial().await.stream.peer_addr().expect("connected"), other);
+        }
+    }
 
     #[tokio::test]
     async fn each_connection_goes_to_the_next_server_that_can_be_dialed() {

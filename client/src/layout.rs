@@ -6,7 +6,7 @@ use geminga_proto::{
     names::TopicName,
     v1::{WatchReply, WatchRequest, discovery_client::DiscoveryClient},
 };
-use geminga_runtime::{random::Random, tasks::Tasks};
+use geminga_runtime::{random::Random, tasks::Tasks, waits::Changed};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout, timeout_at},
@@ -99,6 +99,11 @@ impl LayoutWatch {
 
     pub(crate) fn get(&self) -> Arc<Known> {
         Arc::clone(&self.0.borrow())
+    }
+
+    /// Its changes.
+    pub(crate) fn changed(&self) -> Changed<Arc<Known>> {
+        Changed::new(self.0.clone())
     }
 
     /// Looks at it for a moment. Nothing that waits may happen inside.

@@ -56,6 +56,7 @@ mod producer;
 mod record;
 pub mod routing;
 mod table;
+mod way;
 
 pub use admin::{Admin, TierWalk};
 pub use builder::{Client, ClientBuilder};

@@ -57,13 +57,13 @@ impl Default for LedgerClientConfig {
             resend_pause_max: Duration::from_secs(2),
             short_patience: Duration::from_secs(10),
             look_interval: Duration::from_secs(2),
-            lac_delay: Duration::from_millis(50),
+            lac_delay: Duration::from_secs(1),
             seal_patience: Duration::from_secs(5),
             straggler_patience: Duration::from_millis(200),
             recovery_window: 32,
             recovery_patience: Duration::from_secs(30),
             rival_patience: Duration::from_secs(2),
-            speculative_after: Duration::from_millis(200),
+            speculative_after: Duration::from_millis(50),
             speculative_min: Duration::from_millis(10),
         }
     }

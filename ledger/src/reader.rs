@@ -38,7 +38,7 @@ pub enum ReadError {
     Trimmed { ledger: LedgerId },
 }
 
-/// Bookies that lately did not answer: asked last for a while.
+/// Bookies that lately did not answer: for a while readers ask them last, and recoveries do not wait for them.
 #[derive(Debug, Default)]
 pub(crate) struct Silent(Mutex<BTreeMap<Incarnation, Instant>>);
 
@@ -46,11 +46,11 @@ pub(crate) struct Silent(Mutex<BTreeMap<Incarnation, Instant>>);
 const SILENT_FOR: Duration = Duration::from_secs(5);
 
 impl Silent {
-    fn note(&self, bookie: Incarnation) {
+    pub(crate) fn note(&self, bookie: Incarnation) {
         self.0.lock().insert(bookie, Instant::now() + SILENT_FOR);
     }
 
-    fn is_silent(&self, bookie: Incarnation) -> bool {
+    pub(crate) fn is_silent(&self, bookie: Incarnation) -> bool {
         self.0.lock().get(&bookie).is_some_and(|until| *until > Instant::now())
     }
 }
@@ -127,6 +127,9 @@ impl LedgerReader {
             if !entries.is_empty() {
                 for (slower, since) in asked {
                     self.client.read_times.note_unanswered(slower, since.elapsed());
+                    if since.elapsed() >= self.client.parts.config.speculative_after {
+                        self.client.silent.note(slower);
+                    }
                 }
                 self.report(range.first, &damaged);
                 return Ok(entries);

@@ -7,8 +7,8 @@ use geminga_broker::{
     BackupConfig, Broker, BrokerConfig, BrokerParts, StartError, backup_files::BackupStorage,
 };
 use geminga_broker::{
-    ColdStorage, ColdStorageConfig, ManagedLedgerConfig, ManagedLedgerMetrics, ManagedLedgers,
-    ManagedLedgersParts,
+    ColdStorage, ColdStorageConfig, ColdStorageError, ManagedLedgerConfig, ManagedLedgerMetrics,
+    ManagedLedgers, ManagedLedgersParts,
 };
 use geminga_ledger::{
     ClientMetrics, LedgerClient, LedgerClientConfig, LedgerClientParts,
@@ -170,8 +170,14 @@ async fn as_new(process: &Process, cluster: &Cluster, begun: Instant) -> Result<
 pub(super) fn check(settings: &Effective) -> Result<(), SettingsError> {
     broker_config(settings)?;
     managed_ledger_config(settings)?;
-    cold_storage(settings, "checked")?;
-    backups(settings, "checked")?;
+    for key in ["tier.url", "backup.url"] {
+        let Some(url) = settings.text(key) else { continue };
+        match ColdStorage::existing(url, "checked", ColdStorageConfig::default()) {
+            Ok(_) | Err(ColdStorageError::NoDirectory { .. }) => {} // a start makes it
+            Err(error) => return Err(settings.invalid(key, error.to_string())),
+        }
+    }
+    backup_interval(settings)?;
     settings.time("broker.drain_grace_ms")?;
     settings.parse::<SocketAddr>("broker.health_listen").map(drop)
 }
@@ -213,6 +219,7 @@ fn managed_ledger_config(settings: &Effective) -> Result<ManagedLedgerConfig, Se
         quorum: quorum(settings)?,
         roll_bytes: settings.bytes("ledger.roll_bytes")?,
         roll_age: settings.time("ledger.roll_ms")?,
+        idle_after: settings.time("ledger.idle_ms")?,
         ..ManagedLedgerConfig::default()
     })
 }
@@ -226,14 +233,19 @@ pub(crate) fn backup_url(settings: &Effective) -> Option<(&'static str, &str)> {
     of("backup.url").or_else(|| of("tier.url"))
 }
 
-fn backups(settings: &Effective, cluster: &str) -> Result<Option<BackupConfig>, SettingsError> {
+fn backup_interval(settings: &Effective) -> Result<Duration, SettingsError> {
     let interval = settings.time("backup.interval_ms")?;
-    let Some((key, url)) = backup_url(settings).filter(|_| !interval.is_zero()) else {
-        return Ok(None);
-    };
     if interval > INTERVAL_MAX {
         return Err(settings.invalid("backup.interval_ms", "expected at most 12 hours"));
     }
+    Ok(interval)
+}
+
+fn backups(settings: &Effective, cluster: &str) -> Result<Option<BackupConfig>, SettingsError> {
+    let interval = backup_interval(settings)?;
+    let Some((key, url)) = backup_url(settings).filter(|_| !interval.is_zero()) else {
+        return Ok(None);
+    };
     let storage = BackupStorage::from_url(url, cluster);
     let storage = storage.map_err(|error| settings.invalid(key, error.to_string()))?;
     Ok(Some(BackupConfig { storage, interval }))

@@ -193,7 +193,8 @@ impl Process {
             self.store = Arc::new(BoundStore::new(self.store.clone(), cluster));
             let (config, outdated) = (etcd_config(&self.settings)?, self.outdated.clone());
             let watch = watch_generation(self.store.clone(), config, cluster.clone(), outdated);
-            self.tasks.spawn("generation", watch);
+            let watch = self.tasks.token().run_until_cancelled_owned(watch);
+            self.tasks.spawn("generation", async { watch.await.unwrap_or_default() });
         }
         Ok(cluster)
     }

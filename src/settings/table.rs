@@ -171,7 +171,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "bookie.scan_ms",
         Bookie,
         "60000",
-        "Time between full scans of all ledgers while a bookie is lost or drained; two that find nothing prove a drain",
+        "Time between looks at ledgers that lack a holder, and between the two full scans that prove a drain",
     ),
     setting(
         "bookie.copy_bytes_per_second",
@@ -194,6 +194,12 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "A segment's open ledger is closed, and the next one begun, at this size",
     ),
     setting("ledger.roll_ms", Broker, "14400000", "... and at this age"),
+    setting(
+        "ledger.idle_ms",
+        Broker,
+        "600000",
+        "A segment that nobody uses for so long closes its ledgers",
+    ),
     setting(
         "tier.url",
         Broker,

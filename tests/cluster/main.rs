@@ -10,6 +10,7 @@
 )]
 
 mod backups;
+mod failover;
 mod faults;
 mod harness;
 mod members;

@@ -45,6 +45,8 @@ async fn the_only_broker_serves_on_until_the_next_one_takes_over() {
     load.goes_on("the only broker was told to stop").await;
     cluster.add_broker("broker-1").await;
     assert_eq!(cluster.process("broker-0").ended().await, Some(0));
+    let log = cluster.process("broker-0").log();
+    assert!(!log.contains("outlived the grace period"), "{log}");
     load.goes_on("the next broker has taken over").await;
     load.finish(&cluster).await;
 }

@@ -60,6 +60,14 @@ impl Changer {
         self.create(current, log, |list, id| list.open(log, id)).await
     }
 
+    /// Opens a data ledger that stays empty. It is placed like one of the cursor log, so also on disks that are full.
+    pub(crate) async fn open_empty(
+        &self,
+        current: Current,
+    ) -> Result<(Current, LedgerWriter), ChangeError> {
+        self.create(current, Log::Cursor, |list, id| list.open(Log::Data, id)).await
+    }
+
     /// Creates a ledger of such a log, and lists it in the way that is given, in one transaction (M4).
     async fn create(
         &self,

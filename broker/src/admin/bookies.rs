@@ -29,7 +29,10 @@ pub(super) async fn drain(
     check_id(&request.id)?;
     let bookies = all(context).await?;
     let Some(bookie) = bookies.get(&request.id) else {
-        return Err(Refusal::request(format!("no bookie {} is known", request.id)));
+        return Err(Refusal::request(format!(
+            "no bookie {} is known: it never was, or it is drained",
+            request.id
+        )));
     };
     if !request.cancel && bookie.drain.is_none() {
         let stay = |b: &&Bookie| b.registered && b.writable && !b.draining && b.id != request.id;

@@ -35,6 +35,7 @@ use crate::{
 const UNCONFIRMED: &str = "the cluster was restored from a backup, and nothing is deleted until \
     somebody confirms what that reported: geminga restore confirm";
 const NO_BACKUP: &str = "the metadata store has no recent backup: the brokers' logs say why";
+const FULL: &str = "some bookies take no messages: `geminga bookie ls` shows their disks; delete topics, give them room, or add bookies";
 /// Backups are late after so many intervals.
 const LATE: u32 = 4;
 
@@ -47,12 +48,15 @@ pub(super) async fn describe(context: &Context) -> Result<Cluster, Refusal> {
     let all = async |prefix: Key| read_all_at(store, &prefix, Some(revision)).await;
     let availables = all(keys::availables()).await?.1;
     let writable = availables.iter().filter_map(|item| Available::decode_value(item).ok());
+    let writable = writable.filter(|bookie| bookie.writable).count();
     let space = store.space().await.unwrap_or_default();
     let backup = store.get(&keys::backup()).await?.1;
     let backup_at_ms = backup.as_ref().and_then(newest_backup).map_or(0, |backup| backup.at_ms);
-    let age = Duration::from_millis(context.catalog.now_ms().saturating_sub(backup_at_ms));
+    let since_ms = if backup_at_ms == 0 { context.ownership.started_at_ms() } else { backup_at_ms };
+    let age = Duration::from_millis(context.catalog.now_ms().saturating_sub(since_ms));
     let mut advice: Vec<String> = space.advice().into_iter().map(str::to_owned).collect();
     advice.extend((record.generation != record.confirmed).then(|| UNCONFIRMED.to_owned()));
+    advice.extend((writable < availables.len()).then(|| FULL.to_owned()));
     let backups = context.config.backups.as_ref();
     advice.extend(
         backups.filter(|backups| age > backups.interval * LATE).map(|_| NO_BACKUP.to_owned()),
@@ -66,8 +70,7 @@ pub(super) async fn describe(context: &Context) -> Result<Cluster, Refusal> {
         bundles_claimed: count(&all(keys::owners()).await?.1),
         brokers: count(&all(keys::brokers()).await?.1),
         bookies: count(&availables),
-        bookies_writable: u32::try_from(writable.filter(|a| a.writable).count())
-            .unwrap_or(u32::MAX),
+        bookies_writable: u32::try_from(writable).unwrap_or(u32::MAX),
         ledgers_under_replicated: {
             let listings = all(keys::under_replicateds()).await?.1;
             ledgers::count_lacking(context, &listings).await?

@@ -13,7 +13,7 @@ use geminga_proto::{
         ListTopicsRequest, LocateTopicRequest, OffloadTopicRequest, SetPoliciesRequest,
         TierStatusRequest, UpdateSubscriptionRequest, VerifyTierRequest,
     },
-    internal::v1::SegmentRequest,
+    internal::v1::{PresenceRequest, SegmentRequest},
     names::{NamespaceName, SubscriptionName, TenantName, TopicName},
     v1::{
         ExplainRequest, OpenConsume, OpenPublish, PeekRequest, PublishRequest, PullRequest,
@@ -116,6 +116,7 @@ table! {
     OffloadTopicRequest         => |r| Operate,  topic(&r.topic)?;
     VerifyTierRequest           => |r| Operate,  topic(&r.topic)?;
     CompactTopicRequest         => |r| Operate,  topic(&r.topic)?;
+    PresenceRequest             => |_r| Serve,   cluster();
     SegmentRequest              => |_r| Serve,   cluster();
 }
 

@@ -24,7 +24,10 @@ use geminga_metadata::{
 };
 use geminga_proto::{ids::SegmentId, reason::Reason};
 use geminga_runtime::clock::SharedClock;
-use tokio::{sync::Mutex, time::timeout};
+use tokio::{
+    sync::{Mutex, Semaphore},
+    time::timeout,
+};
 use tokio_util::sync::CancellationToken;
 
 use crate::errors::{Refusal, provisional};
@@ -54,6 +57,10 @@ const COMMIT_DEADLINE: Duration = Duration::from_secs(10);
 const MIRROR_AFTER: Duration = Duration::from_secs(1);
 /// Time for a read while claims are provisional: callers soon hear that the store is away.
 const PROVISIONAL_READ_MAX: Duration = Duration::from_millis(500);
+/// Reads at the same time. When all clients come back at once they queue here, and not in the store in front of leases and claims.
+const READS_MAX: usize = 64;
+/// Time that a read waits for its turn.
+const TURN_WITHIN: Duration = Duration::from_secs(5);
 
 /// Access to the catalog. Clones share everything.
 #[derive(Clone, Debug)]
@@ -68,6 +75,7 @@ pub struct Catalog {
     mirror: Option<Hub>,
     /// Creations of this broker compare one counter: they take turns, since at the same time they would only conflict.
     creating: Arc<Mutex<()>>,
+    reading: Arc<Semaphore>,
 }
 
 /// One page of a listing.
@@ -107,6 +115,7 @@ impl Catalog {
             standing: Standing::always(),
             mirror: None,
             creating: Arc::default(),
+            reading: Arc::new(Semaphore::new(READS_MAX)),
         }
     }
 
@@ -166,6 +175,11 @@ impl Catalog {
         &self,
         read: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, Refusal> {
+        let read = async {
+            let busy = |_| StoreError::Unavailable("too many reads wait for it".to_owned());
+            let _turn = timeout(TURN_WITHIN, self.reading.acquire()).await.map_err(busy)?;
+            read.await
+        };
         if self.may_change() {
             return Ok(read.await?);
         }

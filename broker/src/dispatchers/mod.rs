@@ -169,6 +169,11 @@ impl Dispatchers {
         true
     }
 
+    /// Whether none runs.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.entries.lock().is_empty()
+    }
+
     /// Removes a dispatcher that has ended.
     pub(crate) fn forget(&self, id: SubscriptionId) {
         remove_closed(&mut self.entries.lock(), id);

@@ -6,7 +6,7 @@
 //! before it does anything that makes more of them.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeSet, VecDeque},
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, Waker},
@@ -50,8 +50,8 @@ struct State<T> {
     end: Option<Result<(), Status>>,
     /// The transport has taken the end of the stream.
     ended: bool,
-    /// Notified whenever `changed` is: a task with many outboxes waits for this alone.
-    told: Option<Arc<Notify>>,
+    /// Told this number whenever `changed` is notified.
+    told: Option<(Arc<OutboxNews>, u64)>,
     gone: bool,
     waker: Option<Waker>,
 }
@@ -65,9 +65,25 @@ struct Waiting<T> {
 
 impl<T> State<T> {
     fn tell(&self) {
-        if let Some(told) = &self.told {
-            told.notify_one();
+        if let Some((news, number)) = &self.told {
+            news.changed.lock().insert(*number);
+            news.any.notify_one();
         }
+    }
+}
+
+/// Which of a task's many outboxes have changed.
+#[derive(Debug, Default)]
+pub(crate) struct OutboxNews {
+    changed: Mutex<BTreeSet<u64>>,
+    any: Notify,
+}
+
+impl OutboxNews {
+    /// The numbers of those that changed since the last call; waits for one. Cancel-safe.
+    pub(crate) async fn next(&self) -> BTreeSet<u64> {
+        self.any.notified().await;
+        std::mem::take(&mut self.changed.lock())
     }
 }
 
@@ -148,15 +164,12 @@ impl<T> Outbox<T> {
         self.0.state.lock().traffic
     }
 
-    /// From here on `told` is notified as well, whenever [`Self::changed`] would resolve.
-    pub fn tell(&self, told: Arc<Notify>) {
-        let gone = {
-            let mut state = self.0.state.lock();
-            state.told = Some(Arc::clone(&told));
-            state.gone
-        };
-        if gone {
-            told.notify_one();
+    /// From here on `news` hears this number whenever [`Self::changed`] would resolve.
+    pub(crate) fn tell(&self, news: Arc<OutboxNews>, number: u64) {
+        let mut state = self.0.state.lock();
+        state.told = Some((news, number));
+        if state.gone {
+            state.tell();
         }
     }
 

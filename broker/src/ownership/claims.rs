@@ -9,25 +9,13 @@ use geminga_metadata::{
     Compare, KeyValue, LeaseId, Op, Revision, SharedStore, StoreError, TXN_OPS_MAX, Txn,
     TxnOutcome, keys,
 };
-use geminga_proto::{
-    ids::Bundle,
-    storage::v1::{Broker, Claim},
-};
+use geminga_proto::{ids::Bundle, storage::v1::Claim};
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::time::Instant;
 
 use super::OwnershipParts;
-use crate::{catalog::Record, errors::Refusal, mirror::read_all};
-
-/// This run of the broker, as in its registration and its claims.
-#[derive(Clone, Debug)]
-pub(super) struct Identity {
-    pub(super) broker: String,
-    pub(super) instance: Bytes,
-    pub(super) address: String,
-    pub(super) started_at_ms: u64,
-}
+use crate::{catalog::Record, errors::Refusal, mirror::read_all, presence::Identity};
 
 /// This broker's claims.
 #[derive(Debug)]
@@ -281,52 +269,6 @@ impl Claims {
         self.held.lock().remove(&bundle);
     }
 
-    /// Writes `brokers/<id>` under this lease. A registration of another instance at this broker's address proves that the
-    /// earlier run is over, so its lease is revoked and its claims fall at once (O5). A late write of that run is replaced in the
-    /// next round. `anew`: this broker was not registered like this before, and replaces another broker of the same name at
-    /// another address; that one does not replace it in turn.
-    pub(super) async fn register(
-        &self,
-        lease: LeaseId,
-        draining: bool,
-        anew: bool,
-    ) -> Result<(), Refusal> {
-        let key = keys::broker(&self.me.broker);
-        let (_, found) = self.store.get(&key).await?;
-        if let Some(found) = &found {
-            let other = Broker::decode_value(found)?;
-            if !anew && other.instance != self.me.instance && other.address != self.me.address {
-                return Ok(());
-            }
-            if other.instance != self.me.instance
-                && other.address == self.me.address
-                && let Some(dead) = found.lease
-            {
-                tracing::info!("an earlier run's lease is revoked");
-                self.store.revoke_lease(dead).await.or_else(|error| match error {
-                    StoreError::LeaseGone(_) => Ok(()),
-                    error => Err(error),
-                })?;
-            }
-        }
-        let value = Broker {
-            format: 1,
-            instance: self.me.instance.clone(),
-            address: self.me.address.clone(),
-            draining,
-            started_at_ms: self.me.started_at_ms,
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            feature_level: geminga_proto::FEATURE_LEVEL,
-        };
-        let (value, lease) = (Bytes::from(value.encode_to_vec()), Some(lease));
-        if found.is_some_and(|found| found.value == value && found.lease == lease) {
-            return Ok(());
-        }
-        let put = Op::Put { key, value, lease };
-        self.store.txn(Txn::new().then(put)).await?;
-        Ok(())
-    }
-
     fn put(&self, bundle: Bundle, lease: LeaseId) -> Op {
         let value = Claim {
             format: 1,
@@ -349,40 +291,4 @@ fn ledger_claim(bundle: Bundle, create_revision: Revision) -> LedgerClaim {
 fn standing(found: &KeyValue) -> Result<Standing, Refusal> {
     let claim = Claim::decode_value(found)?;
     Ok(Standing { claim, create_revision: found.create_revision, lease: found.lease })
-}
-
-#[cfg(test)]
-mod tests {
-    use std::{sync::Arc, time::Duration};
-
-    use geminga_metadata::{MemoryStore, MetadataStore as _};
-
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_registration_that_an_earlier_run_had_on_its_way_is_replaced_and_another_broker_s_is_not()
-     {
-        let store = MemoryStore::new();
-        let claims = |instance: &'static str, address: &str| {
-            let (instance, address) = (Bytes::from(instance), address.to_owned());
-            let me = Identity { broker: "b".into(), instance, address, started_at_ms: 1 };
-            Claims { store: Arc::new(store.clone()), me, held: Mutex::default() }
-        };
-        let lease = async || store.grant_lease(Duration::from_secs(60)).await.expect("granted");
-        let stands = async || {
-            let found = store.get(&keys::broker("b")).await.expect("the store answers").1;
-            Broker::decode_value(&found.expect("there")).expect("sound").instance
-        };
-        let (earlier, ours) = (claims("earlier", "here:1"), claims("ours", "here:1"));
-        let (of_earlier, of_ours) = (lease().await, lease().await);
-        ours.register(of_ours, false, true).await.expect("registered");
-        earlier.register(of_earlier, false, true).await.expect("it lands late");
-        let again = lease().await; // the late registration made this run look like one that is over
-        ours.register(again, false, false).await.expect("the next round");
-        assert_eq!(stands().await, "ours");
-        assert!(store.keep_alive(of_earlier).await.is_err(), "with all that it claims");
-        claims("other", "there:1").register(lease().await, false, true).await.expect("registered");
-        ours.register(again, false, false).await.expect("the next round");
-        assert_eq!(stands().await, "other", "two of one name do not take turns");
-    }
 }

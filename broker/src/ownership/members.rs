@@ -20,10 +20,10 @@ use geminga_runtime::tasks::Tasks;
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, watch},
-    time::Instant,
+    time::{Instant, sleep},
 };
 
-use super::placement::{Member, Vacated, Verdict, View};
+use super::placement::{LEFT_TO_LAST_OWNER, Member, Vacated, Verdict, View};
 use crate::{
     catalog::Record,
     followers::{Followers, Following},
@@ -131,6 +131,24 @@ impl Members {
         mirror.view.brokers.get(broker).is_some_and(|member| member.instance == *instance)
     }
 
+    /// Resolves when the broker at this address, the bundle's owner, has lost its registration and has not come back in time (O3).
+    pub(crate) async fn gone(&self, bundle: Bundle, address: &str) {
+        let news = Arc::new(Notify::new());
+        let _following = self.follow([bundle], &news);
+        let is_there =
+            || self.mirror.lock().view.brokers.values().any(|one| one.address == address);
+        // The store may have named one that the mirror does not know yet.
+        while !is_there() {
+            news.notified().await;
+        }
+        while is_there() {
+            news.notified().await;
+            if !is_there() {
+                sleep(LEFT_TO_LAST_OWNER).await;
+            }
+        }
+    }
+
     /// The claim on a bundle.
     pub(crate) fn claim_of(&self, bundle: Bundle) -> Option<ClaimSeen> {
         self.mirror.lock().claims.get(&bundle).cloned()
@@ -220,6 +238,8 @@ impl Mirror {
                 };
                 if draining {
                     self.left_draining.insert(id.clone());
+                    // The watch of claims may be ahead of that of registrations.
+                    self.vacated.values_mut().for_each(|vacated| vacated.given |= vacated.by == id);
                 } else {
                     self.left_draining.remove(&id);
                 }

@@ -6,6 +6,7 @@
 //! members     who is there, who claims what: a mirror, for hints
 //! claims      our claims: made, confirmed, made again, given back
 //! standing    confirms them in time, or says that they are provisional (O3)
+//! turns       how many segments are loaded at once
 //! balance     which bundles should be another broker's (pure), moves hands them over
 //! ```
 //! `segment` is a segment in service, with `cursors` for its subscriptions and the `anonymous` producer of single calls.
@@ -24,8 +25,9 @@ mod registry;
 mod repair;
 mod segment;
 mod standing;
+mod turns;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use geminga_managed_ledger::{Claim as LedgerClaim, LoadError, ManagedLedgers};
@@ -35,7 +37,7 @@ use geminga_proto::{
     reason::Reason,
     v1::{HeldBy, OwnerHint},
 };
-use geminga_runtime::tasks::Tasks;
+use geminga_runtime::{tasks::Tasks, waits::Seldom};
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, watch},
@@ -49,16 +51,17 @@ use crate::{
     followers::Following,
     metrics::{BlockedBy, Metrics},
     peers::Peers,
+    presence::{GrpcDial, Identity, Registration, Witness, WitnessParts},
 };
 
-use claims::{Claims, Identity, Made};
+use claims::{Claims, Made};
 pub(crate) use members::{ClaimSeen, Members};
 use placement::{Member, Verdict};
 use registry::{Registry, Turn};
 use standing::Confirmed;
+use turns::Turns;
 
 pub(crate) use cursors::{make as make_cursor, open as open_cursor};
-pub(crate) use segment::Attending;
 pub use segment::Segment;
 
 /// How often the backlog metrics are brought up to date.
@@ -67,8 +70,10 @@ const BACKLOG_INTERVAL: Duration = Duration::from_secs(5);
 const LEASES_MAX: Duration = Duration::from_secs(3);
 /// Tries of one claim; each failed one means that another broker wrote the key.
 const TRIES_MAX: u32 = 8;
-/// Pause before a claim that another broker is about to give up is looked at again.
-const EXPECT_POLL: Duration = Duration::from_millis(20);
+/// A claim that is about to fall is looked at again after so long, also if the mirror tells of nothing.
+const LOOK_AGAIN: Duration = Duration::from_millis(100);
+/// For so long after the line to an owner broke, callers wait for its claims to fall instead of being sent there (O5).
+const VERDICT_MAX: Duration = Duration::from_millis(600);
 
 /// The segments of this broker. Clones are handles to the same ones.
 #[derive(Clone, Debug)]
@@ -84,6 +89,8 @@ pub(crate) struct OwnershipParts {
     pub(crate) instance: [u8; 16],
     /// `host:port` for clients.
     pub(crate) address: String,
+    /// Where nobody but this process answers.
+    pub(crate) own_address: Option<SocketAddr>,
     pub(crate) started_at_ms: u64,
     pub(crate) store: SharedStore,
     pub(crate) catalog: Catalog,
@@ -105,6 +112,9 @@ struct Inner {
     instance: Bytes,
     members: Members,
     claims: Claims,
+    registration: Registration,
+    witness: Witness,
+    turns: Turns,
     registry: Registry,
     confirmed: Confirmed,
     /// Bundles on their way to another broker, with that broker.
@@ -132,11 +142,21 @@ impl Ownership {
             broker: parts.config.id.clone(),
             instance: instance.clone(),
             address: parts.address.clone(),
+            own_address: parts.own_address,
             started_at_ms: parts.started_at_ms,
         };
         let member =
             Member { instance: instance.clone(), address: me.address.clone(), draining: false };
         let members = Members::start(&parts.store, (me.broker.clone(), member), &parts.tasks);
+        let registration = Registration::new(parts.store.clone(), me.clone(), parts.lease.ttl());
+        let witness = Witness::start(WitnessParts {
+            broker: me.broker.clone(),
+            store: parts.store.clone(),
+            lease: parts.lease.clone(),
+            dial: Arc::new(GrpcDial(parts.peers.clone())),
+            metrics: parts.metrics.clone(),
+            tasks: parts.tasks.clone(),
+        });
         let claims = Claims::new(&parts, me);
         let tasks = parts.tasks.clone();
         let inner = Inner {
@@ -144,6 +164,9 @@ impl Ownership {
             instance,
             members,
             claims,
+            registration,
+            witness,
+            turns: Turns::default(),
             registry: Registry::default(),
             confirmed: Confirmed::default(),
             leaving: Mutex::default(),
@@ -157,6 +180,16 @@ impl Ownership {
         tasks.spawn("repair asks", this.clone().roll_what_lacks_copies());
         tasks.spawn("backlog metric", this.clone().watch_backlog());
         this
+    }
+
+    /// When this run of the broker began.
+    pub(crate) fn started_at_ms(&self) -> u64 {
+        self.inner.parts.started_at_ms
+    }
+
+    /// The uuid of this run of the broker.
+    pub(crate) fn instance(&self) -> Bytes {
+        self.inner.instance.clone()
     }
 
     /// The registered brokers and all claims, as last seen.
@@ -216,10 +249,26 @@ impl Ownership {
         if let Some(segment) = self.loaded(id) {
             return Ok(Found::Here(segment));
         }
-        match self.claimed_elsewhere(id) {
-            Some(owner) => Ok(Found::Elsewhere(owner)),
-            None => self.find_again(id).await,
+        let news = Arc::new(Notify::new());
+        let _following = self.follow([id].into_iter(), &news);
+        while let Some(owner) = self.claimed_elsewhere(id) {
+            let claim = self.inner.members.claim_of(self.bundle(id));
+            let broke_at = claim.and_then(|claim| self.inner.witness.broke_at(&claim.broker));
+            if broke_at.is_none_or(|at| at.elapsed() >= VERDICT_MAX) {
+                return Ok(Found::Elsewhere(owner));
+            }
+            let _or_no_news = timeout(LOOK_AGAIN, news.notified()).await;
         }
+        self.find_again(id).await
+    }
+
+    /// Loads a segment that nobody waits for, behind those that somebody does.
+    pub(crate) fn take(&self, id: SegmentId) {
+        let this = self.clone();
+        self.inner.parts.tasks.spawn("segment taken", async move {
+            // A load says by itself why it failed.
+            drop(this.inner.turns.unasked(this.segment(id)).await);
+        });
     }
 
     /// As [`Self::find`], by the store alone: for callers that the mirror misled.
@@ -265,6 +314,26 @@ impl Ownership {
         told: &Arc<Notify>,
     ) -> Following<Bundle> {
         self.inner.members.follow(segments.map(|id| self.bundle(id)), told)
+    }
+
+    /// Waits for the answer of a segment's owner, but not beyond its lease: a lost host never answers, and another broker has the segment
+    /// by then.
+    ///
+    /// # Errors
+    /// What `answer` says; SEGMENT_FENCED, with an unknown outcome, when the owner is gone.
+    pub(crate) async fn while_there<T>(
+        &self,
+        (id, address): (SegmentId, &str),
+        answer: impl Future<Output = Result<T, Refusal>>,
+    ) -> Result<T, Refusal> {
+        tokio::select! {
+            biased;
+            answer = answer => answer,
+            () = Seldom::new(self.inner.members.gone(self.bundle(id), address)) => {
+                let message = format!("the owner at {address} has lost its lease, and does not answer");
+                Err(Refusal::new(Reason::SegmentFenced, message))
+            }
+        }
     }
 
     /// Where a segment goes when this broker stops; none if there is no other broker.
@@ -353,15 +422,21 @@ impl Ownership {
             return Err(loading(id)); // the lease changed: the claim is being made again
         }
         let mut tries = 0;
+        let news = Arc::new(Notify::new());
+        let _following = inner.members.follow([bundle], &news);
         while tries < TRIES_MAX {
-            let found = match inner.claims.read(bundle).await? {
+            // Where the bundle looks free, the transaction that claims it is also the read.
+            let looks_free =
+                inner.members.claim_of(bundle).is_none() && self.unclaimed(bundle) == Verdict::Take;
+            let read = if looks_free { None } else { inner.claims.read(bundle).await? };
+            let found = match read {
                 Some(found) => found,
                 None => match self.unclaimed(bundle) {
                     Verdict::Elsewhere(_, member) => {
                         return Err(not_owner(id, &hint(id, member.address)));
                     }
                     Verdict::Wait(left) => {
-                        sleep(left).await;
+                        let _or_no_news = timeout(left, news.notified()).await;
                         continue;
                     }
                     Verdict::Take => match inner.claims.make(bundle, lease).await? {
@@ -382,7 +457,8 @@ impl Ownership {
             if !self.expects(bundle) {
                 return Err(not_owner(id, &hint(id, found.claim.address)));
             }
-            sleep(EXPECT_POLL).await; // the other broker announced the move, and has a deadline for it
+            // The other broker announced the move, and has a deadline for it.
+            let _or_no_news = timeout(LOOK_AGAIN, news.notified()).await;
             tries += u32::from(!self.expects(bundle));
         }
         Err(loading(id))
@@ -441,12 +517,15 @@ impl Ownership {
             }
             refusal
         })?;
-        let loaded = parts.managed.load(id, claim, topic.origin_of(id.segment)).await;
-        let ledger = loaded.map_err(|error| self.load_refused(id, &error))?;
-        let segment = Arc::new(Segment::new(id, topic.name, ledger));
-        // Missing cursors are made before the segment is served (C6).
-        cursors::restore(&parts.catalog, &segment).await?;
-        Ok(segment)
+        let load = Box::pin(async {
+            let loaded = parts.managed.load(id, claim, topic.origin_of(id.segment)).await;
+            let ledger = loaded.map_err(|error| self.load_refused(id, &error))?;
+            let segment = Arc::new(Segment::new(id, topic.name, ledger));
+            // Missing cursors are made before the segment is served (C6).
+            cursors::restore(&parts.catalog, &segment).await?;
+            Ok(segment)
+        });
+        self.inner.turns.load(load).await
     }
 
     fn load_refused(&self, id: SegmentId, error: &LoadError) -> Refusal {

@@ -4,8 +4,9 @@
 //! here                                     there
 //! Expect ────────────────────────────────► waits for the claim instead of sending clients back
 //! new opens are sent there
-//! GoAway{owner, drain_by} to the streams   (clients finish, and open there)
-//! what was accepted is finished, ledgers are closed
+//! GoAway{owner, drain_by} to producers     (they finish, and open there)
+//! settles are answered, GoAway to consumers (they claim there what they hold)
+//! ledgers are closed
 //! claim deleted, by its create revision ─► claims, takes over: nothing to recover (TK1)
 //! Take ──────────────────────────────────► loads what was loaded here
 //! ```
@@ -32,6 +33,8 @@ use crate::errors::Refusal;
 
 /// Bundles that are handed over at the same time.
 const MOVES_AT_ONCE: usize = 4;
+/// Segments of a bundle that nobody uses and that are closed at the same time.
+const IDLE_AT_ONCE: usize = 8;
 /// Time to finish accepted work and close the ledgers; after that the next owner recovers them.
 const CLOSE_MAX: Duration = Duration::from_secs(10);
 /// Longest time that a broker waits for a bundle that was announced to it.
@@ -61,7 +64,7 @@ impl Ownership {
             self.registration_is_old(); // readiness falls first
             if let Some(lease) = self.inner.parts.lease.current() {
                 let _told_or_late =
-                    timeout(TELL_MAX, self.inner.claims.register(lease, true, true)).await;
+                    timeout(TELL_MAX, self.inner.registration.register(lease, true, true)).await;
             }
             let left = deadline.saturating_duration_since(Instant::now());
             let config = &self.inner.parts.config;
@@ -140,13 +143,12 @@ impl Ownership {
             let _late = timeout(inner.parts.config.limits.load_deadline, done).await;
         }
         let segments = self.loaded_of(bundle);
-        let until = Instant::now() + drain;
-        for segment in &segments {
-            segment.move_to(hint(segment.id(), to.address.clone()), until);
-        }
-        for segment in &segments {
-            let _late = tokio::time::timeout_at(until, segment.deserted()).await;
-            self.close_moved(segment, to).await;
+        // The claim falls after the last one, so those in use go on while the others are closed.
+        let (used, idle): (Vec<_>, Vec<_>) =
+            segments.iter().cloned().partition(|segment| segment.is_used());
+        for (some, at_once) in [(idle, Some(IDLE_AT_ONCE)), (used, None)] {
+            let close = |segment| self.close_moved(segment, to, drain);
+            stream::iter(some).for_each_concurrent(at_once, close).await;
         }
         if !inner.claims.release(bundle).await? {
             return Err(Refusal::internal("a bundle that was handed over was not held"));
@@ -163,9 +165,11 @@ impl Ownership {
         Ok(())
     }
 
-    /// Finishes what was accepted, closes the ledgers, and sends the remaining streams to the new owner.
-    async fn close_moved(&self, segment: &Arc<Segment>, to: &super::Member) {
-        let id = segment.id();
+    /// Lets producers leave, finishes what was accepted, closes the ledgers, and sends the remaining streams to the new owner.
+    async fn close_moved(&self, segment: Arc<Segment>, to: &super::Member, drain: Duration) {
+        let (id, until) = (segment.id(), Instant::now() + drain);
+        segment.move_to(hint(id, to.address.clone()), until);
+        let _late = tokio::time::timeout_at(until, segment.deserted()).await;
         let Some(removed) = self.inner.registry.remove(id) else { return }; // it was fenced or deleted meanwhile
         self.inner.parts.metrics.segments.dec();
         let close = async {

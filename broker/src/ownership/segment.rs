@@ -8,7 +8,7 @@ use geminga_proto::{
     ids::{Epoch, SegmentId, SubscriptionId},
     names::{SubscriptionName, TopicName},
     reason::Reason,
-    v1::OwnerHint,
+    v1::{GoAway, OwnerHint},
 };
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::Instant};
@@ -33,7 +33,7 @@ pub struct Segment {
     publish_rate: PublishRate,
     producers: Producers,
     ended: watch::Sender<Option<Refusal>>,
-    /// Number of streams on the segment.
+    /// Number of publish streams on the segment.
     streams: watch::Sender<usize>,
     moving: watch::Sender<Option<Moving>>,
 }
@@ -42,11 +42,11 @@ pub struct Segment {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Moving {
     pub(crate) to: OwnerHint,
-    /// When the segment's streams must have left.
+    /// When the segment's producers must have left.
     pub(crate) until: Instant,
 }
 
-/// Counts a stream on a segment until dropped.
+/// Counts a publish stream on a segment until dropped.
 #[derive(Debug)]
 pub(crate) struct Attending(Arc<Segment>);
 
@@ -167,21 +167,33 @@ impl Segment {
         });
     }
 
-    /// Counts a stream on the segment.
+    /// Counts a publish stream on the segment.
     pub(crate) fn attend(self: &Arc<Self>) -> Attending {
         self.streams.send_modify(|streams| *streams += 1);
         Attending(Arc::clone(self))
     }
 
-    /// Resolves when the segment has no streams. Cancel-safe.
+    /// Resolves when the segment has no publish streams. Cancel-safe.
     pub(super) async fn deserted(&self) {
         let mut streams = self.streams.subscribe();
         let _here = streams.wait_for(|streams| *streams == 0).await;
     }
 
-    /// Asks the segment's streams to leave for another broker.
+    /// Asks the segment's producers to leave for another broker.
     pub(super) fn move_to(&self, to: OwnerHint, until: Instant) {
         self.moving.send_replace(Some(Moving { to, until }));
+    }
+
+    /// Whether it has producers or consumers.
+    pub(super) fn is_used(&self) -> bool {
+        *self.streams.borrow() > 0 || !self.dispatchers.is_empty()
+    }
+
+    /// The last frame for consumers and readers, if the segment moves. They have nothing to finish here: what they hold they claim at the
+    /// next owner (L4).
+    pub(crate) fn moved(&self) -> Option<GoAway> {
+        let owner = self.moving.borrow().as_ref()?.to.clone();
+        Some(GoAway { drain_by_ms: 0, owner: Some(owner) })
     }
 
     /// Whether the segment is on its way to another broker.

@@ -172,7 +172,7 @@ impl Ownership {
         let drains = self.drains();
         let registered = Some((lease, drains));
         let anew = *inner.confirmed.registered.borrow() != registered;
-        inner.claims.register(lease, drains, anew).await?;
+        inner.registration.register(lease, drains, anew).await?;
         if anew {
             inner.confirmed.registered.send_replace(registered);
         }

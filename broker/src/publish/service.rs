@@ -59,7 +59,8 @@ impl Publisher for PublisherService {
         request: Request<Streaming<PublishFrame>>,
     ) -> Result<Response<Self::PublishStreamStream>, Status> {
         self.0.serve_stream("publish", request, |shared, connection, inbound, outbox| async move {
-            let served = shared.until_over(serve(&shared, connection, inbound, &outbox)).await;
+            let served =
+                shared.until_over(Box::pin(serve(&shared, connection, inbound, &outbox))).await;
             outbox.finish(served.clone());
             served
         })
@@ -79,7 +80,8 @@ where
     let Some(first) = first_frame(&mut inbound, deadline).await? else { return Ok(()) };
     let PublishFrame { frame: Some(Frame::Open(open)) } = first else { return Err(not_opened()) };
     let span = tracing::info_span!("publish", topic = open.topic, segment = open.segment);
-    async {
+    // In a box: the stream would keep room all its life for what is done once.
+    let opening = Box::pin(async {
         shared.admit(&connection, &open)?;
         let (identity, access) = (identity(&open)?, access(&open)?);
         check_heartbeat(open.heartbeat_ms)?;
@@ -101,16 +103,17 @@ where
                 let opening = Opening { topic, open, heartbeat_ms };
                 let stream =
                     open_stream(shared, connection, segment, opening, inbound, outbox).await?;
-                stream.run(outbox).await
+                Ok(Some(Box::new(stream)))
             }
             Found::Elsewhere(owner) if relays(&connection, open.route) => {
-                relay::publish(shared, &connection, (id, owner), open, inbound, outbox).await
+                relay::publish(shared, &connection, (id, owner), open, inbound, outbox).await?;
+                Ok(None)
             }
             Found::Elsewhere(owner) => Err(elsewhere(&topic, id, owner)),
         }
-    }
-    .instrument(span)
-    .await
+    });
+    let Some(stream) = opening.instrument(span).await? else { return Ok(()) };
+    stream.run(outbox).await
 }
 
 /// What a checked open frame says.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use geminga_managed_ledger::{ProducerOpened, PublishBatch, Stored};
 use geminga_proto::{
     ids::Offset,
@@ -11,6 +12,9 @@ use geminga_proto::{
 use geminga_runtime::budget::Permit;
 
 use crate::{errors::Refusal, metrics::Metrics, ownership::Segment, spans};
+
+/// A smaller payload is copied: in the caches it would keep a whole receive buffer of 8 KiB alive, which no budget counts.
+const COPIED_BELOW_BYTES: usize = 2_048;
 
 /// Pause before the retry where the rate is 0.
 const RATE_DELAY: Duration = Duration::from_secs(5);
@@ -52,7 +56,10 @@ pub(super) fn to_publish(
         codec: batch.codec,
         uncompressed_size: batch.uncompressed_size,
         index: batch.index.unwrap_or_default(),
-        payload: batch.payload,
+        payload: match batch.payload.len() < COPIED_BELOW_BYTES {
+            true => Bytes::copy_from_slice(&batch.payload),
+            false => batch.payload,
+        },
         expected_offset: batch.expected_offset.map(Offset),
         traceparent: spans::sound(&batch.traceparent),
         trace: None,

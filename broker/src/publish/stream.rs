@@ -14,7 +14,11 @@ use geminga_proto::{
         Batch, GoAway, Ping, PublishFrame, PublishReply, publish_frame::Frame, publish_reply::Reply,
     },
 };
-use geminga_runtime::{budget::Permit, telemetry::MessageSpan};
+use geminga_runtime::{
+    budget::Permit,
+    telemetry::MessageSpan,
+    waits::{Alarm, Seldom},
+};
 use tokio::time::{Instant, timeout};
 use tonic::Status;
 
@@ -69,14 +73,18 @@ enum Event {
 
 impl<I: Stream<Item = Result<PublishFrame, Status>> + Unpin> PublishStream<I> {
     /// Runs until the client is done and everything is answered, the segment is fenced, or the broker stops.
-    pub(super) async fn run(mut self, outbox: &Outbox<PublishReply>) -> Result<(), Refusal> {
+    pub(super) async fn run(
+        mut self: Box<Self>,
+        outbox: &Outbox<PublishReply>,
+    ) -> Result<(), Refusal> {
         let shared = Arc::clone(&self.shared);
         let segment = Arc::clone(&self.segment);
         let mut in_flight = InFlight::default();
         let mut waiting: Option<(Batch, Reserving)> = None;
         let (mut told, mut half_closed, mut leaves) = (false, false, false);
-        let mut ended = pin!(segment.ended());
-        let mut told_to_go = pin!(shared.told_to_go(&segment));
+        let mut ended = Seldom::new(segment.ended());
+        let mut told_to_go = Seldom::new(shared.told_to_go(&segment));
+        let (mut woken, mut alarm) = (Seldom::new(outbox.changed()), Alarm::default());
         let _attending = segment.attend();
         loop {
             if (half_closed || leaves) && in_flight.is_empty() && waiting.is_none() {
@@ -89,13 +97,13 @@ impl<I: Stream<Item = Result<PublishFrame, Status>> + Unpin> PublishStream<I> {
                 outcome = in_flight.next() => Event::Answer(outcome),
                 why = &mut ended => return Err(why),
                 go_away = &mut told_to_go, if !told => Event::GoAway(go_away),
-                () = outbox.changed() => Event::Woken,
+                () = &mut woken => Event::Woken,
                 reserved = reserved(&mut waiting) => Event::Reserved(reserved),
-                () = self.life.due() => Event::Due,
+                () = alarm.until(self.life.next()) => Event::Due,
                 frame = self.inbound.next(), if takes_frames => Event::Frame(frame),
             };
             match event {
-                Event::Woken => {}
+                Event::Woken => woken = Seldom::new(outbox.changed()),
                 Event::GoAway(go_away) => {
                     told = true;
                     outbox.push(reply(Reply::GoAway(go_away)), 0);

@@ -31,7 +31,10 @@ pub(crate) async fn ask(
         let verb = verb.clone();
         async move {
             match owner {
-                Some(owner) => context.peers.ask(&owner.address, request(id, verb)).await,
+                Some(owner) => {
+                    let answer = Box::pin(context.peers.ask(&owner.address, request(id, verb)));
+                    context.ownership.while_there((id, &owner.address), answer).await
+                }
                 None => (context.owner)(context, id, &verb).await,
             }
         }

@@ -121,12 +121,13 @@ where
         };
         open.boxed()
     };
-    let mut line = open_line(shared, connection, (id, owner), first, at_owner).await?;
+    let (address, mut line) = open_line(shared, connection, (id, owner), first, at_owner).await?;
     if let Some(publish_reply::Reply::Opened(opened)) = &mut line.first.reply {
         opened.feature_level = opened.feature_level.min(FEATURE_LEVEL);
     }
     let go_away = |go_away| PublishReply { reply: Some(publish_reply::Reply::GoAway(go_away)) };
-    pump(shared, id, line, inbound, outbox, go_away).await
+    let pumped = Box::pin(pump(shared, id, line, inbound, outbox, go_away));
+    shared.ownership.while_there((id, &address), pumped).await
 }
 
 /// Relays a consume stream to the segment's owner until either side ends it.
@@ -157,22 +158,23 @@ where
         };
         open.boxed()
     };
-    let mut line = open_line(shared, connection, (id, owner), first, at_owner).await?;
+    let (address, mut line) = open_line(shared, connection, (id, owner), first, at_owner).await?;
     if let Some(consume_reply::Reply::Opened(opened)) = &mut line.first.reply {
         opened.feature_level = opened.feature_level.min(FEATURE_LEVEL);
     }
     let go_away = |go_away| ConsumeReply { reply: Some(consume_reply::Reply::GoAway(go_away)) };
-    pump(shared, id, line, inbound, outbox, go_away).await
+    let pumped = Box::pin(pump(shared, id, line, inbound, outbox, go_away));
+    shared.ownership.while_there((id, &address), pumped).await
 }
 
-/// Opens the stream at the owner. If the broker that was asked is not the owner, the store says who is.
+/// Opens the stream at the owner, whose address it returns. If the broker that was asked is not the owner, the store says who is.
 async fn open_line<F, R>(
     shared: &SharedContext,
     connection: &Connection,
     (id, mut owner): (SegmentId, OwnerHint),
     first: F,
     at_owner: impl Fn(String, Request<ToOwner<F>>) -> Opening<R>,
-) -> Result<Line<F, R>, Refusal>
+) -> Result<(String, Line<F, R>), Refusal>
 where
     F: Clone + std::fmt::Debug + Send + 'static,
 {
@@ -190,11 +192,12 @@ where
                 Err(status) => Err(shared.peers.failed(&address, &status)),
             }
         };
+        let opening = shared.ownership.while_there((id, &address), Box::pin(opening));
         let opened = tokio::time::timeout_at(deadline, opening).await;
         let refusal = match opened {
             Ok(Ok((first, replies))) => {
                 shared.metrics.relayed.inc();
-                return Ok(Line { frames, first, replies });
+                return Ok((address, Line { frames, first, replies }));
             }
             Ok(Err(refusal)) => refusal,
             Err(_) => return Err(loading(id)),

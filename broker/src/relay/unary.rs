@@ -137,7 +137,8 @@ where
     for _ in 0..OWNERS_MAX {
         // The pull itself may wait as long as the deadline.
         let deadline = shared.config.limits.unary_deadline * 2;
-        match timeout(deadline, call(owner.address.clone())).await {
+        let answer = Box::pin(call(owner.address.clone()));
+        match timeout(deadline, shared.ownership.while_there((id, &owner.address), answer)).await {
             Ok(Ok(answer)) => {
                 shared.metrics.relayed.inc();
                 return Ok(answer.into_inner());

@@ -123,7 +123,7 @@ pub(super) async fn pull(
         subscription_of(shared, &request.topic, &request.subscription).await?;
     if let Some(segment) = request.segment {
         let id = topic.segment(segment)?;
-        return pull_at(shared, connection, (id, &subscription), request).await;
+        return pull_over_move(shared, connection, (id, &subscription), request).await;
     }
     let ids: Vec<SegmentId> = topic.segment_ids().collect();
     let deadline = Instant::now() + Duration::from_millis(request.wait_ms);
@@ -136,12 +136,27 @@ pub(super) async fn pull(
                 if step < ids.len() && ids.len() > 1 { 0 } else { left.min(PULL_TURN_MS) };
             let id = ids[(turn + step) % ids.len()];
             let request = PullRequest { segment: Some(id.segment), wait_ms, ..request.clone() };
-            let pulled = pull_at(shared, connection, (id, &subscription), request).await?;
+            let pulled = pull_over_move(shared, connection, (id, &subscription), request).await?;
             if !pulled.deliveries.is_empty() || (step == ids.len() && Instant::now() >= deadline) {
                 return Ok(pulled);
             }
         }
         turn += 1;
+    }
+}
+
+/// A pull that waits when its segment moves is answered with nothing; the next one finds the next owner.
+async fn pull_over_move(
+    shared: &SharedContext,
+    connection: &Connection,
+    place: (SegmentId, &Subscription),
+    request: PullRequest,
+) -> Result<PullResponse, Refusal> {
+    match pull_at(shared, connection, place, request).await {
+        Err(refusal) if refusal.reason == Reason::NotOwner && !connection.is_relayed() => {
+            Ok(PullResponse { segment: place.0.segment, deliveries: Vec::new() })
+        }
+        pulled => pulled,
     }
 }
 

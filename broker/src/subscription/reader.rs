@@ -14,6 +14,7 @@ use geminga_proto::{
         consume_frame::Frame, consume_reply::Reply, read_from::From as Place, settle::Verb,
     },
 };
+use geminga_runtime::waits::Seldom;
 use tokio::time::{Duration, sleep};
 
 use super::{handle::invalid, pace::Pace};
@@ -231,15 +232,25 @@ impl Reader {
     /// Why it ended.
     pub(super) async fn run(
         mut self,
+        frames: Frames,
+        outbox: &Outbox<ConsumeReply>,
+    ) -> Result<(), Refusal> {
+        let served = self.serve(frames, outbox).await;
+        let Some(go_away) = self.segment.moved() else { return served };
+        outbox.push(ConsumeReply { reply: Some(Reply::GoAway(go_away)) }, 0);
+        Ok(())
+    }
+
+    async fn serve(
+        &mut self,
         mut frames: Frames,
         outbox: &Outbox<ConsumeReply>,
     ) -> Result<(), Refusal> {
         let (shared, segment) = (Arc::clone(&self.shared), Arc::clone(&self.segment));
         let mut end = segment.ledger().end();
-        let mut ended = std::pin::pin!(segment.ended());
-        let mut told_to_go = std::pin::pin!(shared.told_to_go(&segment));
+        let mut ended = Seldom::new(segment.ended());
+        let mut told_to_go = Seldom::new(shared.told_of_stop(&segment));
         let mut told = false;
-        let _attending = segment.attend();
         outbox.push(self.opened(), 0);
         loop {
             let last = end.borrow_and_update().0;

@@ -105,7 +105,7 @@ async fn serve(
     outbox: Outbox<ConsumeReply>,
 ) -> Result<(), Refusal> {
     let mut outbox = Some(outbox);
-    let served = shared.until_over(async {
+    let served = shared.until_over(Box::pin(async {
         let deadline = shared.config.limits.open_deadline;
         let Some(first) = first_frame(&mut inbound, deadline).await? else { return Ok(()) };
         let ConsumeFrame { frame: Some(Frame::Open(open)) } = first else {
@@ -117,8 +117,11 @@ async fn serve(
             segment = open.segment,
             subscription = open.subscription
         );
-        open_stream(shared, connection, open, inbound, &mut outbox).instrument(span).await
-    });
+        // In a box: the stream would keep room all its life for what is done once.
+        let opening = Box::pin(open_stream(shared, connection, open, inbound, &mut outbox));
+        let Some(end) = opening.instrument(span).await? else { return Ok(()) };
+        end.await.map_err(|_| Refusal::new(Reason::Internal, "the dispatcher ended early"))?
+    }));
     let result = served.await;
     if let Some(outbox) = outbox {
         outbox.finish(result.clone());
@@ -126,21 +129,27 @@ async fn serve(
     result
 }
 
+/// How a stream ends that a dispatcher serves.
+type End = oneshot::Receiver<Result<(), Refusal>>;
+
+/// None: the stream was served here, to its end.
 async fn open_stream(
     shared: &SharedContext,
     connection: &Connection,
     open: OpenConsume,
     inbound: Frames,
     outbox: &mut Option<Outbox<ConsumeReply>>,
-) -> Result<(), Refusal> {
+) -> Result<Option<End>, Refusal> {
     shared.admit(connection, &open)?;
     let (topic, id) = checked(shared, &open).await?;
     let inbound = known_frames(inbound, open.feature_level).boxed();
     let segment = match shared.ownership.find(id).await? {
         Found::Here(segment) => segment,
         Found::Elsewhere(owner) if relays(connection, open.route) => {
-            let Some(outbox) = outbox else { return Ok(()) };
-            return relay::consume(shared, connection, (id, owner), open, inbound, outbox).await;
+            let Some(outbox) = outbox else { return Ok(None) };
+            return relay::consume(shared, connection, (id, owner), open, inbound, outbox)
+                .await
+                .map(|()| None);
         }
         Found::Elsewhere(owner) => return Err(elsewhere(&topic, id, owner)),
     };
@@ -150,23 +159,23 @@ async fn open_stream(
         let pace = Pace::new(&shared, &segment, open.heartbeat_ms);
         let (granted, used) = ((0, 0), (0, 0));
         let reader = Reader { shared, segment, layout_epoch, next, compacted, granted, used, pace };
-        let Some(outbox) = outbox else { return Ok(()) };
-        return reader.run(inbound, outbox).await;
+        let Some(outbox) = outbox else { return Ok(None) };
+        return reader.run(inbound, outbox).await.map(|()| None);
     }
     let subscription = subscription(shared, connection, &topic, &open).await?;
     open_cursor(&shared.catalog, &segment, &subscription).await?;
     attach(shared, (&topic, &segment, &subscription), open, inbound, outbox).await
 }
 
-/// Hands the stream to the dispatcher, and waits until it has ended.
+/// Hands the stream to the dispatcher.
 async fn attach(
     shared: &SharedContext,
     (topic, segment, subscription): (&Topic, &Arc<Segment>, &Subscription),
     open: OpenConsume,
     frames: Frames,
     outbox: &mut Option<Outbox<ConsumeReply>>,
-) -> Result<(), Refusal> {
-    let Some(outbox) = outbox.take() else { return Ok(()) };
+) -> Result<Option<End>, Refusal> {
+    let Some(outbox) = outbox.take() else { return Ok(None) };
     let (ended, end) = oneshot::channel();
     let attach = Attach {
         open,
@@ -178,10 +187,7 @@ async fn attach(
     };
     let command = Command::Attach(Box::new(attach));
     start::send(shared, segment, subscription, command).await?;
-    match end.await {
-        Ok(result) => result,
-        Err(_) => Err(Refusal::new(Reason::Internal, "the dispatcher ended early")),
-    }
+    Ok(Some(end))
 }
 
 /// The topic and the segment of an open frame, checked before anything is loaded or relayed.

@@ -48,7 +48,8 @@ fn start(
 ) -> Result<(), Refusal> {
     let Starting { commands, settings, seen, deleted } = starting;
     let parts = (seen, deleted, settings);
-    let dispatcher = Dispatcher::new(shared.clone(), Arc::clone(segment), subscription, parts)?;
+    let dispatcher =
+        Box::new(Dispatcher::new(shared.clone(), Arc::clone(segment), subscription, parts)?);
     // From here on the dispatcher is told of changes; earlier ones are in the mirror.
     let key = (segment.id().topic, subscription.name.clone());
     shared.hub.has_settings_of(key, subscription.revision);

@@ -5,7 +5,10 @@ use std::{sync::Arc, time::Duration};
 use geminga_broker::BrokerConfig;
 use geminga_proto::{
     admin::v1::{DrainBrokerRequest, ListBrokersRequest},
-    v1::{OpenPublish, Route, publish_frame, publish_reply::Reply},
+    v1::{
+        OpenConsume, OpenPublish, ReadFrom, Route, consume_reply, publish_frame,
+        publish_reply::Reply, read_from,
+    },
 };
 use geminga_runtime::tasks::Tasks;
 use tokio::task::JoinHandle;
@@ -92,7 +95,7 @@ async fn check(client: &Client, steady: Vec<JoinHandle<Steady>>) -> u32 {
         let expected: Vec<u64> = (0..steady.receipts.len() as u64).collect();
         assert_eq!(steady.receipts, expected, "segment {}", steady.segment);
         moves += steady.moves;
-        let open = geminga_proto::v1::OpenConsume {
+        let open = OpenConsume {
             segment: steady.segment,
             route: Route::Relay.into(),
             ..open_consume(TOPIC, "s")
@@ -192,6 +195,34 @@ async fn a_shutdown_sends_every_client_on_and_leaves_nothing_to_recover() {
     .await;
     stop.cancel();
     assert!(check(&elsewhere, steady).await > 0);
+}
+
+#[tokio::test]
+async fn consumers_and_readers_hold_no_move_up_and_are_sent_on_without_an_error() {
+    let pair = Pair::start(|config| config.move_drain = Duration::from_secs(3_600)).await;
+    let client = pair.cluster.client().await;
+    client.topic(TOPIC, SEGMENTS).await;
+    let segment = client.placed(TOPIC).await.iter().position(|id| id == "broker-0");
+    let segment = segment.expect("it has a share") as u32;
+    let reader = Some(ReadFrom { from: Some(read_from::From::Offset(0)) });
+    let mut streams = Vec::new();
+    for open in [
+        open_consume(TOPIC, "s"),
+        OpenConsume { topic: TOPIC.into(), reader, ..OpenConsume::default() },
+    ] {
+        streams.push(client.open_consumer(OpenConsume { segment, ..open }).await.expect("opened"));
+    }
+    let drain = DrainBrokerRequest { id: "broker-0".into(), cancel: false };
+    client.admin().drain_broker(drain).await.expect("wished");
+    eventually("it has moved", async || owners(&client).await[segment as usize] == "broker-1")
+        .await;
+    for mut stream in streams {
+        let Ok(Some(consume_reply::Reply::GoAway(go_away))) = stream.reply().await else {
+            panic!("not told to go")
+        };
+        assert_eq!(go_away.owner.expect("where to").address, pair.other.address().to_string());
+        assert_eq!(stream.reply().await.expect("no error"), None);
+    }
 }
 
 /// A client that does not leave in time loses its stream, learns the new owner, and loses nothing that was accepted.

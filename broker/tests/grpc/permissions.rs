@@ -14,7 +14,7 @@ use geminga_proto::{
         ListTenantsRequest, ListTopicsRequest, LocateTopicRequest, OffloadTopicRequest,
         SetPoliciesRequest, TierStatusRequest, VerifyTierRequest,
     },
-    internal::v1::{SegmentRequest, segments_client::SegmentsClient},
+    internal::v1::{PresenceRequest, SegmentRequest, segments_client::SegmentsClient},
     reason::Reason,
     v1::{
         OpenConsume, OpenPublish, PublishRequest, SettleRequest, WatchRequest, WatchTopicsRequest,
@@ -138,6 +138,7 @@ async fn every_call(client: &Client) -> Vec<(Result<(), Status>, &'static str)> 
     call!(verify_tier, VerifyTierRequest { topic: topic.clone() }, "Operate topic a/b/t");
     let mut segments = SegmentsClient::new(client.channel.clone());
     calls.push((segments.ask(SegmentRequest::default()).await.map(drop), "Serve the cluster"));
+    calls.push((segments.presence(PresenceRequest {}).await.map(drop), "Serve the cluster"));
     calls.push((segments.walk(SegmentRequest::default()).await.map(drop), "Serve the cluster"));
     let publish = PublishRequest {
         topic: topic.clone(),

@@ -12,10 +12,10 @@ use geminga_proto::{
         consume_reply::Reply, read_from,
     },
 };
-use geminga_runtime::random::Random;
+use geminga_runtime::{random::Random, waits::Alarm};
 use tokio::{
     sync::oneshot,
-    time::{Instant, sleep_until, timeout_at},
+    time::{Instant, timeout_at},
 };
 
 use super::{
@@ -27,11 +27,8 @@ use super::{
     unseen::Unseen,
 };
 use crate::{
-    backoff::Backoff,
-    connection::{Connections, Way},
-    error::Error,
-    heartbeat::Interval,
-    layout::LayoutWatch,
+    backoff::Backoff, connection::Connections, error::Error, heartbeat::Interval,
+    layout::LayoutWatch, way::Way,
 };
 
 /// Time for a stream to be opened; the server may have to load the segment first.
@@ -125,6 +122,7 @@ pub(super) struct SegmentStream {
 enum Event {
     Line(line::Event),
     Handover,
+    Layout,
     Timer,
 }
 
@@ -166,18 +164,21 @@ impl SegmentStream {
     /// Runs until it is closed and every accept is answered, or no retry helps.
     pub(super) async fn run(mut self) {
         let handover = Arc::clone(&self.handover);
+        let (mut layout, mut alarm) = (self.layout.changed(), Alarm::default());
         loop {
             let timer = self.timer();
             let event = tokio::select! {
                 biased;
                 event = self.line.next() => Event::Line(event),
                 () = handover.changed() => Event::Handover,
-                () = sleep_until(timer) => Event::Timer,
+                () = layout.next() => Event::Layout,
+                () = alarm.until(Some(timer)) => Event::Timer,
             };
             let now = Instant::now();
             match event {
                 Event::Line(event) => self.on_line(event, now),
                 Event::Handover => self.look(now),
+                Event::Layout => self.on_layout(now),
                 Event::Timer => self.on_timer(now),
             }
             self.keep_leases(now);
@@ -196,7 +197,31 @@ impl SegmentStream {
         }
     }
 
+    fn on_layout(&mut self, now: Instant) {
+        if !self.way.on_layout(self.layout.get().owner(self.segment), now) {
+            return;
+        }
+        match &mut self.line {
+            Line::Open(line) => line.ping(now),
+            Line::Waiting { until } => *until = now,
+            _ => {}
+        }
+    }
+
+    /// Gives up a server that is silent while the layout names another one.
+    fn end_doubt(&mut self, now: Instant) {
+        let Some(error) = self.way.is_lost(now) else { return };
+        match self.line {
+            Line::Open(_) => self.on_broken(error, now),
+            Line::Opening(_) => self.on_line(line::Event::Opened(Err(error)), now),
+            _ => self.way.end_doubt(),
+        }
+    }
+
     fn on_line(&mut self, event: line::Event, now: Instant) {
+        if matches!(event, line::Event::Opened(Ok(_)) | line::Event::Reply(Ok(_))) {
+            self.way.on_heard();
+        }
         match event {
             line::Event::Retry => self.open(now),
             line::Event::Opened(Ok(opened)) => self.on_opened(opened, now),
@@ -494,8 +519,10 @@ impl SegmentStream {
     fn timer(&self) -> Instant {
         let held = self.hold_until.is_some();
         let settle_at = self.settle_at.filter(|_| !held);
-        let mut due =
-            [settle_at, self.hold_until].into_iter().flatten().fold(self.sweep_at, Instant::min);
+        let mut due = [settle_at, self.hold_until, self.way.doubt_ends()]
+            .into_iter()
+            .flatten()
+            .fold(self.sweep_at, Instant::min);
         if let Line::Open(line) = &self.line {
             due = due.min(line.quiet_until()).min(line.leave_by.unwrap_or(due));
             due = due.min(self.lease_at.unwrap_or(due));
@@ -504,6 +531,7 @@ impl SegmentStream {
     }
 
     fn on_timer(&mut self, now: Instant) {
+        self.end_doubt(now);
         if now >= self.sweep_at {
             self.sweep_at = now + SWEEP;
             self.settles.expire(now);
@@ -518,8 +546,8 @@ impl SegmentStream {
     }
 
     fn on_broken(&mut self, error: Error, now: Instant) {
-        self.way.on_broken(&error);
-        let pause = self.backoff.pause(error.retry_after());
+        let moved = self.way.on_broken(&error);
+        let pause = if moved { Duration::ZERO } else { self.backoff.pause(error.retry_after()) };
         let opening = self.ready.is_some();
         let existing = error.reason() == Some(Reason::ConsumerExists)
             && now + pause > self.started_at + EXISTING_CONSUMER_WAIT;

@@ -224,14 +224,17 @@ impl OpenLine {
         }
         match self.heartbeat.due(now) {
             Due::Nothing => {}
-            Due::Ping => {
-                let ping = PublishFrame { frame: Some(Frame::Ping(Ping { token: 0 })) };
-                let _ = self.frames.try_send(ping); // full: the server does not read, as the heartbeat notices
-                self.heartbeat.on_pinged(now);
-            }
+            Due::Ping => self.ping(now),
             Due::GiveUp => return Err(Error::Unavailable("the server is silent".into())),
         }
         Ok(())
+    }
+
+    /// Asks for a sign of life.
+    pub(super) fn ping(&mut self, now: Instant) {
+        let ping = PublishFrame { frame: Some(Frame::Ping(Ping { token: 0 })) };
+        let _ = self.frames.try_send(ping); // full: the server does not read, as the heartbeat notices
+        self.heartbeat.on_pinged(now);
     }
 
     /// When the next timer of this stream is due.

@@ -10,10 +10,10 @@ use geminga_proto::{
     reason::{Reason, Retry},
     v1::{AccessMode, BatchRefused, GoAway, OpenPublish, PublishReply, publish_reply::Reply},
 };
-use geminga_runtime::random::Random;
+use geminga_runtime::{random::Random, waits::Alarm};
 use tokio::{
     sync::{mpsc, oneshot},
-    time::{Instant, sleep_until},
+    time::Instant,
 };
 
 use super::{
@@ -26,10 +26,11 @@ use super::{
 use crate::{
     backoff::Backoff,
     codec::Compression,
-    connection::{Connections, Way},
+    connection::Connections,
     error::{Error, because},
     heartbeat::Interval,
     layout::LayoutWatch,
+    way::Way,
 };
 
 /// Full batches that wait in the batcher; past that the queue of messages is not read.
@@ -98,6 +99,7 @@ enum Event {
     Line(line::Event),
     Commands,
     HandlesGone,
+    Layout,
     Timer,
 }
 
@@ -138,8 +140,9 @@ impl SegmentStream {
 
     /// Runs until it is closed and everything is answered, or every handle is gone.
     pub(super) async fn run(mut self) {
-        let mut commands = Vec::with_capacity(COMMANDS_MAX);
+        let mut commands = Vec::new();
         let mut wants_room = false;
+        let (mut layout, mut alarm) = (self.layout.changed(), Alarm::default());
         loop {
             let timer = self.timer();
             let listens = !self.closing && self.batcher.full() < FULL_BATCHES_MAX;
@@ -149,7 +152,8 @@ impl SegmentStream {
                 taken = self.inbox.recv_many(&mut commands, COMMANDS_MAX), if listens => {
                     if taken == 0 { Event::HandlesGone } else { Event::Commands }
                 }
-                () = sleep_until(timer.unwrap_or_else(Instant::now)), if timer.is_some() => Event::Timer,
+                () = layout.next() => Event::Layout,
+                () = alarm.until(timer) => Event::Timer,
             };
             let now = Instant::now();
             self.apply(event, &mut commands, now);
@@ -182,11 +186,36 @@ impl SegmentStream {
                 }
             }
             Event::HandlesGone => self.closing = true,
-            Event::Timer => {}
+            Event::Layout => self.on_layout(now),
+            Event::Timer => self.end_doubt(now),
+        }
+    }
+
+    fn on_layout(&mut self, now: Instant) {
+        if !self.way.on_layout(self.layout.get().owner(self.segment), now) {
+            return;
+        }
+        match &mut self.line {
+            Line::Open(line) => line.ping(now),
+            Line::Waiting { until } => *until = now,
+            _ => {}
+        }
+    }
+
+    /// Gives up a server that is silent while the layout names another one.
+    fn end_doubt(&mut self, now: Instant) {
+        let Some(error) = self.way.is_lost(now) else { return };
+        match self.line {
+            Line::Open(_) => self.on_broken(error, now),
+            Line::Opening(_) => self.on_line(line::Event::Opened(Err(error.into())), now),
+            _ => self.way.end_doubt(),
         }
     }
 
     fn on_line(&mut self, event: line::Event, now: Instant) {
+        if matches!(event, line::Event::Opened(Ok(_)) | line::Event::Reply(Ok(_))) {
+            self.way.on_heard();
+        }
         match event {
             line::Event::Retry => self.line = Line::Idle, // connect() opens it if there is work
             line::Event::Opened(Ok(opened)) => self.on_opened(*opened, now),
@@ -318,7 +347,7 @@ impl SegmentStream {
     fn on_broken(&mut self, error: Error, now: Instant) {
         self.chain.on_broken();
         self.line = Line::Idle;
-        self.way.on_broken(&error);
+        let moved = self.way.on_broken(&error);
         match (error.reason(), error.retry()) {
             (Some(Reason::ProducerExpired), _) => {
                 // The server forgot our session: what was in flight is of unknown outcome, and a new one starts (DD4).
@@ -333,7 +362,8 @@ impl SegmentStream {
             }
             (_, Retry::Never) => self.give_up(&error),
             _ => {
-                let pause = self.backoff.pause(error.retry_after());
+                let pause =
+                    if moved { Duration::ZERO } else { self.backoff.pause(error.retry_after()) };
                 tracing::debug!(topic = %self.topic, segment = self.segment, %error, ?pause, "publish stream broken");
                 self.trouble = Some(error.to_string());
                 self.line = Line::Waiting { until: now + pause };
@@ -495,7 +525,12 @@ impl SegmentStream {
 
     /// When the next timer is due.
     fn timer(&self) -> Option<Instant> {
-        let times = [self.chain.deadline(), self.batcher.deadline(), self.hold_until];
+        let times = [
+            self.chain.deadline(),
+            self.batcher.deadline(),
+            self.hold_until,
+            self.way.doubt_ends(),
+        ];
         let mut due = times.into_iter().flatten().min();
         if let Line::Open(line) = &self.line {
             let can_cut = self.hold_until.is_none() && self.chain.unsent() == 0 && line.takes();

@@ -10,7 +10,7 @@ use geminga_proto::{
 };
 use geminga_runtime::random::Random;
 
-use crate::server::{ConsumeCall, PublishCall, Server, delivery, go_away, jump, soon};
+use crate::server::{ConsumeCall, PublishCall, Server, delivery, go_away, jump, layout, soon};
 
 async fn client(server: &Server, heartbeat: Duration) -> Client {
     let builder = Client::builder().server(&server.address).random(Random::from_seed(1));
@@ -322,4 +322,25 @@ async fn a_consumer_goes_on_over_every_go_away_without_an_error_or_a_repeat() {
     };
     let ((), streams) = tokio::join!(soon(consuming), serving);
     assert!(streams > 10, "it went on over {streams} streams");
+}
+
+#[tokio::test]
+async fn streams_leave_a_silent_server_for_the_owner_that_the_layout_names() {
+    let (server, next) = (Server::start().await, Server::start().await);
+    let client = client(&server, Duration::from_secs(3_600)).await;
+    let (_consumer, _silent) = consumer(&server, &client).await;
+    let producer = client.producer("t").build().await.expect("a layout");
+    let pending = producer.send(Message::new("a")).await.expect("room");
+    let mut silent = server.publish_from(0).await;
+    let sent = silent.batch().await;
+    let watches = [server.watch().await, server.watch().await];
+    for watch in &watches {
+        watch.send(Ok(layout(1, Some(&next.address)))).await.expect("it listens");
+    }
+    silent.ping().await;
+    let mut call = next.publish_from(0).await;
+    assert_eq!(call.batch().await, sent);
+    call.receipt(&sent, 0).await;
+    soon(pending).await.expect("stored");
+    assert!(next.consume().await.open.resumes);
 }

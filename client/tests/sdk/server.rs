@@ -181,7 +181,7 @@ impl Server {
     }
 }
 
-fn layout(segments: u32, owner: Option<&str>) -> WatchReply {
+pub(crate) fn layout(segments: u32, owner: Option<&str>) -> WatchReply {
     let infos = (0..).zip(equal_ranges(segments));
     let infos = infos.map(|(segment, (first, last))| SegmentInfo {
         segment,

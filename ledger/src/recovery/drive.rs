@@ -98,6 +98,8 @@ async fn attempt(
     let mut events: FuturesUnordered<BoxFuture<'static, Event>> = FuturesUnordered::new();
     let mut stragglers_by = None;
     let mut bookies = BTreeMap::new();
+    let mut unheard: BTreeMap<Slot, Incarnation> =
+        started.value.last_fragment().holders().collect();
     loop {
         for action in core.take_actions() {
             events.push(carry_out(client, &mut bookies, started, action));
@@ -108,7 +110,13 @@ async fn attempt(
             Progress::Finished => {
                 let patience = client.parts.config.straggler_patience;
                 let by = *stragglers_by.get_or_insert_with(|| Instant::now() + patience);
-                if !core.has_stragglers() || Instant::now() >= by {
+                // One copy that is not shown lists the ledger, whatever the others say (R8).
+                if !core.has_stragglers() || unheard.values().any(|at| client.silent.is_silent(*at))
+                {
+                    break;
+                }
+                if Instant::now() >= by {
+                    unheard.values().for_each(|at| client.silent.note(*at));
                     break;
                 }
             }
@@ -117,7 +125,10 @@ async fn attempt(
         tokio::select! {
             biased;
             event = events.next() => match event {
-                Some(Event::Fenced(slot, answer)) => core.on_fenced(slot, answer),
+                Some(Event::Fenced(slot, answer)) => {
+                    unheard.remove(&slot);
+                    core.on_fenced(slot, answer);
+                }
                 Some(Event::Read(slot, range, answers)) => core.on_read(slot, range, answers),
                 Some(Event::Written(id, slot, from, answer)) => core.on_written(id, slot, from, answer),
                 Some(Event::Candidates(available)) => {

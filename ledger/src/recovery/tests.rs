@@ -50,6 +50,45 @@ async fn a_ledger_whose_writer_died_closes_with_all_it_acknowledged() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_bookie_that_hangs_is_waited_for_once_and_not_by_each_close_and_recovery() {
+    let world = World::new(3).await;
+    let (scripted, mut calls) = ScriptedBookies::new();
+    let client = world.client_with(Some(Arc::new(scripted)), |_| {});
+    let patience = client.parts.config.straggler_patience;
+    let bookies = async {
+        let mut unanswered = Vec::new();
+        while let Some(call) = calls.recv().await {
+            match call.to().0 {
+                3 => unanswered.push(call),
+                to => call.pass_on(&world.bookies[&to].clone()).await,
+            }
+        }
+    };
+    let ends = async {
+        let writer = world.create_by(&client, Quorum::default()).await;
+        append(&writer, 0..3).await;
+        pass(patience.as_secs_f64()).await;
+        let began = Instant::now();
+        writer.seal().await.expect("sealed");
+        assert_eq!(began.elapsed(), Duration::ZERO);
+        let open = world.metadata().await;
+        let start = client.begin_recovery(&open, Epoch(2)).expect("open");
+        client
+            .recover(open.changed(start.metadata, open.mod_revision), start.nonce)
+            .await
+            .expect("recovered");
+        assert_eq!(began.elapsed(), patience);
+        let closed = client.recover_and_close(LEDGER, Epoch(3)).await.expect("recovered");
+        assert_eq!((began.elapsed(), closed.last), (patience, Some(EntryId(2))));
+        assert!(world.is_listed().await, "its copy was not shown (R8)");
+    };
+    tokio::select! {
+        () = bookies => unreachable!("the client lives"),
+        () = ends => {}
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_empty_ledger_recovers_empty() {
     let world = World::new(3).await;
     drop(world.create().await);

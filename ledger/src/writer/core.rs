@@ -106,6 +106,7 @@ struct InFlight {
     entry: Entry,
     bytes: usize,
     pushed_at: Instant,
+    confirmed_at: Option<Instant>,
     /// By position in the write set.
     copies: Vec<Copy>,
 }
@@ -215,7 +216,8 @@ impl WriterCore {
         let quorum = self.metadata.value.quorum;
         self.held_bytes += bytes;
         let copies = vec![Copy::GivenUp; quorum.write()];
-        self.in_flight.insert(id, InFlight { entry, bytes, pushed_at: now, copies });
+        self.in_flight
+            .insert(id, InFlight { entry, bytes, pushed_at: now, confirmed_at: None, copies });
         for slot in quorum.write_set(id) {
             self.dispatch(id, slot);
         }
@@ -555,7 +557,8 @@ impl WriterCore {
     fn confirm(&mut self, confirmed: &[EntryId], now: Instant) {
         for id in confirmed {
             self.last_activity = now;
-            if let Some(in_flight) = self.in_flight.get(id) {
+            if let Some(in_flight) = self.in_flight.get_mut(id) {
+                in_flight.confirmed_at = Some(now);
                 self.length = in_flight.entry.acc_length;
             }
             self.actions.push(Action::Confirm { entry: *id });

@@ -124,7 +124,7 @@ impl LedgerWriter {
             poison: watch::Sender::new(None),
         });
         let owner = owner::Owner::new(client.clone(), Arc::clone(&shared), metadata, urgent);
-        client.parts.tasks.spawn("ledger writer", owner.run());
+        client.parts.tasks.spawn("ledger writer", Box::new(owner).run());
         Self { handle: Arc::new(Handle { shared }) }
     }
 

@@ -12,7 +12,7 @@ use std::{
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use geminga_metadata::{StoreError, Txn, commit};
 use geminga_proto::ids::{EntryId, Incarnation, Slot};
-use geminga_runtime::random::Random;
+use geminga_runtime::{random::Random, waits::Seldom};
 use tokio::{
     sync::oneshot,
     time::{Instant, sleep_until, timeout},
@@ -119,12 +119,14 @@ impl Owner {
         }
     }
 
-    pub(super) async fn run(mut self) {
-        let token = self.token.clone();
+    pub(super) async fn run(mut self: Box<Self>) {
+        let mut stopped = Seldom::new(self.token.clone().cancelled_owned());
         let shared = Arc::clone(&self.shared);
         let mut timer = pin!(sleep_until(Instant::now() + IDLE_TURN));
         let mut look_around = Instant::now() + OWED_TURN;
-        let mut standing = self.other_standing(true);
+        let mut confirmed = true;
+        let mut standing = shared.standing.turns(confirmed);
+        let mut woken = pin!(shared.wake.notified());
         loop {
             let now = self.take_commands();
             self.carry_out();
@@ -141,34 +143,24 @@ impl Owner {
             }
             let event = tokio::select! {
                 biased;
-                () = token.cancelled() => Event::Stop,
-                Some(event) = self.jobs.next() => event,
-                Some((entry, slot, from, answer)) = self.adds.next() => {
+                () = &mut stopped => Event::Stop,
+                Some(event) = self.jobs.next(), if !self.jobs.is_empty() => event,
+                Some((entry, slot, from, answer)) = self.adds.next(), if !self.adds.is_empty() => {
                     Event::Answered(entry, slot, from, answer)
                 }
-                confirmed = &mut standing => {
-                    standing = self.other_standing(confirmed);
+                () = &mut standing => {
+                    confirmed = !confirmed;
+                    standing = shared.standing.turns(confirmed);
                     Event::Standing(confirmed)
                 }
-                () = shared.wake.notified() => Event::Turn,
+                () = &mut woken => {
+                    woken.set(shared.wake.notified());
+                    Event::Turn
+                }
                 () = &mut timer => Event::Turn,
             };
             self.apply(event);
         }
-    }
-
-    /// Resolves when the standing is no longer `confirmed`, to what it then is.
-    fn other_standing(&self, confirmed: bool) -> BoxFuture<'static, bool> {
-        let standing = self.client.parts.standing.clone();
-        async move {
-            if confirmed {
-                standing.until_provisional().await;
-            } else {
-                standing.until_confirmed().await;
-            }
-            !confirmed
-        }
-        .boxed()
     }
 
     fn apply(&mut self, event: Event) {

@@ -333,13 +333,13 @@ async fn a_writer_holds_no_more_entries_than_it_may() {
     timeout(Duration::from_secs(1), writer.ready(0)).await.expect("once they are stored");
 }
 
-/// Readers at the tail see the last entry soon (W3).
+/// A recovery then has nothing to write back (W3).
 #[tokio::test(start_paused = true)]
-async fn an_idle_writer_tells_its_lac_within_100_ms() {
+async fn an_idle_writer_tells_its_lac_after_a_second() {
     let world = World::new(3).await;
     let writer = world.create().await;
     append(&writer, 0..3).await;
-    pass(0.1).await;
+    pass(1.1).await;
     let metadata = world.metadata().await.value;
     assert_eq!(world.client.reader(LEDGER).read_lac(&metadata).await, Some(EntryId(2)));
 }

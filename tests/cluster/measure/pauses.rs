@@ -147,13 +147,13 @@ async fn memory_of_idle_topics() {
 }
 
 /// An allocator keeps what was freed, so this is the growth over `WAVES` further waves of topics, which use that again.
-async fn memory(when: &str, unload: bool) {
+async fn memory(when: &str, rests: bool) {
     const UNCOUNTED: u64 = 2;
     const RSS: &str = "process_resident_memory_bytes";
     let (topics, waves) = (number("TOPICS", 500), number("WAVES", 4));
     let title = format!("a topic that was written to, {when}, in {waves} waves of {topics}");
     rounds(&title, async |figures| {
-        let settings = unload.then(|| ("ledger-idle-ms", "2000".to_owned())).into_iter().collect();
+        let settings = rests.then(|| ("ledger-idle-ms", "2000".to_owned())).into_iter().collect();
         let spec = ClusterSpec { brokers: 1, settings, ..ClusterSpec::default() };
         let cluster = Cluster::start_direct(spec).await;
         let client = harness::client(&cluster).await;
@@ -162,10 +162,10 @@ async fn memory(when: &str, unload: bool) {
         let mut resident = Vec::new();
         for wave in 0..UNCOUNTED + waves {
             create_and_write(&client, wave * topics..(wave + 1) * topics).await;
-            if unload {
-                eventually("idle segments are unloaded", async || {
-                    (metric("broker-0", "geminga_managed_ledger_segments").await == 0.0)
-                        .then_some(())
+            if rests {
+                eventually("idle segments have closed their ledgers", async || {
+                    let ledgers = cluster.cli(&["ledger", "ls"]).await;
+                    ledgers.as_array()?.iter().all(|ledger| ledger["state"] != "Open").then_some(())
                 })
                 .await;
             }

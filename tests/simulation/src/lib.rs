@@ -34,12 +34,20 @@ const FEW: u64 = 40;
 const MANY: u64 = 3_000;
 
 /// The seeds from one number to another, and a smaller share for each layer that has seeds of its own.
-fn ranges(from: u64, to: u64) -> [std::ops::Range<u64>; 6] {
+fn ranges(from: u64, to: u64) -> [std::ops::Range<u64>; 7] {
     let share = |seeds: u64| seeds / 8;
     let of = |layer| layer + share(from)..layer + share(to);
     let leased = seeds::LEASED + share(from)..seeds::LEASED + to / 2;
     let restores = seeds::RESTORES + share(from)..seeds::RESTORES + to / 4;
-    [from..to, of(seeds::UPKEEP), leased, of(seeds::DISPATCH), of(seeds::CROWDS), restores]
+    [
+        from..to,
+        of(seeds::UPKEEP),
+        leased,
+        of(seeds::DISPATCH),
+        of(seeds::CROWDS),
+        restores,
+        of(seeds::WITNESSES),
+    ]
 }
 
 #[test]

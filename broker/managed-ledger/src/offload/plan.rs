@@ -50,6 +50,8 @@ pub(crate) struct Plan {
     pub(crate) snapshot: bool,
     /// So many ledgers from the front leave the list (M3).
     pub(crate) trim: usize,
+    /// The only ledger could leave the list if it were not the last: an empty one is to follow it (M3).
+    pub(crate) follow: bool,
     /// The rows of this chapter come back into the list: its ledgers are to be trimmed or uploaded.
     pub(crate) unbind: Option<LedgerId>,
     /// Ledgers leave bookies (X3).
@@ -62,17 +64,21 @@ pub(crate) struct Plan {
 
 /// The next steps.
 pub(crate) fn plan(situation: &Situation<'_>) -> Plan {
-    let (trim, opened) = trim(situation);
+    let but_last = situation.list.data.len().saturating_sub(1);
+    let (trim, opened) = trim(situation, but_last);
     let kept = &situation.list.data[trim..];
     let dedup_next = situation.list.closed_end();
-    let later = || self::trim(&Situation { dedup_next, ..situation.clone() }) != (0, None);
-    let snapshot = (trim, opened) == (0, None) && later();
+    let later =
+        |rows| self::trim(&Situation { dedup_next, ..situation.clone() }, rows) != (0, None);
+    let snapshot = (trim, opened) == (0, None) && later(but_last);
+    let follow = matches!(&situation.list.data[..], [only] if only.counts.records > 0) && later(1);
     let alone = kept.iter().filter(|one| waits(one)).map(Listed::bookie_bytes).sum();
     let upload = upload(situation, kept, alone);
     let wanted = || chapter_to_upload(situation, kept, alone).filter(|_| upload.is_none());
     Plan {
         snapshot,
         trim,
+        follow,
         unbind: opened.or_else(wanted),
         delete: delete(situation, kept),
         upload,
@@ -80,10 +86,10 @@ pub(crate) fn plan(situation: &Situation<'_>) -> Plan {
     }
 }
 
-/// How many ledgers a trim takes (M3): a contiguous prefix, never the last ledger, never past a cursor or the deduplication
+/// How many ledgers a trim takes (M3): a contiguous prefix of so many `rows`, never past a cursor or the deduplication
 /// snapshot; nor past the compaction horizon, where a policy wants everything compacted first or a compaction runs. And the chapter that
 /// comes first, if its oldest ledger is to go.
-fn trim(situation: &Situation<'_>) -> (usize, Option<LedgerId>) {
+fn trim(situation: &Situation<'_>, rows: usize) -> (usize, Option<LedgerId>) {
     let Situation { list, policy: Some(policy), .. } = situation else { return (0, None) };
     let retention = policy.retention_ms.is_some() || policy.retention_bytes.is_some();
     let settled = match situation.slowest {
@@ -98,8 +104,7 @@ fn trim(situation: &Situation<'_>) -> (usize, Option<LedgerId>) {
     let all: u64 = list.data.iter().map(|listed| listed.counts.bytes).sum();
     let mut after = all + situation.open_bytes;
     let (mut count, mut last_ms) = (0, 0);
-    for listed in list.data.iter().take(list.data.len().saturating_sub(1)).take(LEDGERS_PER_CHANGE)
-    {
+    for listed in list.data.iter().take(rows.min(LEDGERS_PER_CHANGE)) {
         let oldest = listed.oldest();
         let end = listed.base_offset.advance(oldest.records);
         if listed.state != ListedState::Closed || end > settled {

@@ -70,7 +70,9 @@ impl ManagedLedger {
     pub fn publish(&self, batch: PublishBatch) -> Outcome<Stored, PublishError> {
         let (answer, outcome) = oneshot::channel();
         let busy = PublishError::Busy;
-        self.command(Command::Publish(batch, answer), outcome, busy, || PublishError::Fenced)
+        self.command(Command::Publish(Box::new(batch), answer), outcome, busy, || {
+            PublishError::Fenced
+        })
     }
 
     /// Opens a stream of batches.
@@ -79,7 +81,7 @@ impl ManagedLedger {
     /// [`ProducerError`].
     pub async fn open_producer(&self, open: ProducerOpen) -> Result<ProducerOpened, ProducerError> {
         let (answer, outcome) = oneshot::channel();
-        let asked = self.commands.send(Command::OpenProducer(open, answer)).await;
+        let asked = self.commands.send(Command::OpenProducer(Box::new(open), answer)).await;
         asked.map_err(|_| ProducerError::Fenced)?;
         outcome.await.unwrap_or(Err(ProducerError::Fenced))
     }

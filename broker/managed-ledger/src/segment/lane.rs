@@ -6,14 +6,18 @@
 //! ```
 //! After a write failure everything not acknowledged is sent again to the next ledger, once the old one is closed (M2).
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::VecDeque,
+    future::poll_fn,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
 
-use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesOrdered};
+use futures::FutureExt;
 use geminga_ledger::{AppendError, AppendFuture, LedgerWriter, Poison, entry::Payload};
 use geminga_proto::ids::EntryId;
+use geminga_runtime::waits::Seldom;
 use tokio::time::Instant;
-
-use super::under_way::or_never;
 
 /// Where a log's entries go. The first `sent` of `pending` are in flight, in order; everything in `pending` is stored in this
 /// order and once, whatever happens to a ledger.
@@ -23,11 +27,11 @@ pub(super) struct Lane<T> {
     sent: usize,
     /// The open ledger is to be closed, and the next one to take its place.
     roll: bool,
-    in_flight: FuturesOrdered<AppendFuture>,
+    in_flight: VecDeque<AppendFuture>,
     birth: Birth,
     /// The writer took no more; its room is waited for.
-    blocked: Option<usize>,
-    poisoned: Option<BoxFuture<'static, Poison>>,
+    blocked: Option<Seldom<'static, ()>>,
+    poisoned: Option<Seldom<'static, Poison>>,
     /// Since when something waits and no ledger is open for it.
     waiting_since: Option<Instant>,
     /// Since when no entry in flight was answered; none while nothing is.
@@ -85,7 +89,7 @@ impl<T> Lane<T> {
             pending: VecDeque::new(),
             sent: 0,
             roll: false,
-            in_flight: FuturesOrdered::new(),
+            in_flight: VecDeque::new(),
             birth: Birth::Done,
             blocked: None,
             poisoned: None,
@@ -109,7 +113,7 @@ impl<T> Lane<T> {
     /// A ledger is open from now on.
     pub(super) fn open(&mut self, writer: LedgerWriter) {
         let watched = writer.clone();
-        self.poisoned = Some(async move { watched.poisoned().await }.boxed());
+        self.poisoned = Some(Seldom::new(async move { watched.poisoned().await }));
         self.phase = Phase::Open(writer);
         (self.blocked, self.roll, self.birth) = (None, false, Birth::Due);
     }
@@ -235,7 +239,10 @@ impl<T> Lane<T> {
             // A refusal is known at once; an entry behind a refused one must not overtake it. One that was taken may be
             // answered by now, if this thread was kept waiting: its answer is judged in its turn all the same.
             match append.refused() {
-                Some(AppendError::Full) => self.blocked = Some(bytes),
+                Some(AppendError::Full) => {
+                    let writer = writer.clone();
+                    self.blocked = Some(Seldom::new(async move { writer.ready(bytes).await }));
+                }
                 Some(AppendError::Ended) => return, // `poisoned` tells why
                 // An entry that is too large counts as sent: its answer says so in its turn.
                 Some(_) | None => {
@@ -251,34 +258,33 @@ impl<T> Lane<T> {
     }
 
     /// What happens next in this lane. Cancel-safe; pending for ever if nothing can.
-    pub(super) async fn next(&mut self) -> LaneEvent {
-        let Self { phase, in_flight, blocked, poisoned, .. } = self;
-        let answer = tokio::select! {
-            biased;
-            poison = or_never(poisoned.as_mut()) => {
-                *poisoned = None;
-                return LaneEvent::Poisoned(poison);
+    pub(super) fn next(&mut self) -> impl Future<Output = LaneEvent> {
+        poll_fn(|context| {
+            if let Poll::Ready(poison) = poll_once(&mut self.poisoned, context) {
+                return Poll::Ready(LaneEvent::Poisoned(poison));
             }
-            Some(answer) = in_flight.next() => answer,
-            () = room(phase, *blocked) => {
-                *blocked = None;
-                return LaneEvent::Room;
+            if let Poll::Ready(Some(appended)) = self.poll_appended(context) {
+                return Poll::Ready(LaneEvent::Appended(appended));
             }
-            else => std::future::pending().await,
-        };
-        LaneEvent::Appended(self.judge(answer))
+            poll_once(&mut self.blocked, context).map(|()| LaneEvent::Room)
+        })
     }
 
     /// The outcome of the oldest entry sent, if it is there already.
     pub(super) fn appended_now(&mut self) -> Option<Appended> {
-        let answer = self.in_flight.next().now_or_never().flatten()?;
-        Some(self.judge(answer))
+        self.appended_or_empty().now_or_never().flatten()
     }
 
     /// All outcomes, after a seal: every append is answered by then.
     pub(super) async fn appended_or_empty(&mut self) -> Option<Appended> {
-        let answer = self.in_flight.next().await?;
-        Some(self.judge(answer))
+        poll_fn(|context| self.poll_appended(context)).await
+    }
+
+    fn poll_appended(&mut self, context: &mut Context<'_>) -> Poll<Option<Appended>> {
+        let Some(oldest) = self.in_flight.front_mut() else { return Poll::Ready(None) };
+        let answer = ready!(oldest.poll_unpin(context));
+        self.in_flight.pop_front();
+        Poll::Ready(Some(self.judge(answer)))
     }
 
     fn judge(&mut self, answer: Result<EntryId, AppendError>) -> Appended {
@@ -301,10 +307,10 @@ impl<T> Lane<T> {
     }
 }
 
-/// Waits until the writer has room for the entry it refused.
-async fn room(phase: &Phase, blocked: Option<usize>) {
-    match (phase, blocked) {
-        (Phase::Open(writer), Some(bytes)) => writer.ready(bytes).await,
-        _ => std::future::pending().await,
-    }
+/// Polls a wait, which is gone once it has resolved.
+fn poll_once<T>(wait: &mut Option<Seldom<'static, T>>, context: &mut Context<'_>) -> Poll<T> {
+    let Some(future) = wait else { return Poll::Pending };
+    let outcome = ready!(future.poll_unpin(context));
+    *wait = None;
+    Poll::Ready(outcome)
 }

@@ -119,11 +119,11 @@ impl Shared {
     }
 }
 
-/// What the owner is asked.
+/// What the owner is asked. Small, since even an empty queue has room for 32.
 #[derive(Debug)]
 enum Command {
-    Publish(PublishBatch, oneshot::Sender<Result<Stored, PublishError>>),
-    OpenProducer(ProducerOpen, oneshot::Sender<Result<ProducerOpened, ProducerError>>),
+    Publish(Box<PublishBatch>, oneshot::Sender<Result<Stored, PublishError>>),
+    OpenProducer(Box<ProducerOpen>, oneshot::Sender<Result<ProducerOpened, ProducerError>>),
     /// Messages that were delivered; nobody waits for their record (L2).
     Leases(SubscriptionId, Vec<LeaseRecord>),
     Cursor(CursorChange, oneshot::Sender<Result<Offset, SettleError>>),
@@ -190,6 +190,9 @@ pub(crate) fn start(
         cursor_copies: tokio::sync::Mutex::default(),
     });
     let owner = owner::Owner::new(Arc::clone(&shared), loaded);
-    shared.resources.tasks.spawn("segment", owner.run(received));
+    shared
+        .resources
+        .tasks
+        .spawn("segment", Box::new(owner).run(received, shared.policy.subscribe()));
     ManagedLedger { shared, commands }
 }

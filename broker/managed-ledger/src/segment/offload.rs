@@ -66,13 +66,16 @@ impl Owner {
         if !self.old_ledgers.take_due() {
             return None;
         }
-        let Plan { snapshot, trim, unbind, delete, upload, bind } = self.plan_old_ledgers();
+        let Plan { snapshot, trim, follow, unbind, delete, upload, bind } = self.plan_old_ledgers();
         // Where nobody settles anything, nothing else has led to a snapshot.
         if snapshot {
             self.replay.want();
         }
         if trim > 0 {
             return Some(self.trim_data(trim));
+        }
+        if follow && self.publishing.lane.is_idle() {
+            return Some(self.follow_last());
         }
         if !delete.is_empty() {
             return Some(self.delete_offloaded(delete));
@@ -143,7 +146,7 @@ impl Owner {
     }
 
     fn plan_old_ledgers(&self) -> Plan {
-        let policy = self.old_ledgers.policy();
+        let policy = self.shared.policy.borrow().clone();
         plan::plan(&Situation {
             list: self.changes.list(),
             now: self.shared.resources.moment(),
@@ -236,7 +239,8 @@ impl Owner {
     fn list_upload(&mut self, Uploaded { ledger, uuid, objects }: Uploaded) -> Job {
         let (changer, current) = (self.changer(), self.changes.current());
         let at_ms = self.shared.now_ms();
-        let lag = self.old_ledgers.policy().map(|policy| policy.delete_lag).unwrap_or_default();
+        let lag =
+            self.shared.policy.borrow().clone().map(|policy| policy.delete_lag).unwrap_or_default();
         async move {
             let result = changer.uploaded(current, ledger, uuid, at_ms, &objects).await;
             if result.is_ok() {

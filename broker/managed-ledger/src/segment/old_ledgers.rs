@@ -4,16 +4,11 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use geminga_proto::ids::LedgerId;
-use tokio::{
-    sync::{mpsc, watch},
-    task::JoinHandle,
-    time::Instant,
-};
+use tokio::{sync::mpsc, task::JoinHandle, time::Instant};
 
 use crate::{
     list::{List, Listed, ListedState, Object},
     offload::{plan::waits, upload::UploadError},
-    policy::TierPolicy,
     types::TierProgress,
 };
 
@@ -22,7 +17,6 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 
 /// One ledger at a time is uploaded, and pauses between uploads that fail grow.
 pub(super) struct OldLedgers {
-    policy: watch::Receiver<Option<TierPolicy>>,
     /// Something may be due.
     due: bool,
     upload: Option<Running>,
@@ -72,9 +66,8 @@ struct Forced {
 }
 
 impl OldLedgers {
-    pub(super) fn new(policy: watch::Receiver<Option<TierPolicy>>) -> Self {
+    pub(super) fn new() -> Self {
         Self {
-            policy,
             due: true,
             upload: None,
             uploaded: None,
@@ -82,10 +75,6 @@ impl OldLedgers {
             not_before: None,
             forced: Forced::default(),
         }
-    }
-
-    pub(super) fn policy(&self) -> Option<TierPolicy> {
-        self.policy.borrow().clone()
     }
 
     /// Something may have become due.
@@ -100,20 +89,9 @@ impl OldLedgers {
 
     /// What happens next here. Cancel-safe; pending for ever if nothing can.
     pub(super) async fn next(&mut self) -> OldLedgersEvent {
-        let Self { policy, upload, .. } = self;
-        let ended = async {
-            match upload {
-                Some(running) => (&mut running.task).await,
-                None => std::future::pending().await,
-            }
-        };
-        let result = tokio::select! {
-            biased;
-            Ok(()) = policy.changed() => return OldLedgersEvent::PolicySet,
-            result = ended => result,
-            else => std::future::pending().await,
-        };
-        let Some(running) = upload.take() else { return std::future::pending().await };
+        let Some(running) = &mut self.upload else { return std::future::pending().await };
+        let result = (&mut running.task).await;
+        let Some(running) = self.upload.take() else { return std::future::pending().await };
         let (ledger, uuid) = (running.ledger, running.uuid);
         let result = match result {
             Ok(Ok(objects)) => {

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use geminga_proto::storage::v1::entry_header::{Probe, control::Kind};
+use geminga_runtime::waits::Seldom;
 use tokio::time::Instant;
 
 use super::{lane::Lane, owner::Owner};
@@ -15,6 +16,8 @@ use super::{lane::Lane, owner::Owner};
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// How many times its size limit a ledger may reach while it cannot be rolled.
 const STRETCH: u64 = 4;
+/// The same for the cursor log, whose ledgers are small so that a load has little to read.
+const CURSOR_STRETCH: u64 = 32;
 
 impl Owner {
     /// Whether a list change may be started now.
@@ -23,27 +26,20 @@ impl Owner {
     }
 
     /// Waits until the answer of [`Self::may_change`] is another one than now.
-    pub(super) fn standing_turns(&self) -> impl Future<Output = ()> + use<> {
-        let standing = self.shared.resources.client.standing().clone();
-        let confirmed = standing.confirmed();
-        async move {
-            if confirmed {
-                standing.until_provisional().await;
-            } else {
-                standing.until_confirmed().await;
-            }
-        }
+    pub(super) fn standing_turns(&self) -> Seldom<'static, ()> {
+        self.shared.resources.client.standing().turns(self.may_change())
     }
 
     /// Publishing needs an open data ledger with room, or a change under way that will give one.
     pub(super) fn refuses_batches(&self) -> bool {
         let roll_bytes = self.shared.config().roll_bytes;
-        self.changes_nothing() && !has_room(&self.publishing.lane, roll_bytes)
+        self.changes_nothing() && !has_room(&self.publishing.lane, roll_bytes, STRETCH)
     }
 
     /// Settling needs an open cursor log.
     pub(super) fn refuses_settles(&self) -> bool {
-        self.changes_nothing() && !has_room(&self.settling.lane, self.settling.roll_bytes())
+        self.changes_nothing()
+            && !has_room(&self.settling.lane, self.settling.roll_bytes(), CURSOR_STRETCH)
     }
 
     fn changes_nothing(&self) -> bool {
@@ -86,6 +82,6 @@ impl Owner {
     }
 }
 
-fn has_room<T>(lane: &Lane<T>, roll_bytes: u64) -> bool {
-    lane.is_open() && lane.length() < roll_bytes.saturating_mul(STRETCH)
+fn has_room<T>(lane: &Lane<T>, roll_bytes: u64, stretch: u64) -> bool {
+    lane.is_open() && lane.length() < roll_bytes.saturating_mul(stretch)
 }

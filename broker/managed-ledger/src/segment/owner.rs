@@ -1,13 +1,14 @@
 //! The owner of a segment's state: one task, one loop; every event is applied at once. The state lies in parts, each with a
 //! file of its own; what concerns several of them is decided here and in `publish.rs`, `settle.rs`, `jobs.rs` and `offload.rs`.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use geminga_ledger::{LedgerWriter, Poison};
 use geminga_proto::ids::LedgerId;
+use geminga_runtime::waits::{Alarm, Changed, Seldom};
 use tokio::{
-    sync::{mpsc, oneshot},
-    time::{Instant, MissedTickBehavior, interval_at, sleep_until},
+    sync::{mpsc, oneshot, watch},
+    time::Instant,
 };
 
 use super::{
@@ -17,7 +18,7 @@ use super::{
     expiry::Expiry,
     lane::{Lane, LaneEvent},
     life::Life,
-    old_ledgers::OldLedgers,
+    old_ledgers::{OldLedgers, OldLedgersEvent},
     publishing::Publishing,
     quota::Quota,
     replay::Replay,
@@ -26,6 +27,7 @@ use super::{
 use crate::{
     error::{ProducerError, PublishError, SettleError},
     list::Log,
+    policy::TierPolicy,
     types::Status,
 };
 
@@ -50,6 +52,16 @@ pub(super) struct Owner {
     pub(super) life: Life,
 }
 
+/// What time brings about; of two at the same time the earlier one here comes first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Due {
+    Held,
+    Probe,
+    Retry,
+    Patience,
+    Tick,
+}
+
 impl Owner {
     pub(super) fn new(shared: Arc<Shared>, loaded: Loaded) -> Self {
         shared.metrics().segments.inc();
@@ -59,7 +71,7 @@ impl Owner {
             settling: Settling::new(Arc::clone(&shared), lost),
             replay: Replay::new(dedup_next, replayed_bytes),
             changes: Changes::new(current),
-            old_ledgers: OldLedgers::new(shared.policy.subscribe()),
+            old_ledgers: OldLedgers::new(),
             compaction: Compacting::new(),
             quota: Quota::new(Arc::clone(&shared)),
             expiry: Expiry::new(dues),
@@ -69,23 +81,25 @@ impl Owner {
     }
 
     /// Serves until the segment is fenced or closed, or nobody holds it any more.
-    pub(super) async fn run(mut self, mut commands: mpsc::Receiver<Command>) {
-        let token = self.shared.resources.tasks.token();
-        let mut stopped = pin!(token.cancelled());
-        let mut standing_turns = pin!(self.standing_turns());
-        let mut tick = interval_at(Instant::now() + TICK, TICK);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    pub(super) async fn run(
+        mut self: Box<Self>,
+        mut commands: mpsc::Receiver<Command>,
+        policy: watch::Receiver<Option<TierPolicy>>,
+    ) {
+        let mut stopped = Seldom::new(self.shared.resources.tasks.token().cancelled_owned());
+        let mut standing_turns = self.standing_turns();
+        let mut policy = Changed::new(policy);
+        let (mut alarm, mut tick_at) = (Alarm::default(), Instant::now() + TICK);
         while self.life.fenced().is_none() {
             self.progress();
             if self.is_closed() {
                 break;
             }
-            let (patience_ends, hold_ends) = (self.patience_ends(), self.quota.hold_ends());
-            let (probe_at, retry_at) = (self.probe_at(), self.changes.retry_at());
+            let (due_at, due) = self.next_due(tick_at);
             tokio::select! {
                 biased;
                 () = &mut stopped => self.life.fence("the broker is stopping"),
-                done = self.changes.finished() => self.finish(done).await,
+                done = self.changes.finished() => Box::pin(self.finish(done)).await,
                 event = self.publishing.lane.next() => match event {
                     LaneEvent::Poisoned(poison) => self.poisoned(Log::Data, poison),
                     LaneEvent::Appended(outcome) => self.data_appended(outcome),
@@ -108,6 +122,7 @@ impl Owner {
                         self.begin_close(None);
                     }
                 },
+                () = policy.next() => self.old_ledgers_event(OldLedgersEvent::PolicySet),
                 event = self.old_ledgers.next() => self.old_ledgers_event(event),
                 event = self.compaction.next() => match event {
                     CompactionEvent::Asked => {}
@@ -115,18 +130,35 @@ impl Owner {
                 },
                 found = self.expiry.searched() => self.searched(found),
                 found = self.publishing.names.searched() => self.publishing.names_found(found),
-                () = until(hold_ends) => self.refuse_held(),
                 () = &mut standing_turns => {
                     self.life.forget_probes();
-                    standing_turns.set(self.standing_turns());
+                    standing_turns = self.standing_turns();
                 }
-                () = until(probe_at) => self.probe(),
-                () = until(retry_at) => {}
-                () = until(patience_ends) => self.out_of_patience(),
-                _ = tick.tick() => self.on_tick(),
+                () = alarm.until(Some(due_at)) => match due {
+                    Due::Held => self.refuse_held(),
+                    Due::Probe => self.probe(),
+                    Due::Retry => {}
+                    Due::Patience => self.out_of_patience(),
+                    Due::Tick => {
+                        tick_at = Instant::now() + TICK;
+                        self.on_tick();
+                    }
+                },
             }
         }
         self.end(commands);
+    }
+
+    /// What is due first, and when.
+    fn next_due(&self, tick_at: Instant) -> (Instant, Due) {
+        let others = [
+            (self.quota.hold_ends(), Due::Held),
+            (self.probe_at(), Due::Probe),
+            (self.changes.retry_at(), Due::Retry),
+            (self.patience_ends(), Due::Patience),
+        ];
+        let others = others.into_iter().filter_map(|(at, due)| Some((at?, due)));
+        others.fold((tick_at, Due::Tick), Ord::min)
     }
 
     /// So many batches and changes may wait here: past that the queue of commands fills up, and callers hear `Busy`.
@@ -139,8 +171,8 @@ impl Owner {
 
     fn apply(&mut self, command: Command) {
         match command {
-            Command::Publish(batch, answer) => self.publish(batch, answer),
-            Command::OpenProducer(open, answer) => self.open_producer(open, answer),
+            Command::Publish(batch, answer) => self.publish(*batch, answer),
+            Command::OpenProducer(open, answer) => self.open_producer(*open, answer),
             Command::Cursor(change, answer) => self.change_cursor(change, answer),
             Command::Leases(id, leases) => self.log_leases(id, &leases),
             Command::Offload(roll, watcher) => self.begin_offload(roll, watcher),
@@ -288,12 +320,5 @@ impl Owner {
 fn roll<T>(lane: &mut Lane<T>, ledger: LedgerId) {
     if lane.writer().map(LedgerWriter::id) == Some(ledger) {
         lane.want_roll();
-    }
-}
-
-async fn until(at: Option<Instant>) {
-    match at {
-        Some(at) => sleep_until(at).await,
-        None => std::future::pending().await,
     }
 }

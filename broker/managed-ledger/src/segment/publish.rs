@@ -11,6 +11,9 @@ use crate::{
     types::{ProducerOpen, ProducerOpened, PublishBatch, Stored},
 };
 
+/// For each so many producers the state of deduplication waits for as much data again: it stays a small part of what is written.
+const SNAPSHOT_PRODUCERS: usize = 4_096;
+
 impl Owner {
     /// Answers now, or when the batches of the producer's earlier streams have an outcome.
     pub(super) fn open_producer(
@@ -85,7 +88,8 @@ impl Owner {
         if self.publishing.lane.length() >= config.roll_bytes {
             self.publishing.lane.want_roll();
         }
-        self.replay.stored(bytes, config.dedup_snapshot_bytes);
+        let large = (self.publishing.producers() / SNAPSHOT_PRODUCERS) as u64;
+        self.replay.stored(bytes, config.dedup_snapshot_bytes.saturating_mul(1 + large));
     }
 
     /// Names that left the window are forgotten once that is durable, and others are let go.

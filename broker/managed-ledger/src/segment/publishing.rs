@@ -145,6 +145,11 @@ impl Publishing {
         DedupSnapshot { ledger: ledger.0, entries, ..snapshot }
     }
 
+    /// How many producers are remembered.
+    pub(super) fn producers(&self) -> usize {
+        self.window.len()
+    }
+
     // ---- taking up ----
 
     /// The offset that the next batch gets.

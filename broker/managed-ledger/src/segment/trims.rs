@@ -12,7 +12,11 @@ use super::{
     offload::{OldLedgersChanged, Step},
     owner::Owner,
 };
-use crate::{change::ChangeError, cursor_log::Fold, list::LEDGERS_PER_CHANGE};
+use crate::{
+    change::ChangeError,
+    cursor_log::Fold,
+    list::{Counts, LEDGERS_PER_CHANGE, Log},
+};
 
 /// Why a trim that still read ended.
 pub(super) const PREEMPTED: &str = "a more urgent change of the list waits";
@@ -36,6 +40,25 @@ impl Owner {
             let superseded: Vec<LedgerId> =
                 listed.filter(|id| *id != writer.id()).take(LEDGERS_PER_CHANGE).collect();
             Done::Trimmed(changer.drop_cursor_ledgers(current, &superseded, Vec::new()).await, None)
+        }
+        .boxed()
+    }
+
+    /// An empty ledger takes the place of the last one, which can be trimmed then (M3).
+    pub(super) fn follow_last(&self) -> Job {
+        let (changer, current, log) = (self.changer(), self.changes.current(), Log::Data);
+        async move {
+            let (current, writer) = match changer.open_empty(current).await {
+                Ok(opened) => opened,
+                failed => return Done::Opened(log, failed),
+            };
+            match writer.seal().await {
+                Ok(sealed) => Done::Closed(
+                    log,
+                    changer.close(current, log, sealed, Counts::default(), false).await,
+                ),
+                sealed => Done::Sealed { log, open_next: false, sealed },
+            }
         }
         .boxed()
     }

@@ -45,6 +45,36 @@ async fn what_all_subscriptions_settled_goes_once_a_policy_is_set() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_last_messages_of_a_topic_go_too_and_its_offsets_and_sequences_go_on() {
+    let world = World::new().await;
+    let node = world.node();
+    let log = node.load().await;
+    log.create_cursor(SUB, Start::Earliest).await.expect("made");
+    let mut producer = Producer::named(&log, "p", 1).await;
+    producer.store(&log, 3).await;
+    let end = *log.end().borrow();
+    node.kill();
+    let node = world.node();
+    let log = node.load().await;
+    log.set_policy(TierPolicy::default());
+    pass(30.0).await;
+    assert_eq!((log.first_offset(), log.stats().ledgers), (Offset(0), 1), "nothing is settled");
+    settle_all(&log).await;
+    pass(30.0).await;
+    assert_eq!((log.first_offset(), log.stats().stored_bytes), (end, 0));
+    let ledgers = world.ledgers().await.len();
+    pass(3_000.0).await;
+    assert_eq!(world.ledgers().await.len(), ledgers, "the empty one stays");
+    world.check_metadata().await;
+    node.kill();
+    let log = world.node().load().await;
+    let mut again = Producer::named(&log, "p", 2).await;
+    assert_eq!(again.last, producer.last);
+    again.store(&log, 1).await;
+    assert_eq!(read_all(&log).await[0].0, end.0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn without_subscriptions_everything_stays_unless_retention_says_otherwise() {
     let (world, _cold) = cold_world().await;
     let node = world.cold_node();

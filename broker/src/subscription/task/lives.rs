@@ -16,6 +16,8 @@ pub(super) enum Ending {
     Left,
     /// The client was told to go, and its time is over: it may come back.
     TimeOver,
+    /// The segment goes to another broker, and the client with it.
+    Moved,
 }
 
 impl Member {
@@ -72,6 +74,7 @@ impl Dispatcher {
             (Some(_), _) => {}
         }
         member.set_gate(self.shared.config.limits.settles_in_flight_max);
+        self.leavers.insert(consumer);
         self.core.set_credit(consumer, 0, 0);
         if ending == Ending::Left {
             // The consumer's messages are free at once, with their attempts unchanged.
@@ -83,9 +86,9 @@ impl Dispatcher {
     pub(super) fn let_leavers_go(&mut self) {
         let done = |member: &Member| member.ending.filter(|_| member.settles == 0);
         let leavers: Vec<(u64, Ending)> = self
-            .members
+            .leavers
             .iter()
-            .filter_map(|(consumer, member)| Some((*consumer, done(member)?)))
+            .filter_map(|consumer| Some((*consumer, done(self.members.get(consumer)?)?)))
             .collect();
         for (consumer, ending) in leavers {
             let Some(member) = self.members.get(&consumer) else { continue };
@@ -97,6 +100,10 @@ impl Dispatcher {
                 }
                 Ending::Left => true,
                 Ending::TimeOver => false,
+                Ending::Moved => {
+                    member.push(Reply::GoAway(self.segment.moved().unwrap_or_default()));
+                    false
+                }
             };
             if clean {
                 self.core.detach(consumer, true);

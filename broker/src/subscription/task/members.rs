@@ -1,6 +1,9 @@
 //! The streams of consumers.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -21,7 +24,6 @@ use crate::{
     dispatchers::{self, Answer, Attach},
     errors::Refusal,
     listener::{Life, Outbox},
-    ownership::Attending,
 };
 use geminga_dispatcher::{AttachRefused, Claimed};
 
@@ -36,7 +38,6 @@ pub(super) struct Member {
     pub(super) life: Life,
     /// The encoded handles, by seeks and attempt.
     handles: BTreeMap<(u8, u32), Bytes>,
-    _attending: Attending,
 }
 
 /// Encoded handles that are kept for each consumer.
@@ -65,7 +66,7 @@ impl Member {
 
     /// Listens to the consumer while it reads its answers and has not too many settles on their way.
     pub(super) fn set_gate(&self, settles_max: usize) {
-        let hears = !matches!(self.ending, Some(Ending::TimeOver));
+        let hears = !matches!(self.ending, Some(Ending::TimeOver | Ending::Moved));
         self.gate.set(hears && self.outbox.is_open() && self.settles < settles_max);
     }
 }
@@ -118,9 +119,8 @@ impl Dispatcher {
             ending: None,
             life: self.shared.life(open.heartbeat_ms),
             handles: BTreeMap::new(),
-            _attending: self.segment.attend(),
         };
-        member.outbox.tell(Arc::clone(&self.woken));
+        member.outbox.tell(Arc::clone(&self.woken), consumer);
         let granted = attached.granted.into_iter().map(|(attempt, runs)| Claim {
             handle: self.signer.encode(self.handle(consumer, attempt, self.core.seeks())),
             ranges: ranges(&runs),
@@ -186,10 +186,10 @@ impl Dispatcher {
         self.told = Some(go_away);
     }
 
-    pub(super) fn look_at_outboxes(&mut self) {
+    pub(super) fn look_at_outboxes(&mut self, changed: &BTreeSet<u64>) {
         let settles_max = self.shared.config.limits.settles_in_flight_max;
         let mut gone = Vec::new();
-        for (consumer, member) in &self.members {
+        for (consumer, member) in changed.iter().filter_map(|one| self.members.get_key_value(one)) {
             if member.outbox.is_gone() {
                 gone.push(*consumer);
                 continue;
@@ -218,7 +218,7 @@ impl Dispatcher {
     }
 
     /// Takes back deliveries that the consumer's connection never took: nobody saw them, so no attempt has failed.
-    fn take_back_unsent(&mut self, consumer: u64) {
+    pub(super) fn take_back_unsent(&mut self, consumer: u64) {
         let Some(member) = self.members.get(&consumer) else { return };
         let is_delivery = |reply: &ConsumeReply| matches!(reply.reply, Some(Reply::Delivery(_)));
         for unsent in member.outbox.take_back(is_delivery) {
@@ -234,6 +234,7 @@ impl Dispatcher {
             if let Some(at) = member.life.next() {
                 self.lives.remove(&(at, consumer));
             }
+            self.leavers.remove(&consumer);
             member.gate.end();
             member.outbox.finish(result.clone());
             let _gone = member.ended.send(result);

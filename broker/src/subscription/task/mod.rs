@@ -31,10 +31,11 @@ use geminga_proto::{
     reason::Reason,
     v1::{GoAway, SubscriptionSettings},
 };
+use geminga_runtime::waits::{Alarm, Changed, Seldom};
 use parking_lot::Mutex;
 use tokio::{
-    sync::{Notify, mpsc, oneshot, watch},
-    time::{Instant, Sleep, timeout},
+    sync::{mpsc, oneshot, watch},
+    time::{Instant, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -50,6 +51,7 @@ use crate::{
     dispatchers::{Command, Seen, SettingsRead, deleted, policy},
     errors::Refusal,
     limits::SegmentLimits,
+    listener::OutboxNews,
     ownership::Segment,
     storage_errors,
 };
@@ -57,6 +59,7 @@ use geminga_dispatcher::{Core, CoreLimits, Owner, RecordFailed};
 
 use again::Again;
 use carry_out::AnswerTo;
+use lives::Ending;
 use members::Member;
 use pulls::Pull;
 use reads::{Queued, ReadDone};
@@ -98,6 +101,8 @@ pub(super) struct Dispatcher {
     /// The wall-clock time that the core was told last, and when.
     told_time: (u64, Instant),
     members: BTreeMap<u64, Member>,
+    /// Members whose streams are to end.
+    leavers: BTreeSet<u64>,
     /// When each member's stream is to be looked at.
     lives: BTreeSet<(Instant, u64)>,
     pulls: BTreeMap<u64, Pull>,
@@ -118,7 +123,7 @@ pub(super) struct Dispatcher {
     /// When the cause that holds the next message up was last looked for.
     looked: Option<Instant>,
     /// Notified when an outbox opened, or its client left.
-    woken: Arc<Notify>,
+    woken: Arc<OutboxNews>,
     /// Answered once everything on its way is durable.
     stopping: Option<oneshot::Sender<()>>,
 }
@@ -183,6 +188,7 @@ impl Dispatcher {
             told_time: (now, Instant::now()),
             lives: BTreeSet::new(),
             members: BTreeMap::new(),
+            leavers: BTreeSet::new(),
             pulls: BTreeMap::new(),
             answers: BTreeMap::new(),
             inbound: SelectAll::new(),
@@ -206,7 +212,7 @@ impl Dispatcher {
     /// Runs until there is nothing to do, the segment or the subscription ends, or the broker stops. `leave` removes the
     /// dispatcher from the registry, unless a command still waits.
     pub(super) async fn run(
-        mut self,
+        mut self: Box<Self>,
         mut commands: mpsc::Receiver<Command>,
         leave: impl Fn(&mut mpsc::Receiver<Command>) -> bool,
     ) {
@@ -228,13 +234,16 @@ impl Dispatcher {
         leave: impl Fn(&mut mpsc::Receiver<Command>) -> bool,
     ) -> Option<Refusal> {
         let (shared, segment) = (Arc::clone(&self.shared), Arc::clone(&self.segment));
-        let (token, woken) = (self.deleted.clone(), Arc::clone(&self.woken));
+        let outboxes = Arc::clone(&self.woken);
+        let mut woken = Seldom::new(outboxes.next());
+        let mut is_deleted = Seldom::new(self.deleted.clone().cancelled_owned());
         let mut end = segment.ledger().end();
-        let mut ended = std::pin::pin!(segment.ended());
-        let mut told_to_go = std::pin::pin!(shared.told_to_go(&segment));
-        let mut over = std::pin::pin!(shared.draining.over());
-        let (mut settings, mut limits) = (self.settings_told.clone(), segment.limits());
-        limits.mark_changed();
+        let mut ended = Seldom::new(segment.ended());
+        let mut told_to_go = Seldom::new(shared.told_of_stop(&segment));
+        let mut over = Seldom::new(shared.draining.over());
+        let mut settings = Changed::new(self.settings_told.clone());
+        let (mut limits, mut alarm) = (Changed::new(segment.limits()), Alarm::default());
+        self.take_limits();
         loop {
             self.look_at_lives();
             self.core.on_end(end.borrow_and_update().0);
@@ -246,29 +255,33 @@ impl Dispatcher {
                     return None;
                 }
             }
-            if self.shared.draining.begun() && self.members.is_empty() && self.pulls.is_empty() {
+            if self.members.is_empty() && self.pulls.is_empty() && self.shared.draining.begun() {
                 // The broker stops, and does not wait for consumers that might come back.
                 self.write_leases().await;
                 return Some(shutting_down());
             }
-            let mut time = std::pin::pin!(self.until_next_time());
+            let next_time = self.next_time();
             let event = tokio::select! {
                 biased;
                 why = &mut ended => return Some(why),
-                () = token.cancelled() => return Some(deleted()),
+                () = &mut is_deleted => return Some(deleted()),
                 () = &mut over => {
                     self.write_leases().await;
                     return Some(shutting_down());
                 }
                 go_away = &mut told_to_go, if self.told.is_none() => Event::GoAway(go_away),
-                () = woken.notified() => { self.look_at_outboxes(); Event::Woken }
-                Some(done) = self.records.next() => Event::Done(done),
-                Some(done) = self.reads.next() => Event::Read(done),
+                changed = &mut woken => {
+                    woken = Seldom::new(outboxes.next());
+                    self.look_at_outboxes(&changed);
+                    Event::Woken
+                }
+                Some(done) = self.records.next(), if !self.records.is_empty() => Event::Done(done),
+                Some(done) = self.reads.next(), if !self.reads.is_empty() => Event::Read(done),
                 number = wait_for(&mut self.publishing) => Event::Published(number),
                 () = self.reads_again.due() => Event::ReadAgain,
                 () = self.records_again.due() => Event::RecordAgain,
-                Ok(()) = settings.changed() => Event::Settings,
-                Ok(()) = limits.changed() => Event::Limits,
+                () = settings.next() => Event::Settings,
+                () = limits.next() => Event::Limits,
                 command = commands.recv() => match command {
                     Some(command) => Event::Command(command),
                     None => return Some(deleted()), // the registry has dropped this dispatcher
@@ -278,7 +291,7 @@ impl Dispatcher {
                     Ok(()) => Event::Woken,
                     Err(_) => return Some(segment.ended().await),
                 },
-                () = &mut time => Event::Woken,
+                () = alarm.until(Some(next_time)) => Event::Woken,
             };
             // The event may have been waited for, so the core is told the present time first.
             self.tell_time();
@@ -414,7 +427,7 @@ impl Dispatcher {
         }
     }
 
-    fn until_next_time(&self) -> Sleep {
+    fn next_time(&self) -> Instant {
         let pull = self.pulls.values().map(Pull::next).min();
         let now = self.shared.catalog.now_ms();
         let time = self.core.next_time().map(|at| Duration::from_millis(at.saturating_sub(now)));
@@ -423,7 +436,7 @@ impl Dispatcher {
         let by_time = Instant::now() + waits.unwrap_or(SLEEP_MAX);
         let life = self.lives.first().map(|(at, _)| *at);
         let next = [pull, life, Some(by_time)].into_iter().flatten().min();
-        tokio::time::sleep_until(next.unwrap_or(by_time))
+        next.unwrap_or(by_time)
     }
 
     /// Whether there was nothing to do for some time. Until then it stays, for calls that follow each other.
@@ -475,6 +488,12 @@ impl Dispatcher {
 
     /// Writes the exact lease table, behind every record that is on its way (L4).
     fn stop(&mut self, done: oneshot::Sender<()>) {
+        if self.segment.is_moving() {
+            for consumer in self.members.keys().copied().collect::<Vec<_>>() {
+                self.take_back_unsent(consumer);
+                self.ends(consumer, Ending::Moved);
+            }
+        }
         let leases = self.core.stop();
         if let Some(settlement) = durable::exact_leases(leases, self.core.kind()) {
             let settled = self.segment.ledger().settle(self.id, settlement);

@@ -110,12 +110,11 @@ impl Dispatcher {
     ) {
         let ledger = self.segment.ledger().clone();
         let budget = self.shared.dispatch_bytes.clone();
-        // These are waited for only if the budget is used up.
-        let drained: Vec<BoxFuture<'static, ()>> =
-            self.members.values().take(DRAINED_MAX).map(|member| member.drained()).collect();
+        let mut held = share(&budget, bytes_max);
+        let awaited = self.members.values().take(if held.is_none() { DRAINED_MAX } else { 0 });
+        let drained: Vec<BoxFuture<'static, ()>> = awaited.map(|member| member.drained()).collect();
         self.reads.push(Box::pin(async move {
-            let mut held = share(&budget, bytes_max);
-            if held.is_none() && !drained.is_empty() {
+            if !drained.is_empty() {
                 select_all(drained).await;
                 held = share(&budget, bytes_max);
             }

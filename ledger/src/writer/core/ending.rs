@@ -50,10 +50,10 @@ impl WriterCore {
             return;
         }
         let all_acked = self.tracker.all_confirmed();
-        let stragglers_by = match sealing.stragglers_by {
-            None if all_acked => Some(now + self.config.straggler_patience),
-            known => known,
-        };
+        // From the acknowledgement on, so that a bookie which has hung for a while is not waited for anew.
+        let oldest = self.in_flight.values().next().and_then(|oldest| oldest.confirmed_at);
+        let stragglers_by =
+            all_acked.then(|| oldest.unwrap_or(now) + self.config.straggler_patience);
         self.sealing = Some(Sealing { stragglers_by, ..sealing });
         let none_owed = self.in_flight.is_empty() || !self.slots.iter().any(|slot| self.owes(slot));
         let done = self.poison == Some(Poison::WriteFailure)

@@ -106,6 +106,9 @@ kinds! {
     Salvaged: "ledgers that a restored store did not know brought back (G5)",
     SalvageUnsure: "restore that waited for unsure bookies (G5)",
     RestoredWithout: "store restored while a bookie was away (G4)",
+    // Brokers that watch each other.
+    RevokedCrashed: "lease of a crashed broker revoked (O5)",
+    RevokedAlive: "lease of a broker behind a firewall revoked (O5)",
     // The protocol, segments.
     Takeover: "segment taken over",
     TakeoverOfOpen: "segment taken over from an owner with open ledgers (TK1)",

@@ -631,9 +631,12 @@ impl<'a> Dispatch<'a> {
         let mut agents = self.subscription.agents.lock().expect("no panic in here");
         let agent = &mut agents.all[number];
         // A healthy consumer takes no more than it can settle within the lease.
-        let more = if healthy { u64::from(agent.held.len() < 3) } else { 1 + self.random.below(3) };
-        agent.credit += more;
-        self.core.on_credit(instance, agent.credit, 1 << 40);
+        if healthy {
+            self.core.set_credit(instance, 3u64.saturating_sub(agent.held.len() as u64), 1 << 40);
+        } else {
+            agent.credit += 1 + self.random.below(3);
+            self.core.on_credit(instance, agent.credit, 1 << 40);
+        }
         let draw = self.random.below(100);
         if !healthy && draw < 4 {
             agent.place = None;

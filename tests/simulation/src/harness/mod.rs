@@ -29,4 +29,5 @@ pub(crate) mod segment_run;
 pub(crate) mod store_view;
 pub(crate) mod upkeep;
 pub(crate) mod upkeep_run;
+pub(crate) mod witness_run;
 pub(crate) mod world;

@@ -26,7 +26,7 @@ use super::{
     plan::{ClusterPlan, DispatchPlan, LedgerPlan, SegmentPlan},
     restore_run,
     segment_run::{self, Producer, Segment},
-    upkeep_run,
+    upkeep_run, witness_run,
     world::{ClientNode, World},
 };
 
@@ -65,6 +65,8 @@ pub(crate) enum Layer {
     Crowds,
     /// As `SegmentCores`, with a metadata store that is lost and restored.
     Restores,
+    /// Brokers that register and watch each other.
+    Witnesses,
 }
 
 /// Runs one seed on a runtime of its own.
@@ -88,6 +90,7 @@ pub(crate) fn run(seed: u64, layer: Layer, trace: bool) -> Outcome {
                 Layer::Leased => segment(&world, Form::Disk, true).await,
                 Layer::Subscriptions => subscriptions(&world).await,
                 Layer::Restores => restores(&world).await,
+                Layer::Witnesses => witness_run::run(&world).await,
                 Layer::Crowds => end(&world, crowd_run::run(&world).await).await,
                 Layer::Upkeep => {
                     let clients = upkeep_run::run(&world).await;

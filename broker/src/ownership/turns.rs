@@ -1,0 +1,73 @@
+//! Loads take turns. Thousands at once would queue in the metadata store in front of everybody's claims and leases.
+
+use std::{pin::pin, time::Duration};
+
+use tokio::{sync::Semaphore, time::timeout};
+
+/// Loads at the same time.
+const LOADS_MAX: usize = 32;
+/// Of these, loads that no client waits for.
+const UNASKED_MAX: usize = 4;
+/// A load that takes longer goes on out of turn: one that waits for bookies must not hold up those that need none.
+const TURN_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(super) struct Turns {
+    loads: Semaphore,
+    unasked: Semaphore,
+}
+
+impl Default for Turns {
+    fn default() -> Self {
+        Self { loads: Semaphore::new(LOADS_MAX), unasked: Semaphore::new(UNASKED_MAX) }
+    }
+}
+
+impl Turns {
+    /// Carries out a load in its turn.
+    pub(super) async fn load<T>(&self, load: impl Future<Output = T>) -> T {
+        in_turn(&self.loads, load).await
+    }
+
+    /// Asks for a load that no client waits for.
+    pub(super) async fn unasked<T>(&self, ask: impl Future<Output = T>) -> T {
+        in_turn(&self.unasked, ask).await
+    }
+}
+
+async fn in_turn<T>(turns: &Semaphore, work: impl Future<Output = T>) -> T {
+    let (turn, mut work) = (turns.acquire().await, pin!(work));
+    if let Ok(done) = timeout(TURN_MAX, &mut work).await {
+        return done;
+    }
+    drop(turn);
+    work.await
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::future::join_all;
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    /// When a load begins that is asked for behind a full house of others, which take so long.
+    async fn begins_after(each: Duration) -> Duration {
+        let (turns, began) = (Turns::default(), Instant::now());
+        let load = async || {
+            let waited = began.elapsed();
+            sleep(each).await;
+            waited
+        };
+        let mut waited = join_all((0..=LOADS_MAX).map(|_| turns.load(load()))).await;
+        waited.retain(|waited| !waited.is_zero());
+        assert_eq!(waited.len(), 1);
+        waited[0]
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn loads_wait_for_their_turn_but_not_for_those_that_hang() {
+        assert_eq!(begins_after(TURN_MAX / 10).await, TURN_MAX / 10);
+        assert_eq!(begins_after(TURN_MAX * 30).await, TURN_MAX);
+    }
+}
