@@ -183,11 +183,11 @@ impl SegmentStream {
             }
             self.keep_leases(now);
             self.send_settles(now);
-            if matches!(self.line, Line::Ended) {
-                break; // dropping the line ends the stream
-            }
             if self.closing && self.settles.is_empty() {
                 self.close(now);
+            }
+            if matches!(self.line, Line::Ended) {
+                break; // dropping the line ends the stream
             }
         }
         let late = self.handover.end();

@@ -317,7 +317,13 @@ async fn consume_run(seed: u64) {
                 }
             } else {
                 let received = held.swap_remove(random.below(held.len() as u64) as usize);
-                if random.chance(0.05) && received.id.offset < 40 {
+                // This server may refuse a release, and deliver later messages first.
+                let was_seen =
+                    |at| accepted.contains(&at) || held.iter().any(|one| one.id.offset == at);
+                if random.chance(0.05)
+                    && received.id.offset < 40
+                    && (0..received.id.offset).all(was_seen)
+                {
                     accepted.extend(0..=received.id.offset);
                     answers.push(received.accept_up_to());
                 } else {

@@ -344,3 +344,15 @@ async fn streams_leave_a_silent_server_for_the_owner_that_the_layout_names() {
     soon(pending).await.expect("stored");
     assert!(next.consume().await.open.resumes);
 }
+
+#[tokio::test]
+async fn a_consumer_that_is_between_two_streams_closes_without_a_wait() {
+    let server = Server::start().await;
+    let (consumer, call) = consumer(&server, &server.client().await).await;
+    drop(call);
+    let _unanswered = server.consume().await;
+    tokio::time::pause();
+    let began = tokio::time::Instant::now();
+    consumer.close().await.expect("nothing was asked");
+    assert_eq!(began.elapsed(), Duration::ZERO);
+}
