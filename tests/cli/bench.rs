@@ -145,7 +145,7 @@ fn a_signal_leaves_no_topic_under_load_nor_while_they_are_created() {
 fn a_bench_that_fails_leaves_no_topic() {
     let server = Server::start();
     let mut bench = server.under_load();
-    server.standalone.ok(&["topic", "delete", &server.topics()[0]]);
+    server.standalone.ok(&["sub", "delete", &server.topics()[0], "bench"]);
     assert!(!bench.wait().expect("it ends").success());
     assert!(server.topics().is_empty());
 }
