@@ -177,7 +177,11 @@ impl BackupStorage {
             bytes += next.len() as u64;
             object.write(next).await.map_err(|error| self.failed(error))?;
         }
-        object.finish().await.map_err(|error| self.failed(error))?;
+        match object.finish().await {
+            // Nothing has changed since the backup of this name, which differs by its time alone: it will do if it is whole.
+            Err(ColdError::Conflict { .. }) => drop(self.read(name).await?),
+            finished => finished.map(drop).map_err(|error| self.failed(error))?,
+        }
         Ok(Written { bytes, keys: packed.keys() })
     }
 
@@ -231,6 +235,21 @@ mod tests {
     use geminga_runtime::{clock::Timestamp, random::Random};
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_second_backup_of_a_store_that_has_not_changed_is_no_failure() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let url = format!("file://{}", directory.path().display());
+        let storage = BackupStorage::from_url(&url, "c").expect("a directory");
+        let store: SharedStore = Arc::new(MemoryStore::new());
+        ensure_cluster(&store, &Random::from_seed(1), Timestamp(1), 4).await.expect("made");
+        let name = BackupStorage::name(0, Revision(1));
+        for at_ms in [9, 1_800_000_000_000] {
+            let reader = BackupReader::new(store.clone(), at_ms).await.expect("a cluster");
+            storage.write(&name, reader).await.expect("there is one");
+        }
+        assert_eq!(storage.read(&name).await.expect("whole").at_ms, 9);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_backup_is_read_as_it_was_written_and_names_sort_by_age() {

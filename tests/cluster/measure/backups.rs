@@ -52,8 +52,9 @@ async fn restore() {
     println!("a backup of {} keys: {took:.1?}", written["keys"]);
     show("receipts without backups", receipts(&client, 1_000).await);
     let backups = async {
+        let file = directory.path().join("again.backup").display().to_string();
         loop {
-            on_store(&cluster, &url, &["backup", "now"]).await;
+            on_store(&cluster, &url, &["backup", "now", &file]).await;
         }
     };
     tokio::select! {
