@@ -4,8 +4,6 @@
 //! - `cargo test` runs 40 seeds (SIM_SEEDS=n for more), `cargo sim` the long set, both after the kept ones.
 //! - `SEED=n cargo sim` runs one; with `TRACE=1` every event is printed.
 
-#![cfg(test)]
-
 mod harness;
 
 use harness::{coverage::Coverage, run::run, seeds};
