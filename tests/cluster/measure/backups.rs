@@ -71,7 +71,7 @@ async fn restore() {
     }
     let client = harness::client(&cluster).await;
     let publish = async |n: u64| {
-        let producer = client.producer(&format!("topic-{n}")).build().await.expect("opened");
+        let producer = client.producer(format!("topic-{n}")).build().await.expect("opened");
         producer.send(Message::new("two")).await.expect("taken").await.expect("stored");
     };
     futures::stream::iter(0..topics).for_each_concurrent(32, publish).await;

@@ -1,5 +1,6 @@
 //! The figures of docs/performance.md that need real processes: `cargo measure NAME`. Prints; asserts nothing about speed.
 
+#![allow(clippy::print_stdout, reason = "its figures are its result")]
 #![allow(
     clippy::disallowed_methods,
     reason = "real tasks on a real runtime, outside the processes under test"

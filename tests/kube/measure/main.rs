@@ -2,6 +2,7 @@
 //!
 //! The defaults are `TOPICS=1000 RESYNC_MS=60000 cargo measure-kube`.
 
+#![allow(clippy::print_stdout, reason = "its figures are its result")]
 #![allow(
     clippy::disallowed_methods,
     reason = "real tasks on a real runtime, outside the processes under test"
