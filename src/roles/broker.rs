@@ -2,7 +2,6 @@
 
 use std::{net::SocketAddr, pin::pin, time::Duration};
 
-use futures::future::join_all;
 use geminga_broker::{
     BackupConfig, Broker, BrokerConfig, BrokerParts, StartError, backup_files::BackupStorage,
 };
@@ -10,18 +9,13 @@ use geminga_broker::{
     ColdStorage, ColdStorageConfig, ColdStorageError, ManagedLedgerConfig, ManagedLedgerMetrics,
     ManagedLedgers, ManagedLedgersParts,
 };
-use geminga_ledger::{
-    ClientMetrics, LedgerClient, LedgerClientConfig, LedgerClientParts,
-    bookie_rpc::{Bookies, EntryRange, LedgersAnswer},
-    ensemble::Available,
-};
+use geminga_ledger::{ClientMetrics, LedgerClient, LedgerClientConfig, LedgerClientParts};
 use geminga_metadata::{Cluster, ClusterError, RangeRequest, Standing, StoreError, keys};
-use geminga_proto::ids::EntryId;
 use tokio::time::Instant;
 
 use super::{
     Member, Missing, Process, cannot_listen, member_id, quorum, registered_bookies, remote_bookies,
-    start_again,
+    revision_seen, start_again,
 };
 use crate::{
     cli::{
@@ -143,24 +137,16 @@ async fn as_new(process: &Process, cluster: &Cluster, begun: Instant) -> Result<
     let all = |prefix| RangeRequest { prefix, after: None, limit: 0, at: None };
     let known = process.store.range(all(keys::cookies())).await.map_err(not_yet)?.items;
     let there = process.store.range(all(keys::availables())).await.map_err(not_yet)?.items;
-    let none = EntryRange { first: EntryId(0), last: EntryId(0) };
-    let asked = there.iter().filter_map(Available::from_key_value).map(async |one| {
-        let (to, deadline) = (one.incarnation, Instant::now() + BOOKIE_PATIENCE);
-        match bookies.bookie(to).ledgers(to, cluster.generation, none, deadline).await {
-            LedgersAnswer::Known { revision, .. } => Some(revision),
-            LedgersAnswer::Unknown(_) => None,
-        }
-    });
-    let seen = join_all(asked).await.into_iter().flatten().max();
+    let seen = revision_seen(&bookies, &there, cluster, BOOKIE_PATIENCE).await;
     tasks.abort();
     let now = process.store.get(&keys::cluster()).await.map_err(not_yet)?.0;
     match seen {
         // Without bookies there is nothing to harm yet, and they judge for themselves when they come.
         None if known.is_empty() || begun.elapsed() > BOOKIES_AWAITED => Ok(()),
         None => Err(Missing::NotYet("no bookie says how new it should be".to_owned())),
-        Some(seen) if now.0 < seen => Err(Missing::NotYet(format!(
-            "it is at revision {}, and was at {seen}: it came back older than it was; run geminga restore --in-place",
-            now.0
+        Some(seen) if now < seen => Err(Missing::NotYet(format!(
+            "it is at revision {}, and was at {}: it came back older than it was; run geminga restore --in-place",
+            now.0, seen.0
         ))),
         Some(_) => Ok(()),
     }

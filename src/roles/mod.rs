@@ -12,19 +12,22 @@ use std::{
     net::SocketAddr, os::unix::process::CommandExt, path::PathBuf, sync::Arc, time::Duration,
 };
 
+use futures::future::join_all;
 use geminga_ledger::{
     Quorum, RpcMetrics,
     bookie_rpc::{
-        SharedBookies,
+        Bookies, EntryRange, LedgersAnswer, SharedBookies,
         directory::Directory,
         remote::{RemoteBookies, RemoteConfig},
     },
+    ensemble::Available,
 };
 use geminga_metadata::{
     BUNDLES, BoundStore, Cluster, ClusterError, EtcdConfig, EtcdConfigError, EtcdStore, EtcdTls,
-    MetadataMetrics, MetadataStore, MeteredStore, Secret, SharedStore, StoreError, ensure_cluster,
-    keys, watch_space,
+    KeyValue, MetadataMetrics, MetadataStore, MeteredStore, Revision, Secret, SharedStore,
+    StoreError, ensure_cluster, keys, watch_space,
 };
+use geminga_proto::ids::EntryId;
 use geminga_runtime::{
     clock::{SharedClock, SystemClock},
     limits,
@@ -456,7 +459,6 @@ fn etcd_config(settings: &Effective) -> Result<EtcdConfig, Failure> {
     Ok(config)
 }
 
-/// The bookies of the cluster over the network.
 /// Connections to the bookies that are registered now, for who asks them a few things; they end with `tasks`.
 pub(crate) async fn registered_bookies(
     store: SharedStore,
@@ -470,6 +472,25 @@ pub(crate) async fn registered_bookies(
     RemoteBookies::new(config, directory, random, connections, RpcMetrics::default())
 }
 
+/// The newest revision of the metadata store that one of these registered bookies has seen; none if none says so in time.
+pub(crate) async fn revision_seen(
+    bookies: &RemoteBookies,
+    registered: &[KeyValue],
+    cluster: &Cluster,
+    patience: Duration,
+) -> Option<Revision> {
+    let none = EntryRange { first: EntryId(0), last: EntryId(0) };
+    let asked = registered.iter().filter_map(Available::from_key_value).map(async |one| {
+        let (to, deadline) = (one.incarnation, tokio::time::Instant::now() + patience);
+        match bookies.bookie(to).ledgers(to, cluster.generation, none, deadline).await {
+            LedgersAnswer::Known { revision, .. } => Some(Revision(revision)),
+            LedgersAnswer::Unknown(_) => None,
+        }
+    });
+    join_all(asked).await.into_iter().flatten().max()
+}
+
+/// The bookies of the cluster over the network.
 fn remote_bookies(process: &Process, cluster: &Cluster, tasks: &Tasks) -> SharedBookies {
     Arc::new(RemoteBookies::new(
         RemoteConfig::new(&cluster.id),

@@ -2,16 +2,9 @@
 
 use std::time::Duration;
 
-use futures::future::join_all;
 use geminga_broker::restore;
-use geminga_ledger::{
-    bookie_rpc::{Bookies, EntryRange, LedgersAnswer},
-    ensemble::Available,
-};
 use geminga_metadata::{RangeRequest, SharedStore, keys};
-use geminga_proto::ids::EntryId;
 use geminga_runtime::{random::Random, tasks::Tasks};
-use tokio::time::Instant;
 
 use super::{not_restored, unanswered};
 use crate::{
@@ -32,21 +25,12 @@ pub(super) async fn must_be_needed(store: &SharedStore, random: Random) -> Resul
     }
     let tasks = Tasks::new("bookies asked before a restore");
     let bookies = roles::registered_bookies(store.clone(), &cluster.id, random, &tasks).await;
-    let none = EntryRange { first: EntryId(0), last: EntryId(0) };
-    let asked = there.iter().filter_map(Available::from_key_value).map(|one| {
-        let to = one.incarnation;
-        bookies.bookie(to).ledgers(to, cluster.generation, none, Instant::now() + PATIENCE)
-    });
-    let answers = join_all(asked).await;
+    let seen = roles::revision_seen(&bookies, &there, &cluster, PATIENCE).await;
     tasks.abort();
-    let seen = answers.into_iter().filter_map(|answer| match answer {
-        LedgersAnswer::Known { revision, .. } => Some(revision),
-        LedgersAnswer::Unknown(_) => None,
-    });
     // Read after the answers: a sound store is at least as new as they are.
     let (now, _) = store.get(&keys::cluster()).await.map_err(|error| unanswered(&error))?;
-    let found = match seen.max() {
-        Some(seen) if now.0 < seen => return Ok(()),
+    let found = match seen {
+        Some(seen) if now < seen => return Ok(()),
         Some(_) => "the metadata store is as new as the bookies have seen it",
         None => "bookies are registered, and none says whether the metadata store is old",
     };
