@@ -82,7 +82,10 @@ pub(crate) async fn walk(
         async move {
             let begun = AtomicBool::new(false);
             let ended = match owner {
-                Some(owner) => walk_there(context, &owner.address, id, verb, to, &begun).await,
+                Some(owner) => {
+                    let there = Box::pin(walk_there(context, &owner.address, id, verb, to, &begun));
+                    context.ownership.while_there((id, &owner.address), there).await
+                }
                 None => walk_begun(context, id, &verb, to, &begun).await,
             };
             match ended {
