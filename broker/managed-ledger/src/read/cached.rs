@@ -93,6 +93,7 @@ impl View {
 
     /// Time has passed.
     pub(crate) fn expire_caches(&self) {
+        self.cache.expire();
         self.catch_up.expire();
         self.note_caches();
     }

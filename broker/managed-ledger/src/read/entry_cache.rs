@@ -1,11 +1,12 @@
 //! Recent batches of a segment in memory, so that a consumer at the tail asks no bookie. Bounded per segment, and over all
 //! segments by one budget.
 
-use std::collections::BTreeMap;
+use std::{collections::VecDeque, time::Duration};
 
 use geminga_proto::ids::Offset;
 use geminga_runtime::budget::{ByteBudget, Permit};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::types::StoredBatch;
 
@@ -19,9 +20,13 @@ pub(crate) struct EntryCache {
 
 #[derive(Debug, Default)]
 struct Contents {
-    batches: BTreeMap<u64, (StoredBatch, Permit)>,
+    /// By their offsets.
+    batches: VecDeque<(StoredBatch, Permit, Instant)>,
     bytes: u64,
 }
+
+/// A segment only pushes out its own batches. Without an age, one that was busy once would keep its share for ever.
+const KEPT: Duration = Duration::from_secs(30);
 
 /// What a batch costs beyond its payload.
 pub(crate) const OVERHEAD_BYTES: u64 = 512;
@@ -40,13 +45,23 @@ impl EntryCache {
             if let Some(permit) = fits.then(|| self.shared.try_acquire(bytes)).flatten() {
                 break permit;
             }
-            match contents.batches.pop_first() {
-                Some((_, (_, permit))) => contents.bytes -= permit.bytes(),
+            match contents.batches.pop_front() {
+                Some((_, permit, _)) => contents.bytes -= permit.bytes(),
                 None => return,
             }
         };
         contents.bytes += permit.bytes();
-        contents.batches.insert(batch.base_offset.0, (batch, permit));
+        contents.batches.push_back((batch, permit, Instant::now()));
+    }
+
+    /// Time has passed.
+    pub(crate) fn expire(&self) {
+        let mut contents = self.contents.lock();
+        let old = contents.batches.partition_point(|(.., at)| at.elapsed() >= KEPT);
+        let freed: u64 = contents.batches.drain(..old).map(|(_, permit, _)| permit.bytes()).sum();
+        contents.bytes -= freed;
+        let room = contents.batches.len() * 2;
+        contents.batches.shrink_to(room);
     }
 
     /// Neighbouring batches from the one that contains `from` on; empty if that one is not here.
@@ -57,11 +72,9 @@ impl EntryCache {
         messages_max: usize,
     ) -> Vec<StoredBatch> {
         let contents = self.contents.lock();
-        let Some((base, _)) = contents.batches.range(..=from.0).next_back() else {
-            return Vec::new();
-        };
+        let first = contents.batches.partition_point(|(batch, ..)| batch.end() <= from);
         let mut collected = Collected::new(from, bytes_max, messages_max);
-        for (batch, _) in contents.batches.range(*base..).map(|(_, kept)| kept) {
+        for (batch, ..) in contents.batches.range(first..) {
             if !collected.add(batch) {
                 break;
             }
@@ -138,6 +151,21 @@ mod tests {
         assert_eq!(cache.read(Offset(165), 1, 1_000).len(), 1);
         assert_eq!(cache.read(Offset(165), 100_000, 6).len(), 2);
         assert!(cache.read(Offset(200), 100_000, 1_000).is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_segment_that_went_quiet_leaves_the_budget_to_a_busy_one() {
+        let budget = ByteBudget::new(2_000);
+        let [quiet, busy] = [(); 2].map(|()| EntryCache::new(budget.clone(), 2_000));
+        quiet.insert(batch(0, 10));
+        quiet.insert(batch(10, 10));
+        for n in 0..5 {
+            busy.insert(batch(n * 10, 10));
+            quiet.expire();
+            busy.expire();
+            tokio::time::sleep(KEPT / 2).await;
+        }
+        assert_eq!(busy.read(Offset(30), 100_000, 1_000).len(), 2);
     }
 
     #[test]
