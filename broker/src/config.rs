@@ -36,6 +36,8 @@ pub struct BrokerConfig {
     /// Mean time between two rounds of the janitor over cold storage (X4). No object is deleted within a day of its upload, and
     /// each round lists everything there, so rounds are rare. The brokers share them.
     pub sweep_interval: Duration,
+    /// Time between two looks for segments that have a policy and that nobody has asked for.
+    pub unasked_interval: Duration,
     /// Fewest writable bookies that a drain may leave: the ensemble size (DC1).
     pub bookies_min: usize,
     /// Whether missing topics may be created on first use at all; if so, the namespace's policy decides.
@@ -157,6 +159,7 @@ impl BrokerConfig {
             move_drain: Duration::from_secs(2),
             successor_wait: Duration::ZERO,
             sweep_interval: Duration::from_secs(6 * 3600),
+            unasked_interval: Duration::from_secs(60),
             bookies_min: 3,
             auto_create_topics: true,
             backups: None,

@@ -2,13 +2,13 @@
 
 use std::sync::{Arc, atomic::AtomicU32};
 
-use geminga_metadata::{Op, keys};
+use geminga_metadata::{Op, StoreError, keys};
 use geminga_proto::ids::{SegmentId, TopicId};
 
 use crate::{
     delete,
     error::{DeleteError, LoadError},
-    list::List,
+    list::{List, ListedState},
     load,
     offload::{SweepError, census, janitor},
     resources::{ManagedLedgersParts, Resources},
@@ -45,6 +45,17 @@ impl ManagedLedgers {
         origin: Origin,
     ) -> Result<ManagedLedger, LoadError> {
         load::load(&self.0, segment, &claim, origin).await
+    }
+
+    /// Whether a segment may have messages, by its list alone. No, if that is gone or cannot be read here.
+    ///
+    /// # Errors
+    /// What the store answers.
+    pub async fn keeps_messages(&self, segment: SegmentId) -> Result<bool, StoreError> {
+        let (_, found) = self.0.store.get(&keys::segment_list(segment)).await?;
+        let list = found.and_then(|found| List::decode(&found.value).ok());
+        let mut ledgers = list.iter().flat_map(|list| &list.data);
+        Ok(ledgers.any(|one| one.state != ListedState::Closed || one.counts.records > 0))
     }
 
     /// The cluster's feature level, as whoever shares this knows it: it says what may be stored (U2).

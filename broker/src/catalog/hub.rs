@@ -3,6 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Bound,
     sync::Arc,
     time::Duration,
 };
@@ -136,6 +137,12 @@ impl Hub {
     /// A topic as last seen; none when it was never seen, or is deleted.
     pub(crate) fn topic(&self, id: TopicId) -> Option<Topic> {
         self.mirror.lock().topics.get(&id).cloned()
+    }
+
+    /// The topic with the next higher id, or the first, as last seen.
+    pub(crate) fn topic_after(&self, last: Option<TopicId>) -> Option<Topic> {
+        let behind = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        self.mirror.lock().topics.range(behind).next().map(|(_, topic)| topic.clone())
     }
 
     /// When a topic was last changed, as last seen.

@@ -70,6 +70,14 @@ impl Levels {
         this
     }
 
+    /// For a topic that was last changed at this revision.
+    pub(super) fn hint(&self, topic: &TopicName, revision: Option<Revision>) -> Hint {
+        let (levels, name) = (self.seen.lock(), topic.namespace());
+        let namespace = levels.namespaces.get(name).copied();
+        let tenant = levels.tenants.get(name.tenant()).copied();
+        [levels.cluster, tenant, namespace, revision]
+    }
+
     fn apply(&self, prefix: &Key, seen: Seen<'_>) {
         let mut levels = self.seen.lock();
         match seen {
@@ -122,7 +130,7 @@ impl SeenLevels {
 }
 
 /// When cluster, tenant, namespace and topic were last changed, as last seen. If this differs, the policy is read again.
-type Hint = [Option<Revision>; 4];
+pub(super) type Hint = [Option<Revision>; 4];
 
 /// Tells segments their policies until it is dropped.
 pub(super) async fn keep(shared: SharedContext, levels: Levels) {
@@ -194,11 +202,7 @@ impl Keeper {
     }
 
     fn hint(&self, segment: &Segment) -> Hint {
-        let levels = self.levels.seen.lock();
-        let name = segment.topic().namespace();
-        let namespace = levels.namespaces.get(name).copied();
-        let tenant = levels.tenants.get(name.tenant()).copied();
-        [levels.cluster, tenant, namespace, self.shared.hub.revision(segment.id().topic)]
+        self.levels.hint(segment.topic(), self.shared.hub.revision(segment.id().topic))
     }
 
     async fn read(
@@ -245,7 +249,7 @@ fn tell(segment: &Segment, set: Option<&SetPolicies>) {
 
 /// The set policies over the built-in ones. An absent retention is not a retention of zero: a topic without subscriptions keeps
 /// everything under the first, and nothing under the second. None if only rates and counts are set, since these trim nothing.
-fn tier_policy(set: &Policies) -> Option<TierPolicy> {
+pub(super) fn tier_policy(set: &Policies) -> Option<TierPolicy> {
     let limits = Policies {
         publish_messages_per_s: set.publish_messages_per_s,
         publish_bytes_per_s: set.publish_bytes_per_s,

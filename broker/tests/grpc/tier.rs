@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, time::Duration};
 use geminga_managed_ledger::ColdStorage;
 use geminga_proto::{
     admin::v1::{
-        OffloadTopicRequest, SegmentTier, SetPoliciesRequest, TierProgress, TierStatusRequest,
-        VerifyTierRequest,
+        DescribeTopicRequest, OffloadTopicRequest, SegmentTier, SetPoliciesRequest, TierProgress,
+        TierStatusRequest, VerifyTierRequest,
     },
     reason::Reason,
     v1::{
@@ -240,4 +240,35 @@ async fn an_offload_whose_owner_is_lost_ends_with_a_typed_refusal() {
     pair.other_segments.abort();
     assert_eq!(refused(all(steps).await), Reason::SegmentFenced);
     eventually("its place is free", async || pair.cluster.broker().held().streams == 0).await;
+}
+
+#[tokio::test]
+async fn after_a_crash_policies_act_also_on_segments_that_nobody_asks_for() {
+    let cold = ColdStorage::in_memory();
+    let mut cluster = Cluster::start_as(small(&cold)).await;
+    let client = cluster.client().await;
+    let (empty, without_policy) = ("public/default/empty", "public/default/plain");
+    for topic in [empty, without_policy, TOPIC] {
+        client.topic(topic, 1).await;
+    }
+    for topic in [without_policy, TOPIC] {
+        fill(&mut client.producer(topic).await).await;
+    }
+    cluster.kill().await;
+    let often = |settings: &mut Settings| {
+        small(&cold)(settings);
+        settings.broker.unasked_interval = Duration::from_millis(50);
+    };
+    cluster.start_broker(often).await;
+    let client = cluster.client().await;
+    for topic in [empty, TOPIC] {
+        set(&client, topic, eager(), &[]).await;
+    }
+    let id = cluster.topic_id(TOPIC).await;
+    eventually("it is offloaded", async || cluster.topics_with_objects(&cold).await == [id]).await;
+    for topic in [empty, without_policy] {
+        let request = DescribeTopicRequest { name: topic.into() };
+        let described = client.admin().describe_topic(request).await.expect("described");
+        assert!(!described.into_inner().segments[0].loaded, "{topic}");
+    }
 }

@@ -1,0 +1,83 @@
+//! Policies act on loaded segments, and after a restart or a crash nobody may ever ask for one. So each broker loads those that are
+//! placed with it, have a policy and keep messages: one after the other, since nobody waits.
+
+use std::collections::BTreeMap;
+
+use geminga_proto::{ids::SegmentId, names::TopicName};
+use tokio::time::sleep;
+
+use super::policies::{Hint, Levels, tier_policy};
+use crate::{
+    catalog::TOPICS_PER_READ,
+    context::{Context, SharedContext},
+    errors::Refusal,
+};
+
+/// Segments for which there was nothing to do, with the hint from before that was read: they cost the store nothing until it changes.
+type Needless = BTreeMap<SegmentId, Hint>;
+
+/// After so many rounds they are read again anyway: one may have been loaded, written to and fenced between two.
+const ROUNDS_KEPT: u32 = 60;
+
+struct Candidate {
+    id: SegmentId,
+    topic: TopicName,
+    hint: Hint,
+}
+
+/// Runs until it is dropped.
+pub(super) async fn keep_loading(shared: SharedContext, levels: Levels) {
+    let (mut needless, mut of_members) = (Needless::new(), None);
+    for round in (0..ROUNDS_KEPT).cycle() {
+        sleep(shared.config.unasked_interval).await;
+        // Among other brokers a segment may have been written to elsewhere.
+        let members = shared.ownership.members().stable_since();
+        if of_members.replace(members) != Some(members) || round == 0 {
+            needless.clear();
+        }
+        for some in candidates(&shared, &levels, &mut needless).chunks(TOPICS_PER_READ) {
+            if let Err(refusal) = load(&shared, some, &mut needless).await {
+                tracing::debug!(%refusal, "segments that nobody asks for are looked at later");
+                break;
+            }
+        }
+    }
+}
+
+/// The segments to look at; of the needless ones those stay of which nothing has changed.
+fn candidates(context: &Context, levels: &Levels, needless: &mut Needless) -> Vec<Candidate> {
+    let (before, mut found, mut last) = (std::mem::take(needless), Vec::new(), None);
+    let ownership = &context.ownership;
+    while let Some(topic) = context.hub.topic_after(last) {
+        last = Some(topic.id);
+        let hint = levels.hint(&topic.name, Some(topic.revision));
+        let ours =
+            topic.segment_ids().filter(|id| !topic.deleting && ownership.is_placed_here(*id));
+        for id in ours.filter(|id| ownership.loaded(*id).is_none()) {
+            if before.get(&id) == Some(&hint) {
+                needless.insert(id, hint);
+            } else {
+                found.push(Candidate { id, topic: topic.name.clone(), hint });
+            }
+        }
+    }
+    found
+}
+
+async fn load(
+    context: &Context,
+    some: &[Candidate],
+    needless: &mut Needless,
+) -> Result<(), Refusal> {
+    let topics: Vec<_> = some.iter().map(|one| (one.id.topic, one.topic.clone())).collect();
+    for (one, set) in some.iter().zip(context.catalog.set_policies_of(&topics).await?) {
+        let has_policy = set.is_some_and(|set| tier_policy(&set.policies).is_some());
+        if has_policy && context.ownership.managed().keeps_messages(one.id).await? {
+            // A load says by itself why it failed, and the next round tries again.
+            drop(context.ownership.segment(one.id).await);
+        } else {
+            needless.insert(one.id, one.hint);
+        }
+    }
+    Ok(())
+}
