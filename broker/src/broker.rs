@@ -379,6 +379,7 @@ async fn router(shared: &SharedContext) -> Result<(HealthReporter, Router<Layers
     let paths = geminga_gateway::only_grpc(services.routes().into_axum_router()).merge(gateway);
     let router = Server::builder()
         .accept_http1(true) // curl and webhooks
+        .max_frame_size(geminga_proto::HTTP2_FRAME_BYTES_MAX)
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
         .max_concurrent_streams(streams_max.saturating_add(SPARE_STREAMS))

@@ -114,6 +114,7 @@ impl Peers {
             .http2_keep_alive_interval(self.limits.keepalive_interval)
             .keep_alive_timeout(self.limits.keepalive_timeout)
             .keep_alive_while_idle(true)
+            .max_frame_size(geminga_proto::HTTP2_FRAME_BYTES_MAX)
             .initial_stream_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES);
         Ok(endpoint)

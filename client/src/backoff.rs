@@ -24,6 +24,12 @@ impl Backoff {
         self.failures = 0;
     }
 
+    /// The pause before going where the server said: none, unless nothing has worked since the last one.
+    pub(crate) fn pause_if_repeated(&mut self) -> Duration {
+        let (repeated, pause) = (self.failures > 0, self.pause(None));
+        if repeated { pause } else { Duration::ZERO }
+    }
+
     /// The next pause: between half and all of 20 ms, 40 ms, ... 2 s, and not less than `at_least`.
     pub(crate) fn pause(&mut self, at_least: Option<Duration>) -> Duration {
         let full = (FIRST * 2u32.saturating_pow(self.failures.min(10))).min(MAX);
@@ -37,6 +43,13 @@ impl Backoff {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn who_is_sent_elsewhere_goes_at_once_but_does_not_spin() {
+        let mut backoff = Backoff::new(Random::from_seed(1));
+        assert_eq!(backoff.pause_if_repeated(), Duration::ZERO);
+        assert!(backoff.pause_if_repeated() >= FIRST);
+    }
 
     #[test]
     fn pauses_grow_to_their_bound_and_start_again() {

@@ -310,6 +310,7 @@ fn endpoint(dialer: &Dialer, keepalive: Duration) -> Endpoint {
         .http2_keep_alive_interval(keepalive)
         .keep_alive_timeout(keepalive)
         .keep_alive_while_idle(true)
+        .max_frame_size(geminga_proto::HTTP2_FRAME_BYTES_MAX)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
 }

@@ -49,6 +49,10 @@ pub mod storage {
 /// theirs when it opens, members when they register; nothing is sent or stored that the other side does not know.
 pub const FEATURE_LEVEL: u32 = 6;
 
+/// The largest HTTP/2 frame that servers and clients take, bytes. Each frame is a write to the socket, and at the protocol's own
+/// 16 KiB a full batch needs five.
+pub const HTTP2_FRAME_BYTES_MAX: u32 = 128 * 1024;
+
 /// The encoded `FileDescriptorSet` of every package, for gRPC reflection.
 pub const FILE_DESCRIPTOR_SET: &[u8] =
     include_bytes!(concat!(env!("OUT_DIR"), "/geminga_descriptor.bin"));

@@ -165,7 +165,7 @@ reasons! {
         "Give each consumer its own name, or stop this one.";
     TooManyConsumers, "TOO_MANY_CONSUMERS", ResourceExhausted, Safe,
         "The subscription has as many consumers on the segment as it may.",
-        "Stop some of them, use more segments, or change the policy: geminga policy set.";
+        "Stop some of them, spread them over the segments as a crowd, or change the policy: geminga policy set.";
     InvalidHandle, "INVALID_HANDLE", FailedPrecondition, Never,
         "The handle was never given, or its messages are no longer held under it: settled, released, or delivered again.",
         "Consume again: a message that is not settled is delivered with a new handle.";

@@ -93,6 +93,9 @@ pub(crate) struct ConsumeArgs {
     /// Only these segments.
     #[arg(long, value_delimiter = ',')]
     segments: Option<Vec<u32>>,
+    /// As one of hundreds or thousands on a shared or key-shared subscription: most of them consume one segment each.
+    #[arg(long, conflicts_with_all = ["reader", "pattern", "segments"])]
+    crowd: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -143,6 +146,9 @@ pub(crate) async fn run(args: ConsumeArgs, global: &Global) -> Result<(), Failur
     }
     if let Some(segments) = &args.segments {
         builder = builder.segments(segments.iter().copied());
+    }
+    if args.crowd {
+        builder = builder.crowd();
     }
     if let Some(count) = args.count {
         // Messages that are not wanted stay with the server, for other consumers.

@@ -10,6 +10,7 @@
 )]
 
 mod backups;
+mod crowd;
 mod failover;
 mod faults;
 mod harness;

@@ -225,7 +225,7 @@ impl Consumer {
                 }
                 Reply::Pong(pong) => self.pong = self.pong.max(pong.token),
                 Reply::GoAway(_) => self.told_to_go = true,
-                Reply::ReaderAt(_) => {}
+                Reply::ReaderAt(_) | Reply::Roam(_) => {}
                 Reply::Opened(_) => panic!("opened twice"),
             },
             Ok(None) => self.ended = Some(Ok(())),

@@ -18,11 +18,13 @@
 //! - `core`: the decisions; its first page says how an event goes through it, and what its parts are;
 //! - `ranges`, `runs`: sets and maps of offsets, as runs;
 //! - `failover`, `key_table`: which consumer has a segment, or a range of key hashes: pure functions of their names;
+//! - `crowd`: which of very many consumers have a stream on every segment;
 //! - `bucket`: rates;
 //! - `looked`: counts for tests what an event costs.
 
 mod bucket;
 mod core;
+mod crowd;
 mod failover;
 mod key_table;
 mod looked;
@@ -35,6 +37,7 @@ pub use self::core::{
     Presented, ReadOf, RecordFailed, Redelivery, Restored, SettleRefused, Tally, Verb,
 };
 pub use bucket::{Bucket, Rate, Rates, Throttle};
+pub use crowd::Crowd;
 pub use failover::active_on;
 pub use key_table::{KeyRange, hash_owner, rebalanced};
 pub use ranges::RangeSet;

@@ -88,7 +88,11 @@ where
         check_route(open.route)?;
         let inbound = known_frames(inbound, open.feature_level);
         let name = TopicName::parse(&open.topic)?;
-        let topic = lifecycle::topic_or_create(shared, connection.principal(), &name).await?;
+        let topic = if open.topic_must_exist {
+            shared.catalog.topic(&name).await?
+        } else {
+            lifecycle::topic_or_create(shared, connection.principal(), &name).await?
+        };
         check_layout(&topic, open.layout_epoch)?;
         let id = topic.segment(open.segment)?;
         match shared.ownership.find(id).await? {

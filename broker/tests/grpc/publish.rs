@@ -273,3 +273,14 @@ async fn two_of_one_name_that_say_no_stream_number_do_not_pass_for_one() {
     };
     assert!(fenced.contains("PRODUCER_FENCED") || fenced.contains("later stream"), "{fenced}");
 }
+
+#[tokio::test]
+async fn a_stream_that_needs_its_topic_to_exist_does_not_create_it() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client().await;
+    let open =
+        OpenPublish { topic: TOPIC.into(), topic_must_exist: true, ..OpenPublish::default() };
+    assert_eq!(refused(client.open_producer(open.clone()).await), Reason::TopicNotFound);
+    client.producer(TOPIC).await;
+    client.open_producer(open).await.expect("another producer has created it");
+}

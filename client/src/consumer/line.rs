@@ -39,6 +39,8 @@ pub(super) enum Line {
     Closing(Closing),
     Opening(BoxFuture<'static, Result<Opened, Error>>),
     Open(Box<OpenLine>),
+    /// No stream, until the segment's messages are wanted.
+    Idle,
     Ended,
 }
 
@@ -84,10 +86,16 @@ pub(super) struct OpenLine {
 }
 
 impl Line {
+    /// While this is held our side of an open stream does not end: the server could take that for a consumer that gives all back.
+    pub(super) fn keep_open(&self) -> Option<mpsc::Sender<ConsumeFrame>> {
+        let Self::Open(line) = self else { return None };
+        Some(line.frames.clone())
+    }
+
     /// Cancel-safe.
     pub(super) async fn next(&mut self) -> Event {
         match self {
-            Self::Ended => std::future::pending().await,
+            Self::Idle | Self::Ended => std::future::pending().await,
             Self::Waiting { until } => {
                 sleep_until(*until).await;
                 Event::Retry
@@ -173,6 +181,11 @@ impl OpenLine {
         self.used_messages += messages;
         self.used_bytes += bytes;
         !spent && self.used_messages <= self.granted_messages
+    }
+
+    /// Whether the server was ever allowed to deliver.
+    pub(super) fn has_granted(&self) -> bool {
+        self.granted_messages > 0
     }
 
     /// Grants what was handed out again, once that is half the window.

@@ -10,6 +10,7 @@
 //! again; what it has seen stays its own, if the server grants it.
 
 mod asked;
+mod crowd;
 mod handover;
 mod holds;
 mod line;
@@ -43,6 +44,7 @@ pub(crate) use self::handover::Reached;
 pub(crate) use self::source::{Batch, REASON_BYTES_MAX, Trouble, ranges_of, reason_of};
 use self::{
     asked::Ask,
+    crowd::{Role, home_of},
     handover::Handover,
     segment_stream::{SegmentStream, Settings, Target},
     source::{Handed, Source},
@@ -86,6 +88,14 @@ impl Default for Window {
     }
 }
 
+/// Which segments are consumed.
+#[derive(Clone, Debug)]
+enum Wanted {
+    All,
+    These(Vec<u32>),
+    InCrowd,
+}
+
 /// Where a new subscription begins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Start {
@@ -115,7 +125,7 @@ pub struct ConsumerBuilder {
     create_at: Option<Start>,
     create_topic: bool,
     settings: Option<SubscriptionSettings>,
-    segments: Option<Vec<u32>>,
+    segments: Wanted,
     window: Window,
     processing_time_max: Duration,
 }
@@ -130,7 +140,7 @@ impl ConsumerBuilder {
             create_at: None,
             create_topic: false,
             settings: None,
-            segments: None,
+            segments: Wanted::All,
             window: Window::default(),
             processing_time_max: Duration::from_secs(300),
         }
@@ -178,7 +188,15 @@ impl ConsumerBuilder {
     /// Consumes only these segments. Default: all of the layout as it is when the consumer is built.
     #[must_use]
     pub fn segments(mut self, segments: impl IntoIterator<Item = u32>) -> Self {
-        self.segments = Some(segments.into_iter().collect());
+        self.segments = Wanted::These(segments.into_iter().collect());
+        self
+    }
+
+    /// Instead of [`Self::segments`], for hundreds or thousands of consumers of a shared or key-shared subscription: each consumes
+    /// one segment, chosen by its name, and the server has some dozens of them consume all. With other types it consumes all.
+    #[must_use]
+    pub fn crowd(mut self) -> Self {
+        self.segments = Wanted::InCrowd;
         self
     }
 
@@ -270,7 +288,9 @@ impl Consumer {
     /// Type, retry policy and lease of the subscription, as they were when its stream was opened last.
     #[must_use]
     pub fn settings(&self) -> SubscriptionSettings {
-        self.0.sources.values().next().map(|source| source.handover.settings()).unwrap_or_default()
+        let Sources { sources, home, .. } = &self.0;
+        let opened = home.and_then(|home| sources.get(&home)).or(sources.values().next());
+        opened.map(|source| source.handover.settings()).unwrap_or_default()
     }
 
     /// The segments whose messages this consumer gets now. On a failover subscription the server shares them out among the
@@ -312,6 +332,8 @@ type Item = (Arc<Handover>, Result<Handed, Trouble>);
 #[derive(Debug)]
 struct Sources {
     sources: BTreeMap<u32, Source>,
+    /// Of a consumer in a crowd.
+    home: Option<u32>,
     /// The segment whose turn it is.
     turn: u32,
     parts: Parts,
@@ -331,7 +353,7 @@ impl Sources {
         parts: Parts,
         settings: Settings,
         create_topic: bool,
-        wanted: Option<Vec<u32>>,
+        wanted: Wanted,
     ) -> Result<Self, Error> {
         let topic = settings.topic.clone();
         let layout = LayoutWatch::start(
@@ -345,16 +367,28 @@ impl Sources {
         .await?;
         // From here on dropping it ends its tasks.
         let (sources, watch) = (BTreeMap::new(), layout.clone());
-        let mut opened = Self { sources, turn: 0, parts, topic: topic.clone(), layout: watch };
+        let mut opened =
+            Self { sources, home: None, turn: 0, parts, topic: topic.clone(), layout: watch };
         let known: Vec<u32> = layout.with(|known| known.table.segments().collect());
-        let wanted = wanted.unwrap_or_else(|| known.clone());
+        let (mut wanted, home) = match wanted {
+            Wanted::All => (known.clone(), None),
+            Wanted::These(segments) => (segments, None),
+            Wanted::InCrowd => (known.clone(), home_of(&settings.name, &known)),
+        };
         if let Some(missing) = wanted.iter().find(|segment| !known.contains(segment)) {
             let words = format!("{topic} has no segment {missing}");
             return Err(Error::refused(Reason::SegmentNotFound, words));
         }
+        let mut role = Role::Always;
+        if let Some(home) = home {
+            let (at_home, away) = Role::in_crowd();
+            opened.add((home, at_home), &layout, &settings).await.map_err(|_| Error::Closed)??;
+            wanted.retain(|segment| *segment != home);
+            (opened.home, role) = (Some(home), away);
+        }
         let mut opening = Vec::with_capacity(wanted.len());
         for segment in wanted {
-            opening.push(opened.add(segment, &layout, &settings));
+            opening.push(opened.add((segment, role.clone()), &layout, &settings));
         }
         for ready in opening {
             ready.await.map_err(|_| Error::Closed)??;
@@ -364,7 +398,7 @@ impl Sources {
 
     fn add(
         &mut self,
-        segment: u32,
+        (segment, role): (u32, Role),
         layout: &LayoutWatch,
         settings: &Settings,
     ) -> oneshot::Receiver<Result<(), Error>> {
@@ -373,7 +407,7 @@ impl Sources {
         let stream = SegmentStream::new(
             self.parts.connections.clone(),
             self.parts.random.clone(),
-            segment,
+            (segment, role),
             layout.clone(),
             settings.clone(),
             Arc::clone(&handover),

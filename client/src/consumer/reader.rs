@@ -14,7 +14,7 @@ use geminga_proto::{
 use tokio::time::Instant;
 
 use super::{
-    Reached, Sources, Start, Trouble, Window, random_name,
+    Reached, Sources, Start, Trouble, Wanted, Window, random_name,
     segment_stream::{Settings, Target},
 };
 use crate::{
@@ -111,7 +111,8 @@ impl ReaderBuilder {
             heartbeat: self.parts.heartbeat,
             open_by: Instant::now() + self.parts.open_timeout,
         };
-        Ok(Reader(Sources::open(self.parts, settings, false, self.segments).await?))
+        let wanted = self.segments.map_or(Wanted::All, Wanted::These);
+        Ok(Reader(Sources::open(self.parts, settings, false, wanted).await?))
     }
 }
 

@@ -20,6 +20,7 @@ use tokio::{
 
 use super::{
     Window,
+    crowd::{Role, Told},
     handover::Handover,
     line::{self, Line, OpenLine, Opened, open_stream},
     settles::{Settles, millis},
@@ -93,10 +94,13 @@ pub(super) struct Inbound {
 pub(super) struct SegmentStream {
     connections: Connections,
     segment: u32,
+    role: Role,
     layout: LayoutWatch,
     settings: Settings,
     handover: Arc<Handover>,
-    /// Answered when the stream stands for the first time, or cannot.
+    /// The server has seen this consumer, and has not seen it leave.
+    attached: bool,
+    /// Answered when the stream stands for the first time, or cannot, or need not.
     ready: Option<oneshot::Sender<Result<(), Error>>>,
     line: Line,
     backoff: Backoff,
@@ -122,6 +126,7 @@ pub(super) struct SegmentStream {
 enum Event {
     Line(line::Event),
     Handover,
+    Role,
     Layout,
     Timer,
 }
@@ -130,7 +135,7 @@ impl SegmentStream {
     pub(super) fn new(
         connections: Connections,
         random: Random,
-        segment: u32,
+        (segment, role): (u32, Role),
         layout: LayoutWatch,
         settings: Settings,
         handover: Arc<Handover>,
@@ -140,11 +145,13 @@ impl SegmentStream {
         Self {
             connections,
             segment,
+            role,
+            attached: false,
             layout,
             settings,
             handover,
             ready: Some(ready),
-            line: Line::Waiting { until: now },
+            line: Line::Idle,
             backoff: Backoff::new(random),
             way: Way::default(),
             stream: 0,
@@ -165,19 +172,22 @@ impl SegmentStream {
     pub(super) async fn run(mut self) {
         let handover = Arc::clone(&self.handover);
         let (mut layout, mut alarm) = (self.layout.changed(), Alarm::default());
-        loop {
+        let mut role = self.role.changed();
+        self.follow_role(Instant::now());
+        while !matches!(self.line, Line::Ended) {
             let timer = self.timer();
             let event = tokio::select! {
                 biased;
                 event = self.line.next() => Event::Line(event),
                 () = handover.changed() => Event::Handover,
+                () = role.next() => Event::Role,
                 () = layout.next() => Event::Layout,
-                () = alarm.until(Some(timer)) => Event::Timer,
+                () = alarm.until(timer) => Event::Timer,
             };
             let now = Instant::now();
             match event {
                 Event::Line(event) => self.on_line(event, now),
-                Event::Handover => self.look(now),
+                Event::Handover | Event::Role => self.look(now),
                 Event::Layout => self.on_layout(now),
                 Event::Timer => self.on_timer(now),
             }
@@ -186,14 +196,42 @@ impl SegmentStream {
             if self.closing && self.settles.is_empty() {
                 self.close(now);
             }
-            if matches!(self.line, Line::Ended) {
-                break; // dropping the line ends the stream
-            }
+            self.follow_role(now);
         }
+        self.role.on_ended();
         let late = self.handover.end();
         self.settles.fail(&Error::Closed);
         for request in late {
             let _ = request.waiter.send(Err(Error::Closed)); // the caller may not wait any more
+        }
+    }
+
+    /// Opens the stream when its messages are wanted. When they are no more, it ends once the application has finished what it has.
+    fn follow_role(&mut self, now: Instant) {
+        if self.role.takes() {
+            if matches!(self.line, Line::Idle) {
+                self.open(now);
+            }
+            return;
+        }
+        self.say_ready();
+        match &self.line {
+            Line::Idle if self.role.is_over() => self.line = Line::Ended,
+            Line::Waiting { .. } if !self.attached => {
+                self.line = if self.role.is_over() { Line::Ended } else { Line::Idle };
+            }
+            // Credit cannot be taken back: a stream without any takes over what the application has seen.
+            Line::Open(line) if line.has_granted() => self.open(now),
+            Line::Open(_) if !self.settles.holds_any() && self.settles.is_empty() => {
+                self.close(now)
+            }
+            _ => {}
+        }
+    }
+
+    fn say_ready(&mut self) {
+        if let Some(ready) = self.ready.take() {
+            let _ = ready.send(Ok(())); // the builder may have given up
         }
     }
 
@@ -233,7 +271,11 @@ impl SegmentStream {
             line::Event::Opened(Err(error)) | line::Event::Reply(Err(error)) => {
                 self.on_broken(error, now);
             }
-            line::Event::Closed => self.line = Line::Ended,
+            line::Event::Closed if self.closing => self.line = Line::Ended,
+            line::Event::Closed => {
+                (self.line, self.attached) = (Line::Idle, false);
+                self.handover.set_active(false);
+            }
         }
     }
 
@@ -259,7 +301,7 @@ impl SegmentStream {
         {
             self.backoff.reset();
         }
-        self.line = Line::Waiting { until: now + self.backoff.pause(None) };
+        self.line = Line::Waiting { until: now + self.backoff.pause_if_repeated() };
     }
 
     /// The present stream counts for nothing from here on. What the application has not seen comes again.
@@ -300,7 +342,8 @@ impl SegmentStream {
                 open.settings = settings.clone();
                 open.claims =
                     self.settles.claims(self.claims_bytes_max, !self.handover.hears_resumes());
-                open.resumes = self.ready.is_none();
+                open.resumes = self.attached;
+                open.home = self.role.on_the_wire().into();
             }
             Target::Reader { from, compacted } => {
                 open.reader = Some(*from);
@@ -311,7 +354,9 @@ impl SegmentStream {
         let limit = now + OPEN_TIMEOUT;
         let limit = if self.ready.is_some() { limit.min(self.settings.open_by) } else { limit };
         let connections = self.connections.clone();
+        let earlier = self.line.keep_open();
         self.line = Line::Opening(Box::pin(async move {
+            let _until_replaced = earlier;
             timeout_at(limit, open_stream(connections, owner, open)).await.unwrap_or_else(|_| {
                 Err(Error::Unavailable("the stream was not opened in time".into()))
             })
@@ -334,6 +379,8 @@ impl SegmentStream {
             // After a break a reader goes on from here, not from where the position would lead then.
             from.from = Some(read_from::From::Offset(answer.mark_delete_next));
         }
+        self.attached = true;
+        self.role.on_told(if answer.stays_home { Told::Stay } else { Told::Roam });
         let kind = answer.settings.as_ref().map(SubscriptionSettings::r#type);
         self.handover.set_active(kind != Some(SubscriptionType::Failover));
         self.handover.set_opened(ConsumeOpened { granted: Vec::new(), ..answer.clone() });
@@ -342,11 +389,15 @@ impl SegmentStream {
         self.hold_until = None;
         // Settles go before credit, so that messages that are given back come again before those behind them.
         self.send_settles(now);
-        if let Line::Open(line) = &mut self.line {
-            line.grant(0, 0, now);
-        }
-        if let Some(ready) = self.ready.take() {
-            let _ = ready.send(Ok(())); // the builder may have given up
+        self.grant(0, 0, now);
+        self.say_ready();
+    }
+
+    fn grant(&mut self, taken_messages: u64, taken_bytes: u64, now: Instant) {
+        if let Line::Open(line) = &mut self.line
+            && self.role.takes()
+        {
+            line.grant(taken_messages, taken_bytes, now);
         }
     }
 
@@ -376,6 +427,7 @@ impl SegmentStream {
                     line.reader_at = Some(at.next_offset);
                 }
             }
+            Some(Reply::Roam(_)) => self.role.on_told(Told::Roam),
             Some(Reply::Pong(_)) => self.on_pong(),
             Some(Reply::Opened(_)) | None => {}
         }
@@ -486,18 +538,18 @@ impl SegmentStream {
             self.settles.request(request);
         }
         self.closing |= seen.closing;
-        if let Line::Open(line) = &mut self.line {
-            line.grant(seen.taken_messages, seen.taken_bytes, now);
-            if seen.asks_reached {
-                line.ping(now);
-            }
+        self.grant(seen.taken_messages, seen.taken_bytes, now);
+        if let Line::Open(line) = &mut self.line
+            && seen.asks_reached
+        {
+            line.ping(now);
         }
     }
 
     /// Sends waiting accepts: at once if no settle is in flight, else after the linger time.
     fn send_settles(&mut self, now: Instant) {
         let Line::Open(line) = &mut self.line else {
-            self.settle_at = None; // they are sent when the next stream is open
+            (self.settle_at, self.hold_until) = (None, None); // they are sent when the next stream is open
             return;
         };
         if self.hold_until.is_some_and(|until| now < until) {
@@ -516,7 +568,10 @@ impl SegmentStream {
     }
 
     /// When the next timer is due.
-    fn timer(&self) -> Instant {
+    fn timer(&self) -> Option<Instant> {
+        if matches!(self.line, Line::Idle) {
+            return None;
+        }
         let held = self.hold_until.is_some();
         let settle_at = self.settle_at.filter(|_| !held);
         let mut due = [settle_at, self.hold_until, self.way.doubt_ends()]
@@ -527,7 +582,7 @@ impl SegmentStream {
             due = due.min(line.quiet_until()).min(line.leave_by.unwrap_or(due));
             due = due.min(self.lease_at.unwrap_or(due));
         }
-        due
+        Some(due)
     }
 
     fn on_timer(&mut self, now: Instant) {

@@ -229,6 +229,7 @@ impl ProducerBuilder {
                 numbers,
                 access: self.access.on_the_wire(),
                 heartbeat: parts.heartbeat,
+                create_topic: self.create_topic,
             },
             trace_ratio: self.trace_ratio,
             topic,

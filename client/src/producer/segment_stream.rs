@@ -50,6 +50,7 @@ pub(super) struct Settings {
     pub(super) numbers: Arc<Numbers>,
     pub(super) access: AccessMode,
     pub(super) heartbeat: Interval,
+    pub(super) create_topic: bool,
 }
 
 /// What the producer's handles ask for, in order.
@@ -340,7 +341,7 @@ impl SegmentStream {
         {
             self.backoff.reset();
         }
-        self.line = Line::Waiting { until: now + self.backoff.pause(None) };
+        self.line = Line::Waiting { until: now + self.backoff.pause_if_repeated() };
     }
 
     /// The stream broke or was not opened.
@@ -499,6 +500,7 @@ impl SegmentStream {
             held_epoch: self.held_epoch,
             heartbeat_ms: self.settings.heartbeat.on_the_wire(),
             feature_level: geminga_proto::FEATURE_LEVEL,
+            topic_must_exist: !self.settings.create_topic,
         };
         self.stream_number = Some(stream_number.saturating_add(1));
         self.line = Line::Opening(Box::pin(open_stream(self.connections.clone(), owner, open)));

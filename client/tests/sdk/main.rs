@@ -4,6 +4,7 @@ mod calls;
 mod chaos;
 mod client;
 mod consumer;
+mod crowd;
 mod life;
 mod pattern;
 mod processor;

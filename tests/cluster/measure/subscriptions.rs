@@ -112,6 +112,33 @@ async fn open(client: &Client, topic: &str, name: &str, kind: SubscriptionType) 
     builder.build().await.expect("opened")
 }
 
+/// `CONSUMERS` of one shared subscription (`KEYED=1`: key-shared) on `SEGMENTS`, as a crowd.
+#[tokio::test(flavor = "multi_thread")]
+async fn crowd() {
+    let (size, count) = (number("CONSUMERS", 10_000), number("COUNT", 100_000));
+    let keyed = number("KEYED", 0) > 0;
+    let kind = if keyed { SubscriptionType::KeyShared } else { SubscriptionType::Shared };
+    let server = Standalone::start().await;
+    let (client, topic) = (server.client().await, topic_name("jobs").expect("a name"));
+    client.admin().create_topic(&topic, number("SEGMENTS", 16) as u32).await.expect("created");
+    open(&client, "jobs", "work", kind).await.close().await.expect("closed");
+    let (begun, (_, before)) = (Instant::now(), server.usage().await);
+    let join = async |_| {
+        client.consumer("jobs", "work").window(1, 0).crowd().build().await.expect("opened")
+    };
+    let consumers: Vec<_> = stream::iter(0..size).map(join).buffer_unordered(100).collect().await;
+    let streams: usize = consumers.iter().map(|one| one.active_segments().len()).sum();
+    let (took, (cpu, memory)) = (begun.elapsed(), server.usage().await);
+    println!("{size} joined in {took:.1?}: {streams} consume streams, {:.0} MB", memory - before);
+    publish(&client, "jobs", (0..count).map(|n| Message::new("job").with_key(n.to_string()))).await;
+    let mut messages = stream::select_all(consumers);
+    for _ in 0..count {
+        drop(messages.next().await.expect("goes on").expect("delivered").accept());
+    }
+    let micros = (server.usage().await.0 - cpu) * 1e6 / count as f64;
+    println!("{count} messages, one at a time each: {micros:.0} µs of server CPU a message");
+}
+
 /// Consumes a backlog of 1 KiB messages twice: by one exclusive consumer with cumulative accepts, and by one of a shared
 /// subscription that accepts each message by itself. The time includes the confirmation of all accepts.
 #[tokio::test(flavor = "multi_thread")]

@@ -9,7 +9,9 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use geminga_proto::{
     reason::Reason,
-    v1::{Claim, ConsumeOpened, ConsumeReply, GoAway, OffsetRange, consume_reply::Reply},
+    v1::{
+        Claim, ConsumeOpened, ConsumeReply, GoAway, Home, OffsetRange, Roam, consume_reply::Reply,
+    },
 };
 
 use super::{
@@ -25,7 +27,7 @@ use crate::{
     errors::Refusal,
     listener::{Life, Outbox},
 };
-use geminga_dispatcher::{AttachRefused, Claimed};
+use geminga_dispatcher::{AttachRefused, Claimed, Kind};
 
 /// A consumer's stream.
 pub(super) struct Member {
@@ -88,6 +90,7 @@ impl Dispatcher {
             self.core.on_segments(segments);
             if let Some(earlier) = self.core.named(&name) {
                 self.take_back_unsent(earlier);
+                self.crowd.leave(earlier);
             }
             let attached = if open.resumes {
                 self.core.resume(consumer, &name, &claims)
@@ -110,6 +113,9 @@ impl Dispatcher {
                 return;
             }
         };
+        let stays_home = open.home() != Home::Unspecified
+            && matches!(self.core.kind(), Kind::Shared | Kind::KeyShared)
+            && !self.crowd.join(consumer, segments, open.home() == Home::Stayed);
         let gate = Gate::default();
         let member = Member {
             outbox,
@@ -135,6 +141,7 @@ impl Dispatcher {
             granted: granted.collect(),
             compacted_to: 0,
             feature_level: geminga_proto::FEATURE_LEVEL,
+            stays_home,
         }));
         if let Some(go_away) = &self.told {
             member.push(Reply::GoAway(go_away.clone()));
@@ -142,6 +149,15 @@ impl Dispatcher {
         self.lives.extend(member.life.next().map(|at| (at, consumer)));
         self.members.insert(consumer, member);
         self.inbound.push(Gated::new(consumer, gate, frames));
+    }
+
+    /// Consumers that stayed at home take the places of roamers that are gone.
+    pub(super) fn send_roamers(&mut self) {
+        while let Some(consumer) = self.crowd.next_roamer(self.passed_ms()) {
+            if let Some(member) = self.members.get(&consumer) {
+                member.push(Reply::Roam(Roam {}));
+            }
+        }
     }
 
     pub(super) fn too_many_consumers(&self) -> Refusal {
@@ -235,6 +251,7 @@ impl Dispatcher {
                 self.lives.remove(&(at, consumer));
             }
             self.leavers.remove(&consumer);
+            self.crowd.leave(consumer);
             member.gate.end();
             member.outbox.finish(result.clone());
             let _gone = member.ended.send(result);

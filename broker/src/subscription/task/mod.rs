@@ -55,7 +55,7 @@ use crate::{
     ownership::Segment,
     storage_errors,
 };
-use geminga_dispatcher::{Core, CoreLimits, Owner, RecordFailed};
+use geminga_dispatcher::{Core, CoreLimits, Crowd, Owner, RecordFailed};
 
 use again::Again;
 use carry_out::AnswerTo;
@@ -96,11 +96,12 @@ pub(super) struct Dispatcher {
     deleted: CancellationToken,
     settings_told: watch::Receiver<SettingsRead>,
     consumers_max: Limit,
-    /// When the clock for delivery rates began.
+    /// When the clock for delivery rates and the crowd began.
     began: Instant,
     /// The wall-clock time that the core was told last, and when.
     told_time: (u64, Instant),
     members: BTreeMap<u64, Member>,
+    crowd: Crowd,
     /// Members whose streams are to end.
     leavers: BTreeSet<u64>,
     /// When each member's stream is to be looked at.
@@ -188,6 +189,7 @@ impl Dispatcher {
             told_time: (now, Instant::now()),
             lives: BTreeSet::new(),
             members: BTreeMap::new(),
+            crowd: Crowd::default(),
             leavers: BTreeSet::new(),
             pulls: BTreeMap::new(),
             answers: BTreeMap::new(),
@@ -295,8 +297,7 @@ impl Dispatcher {
             };
             // The event may have been waited for, so the core is told the present time first.
             self.tell_time();
-            let passed = self.began.elapsed().as_millis();
-            self.core.on_rate_time(u64::try_from(passed).unwrap_or(u64::MAX));
+            self.core.on_rate_time(self.passed_ms());
             if let Err(why) = self.apply(event) {
                 return Some(why);
             }
@@ -313,6 +314,11 @@ impl Dispatcher {
             self.core.on_clock_set(by_ms);
         }
         self.core.on_time(now_ms);
+    }
+
+    /// From the dispatcher's start until the core was last told the time.
+    fn passed_ms(&self) -> u64 {
+        u64::try_from((self.told_time.1 - self.began).as_millis()).unwrap_or(u64::MAX)
     }
 
     /// Policies may settle messages without the dispatcher, so the cursor is checked from time to time.
@@ -372,6 +378,7 @@ impl Dispatcher {
         }
         self.answer_pulls();
         self.let_leavers_go();
+        self.send_roamers();
         self.count();
         if self.records.is_empty()
             && let Some(done) = self.stopping.take()
@@ -435,7 +442,8 @@ impl Dispatcher {
         let waits = [time, rate, Some(SLEEP_MAX)].into_iter().flatten().min();
         let by_time = Instant::now() + waits.unwrap_or(SLEEP_MAX);
         let life = self.lives.first().map(|(at, _)| *at);
-        let next = [pull, life, Some(by_time)].into_iter().flatten().min();
+        let crowd = self.crowd.next_time().map(|at| self.began + Duration::from_millis(at));
+        let next = [pull, life, crowd, Some(by_time)].into_iter().flatten().min();
         next.unwrap_or(by_time)
     }
 
