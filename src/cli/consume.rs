@@ -115,6 +115,10 @@ pub(crate) async fn run(args: ConsumeArgs, global: &Global) -> Result<(), Failur
         let words = "--type is of a subscription that is created: say where it begins, with --from";
         return Err(Failure::usage(words, "consume"));
     }
+    if args.crowd && args.from.is_some() && args.kind.is_none() {
+        let words = "--from would create an exclusive subscription, which takes no crowd: add --type shared or --type key-shared";
+        return Err(Failure::usage(words, "consume"));
+    }
     super::init_client_spans()?;
     let client = global.client().await?;
     let topic = args.topic.as_deref().unwrap_or_default();

@@ -115,3 +115,12 @@ fn a_topic_is_looked_at_without_a_trace_and_a_subscription_moved() {
     assert_eq!(top[1]["subscription"], "s");
     assert_eq!(top[1]["backlog"], 0);
 }
+
+#[test]
+fn a_crowd_creates_no_exclusive_subscription_unasked() {
+    let (_data, server) = server();
+    server.ok_with(&["produce", "jobs"], "one\n");
+    let crowd = ["consume", "jobs", "-s", "work", "--from", "earliest", "--crowd", "-n", "1"];
+    assert_eq!(server.run(&crowd).status.code(), Some(2));
+    assert!(server.ok(&[&crowd[..], &["--type", "shared"]].concat()).contains("one"));
+}
