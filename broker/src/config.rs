@@ -38,6 +38,8 @@ pub struct BrokerConfig {
     pub sweep_interval: Duration,
     /// Time between two looks for segments that have a policy and that nobody has asked for.
     pub unasked_interval: Duration,
+    /// A segment without duties that nobody has used for so long leaves memory; zero: never.
+    pub unload_after: Duration,
     /// Fewest writable bookies that a drain may leave: the ensemble size (DC1).
     pub bookies_min: usize,
     /// Whether missing topics may be created on first use at all; if so, the namespace's policy decides.
@@ -160,6 +162,7 @@ impl BrokerConfig {
             successor_wait: Duration::ZERO,
             sweep_interval: Duration::from_secs(6 * 3600),
             unasked_interval: Duration::from_secs(60),
+            unload_after: Duration::from_secs(24 * 3600),
             bookies_min: 3,
             auto_create_topics: true,
             backups: None,

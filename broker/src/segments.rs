@@ -18,7 +18,7 @@ use geminga_proto::{
     names::SubscriptionName,
     reason::Reason,
 };
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tonic::{Request, Response, Status};
 
 use crate::{
@@ -31,6 +31,9 @@ use crate::{
     relay::{Steps, in_steps, walk_here},
     storage_errors, subscription,
 };
+
+/// A move waits so long for its successor to prepare; the old owner serves meanwhile.
+const PREPARE_MAX: Duration = Duration::from_millis(100);
 
 /// Carries out a request about a segment that this broker owns.
 ///
@@ -54,6 +57,7 @@ async fn performed(
     match verb {
         Verb::Expect(expect) => {
             ownership.expect(id, Duration::from_millis(u64::from(expect.within_ms)))?;
+            ownership.managed().prepare(Instant::now() + PREPARE_MAX).await;
         }
         Verb::Take(_) => ownership.take(id),
         Verb::Describe(_) => {

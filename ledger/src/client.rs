@@ -210,6 +210,13 @@ impl LedgerClient {
         crate::recovery::recover_and_close(self, id, epoch).await
     }
 
+    /// Connects to the registered bookies, by a question about this ledger whose answer does not matter.
+    pub async fn connect(&self, ledger: LedgerId, deadline: Instant) {
+        let Ok(available) = self.available_hint().await else { return };
+        let ask = |to| self.parts.bookies.bookie(to).read_lac(to, ledger, deadline);
+        futures::future::join_all(available.iter().map(|one| ask(one.incarnation))).await;
+    }
+
     /// A reader of one ledger.
     #[must_use]
     pub fn reader(&self, id: LedgerId) -> LedgerReader {

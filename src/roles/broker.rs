@@ -194,6 +194,7 @@ fn broker_config(settings: &Effective) -> Result<BrokerConfig, SettingsError> {
         .collect();
     config.limits.connections_per_address_max =
         Some(settings.parse("broker.connections_per_address_max")?).filter(|most| *most > 0);
+    config.unload_after = settings.time("broker.unload_ms")?;
     config.successor_wait = SUCCESSOR_WAIT;
     config.lease_ttl = settings.time("metadata.lease_ttl_ms")?;
     config.auto_create_topics = settings.parse("broker.auto_create_topics")?;

@@ -117,6 +117,12 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "30000",
         "Time after SIGTERM to hand topics over and to finish what was accepted",
     ),
+    setting(
+        "broker.unload_ms",
+        Broker,
+        "86400000",
+        "A segment that nobody uses for so long leaves memory, unless it has a backlog or messages under a policy; 0: never",
+    ),
     setting("bookie.id", Bookie, "", "Name of this bookie in the cluster; empty: the host's name"),
     setting(
         "bookie.data_dir",

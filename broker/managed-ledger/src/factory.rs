@@ -3,7 +3,8 @@
 use std::sync::{Arc, atomic::AtomicU32};
 
 use geminga_metadata::{Op, StoreError, keys};
-use geminga_proto::ids::{SegmentId, TopicId};
+use geminga_proto::ids::{LedgerId, SegmentId, TopicId};
+use tokio::time::{Instant, timeout_at};
 
 use crate::{
     delete,
@@ -45,6 +46,16 @@ impl ManagedLedgers {
         origin: Origin,
     ) -> Result<ManagedLedger, LoadError> {
         load::load(&self.0, segment, &claim, origin).await
+    }
+
+    /// Does until `deadline` what the first load and its first ledger would wait for: a block of ids, connections to bookies.
+    pub async fn prepare(&self, deadline: Instant) {
+        let prepare = async {
+            if let Ok(unused) = self.0.ledger_ids.next().await {
+                self.0.client.connect(LedgerId(unused), deadline).await;
+            }
+        };
+        let _or_late = timeout_at(deadline, prepare).await;
     }
 
     /// Whether a segment may have messages, by its list alone. No, if that is gone or cannot be read here.

@@ -6,7 +6,7 @@
 //! members     who is there, who claims what: a mirror, for hints
 //! claims      our claims: made, confirmed, made again, given back
 //! standing    confirms them in time, or says that they are provisional (O3)
-//! turns       how many segments are loaded at once
+//! turns       how many segments are loaded at once; unload: which leave memory again
 //! balance     which bundles should be another broker's (pure), moves hands them over
 //! ```
 //! `segment` is a segment in service, with `cursors` for its subscriptions and the `anonymous` producer of single calls.
@@ -26,6 +26,7 @@ mod repair;
 mod segment;
 mod standing;
 mod turns;
+mod unload;
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -176,6 +177,7 @@ impl Ownership {
         };
         let this = Self { inner: Arc::new(inner) };
         tasks.spawn("claims", this.clone().keep_standing());
+        tasks.spawn("unload", this.clone().unload_unused());
         tasks.spawn("balance", this.clone().keep_balance());
         tasks.spawn("repair asks", this.clone().roll_what_lacks_copies());
         tasks.spawn("backlog metric", this.clone().watch_backlog());
@@ -246,7 +248,7 @@ impl Ownership {
         if let Some(to) = self.leaving(id) {
             return Ok(Found::Elsewhere(to));
         }
-        if let Some(segment) = self.loaded(id) {
+        if let Some(segment) = self.inner.registry.used(id) {
             return Ok(Found::Here(segment));
         }
         let news = Arc::new(Notify::new());

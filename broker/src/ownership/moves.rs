@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! here                                     there
-//! Expect ────────────────────────────────► waits for the claim instead of sending clients back
+//! Expect ────────────────────────────────► prepares; waits for the claim instead of sending clients back
 //! new opens are sent there
 //! GoAway{owner, drain_by} to producers     (they finish, and open there)
 //! settles are answered, GoAway to consumers (they claim there what they hold)
@@ -36,7 +36,7 @@ const MOVES_AT_ONCE: usize = 4;
 /// Segments of a bundle that nobody uses and that are closed at the same time.
 const IDLE_AT_ONCE: usize = 8;
 /// Time to finish accepted work and close the ledgers; after that the next owner recovers them.
-const CLOSE_MAX: Duration = Duration::from_secs(10);
+pub(super) const CLOSE_MAX: Duration = Duration::from_secs(10);
 /// Longest time that a broker waits for a bundle that was announced to it.
 const EXPECT_MAX: Duration = Duration::from_secs(60);
 /// Time for a call to the broker that a bundle goes to.

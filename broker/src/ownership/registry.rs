@@ -13,6 +13,8 @@ const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// A segment that was served for this long begins its backoff anew.
 const STABLE: Duration = Duration::from_secs(10);
+/// The registry and the task that watches the segment.
+const HOLDERS_AT_REST: usize = 2;
 
 pub(super) type LoadResult = Option<Result<Arc<Segment>, Refusal>>;
 
@@ -45,6 +47,7 @@ enum State {
     Served {
         segment: Arc<Segment>,
         since: Instant,
+        used_at: Instant,
     },
     /// No load begins before this time; until then callers get the last refusal.
     Resting {
@@ -56,9 +59,10 @@ enum State {
 impl Registry {
     pub(super) fn ask(&self, id: SegmentId) -> Turn {
         let mut slots = self.slots.lock();
-        let failures = match slots.get(&id) {
+        let failures = match slots.get_mut(&id) {
             None => 0,
-            Some(Slot { state: State::Served { segment, .. }, .. }) => {
+            Some(Slot { state: State::Served { segment, used_at, .. }, .. }) => {
+                *used_at = Instant::now();
                 return Turn::Served(Arc::clone(segment));
             }
             Some(Slot { state: State::Loading(sender), .. }) => {
@@ -83,7 +87,10 @@ impl Registry {
         let State::Loading(sender) = &slot.state else { return };
         sender.send_replace(Some(result.clone()));
         match result {
-            Ok(segment) => slot.state = State::Served { segment, since: Instant::now() },
+            Ok(segment) => {
+                slot.state =
+                    State::Served { segment, since: Instant::now(), used_at: Instant::now() }
+            }
             // Not a failure: another broker has the bundle, or should.
             Err(refusal) if refusal.reason == Reason::NotOwner => drop(slots.remove(&id)),
             Err(refusal) if refusal.retry_safe() => {
@@ -99,7 +106,7 @@ impl Registry {
     pub(super) fn fenced(&self, id: SegmentId, fenced: &Arc<Segment>) -> bool {
         let mut slots = self.slots.lock();
         let Some(slot) = slots.get_mut(&id) else { return false };
-        let State::Served { segment, since } = &slot.state else { return false };
+        let State::Served { segment, since, .. } = &slot.state else { return false };
         if !Arc::ptr_eq(segment, fenced) {
             return false;
         }
@@ -118,6 +125,39 @@ impl Registry {
         let segment = Arc::clone(segment);
         slots.remove(&id);
         Some(segment)
+    }
+
+    /// Takes a segment out that nobody has held or asked for in this time, if it `may` go.
+    pub(super) fn remove_unused(
+        &self,
+        id: SegmentId,
+        time: Duration,
+        may: impl Fn(&Segment) -> bool,
+    ) -> Option<Arc<Segment>> {
+        let mut slots = self.slots.lock();
+        let State::Served { segment, used_at, .. } = &mut slots.get_mut(&id)?.state else {
+            return None;
+        };
+        if segment.is_used() {
+            *used_at = Instant::now();
+        }
+        if used_at.elapsed() < time || Arc::strong_count(segment) > HOLDERS_AT_REST || !may(segment)
+        {
+            return None;
+        }
+        let segment = Arc::clone(segment);
+        slots.remove(&id);
+        Some(segment)
+    }
+
+    /// As [`Self::loaded`], for a client.
+    pub(super) fn used(&self, id: SegmentId) -> Option<Arc<Segment>> {
+        let mut slots = self.slots.lock();
+        let State::Served { segment, used_at, .. } = &mut slots.get_mut(&id)?.state else {
+            return None;
+        };
+        *used_at = Instant::now();
+        Some(Arc::clone(segment))
     }
 
     pub(super) fn loaded(&self, id: SegmentId) -> Option<Arc<Segment>> {

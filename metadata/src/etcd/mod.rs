@@ -1,6 +1,7 @@
 //! The clustered form: etcd. Tested with 3.7; 3.5.0 to 3.5.2 lose data when they are killed (T27).
 //!
 //! ```text
+//! read --> gather.rs     those of the same moment share a call
 //! call --> endpoints.rs  which member, deadlines, when to go on to the next
 //!            |- client.rs      a connection to it, with the user's token
 //!            |- translate.rs   requests and answers to etcd's and back (pure)
@@ -13,6 +14,7 @@ mod client;
 mod config;
 mod endpoints;
 mod fate;
+mod gather;
 mod translate;
 mod watch;
 
@@ -30,6 +32,7 @@ use self::{
     client::{Client, Line},
     endpoints::{Endpoints, Repeat},
     fate::{Fate, NO_SPACE},
+    gather::Gather,
     watch::{Assembler, EtcdWatch},
 };
 use crate::{
@@ -60,6 +63,7 @@ const PAGE_BYTES_MAX: usize = 64 << 20;
 #[derive(Clone, Debug)]
 pub struct EtcdStore {
     endpoints: Arc<Endpoints>,
+    reads: Arc<Gather<api::RangeRequest, Result<api::TxnResponse, Fate>>>,
 }
 
 impl EtcdStore {
@@ -70,11 +74,40 @@ impl EtcdStore {
     pub async fn connect(config: EtcdConfig) -> Result<Self, EtcdConfigError> {
         config.check()?;
         config.endpoint(0).await?;
-        Ok(Self { endpoints: Arc::new(Endpoints::new(config)) })
+        Ok(Self { endpoints: Arc::new(Endpoints::new(config)), reads: Arc::new(Gather::new()) })
     }
 
     fn prefix(&self) -> &str {
         self.endpoints.prefix()
+    }
+
+    /// One read, in a call with others where it is of the present.
+    async fn read(&self, read: api::RangeRequest) -> Result<api::RangeResponse, Fate> {
+        let pages = |client: Client| client.kv().max_decoding_message_size(PAGE_BYTES_MAX);
+        if read.revision == 0 {
+            let endpoints = Arc::clone(&self.endpoints);
+            let (call, place) = self.reads.join(read.clone(), move |reads| async move {
+                let request = translate::reads(reads);
+                let send = |client| {
+                    let request = request.clone();
+                    async move { Ok(pages(client).txn(request).await?.into_inner()) }
+                };
+                endpoints.call(Repeat::Harmless, send).await
+            });
+            match &*call.await {
+                Ok(answer) => {
+                    let answer = translate::answer_at(answer, place);
+                    return answer.map_err(|odd| Fate::Unsure(odd.to_string()));
+                }
+                Err(fate) if fate.blames_endpoint() => return Err(fate.clone()),
+                Err(_) => {} // it may be another read's fault
+            }
+        }
+        let send = |client| {
+            let read = read.clone();
+            async move { Ok(pages(client).range(read).await?.into_inner()) }
+        };
+        self.endpoints.call(Repeat::Harmless, send).await
     }
 
     /// Tells whether a transaction that was answered with "no space" was carried out all the same. One look at its conditions is
@@ -107,12 +140,9 @@ fn odd(odd: translate::Odd) -> StoreError {
 #[async_trait]
 impl MetadataStore for EtcdStore {
     async fn get(&self, key: &Key) -> Result<(Revision, Option<KeyValue>), StoreError> {
-        let answer = self.endpoints.call(Repeat::Harmless, |client| {
-            let get = translate::get(self.prefix(), key);
-            async move { kv(&client).range(get).await }
-        });
+        let answer = self.read(translate::get(self.prefix(), key));
         let read_error = |fate: Fate| fate.of_read(Revision(0));
-        let mut answer = answer.await.map_err(read_error)?.into_inner();
+        let mut answer = answer.await.map_err(read_error)?;
         let header = self.endpoints.same_cluster(answer.header.take()).map_err(read_error)?;
         let found = translate::first(self.prefix(), answer).map_err(odd)?;
         Ok((Revision(header.revision), found))
@@ -123,6 +153,9 @@ impl MetadataStore for EtcdStore {
         keys: &[Key],
     ) -> Result<(Revision, Vec<Option<KeyValue>>), StoreError> {
         check_many(keys)?;
+        if let [key] = keys {
+            return self.get(key).await.map(|(revision, found)| (revision, vec![found]));
+        }
         let answer = self.endpoints.call(Repeat::Harmless, |client| {
             let gets = translate::gets(self.prefix(), keys);
             async move { kv(&client).txn(gets).await }
@@ -138,13 +171,8 @@ impl MetadataStore for EtcdStore {
         let mut limit = if request.limit == 0 { 1_000 } else { request.limit };
         let read_error = |fate: Fate| fate.of_read(request.at.unwrap_or_default());
         let mut answer = loop {
-            let answer = self.endpoints.call(Repeat::Harmless, |client| {
-                let page = translate::range(self.prefix(), &request, limit);
-                let mut client = client.kv().max_decoding_message_size(PAGE_BYTES_MAX);
-                async move { client.range(page).await }
-            });
-            match answer.await {
-                Ok(answer) => break answer.into_inner(),
+            match self.read(translate::range(self.prefix(), &request, limit)).await {
+                Ok(answer) => break answer,
                 Err(Fate::TooLarge) if limit > 1 => limit /= 2,
                 Err(fate) => return Err(read_error(fate)),
             }

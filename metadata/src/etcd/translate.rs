@@ -122,8 +122,23 @@ pub(super) fn conditions(prefix: &str, txn: &Txn) -> TxnRequest {
 
 /// Reads of several keys at one revision.
 pub(super) fn gets(prefix: &str, keys: &[Key]) -> TxnRequest {
-    let success = keys.iter().map(|key| read(prefix, key)).collect();
-    TxnRequest { success, ..Default::default() }
+    reads(keys.iter().map(|key| get(prefix, key)).collect())
+}
+
+/// Several reads at one revision.
+pub(super) fn reads(reads: Vec<api::RangeRequest>) -> TxnRequest {
+    let op = |read| RequestOp { request: Some(Request::RequestRange(read)) };
+    TxnRequest { success: reads.into_iter().map(op).collect(), ..Default::default() }
+}
+
+/// The answer to one of [`reads`], as if it had been asked alone.
+pub(super) fn answer_at(answer: &TxnResponse, place: usize) -> Result<RangeResponse, Odd> {
+    match answer.responses.get(place).and_then(|one| one.response.clone()) {
+        Some(Response::ResponseRange(range)) => {
+            Ok(RangeResponse { header: answer.header, ..range })
+        }
+        None => Err(Odd),
+    }
 }
 
 pub(super) fn outcome(

@@ -153,7 +153,7 @@ async fn memory(when: &str, rests: bool) {
     let (topics, waves) = (number("TOPICS", 500), number("WAVES", 4));
     let title = format!("a topic that was written to, {when}, in {waves} waves of {topics}");
     rounds(&title, async |figures| {
-        let settings = rests.then(|| ("ledger-idle-ms", "2000".to_owned())).into_iter().collect();
+        let settings = rests.then(|| ("broker-unload-ms", "2000".to_owned())).into_iter().collect();
         let spec = ClusterSpec { brokers: 1, settings, ..ClusterSpec::default() };
         let cluster = Cluster::start_direct(spec).await;
         let client = harness::client(&cluster).await;
@@ -163,9 +163,9 @@ async fn memory(when: &str, rests: bool) {
         for wave in 0..UNCOUNTED + waves {
             create_and_write(&client, wave * topics..(wave + 1) * topics).await;
             if rests {
-                eventually("idle segments have closed their ledgers", async || {
-                    let ledgers = cluster.cli(&["ledger", "ls"]).await;
-                    ledgers.as_array()?.iter().all(|ledger| ledger["state"] != "Open").then_some(())
+                eventually("idle segments have left memory", async || {
+                    (cluster.metric("broker-0", "geminga_broker_segments").await? == 0.0)
+                        .then_some(())
                 })
                 .await;
             }
