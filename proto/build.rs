@@ -9,6 +9,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "proto/geminga/v1/subscriber.proto",
         "proto/geminga/v1/discovery.proto",
         "proto/geminga/admin/v1/admin.proto",
+        "proto/geminga/admin/v1/access.proto",
         "proto/geminga/internal/v1/segments.proto",
         "proto/geminga/storage/v1/metadata.proto",
         "proto/geminga/storage/v1/entry.proto",
@@ -18,6 +19,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let descriptors = protox::compile(sources, ["proto"])?;
     let out = PathBuf::from(env::var("OUT_DIR")?);
     fs::write(out.join("geminga_descriptor.bin"), prost::Message::encode_to_vec(&descriptors))?;
-    tonic_prost_build::configure().bytes(".").compile_fds(descriptors)?;
+    tonic_prost_build::configure()
+        .bytes(".")
+        .skip_debug([".geminga.admin.v1.CreateTokenResponse"])
+        .compile_fds(descriptors)?;
     Ok(())
 }

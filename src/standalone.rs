@@ -2,10 +2,14 @@
 //!
 //! ```text
 //! DIR/lock           one process at a time
+//! DIR/admin-token    of local:admin, once names are asked for
+//! DIR/asks-for-auth  see `exposure.rs`
 //! DIR/metadata/      the embedded metadata store
 //! DIR/bookies/<n>/   one bookie each: journal, index, cookie
 //! ```
 //! The command, the demo and the benchmarks all start it this way.
+
+mod exposure;
 
 use std::{
     collections::BTreeMap,
@@ -43,7 +47,7 @@ use geminga_runtime::{
     limits,
     random::Random,
     tasks::Tasks,
-    telemetry::{MetricsRegistry, serve_health},
+    telemetry::{MetricsAccess, MetricsRegistry, serve_health},
 };
 use tokio::{
     sync::watch,
@@ -63,12 +67,12 @@ pub(crate) struct Settings {
     pub(crate) data_dir: PathBuf,
     /// None: as many as the directory has, or one.
     pub(crate) bookies: Option<u32>,
-    pub(crate) listen: SocketAddr,
+    pub(crate) broker: BrokerConfig,
+    /// Whether the user has said who is let in.
+    pub(crate) is_auth_chosen: bool,
     pub(crate) health_listen: Option<SocketAddr>,
     /// Object storage for cold ledgers; none: everything stays on bookies.
     pub(crate) tier_url: Option<String>,
-    /// Names under which browsers may reach it.
-    pub(crate) http_hosts: Vec<String>,
     /// Empty directories take the place of bookies whose disks are gone for good.
     pub(crate) take_new_incarnation: bool,
 }
@@ -84,6 +88,10 @@ pub(crate) enum StartError {
     FewerBookies { directory: PathBuf, found: u32, asked: u32 },
     #[error("the metadata store did not open: {}", with_causes(.0))]
     Metadata(#[from] geminga_metadata::OpenError),
+    #[error(
+        "others can reach {0}, so say who is let in: --auth on (only by a grant), or --auth open (everybody may do everything)"
+    )]
+    Exposed(SocketAddr),
     #[error("no data directory is named")]
     NoDirectory,
     #[error("bookie {number} did not start: {source}")]
@@ -153,12 +161,15 @@ impl Standalone {
         started
     }
 
-    async fn start_in(settings: Settings, tasks: &Tasks) -> Result<Self, StartError> {
+    async fn start_in(mut settings: Settings, tasks: &Tasks) -> Result<Self, StartError> {
         let directory = &settings.data_dir;
         if directory.as_os_str().is_empty() {
             return Err(StartError::NoDirectory);
         }
         let lock = take(directory).await?;
+        exposure::settle(directory, &mut settings.broker, settings.is_auth_chosen)?;
+        let access =
+            MetricsAccess { links: settings.broker.links.clone(), ..MetricsAccess::default() };
         let count = bookie_count(directory, settings.bookies)?;
         let registry = MetricsRegistry::new();
         let clock: SharedClock = Arc::new(SystemClock);
@@ -243,19 +254,17 @@ impl Standalone {
             standing: None,
             clock,
             random,
-            config: BrokerConfig {
-                http_hosts: settings.http_hosts,
-                ..BrokerConfig::new("standalone", settings.listen)
-            },
+            config: settings.broker,
             metrics: registry.with(geminga_broker::metrics::Metrics::register),
         })
         .await
         .map_err(StartError::Broker)?;
 
+        access.guard.get_or_init(|| broker.metrics_guard());
         let (ready, is_ready) = watch::channel(false);
         let health = match settings.health_listen {
             Some(address) => Some(
-                serve_health(address, registry, is_ready, tasks)
+                serve_health(address, registry, is_ready, access, tasks)
                     .await
                     .map_err(|source| StartError::Health { address, source })?,
             ),

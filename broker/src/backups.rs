@@ -56,6 +56,7 @@ pub(crate) fn start(
         keys::subscriptions(),
         keys::cluster_policies(),
         keys::cookies(),
+        keys::access(),
     ] {
         tasks.spawn("backup trigger", tell(store.clone(), prefix, Arc::clone(&changed)));
     }

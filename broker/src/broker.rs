@@ -9,14 +9,17 @@ use geminga_metadata::{
 };
 use geminga_proto::{
     FILE_DESCRIPTOR_SET,
-    admin::v1::admin_server::AdminServer,
+    admin::v1::{access_server::AccessServer, admin_server::AdminServer},
     internal::v1::segments_server::SegmentsServer,
     v1::{
         discovery_server::DiscoveryServer, publisher_server::PublisherServer,
         subscriber_server::SubscriberServer,
     },
 };
-use geminga_runtime::{budget::ByteBudget, clock::SharedClock, random::Random, tasks::Tasks};
+use geminga_runtime::{
+    budget::ByteBudget, clock::SharedClock, random::Random, reread::FileError, tasks::Tasks,
+    telemetry::MetricsGuard,
+};
 use tokio::{
     net::TcpListener,
     sync::{Semaphore, watch},
@@ -33,14 +36,16 @@ use tower::layer::util::{Identity, Stack};
 
 use crate::{
     admin::AdminService,
-    auth::{AllowAll, Authorizer, Gate},
+    auth::{Gate, GateParts, RelayKey},
     backups,
     catalog::{Catalog, Hub},
-    config::{BrokerConfig, REQUEST_BYTES_MAX},
+    config::{BrokerConfig, HTTP_BODY_BYTES_MAX, REQUEST_BYTES_MAX},
     context::{Context, Draining, SharedContext, shutting_down},
     discovery::DiscoveryService,
+    door::{self, Door},
     feature_level::FeatureLevel,
     lifecycle,
+    limits::Shares,
     listener::{ListenerParts, TypedErrors, incoming},
     metrics::Metrics,
     ownership::{Ownership, OwnershipParts},
@@ -54,8 +59,6 @@ use crate::{
 
 /// HTTP/2 flow-control windows, bytes.
 const WINDOW_BYTES: u32 = 4 * 1024 * 1024;
-/// Largest body of an HTTP request, bytes. JSON may take six bytes for one of a message, which has a limit of its own.
-const HTTP_BODY_BYTES_MAX: usize = 32 << 20;
 /// Largest header list of a request, bytes: it comes before the caller is authenticated (S4).
 const HEADERS_BYTES_MAX: u32 = 16 * 1024;
 /// Streams that HTTP/2 allows beyond the broker's own limit, so that the refusal is a typed one.
@@ -95,6 +98,9 @@ pub enum StartError {
     /// The metadata store gave no lease in time.
     #[error("the metadata store gave no lease within {LEASE_DEADLINE:?}")]
     Lease,
+    /// A file of tokens, keys or the audit cannot be used.
+    #[error(transparent)]
+    File(#[from] FileError),
     /// A part of the gRPC server could not be made.
     #[error("the gRPC server cannot be set up: {0}")]
     Server(String),
@@ -133,35 +139,20 @@ impl fmt::Debug for Broker {
 }
 
 impl Broker {
-    /// Starts a broker that lets everybody do everything. It serves when this returns; segments are loaded on first use.
+    /// Starts a broker. It serves when this returns; segments are loaded on first use.
     ///
     /// # Errors
     /// [`StartError`]; nothing keeps running then.
     pub async fn start(parts: BrokerParts) -> Result<Self, StartError> {
-        Self::start_with(parts, Arc::new(AllowAll)).await
-    }
-
-    /// As [`Self::start`], behind this authorizer.
-    ///
-    /// # Errors
-    /// The same.
-    pub async fn start_with(
-        parts: BrokerParts,
-        authorizer: Arc<dyn Authorizer>,
-    ) -> Result<Self, StartError> {
         let tasks = Tasks::new(format!("broker {}", parts.config.id));
-        let started = Self::start_in(parts, authorizer, &tasks).await;
+        let started = Self::start_in(parts, &tasks).await;
         if started.is_err() {
             tasks.abort();
         }
         started
     }
 
-    async fn start_in(
-        parts: BrokerParts,
-        authorizer: Arc<dyn Authorizer>,
-        tasks: &Tasks,
-    ) -> Result<Self, StartError> {
+    async fn start_in(parts: BrokerParts, tasks: &Tasks) -> Result<Self, StartError> {
         let BrokerParts { store, managed, standing: told, clock, random, config, metrics } = parts;
         let cluster = ensure_cluster(&store, &random, clock.now(), BUNDLES).await?;
         let listen = |source| StartError::Listen { address: config.listen, source };
@@ -169,6 +160,15 @@ impl Broker {
         let address = listener.local_addr().map_err(listen)?;
         let advertised = config.advertise.clone().unwrap_or_else(|| address.to_string());
         let own_address = own_address(address, &advertised).await;
+        let relay_key = RelayKey::load(&store, clock.clone()).await.map_err(ClusterError::Store)?;
+        let gate = GateParts {
+            store: store.clone(),
+            relay_key: relay_key.clone(),
+            feature_level: managed.feature_level(),
+            clock: clock.clone(),
+            metrics: metrics.auth.clone(),
+        };
+        let gate = Gate::start(&config, gate, tasks)?;
         let lease = LeaseKeeper::start(store.clone(), config.lease_ttl, tasks);
         if !matches!(timeout(LEASE_DEADLINE, lease.held()).await, Ok(Some(_))) {
             return Err(StartError::Lease);
@@ -185,7 +185,7 @@ impl Broker {
         let (setter, standing) = Standing::new();
         let hub = Hub::start(&store, tasks);
         let catalog = catalog.under(standing.clone()).beside(hub.clone());
-        let peers = Peers::new(config.limits.clone());
+        let peers = Peers::new(config.limits.clone(), config.links.clone(), relay_key);
         let ownership = Ownership::start(OwnershipParts {
             config: config.clone(),
             instance: random.uuid(),
@@ -207,6 +207,7 @@ impl Broker {
         let known = async {
             ownership.members().caught_up().await;
             ownership.registered().await;
+            gate.caught_up(1).await;
         };
         if timeout(LEASE_DEADLINE, known).await.is_err() {
             return Err(StartError::Lease);
@@ -216,9 +217,11 @@ impl Broker {
             catalog,
             ownership,
             owner: segments::perform,
+            changing_rights: tokio::sync::Mutex::default(),
             standing,
             hub,
-            gate: Gate::new(authorizer),
+            gate: Arc::clone(&gate),
+            shares: Shares::new(&limits, metrics.auth.shares_reached.clone()),
             metrics: metrics.clone(),
             random,
             streams: tasks.child("streams"),
@@ -241,8 +244,14 @@ impl Broker {
         tasks.spawn("feature level", shared.feature_level.clone().keep_raised(store.clone()));
         let (server, killed) = (tasks.child("server"), CancellationToken::new());
         let closing = server.token();
-        let listener_parts =
-            ListenerParts { limits, metrics, closing: closing.clone(), killed: killed.clone() };
+        let listener_parts = ListenerParts {
+            limits,
+            tls: shared.config.links.tls.clone(),
+            gate,
+            metrics,
+            closing: closing.clone(),
+            killed: killed.clone(),
+        };
         let (health, router) = router(&shared).await?;
         let incoming = incoming(listener, listener_parts);
         let serve = router.serve_with_incoming_shutdown(incoming, closing.cancelled_owned());
@@ -255,6 +264,12 @@ impl Broker {
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// Keeps the metrics for those who may see them.
+    #[must_use]
+    pub fn metrics_guard(&self) -> MetricsGuard {
+        door::metrics_guard(&self.shared)
     }
 
     /// What the broker holds for its clients.
@@ -295,6 +310,7 @@ impl Broker {
         self.lease.end().await;
         self.server.shutdown(STOP_GRACE).await; // connections end once their last answers are out
         self.killed.cancel();
+        self.shared.gate.write_repeats().await;
         self.tasks.abort(); // the tasks that are left only watch
         self.tasks.idle().await;
         tracing::info!(address = %self.address, "broker stopped");
@@ -307,7 +323,7 @@ impl Broker {
     }
 }
 
-type Layers = Stack<TypedErrors, Identity>;
+type Layers = Stack<Door, Stack<TypedErrors, Identity>>;
 
 /// The names that balancers ask about: the whole server, and each service.
 const HEALTH_OF: [&str; 5] = [
@@ -368,12 +384,13 @@ async fn router(shared: &SharedContext) -> Result<(HealthReporter, Router<Layers
             DiscoveryServer::new(DiscoveryService(shared.clone()))
                 .max_decoding_message_size(REQUEST_BYTES_MAX),
         )
+        .add_service(AccessServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(AdminServer::new(admin).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(
             SegmentsServer::new(SegmentsService(shared.clone()))
                 .max_decoding_message_size(limits.settle_frame_bytes_max()),
         )
-        .add_service(health_service)
+        .add_service(health_service.max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(reflection)
         .add_service(older_reflection);
     let paths = geminga_gateway::only_grpc(services.routes().into_axum_router()).merge(gateway);
@@ -387,6 +404,7 @@ async fn router(shared: &SharedContext) -> Result<(HealthReporter, Router<Layers
         .http2_keepalive_timeout(Some(limits.keepalive_timeout))
         .http2_max_header_list_size(HEADERS_BYTES_MAX)
         .layer(TypedErrors)
+        .layer(Door(shared.clone()))
         .add_routes(Routes::from(paths.fallback(geminga_gateway::unknown)));
     Ok((health, router))
 }

@@ -1,8 +1,13 @@
 //! The broker's settings and limits, with their defaults. Limits are part of the contract with clients.
 
-use std::{net::SocketAddr, time::Duration};
+mod auth;
+
+use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
 use geminga_managed_ledger::backups::BackupStorage;
+use geminga_runtime::tls::Links;
+
+pub use self::auth::{AuthConfig, IssuerConfig, IssuerKind, Mode, check_keys_url};
 
 const MIB: u64 = 1024 * 1024;
 
@@ -14,6 +19,11 @@ pub const FRAME_OVERHEAD_BYTES: usize = 512 * 1024;
 pub const REQUEST_BYTES_MAX: usize = 64 * 1024;
 /// An encoded range of offsets: two numbers of up to 10 bytes, their tags, and the range's own tag and length.
 const RANGE_BYTES_MAX: usize = 24;
+
+/// With a greater weight a tenant would leave others next to nothing.
+pub const WEIGHT_MAX: u64 = 16;
+/// Largest body of an HTTP request, bytes. JSON may take six bytes for one of a message, which has a limit of its own.
+pub(crate) const HTTP_BODY_BYTES_MAX: usize = 32 << 20;
 
 /// Settings of one broker.
 #[derive(Clone, Debug)]
@@ -46,6 +56,8 @@ pub struct BrokerConfig {
     pub auto_create_topics: bool,
     /// Where backups of the metadata store go; none: there are none.
     pub backups: Option<BackupConfig>,
+    pub auth: AuthConfig,
+    pub links: Links,
     /// The bounds below.
     pub limits: Limits,
 }
@@ -146,6 +158,10 @@ pub struct Limits {
     pub stream_age_max: Duration,
     /// Time that a write to a connection may make no progress before the connection ends.
     pub write_stall_max: Duration,
+    /// Of tenants that compete, 1 to [`WEIGHT_MAX`]; others have 1.
+    pub weights: BTreeMap<String, u64>,
+    /// While several tenants publish: bytes in flight for each unit of weight, beyond which a tenant's streams go a batch at a time.
+    pub pipelined_bytes: u64,
 }
 
 impl BrokerConfig {
@@ -166,6 +182,8 @@ impl BrokerConfig {
             bookies_min: 3,
             auto_create_topics: true,
             backups: None,
+            auth: AuthConfig::default(),
+            links: Links::default(),
             limits: Limits::default(),
         }
     }
@@ -213,6 +231,8 @@ impl Default for Limits {
             keepalive_timeout: Duration::from_secs(10),
             stream_age_max: Duration::from_secs(3_600),
             write_stall_max: Duration::from_secs(60),
+            weights: BTreeMap::new(),
+            pipelined_bytes: MIB / 2,
         }
     }
 }

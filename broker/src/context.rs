@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 use geminga_metadata::Standing;
 use geminga_proto::{
+    access::Scope,
     ids::SegmentId,
     internal::v1::{SegmentReply, segment_request::Verb},
     reason::Reason,
@@ -20,16 +21,20 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
-    auth::{Authorized, Gate},
+    auth::{Authorized, Gate, Pass},
     catalog::{Catalog, Hub},
-    config::BrokerConfig,
+    config::{BrokerConfig, Mode},
     errors::Refusal,
     feature_level::FeatureLevel,
-    listener::{Connection, Life, Outbox, OutboxStream, StreamSlot, outbox, respite},
+    limits::{Shares, Tenant},
+    listener::{Connection, Cutter, Life, Outbox, OutboxStream, StreamSlot, outbox, respite},
     metrics::Metrics,
     ownership::{Ownership, Segment},
     peers::{Peers, RelayBytes},
 };
+
+/// A stream is told to go so long before its time to leave would end with its token.
+const TOKEN_MARGIN: Duration = Duration::from_secs(1);
 
 /// Shared handle to what every service needs.
 pub(crate) type SharedContext = Arc<Context>;
@@ -52,7 +57,10 @@ pub(crate) struct Context {
     /// Whether the store confirmed this broker's claims a short while ago (O3).
     pub(crate) standing: Standing,
     pub(crate) hub: Hub,
-    pub(crate) gate: Gate,
+    pub(crate) gate: Arc<Gate>,
+    pub(crate) shares: Shares,
+    /// Changes of rights take turns: they all compare one key.
+    pub(crate) changing_rights: tokio::sync::Mutex<()>,
     pub(crate) metrics: Metrics,
     pub(crate) random: Random,
     /// Owner of the streams' tasks.
@@ -82,14 +90,19 @@ impl Context {
         if self.draining.begun() {
             return Err(shutting_down());
         }
-        if connection.is_relayed() {
-            self.gate.check_relay(connection.caller())?;
-            if !connection.names_its_principal() {
-                let message = "a relayed request must name a principal that it can be for";
-                return Err(Refusal::new(Reason::PermissionDenied, message));
-            }
+        // What needs no grant earns no lasting place.
+        let Some(about) = self.gate.admit(connection.pass(), request)? else { return Ok(()) };
+        connection.count_for(self.tenant(connection.pass(), Some(&about)))
+    }
+
+    /// Whose share a request uses. Without identities anybody could use anybody's.
+    pub(crate) fn tenant(&self, pass: &Pass, about: Option<&Scope>) -> Tenant {
+        let principal = &pass.caller.principal;
+        if self.gate.mode() == Mode::Open || principal.is_broker() {
+            return Tenant::default();
         }
-        self.gate.check(connection.principal(), request)
+        self.shares
+            .of(about.and_then(Scope::tenant).map_or(principal.as_str(), |tenant| tenant.as_str()))
     }
 
     /// Resolves when producers on a segment are to be told to go: it moves to another broker, or this broker stops.
@@ -113,8 +126,14 @@ impl Context {
     }
 
     /// The life of a stream that begins now.
-    pub(crate) fn life(&self, heartbeat_ms: u32) -> Life {
-        let ages = (self.stream_age(), self.config.move_drain);
+    pub(crate) fn life(&self, connection: &Connection, heartbeat_ms: u32) -> Life {
+        let (age, drain) = (self.stream_age(), self.config.move_drain);
+        // Who comes back with the same token is not sent away again.
+        let of_token = self
+            .gate
+            .time_left(connection.pass())
+            .and_then(|left| left.checked_sub(drain + TOKEN_MARGIN));
+        let ages = (of_token.unwrap_or(age).min(age), drain);
         Life::new(Instant::now(), heartbeat_ms, ages, self.standing.clone())
     }
 
@@ -168,7 +187,9 @@ impl Context {
         let task = async move {
             let _slot = slot;
             let _open = shared.metrics.stream(kind);
-            if let Err(refusal) = serve(Arc::clone(&shared), connection, inbound, sender).await {
+            let cutter = sender.cutter();
+            let served = Box::pin(serve(Arc::clone(&shared), connection.clone(), inbound, sender));
+            if let Err(refusal) = shared.while_allowed(&connection, cutter, served).await {
                 shared.metrics.refuse(refusal.reason);
                 tracing::debug!(
                     kind,
@@ -180,6 +201,23 @@ impl Context {
         };
         self.streams.spawn(kind, task);
         Ok(Response::new(stream))
+    }
+
+    /// Runs a stream, but ends it with its caller's right.
+    pub(crate) async fn while_allowed<R>(
+        &self,
+        connection: &Connection,
+        cutter: Cutter<R>,
+        mut stream: BoxFuture<'_, Result<(), Refusal>>,
+    ) -> Result<(), Refusal> {
+        tokio::select! {
+            biased;
+            why = Seldom::new(self.gate.lapsed(connection.pass())) => {
+                cutter.cut(why.clone());
+                Err(why)
+            }
+            ended = &mut stream => ended,
+        }
     }
 
     /// Runs a stream, but ends it when the broker's time to stop is over, open or not.

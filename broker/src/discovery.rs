@@ -2,6 +2,7 @@
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
+use futures::FutureExt;
 use geminga_metadata::Revision;
 use geminga_proto::{
     names::{NamespaceName, TopicName},
@@ -18,6 +19,7 @@ use crate::{
     context::{SharedContext, shutting_down},
     errors::Refusal,
     lifecycle,
+    limits::Pool,
     listener::{Connection, Outbox, OutboxStream, outbox},
 };
 
@@ -46,11 +48,12 @@ impl DiscoveryService {
         let opened = open(&shared, &connection, request.get_ref()).await;
         let opened = opened.map_err(|refusal| shared.refused(refusal))?;
         let (sender, stream) = outbox(shared.config.limits.outbox_bytes_max);
-        let following = follow(shared.clone(), opened, sender);
+        let cutter = sender.cutter();
+        let following = Box::pin(follow(shared.clone(), opened, sender).map(Ok));
         self.0.streams.spawn("watch stream", async move {
             let _slot = slot;
             let _open = shared.metrics.stream("watch");
-            following.await;
+            let _told_to_the_client = shared.while_allowed(&connection, cutter, following).await;
         });
         Ok(Response::new(stream))
     }
@@ -92,11 +95,7 @@ async fn open(
 ) -> Result<Topic, Refusal> {
     shared.admit(connection, request)?;
     let name = TopicName::parse(&request.topic)?;
-    if request.create_if_missing {
-        lifecycle::topic_or_create(shared, connection.principal(), &name).await
-    } else {
-        shared.catalog.topic(&name).await
-    }
+    lifecycle::topic_for(shared, connection, &name, request.create_if_missing).await
 }
 
 /// Tells of the topic until the client leaves, the topic is deleted, the stream is old, or the broker stops.
@@ -179,9 +178,7 @@ async fn open_topics(
     shared.admit(connection, request)?;
     let namespace = NamespaceName::parse(&request.namespace)?;
     let prefix = request.prefix.clone();
-    if !matches!(prefix.as_str(), "" | "." | "..") {
-        TopicName::parse(&format!("{namespace}/{prefix}"))?;
-    }
+    let _turn = connection.tenant().take(Pool::Lookups, 1).await;
     let read = async {
         shared.catalog.namespace(&namespace).await?;
         shared.catalog.topics_created_at().await

@@ -7,7 +7,7 @@ use std::{
 };
 
 /// From the lowest module up to the one that puts the broker together.
-const ORDER: [&str; 28] = [
+const ORDER: [&str; 29] = [
     "errors",
     "metrics",
     "config",
@@ -18,13 +18,14 @@ const ORDER: [&str; 28] = [
     "auth",
     "feature_level",
     "catalog",
-    "peers",
     "limits",
+    "peers",
     "listener",
     "dispatchers",
     "presence",
     "ownership",
     "context",
+    "door",
     "spans",
     "relay",
     "lifecycle",

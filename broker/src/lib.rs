@@ -12,7 +12,7 @@
 //! managed ledger ──► dispatcher/core ──► subscription/task ──► outbox ──► consumer
 //!   end, read           credit, holes      settle ──► cursor log
 //! ```
-//! Everything reaches a segment through [`ownership::Ownership::segment`], and every request passes [`auth::Gate::check`].
+//! Everything reaches a segment through [`ownership::Ownership::segment`], and every request passes [`auth::Gate::admit`].
 //!
 //! The modules lie in floors; each uses those below it only, and a test (`floors.rs`) checks that:
 //! ```text
@@ -20,7 +20,7 @@
 //! segments                                      what a segment's owner does for those who ask it
 //! admin   discovery   tier                      services and keepers beside the messages
 //! subscription ─► publish ─► lifecycle ─► relay the ways of messages, of topics, and to another broker
-//! context   spans                               what every service needs
+//! context   door   spans                        what every service needs
 //! ownership                                     which segments are here, and each of them with its registries
 //! presence                                      which brokers are there, and which have crashed
 //! dispatchers   listener   limits   peers       registry of dispatchers, connections, rates, other brokers
@@ -31,7 +31,7 @@
 //! A message's way through this crate knows no ledgers, bookies or journals: those are for `admin` to show.
 
 mod admin;
-pub mod auth;
+mod auth;
 mod backups;
 mod broker;
 pub mod catalog;
@@ -39,6 +39,7 @@ pub mod config;
 mod context;
 mod discovery;
 mod dispatchers;
+mod door;
 pub mod errors;
 mod feature_level;
 #[cfg(test)]

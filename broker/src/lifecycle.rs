@@ -4,6 +4,7 @@
 //! segment.
 
 use geminga_proto::{
+    access::{Action, Scope},
     admin::v1::CreateTopicRequest,
     ids::{SegmentId, TopicId},
     internal::v1::segment_request::{Delete, EnsureCursor, RemoveCursor, SettingsChanged, Verb},
@@ -14,10 +15,13 @@ use geminga_proto::{
 use tokio::time::timeout;
 
 use crate::{
-    auth::Principal,
+    auth::Pass,
     catalog::{Limit, Start, State, Subscription, Topic, settings},
+    config::Mode,
     context::SharedContext,
     errors::Refusal,
+    limits::Pool,
+    listener::Connection,
     relay,
 };
 
@@ -83,27 +87,46 @@ pub(crate) async fn create_topic_unlimited(
     context.catalog.create_topic(name, segments).await
 }
 
-/// The topic; created with one segment if it is missing, its namespace's policy allows it, and the caller may (S1).
+/// The topic; created with one segment if it is missing, the client asks for that, its namespace's policy allows it, and the caller may (S1).
 ///
 /// # Errors
 /// TOPIC_NOT_FOUND, NAMESPACE_NOT_FOUND, TENANT_NOT_FOUND; PERMISSION_DENIED; TOO_MANY_TOPICS.
-pub(crate) async fn topic_or_create(
+pub(crate) async fn topic_for(
     context: &SharedContext,
-    principal: &Principal,
+    connection: &Connection,
     name: &TopicName,
+    creates: bool,
 ) -> Result<Topic, Refusal> {
+    let turn = connection.tenant().take(Pool::Lookups, 1).await;
     let refusal = match context.catalog.topic(name).await {
-        Err(refusal) if refusal.reason == Reason::TopicNotFound => refusal,
+        Err(refusal) if creates && refusal.reason == Reason::TopicNotFound => refusal,
         done => return done,
     };
     let namespace = context.catalog.namespace(name.namespace()).await?;
     if !context.config.auto_create_topics || !namespace.auto_create_topics {
         return Err(refusal);
     }
+    drop(turn);
+    let _turn = connection.tenant().take(Pool::Changes, 1).await;
+    create_topic_as(context, connection.pass(), name).await
+}
+
+/// Creates a topic on its first use, as if the caller had asked for that.
+///
+/// # Errors
+/// PERMISSION_DENIED; as [`create_topic`].
+pub(crate) async fn create_topic_as(
+    context: &SharedContext,
+    pass: &Pass,
+    name: &TopicName,
+) -> Result<Topic, Refusal> {
     let request = CreateTopicRequest { name: name.to_string(), segments: 0 };
-    context.gate.check(principal, &request)?;
+    context.gate.check(pass, &request).map_err(|denied| Refusal {
+        message: format!("topic {name} does not exist, and {}", denied.message),
+        ..denied
+    })?;
     tracing::info!(topic = %name, "topic created on first use");
-    create_topic(context, name, 0).await
+    context.gate.change(pass, &request).ended(create_topic(context, name, 0).await).await
 }
 
 /// Deletes a topic with all its data. Its streams end with TOPIC_NOT_FOUND.
@@ -138,6 +161,7 @@ pub(crate) async fn create_subscription(
     name: &SubscriptionName,
     start: (Start, bool),
     settings: Option<&SubscriptionSettings>,
+    letters_by: &[String],
 ) -> Result<Subscription, Refusal> {
     let catalog = &context.catalog;
     if catalog.find_subscription(topic.id, name).await?.is_none() {
@@ -150,7 +174,8 @@ pub(crate) async fn create_subscription(
             remove_cursors(context, topic, &found).await?;
             catalog.remove_subscription(&found).await?;
         }
-        let subscription = catalog.begin_subscription(topic, name, start, settings).await?;
+        let subscription =
+            catalog.begin_subscription(topic, name, start, settings, letters_by).await?;
         if subscription.state == State::Ready {
             return Ok(subscription);
         }
@@ -173,33 +198,40 @@ pub(crate) async fn create_subscription(
 }
 
 /// Whether a caller may name this topic for a subscription's dead letters. The broker publishes there on the caller's behalf, and
-/// creates a missing topic, so the caller needs both permissions (S1). A topic that the subscription has already is not checked.
+/// creates a missing topic, so the caller needs both permissions (S1). A topic that the subscription has already may stay.
+/// Returns in whose name the letters are copied.
 ///
 /// # Errors
 /// PERMISSION_DENIED.
 pub(crate) async fn check_dead_letter_topic(
     context: &SharedContext,
-    principal: &Principal,
+    pass: &Pass,
     (topic, name): (&Topic, &SubscriptionName),
     settings: &SubscriptionSettings,
-) -> Result<(), Refusal> {
+) -> Result<Vec<String>, Refusal> {
     let named = |settings: &SubscriptionSettings| {
         settings.retry.as_ref().map(|retry| retry.dead_letter_topic.clone()).unwrap_or_default()
     };
     let to = named(settings);
     if to.is_empty() {
-        return Ok(());
+        return Ok(Vec::new());
     }
+    let (target, caller) = (TopicName::parse(&to)?, &pass.caller);
     let stands = context.catalog.subscription_of(topic.id, name).await?;
-    if stands.is_some_and(|stands| named(&stands.settings) == to) {
-        return Ok(());
+    if let Some(stands) = stands.filter(|stands| named(&stands.settings) == to) {
+        if context.gate.decide(caller, Action::Publish, &Scope::Topic(target)).is_err() {
+            return Ok(stands.letters_by);
+        }
+    } else {
+        context
+            .gate
+            .check(pass, &PublishRequest { topic: to.clone(), ..PublishRequest::default() })?;
+        if context.catalog.topic(&target).await.is_err() {
+            context.gate.check(pass, &CreateTopicRequest { name: to, segments: 0 })?;
+        }
     }
-    let publish = PublishRequest { topic: to.clone(), ..PublishRequest::default() };
-    context.gate.check(principal, &publish)?;
-    if context.catalog.topic(&TopicName::parse(&to)?).await.is_err() {
-        context.gate.check(principal, &CreateTopicRequest { name: to, segments: 0 })?;
-    }
-    Ok(())
+    let is_nameless = caller.principal.is_anonymous() && context.gate.mode() != Mode::On;
+    Ok(if is_nameless { Vec::new() } else { context.gate.names_of(caller) })
 }
 
 /// Refuses a subscription too many. Exact, except for creations at the same moment.
@@ -244,6 +276,7 @@ pub(crate) async fn update_subscription(
     topic: &Topic,
     name: &SubscriptionName,
     asked: &SubscriptionSettings,
+    letters_by: &[String],
 ) -> Result<Subscription, Refusal> {
     let found = context.catalog.subscription(topic, name).await?;
     let mut asked = asked.clone();
@@ -251,7 +284,7 @@ pub(crate) async fn update_subscription(
         asked.r#type = found.settings.r#type; // the type never changes
     }
     let settings = settings(&asked)?;
-    let updated = context.catalog.update_subscription(topic, name, &settings).await?;
+    let updated = context.catalog.update_subscription(topic, name, &settings, letters_by).await?;
     for id in topic.segment_ids() {
         let (subscription, settings) = (updated.id.0, Some(updated.settings.clone()));
         let verb = Verb::SettingsChanged(SettingsChanged { subscription, settings });
@@ -335,7 +368,9 @@ async fn drive_subscription(
     tracing::info!(topic = %topic.name, subscription = %name, state = ?found.state, "subscription driven on");
     match found.state {
         State::Creating => {
-            create_subscription(context, &topic, name, (found.start, true), None).await.map(drop)
+            create_subscription(context, &topic, name, (found.start, true), None, &[])
+                .await
+                .map(drop)
         }
         State::Deleting => delete_subscription(context, &topic, name).await,
         State::Ready | State::Unspecified => Ok(()),

@@ -1,6 +1,9 @@
 //! What the broker counts. Names are dotted with a unit; the exporter writes `broker.publish.bytes` as
 //! `geminga_broker_publish_bytes_total`.
 
+mod auth;
+
+pub(crate) use auth::AuthMetrics;
 use std::sync::atomic::AtomicU64;
 
 use prometheus_client::{
@@ -123,6 +126,7 @@ pub struct BacklogOf {
 /// The broker's metrics. Clones count together.
 #[derive(Clone, Debug)]
 pub struct Metrics {
+    pub(crate) auth: AuthMetrics,
     pub connections: Gauge,
     pub connections_refused: Counter,
     pub streams: Family<StreamKind, Gauge>,
@@ -167,6 +171,7 @@ pub struct Metrics {
 impl Default for Metrics {
     fn default() -> Self {
         Self {
+            auth: AuthMetrics::default(),
             connections: Gauge::default(),
             connections_refused: Counter::default(),
             streams: Family::default(),
@@ -214,6 +219,7 @@ impl Metrics {
     /// Registers all of them.
     pub fn register(registry: &mut Registry) -> Self {
         let m = Self::default();
+        m.auth.register(registry);
         let name = |dotted: &str| format!("geminga_{}", dotted.replace('.', "_"));
         registry.register(name(CONNECTIONS), "Connections open now", m.connections.clone());
         let refused = "Connections closed at once because there were too many";

@@ -1,4 +1,5 @@
-//! Connections to other brokers: one per address, made when first used, a bounded number.
+//! Connections to other brokers: made when first used, a bounded number. Each tenant has its own, since a stream that is held up
+//! uses up the window of its whole connection.
 
 use std::{collections::BTreeMap, error::Error, sync::Arc, time::Duration};
 
@@ -8,20 +9,27 @@ use geminga_proto::{
     reason::Reason,
     v1::{publisher_client::PublisherClient, subscriber_client::SubscriberClient},
 };
-use geminga_runtime::budget::ByteBudget;
+use geminga_runtime::{
+    budget::ByteBudget,
+    tls::{Links, Member},
+};
+use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tonic::{
-    Status, Streaming,
-    transport::{Channel, Endpoint},
+    Request, Status, Streaming,
+    service::{Interceptor, interceptor::InterceptedService},
+    transport::{self, Endpoint},
 };
 
 use crate::{
+    auth::RelayKey,
     config::{Limits, REQUEST_BYTES_MAX},
     errors::{Refusal, of_peer},
+    limits::Tenant,
 };
 
 /// Channels kept for later use.
-const CHANNELS_MAX: usize = 64;
+const CHANNELS_MAX: usize = 1_024;
 /// Time for making a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause before the retry when the owner cannot be reached: its registration stands until its lease has run out.
@@ -29,16 +37,35 @@ const UNREACHABLE_DELAY: Duration = Duration::from_millis(500);
 /// HTTP/2 flow-control windows, bytes.
 const WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 
+pub(crate) type Channel = InterceptedService<transport::Channel, RelayKey>;
+
+impl Interceptor for RelayKey {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        self.sign(request.metadata_mut());
+        Ok(request)
+    }
+}
+
+#[derive(Debug, Default)]
+struct Channels {
+    /// By address and tenant.
+    open: BTreeMap<(String, String), Channel>,
+    /// When the certificate ends with which they were made.
+    certificate: u64,
+}
+
 /// Connections to other brokers. Clones share them.
 #[derive(Clone, Debug)]
 pub(crate) struct Peers {
-    channels: Arc<Mutex<BTreeMap<String, Channel>>>,
+    channels: Arc<Mutex<Channels>>,
+    links: Links,
+    relay_key: RelayKey,
     limits: Arc<Limits>,
 }
 
 impl Peers {
-    pub(crate) fn new(limits: Limits) -> Self {
-        Self { channels: Arc::default(), limits: Arc::new(limits) }
+    pub(crate) fn new(limits: Limits, links: Links, relay_key: RelayKey) -> Self {
+        Self { channels: Arc::default(), limits: Arc::new(limits), links, relay_key }
     }
 
     /// Asks the broker at this address about a segment.
@@ -50,7 +77,7 @@ impl Peers {
         address: &str,
         request: SegmentRequest,
     ) -> Result<SegmentReply, Refusal> {
-        let mut client = SegmentsClient::new(self.channel(address).await?)
+        let mut client = SegmentsClient::new(self.channel(address, &Tenant::default()).await?)
             .max_decoding_message_size(self.limits.settle_frame_bytes_max());
         let answer = client.ask(request).await;
         answer.map(tonic::Response::into_inner).map_err(|status| self.failed(address, &status))
@@ -65,7 +92,7 @@ impl Peers {
         address: &str,
         request: SegmentRequest,
     ) -> Result<Streaming<TierProgress>, Refusal> {
-        let mut client = SegmentsClient::new(self.channel(address).await?)
+        let mut client = SegmentsClient::new(self.channel(address, &Tenant::default()).await?)
             .max_decoding_message_size(REQUEST_BYTES_MAX);
         let steps = client.walk(request).await;
         steps.map(tonic::Response::into_inner).map_err(|status| self.failed(address, &status))
@@ -74,9 +101,10 @@ impl Peers {
     pub(crate) async fn publisher(
         &self,
         address: &str,
+        tenant: &Tenant,
     ) -> Result<PublisherClient<Channel>, Refusal> {
         let most = self.limits.frame_bytes_max();
-        Ok(PublisherClient::new(self.channel(address).await?)
+        Ok(PublisherClient::new(self.channel(address, tenant).await?)
             .max_decoding_message_size(most)
             .max_encoding_message_size(most))
     }
@@ -84,9 +112,10 @@ impl Peers {
     pub(crate) async fn subscriber(
         &self,
         address: &str,
+        tenant: &Tenant,
     ) -> Result<SubscriberClient<Channel>, Refusal> {
         let most = self.limits.frame_bytes_max().max(self.limits.settle_frame_bytes_max());
-        Ok(SubscriberClient::new(self.channel(address).await?)
+        Ok(SubscriberClient::new(self.channel(address, tenant).await?)
             .max_decoding_message_size(most)
             .max_encoding_message_size(most))
     }
@@ -97,7 +126,7 @@ impl Peers {
         if let Some(refusal) = of_peer(status) {
             return refusal;
         }
-        self.channels.lock().remove(address);
+        self.channels.lock().open.retain(|(to, _), _| to != address);
         if never_connected(status) {
             return unreachable(address, status.message());
         }
@@ -105,33 +134,44 @@ impl Peers {
         Refusal::new(Reason::DeadlineExceeded, message)
     }
 
-    /// How a connection to this address is made.
-    pub(crate) fn endpoint(&self, address: &str) -> Result<Endpoint, Refusal> {
-        let endpoint = Endpoint::from_shared(format!("http://{address}"))
-            .map_err(|error| Refusal::internal(format!("broker address {address:?}: {error}")))?
+    /// A new connection to this address.
+    pub(crate) async fn connect(&self, address: &str) -> Result<Channel, transport::Error> {
+        let endpoint = Endpoint::from_shared(format!("http://{address}"))?
             .connect_timeout(CONNECT_TIMEOUT)
-            .tcp_nodelay(true)
             .http2_keep_alive_interval(self.limits.keepalive_interval)
             .keep_alive_timeout(self.limits.keepalive_timeout)
             .keep_alive_while_idle(true)
             .max_frame_size(geminga_proto::HTTP2_FRAME_BYTES_MAX)
             .initial_stream_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES);
-        Ok(endpoint)
+        let to = (self.links.clone(), address.to_owned());
+        let dial = tower::service_fn(move |_| {
+            let (links, address) = to.clone();
+            async move { links.dial(&address, Member::Broker).await.map(TokioIo::new) }
+        });
+        Ok(Channel::new(endpoint.connect_with_connector(dial).await?, self.relay_key.clone()))
     }
 
-    async fn channel(&self, address: &str) -> Result<Channel, Refusal> {
-        if let Some(channel) = self.channels.lock().get(address) {
-            return Ok(channel.clone());
+    async fn channel(&self, address: &str, tenant: &Tenant) -> Result<Channel, Refusal> {
+        let (key, certificate) = (
+            (address.to_owned(), tenant.name().to_owned()),
+            self.links.tls.as_ref().map_or(0, |tls| tls.ends_at_s()),
+        );
+        {
+            let mut channels = self.channels.lock();
+            if channels.open.len() >= CHANNELS_MAX || channels.certificate != certificate {
+                // Open streams keep their channels; other callers connect again.
+                *channels = Channels { open: BTreeMap::new(), certificate };
+            }
+            if let Some(channel) = channels.open.get(&key) {
+                return Ok(channel.clone());
+            }
         }
-        let endpoint = self.endpoint(address)?;
-        let channel =
-            endpoint.connect().await.map_err(|error| unreachable(address, &error.to_string()))?;
-        let mut channels = self.channels.lock();
-        if channels.len() >= CHANNELS_MAX {
-            channels.clear(); // open streams keep their channels; other callers connect again
-        }
-        channels.insert(address.to_owned(), channel.clone());
+        let channel = self
+            .connect(address)
+            .await
+            .map_err(|error| unreachable(address, &error.source().unwrap_or(&error).to_string()))?;
+        self.channels.lock().open.insert(key, channel.clone());
         Ok(channel)
     }
 }

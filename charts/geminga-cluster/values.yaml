@@ -3,6 +3,29 @@
 # Both: every message on three bookies, a receipt after two synced. What is set below or on the command line wins over the preset.
 preset: dev
 
+# TLS on every link, and nobody is let in without a grant. A cluster that runs gets there in steps, by `tls` and `auth`.
+secure: false
+
+# Certificates: by cert-manager (issuerRef), your own (brokerSecret and bookieSecret), or with neither from a CA that a Job makes once.
+tls:
+  # Between members: prefer (plain text is taken too) or require. Empty: require if `secure`, else no TLS.
+  internal: ""
+  # The same for clients and metrics. Empty: as `internal`.
+  clients: ""
+  # An issuer of cert-manager that is a CA for this cluster alone: name, kind, group.
+  issuerRef: {}
+  # Secret with ca.crt, tls.crt and tls.key; the certificate has the URI geminga://NAME.NAMESPACE/broker and the Service's names.
+  brokerSecret: ""
+  # The same with the URI geminga://NAME.NAMESPACE/bookie and the name NAME-bookie.NAMESPACE.svc.
+  bookieSecret: ""
+  # Secret with ca.crt, by which clients are known as cert:NAME.
+  clientCaSecret: ""
+  # More names and addresses for the brokers' certificate, such as that of a load balancer.
+  hosts: []
+
+# Fields of GemingaCluster's spec.auth: mode (open, observe, on; absent: on if `secure`), admins, audience, issuers, weights.
+auth: {}
+
 # Name of the GemingaCluster, and the first part of every other name; empty: that of the release. At most 40 characters.
 fullnameOverride: ""
 
@@ -27,7 +50,7 @@ etcd:
   credentialsSecret: ""
   # Secret with ca.crt, tls.crt and tls.key.
   tlsSecret: ""
-  # For development only: one member, no backup, no TLS. When its volume is lost, so is every message. preset=production refuses it.
+  # For development only: one member, no backup. When its volume is lost, so is every message. preset=production refuses it.
   bundled:
     # Whether the chart brings an etcd.
     enabled: false
@@ -79,7 +102,7 @@ backup: {}
 # Policies of the cluster's level, such as retentionMs.
 policies: {}
 
-# A PodMonitor of the Prometheus operator for brokers and bookies.
+# A PodMonitor of the Prometheus operator for brokers and bookies. With `auth`, brokers are read with the key token of the Secret NAME-metrics.
 podMonitor:
   # Needs the Prometheus operator's definitions.
   enabled: false
@@ -88,7 +111,7 @@ podMonitor:
   # More labels of the PodMonitor, where your Prometheus selects by them.
   labels: {}
 
-# Who may reach the pods. There is no authentication between the parts yet.
+# Who may reach the pods.
 networkPolicy:
   # Needs a network that enforces NetworkPolicies.
   enabled: false

@@ -22,6 +22,12 @@ watchNamespace: ""
 # How often every object is compared with what it describes, without any event, in milliseconds.
 resyncMs: 60000
 
+# Service accounts that a GemingaConnection may name: the operator may ask Kubernetes for tokens of these, and of no others.
+connectionAccounts: []
+
+# Secret with ca.crt, tls.crt and tls.key, for the name NAME.NAMESPACE.svc: the operator's metrics are served with TLS.
+tlsSecret: ""
+
 # A level, or target=level pairs.
 logLevel: info
 

@@ -15,34 +15,38 @@ pub(crate) struct Address {
     /// As a URL has it: an IPv6 address in brackets.
     host: String,
     port: u16,
+    pub(crate) is_https: bool,
 }
 
 impl Address {
-    /// Accepts `host`, where servers listen by default, `host:port` and `http://host:port`.
+    /// Accepts `host`, where servers listen by default, `host:port` and `http://host:port` or `https://host:port`.
     pub(crate) fn parse(text: &str) -> Result<Self, Error> {
         let wrong = |why: &str| Error::Unavailable(format!("{text:?} is no server address: {why}"));
         let expected = || wrong("expected http://host:port");
         let (authority, port) = match text.split_once("://") {
             // A URL has its own default.
             Some(("http", rest)) => (rest, 80),
-            Some(("https", _)) => {
-                return Err(wrong("clients speak http, without TLS; expected http://host:port"));
-            }
+            Some(("https", rest)) => (rest, 443),
             Some(_) => return Err(expected()),
             None => (text, DEFAULT_PORT),
         };
+        let is_https = text.starts_with("https://");
         let authority = authority.split('/').next().unwrap_or_default();
         if authority.parse::<Ipv6Addr>().is_ok() {
-            return Ok(Self { host: format!("[{authority}]"), port });
+            return Ok(Self { host: format!("[{authority}]"), port, is_https });
         }
         let url: Uri = format!("http://{authority}/").parse().map_err(|_| expected())?;
         let host = url.host().filter(|host| !host.is_empty()).ok_or_else(expected)?;
         match (url.port_u16(), authority.strip_prefix(host)) {
-            (None, Some("")) => Ok(Self { host: host.to_owned(), port }),
-            (Some(port), Some(_)) if port > 0 => Ok(Self { host: host.to_owned(), port }),
+            (None, Some("")) => Ok(Self { host: host.to_owned(), port, is_https }),
+            (Some(port), Some(_)) if port > 0 => Ok(Self { host: host.to_owned(), port, is_https }),
             (_, Some(port)) => Err(wrong(&format!("{port:?} is no port"))),
             (_, None) => Err(expected()),
         }
+    }
+
+    pub(crate) fn host(&self) -> &str {
+        &self.host
     }
 
     pub(crate) fn port(&self) -> u16 {
@@ -67,6 +71,7 @@ mod tests {
             ("http://localhost", "localhost:80"),
             ("broker-0.brokers:9000", "broker-0.brokers:9000"),
             ("http://127.0.0.1:80/", "127.0.0.1:80"),
+            ("https://h", "h:443"),
             ("::1", "[::1]:8650"),
             ("http://[::1]:7", "[::1]:7"),
         ] {
@@ -82,7 +87,6 @@ mod tests {
             ("ftp://h", "expected http://host:port"),
             ("a b", "expected http://host:port"),
             ("user@h", "expected http://host:port"),
-            ("https://h:1", "without TLS"),
             ("h:", "no port"),
             ("h:0", "no port"),
             ("h:99999", "port"),

@@ -7,9 +7,13 @@ use geminga_proto::{
     names::{NamespaceName, SubscriptionName, TenantName, TopicName},
     v1::{OffsetRange, SubscriptionSettings},
 };
-use tonic::{Request, Response, Status, transport::Channel};
+use tonic::{Request, Response, Status};
 
-use crate::{connection::Connections, consumer::Start, error::Error};
+use crate::{
+    connection::{Channel, Connections},
+    consumer::Start,
+    error::Error,
+};
 
 /// Administrative calls. Each create is idempotent for equal parameters. Every call ends within the client's open
 /// timeout; a change whose call timed out may still happen, and may be repeated.
@@ -25,20 +29,23 @@ const PAGE_ITEMS: u32 = 500;
 const PAGES_MAX: u32 = 2_000;
 
 macro_rules! call {
-    ($self:ident, $method:ident, $request:expr) => {{
-        let mut client = $self.client();
+    ($self:ident, $method:ident, $request:expr) => {
+        call!($self.client, $method, $request)
+    };
+    ($self:ident.$service:ident, $method:ident, $request:expr) => {{
+        let mut client = $self.$service();
         let request = $self.request($request);
         $self.answer(client.$method(request).await)
     }};
 }
 
 macro_rules! listing {
-    ($self:ident, $method:ident, $field:ident, $request:ident { $($name:ident: $value:expr),* }) => {{
+    ($self:ident $(.$service:ident)?, $method:ident, $field:ident, $request:ident { $($name:ident: $value:expr),* }) => {{
         let mut all = Vec::new();
         let mut page_token = String::new();
         for _ in 0..PAGES_MAX {
             let request = pb::$request { page_size: PAGE_ITEMS, page_token, $($name: $value),* };
-            let page = call!($self, $method, request)?;
+            let page = call!($self $(.$service)?, $method, request)?;
             all.extend(page.$field);
             page_token = page.next_page_token;
             if page_token.is_empty() {
@@ -49,6 +56,7 @@ macro_rules! listing {
     }};
 }
 
+mod access;
 mod cluster;
 
 pub use cluster::TierWalk;

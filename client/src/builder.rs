@@ -1,9 +1,9 @@
 //! The client: where the server is, and what producers and consumers share.
 
-use std::{sync::Arc, time::Duration};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use geminga_proto::v1::SegmentExplained;
-use geminga_runtime::{random::Random, tasks::Tasks};
+use geminga_runtime::{random::Random, tasks::Tasks, tls::Trust};
 use tokio::time::Instant;
 
 use crate::{
@@ -12,6 +12,7 @@ use crate::{
     calls::{self, Peeked, PeekedRecords, Place, PullBuilder},
     connection::Connections,
     consumer::{ConsumerBuilder, Position, ReaderBuilder},
+    credentials::{Credentials, Token},
     error::Error,
     heartbeat::Interval,
     pattern::PatternBuilder,
@@ -59,6 +60,7 @@ pub(crate) struct Parts {
 pub struct ClientBuilder {
     server: String,
     named_by: Option<String>,
+    credentials: Credentials,
     random: Option<Random>,
     open_timeout: Duration,
     wait_for_server: Duration,
@@ -72,6 +74,7 @@ impl Client {
         ClientBuilder {
             server: DEFAULT_SERVER.to_owned(),
             named_by: None,
+            credentials: Credentials::default(),
             random: None,
             open_timeout: Duration::from_secs(30),
             wait_for_server: Duration::ZERO,
@@ -84,7 +87,7 @@ impl Client {
     /// # Errors
     /// What is wrong with it.
     pub fn check_server(server: &str) -> Result<(), Error> {
-        Connections::new(server, None).map(drop)
+        Connections::new(server, None, &Credentials::default()).map(drop)
     }
 
     /// A producer for a topic: `tenant/namespace/topic`, or a bare topic of `public/default`.
@@ -241,7 +244,7 @@ impl Client {
 }
 
 impl ClientBuilder {
-    /// `http://host:port` of any broker, 8650 where there is no port; several, separated by commas, are tried in turn.
+    /// `http://host:port` of any broker, or `https://` for TLS; 8650 where there is no port; several, separated by commas, are tried in turn.
     #[must_use]
     pub fn server(mut self, server: impl Into<String>) -> Self {
         self.server = server.into();
@@ -252,6 +255,59 @@ impl ClientBuilder {
     #[must_use]
     pub fn server_from(mut self, whence: impl Into<String>) -> Self {
         self.named_by = Some(whence.into());
+        self
+    }
+
+    /// A token that does not change.
+    #[must_use]
+    pub fn token(self, token: impl Into<String>) -> Self {
+        let token = token.into();
+        self.token_from(move || token.clone())
+    }
+
+    /// A file with the token, read for each call and each new stream: whoever renews it need tell nobody.
+    #[must_use]
+    pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.credentials.token = Some(Token::File(path.into()));
+        self
+    }
+
+    /// Asked for the token at each call and each new stream. It must not block: renew the token elsewhere.
+    #[must_use]
+    pub fn token_from(mut self, source: impl Fn() -> String + Send + Sync + 'static) -> Self {
+        self.credentials.token = Some(Token::From(Arc::new(source)));
+        self
+    }
+
+    /// The CAs (PEM) that servers' certificates may be of, read for each connection. Default: those of the system.
+    #[must_use]
+    pub fn ca_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.credentials.files.trust = Trust::File(path.into());
+        self
+    }
+
+    /// As [`Self::ca_file`], from memory.
+    #[must_use]
+    pub fn ca_pem(mut self, pem: impl Into<String>) -> Self {
+        self.credentials.files.trust = Trust::Pem(pem.into());
+        self
+    }
+
+    /// The client's own certificate and its key (PEM), read for each connection.
+    #[must_use]
+    pub fn certificate(
+        mut self,
+        cert_file: impl Into<PathBuf>,
+        key_file: impl Into<PathBuf>,
+    ) -> Self {
+        self.credentials.files.identity = Some((cert_file.into(), key_file.into()));
+        self
+    }
+
+    /// The name that servers' certificates have, where it is not the one in their address.
+    #[must_use]
+    pub fn server_name(mut self, name: impl Into<String>) -> Self {
+        self.credentials.server_name = Some(name.into());
         self
     }
 
@@ -289,9 +345,9 @@ impl ClientBuilder {
     /// Makes the client.
     ///
     /// # Errors
-    /// When the server's address is none; when the server was waited for in vain.
+    /// When the server's address is none, or a token or a certificate cannot be used; when the server was waited for in vain.
     pub async fn build(self) -> Result<Client, Error> {
-        let connections = Connections::new(&self.server, self.named_by.clone())?;
+        let connections = Connections::new(&self.server, self.named_by.clone(), &self.credentials)?;
         let random = self.random.clone().unwrap_or_else(Random::from_os);
         if !self.wait_for_server.is_zero() {
             let deadline = Instant::now() + self.wait_for_server;

@@ -14,11 +14,12 @@ use geminga_proto::{
     },
 };
 use tokio::time::{Instant, sleep, timeout_at};
-use tonic::{Request, Response, Status, transport::Channel};
+use tonic::{Request, Response, Status};
 
 use crate::{
     backoff::Backoff,
     builder::Parts,
+    connection::Channel,
     consumer::{Batch, Position, REASON_BYTES_MAX, ranges_of, reason_of},
     damage::Damage,
     error::Error,

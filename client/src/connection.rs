@@ -5,14 +5,14 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
 use futures::future::BoxFuture;
 use geminga_proto::{
-    admin::v1::admin_client::AdminClient,
+    admin::v1::{access_client::AccessClient, admin_client::AdminClient},
     reason::Retry,
     v1::{
         ConsumeFrame, ConsumeReply, PublishFrame, PublishReply, discovery_client::DiscoveryClient,
@@ -27,13 +27,15 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{
     Code, Response, Status, Streaming,
-    transport::{Channel, Endpoint},
+    service::interceptor::InterceptedService,
+    transport::{self, Endpoint},
 };
 use tower::service_fn;
 
 use crate::{
     address::Address,
     backoff::Backoff,
+    credentials::{Bearer, Credentials},
     dial::{CONNECT_TIMEOUT, Dialer, where_servers_are},
     error::{Error, innermost},
     places::{Frames, Place, Places, STREAMS_MAX},
@@ -56,6 +58,8 @@ const TAKEN_WITHIN: Duration = Duration::from_secs(5);
 /// New connections are tried with at least so many streams: one that took fewer may only have been slow.
 const STREAMS_LEAST: usize = 16;
 
+pub(crate) type Channel = InterceptedService<transport::Channel, Bearer>;
+
 /// All channels of a client; clones share them.
 #[derive(Clone, Debug)]
 pub(crate) struct Connections(Arc<Inner>);
@@ -64,6 +68,9 @@ pub(crate) struct Connections(Arc<Inner>);
 struct Inner {
     /// The configured servers.
     dialer: Dialer,
+    bearer: Bearer,
+    /// The one with which the channels were made.
+    certificate: AtomicU64,
     channels: Mutex<BTreeMap<To, Vec<Pooled>>>,
     /// Streams on a new connection: fewer once a connection did not take as many.
     streams_max: AtomicUsize,
@@ -100,10 +107,15 @@ pub(crate) type Opening<R> = BoxFuture<'static, Result<Response<Streaming<R>>, S
 
 impl Connections {
     /// Connections to the servers in `server`; `named_by`: the source of these addresses, for errors.
-    pub(crate) fn new(server: &str, named_by: Option<String>) -> Result<Self, Error> {
-        let dialer = Dialer::parse(server, named_by)?;
+    pub(crate) fn new(
+        server: &str,
+        named_by: Option<String>,
+        credentials: &Credentials,
+    ) -> Result<Self, Error> {
+        let dialer = Dialer::parse(server, named_by, credentials)?;
+        let (bearer, certificate) = (credentials.bearer()?, dialer.certificate().into());
         let (channels, streams_max) = (Mutex::default(), STREAMS_MAX.into());
-        Ok(Self(Arc::new(Inner { dialer, channels, streams_max })))
+        Ok(Self(Arc::new(Inner { dialer, bearer, certificate, channels, streams_max })))
     }
 
     /// A channel that connects when used and reconnects by itself.
@@ -111,7 +123,7 @@ impl Connections {
         let (dialer, keepalive) = match to {
             To::Any => (self.0.dialer.clone(), KEEPALIVE),
             To::Watches => (self.0.dialer.clone(), WATCH_KEEPALIVE),
-            To::Owner(address) => (Dialer::owner(address.clone()), KEEPALIVE),
+            To::Owner(address) => (self.0.dialer.owner(address.clone()), KEEPALIVE),
         };
         let connector = service_fn({
             let dialer = dialer.clone();
@@ -121,13 +133,18 @@ impl Connections {
         self.share(channel)
     }
 
-    fn share(&self, channel: Channel) -> Pooled {
+    fn share(&self, channel: transport::Channel) -> Pooled {
+        let channel = Channel::new(channel, self.0.bearer.clone());
         Pooled { channel, places: Places::new(self.0.streams_max.load(Ordering::Relaxed)) }
     }
 
     /// Looks at the channels to this address, of which at least one has room; it is given with its place among them.
     fn with_room<T>(&self, to: &To, look: impl FnOnce(&mut Vec<Pooled>, usize) -> T) -> T {
+        let certificate = self.0.dialer.certificate();
         let mut channels = self.0.channels.lock();
+        if self.0.certificate.swap(certificate, Ordering::Relaxed) != certificate {
+            channels.clear(); // they would end with the old one
+        }
         if channels.len() >= ADDRESSES_MAX && !channels.contains_key(to) {
             // Open streams keep their channels, the others connect again. The configured servers stay.
             channels.retain(|to, _| !matches!(to, To::Owner(_)));
@@ -211,6 +228,9 @@ impl Connections {
                 Ok(Err(error)) => innermost(&error),
                 Err(_) => format!("{}: it does not answer", dialer.names()),
             };
+            if let Some(error) = dialer.distrust() {
+                return Err(error);
+            }
             let pause = backoff.pause(None);
             if Instant::now() + pause >= deadline {
                 return Err(Error::Unavailable(words));
@@ -225,7 +245,10 @@ impl Connections {
         let stranger = status.code() == Code::Unimplemented
             && status.message().starts_with("grpc-status header missing");
         if !stranger {
-            return status.into();
+            return match status.into() {
+                error @ Error::Unavailable(_) => self.0.dialer.distrust().unwrap_or(error),
+                error => error,
+            };
         }
         self.0.dialer.on_stranger();
         let names = self.0.dialer.names();
@@ -292,6 +315,10 @@ impl Connections {
         }
     }
 
+    pub(crate) fn access(&self) -> AccessClient<Channel> {
+        AccessClient::new(self.channel(None)).max_decoding_message_size(FRAME_BYTES_MAX)
+    }
+
     pub(crate) fn admin(&self) -> AdminClient<Channel> {
         AdminClient::new(self.channel(None)).max_decoding_message_size(FRAME_BYTES_MAX)
     }
@@ -304,8 +331,9 @@ fn subscriber(channel: Channel) -> SubscriberClient<Channel> {
 }
 
 fn endpoint(dialer: &Dialer, keepalive: Duration) -> Endpoint {
-    Endpoint::from_shared(dialer.url())
-        .expect("the address was parsed")
+    // The dialer has the addresses and does TLS; at an address with https tonic would begin its own.
+    Endpoint::from_static("http://dialer")
+        .origin(dialer.url().parse().expect("the address was parsed"))
         .connect_timeout(CONNECT_TIMEOUT)
         .http2_keep_alive_interval(keepalive)
         .keep_alive_timeout(keepalive)
@@ -321,7 +349,8 @@ mod tests {
 
     #[tokio::test]
     async fn many_addresses_of_owners_leave_the_channels_to_the_configured_servers_alone() {
-        let connections = Connections::new("127.0.0.1:1", None).expect("an address");
+        let connections =
+            Connections::new("127.0.0.1:1", None, &Credentials::default()).expect("an address");
         let (_, _place) = connections.for_stream(&To::Any);
         let known = || connections.0.channels.lock().len();
         for owner in 0..ADDRESSES_MAX {
@@ -335,7 +364,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_takes_so_many_streams_and_one_more_is_made_for_the_next() {
-        let connections = Connections::new("127.0.0.1:1", None).expect("an address");
+        let connections =
+            Connections::new("127.0.0.1:1", None, &Credentials::default()).expect("an address");
         let count = || connections.0.channels.lock()[&To::Any].len();
         let mut places: Vec<_> =
             (0..=STREAMS_MAX).map(|_| connections.for_stream(&To::Any).1).collect();

@@ -6,12 +6,14 @@ use std::{
     pin::Pin,
     sync::{
         Arc,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     task::{Context, Poll, ready},
     time::Duration,
 };
 
+use geminga_proto::reason::Reason;
+use geminga_runtime::tls::{ClientTls, Stream};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::{
@@ -22,6 +24,7 @@ use tokio::{
 
 use crate::{
     address::{Address, DEFAULT_PORT},
+    credentials::Credentials,
     error::Error,
 };
 
@@ -38,21 +41,33 @@ const SHUNNED_FOR: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug)]
 pub(crate) struct Dialer(Arc<Servers>);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Servers {
     addresses: Vec<Address>,
+    tls: Option<ClientTls>,
+    /// The name that certificates must have; none: each server's own.
+    server_name: Option<String>,
+    /// Owners may also have their own.
+    is_owner: bool,
     /// The source of the addresses, in words.
     named_by: Option<String>,
     next: AtomicUsize,
     /// Connections since the last good one whose other side is no server of ours.
     strangers: AtomicUsize,
+    /// Why handshakes were refused.
+    distrust: Mutex<BTreeMap<Address, String>>,
+    has_answered: AtomicBool,
     /// Until when servers are dialed last.
     shunned: Mutex<BTreeMap<Address, Instant>>,
 }
 
 impl Dialer {
     /// Accepts addresses separated by commas.
-    pub(crate) fn parse(text: &str, named_by: Option<String>) -> Result<Self, Error> {
+    pub(crate) fn parse(
+        text: &str,
+        named_by: Option<String>,
+        credentials: &Credentials,
+    ) -> Result<Self, Error> {
         let addresses: Vec<Address> = text
             .split(',')
             .map(str::trim)
@@ -62,22 +77,54 @@ impl Dialer {
         if addresses.is_empty() {
             return Err(Error::Unavailable("no server address is given".into()));
         }
-        Ok(Self::to(addresses, named_by))
+        let is_https = addresses[0].is_https;
+        if addresses.iter().any(|address| address.is_https != is_https) {
+            return Err(Error::Unavailable(
+                "either all server addresses begin with https://, or none".into(),
+            ));
+        }
+        let (tls, server_name) = (credentials.tls(is_https)?, credentials.server_name.clone());
+        Ok(Self(Arc::new(Servers { addresses, tls, server_name, named_by, ..Servers::default() })))
     }
 
-    /// To a server that another one named.
-    pub(crate) fn owner(address: Address) -> Self {
-        Self::to(vec![address], None)
-    }
-
-    fn to(addresses: Vec<Address>, named_by: Option<String>) -> Self {
-        let (next, strangers, shunned) = Default::default();
-        Self(Arc::new(Servers { addresses, named_by, next, strangers, shunned }))
+    /// To a server that one of these named. Its address may be a pod's, so the cluster's name will do for its certificate.
+    pub(crate) fn owner(&self, address: Address) -> Self {
+        let cluster = self.0.server_name.as_deref().unwrap_or(self.0.addresses[0].host());
+        let (tls, server_name) = (self.0.tls.clone(), Some(cluster.to_owned()));
+        Self(Arc::new(Servers {
+            addresses: vec![address],
+            tls,
+            server_name,
+            is_owner: true,
+            ..Servers::default()
+        }))
     }
 
     /// The first address, as one name for all.
     pub(crate) fn url(&self) -> String {
-        format!("http://{}", self.0.addresses[0])
+        format!("{}://{}", if self.0.tls.is_some() { "https" } else { "http" }, self.0.addresses[0])
+    }
+
+    /// Changes when the client's certificate is renewed.
+    pub(crate) fn certificate(&self) -> u64 {
+        self.0.tls.as_ref().map_or(0, ClientTls::ends_at_s)
+    }
+
+    async fn connect(&self, server: &Address) -> io::Result<Stream> {
+        let stream = TcpStream::connect(server.to_string()).await?;
+        stream.set_nodelay(true)?;
+        let Some(tls) = &self.0.tls else { return Ok(Stream::plain(stream)) };
+        let name = self.0.server_name.as_deref().unwrap_or(server.host());
+        tls.connect(stream, name, self.0.is_owner.then(|| server.host())).await.inspect_err(
+            |error| {
+                if error.kind() == io::ErrorKind::InvalidData {
+                    self.on_distrust(
+                        server,
+                        format!("{}: {error}", self.named(&server.to_string())),
+                    );
+                }
+            },
+        )
     }
 
     /// All addresses, and who named them.
@@ -106,11 +153,10 @@ impl Dialer {
         let (shunned, now) = (self.0.shunned.lock().clone(), Instant::now());
         servers.sort_by_key(|(_, server)| shunned.get(server).filter(|until| **until > now));
         for (turn, server) in servers {
-            let dial = TcpStream::connect(server.to_string());
+            let dial = self.connect(server);
             let error = match timeout(DIALS_TIMEOUT / addresses.len() as u32, dial).await {
                 Ok(Ok(stream)) => {
                     self.0.next.store(first.wrapping_add(turn + 1), Ordering::Relaxed);
-                    stream.set_nodelay(true)?;
                     let heard = false;
                     return Ok(TokioIo::new(Wire {
                         stream,
@@ -138,6 +184,25 @@ impl Dialer {
         self.0.strangers.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// A handshake was refused by one of the two sides.
+    fn on_distrust(&self, server: &Address, words: String) {
+        self.0.distrust.lock().insert(server.clone(), words);
+    }
+
+    /// The error, if it is TLS that stands between this client and every address. Where it has gone well before, that may be a renewal under way.
+    pub(crate) fn distrust(&self) -> Option<Error> {
+        let distrust = self.0.distrust.lock();
+        let words: Vec<_> = self
+            .0
+            .addresses
+            .iter()
+            .map(|server| distrust.get(server).cloned())
+            .collect::<Option<_>>()?;
+        (!self.0.has_answered.load(Ordering::Relaxed)
+            || self.0.tls.as_ref().is_some_and(ClientTls::has_expired))
+        .then(|| Error::refused(Reason::Unauthenticated, words.join("; ")))
+    }
+
     /// Whether every address leads to something that is no server of ours: then waiting does not help.
     pub(crate) fn is_mistaken(&self) -> bool {
         self.0.strangers.load(Ordering::Relaxed) >= self.0.addresses.len()
@@ -156,7 +221,7 @@ fn hint(server: &Address, kind: io::ErrorKind) -> String {
 /// A connection whose first answer shows whether its other side speaks HTTP/2 at all.
 #[derive(Debug)]
 pub(crate) struct Wire {
-    stream: TcpStream,
+    stream: Stream,
     dialer: Dialer,
     server: Address,
     heard: bool,
@@ -173,15 +238,27 @@ impl Drop for Wire {
 }
 
 impl Wire {
+    /// TLS 1.3 tells only after the handshake that a client's certificate is refused.
+    fn unheard(&self, error: io::Error) -> io::Error {
+        if self.heard || error.kind() != io::ErrorKind::InvalidData {
+            return error;
+        }
+        let words = format!("{} does not take this client's certificate: {error}", self.server);
+        self.dialer.on_distrust(&self.server, words.clone());
+        io::Error::new(error.kind(), words)
+    }
+
     /// Judges the first byte: HTTP/2 begins with the length of a short frame.
     fn hear(&mut self, first: u8) -> io::Result<()> {
         self.heard = true;
         let what = match first {
             0 => {
                 self.dialer.0.strangers.store(0, Ordering::Relaxed);
+                self.dialer.0.has_answered.store(true, Ordering::Relaxed);
+                self.dialer.0.distrust.lock().remove(&self.server);
                 return Ok(());
             }
-            0x15 | 0x16 => "answers with TLS, and clients speak http without it",
+            0x15 | 0x16 => "answers with TLS, so its address begins with https://",
             b'H' => "answers with HTTP/1 and no gRPC",
             _ => "does not speak gRPC",
         };
@@ -208,7 +285,8 @@ impl AsyncRead for Wire {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         let before = buffer.filled().len();
-        ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
+        ready!(Pin::new(&mut this.stream).poll_read(context, buffer))
+            .map_err(|error| this.unheard(error))?;
         this.asked_at = None;
         match buffer.filled().get(before) {
             Some(first) if !this.heard => Poll::Ready(this.hear(*first)),
@@ -260,7 +338,8 @@ mod tests {
         let listen = async || TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let listeners = [listen().await, listen().await];
         let [frozen, other] = listeners.each_ref().map(|one| one.local_addr().expect("bound"));
-        let dialer = Dialer::parse(&format!("{frozen},{other}"), None).expect("two");
+        let dialer = Dialer::parse(&format!("{frozen},{other}"), None, &Credentials::default())
+            .expect("two");
         let dial = async || dialer.clone().dial().await.expect("both listen").into_inner();
         let mut wire = dial().await;
         wire.write_all(b"ping").await.expect("its kernel takes it");
@@ -269,7 +348,7 @@ mod tests {
         tokio::time::resume();
         drop(wire);
         for _ in 0..3 {
-            assert_eq!(dial().await.stream.peer_addr().expect("connected"), other);
+            assert_eq!(dial().await.server.to_string(), other.to_string());
         }
     }
 
@@ -281,10 +360,12 @@ mod tests {
         let (refuses, first, second) = (address(&gone), address(&one), address(&two));
         let servers = format!("{refuses}, {first},http://{second}/");
         drop(gone);
-        let dialer = Dialer::parse(&servers, Some("the context prod".into())).expect("three");
+        let dialer =
+            Dialer::parse(&servers, Some("the context prod".into()), &Credentials::default())
+                .expect("three");
         for expected in [&first, &second, &first] {
             let wire = dialer.clone().dial().await.expect("two listen").into_inner();
-            assert_eq!(&wire.stream.peer_addr().expect("connected").to_string(), expected);
+            assert_eq!(&wire.server.to_string(), expected);
         }
         drop((one, two));
         let refused = dialer.dial().await.expect_err("nobody listens");
@@ -293,6 +374,6 @@ mod tests {
             let named = format!("{address} (from the context prod): ");
             assert!(refused.to_string().contains(&named), "{refused}");
         }
-        assert!(Dialer::parse(" , ", None).is_err());
+        assert!(Dialer::parse(" , ", None, &Credentials::default()).is_err());
     }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use geminga_proto::{
+    access::{Grant, MISSING_GRANT},
     names::NameError,
     reason::{DOMAIN, Reason, Retry},
     records::Damaged,
@@ -64,6 +65,12 @@ pub(crate) fn because(trouble: Option<&str>) -> String {
 }
 
 impl Error {
+    /// The least grant with which a request that was denied would be allowed.
+    #[must_use]
+    pub fn missing_grant(&self) -> Option<Grant> {
+        Grant::of_text(self.to_string().rsplit_once(MISSING_GRANT)?.1)
+    }
+
     /// A refusal.
     #[must_use]
     pub fn refused(reason: Reason, message: impl Into<String>) -> Self {

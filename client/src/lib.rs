@@ -43,6 +43,7 @@ mod calls;
 mod codec;
 mod connection;
 mod consumer;
+mod credentials;
 mod damage;
 mod dial;
 mod error;
@@ -68,6 +69,7 @@ pub use consumer::{
 pub use damage::Damage;
 pub use error::{Error, Refused};
 pub use geminga_proto::{
+    access,
     names::{NamespaceName, SubscriptionName, TenantName, TopicName},
     reason::{Reason, Retry},
     v1::{RetryPolicy, SubscriptionSettings, SubscriptionType},

@@ -118,8 +118,12 @@ impl BackupReader {
 
 /// Whether a key is restored. What is under a lease is of a process that ends, and a generation has its own keys.
 fn belongs(item: &KeyValue) -> bool {
-    let own =
-        |key| matches!(key, ParsedKey::Generation(_) | ParsedKey::Backup | ParsedKey::Cluster);
+    let own = |key| {
+        matches!(
+            key,
+            ParsedKey::Generation(_) | ParsedKey::Backup | ParsedKey::Cluster | ParsedKey::RelayKey
+        )
+    };
     item.lease.is_none() && !keys::parse(&item.key).is_some_and(own)
 }
 

@@ -8,6 +8,7 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 use geminga_proto::{
+    access::{Grant, Principal},
     ids::{Bundle, Incarnation, LedgerId, SegmentId, TopicId},
     names::{NamespaceName, SubscriptionName, TenantName, TopicName},
 };
@@ -65,6 +66,14 @@ pub enum ParsedKey {
     Generation(String),
     /// `backup`
     Backup,
+    /// `access/principals/<name>`
+    Principal(Principal),
+    /// `access/grants/<principal>/<role>/<scope>`
+    Grant(Grant),
+    /// `access/version`
+    AccessVersion,
+    /// `secrets/relay`
+    RelayKey,
 }
 
 /// Every key.
@@ -83,6 +92,40 @@ pub fn cluster() -> Key {
 #[must_use]
 pub fn counter(name: &str) -> Key {
     key(format!("counters/{}", escape(name)))
+}
+
+/// All that says who may do what.
+#[must_use]
+pub fn access() -> Key {
+    key("access/".to_owned())
+}
+
+/// A counter of the changes below [`access`]. Never deleted, so that no grant lands after it was taken back (MD3).
+#[must_use]
+pub fn access_version() -> Key {
+    key("access/version".to_owned())
+}
+
+/// A principal's tokens and state.
+#[must_use]
+pub fn principal(name: &Principal) -> Key {
+    key(format!("access/principals/{}", escape(name.as_str())))
+}
+
+/// A grant.
+#[must_use]
+pub fn grant(Grant { principal, role, scope }: &Grant) -> Key {
+    key(format!(
+        "access/grants/{}/{role}/{}",
+        escape(principal.as_str()),
+        escape(&scope.to_string())
+    ))
+}
+
+/// By this secret brokers know each other where they have no certificates (S2). It is in no backup.
+#[must_use]
+pub fn relay_key() -> Key {
+    key("secrets/relay".to_owned())
 }
 
 /// A ledger's metadata.
@@ -349,6 +392,15 @@ pub fn parse(key: &Key) -> Option<ParsedKey> {
         };
     };
     Some(match kind {
+        "access" => match rest.split('/').collect::<Vec<_>>()[..] {
+            ["version"] => ParsedKey::AccessVersion,
+            ["principals", name] => ParsedKey::Principal(Principal::parse(&unescape(name)?).ok()?),
+            ["grants", name, role, scope] => {
+                ParsedKey::Grant(Grant::parse(&unescape(name)?, role, &unescape(scope)?).ok()?)
+            }
+            _ => return None,
+        },
+        "secrets" if rest == "relay" => ParsedKey::RelayKey,
         "counters" => ParsedKey::Counter(unescape(rest)?),
         "ledgers" => ParsedKey::Ledger(LedgerId(hex_64(rest)?)),
         "segments" => {

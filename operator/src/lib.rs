@@ -3,7 +3,8 @@
 //! What it promises:
 //! - A bookie's volume goes only after a proof that no ledger names the bookie (DC1); a bookie is replaced only while every
 //!   copy is whole (U1). Both gates are pure functions with a table of cases (`tests/plans/`).
-//! - `spec` is never written. Finalizers exist only where a deletion deletes something, and always let go.
+//! - `spec` is never written. Finalizers exist only where a deletion deletes something, and let go at the latest with their cluster.
+//! - It reads no Secret and lends no power: at a server it acts as a service account of the object's own namespace.
 //! - Level-triggered: every turn reads the object anew, reads what there is, decides, acts; a restart between any two steps
 //!   loses nothing, since what must not be forgotten is written to the status before it is acted upon.
 //!
@@ -13,6 +14,7 @@
 //! What it deliberately does not know: ledgers, metadata keys, etcd. It asks a Geminga cluster through the admin API only
 //! ([`server`]).
 
+pub mod access_rule;
 pub mod controllers;
 pub mod crd;
 mod kubernetes;

@@ -1,18 +1,24 @@
 //! The seam to a Geminga cluster: what controllers ask of it, typed. [`Clients`] is the real form; tests script their own.
 
+mod rules;
+mod way;
+
 use std::{collections::BTreeMap, future::Future, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use geminga_client::{
-    Admin, Client, Error, Reason as ServerReason, RetryPolicy, Start, SubscriptionSettings,
-    SubscriptionType,
+    Admin, Client, ClientBuilder, Error, Reason as ServerReason, RetryPolicy, Start,
+    SubscriptionSettings, SubscriptionType,
 };
 use geminga_proto::admin::v1 as pb;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use self::way::Token;
+pub use self::way::{Account, Way};
 use crate::{
+    access_rule::Rule,
     crd::{PolicyValues, StartAt, SubscriptionKind, on_the_wire, own_values},
     metrics::Metrics,
     server_resource::{Found, ServerResource, Settings},
@@ -128,16 +134,20 @@ pub trait Server: Send + Sync {
         set: &PolicyValues,
         unset: &[String],
     ) -> Result<(), ServerError>;
+    /// Whether it has this rule of access.
+    async fn has_rule(&self, rule: &Rule) -> Result<bool, ServerError>;
+    /// Adds a rule of access, or takes it back. Idempotent.
+    async fn set_rule(&self, rule: &Rule, present: bool) -> Result<(), ServerError>;
 }
 
 /// How a server is reached.
 #[async_trait]
 pub trait Servers: Send + Sync {
-    /// A handle to the cluster behind these addresses, `http://host:port` each, separated by commas. Nothing is connected.
+    /// A handle to the cluster, good for a turn. Nothing is connected.
     ///
     /// # Errors
-    /// An address that is none.
-    async fn connect(&self, addresses: &str) -> Result<Arc<dyn Server>, ServerError>;
+    /// An address or a CA that is none, and a token that is not to be had.
+    async fn connect(&self, way: &Way) -> Result<Arc<dyn Server>, ServerError>;
 }
 
 /// Shared handle to the way to servers.
@@ -149,41 +159,93 @@ const CLIENTS_MAX: usize = 256;
 /// once, so that a thousand objects of a silent cluster do not block the workers.
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// Real servers by the SDK; connections of one address are shared.
-#[derive(Debug)]
+/// Real servers by the SDK; connections of one way are shared.
 pub struct Clients {
     timeout: Duration,
     metrics: Metrics,
-    known: Mutex<BTreeMap<String, Arc<Line>>>,
+    kubernetes: Option<kube::Client>,
+    known: Mutex<BTreeMap<Way, Arc<Line>>>,
+}
+
+impl std::fmt::Debug for Clients {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Clients").field("timeout", &self.timeout).finish_non_exhaustive()
+    }
 }
 
 impl Clients {
     /// Every call ends within `timeout`.
     #[must_use]
     pub fn new(timeout: Duration, metrics: Metrics) -> Self {
-        Self { timeout, metrics, known: Mutex::default() }
+        Self { timeout, metrics, kubernetes: None, known: Mutex::default() }
+    }
+
+    /// Tokens of service accounts are asked for with the rights of this client.
+    #[must_use]
+    pub fn with_accounts(self, kubernetes: kube::Client) -> Self {
+        Self { kubernetes: Some(kubernetes), ..self }
+    }
+
+    /// A handle with the caller's own address and credentials; it is shared with nobody.
+    ///
+    /// # Errors
+    /// What cannot be used of them.
+    pub async fn connect_with(
+        &self,
+        builder: ClientBuilder,
+    ) -> Result<Arc<dyn Server>, ServerError> {
+        Ok(Arc::new(AdminServer(self.line(builder, None).await?)))
+    }
+
+    async fn line(
+        &self,
+        mut builder: ClientBuilder,
+        token: Option<Token>,
+    ) -> Result<Arc<Line>, Error> {
+        let token = token.map(|token| Arc::new(Mutex::new(token)));
+        if let Some(token) = token.clone() {
+            builder = builder.token_from(move || token.lock().text.reveal().to_owned());
+        }
+        let client = builder.open_timeout(self.timeout).build().await?;
+        Ok(Arc::new(Line {
+            admin: client.admin(),
+            _client: client,
+            token,
+            silent: Silent::default(),
+            metrics: self.metrics.clone(),
+        }))
     }
 }
 
 #[async_trait]
 impl Servers for Clients {
-    async fn connect(&self, addresses: &str) -> Result<Arc<dyn Server>, ServerError> {
-        if let Some(line) = self.known.lock().get(addresses) {
+    async fn connect(&self, way: &Way) -> Result<Arc<dyn Server>, ServerError> {
+        let known = self.known.lock().get(way).cloned();
+        let kept = known.as_ref().and_then(|line| line.token.as_ref());
+        let due = kept.is_none_or(|token| token.lock().renew_at <= Instant::now());
+        let token = match &way.account {
+            Some(account) if due => Some(account.token(self.kubernetes.as_ref()).await?),
+            _ => None,
+        };
+        if let Some(line) = &known {
+            if let (Some(kept), Some(token)) = (kept, token) {
+                *kept.lock() = token;
+            }
             return Ok(Arc::new(AdminServer(Arc::clone(line))));
         }
-        let builder = Client::builder().server(addresses).open_timeout(self.timeout);
-        let client = builder.build().await?;
-        let line = Arc::new(Line {
-            admin: client.admin(),
-            _client: client,
-            silent: Silent::default(),
-            metrics: self.metrics.clone(),
-        });
+        let mut builder = Client::builder().server(&way.addresses);
+        if let Some(ca) = &way.ca {
+            builder = builder.ca_pem(ca);
+        }
+        if let Some(name) = &way.server_name {
+            builder = builder.server_name(name);
+        }
+        let line = self.line(builder, token).await?;
         let mut known = self.known.lock();
         if known.len() >= CLIENTS_MAX {
             known.clear();
         }
-        known.insert(addresses.to_owned(), Arc::clone(&line));
+        known.insert(way.clone(), Arc::clone(&line));
         Ok(Arc::new(AdminServer(line)))
     }
 }
@@ -194,6 +256,7 @@ struct Line {
     admin: Admin,
     /// Held for its connections.
     _client: Client,
+    token: Option<Arc<Mutex<Token>>>,
     silent: Silent,
     metrics: Metrics,
 }
@@ -304,6 +367,14 @@ impl Server for AdminServer {
     ) -> Result<(), ServerError> {
         self.call(self.admin().set_policies(scope, on_the_wire(set), unset.to_vec())).await?;
         Ok(())
+    }
+
+    async fn has_rule(&self, rule: &Rule) -> Result<bool, ServerError> {
+        Ok(self.call(rules::has(self.admin(), rule)).await?)
+    }
+
+    async fn set_rule(&self, rule: &Rule, present: bool) -> Result<(), ServerError> {
+        Ok(self.call(rules::set(self.admin(), rule, present)).await?)
     }
 }
 

@@ -3,10 +3,13 @@
 //! Every pod passes the restricted Pod Security level: not root, a read-only root, no capabilities, no privilege escalation,
 //! seccomp. Settings travel as environment variables of the roles' own table; nothing is templated into files.
 
+mod security;
+
 use serde_json::{Value, json};
 
+pub use self::security::cluster_account;
 use crate::{
-    crd::{BookiePoolSpec, GemingaClusterSpec, Resources},
+    crd::{BookiePoolSpec, CLUSTER_ACCOUNT, GemingaClusterSpec, Resources},
     manifest::{Manifest, TEMPLATE, hash, without_nulls},
 };
 
@@ -114,7 +117,12 @@ pub(crate) fn broker_name(cluster: &str) -> String {
 /// Where the operator and everybody inside Kubernetes reach the brokers.
 #[must_use]
 pub fn broker_address(namespace: &str, cluster: &str) -> String {
-    format!("http://{}.{namespace}.svc:{CLIENT_PORT}", broker_name(cluster))
+    format!("http://{}:{CLIENT_PORT}", broker_host(namespace, cluster))
+}
+
+/// The name that the brokers' certificate must have.
+pub(crate) fn broker_host(namespace: &str, cluster: &str) -> String {
+    format!("{}.{namespace}.svc", broker_name(cluster))
 }
 
 fn field(name: &str, path: &str) -> Value {
@@ -175,7 +183,12 @@ impl Parts {
         if !items.is_empty() {
             source["items"] = json!(items);
         }
-        self.volumes.push(json!({"name": name, "secret": source}));
+        self.read_only(name, "secret", &source);
+    }
+
+    /// A volume of any kind under /etc/geminga/NAME.
+    fn read_only(&mut self, name: &str, kind: &str, source: &Value) {
+        self.volumes.push(json!({"name": name, kind: source}));
         self.mounts.push(
             json!({"name": name, "mountPath": format!("/etc/geminga/{name}"), "readOnly": true}),
         );
@@ -248,7 +261,7 @@ fn pull_secrets(spec: &GemingaClusterSpec) -> Option<Vec<Value>> {
 #[must_use]
 pub fn broker_deployment(owner: &Owner, spec: &GemingaClusterSpec, image: &str) -> Manifest {
     let brokers = &spec.brokers;
-    let (mut env, parts) = common(&owner.namespace, &owner.name, spec);
+    let (mut env, mut parts) = common(&owner.namespace, &owner.name, spec);
     env.extend([
         plain("GEMINGA_BROKER_ID", "$(POD_NAME)"),
         plain("GEMINGA_BROKER_LISTEN", format!("0.0.0.0:{CLIENT_PORT}")),
@@ -259,6 +272,12 @@ pub fn broker_deployment(owner: &Owner, spec: &GemingaClusterSpec, image: &str) 
     ]);
     if !brokers.http_hosts.is_empty() {
         env.push(plain("GEMINGA_BROKER_HTTP_HOSTS", brokers.http_hosts.join(",")));
+    }
+    if let Some(tls) = &spec.tls {
+        env.extend(security::broker_tls(owner, tls, &mut parts));
+    }
+    if let Some(auth) = &spec.auth {
+        env.extend(security::broker_auth(owner, auth, &mut parts));
     }
     let mut secrets = Vec::new();
     if let Some(tiering) = &spec.tiering {
@@ -288,7 +307,7 @@ pub fn broker_deployment(owner: &Owner, spec: &GemingaClusterSpec, image: &str) 
     probes(&mut container);
     container["lifecycle"] = json!({"preStop": {"sleep": {"seconds": BROKER_NEWS_S}}});
     let grace_s = brokers.drain_grace_ms.div_euclid(1_000) + BROKER_NEWS_S + BROKER_GRACE_MARGIN_S;
-    let pod = json!({
+    let mut pod = json!({
         "containers": [container], "volumes": parts.volumes,
         "securityContext": pod_security(), "enableServiceLinks": false,
         "automountServiceAccountToken": false, "imagePullSecrets": pull_secrets(spec),
@@ -296,6 +315,10 @@ pub fn broker_deployment(owner: &Owner, spec: &GemingaClusterSpec, image: &str) 
         "terminationGracePeriodSeconds": grace_s,
         "topologySpreadConstraints": spread(&selector),
     });
+    if spec.auth.is_some() {
+        // Brokers get a token for the API server, so their account must have no rights there.
+        pod["serviceAccountName"] = CLUSTER_ACCOUNT.into();
+    }
     Manifest::new(json!({
         "apiVersion": "apps/v1", "kind": "Deployment",
         "metadata": owner.metadata(&broker_name(&owner.name), &labels),
@@ -314,6 +337,8 @@ pub fn broker_deployment(owner: &Owner, spec: &GemingaClusterSpec, image: &str) 
 pub fn broker_service(owner: &Owner, spec: &GemingaClusterSpec) -> Manifest {
     let labels = labels(&owner.name, "broker", None);
     let mut metadata = owner.metadata(&broker_name(&owner.name), &labels);
+    // A mesh or a gateway that reads `grpc` expects plain text.
+    let protocol = if spec.tls.is_some() { "tcp" } else { "grpc" };
     for (key, value) in &spec.service.annotations {
         metadata["annotations"][key] = json!(value);
     }
@@ -322,7 +347,7 @@ pub fn broker_service(owner: &Owner, spec: &GemingaClusterSpec) -> Manifest {
         "spec": {
             "type": spec.service.type_,
             "selector": selector(&owner.name, "broker", None),
-            "ports": [{"name": "grpc", "port": CLIENT_PORT, "targetPort": "grpc", "protocol": "TCP", "appProtocol": "grpc"}],
+            "ports": [{"name": "grpc", "port": CLIENT_PORT, "targetPort": "grpc", "protocol": "TCP", "appProtocol": protocol}],
         },
     }))
 }
@@ -359,6 +384,9 @@ pub fn bookie_set(
         plain("GEMINGA_BOOKIE_HEALTH_LISTEN", format!("0.0.0.0:{HEALTH_PORT}")),
         plain("GEMINGA_BOOKIE_ZONE", &pool.zone),
     ]);
+    if let Some(tls) = &spec.tls {
+        env.extend(security::member_tls(tls, &tls.bookie_secret, &mut parts));
+    }
     parts.mounts.push(json!({"name": "data", "mountPath": "/data"}));
     let selector = selector(cluster, "bookie", Some(&owner.name));
     let labels = labels(cluster, "bookie", Some(&owner.name));

@@ -54,6 +54,9 @@ fn the_operator_has_these_rights_and_no_others() {
     let status = |kind: &str| format!("geminga.io/{kind}/status: patch");
     let mut expected = vec![
         "/persistentvolumeclaims: delete list patch watch".to_owned(),
+        "/configmaps: get".to_owned(),
+        "/serviceaccounts: create get patch".to_owned(),
+        "/serviceaccounts/token: create".to_owned(),
         "/pods: delete list watch".to_owned(),
         "/services: create get list patch watch".to_owned(),
         "apps/deployments: create get list patch watch".to_owned(),
@@ -68,7 +71,7 @@ fn the_operator_has_these_rights_and_no_others() {
     for kind in ["bookiepools", "gemingaclusters", "gemingaconnections"] {
         expected.extend([ours(kind, ""), status(kind)]);
     }
-    for kind in ["subscriptions", "tenants", "topicnamespaces", "topics"] {
+    for kind in ["grants", "principals", "subscriptions", "tenants", "topicnamespaces", "topics"] {
         expected.extend([ours(kind, "patch "), status(kind)]);
     }
     expected.sort();
@@ -150,9 +153,13 @@ fn fields_of_the_kinds_are_in_the_values_schema_as_their_definitions_have_them()
     let mut expected = found.clone();
     let values = &mut expected["properties"];
     let cluster = spec_of("GemingaCluster");
-    for part in ["brokers", "ledgers", "service", "tiering", "backup", "policies"] {
+    for part in ["brokers", "ledgers", "service", "tiering", "backup", "policies", "auth"] {
         values[part] = of_values(&cluster["properties"][part]);
     }
+    // A bare `on` is true in YAML.
+    let mode = &mut values["auth"]["properties"]["mode"];
+    mode["type"] = json!(["string", "boolean"]);
+    mode["enum"].as_array_mut().expect("its words").push(json!(true));
     values["tiering"]["dependencies"] = json!({"credentialsSecret": ["url"]});
     let mut pool = of_values(&spec_of("BookiePool"));
     pool["properties"].as_object_mut().expect("fields").remove("cluster"); // it is the release's
@@ -212,7 +219,7 @@ fn described(schema: &Value, path: &str) {
 }
 
 #[test]
-fn no_chart_has_a_job_and_every_container_is_restricted() {
+fn only_certificates_take_a_job_and_every_container_is_restricted() {
     let rules = [
         "runAsNonRoot: true",
         "readOnlyRootFilesystem: true",
@@ -230,7 +237,7 @@ fn no_chart_has_a_job_and_every_container_is_restricted() {
     for name in ["geminga-operator", "geminga-cluster"] {
         for (file, text) in templates(&format!("{name}/templates")) {
             assert!(
-                !text.contains("kind: Job"),
+                !text.contains("kind: Job") || file.ends_with("/certificates.yaml"),
                 "{file}: what an init Job does hangs or is done twice"
             );
         }

@@ -4,13 +4,15 @@
 use std::{collections::BTreeMap, fs};
 
 use geminga_operator::{
-    controllers::{cluster, marks::Marks, pool, resource},
+    access_rule::{Rule, Ruling},
+    controllers::{access, cluster, marks::Marks, pool, resource},
     crd::{
         BookiePoolSpec, BookiePoolStatus, ConditionStatus, GemingaClusterSpec,
-        GemingaClusterStatus, ResourceStatus, StatusReport, Subscription, Tenant, Topic,
-        TopicNamespace,
+        GemingaClusterStatus, Grant, Principal, ResourceStatus, StatusReport, Subscription, Tenant,
+        Topic, TopicNamespace,
     },
     manifest::Manifest,
+    server::ServerError,
     server_resource::Described,
     workloads::{
         Owner, bookie_service, bookie_set, broker_deployment, broker_service, disruption_budget,
@@ -266,6 +268,8 @@ fn decided(case: &Case) -> (Vec<String>, StatusReport, Value) {
         "TopicNamespace" => described::<TopicNamespace>(case),
         "Topic" => described::<Topic>(case),
         "Subscription" => described::<Subscription>(case),
+        "Grant" => ruling::<Grant>(case),
+        "Principal" => ruling::<Principal>(case),
         other => panic!("{other} is no kind"),
     }
 }
@@ -284,11 +288,36 @@ fn described<K: Described>(case: &Case) -> (Vec<String>, StatusReport, Value) {
     (words(&plan.actions), plan.report, json!({"managedPolicies": plan.managed_policies}))
 }
 
+fn ruling<K: Ruling>(case: &Case) -> (Vec<String>, StatusReport, Value) {
+    let spec = patched(json!({"clusterRef": {"name": "demo"}}), &case.spec);
+    let object: K = read(json!({
+        "apiVersion": "geminga.io/v1alpha1", "kind": case.kind,
+        "metadata": {"name": "orders", "namespace": "ns"}, "spec": spec, "status": case.before,
+    }));
+    let rules = |key: &str| {
+        let texts = case.observed[key].as_array().into_iter().flatten();
+        texts.map(|text| text.as_str().and_then(Rule::parse).expect("a rule")).collect()
+    };
+    let found = match case.observed["silent"].as_str() {
+        Some(why) => Err(ServerError::Unreachable(why.into())),
+        None => Ok(rules("found")),
+    };
+    let observed = access::plan::Observed {
+        gone: case.observed["gone"] == true,
+        found,
+        of_others: rules("ofOthers"),
+    };
+    let plan = access::plan::plan(&object, &case.marks, &observed, Timestamp(case.now_ms));
+    (words(&plan.actions), plan.report, json!({"held": words(&Vec::from_iter(plan.held))}))
+}
+
 /// What is expected of a status is a part of it.
 fn holds(status: &Value, expected: &Value) -> bool {
     match expected {
         Value::Object(fields) => fields.iter().all(|(key, value)| {
-            status.get(key).map_or_else(|| *value == json!([]), |found| holds(found, value))
+            status
+                .get(key)
+                .map_or_else(|| *value == json!([]) || *value == false, |found| holds(found, value))
         }),
         Value::Array(items) => status.as_array().is_some_and(|found| {
             found.len() == items.len() && found.iter().zip(items).all(|(f, i)| holds(f, i))
@@ -349,6 +378,17 @@ fn every_case_of_the_table_holds() {
     }
     assert!(facts.len() >= 40, "the cases are there: {}", facts.len());
     assert!(wrong.is_empty(), "\n{wrong}");
+}
+
+#[test]
+fn pods_without_tls_and_auth_keep_their_templates_so_a_new_operator_replaces_none() {
+    let (spec, pool) = (cluster_spec(&empty()), pool_spec(&empty()));
+    let brokers = broker_deployment(&owner("GemingaCluster", "demo"), &spec, &spec.image);
+    let bookies = bookie_set(&owner("BookiePool", "pool"), "demo", &spec, &pool, 3);
+    assert_eq!(
+        [template_hash(&brokers), template_hash(&bookies)],
+        ["2051130f999f1a9a", "e4936bd2235c588a"]
+    );
 }
 
 #[test]

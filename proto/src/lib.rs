@@ -4,8 +4,10 @@
 //!   in ledger entries.
 //! - [`ids`] holds the newtypes that keep a ledger id from being taken for an offset.
 //! - [`names`] parses `tenant/namespace/topic` once, into types that cannot hold a name that escapes (S3).
+//! - [`access`] has the words of permission: principals, roles, scopes, actions.
 //! - [`key_hash`] is the one hash that places keys on segments, with test vectors for every SDK.
 
+pub mod access;
 pub mod dead_letter;
 pub mod ids;
 pub mod key_hash;
@@ -47,7 +49,7 @@ pub mod storage {
 
 /// The newest frames, fields and stored values that this version knows (U2, docs/compatibility.md). Both ends of a stream tell
 /// theirs when it opens, members when they register; nothing is sent or stored that the other side does not know.
-pub const FEATURE_LEVEL: u32 = 6;
+pub const FEATURE_LEVEL: u32 = 7;
 
 /// The largest HTTP/2 frame that servers and clients take, bytes. Each frame is a write to the socket, and at the protocol's own
 /// 16 KiB a full batch needs five.

@@ -29,7 +29,7 @@ pub enum NameError {
     Form { got: String, form: &'static str },
 }
 
-fn check(kind: &'static str, name: &str) -> Result<(), NameError> {
+pub(crate) fn check(kind: &'static str, name: &str) -> Result<(), NameError> {
     if name.is_empty() {
         return Err(NameError::Empty { kind });
     }
@@ -195,7 +195,7 @@ impl fmt::Display for TopicName {
 }
 
 /// At most 80 characters of text that a stranger sent, fit for an error message.
-fn printable(text: &str) -> String {
+pub(crate) fn printable(text: &str) -> String {
     text.chars().take(80).flat_map(char::escape_default).collect()
 }
 

@@ -180,7 +180,7 @@ reasons! {
         "Bring the bookies that hold it back; the server goes on trying.";
     PermissionDenied, "PERMISSION_DENIED", PermissionDenied, Never,
         "The principal may not do this.",
-        "Ask for the permission that the message names.";
+        "Ask an administrator for the grant that the message names.";
     NewerVersion, "NEWER_VERSION", FailedPrecondition, Safe,
         "A newer version of the server stored this, and the one that was asked does not know it.",
         "Upgrade every server of the cluster; until then ask one that is newer.";
@@ -196,6 +196,12 @@ reasons! {
     Internal, "INTERNAL", Internal, SameSequence,
         "The server met a defect in itself.",
         "Report it with the server's log.";
+    Unauthenticated, "UNAUTHENTICATED", Unauthenticated, Never,
+        "No token or certificate was shown, it does not count, or the connection lacks TLS; the message says which.",
+        "Correct what the message names: the token, a certificate, the CA or the server's address.";
+    AccessEnded, "ACCESS_ENDED", Unavailable, SameSequence,
+        "The token or the grant under which the stream was opened has ended; what was in flight is of unknown outcome.",
+        "Open the stream again with the current token: it goes on, or the refusal says what is missing.";
 }
 
 impl Reason {

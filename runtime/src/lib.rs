@@ -8,6 +8,7 @@
 //! - [`waits`]: timers and rare events that cost a busy loop next to nothing.
 //! - [`budget`]: a bounded number of bytes, taken when work is accepted and given back when it is settled.
 //! - [`telemetry`]: logs, the metrics registry, the health endpoint, trace context.
+//! - [`tls`] and [`secret`]: certificates and tokens, from files that are [`reread`] while the process runs.
 //! - [`units`]: sizes and times in configuration.
 //!
 //! What it deliberately does not know: messages, ledgers, metadata keys.
@@ -18,7 +19,10 @@ pub mod disk;
 pub mod io;
 pub mod limits;
 pub mod random;
+pub mod reread;
+pub mod secret;
 pub mod tasks;
 pub mod telemetry;
+pub mod tls;
 pub mod units;
 pub mod waits;

@@ -177,7 +177,7 @@ pub(super) fn settings(args: &impl serde::Serialize) -> serde_json::Value {
 pub(super) async fn produce(args: &LoadArgs, global: &Global) -> Result<Report, Failure> {
     args.check()?;
     on_topics(args.topics, args.segments, &args.common, global, async |client, topics| {
-        let meter = Meter::start(&args.common.metrics).await;
+        let meter = Meter::start(&args.common.metrics, global).await;
         let published = publish(client, topics, args, args.rate, Instant::now()).await?;
         let bytes = published.messages * args.common.size as u64;
         let mut report =
@@ -193,7 +193,7 @@ pub(super) async fn consume(args: &LoadArgs, global: &Global) -> Result<Report, 
     args.check()?;
     on_topics(args.topics, args.segments, &args.common, global, async |client, topics| {
         let published = publish(client, topics, args, args.rate, Instant::now()).await?;
-        let meter = Meter::start(&args.common.metrics).await;
+        let meter = Meter::start(&args.common.metrics, global).await;
         let begun = Instant::now();
         let (received, _) = consume_all(client, topics, published.messages, begun).await?;
         let bytes = received * args.common.size as u64;
@@ -213,7 +213,7 @@ pub(super) async fn end_to_end(args: &LoadArgs, global: &Global) -> Result<Repor
         args.count = args.count.min(rate.saturating_mul(seconds)).max(1);
     }
     on_topics(args.topics, args.segments, &args.common, global, async |client, topics| {
-        let meter = Meter::start(&args.common.metrics).await;
+        let meter = Meter::start(&args.common.metrics, global).await;
         let epoch = Instant::now();
         // The consumers wait for the whole count, so it is sent also when that takes longer.
         let whole = LoadArgs { duration: None, ..args.clone() };
@@ -251,7 +251,7 @@ pub(super) async fn catch_up(args: &CatchUpArgs, global: &Global) -> Result<Repo
         subscribe(client, &topics[0], SUBSCRIPTION).await?; // first: it holds the backlog
         publish(client, topics, &fill, None, Instant::now()).await?;
         tokio::time::sleep(Duration::from_secs(args.rest)).await;
-        let meter = Meter::start(&common.metrics).await;
+        let meter = Meter::start(&common.metrics, global).await;
         let begun = Instant::now();
         let mut consumer = client.consumer(&topics[0], SUBSCRIPTION).build().await?;
         let mut unaccepted = BTreeMap::new();

@@ -127,7 +127,7 @@ struct CommonArgs {
     #[arg(long)]
     #[serde(skip)]
     keep: bool,
-    /// Where the server's metrics are, for its CPU time and memory; empty: not asked.
+    /// Where the server's metrics are, for its CPU time and memory; empty: not asked. With http:// or https:// the credentials are shown there.
     #[arg(long, default_value = "127.0.0.1:8651", env = "GEMINGA_METRICS")]
     metrics: String,
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use geminga_runtime::tls::Stream;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -9,30 +10,33 @@ use tokio::{
 };
 
 use super::report::Report;
-use crate::cli::output::note;
+use crate::cli::{Global, credentials::Credentials, output::note};
 
 /// The server's use of CPU from one moment on.
 pub(super) struct Meter<'a> {
     address: &'a str,
+    credentials: Credentials,
     before: Option<Usage>,
 }
 
 impl<'a> Meter<'a> {
     /// An empty `address` is not asked.
-    pub(super) async fn start(address: &'a str) -> Self {
-        let before = if address.is_empty() { None } else { usage(address).await };
+    pub(super) async fn start(address: &'a str, global: &Global) -> Self {
+        let credentials =
+            global.server().and_then(|server| global.credentials_for(&server)).unwrap_or_default();
+        let before = if address.is_empty() { None } else { usage(address, &credentials).await };
         if before.is_none() && !address.is_empty() {
             note(&format!(
-                "hint: no metrics at {address}; name the server's health port with --metrics"
+                "hint: no metrics at {address}; name the server's health port with --metrics, as a URL if it asks for a token"
             ));
         }
-        Self { address, before }
+        Self { address, credentials, before }
     }
 
     /// Adds the CPU time that so many messages took, and the memory that the server has now.
     pub(super) async fn stop(self, messages: u64, report: &mut Report) {
         if let Some(before) = self.before
-            && let Some(after) = usage(self.address).await
+            && let Some(after) = usage(self.address, &self.credentials).await
         {
             let seconds = after.cpu_seconds - before.cpu_seconds;
             report.server_cpu_seconds_per_million =
@@ -52,13 +56,25 @@ struct Usage {
 /// Largest metrics page that is read.
 const PAGE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// Asks `address` (host:port); none when there is no answer within 5 s, or the figures are missing.
-async fn usage(address: &str) -> Option<Usage> {
+/// Asks `address`; none when there is no answer within 5 s, or the figures are missing.
+async fn usage(address: &str, credentials: &Credentials) -> Option<Usage> {
     let ask = async {
-        let mut stream = TcpStream::connect(address).await.ok()?;
+        let (scheme, address) =
+            address.trim_end_matches('/').split_once("://").unwrap_or(("", address));
+        let stream = TcpStream::connect(address).await.ok()?;
+        let mut stream = match scheme {
+            "https" => credentials.secure(stream, address.rsplit_once(':')?.0).await?,
+            _ => Stream::plain(stream),
+        };
+        // Whoever listens at the default address gets no token.
+        let token = credentials.token().filter(|_| !scheme.is_empty());
+        let shown = token
+            .map(|token| format!("Authorization: Bearer {}\r\n", token.reveal()))
+            .unwrap_or_default();
         let request =
-            format!("GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+            format!("GET /metrics HTTP/1.1\r\nHost: {address}\r\n{shown}Connection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await.ok()?;
+        stream.flush().await.ok()?;
         let mut page = Vec::new();
         stream.take(PAGE_BYTES_MAX).read_to_end(&mut page).await.ok()?;
         parse(&String::from_utf8_lossy(&page))

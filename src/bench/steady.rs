@@ -35,7 +35,8 @@ use crate::cli::{
 
 pub(super) async fn run(args: &TopicsArgs, global: &Global) -> Result<Report, Failure> {
     args.common.check()?;
-    let bench = async |client: &Client, topics: &[String]| measure(client, topics, args).await;
+    let bench =
+        async |client: &Client, topics: &[String]| measure(client, topics, args, global).await;
     on_topics(args.topics, 1, &args.common, global, bench).await
 }
 
@@ -68,7 +69,12 @@ impl Schedule {
     }
 }
 
-async fn measure(client: &Client, topics: &[String], args: &TopicsArgs) -> Result<Report, Failure> {
+async fn measure(
+    client: &Client,
+    topics: &[String],
+    args: &TopicsArgs,
+    global: &Global,
+) -> Result<Report, Failure> {
     let common = &args.common;
     let producers = all(topics.iter().map(|topic| producer(client, topic, common))).await?;
     let consumers = consumers(client, topics).await?;
@@ -79,7 +85,7 @@ async fn measure(client: &Client, topics: &[String], args: &TopicsArgs) -> Resul
     let warm = async {
         sleep_until(begun).await;
         note(&format!("measuring for {} s", args.duration));
-        Ok((Meter::start(&common.metrics).await, delivered.load(Ordering::Relaxed)))
+        Ok((Meter::start(&common.metrics, global).await, delivered.load(Ordering::Relaxed)))
     };
     let (publish, (consumers, end_to_end), (meter, delivered_before)) = tokio::try_join!(
         on_worker(await_receipts(sent, schedule)),

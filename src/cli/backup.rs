@@ -26,6 +26,7 @@ use geminga_runtime::{
     clock::{Clock, SystemClock},
     random::Random,
     tasks::Tasks,
+    tls::Member,
 };
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -332,6 +333,7 @@ pub(crate) async fn restore(args: RestoreArgs, global: &Global) -> Result<(), Fa
     }
     let settings = settings(&args.flags)?;
     let store = roles::store(&settings).await?;
+    let links = roles::links(&settings, Some(Member::Broker))?;
     let backup = match &args.backup {
         Some(named) => {
             let (name, backup) = read(&settings, &store, named).await?;
@@ -343,7 +345,7 @@ pub(crate) async fn restore(args: RestoreArgs, global: &Global) -> Result<(), Fa
         }
         None if args.dry_run => {
             if !args.yes {
-                in_place::must_be_needed(&store, Random::from_os()).await?;
+                in_place::must_be_needed(&store, links.clone(), Random::from_os()).await?;
             }
             return status(&store, global).await;
         }
@@ -354,7 +356,7 @@ pub(crate) async fn restore(args: RestoreArgs, global: &Global) -> Result<(), Fa
     must_exist(&settings, settings.text("tier.url").map(|url| ("tier.url", url)))?;
     let random = Random::from_os();
     if backup.is_none() && !args.yes {
-        in_place::must_be_needed(&store, random.fork()).await?;
+        in_place::must_be_needed(&store, links.clone(), random.fork()).await?;
     }
     let begun = restore::begin(&store, &random, backup.as_ref()).await;
     let cluster = begun.map_err(|error| not_restored(&error))?;
@@ -367,7 +369,7 @@ pub(crate) async fn restore(args: RestoreArgs, global: &Global) -> Result<(), Fa
     let cluster = restore::state(&store).await.map_err(|error| not_restored(&error))?;
     let tasks = Tasks::new("restore");
     let bookies =
-        roles::registered_bookies(store.clone(), &cluster.id, random.fork(), &tasks).await;
+        roles::registered_bookies(store.clone(), &cluster.id, links, random.fork(), &tasks).await;
     let bookies = Arc::new(bookies);
     let generation = cluster.generation;
     let accept_loss = args.accept_loss;

@@ -11,8 +11,8 @@ use std::{collections::BTreeMap, future::Future, time::Duration};
 
 use futures::StreamExt;
 use geminga_client::{
-    Client, Consumer, Error, Message, Reason, Received, Retry, Start, SubscriptionName, TopicName,
-    topic_name,
+    Client, ClientBuilder, Consumer, Error, Message, Reason, Received, Retry, Start,
+    SubscriptionName, TopicName, topic_name,
 };
 use geminga_proto::v1::Policies;
 use geminga_runtime::{random::Random, units::Period};
@@ -95,6 +95,7 @@ fn interrupted() -> Failure {
 /// One run of the check.
 struct Check {
     server: String,
+    builder: ClientBuilder,
     topic: TopicName,
     /// Whether the topic is the check's own: then it may be created, and its messages expire.
     own_topic: bool,
@@ -113,6 +114,7 @@ impl Check {
             .map_err(|error| Failure::usage(format!("--topic: {error}"), "cluster check"))?;
         Ok(Self {
             server: global.server()?,
+            builder: global.builder_for(&global.server()?)?,
             topic,
             own_topic: args.topic.is_none(),
             subscription: SubscriptionName::parse(&format!("check-{run}"))?,
@@ -136,7 +138,7 @@ impl Check {
 
     async fn connect(&self) -> Done<Client> {
         let attempt = ATTEMPT.min(self.timeout);
-        let client = Client::builder().server(&self.server).open_timeout(attempt).build().await?;
+        let client = self.builder.clone().open_timeout(attempt).build().await?;
         let admin = client.admin();
         let cluster = self
             .again(async || admin.cluster().await)

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Subcommand;
-use geminga_client::{Client, Retry, topic_name};
+use geminga_client::{Retry, topic_name};
 use geminga_proto::admin::v1 as pb;
 use geminga_runtime::telemetry::init_logging;
 use serde_json::{Value, json};
@@ -199,7 +199,7 @@ async fn wait(
     global: &Global,
 ) -> Result<pb::Cluster, Failure> {
     let deadline = Instant::now() + patience;
-    let builder = Client::builder().server(global.server()?).wait_for_server(patience);
+    let builder = global.builder_for(&global.server()?)?.wait_for_server(patience);
     let admin = builder.build().await.map_err(|error| global.failure(error))?.admin();
     loop {
         let last = match admin.cluster().await {

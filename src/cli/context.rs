@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::{
     Global,
+    credentials::Credentials,
     exit::{Code, Failure},
     output,
 };
@@ -21,10 +22,10 @@ const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ContextCommand {
-    /// Remember a server under a name, or change it; the first one is used from then on.
+    /// Remember a server and the files of its credentials under a name, or change it; the first one is used from then on.
     Set {
         name: String,
-        /// http://host:port of any broker; several are separated by commas.
+        /// http://host:port or https://host:port of any broker; several are separated by commas.
         #[arg(value_name = "URLS")]
         servers: String,
     },
@@ -49,21 +50,23 @@ struct Contexts {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Context {
-    server: String,
+pub(super) struct Context {
+    pub(super) server: String,
+    #[serde(default, skip_serializing_if = "Credentials::is_empty")]
+    pub(super) credentials: Credentials,
 }
 
-/// The name and the server of the current context, if there is one.
+/// The current context with its name, if there is one.
 ///
 /// # Errors
 /// A file that cannot be read, or is none of ours.
-pub(crate) fn current() -> Result<Option<(String, String)>, Failure> {
+pub(super) fn current() -> Result<Option<(String, Context)>, Failure> {
     let Some(file) = file_name(|name| std::env::var_os(name).map(PathBuf::from)) else {
         return Ok(None);
     };
     let mut known = load(&file)?;
     let Some(current) = known.current else { return Ok(None) };
-    Ok(known.contexts.remove(&current).map(|context| (current, context.server)))
+    Ok(known.contexts.remove(&current).map(|context| (current, context)))
 }
 
 pub(crate) fn run(command: ContextCommand, global: &Global) -> Result<(), Failure> {
@@ -76,7 +79,10 @@ pub(crate) fn run(command: ContextCommand, global: &Global) -> Result<(), Failur
         ContextCommand::Set { name, servers } => {
             // An invalid address is refused here, not by the first command that uses it.
             geminga_client::Client::check_server(&servers)?;
-            known.contexts.insert(name.clone(), Context { server: servers });
+            known.contexts.insert(
+                name.clone(),
+                Context { server: servers, credentials: global.credentials.clone().absolute()? },
+            );
             known.current.get_or_insert_with(|| name.clone());
             save(&file, &known)?;
             output::note(&format!("context {name} is kept in {}", file.display()));
@@ -181,7 +187,10 @@ mod tests {
         let file = directory.path().join("deep").join("contexts.yaml");
         assert_eq!(load(&file).expect("missing is empty"), Contexts::default());
         let server = "http://a:1,http://b:2".to_owned();
-        let contexts = BTreeMap::from([("prod: 1".to_owned(), Context { server })]);
+        let contexts = BTreeMap::from([(
+            "prod: 1".to_owned(),
+            Context { server, credentials: Credentials::default() },
+        )]);
         let known = Contexts { current: Some("prod: 1".into()), contexts };
         save(&file, &known).expect("saved");
         assert_eq!(load(&file).expect("loaded"), known);

@@ -2,7 +2,10 @@
 
 use std::{io, process::ExitCode};
 
-use geminga_client::{Error, Reason};
+use geminga_client::{
+    Error, Reason,
+    access::{Grant, TOKEN_PREFIX},
+};
 
 use super::output::printable;
 
@@ -47,6 +50,11 @@ impl Failure {
         Self::new(Code::Failed, message, "geminga --help")
     }
 
+    /// The output has said it all.
+    pub(crate) fn said(code: Code) -> Self {
+        Self::new(code, "", "")
+    }
+
     pub(crate) fn usage(message: impl Into<String>, command: &str) -> Self {
         Self::new(Code::Usage, message, format!("geminga {command} --help"))
     }
@@ -56,16 +64,31 @@ impl Failure {
         if self.quiet {
             return ExitCode::SUCCESS;
         }
+        if self.message.is_empty() {
+            return ExitCode::from(self.code as u8);
+        }
         use io::Write;
         // Unlike `eprintln!` this does not panic when standard error is closed.
         let _ = writeln!(
             io::stderr(),
             "error: {}\n  next: {}",
-            printable(&self.message),
+            printable(&without_tokens(&self.message)),
             printable(&self.next)
         );
         ExitCode::from(self.code as u8)
     }
+}
+
+/// An error repeats what was typed, and that may be a token in the place of a name or a file.
+pub(super) fn without_tokens(text: &str) -> String {
+    const JWT_PREFIX: &str = "eyJ";
+    const TOKEN_BYTES_MIN: usize = 40;
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && !matches!(c, '_' | '-' | '.'));
+    let tokens = words.filter(|word| {
+        word.len() >= TOKEN_BYTES_MIN
+            && (word.starts_with(TOKEN_PREFIX) || word.starts_with(JWT_PREFIX))
+    });
+    tokens.fold(text.to_owned(), |text, token| text.replace(token, "(a token)"))
 }
 
 impl From<io::Error> for Failure {
@@ -81,7 +104,17 @@ impl From<Error> for Failure {
             Error::Refused(refused) => {
                 let reason = refused.reason;
                 let message = format!("{error}\n  {}", reason.advice());
-                Self::new(code_of(reason), message, next_of(reason))
+                let add = |grant: Grant| {
+                    format!(
+                        "as an admin: geminga grant add {} {} '{}'",
+                        grant.principal, grant.role, grant.scope
+                    )
+                };
+                Self::new(
+                    code_of(reason),
+                    message,
+                    error.missing_grant().map_or_else(|| next_of(reason), add),
+                )
             }
             Error::Unavailable(_) => {
                 Self::new(Code::Unavailable, error.to_string(), "geminga standalone")
@@ -137,6 +170,7 @@ pub(crate) fn code_of(reason: Reason) -> Code {
         | Reason::NotEnoughBookies
         | Reason::MetadataUnavailable
         | Reason::Busy
+        | Reason::AccessEnded
         | Reason::ShuttingDown
         | Reason::DeadlineExceeded
         | Reason::LayoutChanged => Code::Unavailable,
@@ -151,6 +185,7 @@ fn next_of(reason: Reason) -> String {
         Reason::NamespaceNotFound => "geminga namespace ls".into(),
         Reason::TopicNotFound | Reason::SegmentNotFound => "geminga topic ls".into(),
         Reason::SubscriptionNotFound => "geminga sub ls TOPIC".into(),
+        Reason::Unauthenticated => "geminga auth whoami --help".into(),
         other => format!("geminga explain {}", other.as_str()),
     }
 }

@@ -3,6 +3,7 @@
 //! Data goes to standard output, everything else to standard error; progress only to a terminal. Exit codes: see
 //! [`exit::Code`].
 
+mod access;
 mod admin;
 pub(crate) mod args;
 mod backup;
@@ -12,6 +13,7 @@ mod completion;
 mod config;
 mod consume;
 mod context;
+pub(crate) mod credentials;
 pub(crate) mod exit;
 mod explain;
 mod kube;
@@ -23,12 +25,13 @@ mod record;
 mod serve;
 mod sub;
 mod tier;
+mod tls;
 mod top;
 
 use std::{process::ExitCode, time::Duration};
 
 use clap::{Parser, Subcommand};
-use geminga_client::{Client, Error};
+use geminga_client::{Client, ClientBuilder, Error};
 use geminga_runtime::telemetry::{SpanExport, flush_spans, init_spans, spans_are_lost};
 
 use self::{
@@ -65,6 +68,8 @@ pub(crate) struct Global {
     /// How data is printed.
     #[arg(short, long, global = true, value_enum, default_value_t = Format::Table)]
     pub(crate) output: Format,
+    #[command(flatten)]
+    credentials: credentials::Credentials,
 }
 
 #[derive(Debug, Subcommand)]
@@ -118,6 +123,21 @@ pub(crate) enum Command {
     /// Manage subscriptions.
     #[command(subcommand, visible_alias = "subscription")]
     Sub(sub::SubCommand),
+    /// Who you are to the server, and who may do what.
+    #[command(subcommand)]
+    Auth(access::AuthCommand),
+    /// Give principals roles, and take them back.
+    #[command(subcommand)]
+    Grant(access::GrantCommand),
+    /// Manage the static tokens of users.
+    #[command(subcommand)]
+    Token(access::TokenCommand),
+    /// Lock principals out, and let them in again.
+    #[command(subcommand)]
+    Principal(access::PrincipalCommand),
+    /// Make certificates.
+    #[command(subcommand)]
+    Tls(tls::TlsCommand),
     /// Watch what goes in and out of topics and subscriptions.
     Top(top::TopArgs),
     /// Named servers.
@@ -139,7 +159,12 @@ pub(crate) fn main() -> ExitCode {
         Err(error) => {
             let code = error.exit_code();
             // Help and version go to standard output, errors to standard error; if that is closed, this must not panic.
-            let _ = error.print();
+            match exit::without_tokens(&error.to_string()) {
+                masked if error.use_stderr() && masked != error.to_string() => {
+                    output::note(masked.trim_end())
+                }
+                _ => drop(error.print()),
+            }
             return ExitCode::from(u8::try_from(code).unwrap_or(2));
         }
     };
@@ -187,6 +212,11 @@ async fn dispatch(cli: Cli) -> Result<(), Failure> {
         Command::Namespace(command) => admin::namespace(command, &global).await,
         Command::Topic(command) => admin::topic(command, &global).await,
         Command::Sub(command) => Box::pin(sub::run(command, &global)).await,
+        Command::Auth(command) => Box::pin(access::auth(command, &global)).await,
+        Command::Grant(command) => Box::pin(access::grant(command, &global)).await,
+        Command::Token(command) => Box::pin(access::token(command, &global)).await,
+        Command::Principal(command) => Box::pin(access::principal(command, &global)).await,
+        Command::Tls(command) => tls::run(command, &global),
         Command::Top(args) => Box::pin(top::run(args, &global)).await,
         Command::Context(command) => context::run(command, &global),
         Command::Completion(args) => completion::run(&args),
@@ -223,7 +253,7 @@ impl Global {
         match &self.server {
             Some(server) => Ok(server.clone()),
             None => {
-                let current = context::current()?.map(|(_, server)| server);
+                let current = context::current()?.map(|(_, context)| context.server);
                 Ok(current.unwrap_or_else(|| DEFAULT_SERVER.to_owned()))
             }
         }
@@ -234,12 +264,28 @@ impl Global {
         self.server.as_deref()
     }
 
+    /// The beginning of a client for this server. The credentials of a context go to no other server than its own.
+    pub(crate) fn builder_for(&self, server: &str) -> Result<ClientBuilder, Failure> {
+        Ok(self.credentials_for(server)?.apply(Client::builder().server(server)))
+    }
+
+    pub(crate) fn credentials_for(
+        &self,
+        server: &str,
+    ) -> Result<credentials::Credentials, Failure> {
+        let context = if self.server.is_none() { context::current()? } else { None };
+        let kept = context
+            .filter(|(_, context)| context.server == server)
+            .map(|(_, context)| context.credentials);
+        Ok(self.credentials.clone().or(kept.unwrap_or_default()))
+    }
+
     /// A client for the server. A server that may still be starting is waited for; without any the error comes within seconds.
     pub(crate) async fn client(&self) -> Result<Client, Failure> {
         let server = self.server()?;
         Client::check_server(&server).map_err(|error| self.failure(error))?;
         let wait = async |time| {
-            let builder = Client::builder().server(server.clone()).open_timeout(OPEN_TIMEOUT);
+            let builder = self.builder_for(&server)?.open_timeout(OPEN_TIMEOUT);
             builder.wait_for_server(time).build().await.map_err(|error| self.failure(error))
         };
         match wait(TOLD_AFTER).await {

@@ -3,6 +3,7 @@
 use std::{convert::Infallible, net::SocketAddr, path::PathBuf, time::Duration};
 
 use clap::ValueEnum;
+use geminga_broker::BrokerConfig;
 use geminga_runtime::telemetry::{LogFormat, init_logging};
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
@@ -12,8 +13,11 @@ use super::{
     exit::{Code, Failure},
     output::{self, Format},
 };
-use crate::settings::bare;
 use crate::standalone::{BOOKIES_MAX, Settings, Standalone, StartError};
+use crate::{
+    roles,
+    settings::{Effective, Reader, SettingsError, StandaloneFlags, bare},
+};
 
 /// Time for streams to drain after a signal. A second signal ends the process at once.
 const DRAIN: Duration = Duration::from_secs(5);
@@ -57,6 +61,8 @@ pub(crate) struct StandaloneArgs {
     /// How log lines look, on standard error.
     #[arg(long, env = "GEMINGA_LOG_FORMAT", value_enum, default_value_t = LogFormatArg::Pretty)]
     log_format: LogFormatArg,
+    #[command(flatten)]
+    access: StandaloneFlags,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -93,13 +99,23 @@ pub(crate) async fn run(args: StandaloneArgs, global: &Global) -> Result<(), Fai
     );
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
+    let unusable = |error: SettingsError| Failure::usage(error.to_string(), "standalone");
+    let access =
+        Effective::load(Reader::Standalone, &args.access.0, |name| std::env::var(name).ok())?;
+    let links = roles::links(&access, None).map_err(unusable)?;
+    let mut broker = BrokerConfig {
+        http_hosts: args.http_hosts,
+        links,
+        ..BrokerConfig::new("standalone", args.listen)
+    };
+    roles::configure_access(&access, &mut broker).map_err(unusable)?;
     let settings = Settings {
         data_dir: args.data_dir,
         bookies: args.bookies,
-        listen: args.listen,
+        broker,
+        is_auth_chosen: access.is_given("auth.mode"),
         health_listen: Some(args.health_listen),
         tier_url: args.tier_url,
-        http_hosts: args.http_hosts,
         take_new_incarnation: args.take_new_incarnation,
     };
     let standalone = Standalone::start(settings).await?;
@@ -147,6 +163,7 @@ impl From<StartError> for Failure {
             StartError::Broker(geminga_broker::StartError::Listen { .. }) => {
                 (Code::Failed, "geminga standalone --listen 127.0.0.1:0".to_owned())
             }
+            StartError::Exposed(_) => (Code::Usage, "the same command with --auth on".to_owned()),
             StartError::NoDirectory => {
                 (Code::Usage, "geminga standalone --data-dir DIRECTORY".to_owned())
             }

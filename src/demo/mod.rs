@@ -72,10 +72,10 @@ pub(crate) async fn run(args: Args, global: &Global) -> Result<(), Failure> {
     let settings = Settings {
         data_dir: directory.clone(),
         bookies: Some(BOOKIES),
-        listen: (Ipv4Addr::LOCALHOST, 0).into(),
+        broker: geminga_broker::BrokerConfig::new("standalone", (Ipv4Addr::LOCALHOST, 0).into()),
+        is_auth_chosen: false,
         health_listen: None,
         tier_url: None,
-        http_hosts: Vec::new(),
         take_new_incarnation: false,
     };
     let mut server = Standalone::start(settings).await?;

@@ -16,7 +16,7 @@ use geminga_metadata::{Cluster, SharedStore, Standing, keys};
 use geminga_runtime::{
     disk::{Disk, RealDisk},
     io::Io,
-    limits,
+    limits, tls,
 };
 use tokio::{net::TcpListener, time::sleep};
 
@@ -35,7 +35,8 @@ use crate::{
 pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Failure> {
     let id = member_id(&settings, "bookie.id")?;
     let grace = settings.time("bookie.drain_grace_ms")?;
-    let mut process = Process::start("bookie", &id, settings, "bookie.health_listen").await?;
+    let mut process =
+        Process::start(tls::Member::Bookie, &id, settings, "bookie.health_listen").await?;
     let is_new = geminga_bookie::is_new(&directory(&process.settings));
     let member = if is_new { Member::NewBookie } else { Member::Bookie };
     let Some(cluster) = process.cluster(member).await? else { return Ok(()) };
@@ -57,7 +58,8 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
     let connections = process.tasks.child("connections");
     let (served, owner) = (Arc::new(bookie.clone()), connections.clone());
     let metrics = process.registry.with(|registry| RpcMetrics::register(registry, "server"));
-    let config = ServeConfig::new(&cluster.id);
+    let config =
+        ServeConfig { links: process.access.links.clone(), ..ServeConfig::new(&cluster.id) };
     connections.spawn("bookie listener", async move {
         serve(listener, served, config, metrics, &owner, owner.token()).await;
     });

@@ -11,11 +11,12 @@ use geminga_broker::{
 };
 use geminga_ledger::{ClientMetrics, LedgerClient, LedgerClientConfig, LedgerClientParts};
 use geminga_metadata::{Cluster, ClusterError, RangeRequest, Standing, StoreError, keys};
+use geminga_runtime::tls;
 use tokio::time::Instant;
 
 use super::{
-    Member, Missing, Process, cannot_listen, member_id, quorum, registered_bookies, remote_bookies,
-    revision_seen, start_again,
+    Member, Missing, Process, access, cannot_listen, member_id, quorum, registered_bookies,
+    remote_bookies, revision_seen, start_again,
 };
 use crate::{
     cli::{
@@ -40,7 +41,9 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
     let grace = settings.time("broker.drain_grace_ms")?;
     let mut segments = managed_ledger_config(&settings)?;
     let mut process =
-        Process::start("broker", &config.id.clone(), settings, "broker.health_listen").await?;
+        Process::start(tls::Member::Broker, &config.id.clone(), settings, "broker.health_listen")
+            .await?;
+    config.links = process.access.links.clone();
     let member = member(&process).await;
     let Some(cluster) = process.cluster(member).await? else { return Ok(()) };
     let begun = Instant::now();
@@ -91,6 +94,7 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
         })
         .await?;
     let Some(broker) = started else { return Ok(()) };
+    process.access.guard.get_or_init(|| broker.metrics_guard());
     process.say_ready("broker", &parts.config.id, broker.address(), global.output)?;
 
     let mut ready = broker.ready();
@@ -133,7 +137,8 @@ async fn as_new(process: &Process, cluster: &Cluster, begun: Instant) -> Result<
     let not_yet = |error: StoreError| Missing::NotYet(error.to_string());
     let tasks = process.tasks.child("bookies asked at the start");
     let (store, random) = (process.store.clone(), process.random.fork());
-    let bookies = registered_bookies(store, &cluster.id, random, &tasks).await;
+    let bookies =
+        registered_bookies(store, &cluster.id, process.access.links.clone(), random, &tasks).await;
     let all = |prefix| RangeRequest { prefix, after: None, limit: 0, at: None };
     let known = process.store.range(all(keys::cookies())).await.map_err(not_yet)?.items;
     let there = process.store.range(all(keys::availables())).await.map_err(not_yet)?.items;
@@ -185,19 +190,15 @@ fn broker_config(settings: &Effective) -> Result<BrokerConfig, SettingsError> {
     let listen = settings.parse::<SocketAddr>("broker.listen")?;
     let mut config = BrokerConfig::new(member_id(settings, "broker.id")?, listen);
     config.advertise = settings.text("broker.advertise").map(ToOwned::to_owned);
-    config.http_hosts = settings
-        .text("broker.http_hosts")
-        .unwrap_or_default()
-        .split(',')
-        .map(|host| host.trim().to_owned())
-        .filter(|host| !host.is_empty())
-        .collect();
+    config.http_hosts = settings.list("broker.http_hosts").map(ToOwned::to_owned).collect();
     config.limits.connections_per_address_max =
         Some(settings.parse("broker.connections_per_address_max")?).filter(|most| *most > 0);
     config.unload_after = settings.time("broker.unload_ms")?;
     config.successor_wait = SUCCESSOR_WAIT;
     config.lease_ttl = settings.time("metadata.lease_ttl_ms")?;
     config.auto_create_topics = settings.parse("broker.auto_create_topics")?;
+    access::configure_access(settings, &mut config)?;
+    access::check_way_in(settings, &config.auth)?;
     Ok(config)
 }
 

@@ -4,13 +4,12 @@
 //! order: each waits for what is missing, and says what. On SIGTERM or SIGINT it is not ready any more, drains within its grace,
 //! and ends; a second signal ends it at once.
 
+mod access;
 pub(crate) mod bookie;
 pub(crate) mod broker;
 pub(crate) mod operator;
 
-use std::{
-    net::SocketAddr, os::unix::process::CommandExt, path::PathBuf, sync::Arc, time::Duration,
-};
+use std::{net::SocketAddr, os::unix::process::CommandExt, sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use geminga_ledger::{
@@ -33,7 +32,11 @@ use geminga_runtime::{
     limits,
     random::Random,
     tasks::Tasks,
-    telemetry::{LogFormat, MetricsRegistry, SpanExport, check_endpoint, init_spans, serve_health},
+    telemetry::{
+        LogFormat, MetricsAccess, MetricsRegistry, SpanExport, check_endpoint, init_spans,
+        serve_health,
+    },
+    tls::{self, Links},
 };
 use prometheus_client::metrics::{family::Family, gauge::Gauge};
 use serde_json::json;
@@ -43,6 +46,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
+pub(crate) use self::access::{configure_access, links};
 use crate::{
     cli::{
         exit::{Code, Failure},
@@ -68,6 +72,7 @@ pub(crate) struct Process {
     pub(crate) clock: SharedClock,
     pub(crate) random: Random,
     pub(crate) store: SharedStore,
+    pub(crate) access: MetricsAccess,
     waiting: Family<[(&'static str, &'static str); 1], Gauge>,
     ready: watch::Sender<bool>,
     /// The metadata store was restored from a backup: this process knows what is not true any more (G4).
@@ -80,12 +85,15 @@ pub(crate) struct Process {
 impl Process {
     /// Starts the health endpoint and the access to the metadata store, without waiting for the store.
     pub(crate) async fn start(
-        name: &'static str,
+        member: tls::Member,
         instance: &str,
         settings: Effective,
         health_key: &'static str,
     ) -> Result<Self, Failure> {
         limits::raise();
+        let name = member.as_str();
+        let access =
+            MetricsAccess { links: links(&settings, Some(member))?, ..MetricsAccess::default() };
         let (terminate, interrupt) =
             (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
         if let Some(endpoint) = settings.text("telemetry.otlp_endpoint") {
@@ -113,12 +121,13 @@ impl Process {
         tasks.spawn("metadata-space", watch_space(Arc::clone(&store), tasks.token()));
         let (ready, is_ready) = watch::channel(false);
         let listen = settings.parse::<SocketAddr>(health_key)?;
-        let health = serve_health(listen, registry.clone(), is_ready, &tasks)
+        let health = serve_health(listen, registry.clone(), is_ready, access.clone(), &tasks)
             .await
             .map_err(|error| cannot_listen(&settings, health_key, &error))?;
         Ok(Self {
             store,
             settings,
+            access,
             tasks,
             registry,
             clock: Arc::new(SystemClock),
@@ -332,6 +341,12 @@ pub(crate) enum Missing {
 /// call it.
 pub(crate) fn check(role: Reader, settings: &Effective) -> Result<(), Failure> {
     log_format(settings)?;
+    let member = match role {
+        Reader::Broker => Some(tls::Member::Broker),
+        Reader::Bookie => Some(tls::Member::Bookie),
+        _ => None,
+    };
+    links(settings, member)?;
     let is_for = |one| role == one || role == Reader::All;
     if is_for(Reader::Broker) || is_for(Reader::Bookie) {
         etcd_config(settings)?.check().map_err(|error| not_usable(&error))?;
@@ -431,17 +446,12 @@ pub(crate) async fn store(settings: &Effective) -> Result<SharedStore, Failure> 
 }
 
 fn etcd_config(settings: &Effective) -> Result<EtcdConfig, Failure> {
-    let endpoints: Vec<String> = settings
-        .text("metadata.endpoints")
-        .unwrap_or_default()
-        .split(',')
-        .map(|endpoint| endpoint.trim().to_owned())
-        .filter(|endpoint| !endpoint.is_empty())
-        .collect();
+    let endpoints: Vec<String> =
+        settings.list("metadata.endpoints").map(ToOwned::to_owned).collect();
     if endpoints.is_empty() {
         return Err(settings.invalid("metadata.endpoints", "at least one URL is needed").into());
     }
-    let path = |key| settings.text(key).map(PathBuf::from);
+    let path = |key| settings.path(key);
     let mut config = EtcdConfig::new(endpoints, settings.text("metadata.prefix").unwrap_or("/"));
     config.first = std::process::id() as usize;
     if let Some(user) = settings.text("metadata.user") {
@@ -463,12 +473,14 @@ fn etcd_config(settings: &Effective) -> Result<EtcdConfig, Failure> {
 pub(crate) async fn registered_bookies(
     store: SharedStore,
     cluster: &str,
+    links: Links,
     random: Random,
     tasks: &Tasks,
 ) -> RemoteBookies {
     let directory = Directory::start(store, tasks);
     directory.loaded().await;
-    let (config, connections) = (RemoteConfig::new(cluster), tasks.child("bookie connections"));
+    let (config, connections) =
+        (RemoteConfig { links, ..RemoteConfig::new(cluster) }, tasks.child("bookie connections"));
     RemoteBookies::new(config, directory, random, connections, RpcMetrics::default())
 }
 
@@ -493,7 +505,7 @@ pub(crate) async fn revision_seen(
 /// The bookies of the cluster over the network.
 fn remote_bookies(process: &Process, cluster: &Cluster, tasks: &Tasks) -> SharedBookies {
     Arc::new(RemoteBookies::new(
-        RemoteConfig::new(&cluster.id),
+        RemoteConfig { links: process.access.links.clone(), ..RemoteConfig::new(&cluster.id) },
         Directory::start(process.store.clone(), tasks),
         process.random.fork(),
         tasks.child("bookie connections"),

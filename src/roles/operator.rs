@@ -13,7 +13,7 @@ use geminga_runtime::{
     limits,
     random::Random,
     tasks::Tasks,
-    telemetry::{MetricsRegistry, serve_health},
+    telemetry::{MetricsAccess, MetricsRegistry, serve_health},
 };
 use serde_json::json;
 use tokio::{
@@ -22,7 +22,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{STOP_GRACE, cannot_listen, member_id};
+use super::{STOP_GRACE, cannot_listen, links, member_id};
 use crate::{
     cli::{
         Global,
@@ -45,6 +45,7 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
     let (mut terminate, mut interrupt) =
         (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let config = config(&settings)?;
+    let access = MetricsAccess { links: links(&settings, None)?, ..Default::default() };
     let id = config.id.clone();
     let registry = MetricsRegistry::new();
     let metrics = registry.with(Metrics::register);
@@ -58,12 +59,12 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
     let tasks = Tasks::new("operator");
     let (ready, is_ready) = watch::channel(false);
     let listen = settings.parse::<SocketAddr>("operator.health_listen")?;
-    let health = serve_health(listen, registry.clone(), is_ready, &tasks)
+    let health = serve_health(listen, registry.clone(), is_ready, access, &tasks)
         .await
         .map_err(|error| cannot_listen(&settings, "operator.health_listen", &error))?;
     let parts = OperatorParts {
-        client,
-        servers: Arc::new(Clients::new(SERVER_TIMEOUT, metrics.clone())),
+        client: client.clone(),
+        servers: Arc::new(Clients::new(SERVER_TIMEOUT, metrics.clone()).with_accounts(client)),
         address: Arc::new(broker_address),
         clock: Arc::new(SystemClock),
         random: Random::from_os(),

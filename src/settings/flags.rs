@@ -16,6 +16,7 @@ pub(crate) struct Flags {
 }
 
 const HEADING: &str = "Settings (also in the file and the environment; see: geminga config show)";
+const STANDALONE_HEADING: &str = "TLS and access (also in the environment, as GEMINGA_AUTH_MODE)";
 
 impl Flags {
     fn augment(role: Reader, command: Command) -> Command {
@@ -26,7 +27,7 @@ impl Flags {
             .value_parser(value_parser!(PathBuf))
             .help("Configuration file (TOML)");
         SETTINGS.iter().filter(|setting| setting.is_for(role)).fold(
-            command.arg(file),
+            if role == Reader::Standalone { command } else { command.arg(file) },
             |command, setting| {
                 let help = if setting.default.is_empty() {
                     setting.help.to_owned()
@@ -36,10 +37,15 @@ impl Flags {
                 command.arg(
                     Arg::new(setting.key)
                         .long(setting.flag())
+                        .visible_aliases((setting.key == "auth.mode").then_some("auth"))
                         .value_name("VALUE")
                         .help(help)
                         .hide_short_help(setting.key.starts_with("metadata.c"))
-                        .help_heading(HEADING),
+                        .help_heading(if role == Reader::Standalone {
+                            STANDALONE_HEADING
+                        } else {
+                            HEADING
+                        }),
                 )
             },
         )
@@ -52,7 +58,7 @@ impl Flags {
             .filter(|setting| setting.is_for(role))
             .filter_map(|setting| Some((setting.key, given(setting.key)?)))
             .collect();
-        Self { file: matches.get_one::<PathBuf>("config").cloned(), values }
+        Self { file: matches.try_get_one::<PathBuf>("config").ok().flatten().cloned(), values }
     }
 }
 
@@ -88,4 +94,5 @@ macro_rules! flags_of {
 flags_of!(BrokerFlags, Reader::Broker);
 flags_of!(BookieFlags, Reader::Bookie);
 flags_of!(OperatorFlags, Reader::Operator);
+flags_of!(StandaloneFlags, Reader::Standalone);
 flags_of!(AllFlags, Reader::All);

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-pub(crate) use flags::{AllFlags, BookieFlags, BrokerFlags, Flags, OperatorFlags};
+pub(crate) use flags::{AllFlags, BookieFlags, BrokerFlags, Flags, OperatorFlags, StandaloneFlags};
 use geminga_runtime::units::ByteSize;
 pub(crate) use table::{Reader, SETTINGS, Setting};
 
@@ -110,6 +110,21 @@ impl Effective {
     /// For a key that the role does not read: a defect.
     pub(crate) fn text(&self, key: &'static str) -> Option<&str> {
         Some(self.value(key).text.as_str()).filter(|text| !text.is_empty())
+    }
+
+    /// As [`Self::text`], also for a key that the role does not read.
+    pub(crate) fn path(&self, key: &'static str) -> Option<PathBuf> {
+        self.values.get(key).and_then(|_| self.text(key)).map(PathBuf::from)
+    }
+
+    /// The items between its commas.
+    pub(crate) fn list(&self, key: &'static str) -> impl Iterator<Item = &str> {
+        self.value(key).text.split(',').map(str::trim).filter(|item| !item.is_empty())
+    }
+
+    /// Whether somebody has set it.
+    pub(crate) fn is_given(&self, key: &'static str) -> bool {
+        self.values.get(key).is_some_and(|value| value.source != Source::Default)
     }
 
     fn value(&self, key: &'static str) -> &Value {

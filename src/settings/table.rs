@@ -14,6 +14,8 @@ pub(crate) enum Reader {
     /// Brokers and bookies.
     Both,
     Operator,
+    /// Beside flags of its own, a standalone reads those of a broker's settings that are about clients' access.
+    Standalone,
     /// Every role.
     All,
 }
@@ -47,7 +49,7 @@ const fn setting(
     Setting { key, reader, default, help }
 }
 
-use Reader::{All, Bookie, Both, Broker, Operator};
+use Reader::{All, Bookie, Both, Broker, Operator, Standalone};
 
 /// All of them, in the order in which they are shown.
 pub(crate) const SETTINGS: &[Setting] = &[
@@ -273,6 +275,83 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "60000",
         "How often every object is compared with what it describes, without any event",
     ),
+    setting(
+        "tls.cert_file",
+        All,
+        "",
+        "This process's certificate (PEM); with it every port speaks TLS. All files are followed without a restart",
+    ),
+    setting("tls.key_file", All, "", "The key of that certificate (PEM)"),
+    setting(
+        "tls.ca_file",
+        Both,
+        "",
+        "CA certificates (PEM) by which brokers and bookies know each other",
+    ),
+    setting(
+        "tls.client_ca_file",
+        Broker,
+        "",
+        "CA certificates (PEM) by which clients are known as cert:NAME; empty: none are",
+    ),
+    setting(
+        "tls.internal",
+        Both,
+        "require",
+        "Between members, once there is a certificate: require TLS, or prefer it and take plain text too",
+    ),
+    setting("tls.clients", All, "require", "The same for clients and metrics"),
+    setting(
+        "auth.mode",
+        Broker,
+        "open",
+        "open: everybody may do everything; observe: the same, but what would be refused is counted and named; on",
+    ),
+    setting(
+        "auth.admins",
+        Broker,
+        "",
+        "Principals that are admin of the cluster whatever is stored, separated by commas",
+    ),
+    setting(
+        "auth.admin_token_file",
+        Broker,
+        "",
+        "File with the token of local:admin, made if it is missing; at a broker of a cluster it counts from loopback only",
+    ),
+    setting("auth.audience", Broker, "geminga", "The audience that tokens of issuers must have"),
+    setting(
+        "auth.issuers",
+        Broker,
+        "",
+        "OIDC or JWT issuers, separated by commas; each: name=NAME url=URL [audience= ca_file= keys_file= subject_claim= groups_claim=]",
+    ),
+    setting(
+        "auth.kubernetes_url",
+        Broker,
+        "",
+        "The API server whose service-account tokens count, https://kubernetes.default.svc; empty: none",
+    ),
+    setting("auth.kubernetes_ca_file", Broker, "", "CA certificates (PEM) of that server"),
+    setting("auth.kubernetes_token_file", Broker, "", "A token with which its keys are read"),
+    setting(
+        "audit.file",
+        Broker,
+        "",
+        "Where refusals and changes are appended as lines of JSON; empty: standard error, unless auth.mode is open",
+    ),
+    setting(
+        "shares.weights",
+        Broker,
+        "",
+        "Tenants' weights when they compete, 1 to 16: acme=4,beta=2; others have 1. Shares hold unless auth.mode is open",
+    ),
+    setting(
+        "shares.pipelined_bytes",
+        Broker,
+        "524288",
+        "While several tenants publish: bytes in flight for each unit of weight, beyond which a tenant's streams go a batch at a time",
+    ),
     setting("log.level", All, "info", "Log filter: a level, or target=level pairs"),
     setting("log.format", All, "pretty", "How log lines look: pretty or json"),
 ];
@@ -304,7 +383,9 @@ impl Setting {
     pub(crate) fn unit(&self) -> Unit {
         match self.key {
             key if key.ends_with("_ms") => Unit::Time,
-            "ledger.roll_bytes" | "bookie.copy_bytes_per_second" => Unit::Size,
+            "ledger.roll_bytes" | "shares.pipelined_bytes" | "bookie.copy_bytes_per_second" => {
+                Unit::Size
+            }
             _ => Unit::None,
         }
     }
@@ -332,6 +413,13 @@ impl Setting {
     /// Whether a role reads it.
     pub(crate) fn is_for(&self, role: Reader) -> bool {
         match self.reader {
+            reader if role == Standalone => {
+                reader != Both
+                    && matches!(
+                        self.key.split_once('.'),
+                        Some(("tls" | "auth" | "audit" | "shares", _))
+                    )
+            }
             All => true,
             Both => matches!(role, Broker | Bookie | Both | All),
             reader => role == All || role == reader,

@@ -48,16 +48,22 @@ impl Standalone {
 
     /// Its standard error output, if it ended before it was ready.
     pub(crate) fn try_start(data: &Path, bookies: u32) -> Result<Self, String> {
-        Self::try_start_at(data, bookies, "127.0.0.1:0")
+        Self::try_start_at(data, bookies, "127.0.0.1:0", &[])
     }
 
     /// As [`Self::start`], at a given address: a server that is started again must keep it for its clients.
     pub(crate) fn start_at(data: &Path, bookies: u32, listen: &str) -> Self {
-        Self::try_start_at(data, bookies, listen)
+        Self::try_start_at(data, bookies, listen, &[])
             .unwrap_or_else(|log| panic!("standalone did not get ready:\n{log}"))
     }
 
-    fn try_start_at(data: &Path, bookies: u32, listen: &str) -> Result<Self, String> {
+    /// With further variables in its environment.
+    pub(crate) fn try_start_at(
+        data: &Path,
+        bookies: u32,
+        listen: &str,
+        variables: &[(&str, &str)],
+    ) -> Result<Self, String> {
         let mut child = geminga()
             .args([
                 "standalone",
@@ -68,6 +74,7 @@ impl Standalone {
                 "--health-listen",
                 "127.0.0.1:0",
             ])
+            .envs(variables.iter().copied())
             .arg("--bookies")
             .arg(bookies.to_string())
             .arg("--data-dir")

@@ -9,6 +9,7 @@
     reason = "real tasks on a real runtime, outside the processes under test"
 )]
 
+mod access;
 mod backups;
 mod crowd;
 mod failover;

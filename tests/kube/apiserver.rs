@@ -45,8 +45,8 @@ pub(crate) struct Kubernetes {
     pub(crate) client: Client,
     /// The operator's client, once it is logged in; it has the permissions of the operator's chart only.
     operator: OnceLock<Client>,
-    port: u16,
-    ca: String,
+    pub(crate) port: u16,
+    pub(crate) ca: String,
     directory: TempDir,
     _apiserver: Process,
     _etcd: Etcd,
@@ -84,7 +84,13 @@ impl Kubernetes {
         let kubernetes = Self::bare().await;
         kubernetes.define().await;
         // A permission that the chart lacks fails the tests.
-        let rbac = ["--namespace", NAMESPACE, "--show-only", "templates/rbac.yaml"];
+        let rbac = [
+            "--namespace",
+            NAMESPACE,
+            "--set=connectionAccounts={team}",
+            "--show-only",
+            "templates/rbac.yaml",
+        ];
         for object in documents(&rendered(ACCOUNT, OPERATOR, &rbac).expect("the chart renders")) {
             kubernetes.make(&object).await;
         }
@@ -144,15 +150,24 @@ impl Kubernetes {
 
     /// Gets a token for the operator's account: operators use it from here on.
     pub(crate) async fn log_in_operator(&self) {
-        let accounts: Api<ServiceAccount> = self.api();
-        let wish = json!({"spec": {"audiences": [], "expirationSeconds": 3_600}});
-        let wish: TokenRequest = serde_json::from_value(wish).expect("a request");
-        let params = PostParams::default();
-        let token = accounts.create_token_request(ACCOUNT, &params, &wish).await.expect("a token");
-        let token = token.status.expect("a token").token;
-        let kubeconfig = kubeconfig(self.port, &self.ca, &token);
+        let kubeconfig = self.kubeconfig_of(ACCOUNT).await;
         fs::write(self.operator_kubeconfig(), &kubeconfig).expect("written");
         assert!(self.operator.set(client(&kubeconfig).await).is_ok(), "it logs in once");
+    }
+
+    /// A token of an account; without an audience it is for the API server.
+    pub(crate) async fn token(&self, account: &str, audience: Option<&str>) -> String {
+        let accounts: Api<ServiceAccount> = self.api();
+        let wish = json!({"spec": {"audiences": audience.as_slice(), "expirationSeconds": 3_600}});
+        let wish: TokenRequest = serde_json::from_value(wish).expect("a request");
+        let params = PostParams::default();
+        let token = accounts.create_token_request(account, &params, &wish).await.expect("a token");
+        token.status.expect("a token").token
+    }
+
+    /// The text of a kubeconfig with the permissions of an account.
+    pub(crate) async fn kubeconfig_of(&self, account: &str) -> String {
+        kubeconfig(self.port, &self.ca, &self.token(account, None).await)
     }
 
     /// The client of the logged-in operator.
@@ -161,7 +176,7 @@ impl Kubernetes {
     }
 
     /// Creates an object of a chart, in its own namespace or in that of the tests.
-    async fn make(&self, object: &Value) {
+    pub(crate) async fn make(&self, object: &Value) {
         let text = |path: &str| object.pointer(path).and_then(Value::as_str).unwrap_or_default();
         let (group, version) =
             text("/apiVersion").split_once('/').unwrap_or(("", text("/apiVersion")));

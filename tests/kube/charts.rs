@@ -122,7 +122,14 @@ const REFUSED: &[(&str, &[&str], &str)] = &[
     (CLUSTER, &["etcd.bundled.enabled=false"], "--set etcd.bundled.enabled=true"),
     (CLUSTER, &["etcd.endpoints={http://e:2379}"], "both set: keep one"),
     (CLUSTER, &["preset=production"], "Run an etcd of three members"),
-    (CLUSTER, &["etcd.tlsSecret=tls"], "has no users and no TLS"),
+    (CLUSTER, &["etcd.tlsSecret=tls"], "has no users"),
+    (CLUSTER, &["tls.issuerRef.name=ca"], "but TLS is off"),
+    (CLUSTER, &["auth.admins={user:a}"], "but no mode"),
+    (CLUSTER, &["secure=true", "tls.brokerSecret=a"], "set both, or neither"),
+    (CLUSTER, &["secure=true", "tls.hosts={a.example:8650}"], "/tls/hosts/0"),
+    (CLUSTER, &["secure=true", "auth.mode=false"], "/auth/mode"),
+    (CLUSTER, &["secure=true", "auth.weights.acme=17"], "/auth/weights/acme"),
+    (OPERATOR, &["connectionAccounts={demo}"], "own account go to no server"),
     (CLUSTER, &["pools.a-name-of-21-letters-x.replicas=1"], "does not match pattern"),
     // Typing errors at every depth.
     (CLUSTER, &["preset=prod"], "'dev', 'production'"),
@@ -232,7 +239,7 @@ impl Admin<'_> {
 }
 
 /// Lets the namespace accept only pods of the Pod Security level "restricted", and warn about other templates.
-async fn restrict(kubernetes: &Kubernetes) {
+pub(crate) async fn restrict(kubernetes: &Kubernetes) {
     let level = |mode: &str| format!("pod-security.kubernetes.io/{mode}");
     let patch = json!({"metadata": {"labels": {level("enforce"): "restricted", level("warn"): "restricted"}}});
     let namespaces: Api<Namespace> = Api::all(kubernetes.client.clone());
@@ -241,34 +248,37 @@ async fn restrict(kubernetes: &Kubernetes) {
 }
 
 /// Whether the namespace accepts this pod; a dry run.
-async fn admitted(kubernetes: &Kubernetes, mut pod: Value) -> Result<(), String> {
+pub(crate) async fn admitted(kubernetes: &Kubernetes, mut pod: Value) -> Result<(), String> {
     pod["apiVersion"] = json!("v1");
     pod["kind"] = json!("Pod");
     pod["metadata"]["name"] = json!("a-pod");
+    // As the admission plugin does that is off here.
+    let spec = pod["spec"].as_object_mut().expect("a spec");
+    spec.entry("serviceAccountName").or_insert(json!("default"));
     let pod: Pod = serde_json::from_value(pod).expect("a pod");
     let dry = PostParams { dry_run: true, ..PostParams::default() };
     let api: Api<Pod> = kubernetes.api();
     api.create(&dry, &pod).await.map(drop).map_err(|error| error.to_string())
 }
 
-/// The definition that a PodMonitor needs.
-async fn define_pod_monitors(kubernetes: &Kubernetes) {
+/// Defines a kind of another project, with any fields.
+async fn define(kubernetes: &Kubernetes, group: &str, kind: &str) {
+    let plural = format!("{}s", kind.to_lowercase());
+    let name = format!("{plural}.{group}");
     let crds: Api<CustomResourceDefinition> = Api::all(kubernetes.client.clone());
     let schema = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
     let crd = json!({
         "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
-        "metadata": {"name": "podmonitors.monitoring.coreos.com"},
+        "metadata": {"name": name},
         "spec": {
-            "group": "monitoring.coreos.com", "scope": "Namespaced",
-            "names": {"kind": "PodMonitor", "plural": "podmonitors"},
+            "group": group, "scope": "Namespaced",
+            "names": {"kind": kind, "plural": plural},
             "versions": [{"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": schema}}],
         },
     });
     let params = PatchParams::apply("test");
-    crds.patch("podmonitors.monitoring.coreos.com", &params, &Patch::Apply(&crd))
-        .await
-        .expect("defined");
-    kubernetes.serves(&["podmonitors.monitoring.coreos.com"]).await;
+    crds.patch(&name, &params, &Patch::Apply(&crd)).await.expect("defined");
+    kubernetes.serves(&[&name]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -379,7 +389,8 @@ async fn a_release_comes_up_in_a_restricted_namespace_is_upgraded_and_leaves_wha
 /// The API server accepts what each case renders, once the kinds are defined.
 async fn every_case_is_accepted(kubernetes: &Kubernetes) {
     let admin = Admin(kubernetes);
-    define_pod_monitors(kubernetes).await;
+    define(kubernetes, "monitoring.coreos.com", "PodMonitor").await;
+    define(kubernetes, "cert-manager.io", "Certificate").await;
     let namespaces: Api<Namespace> = Api::all(kubernetes.client.clone());
     let team = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "team-a"}});
     namespaces

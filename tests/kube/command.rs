@@ -25,8 +25,8 @@ use crate::{
 };
 
 const NOT_FOUND: i32 = 3;
-const REFUSED: i32 = 4;
-const NOT_READY: i32 = 7;
+pub(crate) const REFUSED: i32 = 4;
+pub(crate) const NOT_READY: i32 = 7;
 
 /// `geminga kube ...` in the tests' namespace, with this kubeconfig.
 fn kube_by(kubeconfig: &Path, args: &[&str]) -> Command {
@@ -35,18 +35,18 @@ fn kube_by(kubeconfig: &Path, args: &[&str]) -> Command {
     command
 }
 
-fn kube(kubernetes: &Kubernetes, args: &[&str]) -> Command {
+pub(crate) fn kube(kubernetes: &Kubernetes, args: &[&str]) -> Command {
     kube_by(&kubernetes.directory().join("kubeconfig"), args)
 }
 
 /// A command that has ended.
-struct Ran {
+pub(crate) struct Ran {
     code: Option<i32>,
-    out: String,
-    err: String,
+    pub(crate) out: String,
+    pub(crate) err: String,
 }
 
-async fn ran(mut command: Command) -> Ran {
+pub(crate) async fn ran(mut command: Command) -> Ran {
     let run = move || command.stdin(Stdio::null()).output().expect("the binary starts");
     let output: Output = tokio::task::spawn_blocking(run).await.expect("no panic");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -55,13 +55,13 @@ async fn ran(mut command: Command) -> Ran {
 
 impl Ran {
     #[track_caller]
-    fn exits(self, code: i32) -> Self {
+    pub(crate) fn exits(self, code: i32) -> Self {
         assert_eq!(self.code, Some(code), "stdout:\n{}\nstderr:\n{}", self.out, self.err);
         self
     }
 
     #[track_caller]
-    fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         serde_json::from_str(&self.out).unwrap_or_else(|error| panic!("{error}: {}", self.out))
     }
 }

@@ -4,6 +4,7 @@
 //! `cargo kube` runs them; the first run builds the API server and helm (scripts/). There are no nodes and no controller
 //! manager: a test plays the StatefulSet's controller where it needs pods. Server objects are those of a real
 //! `geminga standalone` outside Kubernetes; the cluster behind bookie pools is scripted, so that a test chooses its answers.
+//! A secure release runs as real processes, which `kubelet.rs` starts from the specs of their pods.
 
 #![allow(
     clippy::disallowed_methods,
@@ -14,12 +15,16 @@
 #[path = "../cluster/harness/mod.rs"]
 mod harness;
 
+mod access;
 mod apiserver;
+mod certificates;
 mod charts;
 mod command;
 mod helm;
+mod kubelet;
 mod leaders;
 mod pools;
 mod resources;
 mod schemas;
 mod scripted;
+mod secure;

@@ -4,10 +4,14 @@ use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use geminga_operator::{
+    access_rule::Rule,
+    controllers::context::Address,
     crd::PolicyValues,
     metrics::Metrics,
     operator::{OperatorConfig, OperatorParts, run},
-    server::{BookieFacts, ClusterFacts, DrainFacts, Server, ServerError, Servers},
+    server::{
+        BookieFacts, ClusterFacts, DrainFacts, Server, ServerError, Servers, SharedServers, Way,
+    },
     server_resource::{Found, ServerResource},
 };
 use geminga_runtime::{clock::SystemClock, random::Random, tasks::Tasks};
@@ -69,12 +73,31 @@ impl Scripted {
 
     /// Starts an operator in this process; it ends when the guard is dropped.
     pub(crate) fn operator(&self, kubernetes: &Kubernetes, id: &str) -> Running {
+        Running::start(
+            kubernetes,
+            id,
+            Arc::new(self.clone()),
+            Arc::new(|_, name| format!("scripted://{name}")),
+        )
+    }
+}
+
+/// A running operator.
+pub(crate) struct Running(CancellationToken, Tasks);
+
+impl Running {
+    pub(crate) fn start(
+        kubernetes: &Kubernetes,
+        id: &str,
+        servers: SharedServers,
+        address: Address,
+    ) -> Self {
         let stop = CancellationToken::new();
         let tasks = Tasks::new("operator");
         let parts = OperatorParts {
             client: kubernetes.operator_client(),
-            servers: Arc::new(self.clone()),
-            address: Arc::new(|_, name| format!("scripted://{name}")),
+            servers,
+            address,
             clock: Arc::new(SystemClock),
             random: Random::from_os(),
             tasks: tasks.child("controllers"),
@@ -90,14 +113,9 @@ impl Scripted {
             },
         };
         tasks.spawn("operator", run(parts, stop.clone()));
-        Running(stop, tasks)
+        Self(stop, tasks)
     }
-}
 
-/// A running operator.
-pub(crate) struct Running(CancellationToken, Tasks);
-
-impl Running {
     /// Ends the operator as `kill -9` does: it gives no lease back.
     pub(crate) fn kill(self) {
         self.1.abort();
@@ -113,13 +131,21 @@ impl Drop for Running {
 
 #[async_trait]
 impl Servers for Scripted {
-    async fn connect(&self, _addresses: &str) -> Result<Arc<dyn Server>, ServerError> {
+    async fn connect(&self, _way: &Way) -> Result<Arc<dyn Server>, ServerError> {
         Ok(Arc::new(self.clone()))
     }
 }
 
 #[async_trait]
 impl Server for Scripted {
+    async fn has_rule(&self, _: &Rule) -> Result<bool, ServerError> {
+        Ok(false)
+    }
+
+    async fn set_rule(&self, _: &Rule, _: bool) -> Result<(), ServerError> {
+        Err(ServerError::Unreachable("it keeps no rules".into()))
+    }
+
     async fn cluster(&self) -> Result<ClusterFacts, ServerError> {
         let facts = self.0.lock().expect("no panic").facts.clone();
         facts.ok_or_else(|| ServerError::Unreachable("nobody answers".into()))

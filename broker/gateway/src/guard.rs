@@ -3,11 +3,9 @@
 use std::time::Duration;
 
 use axum::{
+    body::HttpBody,
     extract::Request,
-    http::{
-        header::{AUTHORIZATION, CONTENT_LENGTH},
-        request::Parts,
-    },
+    http::{header::CONTENT_LENGTH, request::Parts},
 };
 use bytes::Bytes;
 use geminga_proto::reason::Reason;
@@ -40,11 +38,12 @@ pub(crate) async fn take<P, S, A>(
     let body_bytes_max = gateway.body_bytes_max;
     let announced = parts.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok());
     let announced = match announced.map(str::parse::<u64>) {
+        None if body.is_end_stream() => 0,
         None => body_bytes_max as u64, // chunked, so its size is unknown
         Some(Ok(length)) if length <= body_bytes_max as u64 => length,
         Some(_) => return Err(too_large(body_bytes_max)),
     };
-    let Some(held) = gateway.bodies.try_acquire(announced.max(1)) else {
+    let Some(mut held) = gateway.bodies.try_acquire(announced.max(1)) else {
         return Err(Refused::new(Reason::Busy, "too many request bodies are on their way"));
     };
     let read = axum::body::to_bytes(body, body_bytes_max);
@@ -56,6 +55,7 @@ pub(crate) async fn take<P, S, A>(
             return Err(Refused::new(Reason::DeadlineExceeded, message));
         }
     };
+    held.shrink_to(body.len() as u64);
     Ok(Taken { parts, body, _held: held })
 }
 
@@ -64,36 +64,9 @@ fn too_large(body_bytes_max: usize) -> Refused {
     Refused::new(Reason::MessageTooLarge, message)
 }
 
-/// The call to a service: on the same connection, with the caller's credentials, and without the other headers.
+/// The call to a service: by the same caller on the same connection, and without the headers.
 pub(crate) fn call<T>(parts: &Parts, message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
     *request.extensions_mut() = parts.extensions.clone();
-    if let Some(credentials) = parts.headers.get(AUTHORIZATION)
-        && let Ok(text) = credentials.to_str()
-        && let Ok(value) = text.parse()
-    {
-        request.metadata_mut().insert("authorization", value);
-    }
     request
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn parts(headers: &[(&str, &str)]) -> Parts {
-        let mut request = axum::http::Request::builder().uri("/v1/tenants");
-        for (name, value) in headers {
-            request = request.header(*name, *value);
-        }
-        request.body(()).expect("a request").into_parts().0
-    }
-
-    #[test]
-    fn of_the_headers_only_credentials_reach_a_service() {
-        let sent = [("authorization", "Bearer x"), ("geminga-relayed-for", "admin"), ("x", "y")];
-        let call = call(&parts(&sent), ());
-        assert_eq!(call.metadata().len(), 1);
-        assert!(call.metadata().contains_key("authorization"));
-    }
 }

@@ -25,7 +25,8 @@ mod written;
 use std::sync::Arc;
 
 use geminga_proto::{
-    admin::v1::admin_server::Admin, v1::publisher_server::Publisher,
+    admin::v1::{access_server::Access, admin_server::Admin},
+    v1::publisher_server::Publisher,
     v1::subscriber_server::Subscriber,
 };
 use geminga_runtime::budget::ByteBudget;
@@ -61,7 +62,9 @@ impl<P, S, A> Clone for Gateway<P, S, A> {
 }
 
 /// All paths, below `/v1`. [`unknown`] answers for all others.
-pub fn router<P: Publisher, S: Subscriber, A: Admin>(gateway: Gateway<P, S, A>) -> axum::Router {
+pub fn router<P: Publisher, S: Subscriber, A: Admin + Access>(
+    gateway: Gateway<P, S, A>,
+) -> axum::Router {
     resources::routes(&gateway)
         .merge(messages::routes(&gateway))
         .method_not_allowed_fallback(answer::not_allowed)
@@ -75,6 +78,12 @@ pub fn only_grpc(services: axum::Router) -> axum::Router {
 /// The answer to an unknown path, in gRPC or HTTP, as the request was.
 pub async fn unknown(request: axum::extract::Request) -> axum::response::Response {
     answer::unknown(&request)
+}
+
+/// A refusal as REST gives it.
+#[must_use]
+pub fn refused(status: tonic::Status) -> axum::response::Response {
+    axum::response::IntoResponse::into_response(answer::Refused::from(status))
 }
 
 /// The documentation's table of paths, made from the code.

@@ -10,7 +10,7 @@ use axum::{
     routing::{MethodFilter, on},
 };
 use geminga_proto::{
-    admin::v1::{DescribeSubscriptionRequest, admin_server::Admin},
+    admin::v1::{DescribeSubscriptionRequest, access_server::Access, admin_server::Admin},
     v1::publisher_server::Publisher,
     v1::subscriber_server::Subscriber,
 };
@@ -43,7 +43,7 @@ const ID: PathField = ("id", &["id"]);
 macro_rules! resources {
     ($($method:ident $path:literal $service:ident . $call:ident ( $package:literal $request:ident ) -> $answer:ident [$($field:ident),*];)*) => {
         /// Every path of the table.
-        pub(crate) fn routes<P: Publisher, S: Subscriber, A: Admin>(gateway: &Gateway<P, S, A>) -> Router {
+        pub(crate) fn routes<P: Publisher, S: Subscriber, A: Admin + Access>(gateway: &Gateway<P, S, A>) -> Router {
             let mut router = Router::new();
             $({
                 let gateway = gateway.clone();
@@ -105,6 +105,16 @@ resources! {
     POST "/v1/bookies/{id}/drain" admin.drain_bookie("geminga.admin.v1" DrainBookieRequest) -> DrainBookieResponse [ID];
     GET "/v1/ledgers" admin.list_ledgers("geminga.admin.v1" ListLedgersRequest) -> ListLedgersResponse [];
     GET "/v1/ledgers/{id}" admin.describe_ledger("geminga.admin.v1" DescribeLedgerRequest) -> Ledger [ID];
+    GET "/v1/grants" admin.list_grants("geminga.admin.v1" ListGrantsRequest) -> ListGrantsResponse [];
+    POST "/v1/grants" admin.add_grant("geminga.admin.v1" AddGrantRequest) -> Grant [];
+    DELETE "/v1/grants" admin.remove_grant("geminga.admin.v1" RemoveGrantRequest) -> RemoveGrantResponse [];
+    POST "/v1/tokens" admin.create_token("geminga.admin.v1" CreateTokenRequest) -> CreateTokenResponse [];
+    DELETE "/v1/tokens" admin.revoke_token("geminga.admin.v1" RevokeTokenRequest) -> RevokeTokenResponse [];
+    GET "/v1/principals" admin.list_principals("geminga.admin.v1" ListPrincipalsRequest) -> ListPrincipalsResponse [];
+    PATCH "/v1/principals" admin.update_principal("geminga.admin.v1" UpdatePrincipalRequest) -> Principal [];
+    DELETE "/v1/principals" admin.delete_principal("geminga.admin.v1" DeletePrincipalRequest) -> DeletePrincipalResponse [];
+    GET "/v1/auth/whoami" admin.who_am_i("geminga.admin.v1" WhoAmIRequest) -> WhoAmIResponse [];
+    GET "/v1/auth/can" admin.can("geminga.admin.v1" CanRequest) -> CanResponse [];
 }
 
 /// One path, as its handler needs it.

@@ -32,6 +32,7 @@ use crate::{
     context::SharedContext,
     errors::Refusal,
     lifecycle,
+    limits::Pool,
     listener::Connection,
     relay, subscription,
 };
@@ -42,7 +43,7 @@ pub(crate) struct AdminService(pub(crate) SharedContext);
 
 impl AdminService {
     /// The one way through every handler: permission first, then the work, refusals counted.
-    async fn call<R, T, F>(
+    pub(super) async fn call<R, T, F>(
         &self,
         request: Request<R>,
         work: impl FnOnce(SharedContext, R) -> F,
@@ -54,21 +55,31 @@ impl AdminService {
         let shared = self.0.clone();
         let connection = Connection::of(&request, &shared.config.limits);
         let request = request.into_inner();
-        let result = match shared.admit(&connection, &request) {
-            // A step that the deadline cuts off can be repeated: the next call finishes what is half done (C6).
-            Ok(()) => timeout(shared.config.limits.unary_deadline, work(shared.clone(), request))
-                .await
-                .unwrap_or_else(|_| {
-                    let message = "not done in time; the call may be repeated";
-                    Err(Refusal::new(Reason::DeadlineExceeded, message))
-                }),
-            Err(refusal) => Err(refusal),
+        shared.admit(&connection, &request).map_err(|refusal| shared.refused(refusal))?;
+        let change = shared.gate.change(connection.pass(), &request);
+        let work = Box::pin(work(shared.clone(), request));
+        let in_turn = async {
+            let _turn = connection
+                .tenant()
+                .take(if R::IS_CHANGE { Pool::Changes } else { Pool::Calls }, 1)
+                .await;
+            work.await
         };
+        // A step that the deadline cuts off can be repeated: the next call finishes what is half done (C6).
+        let late = |_| {
+            Err(Refusal::new(
+                Reason::DeadlineExceeded,
+                "not done in time; the call may be repeated",
+            ))
+        };
+        let result = change
+            .ended(timeout(shared.config.limits.unary_deadline, in_turn).await.unwrap_or_else(late))
+            .await;
         result.map(Response::new).map_err(|refusal| shared.refused(refusal))
     }
 }
 
-fn page(shared: &SharedContext, size: u32, token: String) -> PageRequest {
+pub(super) fn page(shared: &SharedContext, size: u32, token: String) -> PageRequest {
     let most = shared.config.limits.page_items_max;
     let size = if size == 0 { most } else { most.min(size as usize) };
     PageRequest { size, token }
@@ -235,11 +246,17 @@ impl Admin for AdminService {
             let topic = s.catalog.topic(&TopicName::parse(&r.topic)?).await?;
             let (name, start) = (SubscriptionName::parse(&r.name)?, start_of(r.start)?);
             let settings = catalog::settings(&r.settings.unwrap_or_default())?;
-            let (principal, place) = (connection.principal(), (&topic, &name));
-            lifecycle::check_dead_letter_topic(&s, principal, place, &settings).await?;
+            let by = lifecycle::check_dead_letter_topic(
+                &s,
+                connection.pass(),
+                (&topic, &name),
+                &settings,
+            )
+            .await?;
             let start = (start, false);
             let subscription =
-                lifecycle::create_subscription(&s, &topic, &name, start, Some(&settings)).await?;
+                lifecycle::create_subscription(&s, &topic, &name, start, Some(&settings), &by)
+                    .await?;
             Ok(describe::subscription(&topic, &subscription))
         })
         .await
@@ -417,9 +434,14 @@ impl Admin for AdminService {
             let topic = s.catalog.topic(&TopicName::parse(&r.topic)?).await?;
             let name = SubscriptionName::parse(&r.name)?;
             let settings = r.settings.ok_or_else(|| Refusal::request("settings are missing"))?;
-            let (principal, place) = (connection.principal(), (&topic, &name));
-            lifecycle::check_dead_letter_topic(&s, principal, place, &settings).await?;
-            let updated = lifecycle::update_subscription(&s, &topic, &name, &settings).await?;
+            let by = lifecycle::check_dead_letter_topic(
+                &s,
+                connection.pass(),
+                (&topic, &name),
+                &settings,
+            )
+            .await?;
+            let updated = lifecycle::update_subscription(&s, &topic, &name, &settings, &by).await?;
             Ok(describe::subscription(&topic, &updated))
         })
         .await

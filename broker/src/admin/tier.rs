@@ -35,7 +35,7 @@ pub(super) async fn status(
 ///
 /// # Errors
 /// PERMISSION_DENIED, TOO_MANY_STREAMS, TOPIC_NOT_FOUND; what comes later ends the stream.
-pub(super) async fn walk<R: Authorized>(
+pub(super) async fn walk<R: Authorized + Clone + Send + Sync + 'static>(
     shared: &SharedContext,
     connection: &Connection,
     request: &R,
@@ -45,13 +45,18 @@ pub(super) async fn walk<R: Authorized>(
     shared.admit(connection, request)?;
     let slot = shared.stream_slot(connection)?;
     let topic = shared.catalog.topic(&TopicName::parse(topic)?).await?;
-    let walking = shared.clone();
+    let (walking, connection, request) = (shared.clone(), connection.clone(), request.clone());
     Ok(relay::in_steps(shared, slot, |to| async move {
         let segments: Vec<_> = topic.segment_ids().collect();
         let walks = segments.into_iter().map(|id| {
             let (shared, verb, to) = (walking.clone(), verb.clone(), to.clone());
             async move { relay::walk(&shared, id, verb, &to).await }
         });
-        stream::iter(walks).buffer_unordered(SEGMENTS_AT_ONCE).try_collect().await
+        let change = walking.gate.change(connection.pass(), &request);
+        let walked = tokio::select! {
+            walked = stream::iter(walks).buffer_unordered(SEGMENTS_AT_ONCE).try_collect() => walked,
+            why = walking.gate.lapsed(connection.pass()) => Err(why),
+        };
+        change.ended(walked).await
     }))
 }

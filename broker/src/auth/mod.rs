@@ -1,143 +1,152 @@
-//! Who may do what. One function checks, one table says what each request needs (S1).
+//! Who calls, and who may do what. One gate checks, one table says what each request needs (S1).
 //!
-//! Every handler calls [`Gate::check`] with its request before it does anything else. Allow-all stands behind the trait
-//! for now: principals, actions and resources are in place, identities come later.
+//! ```text
+//! request ─► identify   a token (rights, issuers and jwt), a certificate, or a broker's word (relayed)
+//!         ─► decide     the request's row of the table against the caller's grants (rights, kept by follow)
+//!         ─► audit      what was refused or changed
+//! ```
 
+mod audit;
+mod caller;
+mod decide;
+mod follow;
+mod identify;
+mod issuers;
+mod jwt;
+mod relayed;
+mod rights;
 mod table;
 
-use std::{fmt, sync::Arc};
-
-use geminga_proto::{
-    names::{NamespaceName, SubscriptionName, TenantName, TopicName},
-    reason::Reason,
+use std::{
+    path::Path,
+    sync::{Arc, atomic::AtomicU32},
 };
 
-use crate::errors::Refusal;
+use geminga_metadata::SharedStore;
+use geminga_proto::{access::token_of, reason::Reason};
+use geminga_runtime::{
+    clock::SharedClock,
+    reread::{FileError, Reread},
+    secret::{Secret, unguessable},
+    tasks::Tasks,
+    tls::Links,
+};
+use tokio::{sync::watch, time::sleep};
 
-pub use table::Authorized;
+use self::{audit::Audit, issuers::Issuers};
+pub(crate) use self::{
+    caller::{Caller, Pass},
+    decide::Allowed,
+    relayed::{PROOFS_SINCE, RelayKey},
+    rights::{FORMAT, Rights},
+    table::{Authorized, ReadMetrics, scope_or_cluster},
+};
+use crate::{
+    config::{AuthConfig, BrokerConfig, Mode},
+    errors::Refusal,
+    metrics::AuthMetrics,
+};
 
-/// Who calls. A relayed call names the principal that it is made for (S2).
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Principal {
-    /// No credential was shown.
-    Anonymous,
-    /// The broker itself, on its own behalf.
-    Broker,
+#[derive(Debug)]
+pub(crate) struct Gate {
+    config: AuthConfig,
+    links: Links,
+    rights: watch::Receiver<Rights>,
+    issuers: Issuers,
+    admin_token: Option<Reread<Secret>>,
+    relay_key: RelayKey,
+    feature_level: Arc<AtomicU32>,
+    audit: Option<Audit>,
+    clock: SharedClock,
+    metrics: AuthMetrics,
 }
 
-impl Principal {
-    /// The principal that a relayed request names. A broker acts for itself on its own connection, never through a relay.
-    #[must_use]
-    pub fn relayed_name(name: &str) -> Option<Self> {
-        (name == Self::Anonymous.to_string()).then_some(Self::Anonymous)
-    }
+pub(crate) struct GateParts {
+    pub(crate) store: SharedStore,
+    pub(crate) relay_key: RelayKey,
+    pub(crate) feature_level: Arc<AtomicU32>,
+    pub(crate) clock: SharedClock,
+    pub(crate) metrics: AuthMetrics,
 }
-
-impl fmt::Display for Principal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Anonymous => "anonymous",
-            Self::Broker => "broker",
-        })
-    }
-}
-
-/// What a request does to a resource.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Action {
-    Publish,
-    Consume,
-    Lookup,
-    Create,
-    List,
-    Describe,
-    Delete,
-    /// Change the policies of it.
-    Configure,
-    /// Drain it, or start work on it.
-    Operate,
-    /// Act as a broker of the cluster: ask owners about segments, relay requests for others. Grants nothing else (S2).
-    Serve,
-}
-
-/// What a request acts on.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Resource {
-    Cluster,
-    Tenant(TenantName),
-    Namespace(NamespaceName),
-    Topic(TopicName),
-    Subscription(TopicName, SubscriptionName),
-}
-
-impl fmt::Display for Resource {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Cluster => f.write_str("the cluster"),
-            Self::Tenant(name) => write!(f, "tenant {name}"),
-            Self::Namespace(name) => write!(f, "namespace {name}"),
-            Self::Topic(name) => write!(f, "topic {name}"),
-            Self::Subscription(topic, name) => write!(f, "subscription {name} of {topic}"),
-        }
-    }
-}
-
-/// Decides whether a principal may do something. It is asked with parsed names only.
-pub trait Authorizer: Send + Sync + fmt::Debug + 'static {
-    /// Whether `principal` may do `action` to `resource`.
-    fn allows(&self, principal: &Principal, action: Action, resource: &Resource) -> bool;
-}
-
-/// Lets everybody do everything.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct AllowAll;
-
-impl Authorizer for AllowAll {
-    fn allows(&self, _: &Principal, _: Action, _: &Resource) -> bool {
-        true
-    }
-}
-
-/// Checks the permissions of every request.
-#[derive(Clone, Debug)]
-pub struct Gate(Arc<dyn Authorizer>);
 
 impl Gate {
-    /// A gate before this authorizer.
-    #[must_use]
-    pub fn new(authorizer: Arc<dyn Authorizer>) -> Self {
-        Self(authorizer)
-    }
-
-    /// Checks every permission that the request needs.
-    ///
-    /// # Errors
-    /// INVALID_NAME for names that cannot exist, PERMISSION_DENIED with the missing permission.
-    pub fn check<R: Authorized>(&self, principal: &Principal, request: &R) -> Result<(), Refusal> {
-        self.check_all(principal, request.needs()?)
-    }
-
-    /// Whether a connection may carry requests for others (S2).
-    ///
-    /// # Errors
-    /// PERMISSION_DENIED.
-    pub fn check_relay(&self, caller: &Principal) -> Result<(), Refusal> {
-        self.check_all(caller, vec![(Action::Serve, Resource::Cluster)])
-    }
-
-    fn check_all(
-        &self,
-        principal: &Principal,
-        needs: Vec<(Action, Resource)>,
-    ) -> Result<(), Refusal> {
-        for (action, resource) in needs {
-            if !self.0.allows(principal, action, &resource) {
-                let message = format!("{principal} may not {action:?} on {resource}");
-                return Err(Refusal::new(Reason::PermissionDenied, message)
-                    .with("action", format!("{action:?}"))
-                    .with("resource", resource));
+    /// It knows no grants before it has [`Self::caught_up`].
+    pub(crate) fn start(
+        broker: &BrokerConfig,
+        parts: GateParts,
+        tasks: &Tasks,
+    ) -> Result<Arc<Self>, FileError> {
+        let GateParts { store, relay_key, feature_level, clock, metrics } = parts;
+        let (config, links) = (broker.auth.clone(), broker.links.clone());
+        let asks = config.mode != Mode::Open;
+        let audit = || {
+            Audit::start(
+                config.audit_file.clone(),
+                broker.id.clone(),
+                clock.clone(),
+                metrics.audit_lost.clone(),
+            )
+        };
+        let audit = (asks || config.audit_file.is_some()).then(audit).transpose()?;
+        let admin_token = config.admin_token_file.as_deref().map(admin_token).transpose()?;
+        let issuers = Issuers::start(&config.issuers, &metrics, tasks)?;
+        let (told, rights) = watch::channel(Rights::default());
+        tasks.spawn("rights", follow::follow(store, told, asks.then(|| metrics.clone())));
+        let gate = Arc::new(Self {
+            config,
+            links,
+            rights,
+            issuers,
+            admin_token,
+            relay_key,
+            feature_level,
+            audit,
+            clock,
+            metrics,
+        });
+        let counting = Arc::clone(&gate);
+        tasks.spawn("audit", async move {
+            loop {
+                sleep(audit::WINDOW).await;
+                counting.write_repeats().await;
             }
-        }
-        Ok(())
+        });
+        Ok(gate)
     }
+
+    pub(crate) fn mode(&self) -> Mode {
+        self.config.mode
+    }
+
+    /// Not to be held over an await, or while it is called again.
+    pub(crate) fn rights(&self) -> watch::Ref<'_, Rights> {
+        self.rights.borrow()
+    }
+
+    /// Resolves when the rights are of this version or a later one; the first is 1.
+    pub(crate) async fn caught_up(&self, version: u64) {
+        let _or_stopped =
+            self.rights.clone().wait_for(|rights| rights.version >= version).await.map(drop);
+    }
+
+    pub(crate) async fn write_repeats(&self) {
+        if let Some(audit) = &self.audit {
+            audit.end_window().await;
+        }
+    }
+}
+
+fn admin_token(path: &Path) -> Result<Reread<Secret>, FileError> {
+    if !path.exists() {
+        Secret::new(token_of(unguessable())).save(path)?;
+    }
+    Secret::token_file(path)
+}
+
+pub(crate) fn unproven(why: impl Into<String>) -> Refusal {
+    Refusal::new(Reason::Unauthenticated, why)
+}
+
+fn verdict(is_enforced: bool) -> &'static str {
+    if is_enforced { "refused" } else { "observed" }
 }

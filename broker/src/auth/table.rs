@@ -2,16 +2,20 @@
 //! not compile where a handler passes it to the gate.
 
 use geminga_proto::{
+    access::{Action, Grant, Principal, Scope, TokenHash},
     admin::v1::{
-        CancelDelayedRequest, CompactTopicRequest, CreateNamespaceRequest,
-        CreateSubscriptionRequest, CreateTenantRequest, CreateTopicRequest, DeleteNamespaceRequest,
+        AddGrantRequest, CanRequest, CancelDelayedRequest, CompactTopicRequest,
+        CreateNamespaceRequest, CreateSubscriptionRequest, CreateTenantRequest, CreateTokenRequest,
+        CreateTopicRequest, DeleteNamespaceRequest, DeletePrincipalRequest,
         DeleteSubscriptionRequest, DeleteTenantRequest, DeleteTopicRequest, DescribeClusterRequest,
         DescribeLedgerRequest, DescribeNamespaceRequest, DescribeSubscriptionRequest,
         DescribeTenantRequest, DescribeTopicRequest, DrainBookieRequest, DrainBrokerRequest,
         GetPoliciesRequest, ListBookiesRequest, ListBrokersRequest, ListDelayedRequest,
-        ListLedgersRequest, ListNamespacesRequest, ListSubscriptionsRequest, ListTenantsRequest,
-        ListTopicsRequest, LocateTopicRequest, OffloadTopicRequest, SetPoliciesRequest,
-        TierStatusRequest, UpdateSubscriptionRequest, VerifyTierRequest,
+        ListGrantsRequest, ListLedgersRequest, ListNamespacesRequest, ListPrincipalsRequest,
+        ListSubscriptionsRequest, ListTenantsRequest, ListTopicsRequest, LocateTopicRequest,
+        OffloadTopicRequest, RemoveGrantRequest, RevokeTokenRequest, SetPoliciesRequest,
+        TierStatusRequest, UpdatePrincipalRequest, UpdateSubscriptionRequest, VerifyTierRequest,
+        WhoAmIRequest,
     },
     internal::v1::{PresenceRequest, SegmentRequest},
     names::{NamespaceName, SubscriptionName, TenantName, TopicName},
@@ -21,22 +25,26 @@ use geminga_proto::{
     },
 };
 
-use super::{Action, Resource};
 use crate::errors::Refusal;
 
 /// What a request needs; a bulk call needs the sum of its single ones.
-pub trait Authorized {
+pub(crate) trait Authorized: std::fmt::Debug {
+    /// Whether the audit has it, with all its fields.
+    const IS_CHANGE: bool = false;
+
     /// Every (action, resource) pair.
     ///
     /// # Errors
     /// INVALID_NAME when a name cannot exist: there is nothing to permit.
-    fn needs(&self) -> Result<Vec<(Action, Resource)>, Refusal>;
+    fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal>;
 }
 
 macro_rules! table {
-    ($($request:ty => |$r:ident| $action:ident, $resource:expr;)*) => {
+    (changes: $changes:literal; $($request:ty => |$r:ident| $action:ident, $resource:expr;)*) => {
         $(impl Authorized for $request {
-            fn needs(&self) -> Result<Vec<(Action, Resource)>, Refusal> {
+            const IS_CHANGE: bool = $changes;
+
+            fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
                 let $r = self;
                 Ok(vec![(Action::$action, $resource)])
             }
@@ -44,24 +52,24 @@ macro_rules! table {
     };
 }
 
-fn cluster() -> Resource {
-    Resource::Cluster
+fn cluster() -> Scope {
+    Scope::Cluster
 }
 
-fn tenant(name: &str) -> Result<Resource, Refusal> {
-    Ok(Resource::Tenant(TenantName::parse(name)?))
+fn tenant(name: &str) -> Result<Scope, Refusal> {
+    Ok(Scope::Tenant(TenantName::parse(name)?))
 }
 
-fn namespace(name: &str) -> Result<Resource, Refusal> {
-    Ok(Resource::Namespace(NamespaceName::parse(name)?))
+fn namespace(name: &str) -> Result<Scope, Refusal> {
+    Ok(Scope::Namespace(NamespaceName::parse(name)?))
 }
 
-fn topic(name: &str) -> Result<Resource, Refusal> {
-    Ok(Resource::Topic(TopicName::parse(name)?))
+fn topic(name: &str) -> Result<Scope, Refusal> {
+    Ok(Scope::Topic(TopicName::parse(name)?))
 }
 
 /// The resource that a name stands for: empty, tenant, tenant/namespace, or tenant/namespace/topic.
-fn scope(name: &str) -> Result<Resource, Refusal> {
+fn scope(name: &str) -> Result<Scope, Refusal> {
     match name.matches('/').count() {
         0 if name.is_empty() => Ok(cluster()),
         0 => tenant(name),
@@ -70,80 +78,140 @@ fn scope(name: &str) -> Result<Resource, Refusal> {
     }
 }
 
-fn subscription(topic: &str, name: &str) -> Result<Resource, Refusal> {
-    Ok(Resource::Subscription(TopicName::parse(topic)?, SubscriptionName::parse(name)?))
+fn subscription(topic: &str, name: &str) -> Result<Scope, Refusal> {
+    Ok(Scope::Subscription(TopicName::parse(topic)?, SubscriptionName::parse(name)?))
 }
 
+/// Principals belong to the cluster. A token in the place of its hash is refused here, before the audit sees it.
+fn principal<'a>(
+    name: &str,
+    hashes: impl IntoIterator<Item = &'a String>,
+) -> Result<Scope, Refusal> {
+    Principal::parse(name)?;
+    hashes.into_iter().try_for_each(|hash| TokenHash::parse(hash).map(drop))?;
+    Ok(cluster())
+}
+
+pub(crate) fn scope_or_cluster(text: &str) -> Result<Scope, Refusal> {
+    Ok(if text.is_empty() { cluster() } else { Scope::parse(text)? })
+}
+
+/// `GET /metrics`, which names topics (S17).
+#[derive(Debug)]
+pub(crate) struct ReadMetrics;
+
 table! {
+    changes: false;
     PublishRequest              => |r| Publish,  topic(&r.topic)?;
     OpenPublish                 => |r| Publish,  topic(&r.topic)?;
     SettleRequest               => |r| Consume,  subscription(&r.topic, &r.subscription)?;
     PullRequest                 => |r| Consume,  subscription(&r.topic, &r.subscription)?;
-    SeekRequest                 => |r| Consume,  subscription(&r.topic, &r.subscription)?;
     PeekRequest                 => |r| Consume,  topic(&r.topic)?;
     ExplainRequest              => |r| Describe, subscription(&r.topic, &r.subscription)?;
-    UpdateSubscriptionRequest   => |r| Configure, subscription(&r.topic, &r.name)?;
     ListDelayedRequest          => |r| Describe, subscription(&r.topic, &r.subscription)?;
-    CancelDelayedRequest        => |r| Consume,  subscription(&r.topic, &r.subscription)?;
-    CreateTenantRequest         => |_r| Create,  cluster();
     ListTenantsRequest          => |_r| List,    cluster();
     DescribeTenantRequest       => |r| Describe, tenant(&r.name)?;
-    DeleteTenantRequest         => |_r| Delete,  cluster();
-    CreateNamespaceRequest      => |r| Create,   Resource::Tenant(NamespaceName::parse(&r.name)?.tenant().clone());
     ListNamespacesRequest       => |r| List,     tenant(&r.tenant)?;
     DescribeNamespaceRequest    => |r| Describe, namespace(&r.name)?;
-    DeleteNamespaceRequest      => |r| Delete,   Resource::Tenant(NamespaceName::parse(&r.name)?.tenant().clone());
-    CreateTopicRequest          => |r| Create,   Resource::Namespace(TopicName::parse(&r.name)?.namespace().clone());
     ListTopicsRequest           => |r| List,     namespace(&r.namespace)?;
-    WatchTopicsRequest          => |r| List,     namespace(&r.namespace)?;
+    WatchTopicsRequest          => |r| List,     Scope::prefix(NamespaceName::parse(&r.namespace)?, &r.prefix)?;
     DescribeTopicRequest        => |r| Describe, topic(&r.name)?;
-    DeleteTopicRequest          => |r| Delete,   Resource::Namespace(TopicName::parse(&r.name)?.namespace().clone());
-    CreateSubscriptionRequest   => |r| Create,   topic(&r.topic)?;
     ListSubscriptionsRequest    => |r| List,     topic(&r.topic)?;
     DescribeSubscriptionRequest => |r| Describe, subscription(&r.topic, &r.name)?;
-    DeleteSubscriptionRequest   => |r| Delete,   topic(&r.topic)?;
     DescribeClusterRequest      => |_r| Describe, cluster();
     ListBrokersRequest          => |_r| List,    cluster();
-    DrainBrokerRequest          => |_r| Operate, cluster();
     ListBookiesRequest          => |_r| List,    cluster();
-    DrainBookieRequest          => |_r| Operate, cluster();
     LocateTopicRequest          => |r| Lookup,   topic(&r.name)?;
     ListLedgersRequest          => |r| List,     if r.topic.is_empty() { cluster() } else { topic(&r.topic)? };
     DescribeLedgerRequest       => |_r| Describe, cluster();
     GetPoliciesRequest          => |r| Describe, scope(&r.scope)?;
-    SetPoliciesRequest          => |r| Configure, scope(&r.scope)?;
     TierStatusRequest           => |r| Describe, topic(&r.topic)?;
-    OffloadTopicRequest         => |r| Operate,  topic(&r.topic)?;
     VerifyTierRequest           => |r| Operate,  topic(&r.topic)?;
-    CompactTopicRequest         => |r| Operate,  topic(&r.topic)?;
     PresenceRequest             => |_r| Serve,   cluster();
     SegmentRequest              => |_r| Serve,   cluster();
+    WatchRequest                => |r| Lookup,   topic(&r.topic)?;
+    ReadMetrics                 => |_r| List,     cluster();
+    ListGrantsRequest           => |r| Grant,    scope_or_cluster(&r.scope)?;
+    ListPrincipalsRequest       => |_r| Grant,    cluster();
+}
+
+table! {
+    changes: true;
+    SeekRequest                 => |r| Consume,  subscription(&r.topic, &r.subscription)?;
+    UpdateSubscriptionRequest   => |r| Configure, subscription(&r.topic, &r.name)?;
+    CancelDelayedRequest        => |r| Consume,  subscription(&r.topic, &r.subscription)?;
+    CreateTenantRequest         => |_r| Create,  cluster();
+    DeleteTenantRequest         => |_r| Delete,  cluster();
+    CreateNamespaceRequest      => |r| Create,   Scope::Tenant(NamespaceName::parse(&r.name)?.tenant().clone());
+    DeleteNamespaceRequest      => |r| Delete,   Scope::Tenant(NamespaceName::parse(&r.name)?.tenant().clone());
+    CreateTopicRequest          => |r| Create,   topic(&r.name)?;
+    DeleteTopicRequest          => |r| Delete,   topic(&r.name)?;
+    CreateSubscriptionRequest   => |r| Subscribe, subscription(&r.topic, &r.name)?;
+    DeleteSubscriptionRequest   => |r| Delete,   subscription(&r.topic, &r.name)?;
+    DrainBrokerRequest          => |_r| Operate, cluster();
+    DrainBookieRequest          => |_r| Operate, cluster();
+    OffloadTopicRequest         => |r| Operate,  topic(&r.topic)?;
+    CompactTopicRequest         => |r| Operate,  topic(&r.topic)?;
+    AddGrantRequest             => |r| Grant,    Grant::parse(&r.principal, &r.role, &r.scope)?.scope;
+    RemoveGrantRequest          => |r| Grant,    Grant::parse(&r.principal, &r.role, &r.scope)?.scope;
+    CreateTokenRequest          => |r| Grant,    principal(&r.principal, [])?;
+    RevokeTokenRequest          => |r| Grant,    principal(&r.principal, [&r.hash])?;
+    UpdatePrincipalRequest      => |r| Grant,    principal(&r.name, &r.add_token_hashes)?;
+    DeletePrincipalRequest      => |r| Grant,    principal(&r.name, [])?;
 }
 
 impl Authorized for OpenConsume {
     /// Consuming needs the subscription; creating it on the way needs what `CreateSubscription` needs.
-    fn needs(&self) -> Result<Vec<(Action, Resource)>, Refusal> {
+    fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
         if self.reader.is_some() {
             return Ok(vec![(Action::Consume, topic(&self.topic)?)]);
         }
         let mut needs = vec![(Action::Consume, subscription(&self.topic, &self.subscription)?)];
         if self.create_at.is_some() {
-            needs.push((Action::Create, topic(&self.topic)?));
+            needs.push((Action::Subscribe, subscription(&self.topic, &self.subscription)?));
         }
         Ok(needs)
     }
 }
 
-impl Authorized for WatchRequest {
-    /// Looking up needs the topic; creating it on the way needs what `CreateTopic` needs.
-    fn needs(&self) -> Result<Vec<(Action, Resource)>, Refusal> {
-        let mut needs = vec![(Action::Lookup, topic(&self.topic)?)];
-        if self.create_if_missing {
-            needs.push((
-                Action::Create,
-                Resource::Namespace(TopicName::parse(&self.topic)?.namespace().clone()),
-            ));
-        }
-        Ok(needs)
+impl Authorized for SetPoliciesRequest {
+    const IS_CHANGE: bool = true;
+
+    /// A lower level overrides a higher one, so who could set his own limits would have none.
+    fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
+        let set = self.policies.unwrap_or_default();
+        let limits = [
+            ("publish_messages_per_s", set.publish_messages_per_s),
+            ("publish_bytes_per_s", set.publish_bytes_per_s),
+            ("deliver_messages_per_s", set.deliver_messages_per_s),
+            ("deliver_bytes_per_s", set.deliver_bytes_per_s),
+            ("producers_max", set.producers_max),
+            ("consumers_max", set.consumers_max),
+            ("subscriptions_max", set.subscriptions_max),
+            ("topics_max", set.topics_max),
+        ];
+        let is_limit = limits
+            .iter()
+            .any(|(name, value)| value.is_some() || self.unset.iter().any(|unset| unset == name));
+        Ok(is_limit
+            .then(cluster)
+            .into_iter()
+            .chain([scope(&self.scope)?])
+            .map(|scope| (Action::Configure, scope))
+            .collect())
+    }
+}
+
+impl Authorized for WhoAmIRequest {
+    fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
+        Ok(Vec::new())
+    }
+}
+
+impl Authorized for CanRequest {
+    /// Everybody may ask about himself.
+    fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
+        let scope = Scope::parse(&self.scope)?;
+        Ok(if self.principal.is_empty() { Vec::new() } else { vec![(Action::Grant, scope)] })
     }
 }

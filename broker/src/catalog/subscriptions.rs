@@ -31,6 +31,8 @@ pub struct Subscription {
     pub created_at_ms: u64,
     /// With its defaults filled in.
     pub settings: SubscriptionSettings,
+    /// Who named its dead-letter topic: a principal, then its groups.
+    pub letters_by: Vec<String>,
     /// The revision it was read at.
     pub revision: Revision,
 }
@@ -56,6 +58,7 @@ impl Subscription {
             start: Start::try_from(value.start).map_err(unknown)?,
             state: State::try_from(value.state).map_err(unknown)?,
             created_at_ms: value.created_at_ms,
+            letters_by: value.letters_by,
             // Subscriptions of versions without settings are exclusive.
             settings: settings::with_defaults(&value.settings.unwrap_or_default()),
             revision,
@@ -93,6 +96,7 @@ impl Subscription {
             state: self.state.into(),
             created_at_ms: self.created_at_ms,
             settings: Some(self.settings.clone()),
+            letters_by: self.letters_by.clone(),
         }
     }
 }
@@ -110,6 +114,7 @@ impl Catalog {
         name: &SubscriptionName,
         (start, any_start): (Start, bool),
         settings: Option<&SubscriptionSettings>,
+        letters_by: &[String],
     ) -> Result<Subscription, Refusal> {
         let key = keys::subscription(topic.id, name);
         let _turn = self.creating.lock().await;
@@ -144,6 +149,7 @@ impl Catalog {
                     Some(settings) => settings.clone(),
                     None => settings::settings(&SubscriptionSettings::default())?,
                 },
+                letters_by: letters_by.to_vec(),
                 revision: Revision(0),
             };
             let txn = txn
@@ -207,6 +213,7 @@ impl Catalog {
         topic: &Topic,
         name: &SubscriptionName,
         settings: &SubscriptionSettings,
+        letters_by: &[String],
     ) -> Result<Subscription, Refusal> {
         let key = keys::subscription(topic.id, name);
         for _ in 0..TRIES_MAX {
@@ -215,7 +222,11 @@ impl Catalog {
                 let message = "the type of a subscription never changes: create another one";
                 return Err(Refusal::request(message));
             }
-            let updated = Subscription { settings: settings.clone(), ..found.clone() };
+            let updated = Subscription {
+                settings: settings.clone(),
+                letters_by: letters_by.to_vec(),
+                ..found.clone()
+            };
             let txn = Txn::new()
                 .when(Compare::ModRevision(key.clone(), found.revision))
                 .then(put(key.clone(), &updated.value()));

@@ -20,7 +20,11 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use crate::{catalog::Subscription, errors::Refusal, listener::Outbox};
+use crate::{
+    catalog::Subscription,
+    errors::Refusal,
+    listener::{Life, Outbox},
+};
 use geminga_dispatcher::Redelivery;
 pub(crate) use wanted::{SettleWanted, policy, runs};
 
@@ -35,6 +39,7 @@ pub(crate) type Answer<T> = oneshot::Sender<Result<T, Refusal>>;
 /// A consume stream that a dispatcher takes over whole.
 pub(crate) struct Attach {
     pub(crate) open: OpenConsume,
+    pub(crate) life: Life,
     pub(crate) layout_epoch: u64,
     pub(crate) segments: u32,
     pub(crate) frames: Frames,

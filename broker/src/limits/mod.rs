@@ -8,7 +8,9 @@
 mod producers;
 mod publish;
 mod segment;
+mod shares;
 
 pub(crate) use producers::{ProducerSlot, Producers};
 pub(crate) use publish::PublishRate;
 pub(crate) use segment::{SegmentLimits, limits_of};
+pub(crate) use shares::{Pool, Share, Shares, Tenant};

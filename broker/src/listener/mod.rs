@@ -2,14 +2,16 @@
 
 mod connection;
 mod first_frame;
+mod incoming;
 mod life;
 mod outbox;
 mod typed_errors;
 
-pub use connection::{Connection, Incoming, ListenerParts, StreamSlot, incoming};
-pub(crate) use connection::{RELAYED_FOR, RELAYED_INTERNAL};
+pub(crate) use connection::NOWHERE;
+pub use connection::{Connection, StreamSlot};
 pub(crate) use first_frame::{first_frame, known_frames, not_opened, unknown_frame};
+pub(crate) use incoming::{ListenerParts, incoming};
 pub(crate) use life::{Due, Hearing, Life, Traffic, check_heartbeat, respite, silent};
-pub(crate) use outbox::OutboxNews;
+pub(crate) use outbox::{Cutter, OutboxNews};
 pub use outbox::{Outbox, OutboxStream, outbox};
 pub use typed_errors::TypedErrors;

@@ -202,22 +202,17 @@ impl<T> Outbox<T> {
 
     /// Ends the stream after what is in the buffer, with success or with this refusal.
     pub fn finish(self, end: Result<(), Refusal>) {
-        self.set_end(end.map_err(Status::from));
+        self.0.set_end(end.map_err(Status::from));
     }
 
     /// Ends the stream with success. [`Self::has_ended`] or [`Self::is_gone`] say whether the client took the end;
     /// [`Self::changed`] tells when.
     pub fn close(&self) {
-        self.set_end(Ok(()));
+        self.0.set_end(Ok(()));
     }
 
-    fn set_end(&self, end: Result<(), Status>) {
-        let mut state = self.0.state.lock();
-        state.end.get_or_insert(end);
-        if let Some(waker) = state.waker.take() {
-            drop(state);
-            waker.wake();
-        }
+    pub(crate) fn cutter(&self) -> Cutter<T> {
+        Cutter(Arc::clone(&self.0))
     }
 }
 
@@ -225,7 +220,7 @@ impl<T> Drop for Outbox<T> {
     /// A task that ended without [`Self::finish`] panicked or was aborted: its stream never ends with success.
     fn drop(&mut self) {
         if self.0.state.lock().end.is_none() {
-            self.set_end(Err(
+            self.0.set_end(Err(
                 Refusal::new(Reason::Internal, "the stream's task ended early").into()
             ));
         }
@@ -252,7 +247,7 @@ impl<T> Stream for OutboxStream<T> {
         }
         match &state.end {
             Some(Ok(())) => {
-                state.ended = true;
+                state.ended |= !state.gone;
                 self.0.changed.notify_one();
                 state.tell();
                 Poll::Ready(None)
@@ -272,16 +267,41 @@ impl<T> Stream for OutboxStream<T> {
 
 impl<T> Drop for OutboxStream<T> {
     fn drop(&mut self) {
-        let mut state = self.0.state.lock();
+        self.0.leave();
+    }
+}
+
+/// Ends a stream from outside, whichever task has its outbox. To that task the client has left.
+pub(crate) struct Cutter<T>(Arc<Buffer<T>>);
+
+impl<T> Cutter<T> {
+    pub(crate) fn cut(&self, why: Refusal) {
+        self.0.set_end(Err(why.into()));
+        self.0.leave();
+    }
+}
+
+impl<T> Buffer<T> {
+    fn set_end(&self, end: Result<(), Status>) {
+        let mut state = self.state.lock();
+        state.end.get_or_insert(end);
+        if let Some(waker) = state.waker.take() {
+            drop(state);
+            waker.wake();
+        }
+    }
+
+    fn leave(&self) {
+        let mut state = self.state.lock();
         state.gone = true;
         // Replies that the transport did not take stay for `take_back`, but hold no budget.
         for waiting in &mut state.replies {
             (waiting.bytes, waiting.held) = (0, None);
         }
         state.bytes = 0;
-        self.0.changed.notify_one();
+        self.changed.notify_one();
         state.tell();
-        self.0.drained.notify_waiters();
+        self.drained.notify_waiters();
     }
 }
 

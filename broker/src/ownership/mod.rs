@@ -248,7 +248,7 @@ impl Ownership {
         if let Some(to) = self.leaving(id) {
             return Ok(Found::Elsewhere(to));
         }
-        if let Some(segment) = self.inner.registry.used(id) {
+        if let Some(segment) = self.used(id) {
             return Ok(Found::Here(segment));
         }
         let news = Arc::new(Notify::new());
@@ -370,6 +370,11 @@ impl Ownership {
     #[must_use]
     pub fn loaded(&self, id: SegmentId) -> Option<Arc<Segment>> {
         self.inner.registry.loaded(id)
+    }
+
+    /// As [`Self::loaded`], for a client: the segment stays in memory.
+    pub(crate) fn used(&self, id: SegmentId) -> Option<Arc<Segment>> {
+        self.inner.registry.used(id)
     }
 
     /// Ends the segment's streams and forgets it, so that it can be deleted or served elsewhere.

@@ -137,6 +137,10 @@ impl Ownership {
             let verb = Verb::Expect(Expect { within_ms: within });
             self.tell(&to.address, one.id(), verb).await?;
         }
+        // A broker that stops has no time for turns.
+        let takes_turns =
+            !*inner.stopping.borrow() && self.loaded_of(bundle).iter().any(|one| one.is_used());
+        let _turn = if takes_turns { inner.turns.pause().await } else { None };
         inner.leaving.lock().insert(bundle, to.clone());
         for mut load in inner.registry.loading(|id| self.bundle(id) == bundle) {
             let done = load.wait_for(Option::is_some);

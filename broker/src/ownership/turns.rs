@@ -2,7 +2,10 @@
 
 use std::{pin::pin, time::Duration};
 
-use tokio::{sync::Semaphore, time::timeout};
+use tokio::{
+    sync::{Semaphore, SemaphorePermit},
+    time::timeout,
+};
 
 /// Loads at the same time.
 const LOADS_MAX: usize = 32;
@@ -10,16 +13,23 @@ const LOADS_MAX: usize = 32;
 const UNASKED_MAX: usize = 4;
 /// A load that takes longer goes on out of turn: one that waits for bookies must not hold up those that need none.
 const TURN_MAX: Duration = Duration::from_secs(1);
+/// A move waits no longer than this for those before it.
+const PAUSE_TURN_MAX: Duration = Duration::from_millis(300);
 
 #[derive(Debug)]
 pub(super) struct Turns {
     loads: Semaphore,
     unasked: Semaphore,
+    pauses: Semaphore,
 }
 
 impl Default for Turns {
     fn default() -> Self {
-        Self { loads: Semaphore::new(LOADS_MAX), unasked: Semaphore::new(UNASKED_MAX) }
+        Self {
+            loads: Semaphore::new(LOADS_MAX),
+            unasked: Semaphore::new(UNASKED_MAX),
+            pauses: Semaphore::new(1),
+        }
     }
 }
 
@@ -27,6 +37,11 @@ impl Turns {
     /// Carries out a load in its turn.
     pub(super) async fn load<T>(&self, load: impl Future<Output = T>) -> T {
         in_turn(&self.loads, load).await
+    }
+
+    /// For a move that stops clients: several at once would each take longer.
+    pub(super) async fn pause(&self) -> Option<SemaphorePermit<'_>> {
+        timeout(PAUSE_TURN_MAX, self.pauses.acquire()).await.ok()?.ok()
     }
 
     /// Asks for a load that no client waits for.

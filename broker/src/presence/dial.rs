@@ -32,8 +32,7 @@ pub(crate) struct GrpcDial(pub(crate) Peers);
 #[tonic::async_trait]
 impl Dial for GrpcDial {
     async fn dial(&self, address: SocketAddr) -> Dialed {
-        let Ok(endpoint) = self.0.endpoint(&address.to_string()) else { return Dialed::Unknown };
-        let mut client = match endpoint.connect().await {
+        let mut client = match self.0.connect(&address.to_string()).await {
             Ok(channel) => SegmentsClient::new(channel),
             Err(error) if is_refusal(&error) => return Dialed::Refused,
             Err(_) => return Dialed::Unknown,

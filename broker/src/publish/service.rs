@@ -88,11 +88,8 @@ where
         check_route(open.route)?;
         let inbound = known_frames(inbound, open.feature_level);
         let name = TopicName::parse(&open.topic)?;
-        let topic = if open.topic_must_exist {
-            shared.catalog.topic(&name).await?
-        } else {
-            lifecycle::topic_or_create(shared, connection.principal(), &name).await?
-        };
+        let topic =
+            lifecycle::topic_for(shared, &connection, &name, !open.topic_must_exist).await?;
         check_layout(&topic, open.layout_epoch)?;
         let id = topic.segment(open.segment)?;
         match shared.ownership.find(id).await? {
@@ -163,13 +160,14 @@ async fn open_stream<I>(
     outbox.push(reply(Reply::Opened(greeting)), 0);
     Ok(PublishStream {
         shared: shared.clone(),
+        life: shared.life(&connection, heartbeat_ms),
+        tenant: connection.tenant(),
         connection,
         segment,
         pushed: producer.persisted,
         stream_number: producer.stream_number,
         producer,
         _slot: slot,
-        life: shared.life(heartbeat_ms),
         inbound,
         window,
     })

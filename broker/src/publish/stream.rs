@@ -30,14 +30,14 @@ use super::{
 use crate::{
     context::SharedContext,
     errors::{Refusal, unreadable},
-    limits::ProducerSlot,
+    limits::{Pool, ProducerSlot, Share, Tenant},
     listener::{Connection, Due, Hearing, Life, Outbox, silent, unknown_frame},
     ownership::Segment,
     spans, storage_errors,
 };
 
-/// The bytes of one batch, taken from the connection's and the broker's budget.
-type Reserved = (Permit, Permit);
+/// The bytes of one batch, taken from the connection's, the tenant's and the broker's budget.
+type Reserved = (Permit, Share, Permit);
 /// The refusal says why the batch gets no bytes.
 type Reserving = Pin<Box<dyn Future<Output = Result<Reserved, Refusal>> + Send>>;
 
@@ -45,6 +45,7 @@ type Reserving = Pin<Box<dyn Future<Output = Result<Reserved, Refusal>> + Send>>
 pub(super) struct PublishStream<I> {
     pub(super) shared: SharedContext,
     pub(super) connection: Connection,
+    pub(super) tenant: Tenant,
     pub(super) segment: Arc<Segment>,
     pub(super) producer: ProducerOpened,
     pub(super) _slot: ProducerSlot,
@@ -90,7 +91,8 @@ impl<I: Stream<Item = Result<PublishFrame, Status>> + Unpin> PublishStream<I> {
             if (half_closed || leaves) && in_flight.is_empty() && waiting.is_none() {
                 return Ok(());
             }
-            let listens = !half_closed && !leaves && waiting.is_none();
+            let holds_back = !in_flight.is_empty() && self.tenant.is_ahead();
+            let listens = !half_closed && !leaves && waiting.is_none() && !holds_back;
             let takes_frames = listens && outbox.is_open();
             let event = tokio::select! {
                 biased;
@@ -218,23 +220,28 @@ impl<I: Stream<Item = Result<PublishFrame, Status>> + Unpin> PublishStream<I> {
         if passes && needs <= level {
             let mine = self.connection.bytes().try_acquire(held);
             let all = self.shared.publish_bytes.try_acquire(held);
-            if let (Some(mine), Some(all)) = (mine, all) {
-                self.publish(in_flight, batch, (mine, all));
+            let ours = self.tenant.try_take(Pool::PublishBytes, held);
+            if let (Some(mine), Some(ours), Some(all)) = (mine, ours, all) {
+                self.publish(in_flight, batch, (mine, ours, all));
                 return Ok(None);
             }
         }
-        let mine = self.connection.bytes().clone();
+        let (mine, tenant) = (self.connection.bytes().clone(), self.tenant.clone());
         let reserving = async move {
             shared.feature_level.check(needs, shared.catalog.store()).await?;
             if !passes {
                 pass(&shared, &segment, (messages, bytes)).await?;
             }
-            Ok((mine.acquire(held).await, shared.publish_bytes.acquire(held).await))
+            Ok((
+                mine.acquire(held).await,
+                tenant.take(Pool::PublishBytes, held).await,
+                shared.publish_bytes.acquire(held).await,
+            ))
         };
         Ok(Some((batch, Box::pin(reserving))))
     }
 
-    fn publish(&mut self, in_flight: &mut InFlight, batch: Batch, (mine, all): Reserved) {
+    fn publish(&mut self, in_flight: &mut InFlight, batch: Batch, (mine, ours, all): Reserved) {
         let (hi_sequence, payload_bytes) = (batch.hi_sequence, batch.payload.len() as u64);
         let began = Instant::now();
         let span = spans::publish(&batch.traceparent, &self.segment, batch.count);
@@ -246,7 +253,7 @@ impl<I: Stream<Item = Result<PublishFrame, Status>> + Unpin> PublishStream<I> {
             if let (Some(mut span), Err(error)) = (span, &result) {
                 span.failed(error.to_string());
             }
-            drop(mine);
+            drop((mine, ours));
             let pushed = match result {
                 Err(PublishError::OutOfSequence { pushed }) => Some(pushed),
                 _ => None,

@@ -31,6 +31,7 @@ use crate::{
     context::SharedContext,
     errors::Refusal,
     lifecycle,
+    limits::Pool,
     listener::Connection,
     ownership::{Found, Segment},
     relay, storage_errors,
@@ -119,9 +120,13 @@ async fn store(
     };
     let held = batch::held_bytes(&batch);
     let reserve = async {
-        (connection.bytes().acquire(held).await, shared.publish_bytes.acquire(held).await)
+        (
+            connection.bytes().acquire(held).await,
+            connection.tenant().take(Pool::PublishBytes, held).await,
+            shared.publish_bytes.acquire(held).await,
+        )
     };
-    let Ok((_mine, permit)) = timeout(shared.config.limits.busy_after, reserve).await else {
+    let Ok((_mine, _ours, permit)) = timeout(shared.config.limits.busy_after, reserve).await else {
         let message = "the bytes in flight are at their limit; nothing of the batch was stored";
         return Err(Refusal::new(Reason::Busy, message));
     };
@@ -174,14 +179,14 @@ async fn route_to(
     if let Some(seen) = shared.hub.topic_named(&topic)
         && let Ok(id) = seen.segment(number(&seen)?)
     {
-        if let Some(loaded) = shared.ownership.loaded(id) {
+        if let Some(loaded) = shared.ownership.used(id) {
             return Ok((id, Found::Here(loaded)));
         }
         if let Some(owner) = shared.ownership.claimed_elsewhere(id) {
             return Ok((id, Found::Elsewhere(owner)));
         }
     }
-    let topic = lifecycle::topic_or_create(shared, connection.principal(), &topic).await?;
+    let topic = lifecycle::topic_for(shared, connection, &topic, true).await?;
     let id = topic.segment(number(&topic)?)?;
     Ok((id, shared.ownership.find(id).await?))
 }

@@ -4,8 +4,8 @@
 //! - `walk`: work on a segment's objects or messages, reported step by step.
 //! - `ask`: what the life cycle and the admin API ask of a segment. The owner's end is `segments`.
 //!
-//! A relayed request names the principal that it is made for ([`RELAYED_FOR`]), and the owner authorises that principal. The
-//! right to relay is [`crate::auth::Action::Serve`], which grants nothing else (S2). A request is relayed once: the next broker
+//! A relayed request names the principal that it is made for, and the owner authorises that principal. Only
+//! brokers may relay, and that grants nothing else (S2). A request is relayed once: the next broker
 //! refuses it and names the owner.
 
 mod ask;
@@ -13,7 +13,7 @@ mod streams;
 mod unary;
 mod walk;
 
-use crate::listener::{Connection, RELAYED_FOR, RELAYED_INTERNAL};
+use crate::{context::Context, listener::Connection};
 
 pub(crate) use ask::{ask, ask_if_claimed};
 pub(crate) use streams::{consume, publish};
@@ -21,13 +21,8 @@ pub(crate) use unary::{peek, publish as publish_batch, pull, settle};
 pub(crate) use walk::{Steps, in_steps, walk, walk_here};
 
 /// A request as it goes to the owner, made for this connection's principal.
-fn relayed<T>(message: T, connection: &Connection) -> tonic::Request<T> {
+fn relayed<T>(context: &Context, message: T, connection: &Connection) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
-    let name = connection.principal().to_string().parse().expect("a principal's name is ASCII");
-    request.metadata_mut().insert(RELAYED_FOR, name);
-    if connection.is_internal() {
-        let yes = tonic::metadata::MetadataValue::from_static("true");
-        request.metadata_mut().insert(RELAYED_INTERNAL, yes);
-    }
+    context.gate.relay(connection.pass(), request.metadata_mut());
     request
 }

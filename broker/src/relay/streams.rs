@@ -29,6 +29,7 @@ use super::relayed;
 use crate::{
     context::SharedContext,
     errors::{Refusal, loading, unreadable},
+    limits::{Pool, Share, Tenant},
     listener::{Connection, Outbox},
     ownership::Found,
 };
@@ -73,8 +74,10 @@ impl Weighed for ConsumeReply {
     }
 }
 
+type Queued<F> = (F, Option<(Share, Permit)>);
+
 /// Frames on their way to the owner; each gives its bytes back when the transport takes it.
-struct ToOwner<F>(mpsc::Receiver<(F, Option<Permit>)>);
+struct ToOwner<F>(mpsc::Receiver<Queued<F>>);
 
 impl<F> Stream for ToOwner<F> {
     type Item = F;
@@ -88,7 +91,7 @@ type Opening<R> = BoxFuture<'static, Result<Streaming<R>, Refusal>>;
 
 /// A stream that is open at the owner.
 struct Line<F, R> {
-    frames: mpsc::Sender<(F, Option<Permit>)>,
+    frames: mpsc::Sender<Queued<F>>,
     first: R,
     replies: Streaming<R>,
 }
@@ -111,11 +114,11 @@ where
     let feature_level = open.feature_level.min(FEATURE_LEVEL);
     let open = OpenPublish { route: Route::Direct.into(), feature_level, ..open };
     let first = PublishFrame { frame: Some(publish_frame::Frame::Open(open)) };
-    let peers = shared.peers.clone();
+    let way = (shared.peers.clone(), connection.tenant());
     let at_owner = move |address: String, frames: Request<ToOwner<PublishFrame>>| {
-        let peers = peers.clone();
+        let (peers, tenant) = way.clone();
         let open = async move {
-            let mut client = peers.publisher(&address).await?;
+            let mut client = peers.publisher(&address, &tenant).await?;
             let replies = client.publish_stream(frames).await;
             replies.map(tonic::Response::into_inner).map_err(|s| peers.failed(&address, &s))
         };
@@ -126,7 +129,7 @@ where
         opened.feature_level = opened.feature_level.min(FEATURE_LEVEL);
     }
     let go_away = |go_away| PublishReply { reply: Some(publish_reply::Reply::GoAway(go_away)) };
-    let pumped = Box::pin(pump(shared, id, line, inbound, outbox, go_away));
+    let pumped = Box::pin(pump(shared, (id, connection.tenant()), line, inbound, outbox, go_away));
     shared.ownership.while_there((id, &address), pumped).await
 }
 
@@ -148,11 +151,11 @@ where
     let feature_level = open.feature_level.min(FEATURE_LEVEL);
     let open = OpenConsume { route: Route::Direct.into(), feature_level, ..open };
     let first = ConsumeFrame { frame: Some(consume_frame::Frame::Open(open)) };
-    let peers = shared.peers.clone();
+    let way = (shared.peers.clone(), connection.tenant());
     let at_owner = move |address: String, frames: Request<ToOwner<ConsumeFrame>>| {
-        let peers = peers.clone();
+        let (peers, tenant) = way.clone();
         let open = async move {
-            let mut client = peers.subscriber(&address).await?;
+            let mut client = peers.subscriber(&address, &tenant).await?;
             let replies = client.consume(frames).await;
             replies.map(tonic::Response::into_inner).map_err(|s| peers.failed(&address, &s))
         };
@@ -163,7 +166,7 @@ where
         opened.feature_level = opened.feature_level.min(FEATURE_LEVEL);
     }
     let go_away = |go_away| ConsumeReply { reply: Some(consume_reply::Reply::GoAway(go_away)) };
-    let pumped = Box::pin(pump(shared, id, line, inbound, outbox, go_away));
+    let pumped = Box::pin(pump(shared, (id, connection.tenant()), line, inbound, outbox, go_away));
     shared.ownership.while_there((id, &address), pumped).await
 }
 
@@ -181,10 +184,10 @@ where
     let deadline = Instant::now() + shared.config.limits.load_deadline;
     loop {
         let address = owner.address.clone();
-        let (frames, queue) = mpsc::channel::<(F, Option<Permit>)>(FRAMES_MAX);
+        let (frames, queue) = mpsc::channel::<Queued<F>>(FRAMES_MAX);
         frames.try_send((first.clone(), None)).expect("a new queue has room");
         let opening = async {
-            let request = relayed(ToOwner(queue), connection);
+            let request = relayed(shared, ToOwner(queue), connection);
             let mut replies = at_owner(address.clone(), request).await?;
             match replies.message().await {
                 Ok(Some(first)) => Ok((first, replies)),
@@ -232,7 +235,7 @@ type Making = Pin<Box<dyn Future<Output = Option<Permit>> + Send>>;
 
 async fn pump<I, F, R>(
     shared: &SharedContext,
-    id: SegmentId,
+    (id, tenant): (SegmentId, Tenant),
     line: Line<F, R>,
     mut inbound: I,
     outbox: &Outbox<R>,
@@ -280,7 +283,12 @@ where
             Event::Frame(Some(Ok(frame))) => {
                 if let Some(line) = &to_owner {
                     shared.metrics.relayed_bytes.inc_by(frame.payload_bytes());
-                    sending = Some(send(line.clone(), frame, shared.relay_bytes.to_owner.clone()));
+                    sending = Some(send(
+                        line.clone(),
+                        frame,
+                        tenant.clone(),
+                        shared.relay_bytes.to_owner.clone(),
+                    ));
                 }
             }
             Event::Reply(Some(Ok(reply))) => {
@@ -309,13 +317,18 @@ where
 
 /// Takes the frame's bytes from the budget before it is queued; they are given back when the transport takes the frame.
 fn send<F: Weighed + Send + 'static>(
-    line: mpsc::Sender<(F, Option<Permit>)>,
+    line: mpsc::Sender<Queued<F>>,
     frame: F,
+    tenant: Tenant,
     budget: ByteBudget,
 ) -> Sending {
     Box::pin(async move {
         let bytes = frame.payload_bytes();
-        let permit = if bytes > 0 { Some(budget.acquire(bytes).await) } else { None };
+        let permit = if bytes > 0 {
+            Some((tenant.take(Pool::RelayBytes, bytes).await, budget.acquire(bytes).await))
+        } else {
+            None
+        };
         line.send((frame, permit)).await.is_ok()
     })
 }

@@ -11,14 +11,15 @@ use geminga_proto::{
     },
 };
 use tokio::time::{sleep, timeout};
-use tonic::transport::Channel;
 
 use super::relayed;
 use crate::{
     context::SharedContext,
     errors::{Refusal, loading, not_owner},
+    limits::Pool,
     listener::Connection,
     ownership::Found,
+    peers::Channel,
 };
 
 type Subscribers = SubscriberClient<Channel>;
@@ -41,16 +42,26 @@ pub(crate) async fn publish(
 ) -> Result<PublishResponse, Refusal> {
     let request = PublishRequest { segment: Some(id.segment), ..request };
     let bytes = request.batch.as_ref().map_or(0, |batch| batch.payload.len() as u64);
-    let reserve = shared.relay_bytes.to_owner.acquire(bytes);
+    let reserve = async {
+        (
+            connection.tenant().take(Pool::RelayBytes, bytes).await,
+            shared.relay_bytes.to_owner.acquire(bytes).await,
+        )
+    };
     let Ok(_permit) = timeout(shared.config.limits.busy_after, reserve).await else {
         let message = "the bytes being relayed are at their limit; nothing of the batch was stored";
         return Err(Refusal::new(Reason::Busy, message));
     };
     shared.metrics.relayed_bytes.inc_by(bytes);
     at_owner(shared, connection, (id, owner), |address| {
-        let request = relayed(request.clone(), connection);
+        let request = relayed(shared, request.clone(), connection);
         async move {
-            let answer = shared.peers.publisher(&address).await?.publish(request).await;
+            let answer = shared
+                .peers
+                .publisher(&address, &connection.tenant())
+                .await?
+                .publish(request)
+                .await;
             answer.map_err(|status| shared.peers.failed(&address, &status))
         }
     })
@@ -112,10 +123,11 @@ where
     A: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
 {
     at_owner(shared, connection, place, |address| {
-        let request = relayed(request.clone(), connection);
+        let request = relayed(shared, request.clone(), connection);
         let call = &call;
         async move {
-            let answer = call(shared.peers.subscriber(&address).await?, request).await;
+            let answer =
+                call(shared.peers.subscriber(&address, &connection.tenant()).await?, request).await;
             answer.map_err(|status| shared.peers.failed(&address, &status))
         }
     })

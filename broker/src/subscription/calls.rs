@@ -24,6 +24,8 @@ use crate::{
     context::{Context, SharedContext},
     dispatchers::{Answer, Command, PullAsked, SettleWanted, deleted},
     errors::Refusal,
+    lifecycle,
+    limits::Pool,
     listener::Connection,
     ownership::{Found, Segment, open_cursor},
     publish::elsewhere,
@@ -50,6 +52,17 @@ pub(super) async fn subscription_of(
     let name = SubscriptionName::parse(name)?;
     let subscription = context.catalog.subscription(&topic, &name).await?;
     Ok((topic, subscription))
+}
+
+/// The same, in the turn of the caller's tenant.
+async fn subscription_for(
+    context: &Context,
+    connection: &Connection,
+    topic: &str,
+    name: &str,
+) -> Result<(Topic, Subscription), Refusal> {
+    let _turn = connection.tenant().take(Pool::Lookups, 1).await;
+    subscription_of(context, topic, name).await
 }
 
 /// Hands a command to the dispatcher and waits for its answer.
@@ -86,7 +99,7 @@ pub(super) async fn settle(
     let token = settle.token;
     let wanted = SettleWanted::parse(settle, shared.config.limits.settle_ranges_max)?;
     let (topic, subscription) =
-        subscription_of(shared, &request.topic, &request.subscription).await?;
+        subscription_for(shared, connection, &request.topic, &request.subscription).await?;
     let id = topic.segment(request.segment)?;
     let segment = match shared.ownership.find(id).await? {
         Found::Here(segment) => segment,
@@ -107,6 +120,19 @@ pub(super) async fn pull(
     request: PullRequest,
 ) -> Result<PullResponse, Refusal> {
     shared.admit(connection, &request)?;
+    tokio::select! {
+        biased;
+        pulled = Box::pin(admitted_pull(shared, connection, request)) => pulled,
+        // The wait ends with nothing, and the next call shows the next token.
+        _ = shared.gate.lapsed(connection.pass()) => Ok(PullResponse::default()),
+    }
+}
+
+async fn admitted_pull(
+    shared: &SharedContext,
+    connection: &Connection,
+    request: PullRequest,
+) -> Result<PullResponse, Refusal> {
     if !request.consumer_name.is_empty() {
         ConsumerName::parse(&request.consumer_name)?;
     }
@@ -120,7 +146,7 @@ pub(super) async fn pull(
     }
     lease(request.lease_ms)?;
     let (topic, subscription) =
-        subscription_of(shared, &request.topic, &request.subscription).await?;
+        subscription_for(shared, connection, &request.topic, &request.subscription).await?;
     if let Some(segment) = request.segment {
         let id = topic.segment(segment)?;
         return pull_over_move(shared, connection, (id, &subscription), request).await;
@@ -194,12 +220,24 @@ pub(super) async fn seek(
     request: SeekRequest,
 ) -> Result<SeekResponse, Refusal> {
     shared.admit(connection, &request)?;
+    shared
+        .gate
+        .change(connection.pass(), &request)
+        .ended(admitted_seek(shared, connection, request).await)
+        .await
+}
+
+async fn admitted_seek(
+    shared: &SharedContext,
+    connection: &Connection,
+    request: SeekRequest,
+) -> Result<SeekResponse, Refusal> {
     let to = request.to.ok_or_else(|| Refusal::request("the place to seek to is missing"))?;
     if to.from.is_none() {
         return Err(Refusal::request("the place to seek to is missing"));
     }
     let (topic, subscription) =
-        subscription_of(shared, &request.topic, &request.subscription).await?;
+        subscription_for(shared, connection, &request.topic, &request.subscription).await?;
     let ids = match request.segment {
         Some(segment) => vec![topic.segment(segment)?],
         None => topic.segment_ids().collect(),
@@ -269,7 +307,7 @@ pub(super) async fn explain(
 ) -> Result<ExplainResponse, Refusal> {
     shared.admit(connection, &request)?;
     let (topic, subscription) =
-        subscription_of(shared, &request.topic, &request.subscription).await?;
+        subscription_for(shared, connection, &request.topic, &request.subscription).await?;
     let ids = match request.segment {
         Some(segment) => vec![topic.segment(segment)?],
         None => topic.segment_ids().collect(),
@@ -317,7 +355,8 @@ pub(super) async fn peek(
     request: PeekRequest,
 ) -> Result<PeekResponse, Refusal> {
     shared.admit(connection, &request)?;
-    let topic = shared.catalog.topic(&TopicName::parse(&request.topic)?).await?;
+    let topic =
+        lifecycle::topic_for(shared, connection, &TopicName::parse(&request.topic)?, false).await?;
     let id = topic.segment(request.segment)?;
     match shared.ownership.find(id).await? {
         Found::Here(segment) => {

@@ -22,8 +22,16 @@ use super::{
     start as dispatcher,
 };
 use crate::{
-    catalog::Subscription, context::SharedContext, dispatchers::Command, errors::Refusal,
-    lifecycle, listener::Connection, ownership::Segment, publish, storage_errors,
+    auth::{Caller, Pass},
+    catalog::Subscription,
+    config::Mode,
+    context::SharedContext,
+    dispatchers::Command,
+    errors::{Refusal, newer},
+    lifecycle,
+    listener::{Connection, NOWHERE},
+    ownership::Segment,
+    publish, storage_errors,
 };
 use geminga_dispatcher::DeadLetter;
 
@@ -128,6 +136,34 @@ impl DeadLetters {
         })
     }
 
+    /// Who named this topic, and must still be allowed to publish there (S1). None for the subscription's own one.
+    async fn namer(
+        &self,
+        shared: &SharedContext,
+        segment: &Segment,
+        topic: &TopicName,
+    ) -> Result<Option<Pass>, Refusal> {
+        let topic = topic.to_string();
+        if topic == self.default_topic || shared.gate.mode() == Mode::Open {
+            return Ok(None);
+        }
+        let stands = shared.catalog.subscription_of(segment.id().topic, &self.subscription).await?;
+        let stands = stands.filter(|stands| {
+            stands.settings.retry.as_ref().is_some_and(|retry| retry.dead_letter_topic == topic)
+        });
+        match stands
+            .ok_or_else(|| Refusal::new(Reason::Busy, "the dead-letter topic is being changed"))?
+            .letters_by
+            .as_slice()
+        {
+            [] => Ok(None),
+            names => Ok(Some(Pass::new(
+                Caller::of_names(names).ok_or_else(|| newer("a kind of principal"))?,
+                NOWHERE,
+            ))),
+        }
+    }
+
     async fn try_publish(
         &self,
         shared: &SharedContext,
@@ -143,11 +179,19 @@ impl DeadLetters {
                 None => return Ok(()),
             },
         };
+        let namer = self.namer(shared, segment, &name).await?;
+        if let Some(namer) = &namer {
+            shared.gate.check(
+                namer,
+                &PublishRequest { topic: name.to_string(), ..PublishRequest::default() },
+            )?;
+        }
         let topic = match shared.catalog.topic(&name).await {
-            // The dead-letter topic is the broker's own, so no policy on the number of topics keeps it out.
-            Err(refusal) if refusal.reason == Reason::TopicNotFound => {
-                lifecycle::create_topic_unlimited(shared, &name, 0).await?
-            }
+            // Unless somebody named it the topic is the broker's own, and no policy on the number of topics keeps it out.
+            Err(refusal) if refusal.reason == Reason::TopicNotFound => match &namer {
+                Some(namer) => lifecycle::create_topic_as(shared, namer, &name).await?,
+                None => lifecycle::create_topic_unlimited(shared, &name, 0).await?,
+            },
             topic => topic?,
         };
         let segments = u32::try_from(topic.segments.len()).unwrap_or(1).max(1);
@@ -184,10 +228,6 @@ impl DeadLetters {
             batch: Some(batch),
         };
         let own = Connection::internal(&shared.config.limits);
-        if name.to_string() != self.default_topic {
-            // A client named this topic: the broker publishes there only if the permissions allow it (S1).
-            shared.gate.check(own.principal(), &request)?;
-        }
         publish::publish_own(shared, &own, request).await?;
         if let Some(stored) = stored.filter(|_| copy.holds_batch) {
             let (batch, with) = (stored.base_offset, letter.offset);

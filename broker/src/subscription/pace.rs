@@ -10,7 +10,7 @@ use tokio::{
 };
 
 use crate::{
-    context::{Context, SharedContext},
+    context::SharedContext,
     errors::Refusal,
     limits::SegmentLimits,
     listener::{Due, Hearing, Life, Outbox, silent},
@@ -33,9 +33,9 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    pub(super) fn new(shared: &Context, segment: &Segment, heartbeat_ms: u32) -> Self {
+    pub(super) fn new(segment: &Segment, life: Life) -> Self {
         let mut pace = Self {
-            life: shared.life(heartbeat_ms),
+            life,
             throttle: Throttle::default(),
             limits: segment.limits(),
             began: Instant::now(),

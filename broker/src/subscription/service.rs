@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures::StreamExt;
 use geminga_proto::{
+    admin::v1::CreateSubscriptionRequest,
     ids::SegmentId,
     names::{ConsumerName, SubscriptionName, TopicName},
     reason::Reason,
@@ -30,6 +31,7 @@ use crate::{
     dispatchers::{Attach, Command, Frames},
     errors::Refusal,
     lifecycle,
+    limits::Pool,
     listener::{
         Connection, Outbox, OutboxStream, check_heartbeat, first_frame, known_frames, not_opened,
     },
@@ -141,7 +143,9 @@ async fn open_stream(
     outbox: &mut Option<Outbox<ConsumeReply>>,
 ) -> Result<Option<End>, Refusal> {
     shared.admit(connection, &open)?;
+    let turn = connection.tenant().take(Pool::Lookups, 1).await;
     let (topic, id) = checked(shared, &open).await?;
+    drop(turn);
     let inbound = known_frames(inbound, open.feature_level).boxed();
     let segment = match shared.ownership.find(id).await? {
         Found::Here(segment) => segment,
@@ -156,7 +160,7 @@ async fn open_stream(
     if open.reader.is_some() {
         let (next, compacted) = reader::begin(&segment, &open).await?;
         let (shared, layout_epoch) = (shared.clone(), topic.layout_epoch);
-        let pace = Pace::new(&shared, &segment, open.heartbeat_ms);
+        let pace = Pace::new(&segment, shared.life(connection, open.heartbeat_ms));
         let (granted, used) = ((0, 0), (0, 0));
         let reader = Reader { shared, segment, layout_epoch, next, compacted, granted, used, pace };
         let Some(outbox) = outbox else { return Ok(None) };
@@ -164,12 +168,13 @@ async fn open_stream(
     }
     let subscription = subscription(shared, connection, &topic, &open).await?;
     open_cursor(&shared.catalog, &segment, &subscription).await?;
-    attach(shared, (&topic, &segment, &subscription), open, inbound, outbox).await
+    attach(shared, connection, (&topic, &segment, &subscription), open, inbound, outbox).await
 }
 
 /// Hands the stream to the dispatcher.
 async fn attach(
     shared: &SharedContext,
+    connection: &Connection,
     (topic, segment, subscription): (&Topic, &Arc<Segment>, &Subscription),
     open: OpenConsume,
     frames: Frames,
@@ -178,6 +183,7 @@ async fn attach(
     let Some(outbox) = outbox.take() else { return Ok(None) };
     let (ended, end) = oneshot::channel();
     let attach = Attach {
+        life: shared.life(connection, open.heartbeat_ms),
         open,
         layout_epoch: topic.layout_epoch,
         segments: u32::try_from(topic.segments.len()).unwrap_or(u32::MAX),
@@ -259,10 +265,26 @@ async fn subscription(
         Err(refusal) if refusal.reason != Reason::SubscriptionNotFound => return Err(refusal),
         _ => {}
     }
-    if let Some(settings) = &settings {
-        let place = (topic, &name);
-        lifecycle::check_dead_letter_topic(shared, connection.principal(), place, settings).await?;
-    }
-    let start = (start_of(start)?, true);
-    lifecycle::create_subscription(shared, topic, &name, start, settings.as_ref()).await
+    let _turn = connection.tenant().take(Pool::Changes, 1).await;
+    let letters_by = match &settings {
+        Some(settings) => {
+            lifecycle::check_dead_letter_topic(shared, connection.pass(), (topic, &name), settings)
+                .await?
+        }
+        None => Vec::new(),
+    };
+    let asked = CreateSubscriptionRequest {
+        topic: open.topic.clone(),
+        name: name.to_string(),
+        start,
+        settings,
+    };
+    let change = shared.gate.change(connection.pass(), &asked);
+    let (start, settings) = ((start_of(start)?, true), asked.settings.as_ref());
+    change
+        .ended(
+            lifecycle::create_subscription(shared, topic, &name, start, settings, &letters_by)
+                .await,
+        )
+        .await
 }

@@ -35,7 +35,7 @@ pub(super) async fn keep_loading(shared: SharedContext, levels: Levels) {
         if of_members.replace(members) != Some(members) || round == 0 {
             needless.clear();
         }
-        for some in candidates(&shared, &levels, &mut needless).chunks(TOPICS_PER_READ) {
+        for some in candidates(&shared, &levels, &mut needless).await.chunks(TOPICS_PER_READ) {
             if let Err(refusal) = load(&shared, some, &mut needless).await {
                 tracing::debug!(%refusal, "segments that nobody asks for are looked at later");
                 break;
@@ -45,10 +45,11 @@ pub(super) async fn keep_loading(shared: SharedContext, levels: Levels) {
 }
 
 /// The segments to look at; of the needless ones those stay of which nothing has changed.
-fn candidates(context: &Context, levels: &Levels, needless: &mut Needless) -> Vec<Candidate> {
+async fn candidates(context: &Context, levels: &Levels, needless: &mut Needless) -> Vec<Candidate> {
     let (before, mut found, mut last) = (std::mem::take(needless), Vec::new(), None);
     let ownership = &context.ownership;
     while let Some(topic) = context.hub.topic_after(last) {
+        tokio::task::coop::consume_budget().await;
         last = Some(topic.id);
         let hint = levels.hint(&topic.name, Some(topic.revision));
         let ours =

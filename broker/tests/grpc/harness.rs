@@ -10,10 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use geminga_broker::{
-    Broker, BrokerConfig, BrokerParts,
-    auth::{AllowAll, Authorizer},
-};
+use geminga_broker::{Broker, BrokerConfig, BrokerParts};
 use geminga_ledger::{
     ClientMetrics, LedgerClient, LedgerClientConfig, LedgerClientParts,
     bookie_rpc::{
@@ -56,10 +53,15 @@ use geminga_runtime::{
 use prost::Message;
 use tokio::{net::TcpListener, sync::mpsc, time::timeout};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Status, Streaming, transport::Channel};
+use tonic::{Code, Status, Streaming, service::interceptor::InterceptedService, transport};
 use tonic_types::StatusExt;
 
-use crate::counted::Counted;
+use crate::{
+    access::{ADMIN_TOKEN, Headers},
+    counted::Counted,
+};
+
+type Channel = InterceptedService<transport::Channel, Headers>;
 
 /// Every wait of a test ends within this time, unless something hangs.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
@@ -93,7 +95,6 @@ pub(crate) struct Settings {
     pub(crate) cold: Option<ColdStorage>,
     /// The clock of the managed ledgers.
     pub(crate) clock: SharedClock,
-    pub(crate) authorizer: Arc<dyn Authorizer>,
 }
 
 impl Cluster {
@@ -168,13 +169,7 @@ impl Cluster {
             load_patience: Duration::from_secs(2),
             ..ManagedLedgerConfig::default()
         };
-        let mut settings = Settings {
-            broker,
-            managed,
-            cold: None,
-            clock: Arc::new(SystemClock),
-            authorizer: Arc::new(AllowAll),
-        };
+        let mut settings = Settings { broker, managed, cold: None, clock: Arc::new(SystemClock) };
         change(&mut settings);
         let segments = self.tasks.child(name);
         let (setter, standing) = Standing::new();
@@ -189,7 +184,7 @@ impl Cluster {
             config: settings.broker,
             metrics: self.registry.with(geminga_broker::metrics::Metrics::register),
         };
-        let broker = Broker::start_with(parts, settings.authorizer).await;
+        let broker = Broker::start(parts).await;
         (broker.expect("the broker starts"), segments)
     }
 
@@ -346,8 +341,17 @@ impl Client {
     }
 
     pub(crate) async fn at(address: &str) -> Self {
-        let endpoint = Channel::from_shared(format!("http://{address}"));
-        Self { channel: endpoint.expect("valid").connect().await.expect("connects") }
+        Self::showing(address, Headers::bearer(ADMIN_TOKEN)).await
+    }
+
+    pub(crate) async fn showing(address: &str, headers: Headers) -> Self {
+        let endpoint = transport::Channel::from_shared(format!("http://{address}"));
+        Self {
+            channel: Channel::new(
+                endpoint.expect("valid").connect().await.expect("connects"),
+                headers,
+            ),
+        }
     }
 
     pub(crate) fn admin(&self) -> AdminClient<Channel> {

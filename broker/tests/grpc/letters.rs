@@ -1,9 +1,8 @@
 //! Unusual dead letters: the largest possible, unusable topics, undecodable messages, topics without permission.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
-use geminga_broker::auth::{Action, Authorizer, Principal, Resource};
 use geminga_metadata::{MetadataStore, keys};
 use geminga_proto::{
     admin::v1::{CreateSubscriptionRequest, UpdateSubscriptionRequest},
@@ -153,22 +152,6 @@ async fn damage_second_message(cluster: &Cluster) {
     cluster.bookies.iter().for_each(|bookie| bookie.damage(ledger, EntryId(2)));
 }
 
-/// Permits everything in tenant `public`, and nothing elsewhere.
-#[derive(Debug)]
-struct AtHome;
-
-impl Authorizer for AtHome {
-    fn allows(&self, _: &Principal, _: Action, resource: &Resource) -> bool {
-        let tenant = match resource {
-            Resource::Cluster => return true,
-            Resource::Tenant(name) => name,
-            Resource::Namespace(name) => name.tenant(),
-            Resource::Topic(name) | Resource::Subscription(name, _) => name.namespace().tenant(),
-        };
-        tenant.as_str() == "public"
-    }
-}
-
 async fn create(client: &Client, name: &str, to: &str) -> Result<(), tonic::Status> {
     let request = CreateSubscriptionRequest {
         topic: TOPIC.into(),
@@ -187,8 +170,8 @@ fn buried(to: &str) -> SubscriptionSettings {
 /// The broker publishes dead letters on behalf of the caller that named their topic, with the caller's permissions (S1).
 #[tokio::test]
 async fn nobody_has_dead_letters_sent_where_he_may_not_publish() {
-    let cluster = Cluster::start_as(|settings| settings.authorizer = Arc::new(AtHome)).await;
-    let client = cluster.client().await;
+    let cluster = Cluster::start_with(crate::access::on).await;
+    let client = cluster.showing(&cluster.user("a", &["manage public"]).await).await;
     client.topic(TOPIC, 1).await;
     assert_eq!(refused(create(&client, "s", "foreign/a/t").await), Reason::PermissionDenied);
     let open = OpenConsume { settings: Some(buried("foreign/a/t")), ..open("one", &buried("")) };
@@ -202,4 +185,27 @@ async fn nobody_has_dead_letters_sent_where_he_may_not_publish() {
     let moved = client.admin().update_subscription(update("foreign/a/t")).await;
     assert_eq!(refused(moved), Reason::PermissionDenied);
     client.admin().update_subscription(update("public/default/other")).await.expect("at home");
+}
+
+#[tokio::test]
+async fn dead_letters_wait_while_who_named_their_topic_may_not_publish_there() {
+    const TO: &str = "public/default/buried";
+    let cluster = Cluster::start_with(crate::access::on).await;
+    let (admin, right) = (cluster.client().await, format!("user:a publish {TO}"));
+    admin.topic(TOPIC, 1).await;
+    admin.topic(TO, 1).await;
+    let client = cluster.showing(&cluster.user("a", &["consume public"]).await).await;
+    cluster.grant(&right).await;
+    let (mut rejecting, mut buried) =
+        (consumer(&client, "one", &buried(TO)).await, admin.consumer(TO, "s").await);
+    cluster.revoke(&right).await;
+    publish_batch(&admin, batch(0, 1, "x")).await;
+    reject(&mut rejecting, 1).await;
+    eventually("the copy is refused", async || {
+        cluster.registry.encode().contains(r#"principal="user:a",action="publish""#)
+    })
+    .await;
+    assert!(buried.quiet().await);
+    cluster.grant(&right).await;
+    assert_eq!(buried.delivery().await, [0]);
 }

@@ -1,5 +1,6 @@
 //! The broker over real gRPC connections on this machine: the real managed ledger, on bookies and a store in memory.
 
+mod access;
 mod admin;
 mod admin_cluster;
 mod bounds;
@@ -15,7 +16,6 @@ mod many;
 mod moves;
 mod newer;
 mod outage;
-mod permissions;
 mod positions;
 mod publish;
 mod reasons;

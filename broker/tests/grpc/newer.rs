@@ -119,7 +119,7 @@ async fn a_value_that_no_version_gives_a_meaning_is_refused_in_requests() {
 }
 
 /// The cluster stores up to this feature level.
-async fn set_level(cluster: &Cluster, feature_level: u32) {
+pub(crate) async fn set_level(cluster: &Cluster, feature_level: u32) {
     let (_, stored) = cluster.store.get(&keys::cluster()).await.expect("read");
     let now = ClusterRecord::decode(&stored.expect("there").value).expect("sound");
     let then = ClusterRecord { feature_level, ..now }.encode();

@@ -1,9 +1,8 @@
 //! Every reason of the enum is forced through gRPC and arrives with its code, `ErrorInfo` and, where a retry helps, a delay.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use futures::{FutureExt, future::BoxFuture};
-use geminga_broker::auth::{Action, Authorizer, Principal, Resource};
 use geminga_metadata::{MetadataStore, Op, Txn, keys};
 use geminga_proto::{
     admin::v1::{
@@ -84,6 +83,8 @@ fn force(wanted: Reason) -> BoxFuture<'static, Status> {
         Reason::ShuttingDown => shutting_down().boxed(),
         Reason::DeadlineExceeded => deadline_exceeded().boxed(),
         Reason::Internal => internal().boxed(),
+        Reason::Unauthenticated => unauthenticated().boxed(),
+        Reason::AccessEnded => access_ended().boxed(),
     }
 }
 
@@ -501,18 +502,29 @@ async fn read_damaged() -> Status {
     refusal(consumer.reply().await)
 }
 
-#[derive(Debug)]
-struct Nothing;
+async fn unauthenticated() -> Status {
+    let cluster = Cluster::start_with(crate::access::on).await;
+    refusal(
+        cluster
+            .showing("gmt_wrong")
+            .await
+            .admin()
+            .list_tenants(ListTenantsRequest::default())
+            .await,
+    )
+}
 
-impl Authorizer for Nothing {
-    fn allows(&self, _: &Principal, _: Action, _: &Resource) -> bool {
-        false
-    }
+async fn access_ended() -> Status {
+    let cluster = Cluster::start_with(crate::access::on).await;
+    let mut producer =
+        cluster.showing(&cluster.user("a", &["manage public"]).await).await.producer(TOPIC).await;
+    cluster.revoke("user:a manage public").await;
+    refusal(producer.raw.reply().await)
 }
 
 async fn permission_denied() -> Status {
-    let cluster = Cluster::start_as(|settings| settings.authorizer = Arc::new(Nothing)).await;
-    let client = cluster.client().await;
+    let cluster = Cluster::start_with(crate::access::on).await;
+    let client = cluster.showing(&cluster.user("a", &[]).await).await;
     let status = refusal(client.admin().list_tenants(ListTenantsRequest::default()).await);
     assert_eq!(
         (fact(&status, "action").as_str(), fact(&status, "resource").as_str()),

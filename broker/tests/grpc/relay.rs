@@ -1,13 +1,12 @@
 //! Requests for a segment of another broker are sent to it, or relayed if the client asks for that (O6); and the life cycle of
 //! topics and subscriptions whose segments are spread over brokers.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
-use geminga_broker::auth::{Action, Authorizer, Principal, Resource};
 use geminga_proto::{
     admin::v1::{
         CreateSubscriptionRequest, DeleteSubscriptionRequest, DeleteTopicRequest,
-        DescribeSubscriptionRequest, DescribeTopicRequest, ListTenantsRequest,
+        DescribeSubscriptionRequest, DescribeTopicRequest,
     },
     reason::Reason,
     v1::{
@@ -15,11 +14,8 @@ use geminga_proto::{
         SubscriptionStart, consume_frame, consume_reply, settle::Verb,
     },
 };
-use tonic::Request;
 
-use crate::harness::{
-    Client, Cluster, Pair, batch, eventually, fact, open_consume, reason, refused,
-};
+use crate::harness::{Client, Pair, batch, eventually, fact, open_consume, reason, refused};
 
 const TOPIC: &str = "public/default/t";
 
@@ -111,54 +107,6 @@ async fn relaying_goes_on_while_the_store_is_away() {
     pair.cluster.store.set_partitioned(true);
     client.publisher().publish(request()).await.expect("stored");
     pair.cluster.store.set_partitioned(false);
-}
-
-#[tokio::test]
-async fn a_relayed_request_is_not_relayed_again_and_speaks_for_nobody_else() {
-    let pair = Pair::start(|_| {}).await;
-    let client = pair.cluster.client().await;
-    client.topic(TOPIC, 16).await;
-    let segment = pair.segment_of_other(TOPIC).await;
-    let publish = |relayed_for: &str| {
-        let mut request = Request::new(PublishRequest {
-            topic: TOPIC.into(),
-            segment: Some(segment),
-            batch: Some(batch(0, 1, "x")),
-            ..PublishRequest::default()
-        });
-        let name = relayed_for.parse().expect("ASCII");
-        request.metadata_mut().insert("geminga-relayed-for", name);
-        request
-    };
-    let status = client.publisher().publish(publish("anonymous")).await.expect_err("refused");
-    assert_eq!(reason(&status), Reason::NotOwner);
-    assert_eq!(fact(&status, "owner_address"), pair.other.address().to_string());
-    let at_owner = Client::of(&pair.other).await;
-    at_owner.publisher().publish(publish("anonymous")).await.expect("stored");
-    for name in ["broker", "root", ""] {
-        let answer = at_owner.publisher().publish(publish(name)).await;
-        assert_eq!(refused(answer), Reason::PermissionDenied, "{name:?}");
-    }
-}
-
-#[derive(Debug)]
-struct AllButServe;
-
-impl Authorizer for AllButServe {
-    fn allows(&self, _: &Principal, action: Action, _: &Resource) -> bool {
-        action != Action::Serve
-    }
-}
-
-/// A caller without the right to relay cannot make a request for others, even one that it may make itself (S2).
-#[tokio::test]
-async fn only_a_broker_may_pass_requests_on() {
-    let cluster = Cluster::start_as(|settings| settings.authorizer = Arc::new(AllButServe)).await;
-    let client = cluster.client().await;
-    client.admin().list_tenants(ListTenantsRequest::default()).await.expect("permitted");
-    let mut relayed = Request::new(ListTenantsRequest::default());
-    relayed.metadata_mut().insert("geminga-relayed-for", "anonymous".parse().expect("ASCII"));
-    assert_eq!(refused(client.admin().list_tenants(relayed).await), Reason::PermissionDenied);
 }
 
 /// Relays have a byte budget of their own; a consumer that does not read cannot exceed it, and stops no other one (O6).

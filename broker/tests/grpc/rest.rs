@@ -14,7 +14,7 @@ const MESSAGES: &str = "/v1/topics/public/default/orders/messages";
 const SUB: &str = "/v1/topics/public/default/orders/subscriptions/work";
 
 /// One request as curl would send it: status, headers as they came, body.
-async fn call(
+pub(crate) async fn call(
     cluster: &Cluster,
     method: &str,
     path: &str,

@@ -1,10 +1,8 @@
 //! Streams and connections: frames out of turn, bounds, permission, the end of a broker.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
-use geminga_broker::auth::{Action, Authorizer, Principal, Resource};
 use geminga_proto::{
-    admin::v1::{CreateTenantRequest, ListTenantsRequest},
     reason::Reason,
     v1::{
         OpenPublish, Ping, WatchRequest, consume_frame, consume_reply, publish_frame, publish_reply,
@@ -133,32 +131,6 @@ async fn a_killed_broker_cuts_its_connections() {
         .await
         .expect("cut")
         .expect_err("never a good end");
-}
-
-/// Permits everything but creation.
-#[derive(Debug)]
-struct NoCreation;
-
-impl Authorizer for NoCreation {
-    fn allows(&self, principal: &Principal, action: Action, _: &Resource) -> bool {
-        assert_eq!(*principal, Principal::Anonymous);
-        action != Action::Create
-    }
-}
-
-#[tokio::test]
-async fn what_is_not_permitted_is_refused_on_every_way_to_it() {
-    let cluster = Cluster::start_as(|settings| settings.authorizer = Arc::new(NoCreation)).await;
-    let client = cluster.client().await;
-    let tenant = client.admin().create_tenant(CreateTenantRequest { name: "a".into() }).await;
-    assert_eq!(refused(tenant), Reason::PermissionDenied);
-    client.admin().list_tenants(ListTenantsRequest::default()).await.expect("allowed");
-    let on_the_way = client.open_consumer(open_consume(TOPIC, "s")).await;
-    assert_eq!(
-        refused(on_the_way),
-        Reason::PermissionDenied,
-        "a consumer that creates needs the permission too"
-    );
 }
 
 #[tokio::test]

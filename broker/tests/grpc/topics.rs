@@ -132,3 +132,33 @@ async fn a_long_list_comes_in_bounded_frames_and_a_slow_reader_gets_many_changes
     slow.until(|slow| slow.synced && slow.topics.len() == 580).await;
     assert!(slow.most <= 500, "{}", slow.most);
 }
+
+#[tokio::test]
+async fn an_unused_segment_leaves_memory_unless_it_has_a_backlog_and_comes_back_whole() {
+    let cluster =
+        Cluster::start_with(|config| config.unload_after = std::time::Duration::from_millis(100))
+            .await;
+    let client = cluster.client().await;
+    let [used, behind, idle] =
+        ["used", "behind", "idle"].map(|name| format!("public/default/{name}"));
+    let mut stays = client.producer(&used).await;
+    client.producer(&behind).await.publish(1, "x").await;
+    let (topic, start) = (behind.clone(), geminga_proto::v1::SubscriptionStart::Earliest.into());
+    let create = geminga_proto::admin::v1::CreateSubscriptionRequest {
+        topic,
+        name: "s".into(),
+        start,
+        settings: None,
+    };
+    client.admin().create_subscription(create).await.expect("created");
+    client.producer(&idle).await.publish(2, "x").await;
+    let is_loaded = async |name: &str| {
+        let request = geminga_proto::admin::v1::DescribeTopicRequest { name: name.into() };
+        client.admin().describe_topic(request).await.expect("described").into_inner().segments[0]
+            .loaded
+    };
+    crate::harness::eventually("it is unloaded", async || !is_loaded(&idle).await).await;
+    assert!(is_loaded(&behind).await);
+    stays.publish(1, "x").await;
+    assert_eq!(client.consumer(&idle, "s").await.deliveries(2).await, [0, 1]);
+}

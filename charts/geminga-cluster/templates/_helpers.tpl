@@ -16,7 +16,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 
 {{/* Where clients inside Kubernetes connect. */}}
 {{- define "cluster.address" -}}
-http://{{ include "cluster.name" . }}-broker.{{ .Release.Namespace }}.svc:8650
+http{{ if include "cluster.tls" . }}s{{ end }}://{{ include "cluster.name" . }}-broker.{{ .Release.Namespace }}.svc:8650
 {{- end }}
 
 {{- define "cluster.etcd.selector" -}}
@@ -26,11 +26,24 @@ app.kubernetes.io/component: etcd
 {{- end }}
 
 {{- define "cluster.etcd.endpoints" -}}
-{{- if .Values.etcd.bundled.enabled -}}
+{{- if and .Values.etcd.bundled.enabled (include "cluster.tls" .) -}}
+- https://{{ include "cluster.name" . }}-etcd.{{ .Release.Namespace }}.svc:2378
+{{- else if .Values.etcd.bundled.enabled -}}
 - http://{{ include "cluster.name" . }}-etcd.{{ .Release.Namespace }}.svc:2379
 {{- else -}}
 {{- toYaml .Values.etcd.endpoints -}}
 {{- end -}}
+{{- end }}
+
+{{/* The client ports of the bundled etcd by their schemes, as YAML. It has both while members move to TLS. */}}
+{{- define "cluster.etcd.ports" -}}
+{{- $internal := get (include "cluster.tls" . | fromYaml) "internal" }}
+{{- if ne $internal "require" }}
+http: {name: client, number: 2379}
+{{- end }}
+{{- if $internal }}
+https: {name: client-tls, number: 2378}
+{{- end }}
 {{- end }}
 
 {{/* The restricted Pod Security level, of a pod and of its container. */}}
@@ -81,7 +94,7 @@ imagePullSecrets:
 {{- fail "the bundled etcd is for development: it has one member and no backup, and without it every message is lost. Run an etcd of three members and --set 'etcd.endpoints={http://etcd.etcd.svc:2379}' with its address, or --set preset=dev" }}
 {{- end }}
 {{- if and $etcd.bundled.enabled (or $etcd.credentialsSecret $etcd.tlsSecret) }}
-{{- fail "the bundled etcd has no users and no TLS: leave etcd.credentialsSecret and etcd.tlsSecret empty, or set etcd.endpoints to an etcd that has them" }}
+{{- fail "the bundled etcd has no users, and TLS as the cluster has it: leave etcd.credentialsSecret and etcd.tlsSecret empty, or set etcd.endpoints to an etcd that has them" }}
 {{- end }}
 {{- end }}
 

@@ -1,4 +1,5 @@
 {{- include "cluster.check" . }}
+{{- include "cluster.checkSecurity" . }}
 {{- $preset := include "cluster.preset" . | fromYaml }}
 {{- $name := include "cluster.name" . }}
 apiVersion: geminga.io/v1alpha1
@@ -22,6 +23,15 @@ spec:
     {{- with .Values.etcd.tlsSecret }}
     tlsSecret: {{ . }}
     {{- end }}
+    {{- if and .Values.etcd.bundled.enabled (include "cluster.tls" .) }}
+    tlsSecret: {{ $name }}-etcd-tls
+    {{- end }}
+  {{- with include "cluster.tls" . }}
+  tls: {{- nindent 4 . }}
+  {{- end }}
+  {{- with include "cluster.auth" . }}
+  auth: {{- nindent 4 . }}
+  {{- end }}
   brokers: {{- mergeOverwrite $preset.brokers .Values.brokers | toYaml | nindent 4 }}
   {{- with .Values.ledgers }}
   ledgers: {{- toYaml . | nindent 4 }}

@@ -1,7 +1,12 @@
 {{- if .Values.etcd.bundled.enabled }}
 {{- $etcd := .Values.etcd.bundled }}
 {{- $name := printf "%s-etcd" (include "cluster.name" .) }}
-# For development only: one member, no backup, no TLS.
+{{- $ports := include "cluster.etcd.ports" . | fromYaml }}
+{{- $urls := list }}
+{{- range $scheme, $port := $ports }}
+{{- $urls = append $urls (printf "%s://0.0.0.0:%v" $scheme $port.number) }}
+{{- end }}
+# For development only: one member, no backup.
 apiVersion: v1
 kind: Service
 metadata:
@@ -14,7 +19,9 @@ spec:
   clusterIP: None
   selector: {{- include "cluster.etcd.selector" . | nindent 4 }}
   ports:
-    - {name: client, port: 2379, targetPort: client, protocol: TCP}
+    {{- range $ports }}
+    - {name: {{ .name }}, port: {{ .number }}, targetPort: {{ .name }}, protocol: TCP}
+    {{- end }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -50,8 +57,17 @@ spec:
           args:
             - --name={{ $name }}
             - --data-dir=/data/etcd
-            - --listen-client-urls=http://0.0.0.0:2379
+            - --listen-client-urls={{ join "," $urls }}
             - --advertise-client-urls={{ include "cluster.etcd.endpoints" . | trimPrefix "- " }}
+            {{- if $ports.https }}
+            - --cert-file=/etc/geminga/tls/tls.crt
+            - --key-file=/etc/geminga/tls/tls.key
+            - --trusted-ca-file=/etc/geminga/tls/ca.crt
+            - --client-cert-auth
+            # Brokers and bookies show this same certificate. The CA may have issued others.
+            - --client-cert-allowed-hostname={{ $name }}.{{ .Release.Namespace }}.svc
+            - --enable-grpc-gateway=false
+            {{- end }}
             # There are no other members.
             - --listen-peer-urls=http://127.0.0.1:2380
             - --initial-advertise-peer-urls=http://127.0.0.1:2380
@@ -62,7 +78,9 @@ spec:
             - --auto-compaction-mode=periodic
             - --auto-compaction-retention=1h
           ports:
-            - {name: client, containerPort: 2379, protocol: TCP}
+            {{- range $ports }}
+            - {name: {{ .name }}, containerPort: {{ .number }}, protocol: TCP}
+            {{- end }}
             - {name: health, containerPort: 2381, protocol: TCP}
           # It answers once its log is read, which may take a while.
           startupProbe:
@@ -82,6 +100,12 @@ spec:
           securityContext: {{- include "cluster.containerSecurity" . | nindent 12 }}
           volumeMounts:
             - {name: data, mountPath: /data}
+      {{- if $ports.https }}
+            - {name: tls, mountPath: /etc/geminga/tls, readOnly: true}
+      volumes:
+        - name: tls
+          secret: {secretName: {{ $name }}-tls, defaultMode: 288} # 0440
+      {{- end }}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim

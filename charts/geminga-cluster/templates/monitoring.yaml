@@ -1,19 +1,40 @@
 {{- if .Values.podMonitor.enabled }}
+{{- $name := include "cluster.name" . }}
+{{- $tls := include "cluster.tls" . | fromYaml }}
+{{- $auth := include "cluster.auth" . | fromYaml }}
+{{- /* Brokers and bookies differ in their certificates' names, and only brokers are shown the token. */}}
+{{- range $component := empty (or $tls $auth) | ternary (list "") (list "broker" "bookie") }}
+---
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
-  name: {{ include "cluster.name" . }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ list $name $component | compact | join "-" }}
+  namespace: {{ $.Release.Namespace }}
   labels:
-    {{- include "cluster.labels" . | nindent 4 }}
-    {{- with .Values.podMonitor.labels }}
+    {{- include "cluster.labels" $ | nindent 4 }}
+    {{- with $.Values.podMonitor.labels }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
   selector:
     matchLabels:
-      geminga.io/cluster: {{ include "cluster.name" . }}
+      geminga.io/cluster: {{ $name }}
+      {{- with $component }}
+      app.kubernetes.io/component: {{ . }}
+      {{- end }}
   podMetricsEndpoints:
     - port: health
-      interval: {{ .Values.podMonitor.interval }}
+      interval: {{ $.Values.podMonitor.interval }}
+      {{- if $tls }}
+      scheme: https
+      tlsConfig:
+        serverName: {{ $name }}-{{ $component }}.{{ $.Release.Namespace }}.svc
+        ca:
+          configMap: {name: {{ $tls.caConfigMap }}, key: ca.crt}
+      {{- end }}
+      {{- if and (eq $component "broker") (eq (get $auth "mode") "on") }}
+      authorization:
+        credentials: {name: {{ $name }}-metrics, key: token}
+      {{- end }}
+{{- end }}
 {{- end }}

@@ -62,7 +62,7 @@ spec:
         - {port: 8651, protocol: TCP}
 {{- if .Values.etcd.bundled.enabled }}
 ---
-# The bundled etcd: brokers and bookies on 2379, probes on 2381.
+# The bundled etcd: brokers and bookies on its client ports, probes on 2381.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -75,7 +75,9 @@ spec:
   policyTypes: [Ingress]
   ingress:
     - ports:
-        - {port: 2379, protocol: TCP}
+        {{- range include "cluster.etcd.ports" . | fromYaml }}
+        - {port: {{ .number }}, protocol: TCP}
+        {{- end }}
       from:
         - podSelector:
             matchLabels: {geminga.io/cluster: {{ $name }}}

@@ -46,6 +46,12 @@ spec:
               value: json
             - name: GEMINGA_LOG_LEVEL
               value: {{ .Values.logLevel | quote }}
+          {{- if .Values.tlsSecret }}
+            - {name: GEMINGA_TLS_CERT_FILE, value: /etc/geminga/tls/tls.crt}
+            - {name: GEMINGA_TLS_KEY_FILE, value: /etc/geminga/tls/tls.key}
+          volumeMounts:
+            - {name: tls, mountPath: /etc/geminga/tls, readOnly: true}
+          {{- end }}
           ports:
             - {name: health, containerPort: 8651, protocol: TCP}
           readinessProbe:
@@ -60,6 +66,11 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
+      {{- with .Values.tlsSecret }}
+      volumes:
+        - name: tls
+          secret: {secretName: {{ quote . }}}
+      {{- end }}
       {{- with .Values.nodeSelector }}
       nodeSelector: {{- toYaml . | nindent 8 }}
       {{- end }}

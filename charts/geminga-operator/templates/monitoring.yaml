@@ -15,4 +15,11 @@ spec:
   podMetricsEndpoints:
     - port: health
       interval: {{ .Values.podMonitor.interval }}
+      {{- with .Values.tlsSecret }}
+      scheme: https
+      tlsConfig:
+        serverName: {{ include "operator.name" $ }}.{{ $.Release.Namespace }}.svc
+        ca:
+          secret: {name: {{ quote . }}, key: ca.crt}
+      {{- end }}
 {{- end }}

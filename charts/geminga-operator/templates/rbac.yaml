@@ -1,3 +1,6 @@
+{{- if has (include "operator.name" .) (append (.Values.connectionAccounts | default list) "geminga-cluster-admin") }}
+{{- fail "tokens of the operator's own account go to no server: take it out of connectionAccounts, or --set fullnameOverride=NAME" }}
+{{- end }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -15,12 +18,12 @@ metadata:
   {{- end }}
   labels: {{- include "operator.labels" . | nindent 4 }}
 rules:
-  # What it is told. It never writes a spec; status and, of the last four, finalizers are all it changes.
+  # What it is told. It never writes a spec; status and, of the last six, finalizers are all it changes.
   - apiGroups: [geminga.io]
-    resources: [gemingaclusters, bookiepools, gemingaconnections, tenants, topicnamespaces, topics, subscriptions]
+    resources: [gemingaclusters, bookiepools, gemingaconnections, tenants, topicnamespaces, topics, subscriptions, grants, principals]
     verbs: [get, list, watch]
   - apiGroups: [geminga.io]
-    resources: [tenants, topicnamespaces, topics, subscriptions]
+    resources: [tenants, topicnamespaces, topics, subscriptions, grants, principals]
     verbs: [patch]
   - apiGroups: [geminga.io]
     resources:
@@ -31,6 +34,8 @@ rules:
       - topicnamespaces/status
       - topics/status
       - subscriptions/status
+      - grants/status
+      - principals/status
     verbs: [patch]
   # To own what it makes, where the API server asks for that.
   - apiGroups: [geminga.io]
@@ -58,6 +63,19 @@ rules:
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [list, watch, patch, delete]
+  # The CA by which it knows a server.
+  - apiGroups: [""]
+    resources: [configmaps]
+    verbs: [get]
+  # At a server it acts as an account of the object's namespace: this one, which it makes, or a connection's.
+  - apiGroups: [""]
+    resources: [serviceaccounts]
+    resourceNames: [geminga-cluster-admin]
+    verbs: [get, create, patch]
+  - apiGroups: [""]
+    resources: [serviceaccounts/token]
+    resourceNames: [geminga-cluster-admin{{ range .Values.connectionAccounts }}, {{ quote . }}{{ end }}]
+    verbs: [create]
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create, patch]

@@ -256,7 +256,11 @@ pub(super) async fn open_stream(
     let opening = async {
         let first = PublishFrame { frame: Some(Frame::Open(open)) };
         let first = (first, OUTGOING_FRAMES_MAX);
-        let (frames, mut replies) = connections.publish(owner.as_deref(), first).await?;
+        let opened = connections.publish(owner.as_deref(), first).await;
+        let (frames, mut replies) = opened.map_err(|status| NotOpened {
+            last_stream: error::last_stream(&status),
+            error: connections.error(status),
+        })?;
         let first = loop {
             match replies.message().await? {
                 // A frame of a later version than ours.

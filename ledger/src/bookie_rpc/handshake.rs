@@ -28,6 +28,9 @@ const NO_ROOM: u8 = 4;
 /// Why a handshake failed.
 #[derive(Debug, thiserror::Error)]
 pub enum HandshakeError {
+    /// Storage is for brokers and bookies only (S14).
+    #[error("the peer is not known as a member of the cluster: {0}")]
+    NoMember(String),
     /// The connection broke, or the peer fell silent.
     #[error("the connection broke during the handshake: {0}")]
     Io(#[from] io::Error),
@@ -61,6 +64,7 @@ pub async fn ask<S: AsyncRead + AsyncWrite + Unpin>(
     hello.put_u16_le(VERSIONS.1);
     put_text(&mut hello, cluster);
     stream.write_all(&hello).await?;
+    stream.flush().await?;
     let mut head = [0u8; 13];
     stream.read_exact(&mut head).await?;
     let mut head = &head[..];
@@ -115,6 +119,7 @@ pub async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
     welcome.put_u16_le(version);
     put_text(&mut welcome, reason);
     stream.write_all(&welcome).await?;
+    stream.flush().await?;
     match refused {
         None => Ok(version),
         Some((_, error, _)) => {

@@ -31,7 +31,11 @@ pub(super) async fn transfer(
     let writes = outbox.has_remaining();
     let reads = inbox.is_some();
     let mut write = pin!(async {
-        if writes { writer.write_buf(outbox).await } else { std::future::pending().await }
+        if writes {
+            return writer.write_buf(outbox).await;
+        }
+        writer.flush().await?; // TLS keeps what the socket did not take
+        std::future::pending().await
     });
     let mut read = pin!(async {
         match inbox {
@@ -40,7 +44,7 @@ pub(super) async fn transfer(
         }
     });
     poll_fn(|context| {
-        let written = if writes { write.as_mut().poll(context) } else { Poll::Pending };
+        let written = write.as_mut().poll(context);
         let read = if reads { read.as_mut().poll(context) } else { Poll::Pending };
         let mut moved = Moved::default();
         match (&written, &read) {

@@ -1,11 +1,11 @@
 //! Where etcd is and how to talk to it.
 
 use std::{
-    fmt,
     path::{Path, PathBuf},
     time::Duration,
 };
 
+pub use geminga_runtime::secret::Secret;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
 /// The longest prefix. Every key carries it, in the room that [`crate::TXN_BYTES_MAX`] leaves in etcd's request limit.
@@ -16,28 +16,6 @@ const PING_INTERVAL: Duration = Duration::from_secs(6);
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
 /// The kernel's own probes of an idle connection, which etcd does not see.
 const TCP_KEEPALIVE: Duration = Duration::from_secs(10);
-
-/// A text that is never printed.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Secret(String);
-
-impl Secret {
-    /// Takes the text in.
-    #[must_use]
-    pub fn new(text: impl Into<String>) -> Self {
-        Self(text.into())
-    }
-
-    pub(super) fn reveal(&self) -> &str {
-        &self.0
-    }
-}
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Secret")
-    }
-}
 
 /// Files in PEM form. Read whenever a connection is made anew after a failure, so renewed certificates take effect.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -12,7 +12,9 @@ use tokio::{sync::Semaphore, time::timeout};
 
 /// Questions in one call.
 const QUESTIONS_MAX: usize = 32;
-/// A call waits no longer than this for the one before it.
+/// So many calls are sent at once: a few reads must not wait for each other.
+const CALLS_MAX: usize = 4;
+/// Another call waits no longer than this for one of them.
 const TURN_MAX: Duration = Duration::from_millis(20);
 
 type Call<A> = BoxFuture<'static, Arc<A>>;
@@ -38,7 +40,7 @@ impl<Q, A> fmt::Debug for Gather<Q, A> {
 
 impl<Q: PartialEq + Send + 'static, A: Send + Sync + 'static> Gather<Q, A> {
     pub(super) fn new() -> Self {
-        Self { next: Mutex::new(None), turn: Arc::new(Semaphore::new(1)) }
+        Self { next: Mutex::new(None), turn: Arc::new(Semaphore::new(CALLS_MAX)) }
     }
 
     /// The call that has this question, and its place there. `send` is used if the question is the first one.
@@ -82,8 +84,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_question_joins_only_a_call_that_was_not_sent_and_outlives_who_began_it() {
         let gather = Gather::new();
-        let (mut hangs, _) = gather.join('a', |_| std::future::pending());
-        assert!(poll!(&mut hangs).is_pending());
+        let mut sent = Vec::new();
+        for _ in 0..CALLS_MAX {
+            let (mut hangs, _) = gather.join('a', |_| std::future::pending());
+            assert!(poll!(&mut hangs).is_pending());
+            sent.push(hangs);
+        }
         let [mut first, second, third] =
             ['a', 'b', 'a'].map(|question| gather.join(question, std::future::ready));
         assert!(poll!(&mut first.0).is_pending());

@@ -2,12 +2,17 @@
 
 use std::fmt;
 
+use geminga_client::Reason as ServerReason;
+
 use super::{
     context::{Context, Error},
     cycle::{Controlled, Planned},
     marks::Marks,
 };
-use crate::crd::{GemingaConnection, GemingaConnectionStatus, Reason, StatusReport};
+use crate::{
+    crd::{GemingaConnection, GemingaConnectionStatus, Reason, StatusReport},
+    server::ServerError,
+};
 
 /// Nothing is ever done to a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +41,7 @@ impl Controlled for GemingaConnection {
         let report = if marks.paused {
             StatusReport::idle(Reason::Paused, "geminga.io/paused is set")
         } else {
-            let server = context.servers.connect(&self.spec.servers.join(",")).await;
+            let server = context.to_connection(self).await;
             let asked = match server {
                 Ok(server) => server.cluster().await,
                 Err(error) => Err(error),
@@ -44,6 +49,13 @@ impl Controlled for GemingaConnection {
             match asked {
                 Ok(facts) => {
                     status.cluster_id = Some(facts.id);
+                    StatusReport::ready()
+                }
+                // The server knows the account, whose grants need not reach as far as the cluster.
+                Err(ServerError::Refused { reason: ServerReason::PermissionDenied, .. })
+                    if self.spec.service_account.is_some() =>
+                {
+                    status.cluster_id = None;
                     StatusReport::ready()
                 }
                 Err(error) => Error::from(error).report(),

@@ -132,10 +132,21 @@ impl Error {
 pub(crate) enum Reached {
     /// It is not there, or is being deleted.
     Gone,
-    /// Its address is of no use.
+    /// Its address is of no use, or its CA or a token is not to be had.
     Silent(String),
     /// A handle; nothing was asked yet.
     Server(Arc<dyn Server>),
+}
+
+impl Reached {
+    /// The handle, for who cannot do without.
+    pub(crate) fn server(self) -> Result<Arc<dyn Server>, ServerError> {
+        match self {
+            Self::Server(server) => Ok(server),
+            Self::Gone => Err(ServerError::Unreachable("there is no such cluster".into())),
+            Self::Silent(why) => Err(ServerError::Unreachable(why)),
+        }
+    }
 }
 
 impl Context {
@@ -146,20 +157,21 @@ impl Context {
         cluster: &ClusterRef,
     ) -> Result<Reached, Error> {
         let kubernetes = Namespace::new(&self.client, namespace);
-        let address = match cluster.kind {
+        let server = match cluster.kind {
             ClusterKind::GemingaCluster => {
                 let found = kubernetes.get::<GemingaCluster>(&cluster.name).await?;
                 let found = found.filter(|found| found.metadata.deletion_timestamp.is_none());
-                found.map(|_| (self.address)(namespace, &cluster.name))
+                let Some(found) = found else { return Ok(Reached::Gone) };
+                self.to_cluster(&found).await
             }
             ClusterKind::GemingaConnection => {
                 let found = kubernetes.get::<GemingaConnection>(&cluster.name).await?;
                 let found = found.filter(|found| found.metadata.deletion_timestamp.is_none());
-                found.map(|found| found.spec.servers.join(","))
+                let Some(found) = found else { return Ok(Reached::Gone) };
+                self.to_connection(&found).await
             }
         };
-        let Some(address) = address else { return Ok(Reached::Gone) };
-        Ok(match self.servers.connect(&address).await {
+        Ok(match server {
             Ok(server) => Reached::Server(server),
             Err(error) => Reached::Silent(error.to_string()),
         })

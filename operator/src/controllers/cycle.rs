@@ -234,7 +234,12 @@ macro_rules! status {
     )*};
 }
 
-status!(crate::crd::ResourceStatus, crate::crd::GemingaClusterStatus, crate::crd::BookiePoolStatus);
+status!(
+    crate::crd::AccessStatus,
+    crate::crd::ResourceStatus,
+    crate::crd::GemingaClusterStatus,
+    crate::crd::BookiePoolStatus
+);
 
 impl Status for crate::crd::GemingaConnectionStatus {
     fn conditions(&self) -> &[Condition] {

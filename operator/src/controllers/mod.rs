@@ -1,5 +1,6 @@
 //! Controllers: per kind observe (reads only), plan (pure, tested from YAML), apply, and a status from what was applied.
 
+pub mod access;
 pub mod cluster;
 mod connection;
 pub mod context;
@@ -9,6 +10,7 @@ pub mod pods;
 mod policies;
 pub mod pool;
 pub mod preview;
+mod reach;
 pub mod resource;
 
 use std::{sync::Arc, time::Duration};
@@ -39,7 +41,8 @@ use self::{
 };
 use crate::{
     crd::{
-        BookiePool, GemingaCluster, GemingaConnection, Subscription, Tenant, Topic, TopicNamespace,
+        BookiePool, GemingaCluster, GemingaConnection, Grant, Principal, Subscription, Tenant,
+        Topic, TopicNamespace,
     },
     metrics::Metrics,
     workloads::{CLUSTER_LABEL, COMPONENT_LABEL, POOL_LABEL},
@@ -60,6 +63,8 @@ pub fn start(context: Context, namespace: Option<&str>, tasks: &Tasks) {
     run.resources::<TopicNamespace>("namespaces");
     run.resources::<Topic>("topics");
     run.resources::<Subscription>("subscriptions");
+    run.resources::<Grant>("grants");
+    run.resources::<Principal>("principals");
 }
 
 struct Runner<'a> {

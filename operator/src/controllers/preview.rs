@@ -15,8 +15,9 @@ use super::{
 };
 use crate::{
     crd::{
-        BookiePool, Condition, GemingaCluster, GemingaClusterSpec, GemingaConnection, StatusReport,
-        Subscription, Tenant, Topic, TopicNamespace,
+        BookiePool, ClusterKind, ClusterRef, Condition, GemingaCluster, GemingaClusterSpec,
+        GemingaConnection, Grant, Principal, StatusReport, Subscription, Tenant, Topic,
+        TopicNamespace,
     },
     metrics::Metrics,
     server::SharedServers,
@@ -116,7 +117,9 @@ objects!(
     Tenant,
     TopicNamespace,
     Topic,
-    Subscription
+    Subscription,
+    Grant,
+    Principal
 );
 
 impl<A: std::fmt::Display, S> From<Planned<A, S>> for Preview {
@@ -141,5 +144,15 @@ impl Previewer {
         let resync = std::time::Duration::MAX;
         let (random, turns) = (Random::from_os(), Turns::default());
         Self(Context { client, servers, address, clock, random, turns, recorder, metrics, resync })
+    }
+
+    /// Asks the brokers of a GemingaCluster as a preview does.
+    ///
+    /// # Errors
+    /// Why they tell nothing.
+    pub async fn ask(&self, namespace: &str, name: &str) -> Result<(), Error> {
+        let cluster = ClusterRef { kind: ClusterKind::GemingaCluster, name: name.to_owned() };
+        self.0.reach(namespace, &cluster).await?.server()?.cluster().await?;
+        Ok(())
     }
 }

@@ -6,7 +6,7 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Condition, PolicySpec, PullPolicy, Resources};
+use super::{AuthSpec, Condition, PolicySpec, PullPolicy, Resources, TlsSpec};
 
 /// A cluster: brokers under a Deployment; its bookies are BookiePools that name it.
 #[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
@@ -62,6 +62,12 @@ pub struct GemingaClusterSpec {
     /// Policies of the cluster's level: what holds where no tenant, namespace or topic says otherwise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policies: Option<PolicySpec>,
+    /// TLS on every link; absent: plain text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tls: Option<TlsSpec>,
+    /// Who is let in; absent: everybody may do everything.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub auth: Option<AuthSpec>,
 }
 
 /// Where etcd is.
@@ -241,6 +247,9 @@ pub struct GemingaClusterStatus {
     /// Ledgers that lack copies.
     #[serde(default)]
     pub under_replicated_ledgers: i64,
+    /// Every broker has its certificate: clients can use https.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tls_throughout: bool,
     /// Policies of the cluster's level that this object has set.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "set"))]

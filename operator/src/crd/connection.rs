@@ -16,15 +16,28 @@ use super::Condition;
     status = "GemingaConnectionStatus",
     shortname = "gconn",
     category = "geminga",
-    doc = "A Geminga cluster that this operator does not run: Tenants, TopicNamespaces, Topics and Subscriptions can name it.",
+    doc = "A Geminga cluster that this operator does not run: Tenants, TopicNamespaces, Topics, Subscriptions, Grants and Principals can name it.",
     derive = "PartialEq",
     printcolumn(name = "Cluster", type_ = "string", json_path = ".status.clusterId")
+)]
+#[x_kube(
+    validation = Rule::new("!has(self.serviceAccount) || self.servers.all(server, server.startsWith('https://'))")
+        .message("a service account's token goes only to servers with https://")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct GemingaConnectionSpec {
     /// Addresses of brokers, such as http://geminga.example:8650; any of them will do.
     #[schemars(length(min = 1, max = 16), inner(regex(pattern = r"^https?://[^\s,]+$")))]
     pub servers: Vec<String>,
+    /// ConfigMap with ca.crt, for addresses with https; absent: the CAs of the operator's image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253), regex(pattern = r"^[a-z0-9][-.a-z0-9]*$"))]
+    pub ca_config_map: Option<String>,
+    /// The service account of this namespace as which the operator acts there, with the audience geminga; absent: anonymous.
+    /// It must be in connectionAccounts of the operator's chart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253), regex(pattern = r"^[a-z0-9][-.a-z0-9]*$"))]
+    pub service_account: Option<String>,
 }
 
 /// What is known of a connection.

@@ -6,6 +6,7 @@
 #![allow(unreachable_pub, reason = "the schema derive repeats each struct where nobody reaches it")]
 #![allow(clippy::duplicated_attributes, reason = "printer columns share their types")]
 
+mod access;
 mod cluster;
 mod conditions;
 mod connection;
@@ -13,6 +14,7 @@ mod namespace;
 mod policies;
 mod pool;
 mod reference;
+mod security;
 mod subscription;
 mod tenant;
 mod topic;
@@ -22,6 +24,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 };
 use kube::CustomResourceExt;
 
+pub use access::{AccessStatus, Grant, GrantSpec, Principal, PrincipalSpec};
 pub use cluster::{
     BackupSpec, BrokerSpec, BrokerStatus, EtcdSpec, GemingaCluster, GemingaClusterSpec,
     GemingaClusterStatus, LedgerSpec, ServiceSpec, ServiceType, TieringSpec,
@@ -34,6 +37,9 @@ pub(crate) use policies::{on_the_wire, own_values};
 pub use pool::{BookiePool, BookiePoolSpec, BookiePoolStatus, DrainNote, StorageSpec};
 pub use reference::{
     ClusterKind, ClusterRef, DeletionPolicy, PullPolicy, ResourceStatus, Resources,
+};
+pub use security::{
+    AUDIENCE, AuthMode, AuthSpec, CA_KEY, CLUSTER_ACCOUNT, IssuerSpec, TlsMode, TlsSpec,
 };
 pub use subscription::{StartAt, Subscription, SubscriptionKind, SubscriptionSpec};
 pub use tenant::{Tenant, TenantSpec};
@@ -49,7 +55,7 @@ pub const GROUP: &str = "geminga.io";
 pub const PAUSED: &str = "geminga.io/paused";
 /// Set to `"true"`: what would be done goes to `status.plan`, nothing is done.
 pub const DRY_RUN: &str = "geminga.io/dry-run";
-/// Present only where the deletion of the object deletes something on the server. It always lets go.
+/// Present only where the deletion of the object deletes something on the server.
 pub const FINALIZER: &str = "geminga.io/server-object";
 
 /// Every definition, in the order of the documentation.
@@ -63,6 +69,8 @@ pub fn definitions() -> Vec<CustomResourceDefinition> {
         TopicNamespace::crd(),
         Topic::crd(),
         Subscription::crd(),
+        Grant::crd(),
+        Principal::crd(),
     ];
     for version in all.iter_mut().flat_map(|crd| &mut crd.spec.versions) {
         version.additional_printer_columns.get_or_insert_default().extend(common_columns());

@@ -8,32 +8,64 @@ use std::{
     io,
     net::SocketAddr,
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, OnceLock},
     task::{Context, Poll},
     time::Duration,
 };
 
 use axum::{
     Router,
-    extract::State,
-    http::{StatusCode, header},
-    response::IntoResponse,
+    extract::{ConnectInfo, connect_info::Connected},
+    http::{HeaderMap, StatusCode, header},
+    response::{IntoResponse, Response},
     routing::get,
-    serve::Listener,
+    serve::{IncomingStream, Listener},
 };
+use prometheus_client::metrics::gauge::Gauge;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    net::{TcpListener, TcpStream},
+    net::TcpListener,
     sync::{OwnedSemaphorePermit, Semaphore, watch},
     time::{Sleep, sleep},
 };
 
 use super::MetricsRegistry;
-use crate::tasks::Tasks;
+use crate::{
+    tasks::Tasks,
+    tls::{Handshake, Links, Peer, ServerTls, Stream},
+};
 
 const CONNECTIONS_MAX: usize = 64;
 const CONNECTION_LIFE: Duration = Duration::from_secs(30);
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// Who asks.
+#[derive(Clone, Debug)]
+pub struct Visitor {
+    pub address: SocketAddr,
+    pub handshake: Handshake,
+}
+
+impl Connected<IncomingStream<'_, Bounded>> for Visitor {
+    fn connect_info(stream: IncomingStream<'_, Bounded>) -> Self {
+        stream.remote_addr().clone()
+    }
+}
+
+/// Gives the answer for who may not see the metrics.
+pub type MetricsGuard = Box<
+    dyn Fn(Visitor, HeaderMap) -> Pin<Box<dyn Future<Output = Option<Response>> + Send>>
+        + Send
+        + Sync,
+>;
+
+/// Who gets `/metrics` (S17). Probes are answered to everybody, with and without TLS.
+#[derive(Clone, Default)]
+pub struct MetricsAccess {
+    pub links: Links,
+    /// Set by a role whose metrics name topics, before they do.
+    pub guard: Arc<OnceLock<MetricsGuard>>,
+}
 
 /// Binds and serves until the owner ends; returns the bound address. `/livez` answers 200 while the process runs;
 /// `/readyz` 503 until `ready` is true, and again when its sender is gone. A failure to serve is a failure of `tasks`.
@@ -44,28 +76,50 @@ pub async fn serve_health(
     address: SocketAddr,
     registry: MetricsRegistry,
     ready: watch::Receiver<bool>,
+    access: MetricsAccess,
     tasks: &Tasks,
 ) -> io::Result<SocketAddr> {
     let listener = TcpListener::bind(address).await?;
     let address = listener.local_addr()?;
-    let listener = Bounded { listener, room: Arc::new(Semaphore::new(CONNECTIONS_MAX)) };
+    let listener = Bounded {
+        listener,
+        tls: access.links.tls.clone(),
+        room: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+    };
     let end = tasks.token().cancelled_owned();
-    let service = routes(registry, ready);
+    let service = routes(registry, ready, access).into_make_service_with_connect_info::<Visitor>();
     tasks.spawn_critical("health", async move {
         axum::serve(listener, service).with_graceful_shutdown(end).await
     });
     Ok(address)
 }
 
-fn routes(registry: MetricsRegistry, ready: watch::Receiver<bool>) -> Router {
+fn routes(
+    registry: MetricsRegistry,
+    ready: watch::Receiver<bool>,
+    access: MetricsAccess,
+) -> Router {
+    let expiry = Gauge::<i64>::default();
+    let help = "When the certificate in use ends, as Unix time; 0 without one";
+    registry.with(|registry| {
+        registry.register("geminga_tls_expiry_timestamp_seconds", help, expiry.clone())
+    });
+    let metrics = move |ConnectInfo(visitor): ConnectInfo<Visitor>, headers: HeaderMap| async move {
+        if access.links.clients_need_tls && *visitor.handshake.peer() == Peer::Plain {
+            return (StatusCode::FORBIDDEN, "metrics are served with TLS only: use https\n")
+                .into_response();
+        }
+        if let Some(guard) = access.guard.get()
+            && let Some(refusal) = guard(visitor, headers).await
+        {
+            return refusal;
+        }
+        expiry
+            .set(access.links.tls.map_or(0, |tls| tls.ends_at_s().try_into().unwrap_or(i64::MAX)));
+        ([(header::CONTENT_TYPE, OPEN_METRICS)], registry.encode()).into_response()
+    };
     Router::new()
-        .route(
-            "/metrics",
-            get(async |State(registry): State<MetricsRegistry>| {
-                ([(header::CONTENT_TYPE, OPEN_METRICS)], registry.encode())
-            }),
-        )
-        .with_state(registry)
+        .route("/metrics", get(metrics))
         .route("/livez", get(async || "alive\n"))
         .route("/readyz", get(async move || readiness(&ready)))
 }
@@ -80,36 +134,41 @@ fn readiness(ready: &watch::Receiver<bool>) -> impl IntoResponse + use<> {
 }
 
 struct Bounded {
+    tls: Option<ServerTls>,
     listener: TcpListener,
     room: Arc<Semaphore>,
 }
 
 impl Listener for Bounded {
     type Io = Connection;
-    type Addr = SocketAddr;
+    type Addr = Visitor;
 
-    async fn accept(&mut self) -> (Connection, SocketAddr) {
+    async fn accept(&mut self) -> (Connection, Visitor) {
         let room =
             Arc::clone(&self.room).acquire_owned().await.expect("the semaphore is never closed");
-        let (stream, from) = Listener::accept(&mut self.listener).await;
-        (Connection { stream, end: Box::pin(sleep(CONNECTION_LIFE)), _room: room }, from)
+        let (stream, address) = Listener::accept(&mut self.listener).await;
+        let (stream, handshake) = Stream::accept(stream, self.tls.as_ref());
+        (
+            Connection { stream, end: Box::pin(sleep(CONNECTION_LIFE)), _room: room },
+            Visitor { address, handshake },
+        )
     }
 
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.listener.local_addr()
+    fn local_addr(&self) -> io::Result<Visitor> {
+        Ok(Visitor { address: self.listener.local_addr()?, handshake: Handshake::default() })
     }
 }
 
 /// A connection that holds its place among the allowed ones and fails at the end of its time.
 struct Connection {
-    stream: TcpStream,
+    stream: Stream,
     end: Pin<Box<Sleep>>,
     _room: OwnedSemaphorePermit,
 }
 
 impl Connection {
     /// The stream, or an error when the time is over; wakes the caller at that moment.
-    fn in_time(&mut self, context: &mut Context<'_>) -> io::Result<Pin<&mut TcpStream>> {
+    fn in_time(&mut self, context: &mut Context<'_>) -> io::Result<Pin<&mut Stream>> {
         match self.end.as_mut().poll(context) {
             Poll::Ready(()) => Err(io::ErrorKind::TimedOut.into()),
             Poll::Pending => Ok(Pin::new(&mut self.stream)),
@@ -152,13 +211,17 @@ mod tests {
         time::timeout,
     };
 
+    use tokio::net::TcpStream;
+
     use super::*;
 
     const PATIENCE: Duration = Duration::from_secs(10);
 
     async fn started(tasks: &Tasks, ready: watch::Receiver<bool>) -> SocketAddr {
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
-        serve_health(any, MetricsRegistry::new(), ready, tasks).await.unwrap()
+        serve_health(any, MetricsRegistry::new(), ready, MetricsAccess::default(), tasks)
+            .await
+            .unwrap()
     }
 
     async fn ask(address: SocketAddr, path: &str) -> String {
@@ -192,7 +255,11 @@ mod tests {
     async fn a_taken_address_is_an_error() {
         let (tasks, (_ready, ready)) = (Tasks::new("test"), watch::channel(false));
         let address = started(&tasks, ready.clone()).await;
-        assert!(serve_health(address, MetricsRegistry::new(), ready, &tasks).await.is_err());
+        assert!(
+            serve_health(address, MetricsRegistry::new(), ready, MetricsAccess::default(), &tasks)
+                .await
+                .is_err()
+        );
         tasks.abort();
     }
 
@@ -200,7 +267,7 @@ mod tests {
     async fn a_silent_connection_ends_after_its_time() {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
-        let mut bounded = Bounded { listener, room: Arc::new(Semaphore::new(1)) };
+        let mut bounded = Bounded { listener, tls: None, room: Arc::new(Semaphore::new(1)) };
         let _client = TcpStream::connect(address).await.unwrap();
         let _waiting = TcpStream::connect(address).await.unwrap();
         let (mut connection, _) = bounded.accept().await;

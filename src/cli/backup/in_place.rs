@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use geminga_broker::restore;
 use geminga_metadata::{RangeRequest, SharedStore, keys};
-use geminga_runtime::{random::Random, tasks::Tasks};
+use geminga_runtime::{random::Random, tasks::Tasks, tls::Links};
 
 use super::{not_restored, unanswered};
 use crate::{
@@ -16,7 +16,11 @@ use crate::{
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Passes if a restore is under way, if a bookie has seen the store newer than it is, or if none serves that could be disturbed.
-pub(super) async fn must_be_needed(store: &SharedStore, random: Random) -> Result<(), Failure> {
+pub(super) async fn must_be_needed(
+    store: &SharedStore,
+    links: Links,
+    random: Random,
+) -> Result<(), Failure> {
     let cluster = restore::state(store).await.map_err(|error| not_restored(&error))?;
     let all = RangeRequest { prefix: keys::availables(), after: None, limit: 0, at: None };
     let there = store.range(all).await.map_err(|error| unanswered(&error))?.items;
@@ -24,7 +28,8 @@ pub(super) async fn must_be_needed(store: &SharedStore, random: Random) -> Resul
         return Ok(());
     }
     let tasks = Tasks::new("bookies asked before a restore");
-    let bookies = roles::registered_bookies(store.clone(), &cluster.id, random, &tasks).await;
+    let bookies =
+        roles::registered_bookies(store.clone(), &cluster.id, links, random, &tasks).await;
     let seen = roles::revision_seen(&bookies, &there, &cluster, PATIENCE).await;
     tasks.abort();
     // Read after the answers: a sound store is at least as new as they are.

@@ -124,6 +124,14 @@ where
     }
 }
 
+/// A listing of Grants or Principals: an earlier operator has none, and not everybody who may see topics may see these.
+pub(super) fn if_offered<K>(listed: kube::Result<Vec<K>>) -> kube::Result<Vec<K>> {
+    match listed {
+        Err(kube::Error::Api(status)) if matches!(status.code, 403 | 404) => Ok(Vec::new()),
+        listed => listed,
+    }
+}
+
 async fn named(context: &str) -> Result<Config, Failure> {
     let options = KubeConfigOptions { context: Some(context.to_owned()), ..Default::default() };
     Config::from_kubeconfig(&options).await.map_err(|error| {

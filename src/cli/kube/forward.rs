@@ -3,10 +3,11 @@
 use std::{collections::BTreeMap, net::Ipv4Addr, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
+use geminga_client::ClientBuilder;
 use geminga_operator::{
     controllers::pods::is_ready,
     metrics::Metrics,
-    server::{Clients, Server, ServerError, Servers},
+    server::{Clients, Server, ServerError, Servers, Way},
     workloads::{CLIENT_PORT, CLUSTER_LABEL, COMPONENT_LABEL},
 };
 use geminga_runtime::tasks::Tasks;
@@ -28,45 +29,58 @@ const SCHEME: &str = "forward://";
 /// Reaches servers from outside of Kubernetes: at the address that the user named, else by a port forwarded to a broker.
 pub(super) struct Outside {
     kubernetes: Client,
-    given: Option<String>,
+    given: Option<Result<Arc<dyn Server>, ServerError>>,
     clients: Clients,
     forwards: Mutex<BTreeMap<String, Result<Forward, String>>>,
 }
 
 impl Outside {
-    /// `given`: where the brokers of every GemingaCluster are, if the user named a server.
-    pub(super) fn new(kubernetes: Client, given: Option<&str>) -> Self {
-        Self {
-            kubernetes,
-            given: given.map(ToOwned::to_owned),
-            clients: Clients::new(SERVER_TIMEOUT, Metrics::default()),
-            forwards: Mutex::default(),
-        }
+    /// `given`: how the brokers of every GemingaCluster are reached, if the user named a server. The user's own credentials go
+    /// nowhere else.
+    pub(super) async fn new(kubernetes: Client, given: Option<ClientBuilder>) -> Self {
+        let clients =
+            Clients::new(SERVER_TIMEOUT, Metrics::default()).with_accounts(kubernetes.clone());
+        let given = match given {
+            Some(builder) => Some(clients.connect_with(builder).await),
+            None => None,
+        };
+        Self { kubernetes, given, clients, forwards: Mutex::default() }
     }
 
     /// The address of a GemingaCluster, for [`Servers::connect`].
-    pub(super) fn address(&self) -> impl Fn(&str, &str) -> String + Send + Sync + 'static {
-        let given = self.given.clone();
-        move |namespace, name| {
-            given.clone().unwrap_or_else(|| format!("{SCHEME}{namespace}/{name}"))
-        }
+    pub(super) fn address(namespace: &str, name: &str) -> String {
+        format!("{SCHEME}{namespace}/{name}")
     }
 }
 
 #[async_trait]
 impl Servers for Outside {
-    async fn connect(&self, addresses: &str) -> Result<Arc<dyn Server>, ServerError> {
+    async fn connect(&self, way: &Way) -> Result<Arc<dyn Server>, ServerError> {
+        let addresses = &way.addresses;
         let place = addresses.strip_prefix(SCHEME).and_then(|place| place.split_once('/'));
         let Some((namespace, cluster)) = place else {
-            return self.clients.connect(addresses).await;
+            // The user may get tokens that the operator may not, and somebody else wrote the address.
+            if way.account.is_some() {
+                let why =
+                    "only the operator acts as a connection's account: see geminga.io/dry-run";
+                return Err(ServerError::Unreachable(why.into()));
+            }
+            return self.clients.connect(way).await;
         };
+        if let Some(given) = &self.given {
+            return given.clone();
+        }
         let mut forwards = self.forwards.lock().await;
         if !forwards.contains_key(addresses) {
             let made = Forward::to(&self.kubernetes, namespace, cluster).await;
             forwards.insert(addresses.to_owned(), made);
         }
         match forwards.get(addresses) {
-            Some(Ok(forward)) => self.clients.connect(&forward.address).await,
+            Some(Ok(forward)) => {
+                let scheme = if way.ca.is_some() { "https" } else { "http" };
+                let addresses = format!("{scheme}://{}", forward.address);
+                self.clients.connect(&Way { addresses, ..way.clone() }).await
+            }
             Some(Err(why)) => Err(ServerError::Unreachable(why.clone())),
             None => Err(ServerError::Unreachable("no way was made".into())),
         }
@@ -109,7 +123,7 @@ impl Forward {
                 connections.spawn("connection", carry(pods.clone(), pod.clone(), local));
             }
         });
-        Ok(Self { address: format!("http://{address}"), tasks })
+        Ok(Self { address: address.to_string(), tasks })
     }
 }
 

@@ -3,6 +3,7 @@
 
 mod access;
 mod archive;
+mod certificates;
 mod drain;
 mod forward;
 mod plan;
@@ -54,6 +55,8 @@ enum KubeCommand {
     Drain(drain::DrainArgs),
     /// Put objects, events, logs and metrics into one file, for whoever helps. Never a Secret.
     Report(report::ReportArgs),
+    /// Keep a CA and certificates in Secrets: make what is missing, renew what ends soon.
+    Certificates(certificates::CertificatesArgs),
     /// The kubectl plugin.
     #[command(subcommand)]
     Plugin(plugin::PluginCommand),
@@ -70,6 +73,9 @@ pub(crate) async fn run(args: KubeArgs, global: &Global) -> Result<(), Failure> 
         KubeCommand::Plan(args) => Box::pin(plan::run(&args, &access, global)).await,
         KubeCommand::Drain(args) => drain::run(&args, &access, global.output).await,
         KubeCommand::Report(args) => Box::pin(report::run(&args, &access, global.output)).await,
+        KubeCommand::Certificates(args) => {
+            Box::pin(certificates::run(&args, &access, global.output)).await
+        }
         KubeCommand::Plugin(_) => Ok(()),
     }
 }

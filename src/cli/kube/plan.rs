@@ -2,7 +2,7 @@
 
 mod file;
 
-use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
+use std::{collections::BTreeSet, path::PathBuf, sync::Arc};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use geminga_operator::{
@@ -11,7 +11,6 @@ use geminga_operator::{
         preview::{Object, Preview, Previewer},
     },
     crd::{ConditionStatus, GemingaClusterSpec, Reason},
-    server::Servers,
 };
 use geminga_runtime::clock::SystemClock;
 use kube::{Api, ResourceExt, api::DynamicObject, core::ApiResource};
@@ -30,7 +29,7 @@ use crate::cli::{
 /// Objects whose plans are made at a time.
 const AT_ONCE: usize = 8;
 /// Every kind, in the order in which their plans are shown.
-const KINDS: [&str; 7] = [
+const KINDS: [&str; 9] = [
     "gemingacluster",
     "bookiepool",
     "gemingaconnection",
@@ -38,6 +37,8 @@ const KINDS: [&str; 7] = [
     "topicnamespace",
     "topic",
     "subscription",
+    "grant",
+    "principal",
 ];
 
 const AFTER_HELP: &str = "\
@@ -71,11 +72,11 @@ pub(super) async fn run(args: &PlanArgs, access: &Access, global: &Global) -> Re
         (None, Some(object)) => vec![one(object, access).await?],
         (None, None) => everything(access).await?,
     };
-    let outside = Arc::new(Outside::new(access.client.clone(), global.given_server()));
-    let address = Arc::new(outside.address());
-    unseen(&subjects, &outside).await;
-    let previewer =
-        Previewer::new(access.client.clone(), outside.clone(), address, Arc::new(SystemClock));
+    let given = global.given_server().map(|server| global.builder_for(server)).transpose()?;
+    let outside = Arc::new(Outside::new(access.client.clone(), given).await);
+    let address = Arc::new(Outside::address);
+    let previewer = Previewer::new(access.client.clone(), outside, address, Arc::new(SystemClock));
+    unseen(&subjects, &previewer).await;
     let made: Vec<(Object, Preview)> = stream::iter(subjects)
         .map(|subject| made(&previewer, subject))
         .buffered(AT_ONCE)
@@ -96,8 +97,8 @@ async fn made(previewer: &Previewer, subject: Subject) -> Result<(Object, Previe
 }
 
 /// Names the clusters that do not answer, each once.
-async fn unseen(subjects: &[Subject], outside: &Outside) {
-    let mut clusters = BTreeMap::new();
+async fn unseen(subjects: &[Subject], previewer: &Previewer) {
+    let mut clusters = BTreeSet::new();
     for subject in subjects {
         let namespace = subject.object.meta().namespace.clone().unwrap_or_default();
         let name = match &subject.object {
@@ -105,14 +106,10 @@ async fn unseen(subjects: &[Subject], outside: &Outside) {
             Object::BookiePool(pool) => pool.spec.cluster.clone(),
             _ => continue,
         };
-        clusters.insert((namespace.clone(), name.clone()), outside.address()(&namespace, &name));
+        clusters.insert((namespace, name));
     }
-    for ((_, name), address) in clusters {
-        let asked = match outside.connect(&address).await {
-            Ok(server) => server.cluster().await.map(drop),
-            Err(error) => Err(error),
-        };
-        if let Err(error) = asked {
+    for (namespace, name) in clusters {
+        if let Err(OperatorError::Server(error)) = previewer.ask(&namespace, &name).await {
             output::note(&format!(
                 "not seen: what the brokers of {name} know (bookies, ledgers, drains, policies): {error}"
             ));
@@ -142,8 +139,11 @@ async fn everything(access: &Access) -> Result<Vec<Subject>, Failure> {
         } else {
             dynamic(access, &resource, &access.namespace)
         };
-        let found: Vec<DynamicObject> =
-            all(&api, "").await.map_err(|error| access::of_our_kinds(&error))?;
+        let mut found: kube::Result<Vec<DynamicObject>> = all(&api, "").await;
+        if matches!(kind, "grant" | "principal") {
+            found = access::if_offered(found);
+        }
+        let found = found.map_err(|error| access::of_our_kinds(&error))?;
         for object in found {
             let object = parsed(&resource.kind, json!(object))?;
             subjects.extend(object.map(|object| Subject { object, cluster: None }));

@@ -63,7 +63,11 @@ impl Load {
 
     /// As [`Self::start`], at these addresses.
     pub(crate) async fn at(servers: &str, topic: &str, segments: u32) -> Self {
-        let client = client_of(servers).await;
+        Self::by(client_of(servers).await, topic, segments).await
+    }
+
+    /// As [`Self::start`], by this client.
+    pub(crate) async fn by(client: Client, topic: &str, segments: u32) -> Self {
         let name = geminga_client::topic_name(topic).expect("a name");
         retrying("create the topic", async || client.admin().create_topic(&name, segments).await)
             .await;
@@ -155,6 +159,11 @@ impl Load {
 
     /// As [`Self::finish`], at these addresses.
     pub(crate) async fn finish_at(self, servers: &str) -> usize {
+        self.finish_by(client_of(servers).await).await // the brokers may have changed since the start
+    }
+
+    /// As [`Self::finish`], by this client.
+    pub(crate) async fn finish_by(self, client: Client) -> usize {
         self.stop.store(true, Ordering::SeqCst);
         for producer in self.producers {
             tokio::time::timeout(MESSAGE_TIMEOUT + PATIENCE, producer)
@@ -183,7 +192,6 @@ impl Load {
             deliveries: Vec::new(),
         }));
         let counter = Arc::new(AtomicU64::new(0));
-        let client = client_of(servers).await; // the brokers may have changed since the start
         let reader = consume(&client, &self.topic, "second-look", &again, &counter).await;
         eventually("a new subscription reads all of it", async || {
             (distinct(&again) >= expected).then_some(())

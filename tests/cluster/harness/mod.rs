@@ -1,5 +1,6 @@
 //! The parts of the cluster tests.
 
+mod access;
 mod cluster;
 mod etcd;
 mod history;
@@ -10,6 +11,7 @@ mod proxy;
 mod s3;
 mod tools;
 
+pub(crate) use access::Access;
 #[allow(unused_imports, reason = "each test target uses a part of the harness")]
 pub(crate) use cluster::{BookieSpec, Cluster, ClusterSpec, geminga, http_get};
 pub(crate) use etcd::Etcd;

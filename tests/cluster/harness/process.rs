@@ -32,6 +32,20 @@ impl Process {
         Self { name: name.to_owned(), child, log }
     }
 
+    /// What it has used so far.
+    #[allow(dead_code, reason = "the measurements ask")]
+    pub(crate) fn cpu_seconds(&self) -> f64 {
+        let stat =
+            std::fs::read_to_string(format!("/proc/{}/stat", self.child.id())).expect("it lives");
+        let ticks: f64 = stat
+            .split(' ')
+            .skip(13)
+            .take(2)
+            .map(|ticks| ticks.parse::<f64>().expect("a number"))
+            .sum();
+        ticks / rustix::param::clock_ticks_per_second() as f64
+    }
+
     pub(crate) fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.child), signal).expect("it lives");
     }

@@ -6,6 +6,7 @@
     reason = "real tasks on a real runtime, outside the processes under test"
 )]
 
+mod access;
 mod backups;
 #[allow(dead_code, unused_imports, reason = "each test target uses a part of the harness")]
 #[path = "../harness/mod.rs"]

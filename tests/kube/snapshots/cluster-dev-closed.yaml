@@ -54,7 +54,7 @@ spec:
 
 ---
 # Source: geminga-cluster/templates/networkpolicy.yaml
-# The bundled etcd: brokers and bookies on 2379, probes on 2381.
+# The bundled etcd: brokers and bookies on its client ports, probes on 2381.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -83,7 +83,7 @@ spec:
 
 ---
 # Source: geminga-cluster/templates/etcd.yaml
-# For development only: one member, no backup, no TLS.
+# For development only: one member, no backup.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,6 +1,6 @@
 ---
 # Source: geminga-cluster/templates/etcd.yaml
-# For development only: one member, no backup, no TLS.
+# For development only: one member, no backup.
 apiVersion: v1
 kind: Service
 metadata:

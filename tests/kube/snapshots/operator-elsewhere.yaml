@@ -46,12 +46,12 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: geminga-operator-0.1.0
 rules:
-  # What it is told. It never writes a spec; status and, of the last four, finalizers are all it changes.
+  # What it is told. It never writes a spec; status and, of the last six, finalizers are all it changes.
   - apiGroups: [geminga.io]
-    resources: [gemingaclusters, bookiepools, gemingaconnections, tenants, topicnamespaces, topics, subscriptions]
+    resources: [gemingaclusters, bookiepools, gemingaconnections, tenants, topicnamespaces, topics, subscriptions, grants, principals]
     verbs: [get, list, watch]
   - apiGroups: [geminga.io]
-    resources: [tenants, topicnamespaces, topics, subscriptions]
+    resources: [tenants, topicnamespaces, topics, subscriptions, grants, principals]
     verbs: [patch]
   - apiGroups: [geminga.io]
     resources:
@@ -62,6 +62,8 @@ rules:
       - topicnamespaces/status
       - topics/status
       - subscriptions/status
+      - grants/status
+      - principals/status
     verbs: [patch]
   # To own what it makes, where the API server asks for that.
   - apiGroups: [geminga.io]
@@ -89,6 +91,19 @@ rules:
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [list, watch, patch, delete]
+  # The CA by which it knows a server.
+  - apiGroups: [""]
+    resources: [configmaps]
+    verbs: [get]
+  # At a server it acts as an account of the object's namespace: this one, which it makes, or a connection's.
+  - apiGroups: [""]
+    resources: [serviceaccounts]
+    resourceNames: [geminga-cluster-admin]
+    verbs: [get, create, patch]
+  - apiGroups: [""]
+    resources: [serviceaccounts/token]
+    resourceNames: [geminga-cluster-admin]
+    verbs: [create]
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create, patch]

@@ -18,3 +18,5 @@ podMonitor:
   enabled: true
   labels: {release: prometheus}
 networkPolicy: {enabled: true}
+connectionAccounts: [team]
+tlsSecret: operator-tls

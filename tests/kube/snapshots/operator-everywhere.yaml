@@ -49,12 +49,12 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: geminga-operator-0.1.0
 rules:
-  # What it is told. It never writes a spec; status and, of the last four, finalizers are all it changes.
+  # What it is told. It never writes a spec; status and, of the last six, finalizers are all it changes.
   - apiGroups: [geminga.io]
-    resources: [gemingaclusters, bookiepools, gemingaconnections, tenants, topicnamespaces, topics, subscriptions]
+    resources: [gemingaclusters, bookiepools, gemingaconnections, tenants, topicnamespaces, topics, subscriptions, grants, principals]
     verbs: [get, list, watch]
   - apiGroups: [geminga.io]
-    resources: [tenants, topicnamespaces, topics, subscriptions]
+    resources: [tenants, topicnamespaces, topics, subscriptions, grants, principals]
     verbs: [patch]
   - apiGroups: [geminga.io]
     resources:
@@ -65,6 +65,8 @@ rules:
       - topicnamespaces/status
       - topics/status
       - subscriptions/status
+      - grants/status
+      - principals/status
     verbs: [patch]
   # To own what it makes, where the API server asks for that.
   - apiGroups: [geminga.io]
@@ -92,6 +94,19 @@ rules:
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [list, watch, patch, delete]
+  # The CA by which it knows a server.
+  - apiGroups: [""]
+    resources: [configmaps]
+    verbs: [get]
+  # At a server it acts as an account of the object's namespace: this one, which it makes, or a connection's.
+  - apiGroups: [""]
+    resources: [serviceaccounts]
+    resourceNames: [geminga-cluster-admin]
+    verbs: [get, create, patch]
+  - apiGroups: [""]
+    resources: [serviceaccounts/token]
+    resourceNames: [geminga-cluster-admin, "team"]
+    verbs: [create]
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create, patch]
@@ -220,6 +235,10 @@ spec:
               value: json
             - name: GEMINGA_LOG_LEVEL
               value: "info,geminga_operator=debug"
+            - {name: GEMINGA_TLS_CERT_FILE, value: /etc/geminga/tls/tls.crt}
+            - {name: GEMINGA_TLS_KEY_FILE, value: /etc/geminga/tls/tls.key}
+          volumeMounts:
+            - {name: tls, mountPath: /etc/geminga/tls, readOnly: true}
           ports:
             - {name: health, containerPort: 8651, protocol: TCP}
           readinessProbe:
@@ -240,6 +259,9 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
+      volumes:
+        - name: tls
+          secret: {secretName: "operator-tls"}
       nodeSelector:
         kubernetes.io/os: linux
       tolerations:
@@ -277,3 +299,8 @@ spec:
   podMetricsEndpoints:
     - port: health
       interval: 30s
+      scheme: https
+      tlsConfig:
+        serverName: geminga.messaging.svc
+        ca:
+          secret: {name: "operator-tls", key: ca.crt}

@@ -75,7 +75,7 @@ impl Member {
 
 impl Dispatcher {
     pub(super) fn attach(&mut self, attach: Attach) {
-        let Attach { open, layout_epoch, segments, frames, outbox, ended } = attach;
+        let Attach { open, life, layout_epoch, segments, frames, outbox, ended } = attach;
         if outbox.is_gone() {
             // The client left while its stream was handed over: it must not replace another consumer.
             let _gone = ended.send(Ok(()));
@@ -123,7 +123,7 @@ impl Dispatcher {
             gate: gate.clone(),
             settles: 0,
             ending: None,
-            life: self.shared.life(open.heartbeat_ms),
+            life,
             handles: BTreeMap::new(),
         };
         member.outbox.tell(Arc::clone(&self.woken), consumer);

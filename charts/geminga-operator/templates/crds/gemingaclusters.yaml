@@ -48,6 +48,79 @@ spec:
           spec:
             description: "A cluster: brokers under a Deployment; its bookies are BookiePools that name it."
             properties:
+              auth:
+                description: "Who is let in; absent: everybody may do everything."
+                nullable: true
+                properties:
+                  admins:
+                    description: Principals that are admin whatever is stored, beside the operator.
+                    items:
+                      pattern: ^(user|k8s|oidc|group|cert):[^\s,]+$
+                      type: string
+                    maxItems: 64
+                    type: array
+                  audience:
+                    default: geminga
+                    description: The audience that tokens must have.
+                    maxLength: 253
+                    pattern: ^[^\s,]+$
+                    type: string
+                  issuers:
+                    description: OIDC issuers whose tokens count.
+                    items:
+                      description: An issuer of tokens.
+                      properties:
+                        audience:
+                          description: "The audience of its tokens; absent: that of the cluster."
+                          nullable: true
+                          pattern: ^[^\s,]+$
+                          type: string
+                        caConfigMap:
+                          description: "ConfigMap with ca.crt of its server; absent: the CAs of the image."
+                          nullable: true
+                          type: string
+                        groupsClaim:
+                          description: The claim that names its groups.
+                          nullable: true
+                          pattern: ^[^\s,]+$
+                          type: string
+                        name:
+                          description: ISSUER in oidc:ISSUER:SUBJECT and group:ISSUER:NAME.
+                          pattern: ^[A-Za-z0-9._~-]+$
+                          type: string
+                        subjectClaim:
+                          description: The claim that names the subject.
+                          nullable: true
+                          pattern: ^[^\s,]+$
+                          type: string
+                        url:
+                          description: As its tokens name it.
+                          pattern: ^https://[^\s,]+$
+                          type: string
+                      required:
+                      - name
+                      - url
+                      type: object
+                    maxItems: 16
+                    type: array
+                  mode:
+                    default: "on"
+                    description: >-
+                      open, observe (lets pass, and names what would be refused) or "on", which YAML
+                      needs in quotes.
+                    enum:
+                    - open
+                    - observe
+                    - "on"
+                    type: string
+                  weights:
+                    additionalProperties:
+                      maximum: 16.0
+                      minimum: 1.0
+                      type: integer
+                    description: Weights of tenants when they compete, 1 to 16; others have 1.
+                    type: object
+                type: object
               backup:
                 description: "Backups of the metadata store; absent: every 5 minutes to the object storage of `tiering`, if there is one."
                 nullable: true
@@ -380,6 +453,51 @@ spec:
                 required:
                 - url
                 type: object
+              tls:
+                description: "TLS on every link; absent: plain text."
+                nullable: true
+                properties:
+                  bookieSecret:
+                    description: Secret with tls.crt and tls.key, for geminga://NAME.NAMESPACE/bookie.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                  brokerSecret:
+                    description: >-
+                      Secret with tls.crt and tls.key, for geminga://NAME.NAMESPACE/broker and
+                      NAME-broker.NAMESPACE.svc.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                  caConfigMap:
+                    description: "ConfigMap with ca.crt: the CAs that members and the operator trust."
+                    maxLength: 253
+                    minLength: 1
+                    pattern: ^[a-z0-9][-.a-z0-9]*$
+                    type: string
+                  clientCaSecret:
+                    description: Secret with ca.crt, by which clients are known as cert:NAME.
+                    nullable: true
+                    type: string
+                  clients:
+                    default: require
+                    description: The same for clients and metrics.
+                    enum:
+                    - prefer
+                    - require
+                    type: string
+                  internal:
+                    default: require
+                    description: "Between brokers and bookies: prefer (plain text is taken too) or require. A cluster that runs goes through prefer."
+                    enum:
+                    - prefer
+                    - require
+                    type: string
+                required:
+                - bookieSecret
+                - brokerSecret
+                - caConfigMap
+                type: object
             required:
             - etcd
             - image
@@ -511,6 +629,9 @@ spec:
                 items:
                   type: string
                 type: array
+              tlsThroughout:
+                description: "Every broker has its certificate: clients can use https."
+                type: boolean
               underReplicatedLedgers:
                 default: 0
                 description: Ledgers that lack copies.

@@ -34,11 +34,17 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: "A Geminga cluster that this operator does not run: Tenants, TopicNamespaces, Topics and Subscriptions can name it."
+        description: "A Geminga cluster that this operator does not run: Tenants, TopicNamespaces, Topics, Subscriptions, Grants and Principals can name it."
         properties:
           spec:
             description: How to reach a cluster outside Kubernetes, or of another operator.
             properties:
+              caConfigMap:
+                description: "ConfigMap with ca.crt, for addresses with https; absent: the CAs of the operator's image."
+                maxLength: 253
+                nullable: true
+                pattern: ^[a-z0-9][-.a-z0-9]*$
+                type: string
               servers:
                 description: Addresses of brokers, such as http://geminga.example:8650; any of them will do.
                 items:
@@ -47,9 +53,20 @@ spec:
                 maxItems: 16
                 minItems: 1
                 type: array
+              serviceAccount:
+                description: |-
+                  The service account of this namespace as which the operator acts there, with the audience geminga; absent: anonymous.
+                  It must be in connectionAccounts of the operator's chart.
+                maxLength: 253
+                nullable: true
+                pattern: ^[a-z0-9][-.a-z0-9]*$
+                type: string
             required:
             - servers
             type: object
+            x-kubernetes-validations:
+            - message: a service account's token goes only to servers with https://
+              rule: "!has(self.serviceAccount) || self.servers.all(server, server.startsWith('https://'))"
           status:
             description: What is known of a connection.
             nullable: true

@@ -4,9 +4,9 @@
 use std::{io, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Buf;
+use geminga_runtime::tls::{Member, Stream};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::TcpStream,
     time::{Instant, sleep_until, timeout},
 };
 
@@ -106,14 +106,14 @@ impl Connection {
                 }
             }
         };
-        let mut stream = match stream {
+        let stream = match stream {
             Ok(stream) => stream,
             Err(end) => return end,
         };
         self.established = true;
         peer.state.lock().failures = 0;
         let _counted = Counted::new(&peer.shared.metrics.connections);
-        let (mut reader, mut writer) = stream.split();
+        let (mut reader, mut writer) = tokio::io::split(stream);
         let Err(end) = converse(&peer, &mut reader, &mut writer).await;
         end
     }
@@ -134,13 +134,12 @@ impl Drop for Connection {
     }
 }
 
-async fn dial(peer: &Peer) -> Result<TcpStream, End> {
+async fn dial(peer: &Peer) -> Result<Stream, End> {
     let config = &peer.shared.config;
     let address = peer.shared.resolver.address(peer.incarnation).ok_or(End::NoAddress)?;
     let late = || io::Error::from(io::ErrorKind::TimedOut);
-    let connect = timeout(config.connect_timeout, TcpStream::connect(&*address));
+    let connect = timeout(config.connect_timeout, config.links.dial(&address, Member::Bookie));
     let mut stream = connect.await.unwrap_or_else(|_| Err(late())).map_err(End::Connect)?;
-    stream.set_nodelay(true)?;
     let shake = handshake::ask(&mut stream, &config.cluster_id);
     let shaken = timeout(config.connect_timeout, shake).await;
     shaken.unwrap_or_else(|_| Err(late().into()))?;

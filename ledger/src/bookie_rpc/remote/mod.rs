@@ -14,7 +14,7 @@ use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::ready};
 use geminga_proto::ids::{EntryId, Incarnation, LedgerId};
-use geminga_runtime::{random::Random, tasks::Tasks};
+use geminga_runtime::{random::Random, tasks::Tasks, tls::Links};
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, oneshot},
@@ -34,6 +34,7 @@ use crate::metrics::RpcMetrics;
 pub struct RemoteConfig {
     /// A bookie of another cluster refuses the connection.
     pub cluster_id: String,
+    pub links: Links,
     /// Bytes queued for one bookie and on their way to it; beyond that a request is answered `Unknown(Busy)` at once.
     pub bytes_max: usize,
     /// How long finding the address and connecting may take, and then the handshake.
@@ -53,6 +54,7 @@ impl RemoteConfig {
     pub fn new(cluster_id: impl Into<String>) -> Self {
         Self {
             cluster_id: cluster_id.into(),
+            links: Links::default(),
             bytes_max: 64 * 1024 * 1024,
             connect_timeout: Duration::from_secs(2),
             silence_max: Duration::from_secs(10),

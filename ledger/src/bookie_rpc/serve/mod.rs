@@ -18,7 +18,10 @@ use std::{
     time::Duration,
 };
 
-use geminga_runtime::tasks::Tasks;
+use geminga_runtime::{
+    tasks::Tasks,
+    tls::{Links, Peer, Stream},
+};
 use tokio::{
     net::{TcpListener, TcpStream},
     time::{sleep, timeout},
@@ -37,6 +40,7 @@ use crate::metrics::{Counted, RpcMetrics};
 pub struct ServeConfig {
     /// Members of other clusters are refused.
     pub cluster_id: String,
+    pub links: Links,
     /// Connections beyond it are refused by the handshake.
     pub connections_max: usize,
     /// Bytes that one connection's requests hold until their answers are in the socket; beyond it nothing more is read from
@@ -58,6 +62,7 @@ impl ServeConfig {
     pub fn new(cluster_id: impl Into<String>) -> Self {
         Self {
             cluster_id: cluster_id.into(),
+            links: Links::default(),
             connections_max: 1_024,
             connection_bytes_max: 64 * 1024 * 1024,
             total_bytes_max: 512 * 1024 * 1024,
@@ -139,7 +144,7 @@ impl Drop for Place {
     }
 }
 
-async fn receive(shared: Arc<Server>, mut stream: TcpStream, place: Place) {
+async fn receive(shared: Arc<Server>, stream: TcpStream, place: Place) {
     let (config, metrics) = (&shared.config, &shared.metrics);
     if place.number > config.connections_max * 2 {
         metrics.handshakes_refused.inc();
@@ -147,8 +152,22 @@ async fn receive(shared: Arc<Server>, mut stream: TcpStream, place: Place) {
     }
     let has_room = place.number <= config.connections_max;
     let late = || io::Error::from(io::ErrorKind::TimedOut);
+    let (address, _only_slower_without) = (stream.peer_addr().ok(), stream.set_nodelay(true));
+    let (mut stream, tls) = Stream::accept(stream, config.links.tls.as_ref());
     let shake = async {
-        stream.set_nodelay(true)?;
+        stream.shaken().await.map_err(|error| {
+            tls.failure().map_or(error.into(), |why| HandshakeError::NoMember(why.to_owned()))
+        })?;
+        match tls.peer() {
+            Peer::Member(_) => {}
+            Peer::Plain if !config.links.members_need_tls => {}
+            Peer::Plain => {
+                return Err(HandshakeError::NoMember(
+                    "it speaks plain text, and tls.internal is require".to_owned(),
+                ));
+            }
+            _ => return Err(HandshakeError::NoMember("it has no certificate of one".to_owned())),
+        }
         handshake::answer(&mut stream, &config.cluster_id, has_room).await
     };
     let shaken = tokio::select! {
@@ -165,12 +184,12 @@ async fn receive(shared: Arc<Server>, mut stream: TcpStream, place: Place) {
         }
         Err(error) => {
             metrics.handshakes_refused.inc();
-            tracing::warn!(%error, "connection refused");
+            tracing::warn!(?address, %error, "connection refused");
             return;
         }
     }
     let _counted = Counted::new(&metrics.connections);
-    let (mut reader, mut writer) = stream.split();
+    let (mut reader, mut writer) = tokio::io::split(stream);
     let end = connection::Connection::new(&shared).run(&mut reader, &mut writer).await;
     tracing::info!(%end, "bookie rpc connection ended");
 }

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::{
     apps::v1::Deployment,
-    core::v1::{Pod, Service},
+    core::v1::{Pod, Service, ServiceAccount},
     policy::v1::PodDisruptionBudget,
 };
 use kube::ResourceExt;
@@ -16,7 +16,7 @@ use crate::{
         pods,
         pool::plan::ServerSeen,
     },
-    crd::{BookiePool, GemingaCluster},
+    crd::{BookiePool, CLUSTER_ACCOUNT, GemingaCluster},
     kubernetes::Namespace,
     workloads::{broker_name, broker_selector},
 };
@@ -54,6 +54,11 @@ pub(super) async fn observe(
         if let Some(live) = kubernetes.live::<PodDisruptionBudget>(&budget).await? {
             observed.objects.insert(format!("PodDisruptionBudget/{budget}"), live);
         }
+    }
+    if cluster.spec.auth.is_some()
+        && let Some(live) = kubernetes.live::<ServiceAccount>(CLUSTER_ACCOUNT).await?
+    {
+        observed.objects.insert(format!("ServiceAccount/{CLUSTER_ACCOUNT}"), live);
     }
     let pools = kubernetes.list::<BookiePool>("").await?;
     let ours = pools.into_iter().filter(|pool| pool.spec.cluster == name);

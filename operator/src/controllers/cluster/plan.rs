@@ -20,7 +20,10 @@ use crate::{
     },
     manifest::Manifest,
     server::ClusterFacts,
-    workloads::{Owner, broker_deployment, broker_selector, broker_service, disruption_budget},
+    workloads::{
+        Owner, broker_deployment, broker_selector, broker_service, cluster_account,
+        disruption_budget,
+    },
 };
 
 /// What was seen. Everything is read after the cluster's own object.
@@ -151,12 +154,17 @@ pub fn plan(
     let live = |manifest: &Manifest| {
         observed.objects.get(&format!("{}/{}", manifest.kind(), manifest.name()))
     };
-    let mut actions: Vec<Action> = manifests
+    let account = spec.auth.as_ref().map(|_| cluster_account(&owner.namespace));
+    let mut actions: Vec<Action> = account
         .into_iter()
+        .chain(manifests)
         .filter(|manifest| manifest.differs_from(live(manifest)))
         .map(Action::Apply)
         .collect();
     let applies = !actions.is_empty();
+    let replaced = |brokers: &BrokersSeen| brokers.settled && brokers.updated >= brokers.replicas;
+    let rolled = !applies && waits.is_none() && observed.brokers.as_ref().is_some_and(replaced);
+    status.tls_throughout = spec.tls.is_some() && (before.tls_throughout || rolled);
     if facts.is_ok() {
         let wanted = spec.policies.as_ref().map(|policies| policies.values()).unwrap_or_default();
         actions.extend(policies(&wanted, &before.managed_policies, &observed.own_policies));

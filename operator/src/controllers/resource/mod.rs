@@ -66,7 +66,16 @@ async fn planned<K: Described>(
     let observed = if looks {
         let namespace = object.namespace().unwrap_or_default();
         let wish = wish.as_ref().ok();
-        observe(&namespace, object.cluster_ref(), wish, &before.managed_policies, context).await?
+        let managed = &before.managed_policies;
+        match observe(&namespace, object.cluster_ref(), wish, managed, context).await {
+            // A server that refuses even a look must not keep the object for ever.
+            Err(Error::Server(error)) if marks.deleting_since_ms.is_some() => Observed {
+                target: Target::Silent(error.to_string()),
+                found: None,
+                own_policies: Default::default(),
+            },
+            observed => observed?,
+        }
     } else {
         Observed { target: Target::Answers, found: None, own_policies: Default::default() }
     };
@@ -96,13 +105,7 @@ async fn taken<K: Described>(
         }
         _ => {}
     }
-    let server = match context.reach(&namespace, object.cluster_ref()).await? {
-        Reached::Server(server) => server,
-        Reached::Gone => {
-            return Err(ServerError::Unreachable("the cluster was removed meanwhile".into()).into());
-        }
-        Reached::Silent(why) => return Err(ServerError::Unreachable(why).into()),
-    };
+    let server = context.reach(&namespace, object.cluster_ref()).await?.server()?;
     match action {
         Action::Create(resource) => server.create(resource).await?,
         Action::Update(resource) => server.update(resource).await?,

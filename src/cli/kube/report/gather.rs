@@ -265,7 +265,10 @@ impl<'a> Gather<'a> {
         let Some(port) = health.map(|port| port.container_port) else { return Ok(()) };
         let (name, namespace) = (pod.name_any(), pod.namespace().unwrap_or_default());
         let file = format!("metrics/{name}.txt");
-        let path = format!("/api/v1/namespaces/{namespace}/pods/{name}:{port}/proxy");
+        let env = pod.spec.iter().flat_map(|spec| &spec.containers).flat_map(|one| &one.env);
+        let has_tls = env.flatten().any(|variable| variable.name == "GEMINGA_TLS_CERT_FILE");
+        let scheme = if has_tls { "https:" } else { "" };
+        let path = format!("/api/v1/namespaces/{namespace}/pods/{scheme}{name}:{port}/proxy");
         let client = self.access.client.clone();
         let read = async {
             let request = Request::new(path).get("metrics", &GetParams::default());

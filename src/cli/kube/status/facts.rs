@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 
 use geminga_operator::{
+    access_rule::Ruling,
     controllers::pods::why_not_ready,
     crd::{
-        BookiePool, ClusterKind, Condition, ConditionStatus, ConditionType, DrainNote,
-        GemingaCluster, GemingaConnection, Reason, Subscription, Tenant, Topic, TopicNamespace,
+        BookiePool, ClusterKind, ClusterRef, Condition, ConditionStatus, ConditionType, DrainNote,
+        GemingaCluster, GemingaConnection, Grant, Principal, Reason, Subscription, Tenant, Topic,
+        TopicNamespace,
     },
     server_resource::Described,
     workloads::CLUSTER_LABEL,
@@ -19,7 +21,7 @@ use k8s_openapi::{
 use kube::{ResourceExt, api::ListParams};
 use serde::Serialize;
 
-use super::super::access::{Access, all, words};
+use super::super::access::{Access, all, failure, if_offered, words};
 use crate::cli::{
     exit::{Code, Failure},
     output,
@@ -212,32 +214,50 @@ impl State {
         state.others::<TopicNamespace>(access, name).await?;
         state.others::<Topic>(access, name).await?;
         state.others::<Subscription>(access, name).await?;
+        state.rulings::<Grant>(access, name).await?;
+        state.rulings::<Principal>(access, name).await?;
         state.warnings = warnings(access, &state, name).await;
         state.ready = state.first_trouble().is_none();
         Ok(state)
     }
 
-    /// Counts the objects of one kind, and keeps those that are not Ready.
     async fn others<K: Described>(
         &mut self,
         access: &Access,
         name: Option<&str>,
     ) -> Result<(), Failure> {
         for object in access.list::<K>().await? {
-            let of = object.cluster_ref();
-            let ours =
-                name.is_none_or(|name| of.kind == ClusterKind::GemingaCluster && of.name == name);
-            if !ours {
-                continue;
-            }
-            self.objects += 1;
-            let object =
+            let state =
                 ObjectState::new(&K::kind(&()), object.meta(), &object.last_status().conditions);
+            self.count(state, object.cluster_ref(), name);
+        }
+        Ok(())
+    }
+
+    async fn rulings<K: Ruling>(
+        &mut self,
+        access: &Access,
+        name: Option<&str>,
+    ) -> Result<(), Failure> {
+        for object in
+            if_offered(all(&access.api::<K>(), "").await).map_err(|error| failure(&error))?
+        {
+            let conditions = object.status().map(|status| status.conditions.as_slice());
+            let state =
+                ObjectState::new(&K::kind(&()), object.meta(), conditions.unwrap_or_default());
+            self.count(state, object.cluster_ref(), name);
+        }
+        Ok(())
+    }
+
+    /// Counts an object of the cluster in question, and keeps it if it is not Ready.
+    fn count(&mut self, object: ObjectState, of: &ClusterRef, name: Option<&str>) {
+        if name.is_none_or(|name| of.kind == ClusterKind::GemingaCluster && of.name == name) {
+            self.objects += 1;
             if !object.said.is_ready() {
                 self.not_ready.push(object);
             }
         }
-        Ok(())
     }
 
     /// The first object that is not Ready, in words.

@@ -1,0 +1,263 @@
+//! The handlers of the service `Access`.
+
+use std::time::Duration;
+
+use geminga_proto::{
+    access::{Action, Grant, Principal, TokenHash, token_of},
+    admin::v1::{self as pb, access_server::Access},
+    storage::v1::{PrincipalValue, principal_value::Token},
+};
+use geminga_runtime::secret::unguessable;
+use tokio::time::sleep;
+use tonic::{Request, Response, Status};
+
+use super::{AdminService, rights, service::page};
+use crate::{
+    auth::{Allowed, Caller, scope_or_cluster},
+    errors::Refusal,
+    listener::Connection,
+};
+
+type Answer<T> = Result<Response<T>, Status>;
+
+fn named(text: &str) -> Result<Option<Principal>, Refusal> {
+    Ok((!text.is_empty()).then(|| Principal::parse(text)).transpose()?)
+}
+
+fn token(Token { hash, created_at_ms, expires_at_ms }: Token) -> pb::Token {
+    pb::Token { hash, created_at_ms, expires_at_ms }
+}
+
+fn principal(name: &Principal, value: PrincipalValue) -> pb::Principal {
+    let PrincipalValue { disabled, tokens_after_ms, tokens, .. } = value;
+    pb::Principal {
+        name: name.to_string(),
+        disabled,
+        tokens_after_ms,
+        tokens: tokens.into_iter().map(token).collect(),
+    }
+}
+
+#[tonic::async_trait]
+impl Access for AdminService {
+    async fn add_grant(&self, request: Request<pb::AddGrantRequest>) -> Answer<pb::Grant> {
+        self.call(request, |s, r| async move {
+            let grant = Grant::parse(&r.principal, &r.role, &r.scope)?;
+            rights::add_grant(&s, &grant).await?;
+            Ok((&grant).into())
+        })
+        .await
+    }
+
+    async fn remove_grant(
+        &self,
+        request: Request<pb::RemoveGrantRequest>,
+    ) -> Answer<pb::RemoveGrantResponse> {
+        self.call(request, |s, r| async move {
+            let grant = Grant::parse(&r.principal, &r.role, &r.scope)?;
+            Ok(pb::RemoveGrantResponse { existed: rights::remove_grant(&s, &grant).await? })
+        })
+        .await
+    }
+
+    async fn list_grants(
+        &self,
+        request: Request<pb::ListGrantsRequest>,
+    ) -> Answer<pb::ListGrantsResponse> {
+        self.call(request, |s, r| async move {
+            let (of, within, page) = (
+                named(&r.principal)?,
+                scope_or_cluster(&r.scope)?,
+                page(&s, r.page_size, r.page_token),
+            );
+            let from = Grant::of_text(&page.token);
+            if from.is_none() && !page.token.is_empty() {
+                return Err(Refusal::request("the page token was never given"));
+            }
+            rights::current(&s).await?;
+            let rights = s.gate.rights();
+            let is_wanted = |grant: &&Grant| {
+                of.as_ref().is_none_or(|of| grant.principal == *of) && within.contains(&grant.scope)
+            };
+            let mut found = rights
+                .grants
+                .iter()
+                .skip_while(|grant| Some(*grant) < from.as_ref())
+                .filter(is_wanted);
+            let grants = found.by_ref().take(page.size).map(Into::into).collect();
+            Ok(pb::ListGrantsResponse {
+                grants,
+                next_page_token: found.next().map(ToString::to_string).unwrap_or_default(),
+            })
+        })
+        .await
+    }
+
+    async fn create_token(
+        &self,
+        request: Request<pb::CreateTokenRequest>,
+    ) -> Answer<pb::CreateTokenResponse> {
+        self.call(request, |s, r| async move {
+            let (secret, now) = (token_of(unguessable()), s.catalog.now_ms());
+            let expires_at_ms = if r.valid_ms == 0 { 0 } else { now.saturating_add(r.valid_ms) };
+            let new = Token {
+                hash: TokenHash::of(&secret).as_str().to_owned(),
+                created_at_ms: now,
+                expires_at_ms,
+            };
+            let add = |value: &mut PrincipalValue| {
+                value
+                    .tokens
+                    .retain(|old| old.hash != new.hash && !(1..=now).contains(&old.expires_at_ms));
+                value
+                    .tokens
+                    .push(Token { created_at_ms: now.max(value.tokens_after_ms), ..new.clone() });
+            };
+            rights::edit_principal(&s, &Principal::parse(&r.principal)?, true, add).await?;
+            Ok(pb::CreateTokenResponse { token: secret, stored: Some(token(new)) })
+        })
+        .await
+    }
+
+    async fn revoke_token(
+        &self,
+        request: Request<pb::RevokeTokenRequest>,
+    ) -> Answer<pb::RevokeTokenResponse> {
+        self.call(request, |s, r| async move {
+            let (name, hash) = (Principal::parse(&r.principal)?, TokenHash::parse(&r.hash)?);
+            let remove = |value: &mut PrincipalValue| {
+                value.tokens.retain(|token| token.hash != hash.as_str())
+            };
+            Ok(pb::RevokeTokenResponse {
+                existed: rights::edit_principal(&s, &name, false, remove).await?,
+            })
+        })
+        .await
+    }
+
+    async fn update_principal(
+        &self,
+        request: Request<pb::UpdatePrincipalRequest>,
+    ) -> Answer<pb::Principal> {
+        self.call(request, |s, r| async move {
+            let (name, now) = (Principal::parse(&r.name)?, s.catalog.now_ms());
+            if (r.void_tokens || r.disabled == Some(true)) && s.config.auth.admins.contains(&name) {
+                return Err(Refusal::request(format!(
+                    "nothing that is stored locks {name} out: take it out of auth.admins"
+                )));
+            }
+            if r.void_tokens && name.is_group() {
+                return Err(Refusal::request(
+                    "a group has no tokens: disable it, or void those of its members",
+                ));
+            }
+            // JWTs and certificates tell whole seconds. The call ends when the next has begun, so that what is issued after it counts.
+            let next_second = (now + 1).next_multiple_of(1_000);
+            let edit = |value: &mut PrincipalValue| {
+                value.disabled = r.disabled.unwrap_or(value.disabled);
+                if r.void_tokens {
+                    // Also what a broker made whose clock is ahead.
+                    value.tokens_after_ms = value
+                        .tokens
+                        .iter()
+                        .map(|token| token.created_at_ms + 1)
+                        .fold(next_second.max(value.tokens_after_ms), u64::max);
+                }
+                for hash in r.add_token_hashes.iter().map(|hash| hash.to_ascii_lowercase()) {
+                    if value.tokens.iter().all(|token| token.hash != hash) {
+                        value.tokens.push(Token {
+                            hash,
+                            created_at_ms: now.max(value.tokens_after_ms),
+                            expires_at_ms: 0,
+                        });
+                    }
+                }
+            };
+            rights::edit_principal(&s, &name, true, edit).await?;
+            if r.void_tokens {
+                sleep(Duration::from_millis(next_second - now)).await;
+            }
+            Ok(principal(&name, s.gate.rights().principals.get(&name).cloned().unwrap_or_default()))
+        })
+        .await
+    }
+
+    async fn delete_principal(
+        &self,
+        request: Request<pb::DeletePrincipalRequest>,
+    ) -> Answer<pb::DeletePrincipalResponse> {
+        self.call(request, |s, r| async move {
+            let existed = rights::delete_principal(&s, &Principal::parse(&r.name)?).await?;
+            Ok(pb::DeletePrincipalResponse { existed })
+        })
+        .await
+    }
+
+    async fn list_principals(
+        &self,
+        request: Request<pb::ListPrincipalsRequest>,
+    ) -> Answer<pb::ListPrincipalsResponse> {
+        self.call(request, |s, r| async move {
+            let (only, page) = (named(&r.name)?, page(&s, r.page_size, r.page_token));
+            rights::current(&s).await?;
+            let rights = s.gate.rights();
+            let mut found = rights.principals.iter().filter(|(name, _)| {
+                *name.as_str() >= *page.token && only.as_ref().is_none_or(|only| only == *name)
+            });
+            let principals = found
+                .by_ref()
+                .take(page.size)
+                .map(|(name, value)| principal(name, value.clone()))
+                .collect();
+            Ok(pb::ListPrincipalsResponse {
+                principals,
+                next_page_token: found.next().map(|(name, _)| name.to_string()).unwrap_or_default(),
+            })
+        })
+        .await
+    }
+
+    async fn who_am_i(&self, request: Request<pb::WhoAmIRequest>) -> Answer<pb::WhoAmIResponse> {
+        let connection = Connection::of(&request, &self.0.config.limits);
+        self.call(request, |s, _| async move {
+            let (caller, rights) = (&connection.pass().caller, s.gate.rights());
+            let grants = caller.names().flat_map(|name| rights.grants_of(name));
+            Ok(pb::WhoAmIResponse {
+                principal: caller.principal.to_string(),
+                groups: caller.groups.iter().map(ToString::to_string).collect(),
+                expires_at_ms: caller.expires_at_ms.unwrap_or(0),
+                mode: s.gate.mode().to_string(),
+                grants: grants.take(s.config.limits.page_items_max).map(Into::into).collect(),
+                problem: connection.pass().problem.clone().unwrap_or_default(),
+            })
+        })
+        .await
+    }
+
+    async fn can(&self, request: Request<pb::CanRequest>) -> Answer<pb::CanResponse> {
+        let connection = Connection::of(&request, &self.0.config.limits);
+        self.call(request, |s, r| async move {
+            let (action, scope) = (Action::parse(&r.action)?, scope_or_cluster(&r.scope)?);
+            let groups =
+                r.groups.iter().map(|group| Principal::parse(group)).collect::<Result<_, _>>()?;
+            let caller = match r.principal.as_str() {
+                "" => connection.pass().caller.clone(),
+                name => Caller { groups, ..Caller::named(Principal::parse_any(name)?) },
+            };
+            let (allowed, why, grant) = match s.gate.decide(&caller, action, &scope) {
+                Ok(Allowed::Grant(grant)) => (
+                    true,
+                    format!("by the grant {grant}, which covers {}", scope.in_words()),
+                    Some(grant),
+                ),
+                Ok(Allowed::Settings) => (true, "admin by the broker's settings".to_owned(), None),
+                Ok(Allowed::Broker) => (true, "as a broker of the cluster".to_owned(), None),
+                Err(refusal) => {
+                    (false, refusal.message, Grant::least(&caller.principal, action, &scope))
+                }
+            };
+            Ok(pb::CanResponse { allowed, why, grant: grant.as_ref().map(Into::into) })
+        })
+        .await
+    }
+}

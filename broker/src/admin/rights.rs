@@ -1,0 +1,143 @@
+//! Changes of principals and grants. Each is decided on the rights of one version, and lands only while the store has that one (MD1).
+
+use geminga_metadata::{NextId, Op, Txn, keys, next_id};
+use geminga_proto::{
+    access::{Grant, Principal, Role, Scope},
+    reason::Reason,
+    storage::v1::{GrantValue, PrincipalValue},
+};
+use prost::Message;
+
+use crate::{
+    auth::{FORMAT, PROOFS_SINCE, Rights},
+    context::Context,
+    errors::Refusal,
+};
+
+/// Every broker has all of them in memory.
+const GRANTS_PER_TENANT_MAX: usize = 20_000;
+const TOKENS_MAX: usize = 32;
+const DELETES_AT_ONCE: usize = 100;
+
+/// Waits until this broker knows all changes so far, and returns what makes the next one.
+pub(super) async fn current(context: &Context) -> Result<NextId, Refusal> {
+    let next = next_id(context.catalog.store(), &keys::access_version(), 0).await?;
+    context.gate.caught_up(next.id).await;
+    Ok(next)
+}
+
+/// Writes what `plan` says until it has nothing more to say; the call's deadline ends that. True if there was something.
+async fn change(
+    context: &Context,
+    plan: impl Fn(&Rights) -> Result<Vec<Op>, Refusal>,
+) -> Result<bool, Refusal> {
+    context.feature_level.check(PROOFS_SINCE, context.catalog.store()).await.map_err(
+        |refusal| match refusal.reason {
+            Reason::InvalidRequest => Refusal {
+                message: "grants and tokens can be stored once every member is upgraded".to_owned(),
+                ..refusal
+            },
+            _ => refusal,
+        },
+    )?;
+    let (_turn, mut has_changed) = (context.changing_rights.lock().await, false);
+    loop {
+        let next = current(context).await?;
+        let changes = plan(&context.gate.rights())?;
+        if changes.is_empty() {
+            return Ok(has_changed);
+        }
+        has_changed = true;
+        let is_all = changes.len() < DELETES_AT_ONCE;
+        if context.catalog.commit(&next.txn.and(Txn { compares: Vec::new(), changes })).await?
+            && is_all
+        {
+            context.gate.caught_up(next.id + 1).await;
+            return Ok(true);
+        }
+    }
+}
+
+pub(super) async fn add_grant(context: &Context, grant: &Grant) -> Result<bool, Refusal> {
+    if grant.role == Role::Publish && matches!(grant.scope, Scope::Subscription(..)) {
+        return Err(Refusal::request("nothing is published to a subscription: name its topic"));
+    }
+    let plan = |rights: &Rights| {
+        if rights.grants.contains(grant) {
+            return Ok(Vec::new());
+        }
+        if rights.grants.iter().filter(|other| other.scope.tenant() == grant.scope.tenant()).count()
+            >= GRANTS_PER_TENANT_MAX
+        {
+            return Err(Refusal::request(format!(
+                "a tenant has at most {GRANTS_PER_TENANT_MAX} grants: use groups and prefixes"
+            )));
+        }
+        Ok(vec![Op::put(keys::grant(grant), GrantValue { format: FORMAT }.encode_to_vec())])
+    };
+    change(context, plan).await
+}
+
+pub(super) async fn remove_grant(context: &Context, grant: &Grant) -> Result<bool, Refusal> {
+    change(context, |rights| {
+        Ok(rights.grants.get(grant).map(keys::grant).map(Op::Delete).into_iter().collect())
+    })
+    .await
+}
+
+/// Its record goes last, and stays if it keeps out what an issuer or a CA has given.
+pub(super) async fn delete_principal(context: &Context, name: &Principal) -> Result<bool, Refusal> {
+    let plan = |rights: &Rights| {
+        let bars = |stored: &&PrincipalValue| {
+            !name.is_user() && (stored.disabled || stored.tokens_after_ms > 0)
+        };
+        let record = rights
+            .principals
+            .get(name)
+            .filter(|stored| !bars(stored))
+            .map(|_| keys::principal(name));
+        Ok(rights
+            .grants_of(name)
+            .map(keys::grant)
+            .chain(record)
+            .map(Op::Delete)
+            .take(DELETES_AT_ONCE)
+            .collect())
+    };
+    change(context, plan).await
+}
+
+/// `edit` may be applied to its own result. A record that is missing is made only with `creates`.
+pub(super) async fn edit_principal(
+    context: &Context,
+    name: &Principal,
+    creates: bool,
+    edit: impl Fn(&mut PrincipalValue),
+) -> Result<bool, Refusal> {
+    let plan = |rights: &Rights| {
+        let before = rights.principals.get(name);
+        let mut value = PrincipalValue { format: FORMAT, ..before.cloned().unwrap_or_default() };
+        edit(&mut value);
+        if before.map_or(!creates, |before| *before == value) {
+            return Ok(Vec::new());
+        }
+        if !value.tokens.is_empty() && !name.is_user() {
+            return Err(Refusal::request("only user:NAME has static tokens"));
+        }
+        if value.tokens.len() > TOKENS_MAX {
+            return Err(Refusal::request(format!(
+                "a user has at most {TOKENS_MAX} tokens: revoke one"
+            )));
+        }
+        if let Some(other) = value
+            .tokens
+            .iter()
+            .filter_map(|token| rights.users.get(&token.hash))
+            .find(|user| *user != name)
+        {
+            return Err(Refusal::new(Reason::AlreadyExists, format!("{other} has the same token")));
+        }
+        Ok(vec![Op::put(keys::principal(name), value.encode_to_vec())])
+    };
+    change(context, plan).await
+}

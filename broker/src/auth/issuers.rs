@@ -1,0 +1,251 @@
+//! The issuers of the settings, and their keys: fetched now and then, and when a token names one that is unknown. Only settings and the
+//! issuer say where keys are, never a token (S10).
+
+use std::{error::Error, fmt, sync::Arc, time::Duration};
+
+use geminga_proto::{access::TokenHash, reason::Reason};
+use geminga_runtime::{
+    reread::{FileError, read_text},
+    tasks::Tasks,
+    tls::{ClientFiles, ClientTls, Trust},
+};
+use jsonwebtoken::dangerous::insecure_decode;
+use quick_cache::sync::Cache;
+use serde_json::Value;
+use tokio::{
+    sync::{Notify, watch},
+    time::{Instant, sleep, timeout},
+};
+
+use super::{
+    Caller,
+    jwt::{Keys, Unverified},
+    unproven,
+};
+use crate::{
+    config::{IssuerConfig, IssuerKind, check_keys_url},
+    errors::Refusal,
+    metrics::AuthMetrics,
+};
+
+const FETCH_EVERY: Duration = Duration::from_secs(300);
+const RETRY_AFTER: Duration = Duration::from_secs(10);
+/// However many tokens ask for it.
+const FETCH_PAUSE: Duration = Duration::from_secs(2);
+const FETCH_MAX: Duration = Duration::from_secs(5);
+const DOCUMENT_BYTES_MAX: usize = 1024 * 1024;
+const REMEMBERED_MAX: usize = 10_000;
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+pub(super) struct Issuers(Vec<Arc<Issuer>>);
+
+struct Issuer {
+    config: IssuerConfig,
+    tls: ClientTls,
+    known: watch::Sender<Known>,
+    wanted: Notify,
+}
+
+/// The keys of the last fetch that brought any.
+struct Known {
+    keys: Keys,
+    /// Tokens that these keys have verified.
+    verified: Cache<TokenHash, Caller>,
+    /// When the last fetch began.
+    fetched_at: Option<Instant>,
+    has_failed: bool,
+}
+
+impl Known {
+    fn new(keys: Keys, fetched_at: Option<Instant>) -> Self {
+        Self { keys, verified: Cache::new(REMEMBERED_MAX), fetched_at, has_failed: false }
+    }
+}
+
+impl fmt::Debug for Issuers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.0.iter().map(|issuer| &issuer.config)).finish()
+    }
+}
+
+impl Issuers {
+    /// Does not wait for them: an issuer that is away must not keep a broker from starting.
+    pub(super) fn start(
+        configs: &[IssuerConfig],
+        metrics: &AuthMetrics,
+        tasks: &Tasks,
+    ) -> Result<Self, FileError> {
+        let start = |config: &IssuerConfig| {
+            if let IssuerKind::Oidc { keys_file: Some(file), .. } = &config.kind {
+                let jwks = serde_json::from_str(&read_text(file)?).unwrap_or_default();
+                Keys::of(String::new(), &jwks).map_err(|why| FileError::new(file, why))?;
+            }
+            let trust = config.ca_file.clone().map_or(Trust::System, Trust::File);
+            let tls = ClientTls::new(ClientFiles { trust, identity: None })?;
+            let known = watch::Sender::new(Known::new(Keys::default(), None));
+            let issuer =
+                Arc::new(Issuer { config: config.clone(), tls, known, wanted: Notify::new() });
+            tasks.spawn("issuer's keys", Arc::clone(&issuer).keep_keys(metrics.clone()));
+            Ok(issuer)
+        };
+        configs.iter().map(start).collect::<Result<_, _>>().map(Self)
+    }
+
+    pub(super) fn have(&self, public_key: &str) -> bool {
+        self.0.iter().any(|issuer| issuer.known.borrow().keys.has(public_key))
+    }
+
+    /// Whom a signed token names.
+    ///
+    /// # Errors
+    /// UNAUTHENTICATED; BUSY while its issuer's keys cannot be had.
+    pub(super) async fn verify(
+        &self,
+        token: &str,
+        hash: TokenHash,
+        now_ms: u64,
+    ) -> Result<Caller, Refusal> {
+        if let Some(caller) =
+            self.0.iter().find_map(|issuer| issuer.known.borrow().verified.get(&hash))
+        {
+            return Ok(caller);
+        }
+        // Believed for nothing but the choice of a key.
+        let claimed = insecure_decode::<Value>(token)
+            .map_err(|_| unproven("the token is neither a known one nor a signed JWT"))?;
+        let named =
+            |issuer: &&Arc<Issuer>| issuer.name().is_some_and(|name| claimed.claims["iss"] == name);
+        let issuer = self
+            .0
+            .iter()
+            .find(named)
+            .or_else(|| self.0.iter().find(|issuer| issuer.name().is_none()));
+        let issuer = issuer.ok_or_else(|| {
+            unproven(format!(
+                "the token's issuer {:.200} is none of those in the broker's settings",
+                claimed.claims["iss"].to_string()
+            ))
+        })?;
+        let attempt = || {
+            let known = issuer.known.borrow();
+            let caller =
+                known.keys.verify(token, claimed.header.kid.as_deref(), &issuer.config, now_ms)?;
+            known.verified.insert(hash.clone(), caller.clone());
+            Ok(caller)
+        };
+        let mut verified = attempt();
+        if matches!(verified, Err(Unverified::NoKey)) {
+            issuer.fetched_anew().await?;
+            verified = attempt();
+        }
+        verified.map_err(|failure| match failure {
+            Unverified::NoKey => {
+                unproven(format!("the token is signed by no key of {}", issuer.config.prefix()))
+            }
+            Unverified::Because(why) => unproven(format!("the token {why}")),
+        })
+    }
+}
+
+impl Issuer {
+    /// The claim `iss` of its tokens. An API server must be asked for it first.
+    fn name(&self) -> Option<String> {
+        match self.config.kind {
+            IssuerKind::Oidc { .. } => Some(self.config.url.clone()),
+            IssuerKind::Kubernetes { .. } => {
+                Some(self.known.borrow().keys.issuer.clone()).filter(|name| !name.is_empty())
+            }
+        }
+    }
+
+    async fn fetched_anew(&self) -> Result<(), Refusal> {
+        let (now, mut known) = (Some(Instant::now()), self.known.subscribe());
+        self.wanted.notify_one();
+        match timeout(FETCH_PAUSE + FETCH_MAX, known.wait_for(|known| known.fetched_at >= now))
+            .await
+        {
+            Ok(Ok(known)) if !known.has_failed => Ok(()),
+            _ => {
+                let message = format!(
+                    "the keys of {} cannot be fetched now; the broker's log says why",
+                    self.config.prefix()
+                );
+                Err(Refusal::new(Reason::Busy, message).after(FETCH_PAUSE))
+            }
+        }
+    }
+
+    async fn keep_keys(self: Arc<Self>, metrics: AuthMetrics) {
+        loop {
+            let begun = Some(Instant::now());
+            let next = match timeout(FETCH_MAX, self.fetch())
+                .await
+                .unwrap_or_else(|late| Err(late.into()))
+            {
+                Ok(keys) => {
+                    self.known.send_replace(Known::new(keys, begun));
+                    FETCH_EVERY
+                }
+                Err(error) => {
+                    metrics.key_fetch_failures.inc();
+                    tracing::warn!(
+                        issuer = self.config.prefix(),
+                        error = &*error,
+                        "keys not fetched: the last ones hold"
+                    );
+                    self.known
+                        .send_modify(|known| (known.fetched_at, known.has_failed) = (begun, true));
+                    RETRY_AFTER
+                }
+            };
+            sleep(FETCH_PAUSE).await;
+            let _wanted_or_due = timeout(next, self.wanted.notified()).await;
+        }
+    }
+
+    async fn fetch(&self) -> Result<Keys, Failure> {
+        let (url, base) = (&self.config.url, self.config.url.trim_end_matches('/'));
+        if let IssuerKind::Oidc { keys_file: Some(file), .. } = &self.config.kind {
+            return Ok(Keys::of(url.clone(), &serde_json::from_str(&read_text(file)?)?)?);
+        }
+        let about = self.get(&format!("{base}/.well-known/openid-configuration")).await?;
+        let issuer = about["issuer"].as_str().ok_or("its configuration names no issuer")?;
+        let keys_url = match self.config.kind {
+            // The address that an API server publishes is one for outside, and must not get the token.
+            IssuerKind::Kubernetes { .. } => &format!("{base}/openid/v1/jwks"),
+            IssuerKind::Oidc { .. } if issuer == url => {
+                about["jwks_uri"].as_str().ok_or("its configuration has no jwks_uri")?
+            }
+            IssuerKind::Oidc { .. } => {
+                return Err(format!("it calls itself {issuer:?}: url must be just that").into());
+            }
+        };
+        Ok(Keys::of(issuer.to_owned(), &self.get(keys_url).await?)?)
+    }
+
+    async fn get(&self, url: &str) -> Result<Value, Failure> {
+        check_keys_url(url)?;
+        let mut client = reqwest::Client::builder()
+            .tls_backend_preconfigured(self.tls.config())
+            .redirect(reqwest::redirect::Policy::none());
+        if matches!(self.config.kind, IssuerKind::Kubernetes { .. }) || url.starts_with("http:") {
+            client = client.no_proxy();
+        }
+        let mut request = client.user_agent("geminga").build()?.get(url);
+        if let IssuerKind::Kubernetes { token_file: Some(file) } = &self.config.kind {
+            request = request.bearer_auth(read_text(file)?.trim());
+        }
+        let (mut answer, mut body) = (request.send().await?, Vec::new());
+        if !answer.status().is_success() {
+            return Err(format!("{url} answers {}", answer.status()).into());
+        }
+        while let Some(chunk) = answer.chunk().await? {
+            body.extend(chunk);
+            if body.len() > DOCUMENT_BYTES_MAX {
+                return Err(format!("{url} has more than 1 MiB").into());
+            }
+        }
+        Ok(serde_json::from_slice(&body)?)
+    }
+}

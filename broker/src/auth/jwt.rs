@@ -1,0 +1,184 @@
+//! Signed tokens. Pure. The key says which algorithm counts, never the token (S12).
+
+use std::sync::Arc;
+
+use geminga_proto::access::Principal;
+use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, errors::ErrorKind};
+use serde_json::Value;
+
+use super::Caller;
+use crate::config::{IssuerConfig, IssuerKind};
+
+/// An issuer's clock may be so far ahead.
+const AHEAD_MS: u64 = 60_000;
+const KEYS_MAX: usize = 100;
+
+/// The keys of one issuer.
+#[derive(Default)]
+pub(super) struct Keys {
+    /// The claim `iss` of its tokens.
+    pub(super) issuer: String,
+    keys: Vec<Key>,
+}
+
+struct Key {
+    id: Option<String>,
+    algorithm: Algorithm,
+    key: DecodingKey,
+    /// Tells it from all others.
+    public: Arc<str>,
+}
+
+pub(super) enum Unverified {
+    /// Perhaps the issuer has a new one.
+    NoKey,
+    Because(String),
+}
+
+impl Key {
+    /// None for all but public keys that sign: a secret that is published proves nothing.
+    fn of(jwk: &Value) -> Option<Self> {
+        use Algorithm::{ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512};
+        let text = |name: &str| jwk[name].as_str();
+        let (possible, key): (&[_], _) =
+            match (text("use").unwrap_or("sig"), text("kty")?, text("crv")) {
+                ("sig", "RSA", _) => (
+                    &[RS256, RS384, RS512, PS256, PS384, PS512],
+                    DecodingKey::from_rsa_components(text("n")?, text("e")?),
+                ),
+                ("sig", "EC", Some("P-256")) => {
+                    (&[ES256], DecodingKey::from_ec_components(text("x")?, text("y")?))
+                }
+                ("sig", "EC", Some("P-384")) => {
+                    (&[ES384], DecodingKey::from_ec_components(text("x")?, text("y")?))
+                }
+                ("sig", "OKP", Some("Ed25519")) => {
+                    (&[EdDSA], DecodingKey::from_ed_components(text("x")?))
+                }
+                _ => return None,
+            };
+        let algorithm = text("alg")
+            .map_or(Some(possible[0]), |named| named.parse().ok())
+            .filter(|named| possible.contains(named))?;
+        Some(Self {
+            id: text("kid").map(ToOwned::to_owned),
+            algorithm,
+            key: key.ok()?,
+            public: text("n").or(text("x"))?.into(),
+        })
+    }
+}
+
+impl Keys {
+    pub(super) fn of(issuer: String, jwks: &Value) -> Result<Self, String> {
+        let keys =
+            jwks["keys"].as_array().ok_or("expected a JWKS: an object with a list \"keys\"")?;
+        let keys: Vec<_> = keys.iter().filter_map(Key::of).take(KEYS_MAX).collect();
+        if keys.is_empty() {
+            return Err(
+                "it has no public key for signatures (RSA, P-256, P-384, Ed25519)".to_owned()
+            );
+        }
+        Ok(Self { issuer, keys })
+    }
+
+    pub(super) fn has(&self, public: &str) -> bool {
+        self.keys.iter().any(|key| *key.public == *public)
+    }
+
+    /// Whom a token names. Whether it has run out is asked later, and again and again.
+    pub(super) fn verify(
+        &self,
+        token: &str,
+        key_id: Option<&str>,
+        config: &IssuerConfig,
+        now_ms: u64,
+    ) -> Result<Caller, Unverified> {
+        let mut failure = Unverified::NoKey;
+        for key in self
+            .keys
+            .iter()
+            .filter(|key| key_id.is_none() || key.id.is_none() || key.id.as_deref() == key_id)
+        {
+            let mut rules = Validation::new(key.algorithm);
+            rules.set_required_spec_claims(&["exp", "iss", "aud"]);
+            rules.set_issuer(&[&self.issuer]);
+            rules.set_audience(&[&config.audience]);
+            rules.validate_exp = false;
+            let why = match decode::<Value>(token, &key.key, &rules)
+                .map_err(|error| error.into_kind())
+            {
+                Ok(verified) => {
+                    return caller(&verified.claims, key, config, now_ms)
+                        .map_err(Unverified::Because);
+                }
+                Err(ErrorKind::InvalidAudience) => {
+                    format!("is not for the audience {}", config.audience)
+                }
+                Err(ErrorKind::InvalidIssuer) => "is of another issuer".to_owned(),
+                Err(ErrorKind::MissingRequiredClaim(claim)) => format!("lacks the claim {claim}"),
+                Err(_) => {
+                    if key_id.is_some() && key.id.is_some() {
+                        failure = Unverified::Because(format!(
+                            "has no valid {:?} signature of its key",
+                            key.algorithm
+                        ));
+                    }
+                    continue;
+                }
+            };
+            return Err(Unverified::Because(why));
+        }
+        Err(failure)
+    }
+}
+
+fn caller(claims: &Value, key: &Key, config: &IssuerConfig, now_ms: u64) -> Result<Caller, String> {
+    let time = |claim: &str| claims[claim].as_f64().map(|seconds| (seconds * 1e3) as u64);
+    if time("nbf").max(time("iat")).is_some_and(|from| from > now_ms + AHEAD_MS) {
+        return Err("is not valid yet".to_owned());
+    }
+    let (subject, groups) = match &config.kind {
+        IssuerKind::Kubernetes { .. } => {
+            let account = claims["sub"]
+                .as_str()
+                .and_then(|subject| subject.strip_prefix("system:serviceaccount:"));
+            (account.ok_or("is of no service account")?, Vec::new())
+        }
+        IssuerKind::Oidc { name, subject_claim, groups_claim, .. } => {
+            // Many issuers let their users type any address.
+            if subject_claim == "email"
+                && claims
+                    .get("email_verified")
+                    .is_some_and(|verified| verified != true && verified != "true")
+            {
+                return Err("has an email address that is not verified".to_owned());
+            }
+            let claim = |name: &str| {
+                claims.get(name).or_else(|| claims.pointer(name)).unwrap_or(&Value::Null)
+            };
+            let groups = claim(groups_claim);
+            let groups =
+                groups.as_array().map_or(std::slice::from_ref(groups), Vec::as_slice).iter();
+            let groups = groups.filter_map(|group| {
+                Principal::vouched(&format!("group:{name}"), group.as_str()?).ok()
+            });
+            (
+                claim(subject_claim)
+                    .as_str()
+                    .ok_or_else(|| format!("lacks the claim {subject_claim}"))?,
+                groups.collect(),
+            )
+        }
+    };
+    let principal = Principal::vouched(&config.prefix(), subject)
+        .map_err(|_| "has a subject that is empty or too long")?;
+    Ok(Caller {
+        principal,
+        groups,
+        token: None,
+        signed_by: Some(Arc::clone(&key.public)),
+        issued_at_ms: time("iat").unwrap_or(0),
+        expires_at_ms: Some(time("exp").unwrap_or(0)),
+    })
+}

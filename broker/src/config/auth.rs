@@ -1,0 +1,146 @@
+//! Whom a broker believes, and how strictly it asks.
+
+use std::{fmt, path::PathBuf, str::FromStr};
+
+use geminga_proto::access::Principal;
+use reqwest::Url;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Mode {
+    /// Everybody may do everything but act as a broker.
+    #[default]
+    Open,
+    /// The same, but what would be refused is counted and named.
+    Observe,
+    On,
+}
+
+impl FromStr for Mode {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        [Self::Open, Self::Observe, Self::On]
+            .into_iter()
+            .find(|mode| mode.to_string() == text)
+            .ok_or("expected open, observe or on")
+    }
+}
+
+impl fmt::Display for Mode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Open => "open",
+            Self::Observe => "observe",
+            Self::On => "on",
+        })
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct AuthConfig {
+    pub mode: Mode,
+    /// Admins of the cluster, whatever is stored.
+    pub admins: Vec<Principal>,
+    /// Has the token of `local:admin`; made if it is missing.
+    pub admin_token_file: Option<PathBuf>,
+    /// Whether that token counts from other addresses than loopback.
+    pub admin_token_from_afar: bool,
+    pub issuers: Vec<IssuerConfig>,
+    /// None: standard error, unless the mode is open.
+    pub audit_file: Option<PathBuf>,
+}
+
+/// Somebody who signs tokens.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IssuerConfig {
+    pub kind: IssuerKind,
+    /// Where its keys are found. Of an OIDC issuer also the claim `iss`, letter for letter.
+    pub url: String,
+    pub audience: String,
+    /// None: the system's CAs.
+    pub ca_file: Option<PathBuf>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum IssuerKind {
+    /// An API server, which wants a token for its keys.
+    Kubernetes { token_file: Option<PathBuf> },
+    Oidc {
+        name: String,
+        subject_claim: String,
+        groups_claim: String,
+        /// Its keys (JWKS), where they are not fetched.
+        keys_file: Option<PathBuf>,
+    },
+}
+
+/// Whoever can change keys on their way can be anybody.
+///
+/// # Errors
+/// What is expected.
+pub fn check_keys_url(text: &str) -> Result<(), &'static str> {
+    let is_sound = |url: Url| {
+        let is_local = url.scheme() == "http"
+            && matches!(url.host_str(), Some("localhost" | "127.0.0.1" | "[::1]"));
+        (url.scheme() == "https" || is_local) && url.password().is_none()
+    };
+    Url::parse(text)
+        .is_ok_and(is_sound)
+        .then_some(())
+        .ok_or("keys are fetched from an https:// URL without a password, or from loopback")
+}
+
+impl IssuerConfig {
+    /// From `name=corp url=https://id.example.com`, with this audience unless it names one.
+    ///
+    /// # Errors
+    /// What is wrong with it.
+    pub fn parse(text: &str, audience: &str) -> Result<Self, String> {
+        const FIELDS: [&str; 7] =
+            ["name", "url", "audience", "ca_file", "keys_file", "subject_claim", "groups_claim"];
+        let mut values = [None; FIELDS.len()];
+        for word in text.split_whitespace() {
+            let (field, value) = word.split_once('=').unwrap_or((word, ""));
+            match FIELDS.iter().position(|known| *known == field) {
+                Some(at) if !value.is_empty() && values[at].is_none() => values[at] = Some(value),
+                _ => {
+                    return Err(format!(
+                        "{field}: expected FIELD=VALUE, once each, of {}",
+                        FIELDS.join(", ")
+                    ));
+                }
+            }
+        }
+        let [Some(name), Some(url), own_audience, ca_file, keys_file, subject, groups] = values
+        else {
+            return Err("an issuer needs name=NAME and url=URL".to_owned());
+        };
+        if name.contains(':') || Principal::vouched(&format!("oidc:{name}"), "any").is_err() {
+            return Err("an issuer's name is made of A-Z a-z 0-9 . _ ~ -".to_owned());
+        }
+        if keys_file.is_none() {
+            check_keys_url(url)?;
+        }
+        let kind = IssuerKind::Oidc {
+            name: name.to_owned(),
+            subject_claim: subject.unwrap_or("sub").to_owned(),
+            groups_claim: groups.unwrap_or("groups").to_owned(),
+            keys_file: keys_file.map(PathBuf::from),
+        };
+        Ok(Self {
+            kind,
+            url: url.to_owned(),
+            audience: own_audience.unwrap_or(audience).to_owned(),
+            ca_file: ca_file.map(PathBuf::from),
+        })
+    }
+
+    /// How the names of its principals begin.
+    #[must_use]
+    pub fn prefix(&self) -> String {
+        match &self.kind {
+            IssuerKind::Kubernetes { .. } => "k8s".to_owned(),
+            IssuerKind::Oidc { name, .. } => format!("oidc:{name}"),
+        }
+    }
+}

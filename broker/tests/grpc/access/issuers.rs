@@ -1,0 +1,193 @@
+//! Tokens of an issuer that the test runs (S12).
+
+use std::sync::Arc;
+
+use axum::{Json, Router, routing::get};
+use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
+use geminga_broker::config::IssuerConfig;
+use geminga_proto::{
+    admin::v1::{UpdatePrincipalRequest, WhoAmIRequest, access_client::AccessClient},
+    reason::Reason,
+};
+use geminga_runtime::{
+    clock::{Clock, SystemClock},
+    tasks::Tasks,
+};
+use jsonwebtoken::{Algorithm, EncodingKey, Header, encode, jwk::Jwk};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+
+use super::on;
+use crate::harness::{Cluster, reason, refused};
+
+struct Key(&'static str, Algorithm, EncodingKey);
+
+impl Key {
+    fn new(id: &'static str) -> Self {
+        Self(
+            id,
+            Algorithm::ES256,
+            EncodingKey::from_ec_der(&rcgen::KeyPair::generate().expect("made").serialize_der()),
+        )
+    }
+
+    fn secret(id: &'static str) -> Self {
+        Self(id, Algorithm::HS256, EncodingKey::from_secret(&[7; 64]).expect("made"))
+    }
+}
+
+struct World {
+    cluster: Cluster,
+    url: String,
+    keys: Arc<Mutex<Value>>,
+}
+
+impl World {
+    async fn start() -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let url = format!("http://{}", listener.local_addr().expect("bound"));
+        let keys = Arc::new(Mutex::new(Value::Null));
+        let (about, served) =
+            (json!({"issuer": url, "jwks_uri": format!("{url}/keys")}), Arc::clone(&keys));
+        let routes = Router::new()
+            .route("/.well-known/openid-configuration", get(Json(about)))
+            .route("/keys", get(async move || Json(served.lock().clone())));
+        Tasks::new("test")
+            .spawn("issuer", async { axum::serve(listener, routes).await.expect("it serves") });
+        let cluster = Cluster::start_with(|config| {
+            on(config);
+            config.auth.issuers = vec![
+                IssuerConfig::parse(&format!("name=corp url={url}"), "geminga").expect("sound"),
+            ];
+            config.auth.admins = vec![super::name("oidc:corp:boss")];
+        });
+        Self { cluster: cluster.await, url, keys }
+    }
+
+    fn publish(&self, keys: &[&Key]) {
+        let jwk = |Key(id, algorithm, key): &&Key| {
+            let mut jwk = Jwk::from_encoding_key(key, *algorithm).expect("a key");
+            jwk.common.key_id = Some((*id).to_owned());
+            jwk
+        };
+        *self.keys.lock() = json!({"keys": keys.iter().map(jwk).collect::<Vec<_>>()});
+    }
+
+    /// A good one, but for these claims.
+    fn token(&self, Key(id, algorithm, key): &Key, changed: Value) -> String {
+        let mut claims = json!({"iss": self.url, "aud": ["x", "geminga"], "sub": "ann", "iat": now() - 5, "exp": now() + 600});
+        claims
+            .as_object_mut()
+            .expect("claims")
+            .extend(changed.as_object().cloned().unwrap_or_default());
+        encode(&Header { kid: Some((*id).to_owned()), ..Header::new(*algorithm) }, &claims, key)
+            .expect("signed")
+    }
+
+    async fn who(&self, token: &str) -> Result<String, (Reason, String)> {
+        let answer = AccessClient::new(self.cluster.showing(token).await.channel)
+            .who_am_i(WhoAmIRequest {})
+            .await;
+        answer
+            .map(|me| me.into_inner().principal)
+            .map_err(|status| (reason(&status), status.message().to_owned()))
+    }
+}
+
+fn now() -> u64 {
+    SystemClock.now().0 / 1_000
+}
+
+#[tokio::test]
+async fn a_token_that_is_wrong_in_any_way_is_refused_with_that_way() {
+    let (world, key, published_secret) =
+        (World::start().await, Key::new("one"), Key::secret("secret"));
+    world.publish(&[&key, &published_secret]);
+    let good = world.token(&key, json!({}));
+    assert_eq!(world.who(&good).await, Ok("oidc:corp:ann".to_owned()));
+    let unsigned = format!(
+        "{}.{}.",
+        BASE64_URL_SAFE_NO_PAD.encode(r#"{"alg":"none","kid":"one"}"#),
+        good.split('.').nth(1).expect("claims")
+    );
+    for (token, why) in [
+        (world.token(&key, json!({"exp": now() - 1})), "expired"),
+        (world.token(&key, json!({"exp": null})), "lacks the claim exp"),
+        (world.token(&key, json!({"nbf": now() + 300})), "not valid yet"),
+        (world.token(&key, json!({"aud": "other"})), "audience geminga"),
+        (world.token(&key, json!({"aud": null})), "lacks the claim aud"),
+        (world.token(&key, json!({"iss": "https://other.invalid"})), "issuer"),
+        (world.token(&key, json!({"sub": ""})), "subject"),
+        (world.token(&key, json!({"filler": "x".repeat(10_000)})), "12 KiB"),
+        (world.token(&Key::new("one"), json!({})), "signature"),
+        (world.token(&Key::secret("one"), json!({})), "ES256 signature"),
+        (world.token(&published_secret, json!({})), "no key"),
+        (unsigned, "signed JWT"),
+        (good[..good.len() / 2].to_owned(), "signed JWT"),
+    ] {
+        let (reason, message) = world.who(&token).await.expect_err(why);
+        assert!(
+            reason == Reason::Unauthenticated && message.contains(why) && !message.contains("eyJ"),
+            "{why}: {message}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn keys_rotate_without_a_restart_and_the_last_ones_hold_while_the_issuer_fails() {
+    let (world, old, new) = (World::start().await, Key::new("old"), Key::new("new"));
+    let [of_old, of_new] = [&old, &new].map(|key| world.token(key, json!({})));
+    world.publish(&[&old]);
+    assert!(world.who(&of_old).await.is_ok());
+    world.cluster.grant("oidc:corp:ann manage public").await;
+    let mut producer = world.cluster.showing(&of_old).await.producer(super::TOPIC).await;
+    world.publish(&[]);
+    assert!(
+        matches!(world.who(&of_new).await, Err((Reason::Busy, _)))
+            && world.who(&of_old).await.is_ok()
+    );
+    world.publish(&[&new]);
+    assert!(
+        world.who(&of_new).await.is_ok()
+            && matches!(world.who(&of_old).await, Err((Reason::Unauthenticated, _)))
+    );
+    assert_eq!(refused(producer.raw.reply().await), Reason::AccessEnded);
+}
+
+#[tokio::test]
+async fn groups_have_grants_and_nothing_stored_locks_out_an_admin_of_the_settings() {
+    let (world, key) = (World::start().await, Key::new("one"));
+    world.publish(&[&key]);
+    let may = async |claims| {
+        world.cluster.admin_with(&world.token(&key, claims)).await.tenants().await.is_ok()
+    };
+    world.cluster.grant("group:corp:on%20call view /").await;
+    assert!(
+        may(json!({"groups": ["a", "on call"]})).await
+            && !may(json!({"groups": "on%20call"})).await
+    );
+    let admin = world.cluster.admin().await;
+    for (name, void_tokens, is_done) in [
+        ("group:corp:on call", true, false),
+        ("group:corp:on call", false, true),
+        ("oidc:corp:boss", false, false),
+        ("oidc:corp:bob", true, true),
+    ] {
+        let request = UpdatePrincipalRequest {
+            name: name.into(),
+            disabled: Some(!void_tokens),
+            void_tokens,
+            add_token_hashes: Vec::new(),
+        };
+        assert_eq!(admin.update_principal(request).await.is_ok(), is_done, "{name}");
+    }
+    admin.delete_principal(&super::name("oidc:corp:bob")).await.expect("done");
+    for (issued, counts) in [(now() - 60, false), (now(), true)] {
+        assert_eq!(
+            world.who(&world.token(&key, json!({"sub": "bob", "iat": issued}))).await.is_ok(),
+            counts
+        );
+    }
+    assert!(may(json!({"sub": "boss"})).await && !may(json!({"groups": ["on call"]})).await);
+}

@@ -1,0 +1,198 @@
+{{- /* Made by `cargo crds` from operator/src/crd. Do not edit. */}}
+{{- if .Values.crds.install }}
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  annotations:
+    helm.sh/resource-policy: keep
+  name: grants.geminga.io
+spec:
+  group: geminga.io
+  names:
+    categories:
+    - geminga
+    kind: Grant
+    plural: grants
+    shortNames:
+    - ggrant
+    singular: grant
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .spec.principal
+      name: Principal
+      type: string
+    - jsonPath: .spec.role
+      name: Role
+      type: string
+    - jsonPath: .spec.scope
+      name: Scope
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="Ready")].status
+      name: Ready
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="Ready")].reason
+      name: Reason
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: >-
+          Gives a principal a role on a scope of a Geminga cluster, until this object is
+          changed or deleted.
+        properties:
+          spec:
+            description: Who has which role where.
+            properties:
+              clusterRef:
+                description: The cluster it belongs to. It cannot be changed.
+                properties:
+                  kind:
+                    default: GemingaCluster
+                    description: GemingaCluster, or GemingaConnection for a cluster outside Kubernetes.
+                    enum:
+                    - GemingaCluster
+                    - GemingaConnection
+                    type: string
+                  name:
+                    description: Its name in the same namespace.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                required:
+                - name
+                type: object
+                x-kubernetes-validations:
+                - message: it cannot move to another cluster
+                  rule: self == oldSelf
+              principal:
+                description: >-
+                  k8s:NAMESPACE:ACCOUNT, user:NAME, oidc:ISSUER:SUBJECT, group:ISSUER:NAME,
+                  cert:NAME or anonymous.
+                maxLength: 512
+                pattern: ^(anonymous|(user|k8s|oidc|group|cert):.+)$
+                type: string
+              role:
+                description: view, publish, consume, manage or admin.
+                enum:
+                - view
+                - publish
+                - consume
+                - manage
+                - admin
+                type: string
+              scope:
+                description: >-
+                  / (the cluster), TENANT, TENANT/NS, TENANT/NS/TOPIC, TENANT/NS/PREFIX* or
+                  TENANT/NS/TOPIC:SUBSCRIPTION.
+                maxLength: 1024
+                minLength: 1
+                type: string
+            required:
+            - clusterRef
+            - principal
+            - role
+            - scope
+            type: object
+          status:
+            description: What is known of a grant or a principal.
+            nullable: true
+            properties:
+              conditions:
+                default: []
+                description: Ready, Reconciling and Stalled.
+                items:
+                  description: One condition.
+                  properties:
+                    lastTransitionTime:
+                      description: When the status of this condition last changed.
+                      format: date-time
+                      type: string
+                    message:
+                      description: Why, in a sentence.
+                      type: string
+                    observedGeneration:
+                      description: The generation of the spec that this is about.
+                      format: int64
+                      type: integer
+                    reason:
+                      description: Why, in one word.
+                      enum:
+                      - AsSpecified
+                      - Paused
+                      - DryRun
+                      - InvalidSpec
+                      - ClusterNotFound
+                      - ServerUnreachable
+                      - ServerRefused
+                      - ApiRefused
+                      - ClusterChanged
+                      - ParentNotFound
+                      - Conflict
+                      - NotEmpty
+                      - Applying
+                      - Starting
+                      - PodFailing
+                      - Rolling
+                      - RollBlocked
+                      - WaitingForBookies
+                      - Draining
+                      - DrainBlocked
+                      - GrowingVolumes
+                      - VolumesNeverShrink
+                      - Deleting
+                      type: string
+                    status:
+                      description: Whether it holds.
+                      enum:
+                      - "True"
+                      - "False"
+                      - Unknown
+                      type: string
+                    type:
+                      description: What it is about.
+                      enum:
+                      - Ready
+                      - Reconciling
+                      - Stalled
+                      type: string
+                  required:
+                  - lastTransitionTime
+                  - message
+                  - observedGeneration
+                  - reason
+                  - status
+                  - type
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              held:
+                description: "What this object keeps on the server: what leaves the spec is taken back."
+                items:
+                  type: string
+                type: array
+              observedGeneration:
+                default: 0
+                description: The generation of the spec that this status is about.
+                format: int64
+                type: integer
+              plan:
+                description: "With geminga.io/dry-run: what would be done, in order."
+                items:
+                  type: string
+                type: array
+            type: object
+        required:
+        - spec
+        title: Grant
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}
+{{- end }}

@@ -1,0 +1,121 @@
+//! Grants, principals and their tokens.
+
+use std::time::Duration;
+
+use geminga_proto::{
+    access::{Action, Grant, Principal, Scope, TokenHash},
+    admin::v1::{self as pb, access_client::AccessClient},
+};
+
+use super::{Admin, PAGE_ITEMS, PAGES_MAX};
+use crate::{connection::Channel, error::Error};
+
+fn text(principal: Option<&Principal>) -> String {
+    principal.map(ToString::to_string).unwrap_or_default()
+}
+
+impl Admin {
+    fn access(&self) -> AccessClient<Channel> {
+        self.connections.access()
+    }
+
+    /// Gives a grant.
+    pub async fn add_grant(&self, grant: &Grant) -> Result<(), Error> {
+        let pb::Grant { principal, role, scope } = grant.into();
+        call!(self.access, add_grant, pb::AddGrantRequest { principal, role, scope }).map(drop)
+    }
+
+    /// Takes a grant back, also from streams that are open. False: there was none.
+    pub async fn remove_grant(&self, grant: &Grant) -> Result<bool, Error> {
+        let pb::Grant { principal, role, scope } = grant.into();
+        Ok(call!(self.access, remove_grant, pb::RemoveGrantRequest { principal, role, scope })?
+            .existed)
+    }
+
+    /// The grants within a scope, of everybody or of one.
+    pub async fn grants(
+        &self,
+        of: Option<&Principal>,
+        within: &Scope,
+    ) -> Result<Vec<pb::Grant>, Error> {
+        listing!(
+            self.access,
+            list_grants,
+            grants,
+            ListGrantsRequest { principal: text(of), scope: within.to_string() }
+        )
+    }
+
+    /// One more token of a `user:`, for a time or until it is revoked. It is told this once.
+    pub async fn create_token(
+        &self,
+        user: &Principal,
+        valid: Option<Duration>,
+    ) -> Result<pb::CreateTokenResponse, Error> {
+        let valid_ms =
+            valid.map_or(0, |valid| u64::try_from(valid.as_millis()).unwrap_or(u64::MAX).max(1));
+        call!(
+            self.access,
+            create_token,
+            pb::CreateTokenRequest { principal: user.to_string(), valid_ms }
+        )
+    }
+
+    /// Ends a token and its streams. False: there was none.
+    pub async fn revoke_token(&self, user: &Principal, hash: &TokenHash) -> Result<bool, Error> {
+        let request =
+            pb::RevokeTokenRequest { principal: user.to_string(), hash: hash.as_str().to_owned() };
+        Ok(call!(self.access, revoke_token, request)?.existed)
+    }
+
+    /// Changes what the request names.
+    pub async fn update_principal(
+        &self,
+        request: pb::UpdatePrincipalRequest,
+    ) -> Result<pb::Principal, Error> {
+        call!(self.access, update_principal, request)
+    }
+
+    /// Forgets a principal with its tokens and grants. False: nothing was known of it.
+    pub async fn delete_principal(&self, name: &Principal) -> Result<bool, Error> {
+        Ok(call!(
+            self.access,
+            delete_principal,
+            pb::DeletePrincipalRequest { name: name.to_string() }
+        )?
+        .existed)
+    }
+
+    /// What is stored about all principals, or about one.
+    pub async fn principals(&self, only: Option<&Principal>) -> Result<Vec<pb::Principal>, Error> {
+        listing!(
+            self.access,
+            list_principals,
+            principals,
+            ListPrincipalsRequest { name: text(only) }
+        )
+    }
+
+    /// Whom the server takes this client for.
+    pub async fn who_am_i(&self) -> Result<pb::WhoAmIResponse, Error> {
+        call!(self.access, who_am_i, pb::WhoAmIRequest {})
+    }
+
+    /// Whether somebody in these groups may do something, and why; without a name, this client.
+    pub async fn can(
+        &self,
+        who: Option<&Principal>,
+        groups: &[Principal],
+        action: Action,
+        scope: &Scope,
+    ) -> Result<pb::CanResponse, Error> {
+        let groups = groups.iter().map(ToString::to_string).collect();
+        let request = pb::CanRequest {
+            principal: text(who),
+            groups,
+            action: action.to_string(),
+            scope: scope.to_string(),
+        };
+        call!(self.access, can, request)
+    }
+}

@@ -1,0 +1,112 @@
+//! What Grants and Principals describe, apart from Kubernetes: rules, each of which a server has or has not.
+
+use std::{collections::BTreeSet, fmt};
+
+use geminga_proto::access::{Grant, Principal, TokenHash};
+use kube::core::object::HasStatus;
+
+use crate::crd::{self, AccessStatus, ClusterRef};
+
+/// In the order in which they are taken back: nobody is enabled while a token that is to go still counts.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Rule {
+    /// A principal has a role on a scope.
+    Grant(Grant),
+    /// A token proves a user.
+    Token(Principal, TokenHash),
+    /// A principal is refused.
+    Disabled(Principal),
+}
+
+/// Some rules.
+pub type Rules = BTreeSet<Rule>;
+
+impl Rule {
+    /// From its words in a status.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        Some(match text.split(' ').collect::<Vec<_>>()[..] {
+            ["grant", who, role, scope] => Self::Grant(Grant::parse(who, role, scope).ok()?),
+            ["token", who, hash] => {
+                Self::Token(Principal::parse(who).ok()?, TokenHash::parse(hash).ok()?)
+            }
+            ["disabled", who] => Self::Disabled(Principal::parse(who).ok()?),
+            _ => return None,
+        })
+    }
+}
+
+impl fmt::Display for Rule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Grant(grant) => write!(f, "grant {grant}"),
+            Self::Token(user, hash) => write!(f, "token {user} {}", hash.as_str()),
+            Self::Disabled(principal) => write!(f, "disabled {principal}"),
+        }
+    }
+}
+
+/// An object of the two kinds.
+pub trait Ruling:
+    HasStatus<Status = AccessStatus>
+    + kube::Resource<DynamicType = (), Scope = k8s_openapi::NamespaceResourceScope>
+    + Clone
+    + fmt::Debug
+    + serde::de::DeserializeOwned
+    + Send
+    + Sync
+{
+    /// What it asks for.
+    ///
+    /// # Errors
+    /// What the schema lets through and the server would refuse.
+    fn wish(&self) -> Result<Rules, String>;
+    /// The cluster it names.
+    fn cluster_ref(&self) -> &ClusterRef;
+    /// Whom it is about.
+    fn principal(&self) -> &str;
+    /// What it may have put on the server.
+    fn held(&self) -> Rules {
+        let noted = self.status().into_iter().flat_map(|status| &status.held);
+        noted.filter_map(|text| Rule::parse(text)).collect()
+    }
+}
+
+impl Ruling for crd::Grant {
+    fn wish(&self) -> Result<Rules, String> {
+        let grant = Grant::parse(&self.spec.principal, &self.spec.role, &self.spec.scope);
+        Ok([Rule::Grant(grant.map_err(|error| error.to_string())?)].into())
+    }
+
+    fn cluster_ref(&self) -> &ClusterRef {
+        &self.spec.cluster_ref
+    }
+
+    fn principal(&self) -> &str {
+        &self.spec.principal
+    }
+}
+
+impl Ruling for crd::Principal {
+    fn wish(&self) -> Result<Rules, String> {
+        let name = Principal::parse(&self.spec.name).map_err(|error| error.to_string())?;
+        if !name.is_user() && !self.spec.token_hashes.is_empty() {
+            return Err("only a user:NAME has tokenHashes".into());
+        }
+        let mut rules = Rules::new();
+        for hash in &self.spec.token_hashes {
+            let hash = TokenHash::parse(hash).map_err(|error| error.to_string())?;
+            rules.insert(Rule::Token(name.clone(), hash));
+        }
+        rules.extend(self.spec.disabled.then_some(Rule::Disabled(name)));
+        Ok(rules)
+    }
+
+    fn cluster_ref(&self) -> &ClusterRef {
+        &self.spec.cluster_ref
+    }
+
+    fn principal(&self) -> &str {
+        &self.spec.name
+    }
+}

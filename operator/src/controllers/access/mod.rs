@@ -1,0 +1,123 @@
+//! Grants and principals: one controller for the two kinds.
+
+pub mod plan;
+
+use kube::ResourceExt;
+
+use self::plan::{Action, Observed, plan, wished};
+use super::{
+    context::{Context, Error, Reached},
+    cycle::{Controlled, Planned},
+    marks::Marks,
+};
+use crate::{
+    access_rule::{Rules, Ruling},
+    crd::{AccessStatus, Grant, Principal},
+    kubernetes::Namespace,
+    server::ServerError,
+};
+
+async fn observe<K: Ruling>(
+    object: &K,
+    marks: &Marks,
+    context: &Context,
+) -> Result<Observed, Error> {
+    let mut observed = Observed { gone: false, found: Ok(Rules::new()), of_others: Rules::new() };
+    if marks.paused {
+        return Ok(observed);
+    }
+    let (namespace, rules) = (object.namespace().unwrap_or_default(), wished(object, marks));
+    match context.reach(&namespace, object.cluster_ref()).await? {
+        Reached::Gone => observed.gone = true,
+        reached => observed.found = found(reached, &rules).await,
+    }
+    if !object.held().is_subset(&rules) {
+        for other in Namespace::new(&context.client, &namespace).list::<K>("").await? {
+            if other.name_any() != object.name_any() && other.cluster_ref() == object.cluster_ref()
+            {
+                observed
+                    .of_others
+                    .extend(&other.held() & &wished(&other, &Marks::of(other.meta())));
+            }
+        }
+    }
+    Ok(observed)
+}
+
+async fn found(reached: Reached, rules: &Rules) -> Result<Rules, ServerError> {
+    let (server, mut found) = (reached.server()?, Rules::new());
+    for rule in rules {
+        if server.has_rule(rule).await? {
+            found.insert(rule.clone());
+        }
+    }
+    Ok(found)
+}
+
+fn words(rules: &Rules) -> Vec<String> {
+    rules.iter().map(ToString::to_string).collect()
+}
+
+async fn taken<K: Ruling>(
+    object: &K,
+    action: &Action,
+    so_far: &mut AccessStatus,
+    context: &Context,
+) -> Result<(), Error> {
+    let namespace = object.namespace().unwrap_or_default();
+    let kubernetes = Namespace::new(&context.client, &namespace);
+    match action {
+        Action::Finalizer(present) => kubernetes.set_finalizer(object, *present).await?,
+        Action::Note(rules) => {
+            so_far.held = words(rules);
+            kubernetes.write_status::<K>(&object.name_any(), so_far).await?;
+        }
+        Action::Add(rule) | Action::Remove(rule) => {
+            let server = context.reach(&namespace, object.cluster_ref()).await?.server()?;
+            server.set_rule(rule, matches!(action, Action::Add(_))).await?;
+        }
+    }
+    Ok(())
+}
+
+macro_rules! controlled {
+    ($($kind:ty),*) => {$(
+        impl Controlled for $kind {
+            type Status = AccessStatus;
+            type Action = Action;
+            const WAITS: bool = true;
+
+            // Two objects may hold the same rule.
+            fn alone(&self) -> Option<String> {
+                let (namespace, cluster) = (self.namespace()?, &self.cluster_ref().name);
+                Some(format!("{namespace}/{cluster}/{}", self.principal()))
+            }
+
+            fn before(&self) -> AccessStatus {
+                self.status.clone().unwrap_or_default()
+            }
+
+            async fn plan(
+                &self,
+                marks: &Marks,
+                context: &Context,
+            ) -> Result<Planned<Action, AccessStatus>, Error> {
+                let observed = observe(self, marks, context).await?;
+                let decided = plan(self, marks, &observed, context.clock.now());
+                let status = AccessStatus { held: words(&decided.held), ..AccessStatus::default() };
+                Ok(Planned { actions: decided.actions, status, report: decided.report })
+            }
+
+            async fn apply(
+                &self,
+                action: &Action,
+                so_far: &mut AccessStatus,
+                context: &Context,
+            ) -> Result<(), Error> {
+                taken(self, action, so_far, context).await
+            }
+        }
+    )*};
+}
+
+controlled!(Grant, Principal);

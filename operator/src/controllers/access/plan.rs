@@ -1,0 +1,120 @@
+//! What to do about a Grant or a Principal. Pure.
+//!
+//! ```text
+//! take back what is held and not wished for, unless another object holds it ─► finalizer ─► note ─► add what is missing
+//! ```
+//! A deletion waits for a server that is silent or refuses, however long: an object that is gone must mean a right that is gone.
+
+use std::fmt;
+
+use geminga_runtime::clock::Timestamp;
+
+use crate::{
+    access_rule::{Rule, Rules, Ruling},
+    controllers::{context::Error, marks::Marks, resource::plan::LET_GO},
+    crd::{ClusterKind, Reason, StatusReport},
+    server::ServerError,
+};
+
+/// What was seen.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Observed {
+    /// There is no such GemingaCluster or GemingaConnection, or it is being deleted.
+    pub gone: bool,
+    /// Which of the rules that are wished for the server has.
+    pub found: Result<Rules, ServerError>,
+    /// What other objects of the same cluster hold and go on wishing for.
+    pub of_others: Rules,
+}
+
+/// A step.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Whether the deletion of the object waits for us.
+    Finalizer(bool),
+    /// Writes to the status which rules are ours, before they are added: a crash in between forgets none.
+    Note(Rules),
+    /// Puts it on the server.
+    Add(Rule),
+    /// Takes it back.
+    Remove(Rule),
+}
+
+impl fmt::Display for Action {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Finalizer(true) => f.write_str("add finalizer"),
+            Self::Finalizer(false) => f.write_str("remove finalizer"),
+            Self::Note(_) => f.write_str("note what it holds"),
+            Self::Add(rule) => write!(f, "add {rule}"),
+            Self::Remove(rule) => write!(f, "remove {rule}"),
+        }
+    }
+}
+
+/// What to do, and what to say once it is done.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Plan {
+    /// In order; each is only taken when those before it succeeded.
+    pub actions: Vec<Action>,
+    /// The status when all of them succeeded.
+    pub report: StatusReport,
+    /// What the object holds then.
+    pub held: Rules,
+}
+
+/// The rules that an object stands for now. Neither a deletion nor a mistake lets anybody in: they leave only a ban.
+pub(super) fn wished(object: &impl Ruling, marks: &Marks) -> Rules {
+    match object.wish() {
+        Ok(rules) if marks.deleting_since_ms.is_none() => rules,
+        _ => object.held().into_iter().filter(|rule| matches!(rule, Rule::Disabled(_))).collect(),
+    }
+}
+
+/// Decides.
+#[must_use]
+pub fn plan(object: &impl Ruling, marks: &Marks, observed: &Observed, now: Timestamp) -> Plan {
+    let (held, wished) = (object.held(), wished(object, marks));
+    let only = |report| Plan { actions: Vec::new(), report, held: held.clone() };
+    let stale = held.difference(&wished).filter(|rule| !observed.of_others.contains(rule));
+    let mut actions: Vec<Action> = stale.cloned().map(Action::Remove).collect();
+    if let Some(since) = marks.deleting_since_ms {
+        let deleting = only(StatusReport::working(false, Reason::Deleting, "it is being deleted"));
+        if !marks.finalizer {
+            return deleting;
+        }
+        let left_alone = marks.paused || marks.dry_run;
+        // A server outlives a connection to it.
+        let cut_off = observed.gone && object.cluster_ref().kind == ClusterKind::GemingaConnection;
+        if cut_off && !left_alone && !actions.is_empty() && now.since(Timestamp(since)) < LET_GO {
+            let why = "its GemingaConnection is gone: bring it back, or what status.held names stays in force";
+            return only(StatusReport::stalled(false, Reason::ClusterNotFound, why));
+        }
+        if left_alone || observed.gone {
+            actions.clear();
+        }
+        actions.push(Action::Finalizer(false));
+        return Plan { actions, ..deleting };
+    }
+    if marks.paused {
+        return only(StatusReport::idle(Reason::Paused, "geminga.io/paused is set"));
+    }
+    if observed.gone {
+        let why = "the cluster that spec.clusterRef names does not exist";
+        return only(StatusReport::working(false, Reason::ClusterNotFound, why));
+    }
+    // What is stale goes, even if nothing can come in its place.
+    let report = match (object.wish(), &observed.found) {
+        (Err(why), _) => StatusReport::stalled(false, Reason::InvalidSpec, why),
+        (_, Err(error)) => Error::from(error.clone()).report(),
+        (Ok(_), Ok(found)) => {
+            actions.extend((!marks.finalizer).then_some(Action::Finalizer(true)));
+            actions.extend((!wished.is_subset(&held)).then(|| Action::Note(wished.clone())));
+            // A ban comes before the tokens.
+            actions.extend((&wished - found).into_iter().rev().map(Action::Add));
+            return Plan { actions, report: StatusReport::ready(), held: wished };
+        }
+    };
+    actions.extend((!marks.finalizer && !held.is_empty()).then_some(Action::Finalizer(true)));
+    Plan { actions, report, held: &held & &wished }
+}

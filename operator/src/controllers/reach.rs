@@ -1,0 +1,70 @@
+//! From an object to the way to its server. An account is always one of the object's own namespace.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::ResourceExt;
+
+use super::context::{Context, Error};
+use crate::{
+    crd::{AUDIENCE, CA_KEY, CLUSTER_ACCOUNT, GemingaCluster, GemingaConnection, TlsMode},
+    kubernetes::Namespace,
+    server::{Account, Server, ServerError, Way},
+    workloads::broker_host,
+};
+
+impl Context {
+    pub(super) async fn to_cluster(
+        &self,
+        cluster: &GemingaCluster,
+    ) -> Result<Arc<dyn Server>, ServerError> {
+        let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+        let mut way = Way::to(&(self.address)(&namespace, &name));
+        if let Some(tls) = &cluster.spec.tls {
+            // Asked for before it is needed: so no bookie is replaced by one that waits for its certificate.
+            let ca = self.ca(&namespace, &tls.ca_config_map).await?;
+            let throughout = cluster.status.as_ref().is_some_and(|status| status.tls_throughout);
+            if throughout || tls.clients == TlsMode::Require {
+                way.addresses = way.addresses.replace("http://", "https://");
+                (way.ca, way.server_name) = (Some(ca), Some(broker_host(&namespace, &name)));
+            }
+        }
+        way.account = cluster.spec.auth.as_ref().map(|auth| Account {
+            namespace,
+            name: CLUSTER_ACCOUNT.into(),
+            audience: auth.audience.clone(),
+        });
+        self.servers.connect(&way).await
+    }
+
+    pub(super) async fn to_connection(
+        &self,
+        connection: &GemingaConnection,
+    ) -> Result<Arc<dyn Server>, ServerError> {
+        let (namespace, spec) = (connection.namespace().unwrap_or_default(), &connection.spec);
+        let mut way = Way::to(&spec.servers.join(","));
+        if let Some(map) = &spec.ca_config_map {
+            way.ca = Some(self.ca(&namespace, map).await?);
+        }
+        if spec.service_account.as_deref() == Some(CLUSTER_ACCOUNT) {
+            let why =
+                format!("tokens of {CLUSTER_ACCOUNT} go to no connection: name another account");
+            return Err(ServerError::Unreachable(why));
+        }
+        // With an audience of his choice, who writes the address would get a token for Kubernetes itself.
+        way.account = spec.service_account.clone().map(|name| Account {
+            namespace,
+            name,
+            audience: AUDIENCE.into(),
+        });
+        self.servers.connect(&way).await
+    }
+
+    async fn ca(&self, namespace: &str, name: &str) -> Result<String, ServerError> {
+        let map = Namespace::new(&self.client, namespace).get::<ConfigMap>(name).await;
+        let map = map.map_err(|error| ServerError::Unreachable(Error::from(error).to_string()))?;
+        let missing =
+            || ServerError::Unreachable(format!("there is no ConfigMap {name} with {CA_KEY}"));
+        map.and_then(|map| map.data?.remove(CA_KEY)).ok_or_else(missing)
+    }
+}

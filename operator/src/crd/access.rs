@@ -1,0 +1,93 @@
+//! `Grant` and `Principal`.
+
+use kube::{CustomResource, KubeSchema};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{ClusterRef, Condition};
+
+/// Who has which role where.
+#[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
+#[kube(
+    group = "geminga.io",
+    version = "v1alpha1",
+    kind = "Grant",
+    namespaced,
+    status = "AccessStatus",
+    shortname = "ggrant",
+    category = "geminga",
+    doc = "Gives a principal a role on a scope of a Geminga cluster, until this object is changed or deleted.",
+    derive = "PartialEq",
+    printcolumn(name = "Principal", type_ = "string", json_path = ".spec.principal"),
+    printcolumn(name = "Role", type_ = "string", json_path = ".spec.role"),
+    printcolumn(name = "Scope", type_ = "string", json_path = ".spec.scope")
+)]
+#[serde(rename_all = "camelCase")]
+pub struct GrantSpec {
+    /// The cluster it belongs to. It cannot be changed.
+    #[x_kube(validation = Rule::new("self == oldSelf").message("it cannot move to another cluster"))]
+    pub cluster_ref: ClusterRef,
+    /// k8s:NAMESPACE:ACCOUNT, user:NAME, oidc:ISSUER:SUBJECT, group:ISSUER:NAME, cert:NAME or anonymous.
+    #[schemars(length(max = 512), regex(pattern = r"^(anonymous|(user|k8s|oidc|group|cert):.+)$"))]
+    pub principal: String,
+    /// view, publish, consume, manage or admin.
+    #[schemars(extend("enum" = ["view", "publish", "consume", "manage", "admin"]))]
+    pub role: String,
+    /// / (the cluster), TENANT, TENANT/NS, TENANT/NS/TOPIC, TENANT/NS/PREFIX* or TENANT/NS/TOPIC:SUBSCRIPTION.
+    #[schemars(length(min = 1, max = 1_024))]
+    pub scope: String,
+}
+
+/// Tokens of a user, or a ban of anybody.
+#[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
+#[kube(
+    group = "geminga.io",
+    version = "v1alpha1",
+    kind = "Principal",
+    namespaced,
+    status = "AccessStatus",
+    shortname = "gprincipal",
+    category = "geminga",
+    doc = "Static tokens of a user of a Geminga cluster, or that a principal of any kind is disabled.",
+    derive = "PartialEq",
+    printcolumn(name = "Principal", type_ = "string", json_path = ".spec.name"),
+    printcolumn(name = "Disabled", type_ = "boolean", json_path = ".spec.disabled")
+)]
+#[x_kube(
+    validation = Rule::new(super::NAME_STAYS).message("the name on the server cannot be changed")
+)]
+#[serde(rename_all = "camelCase")]
+pub struct PrincipalSpec {
+    /// The cluster it belongs to. It cannot be changed.
+    #[x_kube(validation = Rule::new("self == oldSelf").message("it cannot move to another cluster"))]
+    pub cluster_ref: ClusterRef,
+    /// Its name on the server, such as user:billing. It cannot be changed.
+    #[schemars(length(max = 512), regex(pattern = r"^(user|k8s|oidc|group|cert):.+$"))]
+    pub name: String,
+    /// SHA-256 of each token of a user, which is no secret. One that leaves the list is revoked, and all are with this object.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16), inner(regex(pattern = r"^[0-9a-fA-F]{64}$")))]
+    pub token_hashes: Vec<String>,
+    /// It is refused whatever its grants are. It stays so when this object is deleted.
+    #[serde(default)]
+    pub disabled: bool,
+}
+
+/// What is known of a grant or a principal.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AccessStatus {
+    /// The generation of the spec that this status is about.
+    #[serde(default)]
+    pub observed_generation: i64,
+    /// What this object keeps on the server: what leaves the spec is taken back.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub held: Vec<String>,
+    /// With geminga.io/dry-run: what would be done, in order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub plan: Vec<String>,
+    /// Ready, Reconciling and Stalled.
+    #[serde(default)]
+    #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
+    pub conditions: Vec<Condition>,
+}

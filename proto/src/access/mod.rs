@@ -1,0 +1,221 @@
+//! The words of permission: a grant gives a principal a role on a scope, and a role is a set of actions. Pure.
+
+mod principal;
+mod scope;
+mod token;
+
+use std::fmt;
+
+pub use principal::Principal;
+pub use scope::Scope;
+pub use token::{TOKEN_PREFIX, TokenHash, token_of};
+
+use crate::{
+    admin::v1 as pb,
+    names::{NameError, printable},
+};
+
+/// Stands before the grant with which the message of a refusal ends. SDKs read it there.
+pub const MISSING_GRANT: &str = "the grant that is missing: ";
+
+fn not_of(form: &'static str, text: &str) -> NameError {
+    NameError::Form { got: printable(text), form }
+}
+
+macro_rules! words {
+    ($(#[$doc:meta])* $name:ident { $(#[$first_doc:meta])* $first:ident $first_word:literal, $($(#[$its:meta])* $variant:ident $word:literal,)* }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum $name { $(#[$first_doc])* $first, $($(#[$its])* $variant,)* }
+
+        impl $name {
+            pub const ALL: &[Self] = &[Self::$first, $(Self::$variant,)*];
+
+            #[must_use]
+            pub fn as_str(self) -> &'static str {
+                match self { Self::$first => $first_word, $(Self::$variant => $word,)* }
+            }
+
+            /// # Errors
+            /// [`NameError`] with the words that there are.
+            pub fn parse(text: &str) -> Result<Self, NameError> {
+                let found = Self::ALL.iter().find(|one| one.as_str().eq_ignore_ascii_case(text));
+                found.copied().ok_or_else(|| not_of(concat!($first_word $(, " | ", $word)*), text))
+            }
+        }
+
+        impl fmt::Display for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(self.as_str())
+            }
+        }
+    };
+}
+
+words! {
+    /// What a request does.
+    Action {
+        Publish "publish",
+        Consume "consume",
+        /// Create a subscription.
+        Subscribe "subscribe",
+        Lookup "lookup",
+        List "list",
+        Describe "describe",
+        Create "create",
+        Delete "delete",
+        /// Change its policies or settings.
+        Configure "configure",
+        /// Drain it, or start work on it.
+        Operate "operate",
+        /// Give, take and see grants; on the cluster also tokens.
+        Grant "grant",
+        /// Act as a broker of the cluster. No role has it, and it allows nothing else (S2).
+        Serve "serve",
+    }
+}
+
+words! {
+    /// From the least to the greatest.
+    Role {
+        View "view",
+        Publish "publish",
+        Consume "consume",
+        Manage "manage",
+        Admin "admin",
+    }
+}
+
+impl Role {
+    #[must_use]
+    pub fn has(self, action: Action) -> bool {
+        match action {
+            Action::Lookup => true,
+            Action::Describe => self != Self::Publish,
+            Action::List => self == Self::View || self >= Self::Manage,
+            Action::Publish => self == Self::Publish || self >= Self::Manage,
+            Action::Consume | Action::Subscribe => self >= Self::Consume,
+            Action::Create | Action::Delete | Action::Configure => self >= Self::Manage,
+            Action::Operate | Action::Grant => self == Self::Admin,
+            Action::Serve => false,
+        }
+    }
+}
+
+/// Who has which role where.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Grant {
+    pub principal: Principal,
+    pub scope: Scope,
+    pub role: Role,
+}
+
+impl Grant {
+    /// # Errors
+    /// [`NameError`], also for a principal that can have no grants.
+    pub fn parse(principal: &str, role: &str, scope: &str) -> Result<Self, NameError> {
+        let (principal, role) = (Principal::parse(principal)?, Role::parse(role)?);
+        Ok(Self { principal, role, scope: Scope::parse(scope)? })
+    }
+
+    /// Reads what [`fmt::Display`] writes.
+    #[must_use]
+    pub fn of_text(text: &str) -> Option<Self> {
+        let [principal, role, scope] = text.split(' ').collect::<Vec<_>>()[..] else { return None };
+        Self::parse(principal, role, scope).ok()
+    }
+
+    /// The least grant that allows this; none where no grant does.
+    #[must_use]
+    pub fn least(principal: &Principal, action: Action, scope: &Scope) -> Option<Self> {
+        let role = *Role::ALL.iter().find(|role| role.has(action))?;
+        let grant = || Self { principal: principal.clone(), role, scope: scope.clone() };
+        (!principal.is_built_in()).then(grant)
+    }
+
+    #[must_use]
+    pub fn allows(&self, action: Action, scope: &Scope) -> bool {
+        match (action, &self.scope, scope) {
+            // A consumer must find its topic.
+            (Action::Lookup, Scope::Subscription(of, _), Scope::Topic(topic)) => of == topic,
+            _ => self.role.has(action) && self.scope.contains(scope),
+        }
+    }
+}
+
+/// As `geminga grant add` takes it.
+impl fmt::Display for Grant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {} {}", self.principal, self.role, self.scope)
+    }
+}
+
+impl From<&Grant> for pb::Grant {
+    fn from(Grant { principal, role, scope }: &Grant) -> Self {
+        Self { principal: principal.to_string(), role: role.to_string(), scope: scope.to_string() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn scope() -> impl Strategy<Value = Scope> {
+        r"/|a{1,2}(/a{1,2}(/[ab]{1,2}(\*|:[ab])?)?)?"
+            .prop_map(|text| Scope::parse(&text).expect(&text))
+    }
+
+    proptest! {
+        #[test]
+        fn nobody_can_grant_what_he_has_not(own in scope(), given in scope(), used in scope()) {
+            let grant = |role, scope: &Scope| Grant { principal: Principal::anonymous(), role, scope: scope.clone() };
+            prop_assert_eq!(Scope::parse(&own.to_string()), Ok(own.clone()));
+            for giver in Role::ALL.iter().map(|role| grant(*role, &own)).filter(|giver| giver.allows(Action::Grant, &given)) {
+                for action in Action::ALL {
+                    let gained = Role::ALL.iter().any(|role| grant(*role, &given).allows(*action, &used));
+                    prop_assert!(!gained || giver.allows(*action, &used));
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_scope_ends_where_its_name_does() {
+        let contains =
+            |outer, inner| Scope::parse(outer).unwrap().contains(&Scope::parse(inner).unwrap());
+        for (outer, within, beyond) in [
+            ("a", "a/b/t:s", "ab"),
+            ("a/b", "a/b/t*", "a/bc/t"),
+            ("a/b/*", "a/b/t", "a/b"),
+            ("a/b/t*", "a/b/tu:s", "a/c/tu"),
+            ("a/b/t", "a/b/t:s", "a/b/t*"),
+            ("a/b/t:s", "a/b/t:s", "a/b/t"),
+        ] {
+            assert!(
+                contains(outer, within) && !contains(outer, beyond) && !contains(outer, "/"),
+                "{outer}"
+            );
+        }
+        for wrong in ["", "*", "a/*", "a*", "a/b/t*:s", "a/b:s", "a/b/*t", "a/"] {
+            assert!(Scope::parse(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_name_says_who_vouches_and_can_be_pasted_into_a_shell() {
+        let odd = Principal::vouched("oidc:corp", "a b|$(c)%").unwrap();
+        assert_eq!(odd.as_str(), "oidc:corp:a%20b%7C%24%28c%29%25");
+        assert_eq!(
+            Principal::parse("oidc:corp:auth0|7"),
+            Principal::vouched("oidc:corp", "auth0|7")
+        );
+        assert_eq!(Principal::parse(odd.as_str()), Ok(odd));
+        for wrong in
+            ["", "alice", "user:", "user:a:b", "k8s:a", "oidc:corp:", "broker", "local:admin"]
+        {
+            assert!(Principal::parse(wrong).is_err(), "{wrong}");
+        }
+    }
+}

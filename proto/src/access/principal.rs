@@ -1,0 +1,134 @@
+//! Who calls. The prefix says who vouches for the name, so two issuers never mean the same one.
+
+use std::{
+    fmt::{self, Write},
+    sync::Arc,
+};
+
+use super::not_of;
+use crate::names::{NameError, check};
+
+const FORM: &str = "user:NAME, k8s:NAMESPACE:ACCOUNT, oidc:ISSUER:SUBJECT, group:ISSUER:NAME, cert:NAME or anonymous";
+const BYTES_MAX: usize = 512;
+const ANONYMOUS: &str = "anonymous";
+const BROKER: &str = "broker";
+const BOOKIE: &str = "bookie";
+const LOCAL_ADMIN: &str = "local:admin";
+
+/// A name in ASCII that means nothing to a shell: other bytes stand as `%XX`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Principal(Arc<str>);
+
+impl Principal {
+    /// Who shows no credential.
+    #[must_use]
+    pub fn anonymous() -> Self {
+        Self(ANONYMOUS.into())
+    }
+
+    #[must_use]
+    pub fn broker() -> Self {
+        Self(BROKER.into())
+    }
+
+    #[must_use]
+    pub fn bookie() -> Self {
+        Self(BOOKIE.into())
+    }
+
+    /// Who shows the token that a broker keeps in its own file system.
+    #[must_use]
+    pub fn local_admin() -> Self {
+        Self(LOCAL_ADMIN.into())
+    }
+
+    /// One that can have grants.
+    ///
+    /// # Errors
+    /// [`NameError`].
+    pub fn parse(text: &str) -> Result<Self, NameError> {
+        let (kind, rest) = text.split_once(':').unwrap_or_default();
+        match (kind, rest.split_once(':')) {
+            _ if text == ANONYMOUS => {}
+            ("user", _) => check("user", rest)?,
+            ("k8s", Some((namespace, account))) => {
+                check("namespace", namespace).and(check("account", account))?
+            }
+            ("oidc" | "group", Some((issuer, name))) if !name.is_empty() => {
+                check("issuer", issuer)?
+            }
+            ("cert", _) if !rest.is_empty() => {}
+            _ => return Err(not_of(FORM, text)),
+        }
+        let mut name = String::new();
+        for byte in text.bytes() {
+            if byte.is_ascii_alphanumeric() || b"._~-:/@+%".contains(&byte) {
+                name.push(byte.into());
+            } else {
+                let _never_fails = write!(name, "%{byte:02X}");
+            }
+        }
+        if name.len() > BYTES_MAX {
+            return Err(not_of("KIND:NAME in at most 512 bytes", text));
+        }
+        Ok(Self(name.into()))
+    }
+
+    /// Also one whose rights are built in.
+    ///
+    /// # Errors
+    /// [`NameError`].
+    pub fn parse_any(text: &str) -> Result<Self, NameError> {
+        let any = Self(text.into());
+        if any.is_built_in() { Ok(any) } else { Self::parse(text) }
+    }
+
+    /// A name as a token or a certificate has it, behind its prefix.
+    ///
+    /// # Errors
+    /// [`NameError`].
+    pub fn vouched(prefix: &str, name: &str) -> Result<Self, NameError> {
+        Self::parse(&format!("{prefix}:{}", name.replace('%', "%25")))
+    }
+
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    #[must_use]
+    pub fn is_anonymous(&self) -> bool {
+        self.as_str() == ANONYMOUS
+    }
+
+    #[must_use]
+    pub fn is_broker(&self) -> bool {
+        self.as_str() == BROKER
+    }
+
+    #[must_use]
+    pub fn is_local_admin(&self) -> bool {
+        self.as_str() == LOCAL_ADMIN
+    }
+
+    /// Whether it is proven by static tokens.
+    #[must_use]
+    pub fn is_user(&self) -> bool {
+        self.0.starts_with("user:")
+    }
+
+    #[must_use]
+    pub fn is_group(&self) -> bool {
+        self.0.starts_with("group:")
+    }
+
+    pub(super) fn is_built_in(&self) -> bool {
+        matches!(self.as_str(), BROKER | BOOKIE | LOCAL_ADMIN)
+    }
+}
+
+impl fmt::Display for Principal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}

@@ -1,0 +1,136 @@
+//! What is made from small files, and made anew when they change. They are compared when the value is used, which also sees the swap of a
+//! link by which Kubernetes renews a volume.
+
+use std::{
+    fmt,
+    fs::{self, File},
+    io::Read,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+const FILE_BYTES_MAX: u64 = 1024 * 1024;
+
+/// A file that cannot be used. Nothing of its content is in this.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{} cannot be used: {why}", path.display())]
+pub struct FileError {
+    pub path: PathBuf,
+    pub why: String,
+}
+
+impl FileError {
+    pub fn new(path: &Path, why: impl fmt::Display) -> Self {
+        Self { path: path.to_owned(), why: why.to_string() }
+    }
+}
+
+/// The text of a small file, also as Windows saves it.
+///
+/// # Errors
+/// [`FileError`].
+pub fn read_text(path: &Path) -> Result<String, FileError> {
+    // A pipe could be read once only, or never.
+    if !fs::metadata(path).map_err(|error| FileError::new(path, error))?.is_file() {
+        return Err(FileError::new(path, "it is no regular file"));
+    }
+    let mut bytes = Vec::new();
+    let read =
+        File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
+    if read.map_err(|error| FileError::new(path, error))? as u64 > FILE_BYTES_MAX {
+        return Err(FileError::new(path, "it has more than 1 MiB"));
+    }
+    let wide = |unit: fn([u8; 2]) -> u16| {
+        String::from_utf16_lossy(&bytes.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
+    };
+    let text = match bytes[..] {
+        [0xff, 0xfe, ..] => wide(u16::from_le_bytes),
+        [0xfe, 0xff, ..] => wide(u16::from_be_bytes),
+        _ => String::from_utf8_lossy(&bytes).into_owned(),
+    };
+    Ok(text.replace('\u{feff}', ""))
+}
+
+type Make<T> = Box<dyn Fn() -> Result<T, FileError> + Send + Sync>;
+type Contents = Vec<Option<String>>;
+
+/// The last value that could be made: files that are half written or gone change nothing.
+pub struct Reread<T> {
+    files: Vec<PathBuf>,
+    make: Make<T>,
+    state: Mutex<State<T>>,
+}
+
+struct State<T> {
+    value: Arc<T>,
+    contents: Contents,
+    has_failed: bool,
+    looked_at: Instant,
+}
+
+impl<T> fmt::Debug for Reread<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Reread").field(&self.files).finish()
+    }
+}
+
+fn contents(files: &[PathBuf]) -> Contents {
+    files.iter().map(|file| read_text(file).ok()).collect()
+}
+
+impl<T> Reread<T> {
+    /// # Errors
+    /// What `make` says the first time.
+    pub fn new(
+        files: Vec<PathBuf>,
+        make: impl Fn() -> Result<T, FileError> + Send + Sync + 'static,
+    ) -> Result<Self, FileError> {
+        let contents = contents(&files);
+        let state = State {
+            contents,
+            has_failed: false,
+            value: Arc::new(make()?),
+            looked_at: Instant::now(),
+        };
+        Ok(Self { files, make: Box::new(make), state: Mutex::new(state) })
+    }
+
+    /// As the files were at most a second ago.
+    pub fn get(&self) -> Arc<T> {
+        self.no_older_than(LOOK_EVERY)
+    }
+
+    /// As the files are now.
+    pub fn fresh(&self) -> Arc<T> {
+        self.no_older_than(Duration::ZERO)
+    }
+
+    fn no_older_than(&self, age: Duration) -> Arc<T> {
+        let mut state = self.state.lock();
+        if state.looked_at.elapsed() >= age {
+            state.looked_at = Instant::now();
+            let now = contents(&self.files);
+            let is_news = now != state.contents;
+            if is_news || state.has_failed {
+                let made = (self.make)();
+                (state.contents, state.has_failed) = (now, made.is_err());
+                match made {
+                    Ok(value) => {
+                        tracing::info!(files = ?self.files, "changed files are taken up");
+                        state.value = Arc::new(value);
+                    }
+                    Err(error) if is_news => {
+                        tracing::warn!(%error, "what was read before stays in use")
+                    }
+                    Err(_) => {}
+                }
+            }
+        }
+        Arc::clone(&state.value)
+    }
+}

@@ -1,0 +1,175 @@
+//! What certificates say, and how they are read from PEM.
+
+use std::{
+    net::IpAddr,
+    path::Path,
+    sync::{Arc, LazyLock},
+};
+
+use rustls::{
+    RootCertStore,
+    crypto::{CryptoProvider, aws_lc_rs},
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
+    sign::CertifiedKey,
+};
+use x509_parser::{extensions::GeneralName, parse_x509_certificate, time::ASN1Time};
+
+use crate::reread::{FileError, read_text};
+
+/// Named here, so that it does not depend on what an application installs.
+pub(super) static PROVIDER: LazyLock<Arc<CryptoProvider>> =
+    LazyLock::new(|| Arc::new(aws_lc_rs::default_provider()));
+
+const SCHEME: &str = "geminga://";
+
+/// A part of a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Member {
+    Broker,
+    Bookie,
+}
+
+impl Member {
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Broker => "broker",
+            Self::Bookie => "bookie",
+        }
+    }
+
+    /// The name that its certificate has.
+    #[must_use]
+    pub fn uri(self, cluster: &str) -> String {
+        format!("{SCHEME}{cluster}/{}", self.as_str())
+    }
+}
+
+/// Who is at the other end of an accepted connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Peer {
+    /// There is no TLS.
+    Plain,
+    /// It showed no certificate that names it.
+    Nameless,
+    Member(Member),
+    /// By the clients' CA.
+    Client {
+        name: String,
+        issued_at_ms: u64,
+    },
+}
+
+/// What is read of a certificate. Only a verifier says whether it counts.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Facts {
+    /// URIs, then DNS names.
+    pub(super) names: Vec<String>,
+    addresses: Vec<IpAddr>,
+    pub(super) not_before_s: u64,
+    pub(super) not_after_s: u64,
+}
+
+impl Facts {
+    pub(super) fn of(certificate: &CertificateDer<'_>) -> Self {
+        let Ok((_, certificate)) = parse_x509_certificate(certificate) else {
+            return Self::default();
+        };
+        let (mut names, mut hosts, mut addresses) = (Vec::new(), Vec::new(), Vec::new());
+        let alternatives = certificate.subject_alternative_name().ok().flatten();
+        for name in alternatives.iter().flat_map(|names| &names.value.general_names) {
+            match name {
+                GeneralName::URI(uri) => names.push((*uri).to_owned()),
+                GeneralName::DNSName(host) if !host.contains(':') => hosts.push((*host).to_owned()),
+                GeneralName::IPAddress(bytes) => {
+                    addresses.extend(<[u8; 4]>::try_from(*bytes).map(IpAddr::from));
+                    addresses.extend(<[u8; 16]>::try_from(*bytes).map(IpAddr::from));
+                }
+                _ => {}
+            }
+        }
+        names.append(&mut hosts);
+        let seconds = |time: ASN1Time| u64::try_from(time.timestamp()).unwrap_or(0);
+        let valid = certificate.validity();
+        Self {
+            names,
+            addresses,
+            not_before_s: seconds(valid.not_before),
+            not_after_s: seconds(valid.not_after),
+        }
+    }
+
+    pub(super) fn cluster(&self) -> Option<&str> {
+        self.names.iter().find_map(|name| Some(name.strip_prefix(SCHEME)?.rsplit_once('/')?.0))
+    }
+
+    pub(super) fn is(&self, member: Member, cluster: &str) -> bool {
+        self.names.contains(&member.uri(cluster))
+    }
+}
+
+/// What a renewal keeps of a member's certificate.
+#[derive(Debug)]
+pub struct Names {
+    pub cluster: Option<String>,
+    pub hosts: Vec<String>,
+}
+
+/// None where the file has no certificate.
+#[must_use]
+pub fn names_in(path: &Path) -> Names {
+    let chain = read_text(path).and_then(|pem| certificates(path, &pem));
+    let facts = chain.map(|chain| Facts::of(&chain[0])).unwrap_or_default();
+    let hosts = facts.names.iter().filter(|name| !name.contains(':')).cloned();
+    Names {
+        cluster: facts.cluster().map(ToOwned::to_owned),
+        hosts: hosts.chain(facts.addresses.iter().map(ToString::to_string)).collect(),
+    }
+}
+
+/// When the first certificate of a chain ends, in seconds since the Unix epoch.
+pub(super) fn end_of(chain: &[CertificateDer<'_>]) -> u64 {
+    chain.iter().map(|one| Facts::of(one).not_after_s).min().unwrap_or(0)
+}
+
+/// Lines may be indented, as when they were cut out of YAML.
+fn tidy(pem: &str) -> Vec<u8> {
+    pem.split(['\r', '\n']).map(str::trim).collect::<Vec<_>>().join("\n").into_bytes()
+}
+
+fn certificates(path: &Path, pem: &str) -> Result<Vec<CertificateDer<'static>>, FileError> {
+    let read = CertificateDer::pem_slice_iter(&tidy(pem)).collect::<Result<Vec<_>, _>>();
+    let wrong = || FileError::new(path, "expected whole certificates as PEM (BEGIN CERTIFICATE)");
+    read.ok().filter(|all| !all.is_empty()).ok_or_else(wrong)
+}
+
+pub(super) fn roots_in(path: &Path, pem: &str) -> Result<RootCertStore, FileError> {
+    let mut roots = RootCertStore::empty();
+    for certificate in certificates(path, pem)? {
+        roots
+            .add(certificate)
+            .map_err(|_| FileError::new(path, "a certificate in it is damaged"))?;
+    }
+    Ok(roots)
+}
+
+pub(super) fn roots(path: &Path) -> Result<RootCertStore, FileError> {
+    roots_in(path, &read_text(path)?)
+}
+
+/// A chain with the key that belongs to it.
+pub(super) fn identity(cert_file: &Path, key_file: &Path) -> Result<Arc<CertifiedKey>, FileError> {
+    let chain = certificates(cert_file, &read_text(cert_file)?)?;
+    let key = PrivateKeyDer::from_pem_slice(&tidy(&read_text(key_file)?)).map_err(|_| {
+        FileError::new(key_file, "expected a private key as PEM, without a password")
+    })?;
+    CertifiedKey::from_der(chain, key, &PROVIDER).map(Arc::new).map_err(|error| {
+        FileError::new(
+            key_file,
+            format!(
+                "it does not go with the first certificate of {}: {error}",
+                cert_file.display()
+            ),
+        )
+    })
+}

@@ -1,0 +1,187 @@
+//! TLS of a process that listens, and may be a member of a cluster.
+
+use std::{
+    io,
+    path::PathBuf,
+    sync::{Arc, Once},
+};
+
+use rustls::{
+    RootCertStore, ServerConfig,
+    pki_types::{CertificateDer, UnixTime},
+    server::{NoServerSessionStorage, WebPkiClientVerifier, danger::ClientCertVerifier},
+    sign::{CertifiedKey, SingleCertAndKey},
+};
+use tokio::net::TcpStream;
+
+use super::{
+    Member, Peer, Stream,
+    certificate::{Facts, PROVIDER, end_of, identity, roots},
+    verifier::{Expected, Verifier},
+};
+use crate::reread::{FileError, Reread};
+
+/// All in PEM. A file of CAs may have several: the old one and the new one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ServerFiles {
+    pub cert_file: PathBuf,
+    pub key_file: PathBuf,
+    /// What this process is, and the cluster's CA.
+    pub member: Option<(Member, PathBuf)>,
+    pub client_ca_file: Option<PathBuf>,
+}
+
+/// Clones share what was read.
+#[derive(Clone, Debug)]
+pub struct ServerTls(pub(super) Arc<Reread<Loaded>>);
+
+pub(super) struct Loaded {
+    pub(super) config: Arc<ServerConfig>,
+    own: Arc<CertifiedKey>,
+    ends_at_s: u64,
+    said_expired: Once,
+    cluster: String,
+    cluster_roots: Arc<RootCertStore>,
+    members: Option<Arc<dyn ClientCertVerifier>>,
+    clients: Option<Arc<dyn ClientCertVerifier>>,
+}
+
+/// None without a CA.
+fn verifier(roots: RootCertStore) -> Option<Arc<dyn ClientCertVerifier>> {
+    WebPkiClientVerifier::builder_with_provider(roots.into(), Arc::clone(&PROVIDER))
+        .allow_unauthenticated()
+        .build()
+        .ok()
+}
+
+impl ServerFiles {
+    fn load(&self) -> Result<Loaded, FileError> {
+        let own = identity(&self.cert_file, &self.key_file)?;
+        let read =
+            |path: Option<&PathBuf>| path.map_or(Ok(RootCertStore::empty()), |path| roots(path));
+        let members = read(self.member.as_ref().map(|(_, path)| path))?;
+        let clients = read(self.client_ca_file.as_ref())?;
+        let both = members.roots.iter().chain(&clients.roots).cloned().collect();
+        let mut config = ServerConfig::builder_with_provider(Arc::clone(&PROVIDER))
+            .with_safe_default_protocol_versions()
+            .expect("the provider has them")
+            .with_client_cert_verifier(
+                verifier(both).unwrap_or_else(WebPkiClientVerifier::no_client_auth),
+            )
+            .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&own))));
+        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        // Connections live long, and a session that is resumed shows no certificate.
+        (config.session_storage, config.send_tls13_tickets) =
+            (Arc::new(NoServerSessionStorage {}), 0);
+        let facts = Facts::of(&own.cert[0]);
+        let cluster = facts.cluster().unwrap_or("CLUSTER").to_owned();
+        if let Some((member, _)) = &self.member
+            && !facts.is(*member, &cluster)
+        {
+            let why =
+                format!("it lacks the URI {}; see: geminga tls issue --help", member.uri(&cluster));
+            return Err(FileError::new(&self.cert_file, why));
+        }
+        Ok(Loaded {
+            config: Arc::new(config),
+            ends_at_s: end_of(&own.cert),
+            said_expired: Once::new(),
+            own,
+            cluster,
+            cluster_roots: Arc::new(members.clone()),
+            members: verifier(members),
+            clients: verifier(clients),
+        })
+    }
+}
+
+impl Loaded {
+    /// Whom a chain names now. Each CA vouches for its own kind only: that of clients makes no broker.
+    pub(super) fn peer(&self, chain: &[CertificateDer<'_>]) -> Peer {
+        let Some((own, intermediates)) = chain.split_first() else { return Peer::Nameless };
+        let vouches = |ca: &Option<Arc<dyn ClientCertVerifier>>| {
+            ca.as_ref().is_some_and(|ca| {
+                ca.verify_client_cert(own, intermediates, UnixTime::now()).is_ok()
+            })
+        };
+        let facts = Facts::of(own);
+        let member = [Member::Broker, Member::Bookie]
+            .into_iter()
+            .find(|member| facts.is(*member, &self.cluster));
+        match (member, facts.names.into_iter().next()) {
+            (Some(member), _) if vouches(&self.members) => Peer::Member(member),
+            (_, Some(name)) if vouches(&self.clients) => {
+                Peer::Client { name, issued_at_ms: facts.not_before_s.saturating_mul(1_000) }
+            }
+            _ => Peer::Nameless,
+        }
+    }
+}
+
+impl ServerTls {
+    /// # Errors
+    /// [`FileError`].
+    pub fn new(files: ServerFiles) -> Result<Self, FileError> {
+        let ServerFiles { cert_file, key_file, member, client_ca_file } = files.clone();
+        let paths = [Some(cert_file), Some(key_file), member.map(|(_, path)| path), client_ca_file];
+        Ok(Self(Arc::new(Reread::new(paths.into_iter().flatten().collect(), move || {
+            files.load()
+        })?)))
+    }
+
+    /// For a handshake.
+    pub(super) fn in_use(&self) -> Arc<Loaded> {
+        let loaded = self.0.get();
+        if loaded.ends_at_s < UnixTime::now().as_secs() {
+            loaded.said_expired.call_once(|| {
+                tracing::error!(
+                    "the certificate in tls.cert_file has expired, and nobody takes it: renew it"
+                )
+            });
+        }
+        loaded
+    }
+
+    /// When the own certificate ends, in seconds since the Unix epoch.
+    #[must_use]
+    pub fn ends_at_s(&self) -> u64 {
+        self.0.get().ends_at_s
+    }
+}
+
+/// How a process is linked to others. The default is plain text.
+#[derive(Clone, Debug, Default)]
+pub struct Links {
+    pub tls: Option<ServerTls>,
+    /// Otherwise plain text is taken from members, and spoken to those with whom there is no handshake.
+    pub members_need_tls: bool,
+    pub clients_need_tls: bool,
+}
+
+impl Links {
+    /// Connects to another member. The caller sets the deadline.
+    ///
+    /// # Errors
+    /// What the connection or its handshake ended with.
+    pub async fn dial(&self, address: &str, member: Member) -> io::Result<Stream> {
+        let connect = async || {
+            let stream = TcpStream::connect(address).await?;
+            stream.set_nodelay(true).map(|()| stream)
+        };
+        if let Some(tls) = &self.tls {
+            let (stream, loaded) = (connect().await?, tls.in_use());
+            let expected = Expected::Uri(member.uri(&loaded.cluster));
+            let verifier = Verifier { roots: Arc::clone(&loaded.cluster_roots), expected };
+            match verifier
+                .connect(Some(Arc::clone(&loaded.own)), stream.peer_addr()?.ip().into(), stream)
+                .await
+            {
+                Err(error) if !self.members_need_tls => {
+                    tracing::warn!(address, %error, "no TLS with a member: plain text is spoken")
+                }
+                shaken => return shaken,
+            }
+        }
+        connect().await.map(Stream::plain)
+    }
+}

@@ -1,0 +1,169 @@
+use std::{fs, io, path::PathBuf, time::Duration};
+
+use tempfile::TempDir;
+use tokio::{
+    io::AsyncWriteExt,
+    net::{TcpListener, TcpStream},
+    time::{sleep, timeout},
+};
+
+use super::*;
+use crate::clock::{Clock, SystemClock, Timestamp};
+
+const HOUR_MS: u64 = 3_600_000;
+
+struct Ca {
+    authority: Authority,
+    directory: TempDir,
+    file: PathBuf,
+}
+
+impl Ca {
+    fn new() -> Self {
+        let (authority, directory) = (Authority::generate().unwrap(), tempfile::tempdir().unwrap());
+        let (file, _) =
+            authority.root(SystemClock.now()).unwrap().save(directory.path(), "ca").unwrap();
+        Self { authority, directory, file }
+    }
+
+    /// Valid for an hour, of which so much is over.
+    fn issue(&self, name: &str, over_ms: u64) -> (PathBuf, PathBuf) {
+        let (names, from) =
+            ([name.into(), "localhost".into()], Timestamp(SystemClock.now().0 - over_ms));
+        let issued = self.authority.issue(&names, from, Duration::from_millis(HOUR_MS)).unwrap();
+        issued.save(self.directory.path(), &name[..name.len().min(40)].replace('/', "-")).unwrap()
+    }
+
+    fn member(&self, member: Member, cluster: &str, clients: &Self) -> Links {
+        let (cert_file, key_file) = self.issue(&member.uri(cluster), 0);
+        let files = ServerFiles {
+            cert_file,
+            key_file,
+            member: Some((member, self.file.clone())),
+            client_ca_file: Some(clients.file.clone()),
+        };
+        Links {
+            tls: Some(ServerTls::new(files).unwrap()),
+            members_need_tls: true,
+            clients_need_tls: true,
+        }
+    }
+
+    fn trusted_by(&self, identity: Option<(PathBuf, PathBuf)>) -> ClientTls {
+        ClientTls::new(ClientFiles { trust: Trust::File(self.file.clone()), identity }).unwrap()
+    }
+}
+
+/// Whom the server sees, and both ends.
+async fn meet(
+    server: &Links,
+    dial: impl AsyncFnOnce(String) -> io::Result<Stream>,
+) -> io::Result<(Peer, Stream, Stream)> {
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let accept = async {
+        let (mut stream, handshake) =
+            Stream::accept(listener.accept().await?.0, server.tls.as_ref());
+        stream.shaken().await.map(|()| (handshake.peer().clone(), stream))
+    };
+    let (dialed, accepted) = tokio::join!(dial(listener.local_addr()?.to_string()), accept);
+    dialed.and_then(|dialed| accepted.map(|(peer, accepted)| (peer, accepted, dialed)))
+}
+
+async fn visit(
+    server: &Links,
+    client: &ClientTls,
+    name: &str,
+) -> io::Result<(Peer, Stream, Stream)> {
+    meet(server, async |address| {
+        client.connect(TcpStream::connect(address).await?, name, None).await
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_member_speaks_only_to_the_role_that_it_dials_in_its_own_cluster() {
+    let (ca, other) = (Ca::new(), Ca::new());
+    let broker = ca.member(Member::Broker, "a", &other);
+    let dial = async |address: String| broker.dial(&address, Member::Bookie).await;
+    assert_eq!(
+        meet(&ca.member(Member::Bookie, "a", &other), dial).await.unwrap().0,
+        Peer::Member(Member::Broker)
+    );
+    for (wrong, why) in [
+        (broker.clone(), "URI"),
+        (ca.member(Member::Bookie, "b", &other), "URI"),
+        (other.member(Member::Bookie, "a", &ca), "not trusted"),
+    ] {
+        assert!(meet(&wrong, dial).await.unwrap_err().to_string().contains(why));
+    }
+}
+
+#[tokio::test]
+async fn a_certificate_counts_only_in_its_time_and_for_what_its_ca_vouches() {
+    let (ca, clients, foreign) = (Ca::new(), Ca::new(), Ca::new());
+    let server = ca.member(Member::Bookie, "a", &clients);
+    let seen = async |identity| {
+        visit(&server, &ca.trusted_by(identity), "localhost").await.ok().map(|met| met.0)
+    };
+    for claimed in ["app", "geminga://a/broker"] {
+        assert!(
+            matches!(seen(Some(clients.issue(claimed, 0))).await, Some(Peer::Client { name, .. }) if name == claimed)
+        );
+    }
+    for nameless in [None, Some(ca.issue("app", 0)), Some(ca.issue("geminga://b/broker", 0))] {
+        assert_eq!(seen(nameless).await, Some(Peer::Nameless));
+    }
+    for refused in [
+        foreign.issue("app", 0),
+        clients.issue("old", 2 * HOUR_MS),
+        clients.issue(&format!("x://{}", "x".repeat(64_900)), 0),
+    ] {
+        assert_eq!(seen(Some(refused)).await, None);
+    }
+    assert!(visit(&server, &ca.trusted_by(None), "elsewhere").await.is_err());
+}
+
+#[tokio::test]
+async fn a_connection_ends_with_its_certificate_or_its_ca_and_new_files_count_without_a_restart() {
+    let (ca, clients, next) = (Ca::new(), Ca::new(), Ca::new());
+    let server = ca.member(Member::Broker, "a", &clients);
+    let open =
+        async |identity| visit(&server, &ca.trusted_by(Some(identity)), "localhost").await.unwrap();
+    let ends = async |stream: &mut Stream| {
+        let ended = async {
+            while stream.write_all(b"x").await.is_ok() {
+                sleep(Duration::from_millis(50)).await;
+            }
+        };
+        timeout(Duration::from_secs(30), ended).await.expect("it ends");
+    };
+    let (mut long, mut brief) =
+        (open(clients.issue("long", 0)).await, open(clients.issue("brief", HOUR_MS - 4_000)).await);
+    ends(&mut brief.1).await;
+    long.1.write_all(b"x").await.expect("it still counts");
+    fs::copy(&next.file, &clients.file).unwrap();
+    ends(&mut long.1).await;
+    assert!(matches!(open(next.issue("app", 0)).await.0, Peer::Client { .. }));
+}
+
+#[test]
+fn files_that_do_not_fit_are_named_without_their_content() {
+    let ca = Ca::new();
+    let ((cert, key), (_, other_key)) = (ca.issue("a", 0), ca.issue("b", 0));
+    for (cert_file, key_file, why) in [
+        (&key, &key, "BEGIN CERTIFICATE"),
+        (&cert, &cert, "private key"),
+        (&cert, &other_key, "does not go with"),
+        (&cert, &key, "lacks the URI"),
+    ] {
+        let member = Some((Member::Broker, ca.file.clone()));
+        let files = ServerFiles {
+            cert_file: cert_file.clone(),
+            key_file: key_file.clone(),
+            member,
+            client_ca_file: None,
+        };
+        let error = ServerTls::new(files).unwrap_err().to_string();
+        assert!(error.contains(why) && !error.contains("MIG"), "{error}");
+    }
+}

@@ -1,0 +1,3 @@
+secure: true
+etcd: {bundled: {enabled: true}}
+networkPolicy: {enabled: true}
