@@ -37,7 +37,7 @@ use tonic::{
 use tonic_health::{ServingStatus, server::HealthReporter};
 use tower::layer::util::{Identity, Stack};
 
-use crate::{
+use geminga_core::{
     admin::AdminService,
     auth::{Gate, GateParts, RelayKey},
     backups,
@@ -48,7 +48,6 @@ use crate::{
     discovery::DiscoveryService,
     door::{self, Door},
     feature_level::FeatureLevel,
-    kafka::{Kafka, KafkaListener, RelayService},
     lifecycle,
     limits::Shares,
     listener::{ListenerParts, OpenConnections, TypedErrors, incoming},
@@ -62,6 +61,7 @@ use crate::{
     subscription::SubscriberService,
     tier,
 };
+use geminga_kafka::{Kafka, KafkaListener, RelayService};
 
 /// HTTP/2 flow-control windows, bytes.
 const WINDOW_BYTES: u32 = 4 * 1024 * 1024;
@@ -259,9 +259,12 @@ impl Broker {
         });
         let driver = lifecycle::drive_stalled_subscriptions(Arc::clone(&shared));
         tasks.spawn("subscription driver", driver);
-        let settings = crate::subscription::keep_settings(Arc::clone(&shared));
+        let settings = geminga_core::subscription::keep_settings(Arc::clone(&shared));
         tasks.spawn("settings keeper", settings);
-        tasks.spawn("dead letters", crate::subscription::resume_dead_letters(Arc::clone(&shared)));
+        tasks.spawn(
+            "dead letters",
+            geminga_core::subscription::resume_dead_letters(Arc::clone(&shared)),
+        );
         let tracker = Tracker::default();
         tasks.spawn("tracker", tracker.clone().keep(Arc::clone(&shared)));
         tier::start(&shared, &store, tasks);
@@ -450,7 +453,7 @@ async fn router(
                 .max_encoding_message_size(frame_bytes_max),
         )
         .add_service(MessagesServer::new(messages).max_decoding_message_size(
-            limits.batch_bytes_max as usize + crate::config::FRAME_OVERHEAD_BYTES,
+            limits.batch_bytes_max as usize + geminga_core::config::FRAME_OVERHEAD_BYTES,
         ))
         .add_service(
             DiscoveryServer::new(DiscoveryService(shared.clone()))

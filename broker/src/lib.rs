@@ -1,76 +1,13 @@
-//! The broker: it owns segments, takes messages in and gives them out, and keeps the catalog. gRPC on one port.
-//!
-//! Promises: a receipt is given only for what the managed ledger calls stored; a subscription never gets stuck, because the
-//! dispatcher's core is level-triggered; memory, queues, connections and streams are bounded, and past a bound the answer is a
-//! typed refusal or back-pressure.
-//!
-//! The way of a message:
-//! ```text
-//! listener ──► publish/stream ──► managed ledger ──► receipt
-//!   budgets      check, order       (sequence chain, ledgers)
-//!
-//! managed ledger ──► dispatcher/core ──► subscription/task ──► outbox ──► consumer
-//!   end, read           credit, holes      settle ──► cursor log
-//! ```
-//! Everything reaches a segment through [`ownership::Ownership::segment`], and every request passes [`auth::Gate::admit`].
-//!
-//! The modules lie in floors; each uses those below it only, and a test (`floors.rs`) checks that:
-//! ```text
-//! broker                                        puts the parts together
-//! segments                                      what a segment's owner does for those who ask it
-//! admin   discovery   tier                      services and keepers beside the messages
-//! kafka                                         the listener for Kafka clients
-//! console                                       figures, search and replay for the console
-//! messages                                      single messages, over the calls below
-//! subscription ─► publish ─► lifecycle ─► relay the ways of messages, of topics, and to another broker
-//! context   door   spans   rights               what every service needs
-//! ownership                                     which segments are here, and each of them with its registries
-//! presence                                      which brokers are there, and which have crashed
-//! dispatchers   listener   limits   peers       registry of dispatchers, connections, rates, other brokers
-//! catalog                                       what exists, from the store and as a mirror
-//! errors   auth   config   metrics ...          how a refusal looks, who may
-//! ```
-//!
-//! A message's way through this crate knows no ledgers, bookies or journals: those are for `admin` to show.
+//! Starts and stops a broker: the core, and the protocols on top of it.
 
-mod admin;
-mod auth;
-mod backups;
 mod broker;
-pub mod catalog;
-pub mod config;
-mod console;
-mod context;
-mod discovery;
-mod dispatchers;
-mod door;
-pub mod errors;
-mod feature_level;
-#[cfg(test)]
-mod floors;
-mod followers;
-mod kafka;
-mod lifecycle;
-pub mod limits;
-pub mod listener;
-mod messages;
-pub mod metrics;
-mod mirror;
-pub mod ownership;
-mod peers;
-pub mod presence;
-mod publish;
-mod relay;
-pub mod restore;
-mod rights;
-mod segments;
-mod spans;
-mod storage_errors;
-pub mod subscription;
-mod tier;
 
 pub use broker::{Broker, BrokerParts, Held, StartError};
-pub use config::{BackupConfig, BrokerConfig, Limits};
+pub use geminga_core::{
+    catalog, config,
+    config::{BackupConfig, BrokerConfig, Limits},
+    errors, limits, listener, metrics, ownership, presence, restore, subscription,
+};
 /// What a broker's segments are made of, for the code that starts a broker.
 pub use geminga_managed_ledger::{
     ColdStorage, ColdStorageConfig, ColdStorageError, ManagedLedgerConfig, ManagedLedgerMetrics,

@@ -95,7 +95,7 @@ ledgers: {}
 # Fields of GemingaCluster's spec.service: type, annotations. Absent: ClusterIP.
 service: {}
 
-# A listener for Kafka clients on port 9092, as `spec.kafka` of the Cluster (docs/kafka.md):
+# A listener for Kafka clients on port 9092, as `spec.kafka` of the Cluster (docs/clients/kafka.md):
 #   {enabled: true}                                     each broker by its own address, for clients inside the cluster
 #   {enabled: true, addressing: front, advertise: "kafka.example.com:9092", service: {type: LoadBalancer, annotations: {}}}
 # `namespace` says where short topic names lie; default public/default.
@@ -119,7 +119,7 @@ podMonitor:
   # More labels of the PodMonitor, where your Prometheus selects by them.
   labels: {}
 
-# Alerts as a PrometheusRule; docs/alerts.md says what to do on each. They read what `podMonitor` collects.
+# Alerts as a PrometheusRule; docs/operate/alerts.md says what to do on each. They read what `podMonitor` collects.
 prometheusRule:
   # Needs the Prometheus operator's definitions.
   enabled: false

@@ -1,7 +1,7 @@
 //! The ledger client: one writer per ledger, readers, and recovery, over bookies it reaches through one seam.
 //!
 //! Promise: an entry this crate reports as acknowledged is synced on Qa bookies of its write set, in order, and every
-//! recovery keeps it (I1 to I6). Codes like these are the rules in docs/protocol.md.
+//! recovery keeps it (I1 to I6). Codes like these are the rules in docs/internals/protocol.md.
 //!
 //! Main path: [`writer`] gives an entry its id and write set, [`bookie_rpc`] carries it, [`ack_tracker`] moves the LAC.
 //! The decisions are synchronous code without clock or socket: [`ack_tracker`], [`ensemble`], [`writer::core`],

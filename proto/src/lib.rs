@@ -50,7 +50,7 @@ pub mod storage {
     }
 }
 
-/// The newest frames, fields and stored values that this version knows (U2, docs/compatibility.md). Both ends of a stream tell
+/// The newest frames, fields and stored values that this version knows (U2, docs/reference/compatibility.md). Both ends of a stream tell
 /// theirs when it opens, members when they register; nothing is sent or stored that the other side does not know.
 pub const FEATURE_LEVEL: u32 = 11;
 

@@ -244,11 +244,11 @@ mod tests {
 
     #[test]
     fn the_documentation_page_is_made_from_this_enum() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reasons.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/errors.md");
         if std::env::var_os("UPDATE_DOCS").is_some() {
             std::fs::write(path, markdown()).expect("the page can be written");
         }
-        let page = std::fs::read_to_string(path).expect("docs/reasons.md exists");
+        let page = std::fs::read_to_string(path).expect("docs/reference/errors.md exists");
         assert!(page == markdown(), "run: UPDATE_DOCS=1 cargo test -p geminga-proto");
     }
 

@@ -1,5 +1,5 @@
 //! Comments cite the rules of the replication protocol by their codes, as in "EC5". Each code is defined in
-//! `docs/protocol.md`, and once.
+//! `docs/internals/protocol.md`, and once.
 
 use std::{
     collections::BTreeMap,
@@ -67,7 +67,7 @@ fn files(directory: &Path) -> Vec<PathBuf> {
 
 #[test]
 fn every_rule_that_is_cited_is_defined_once() {
-    let page = fs::read_to_string(format!("{ROOT}/docs/protocol.md")).expect("the page");
+    let page = fs::read_to_string(format!("{ROOT}/docs/internals/protocol.md")).expect("the page");
     let mut defined: BTreeMap<&str, usize> = BTreeMap::new();
     for code in page.split("**").filter(|bold| is_code(bold)) {
         *defined.entry(code).or_default() += 1;
@@ -89,6 +89,6 @@ fn every_rule_that_is_cited_is_defined_once() {
             }
         }
     }
-    assert!(wrong.is_empty(), "docs/protocol.md lacks rules:\n{}", wrong.join("\n"));
+    assert!(wrong.is_empty(), "docs/internals/protocol.md lacks rules:\n{}", wrong.join("\n"));
     assert!(cited > 1_000, "only {cited} citations: they are not found any more");
 }

@@ -69,7 +69,7 @@ func matches(pattern, text string) (found []string) {
 }
 
 func blocks(language string) []string {
-	return matches("(?s)```"+language+"\n(.*?)```", string(must(os.ReadFile("../../docs/go.md"))))
+	return matches("(?s)```"+language+"\n(.*?)```", string(must(os.ReadFile("../../docs/clients/go.md"))))
 }
 
 func TestThePageInstallsByAReplaceAndEveryExamplePrintsWhatItSays(t *testing.T) {

@@ -1,4 +1,4 @@
-// Code generated from docs/reasons.md by scripts/sdks/go generate. DO NOT EDIT.
+// Code generated from docs/reference/errors.md by scripts/sdks/go generate. DO NOT EDIT.
 
 package geminga
 

@@ -108,7 +108,7 @@ async fn the_documentation_page_of_metrics_is_what_the_roles_serve() {
         assert_open_metrics(page);
     }
     load.finish(&cluster).await;
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/metrics.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/metrics.md");
     // An operator needs Kubernetes to run, so its metrics are registered here without one.
     let registry = MetricsRegistry::new();
     registry.with(geminga_operator::metrics::Metrics::register).fill();
@@ -119,7 +119,7 @@ async fn the_documentation_page_of_metrics_is_what_the_roles_serve() {
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(path, &made).expect("the page can be written");
     }
-    let page = std::fs::read_to_string(path).expect("docs/metrics.md exists");
+    let page = std::fs::read_to_string(path).expect("docs/reference/metrics.md exists");
     assert!(page == made, "run: UPDATE_DOCS=1 cargo test --test cluster documentation");
 }
 

@@ -1,10 +1,10 @@
-//! The part of docs/semantics.md that says which rows passed.
+//! The part of docs/reference/guarantees.md that says which rows passed.
 
 use std::{collections::BTreeMap, fmt::Write as _, sync::Mutex};
 
 use crate::{rows::table, run::Row, world::Shape};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/semantics.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/guarantees.md");
 const BEGIN: &str = "<!-- rows: made by tests/conformance, UPDATE_DOCS=1 writes them -->\n";
 const END: &str = "<!-- end of rows -->\n";
 
@@ -23,8 +23,10 @@ fn column(shape: Shape) -> usize {
 
 /// The text between the two marks, with the text before and after.
 fn split(page: &str) -> (&str, &str, &str) {
-    let (head, rest) = page.split_once(BEGIN).expect("docs/semantics.md has the mark of the rows");
-    let (rows, tail) = rest.split_once(END).expect("docs/semantics.md has the end of the rows");
+    let (head, rest) =
+        page.split_once(BEGIN).expect("docs/reference/guarantees.md has the mark of the rows");
+    let (rows, tail) =
+        rest.split_once(END).expect("docs/reference/guarantees.md has the end of the rows");
     (head, rows, tail)
 }
 
@@ -61,7 +63,7 @@ pub(crate) fn is_to_be_written() -> bool {
 
 /// The rows' part of the page as it should be after this run, and the present page.
 fn after(shape: Shape, rows: &[Row], passed: &[bool]) -> (String, String) {
-    let page = std::fs::read_to_string(PAGE).expect("docs/semantics.md exists");
+    let page = std::fs::read_to_string(PAGE).expect("docs/reference/guarantees.md exists");
     let mut marks = marks(split(&page).1);
     for (row, passed) in rows.iter().zip(passed) {
         let cells = marks.entry(row.name.to_owned()).or_insert_with(not_run);
@@ -88,7 +90,7 @@ pub(crate) fn compare(shape: Shape, rows: &[Row], passed: &[bool]) {
     let differs: Vec<&str> = now.lines().filter(|line| !before.contains(line)).collect();
     assert!(
         differs.is_empty(),
-        "docs/semantics.md says something else: run UPDATE_DOCS=1 cargo test --workspace --test conformance\n{differs:#?}"
+        "docs/reference/guarantees.md says something else: run UPDATE_DOCS=1 cargo test --workspace --test conformance\n{differs:#?}"
     );
 }
 
@@ -102,7 +104,7 @@ fn promises(page: &str) -> Vec<String> {
 
 #[test]
 fn the_page_lists_each_row_once_and_every_row_has_a_promise_on_the_page() {
-    let page = std::fs::read_to_string(PAGE).expect("docs/semantics.md exists");
+    let page = std::fs::read_to_string(PAGE).expect("docs/reference/guarantees.md exists");
     let (_, rows, _) = split(&page);
     let promises = promises(&page);
     let mut names = std::collections::BTreeSet::new();

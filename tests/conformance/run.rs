@@ -15,7 +15,7 @@ pub(crate) type Work = Pin<Box<dyn Future<Output = ()>>>;
 
 /// One row of the table.
 pub(crate) struct Row {
-    /// The promise in docs/semantics.md that the row belongs to.
+    /// The promise in docs/reference/guarantees.md that the row belongs to.
     pub(crate) promise: &'static str,
     /// The fact that it proves.
     pub(crate) name: &'static str,

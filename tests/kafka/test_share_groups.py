@@ -1,4 +1,4 @@
-"""Java's share consumer and its tools. The first test follows docs/kafka-share-groups.md."""
+"""Java's share consumer and its tools. The first test follows docs/clients/kafka-share-groups.md."""
 
 import re
 import shlex
@@ -15,7 +15,7 @@ from machine import HERE, Running, running
 from records import Client, Row
 from standalone import Standalone, geminga
 
-MANUAL = (HERE / "../../docs/kafka-share-groups.md").read_text()
+MANUAL = (HERE / "../../docs/clients/kafka-share-groups.md").read_text()
 
 
 def blocks(language: str) -> list[str]:

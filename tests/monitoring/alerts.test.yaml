@@ -23,7 +23,7 @@ tests:
           - exp_labels: {severity: warning, geminga_cluster: a, topic: orders, subscription: billing}
             exp_annotations:
               summary: "a: the backlog of billing on orders grows by 200 messages in 10 minutes"
-              runbook: docs/alerts.md#gemingalaggrowing
+              runbook: docs/operate/alerts.md#gemingalaggrowing
       - {alertname: GemingaLagGrowing, eval_time: 25m, exp_alerts: []}
       - {alertname: GemingaLagGrowing, eval_time: 75m, exp_alerts: []}
 
@@ -45,7 +45,7 @@ tests:
           - exp_labels: {severity: warning, geminga_cluster: a, topic: orders, subscription: billing}
             exp_annotations:
               summary: "a: the backlog of billing on orders grows by 1k messages in 10 minutes"
-              runbook: docs/alerts.md#gemingalaggrowing
+              runbook: docs/operate/alerts.md#gemingalaggrowing
     promql_expr_test:
       - expr: sum(count_over_time(ALERTS{alertname="GemingaLagGrowing", alertstate="firing"}[44m30s]))
         eval_time: 80m
@@ -71,7 +71,7 @@ tests:
           - exp_labels: {severity: warning, geminga_cluster: a, topic: orders, subscription: billing}
             exp_annotations:
               summary: "a: the backlog of billing on orders grows by 100 messages in 10 minutes"
-              runbook: docs/alerts.md#gemingalaggrowing
+              runbook: docs/operate/alerts.md#gemingalaggrowing
 
   - name: a backlog is large and stands
     interval: 1m
@@ -159,7 +159,7 @@ tests:
           - exp_labels: {severity: warning, geminga_cluster: a, topic: orders, subscription: billing}
             exp_annotations:
               summary: "a: billing on orders gave up 3 messages in 30 minutes"
-              runbook: docs/alerts.md#gemingadeadletters
+              runbook: docs/operate/alerts.md#gemingadeadletters
       - {alertname: GemingaDeadLetters, eval_time: 10m, exp_alerts: []}
       - {alertname: GemingaDeadLetters, eval_time: 42m, exp_alerts: []}
 
@@ -177,7 +177,7 @@ tests:
           - exp_labels: {severity: warning, geminga_cluster: a, topic: orders, subscription: billing}
             exp_annotations:
               summary: "a: billing on orders gave up 1 messages in 30 minutes"
-              runbook: docs/alerts.md#gemingadeadletters
+              runbook: docs/operate/alerts.md#gemingadeadletters
 
   - name: old dead letters move, are loaded again, or go with their subscription
     interval: 1m
@@ -211,7 +211,7 @@ tests:
           - exp_labels: {severity: critical, geminga_cluster: a}
             exp_annotations:
               summary: "a: no broker answers"
-              runbook: docs/alerts.md#geminganobrokerup
+              runbook: docs/operate/alerts.md#geminganobrokerup
 
   - name: all pods are gone
     interval: 1m
@@ -227,7 +227,7 @@ tests:
           - exp_labels: {severity: critical, geminga_cluster: a}
             exp_annotations:
               summary: "a: no broker answers"
-              runbook: docs/alerts.md#geminganobrokerup
+              runbook: docs/operate/alerts.md#geminganobrokerup
 
   - name: one broker is left, or a standalone starts again
     interval: 1m
@@ -255,7 +255,7 @@ tests:
           - exp_labels: {severity: critical, geminga_cluster: a, instance: broker-0}
             exp_annotations:
               summary: "a: broker-0 is asked for segments that it cannot serve"
-              runbook: docs/alerts.md#gemingasegmentsnotserved
+              runbook: docs/operate/alerts.md#gemingasegmentsnotserved
 
   - name: loads fail for a moment
     interval: 1m
@@ -279,7 +279,7 @@ tests:
           - exp_labels: {severity: critical, geminga_cluster: a, geminga_role: broker, instance: broker-0}
             exp_annotations:
               summary: "a: etcd does not confirm what broker-0 owns"
-              runbook: docs/alerts.md#gemingaclaimsprovisional
+              runbook: docs/operate/alerts.md#gemingaclaimsprovisional
 
   - name: etcd elects a leader
     interval: 1m
@@ -305,7 +305,7 @@ tests:
           - exp_labels: {severity: warning, geminga_cluster: a, geminga_role: bookie, instance: bookie-0}
             exp_annotations:
               summary: "a: the bookie bookie-0 does not answer"
-              runbook: docs/alerts.md#gemingamemberdown
+              runbook: docs/operate/alerts.md#gemingamemberdown
 
   - name: a bookie starts again, and something else is down
     interval: 1m
@@ -331,7 +331,7 @@ tests:
           - exp_labels: {severity: warning, geminga_cluster: a, geminga_role: broker, instance: broker-0, for: metadata}
             exp_annotations:
               summary: "a: broker-0 does not serve, and waits for: metadata"
-              runbook: docs/alerts.md#gemingamemberwaiting
+              runbook: docs/operate/alerts.md#gemingamemberwaiting
 
   - name: a broker starts before etcd
     interval: 1m
@@ -355,7 +355,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: "Geminga: Prometheus has no target with the label geminga_role"
-              runbook: docs/alerts.md#geminganotscraped
+              runbook: docs/operate/alerts.md#geminganotscraped
 
   - name: the first pod takes five minutes
     interval: 1m
@@ -379,7 +379,7 @@ tests:
           - exp_labels: {severity: warning, geminga_cluster: a, geminga_role: broker, instance: broker-0}
             exp_annotations:
               summary: "a: the certificate of broker-0 ends in 10d 0h 0m 0s"
-              runbook: docs/alerts.md#gemingacertificateexpiring
+              runbook: docs/operate/alerts.md#gemingacertificateexpiring
 
   - name: there is no certificate, or it has fifteen days left
     interval: 1m
@@ -408,7 +408,7 @@ tests:
           - exp_labels: {severity: critical, geminga_cluster: a, geminga_role: broker, instance: broker-0}
             exp_annotations:
               summary: "a: the certificate of broker-0 ends in 2d 0h 0m 0s"
-              runbook: docs/alerts.md#gemingacertificatealmostexpired
+              runbook: docs/operate/alerts.md#gemingacertificatealmostexpired
       - {alertname: GemingaCertificateAlmostExpired, eval_time: 11m, exp_alerts: []}
 
   - name: a certificate has four days left
@@ -435,7 +435,7 @@ tests:
           - exp_labels: {severity: warning, geminga_cluster: a}
             exp_annotations:
               summary: "a: 4 ledgers lack copies"
-              runbook: docs/alerts.md#gemingaunderreplicated
+              runbook: docs/operate/alerts.md#gemingaunderreplicated
 
   - name: copies are made within ten minutes
     interval: 1m
@@ -459,7 +459,7 @@ tests:
           - exp_labels: {severity: critical, geminga_cluster: a}
             exp_annotations:
               summary: "a: calls are refused, since too few bookies take messages"
-              runbook: docs/alerts.md#geminganotenoughbookies
+              runbook: docs/operate/alerts.md#geminganotenoughbookies
 
   - name: they lack for a moment, or calls are refused for something else
     interval: 1m
@@ -485,7 +485,7 @@ tests:
           - exp_labels: {severity: warning, geminga_cluster: a, geminga_role: bookie, instance: bookie-0}
             exp_annotations:
               summary: "a: the disk of bookie-0 is 82% full, and takes no new messages from 90%"
-              runbook: docs/alerts.md#gemingadiskfilling
+              runbook: docs/operate/alerts.md#gemingadiskfilling
 
   - name: a disk will be full in three hours
     interval: 1m
@@ -499,7 +499,7 @@ tests:
           - exp_labels: {severity: warning, geminga_cluster: a, geminga_role: bookie, instance: bookie-0}
             exp_annotations:
               summary: "a: the disk of bookie-0 is 56% full, and takes no new messages from 90%"
-              runbook: docs/alerts.md#gemingadiskfilling
+              runbook: docs/operate/alerts.md#gemingadiskfilling
 
   - name: a disk stands at 79 %, fills slowly, or is still nearly empty
     interval: 1m
@@ -529,7 +529,7 @@ tests:
           - exp_labels: {severity: critical, geminga_cluster: a, geminga_role: standalone, instance: standalone-0, bookie: "1"}
             exp_annotations:
               summary: "a: the disk of standalone-0 (bookie 1) is 86% full, and takes no new messages"
-              runbook: docs/alerts.md#gemingadiskfull
+              runbook: docs/operate/alerts.md#gemingadiskfull
       - {alertname: GemingaDiskFull, eval_time: 17m, exp_alerts: []}
       - {alertname: GemingaDiskFull, eval_time: 25m, exp_alerts: []}
 
@@ -557,7 +557,7 @@ tests:
           - exp_labels: {severity: critical, geminga_cluster: a}
             exp_annotations:
               summary: "a: 2 ledgers have entries that no bookie gives"
-              runbook: docs/alerts.md#gemingadataunreadable
+              runbook: docs/operate/alerts.md#gemingadataunreadable
 
   - name: the bookie that has it comes back
     interval: 1m
@@ -581,7 +581,7 @@ tests:
           - exp_labels: {severity: warning, geminga_cluster: a, geminga_role: bookie, instance: bookie-0}
             exp_annotations:
               summary: "a: bookie-0 found stored bytes damaged"
-              runbook: docs/alerts.md#gemingadatadamaged
+              runbook: docs/operate/alerts.md#gemingadatadamaged
       - {alertname: GemingaDataDamaged, eval_time: 70m, exp_alerts: []}
 
   - name: damage in object storage
@@ -596,7 +596,7 @@ tests:
           - exp_labels: {severity: warning, geminga_cluster: a, geminga_role: broker, instance: broker-0}
             exp_annotations:
               summary: "a: broker-0 found stored bytes damaged"
-              runbook: docs/alerts.md#gemingadatadamaged
+              runbook: docs/operate/alerts.md#gemingadatadamaged
       - {alertname: GemingaDataDamaged, eval_time: 70m, exp_alerts: []}
 
   - name: damage in a cursor
@@ -611,7 +611,7 @@ tests:
           - exp_labels: {severity: warning, geminga_cluster: a, geminga_role: broker, instance: broker-0}
             exp_annotations:
               summary: "a: broker-0 found stored bytes damaged"
-              runbook: docs/alerts.md#gemingadatadamaged
+              runbook: docs/operate/alerts.md#gemingadatadamaged
       - {alertname: GemingaDataDamaged, eval_time: 70m, exp_alerts: []}
 
   - name: one entry comes with two contents
@@ -626,7 +626,7 @@ tests:
           - exp_labels: {severity: critical, geminga_cluster: a, geminga_role: bookie, instance: bookie-0}
             exp_annotations:
               summary: "a: bookie-0 was sent one entry with two contents"
-              runbook: docs/alerts.md#gemingawritersconflict
+              runbook: docs/operate/alerts.md#gemingawritersconflict
 
   - name: a pass stops itself
     interval: 1m
@@ -640,7 +640,7 @@ tests:
           - exp_labels: {severity: warning, geminga_cluster: a, geminga_role: bookie, instance: bookie-0}
             exp_annotations:
               summary: "a: bookie-0 refuses to drop much of what it stores"
-              runbook: docs/alerts.md#gemingagarbagecollectionstopped
+              runbook: docs/operate/alerts.md#gemingagarbagecollectionstopped
 
   - name: it was long ago, and the bookie starts again
     interval: 1m
@@ -674,7 +674,7 @@ tests:
           - exp_labels: {severity: warning, geminga_cluster: a}
             exp_annotations:
               summary: "a: uploads to object storage keep failing"
-              runbook: docs/alerts.md#gemingauploadsfailing
+              runbook: docs/operate/alerts.md#gemingauploadsfailing
 
   - name: uploads fail for five minutes
     interval: 1m
@@ -704,7 +704,7 @@ tests:
           - exp_labels: {severity: critical, geminga_cluster: a}
             exp_annotations:
               summary: "a: etcd has used 85% of its quota"
-              runbook: docs/alerts.md#gemingametadatafilling
+              runbook: docs/operate/alerts.md#gemingametadatafilling
 
   - name: etcd is 79 % full, or no quota is known
     interval: 1m
@@ -736,7 +736,7 @@ tests:
           - exp_labels: {severity: warning, geminga_cluster: a}
             exp_annotations:
               summary: "a: the newest backup of etcd is 2h 0m 0s old"
-              runbook: docs/alerts.md#gemingabackuplate
+              runbook: docs/operate/alerts.md#gemingabackuplate
 
   - name: there are no backups, or one broker knows only an old one
     interval: 1m
@@ -764,7 +764,7 @@ tests:
           - exp_labels: {severity: warning, geminga_cluster: a}
             exp_annotations:
               summary: "a: backups keep failing"
-              runbook: docs/alerts.md#gemingabackupfailing
+              runbook: docs/operate/alerts.md#gemingabackupfailing
 
   - name: one backup fails
     interval: 1m

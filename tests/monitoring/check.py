@@ -33,20 +33,20 @@ def check_rules(rules: list[Json]) -> Iterator[str]:
         yield from unrestricted(shipped.name_of(rule), rule["expr"], ANY_CLUSTER)
     alerts = {rule["alert"]: rule for rule in rules if "alert" in rule}
 
-    docs = (shipped.ROOT / "docs/alerts.md").read_text()
+    docs = (shipped.ROOT / "docs/operate/alerts.md").read_text()
     rows = re.findall(r'^\| <a id="(\w+)"></a>`(\w+)` \| (\w+) \| [^|]+ \| [^|]+ \|$', docs, re.MULTILINE)
     wanted = {(name.lower(), name, rule["labels"]["severity"]) for name, rule in alerts.items()}
     for anchor, name, severity in sorted(wanted - set(rows)):
-        yield f'docs/alerts.md lacks: | <a id="{anchor}"></a>`{name}` | {severity} | fires when | what to do |'
+        yield f'docs/operate/alerts.md lacks: | <a id="{anchor}"></a>`{name}` | {severity} | fires when | what to do |'
     for _, name, severity in sorted(set(rows) - wanted):
-        yield f"docs/alerts.md has {name} as {severity}, and the rules have not"
+        yield f"docs/operate/alerts.md has {name} as {severity}, and the rules have not"
 
     tests = shipped.read_yaml(shipped.RULE_TESTS)["tests"]
     fired = {case["alertname"] for test in tests for case in test.get("alert_rule_test", []) if case["exp_alerts"]}
     silences = [case["expr"] for test in tests for case in test.get("promql_expr_test", []) if not case["exp_samples"]]
     for name, rule in alerts.items():
-        if rule["annotations"].get("runbook") != f"docs/alerts.md#{name.lower()}":
-            yield f"{name}: its runbook is not its line in docs/alerts.md"
+        if rule["annotations"].get("runbook") != f"docs/operate/alerts.md#{name.lower()}":
+            yield f"{name}: its runbook is not its line in docs/operate/alerts.md"
         if name not in fired:
             yield f"{name}: no test sees it fire"
         if not any(f'alertname="{name}"' in query for query in silences):

@@ -1,4 +1,4 @@
-//! The graceful shutdown example of docs/sdk.md. The pages of Python and Go have theirs run by their own tests.
+//! The graceful shutdown example of docs/clients/rust.md. The pages of Python and Go have theirs run by their own tests.
 
 use std::{collections::BTreeSet, process::Stdio};
 
@@ -30,8 +30,11 @@ pub(crate) mod example {
 }
 
 pub(crate) async fn the_worker_of_the_page_shuts_down_gracefully() {
-    let page = include_str!("../../docs/sdk.md");
-    assert!(page.contains(include_str!("rust/worker.rs")), "docs/sdk.md shows rust/worker.rs");
+    let page = include_str!("../../docs/clients/rust.md");
+    assert!(
+        page.contains(include_str!("rust/worker.rs")),
+        "docs/clients/rust.md shows rust/worker.rs"
+    );
     let server = Standalone::start(&[]).await;
     let sdk = Sdk::at(Language::Rust, &server.address).await;
     let producer = sdk.open("producer", json!({"topic": "jobs"})).await;

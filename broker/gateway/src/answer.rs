@@ -109,7 +109,7 @@ impl IntoResponse for Refused {
 
 /// For a path that has no such method.
 pub(crate) async fn not_allowed() -> Response {
-    let message = "the path does not have this method; docs/rest.md lists what it has";
+    let message = "the path does not have this method; docs/clients/rest.md lists what it has";
     let mut response = Refused::request(message).into_response();
     *response.status_mut() = StatusCode::METHOD_NOT_ALLOWED;
     response
@@ -122,7 +122,7 @@ pub(crate) fn unknown(request: &axum::extract::Request) -> Response {
         return Status::unimplemented("").into_http::<axum::body::Body>();
     }
     let message =
-        format!("{} is no path of the API; docs/rest.md lists them", request.uri().path());
+        format!("{} is no path of the API; docs/clients/rest.md lists them", request.uri().path());
     let mut response = Refused::request(message).into_response();
     *response.status_mut() = StatusCode::NOT_FOUND;
     response
@@ -130,7 +130,8 @@ pub(crate) fn unknown(request: &axum::extract::Request) -> Response {
 
 /// The answer to a request that calls a gRPC service without gRPC.
 pub(crate) fn not_grpc() -> Response {
-    let message = "this path speaks gRPC only, over HTTP/2; docs/rest.md lists the paths for JSON";
+    let message =
+        "this path speaks gRPC only, over HTTP/2; docs/clients/rest.md lists the paths for JSON";
     let mut response = Refused::request(message).into_response();
     *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
     response

@@ -1,4 +1,4 @@
-//! The list value, typed: the one manifest of a segment, and the steps it may take (docs/protocol.md,
+//! The list value, typed: the one manifest of a segment, and the steps it may take (docs/internals/protocol.md,
 //! "The list of a segment").
 //!
 //! Each step is pure; the caller carries it out as one CAS with the ledgers it concerns (M1, M2, M4).
@@ -24,7 +24,7 @@ pub use view::Tombstones;
 
 use crate::newer::Newer;
 
-/// The largest encoded list, bytes (docs/protocol.md, "The list of a segment").
+/// The largest encoded list, bytes (docs/internals/protocol.md, "The list of a segment").
 pub const LIST_BYTES_MAX: usize = 256 * 1024;
 /// Bytes of the list that [`List::open`] keeps free, so that whatever is listed can still be closed and taken over, and a
 /// snapshot fits in.
@@ -237,7 +237,7 @@ impl List {
         }
     }
 
-    /// Closes a ledger with its final counts (TK2, M2; docs/protocol.md, "Closing by the writer").
+    /// Closes a ledger with its final counts (TK2, M2; docs/internals/protocol.md, "Closing by the writer").
     pub fn close(&mut self, id: LedgerId, counts: Counts) {
         if let Some(listed) = self.find_mut(id) {
             (listed.state, listed.counts) = (ListedState::Closed, counts);

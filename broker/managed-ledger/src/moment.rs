@@ -8,7 +8,7 @@
 //! ```
 //! And a rule about an age acts only once that much time passed while the clock went steadily, or an hour (a day after the
 //! clock was set). So what a wrong clock makes look old enough for a rule *is* that old when it goes, up to an age of a day.
-//! docs/tiering.md says what that means for each kind of wrong clock.
+//! docs/operate/tiering.md says what that means for each kind of wrong clock.
 
 use std::time::Duration;
 

@@ -20,7 +20,7 @@ use crate::{
     owned_names::Owners,
 };
 
-/// Ledger ids are taken from the store in blocks of this many (docs/protocol.md, "Metadata").
+/// Ledger ids are taken from the store in blocks of this many (docs/internals/protocol.md, "Metadata").
 const LEDGER_IDS_BLOCK: u64 = 1_000;
 /// Rows of chapters that were read lately, bytes.
 const CHAPTERS_BYTES: u64 = 8 << 20;

@@ -295,8 +295,8 @@ async fn bad_requests_say_what_to_do_next() {
 
 #[tokio::test]
 async fn the_documentation_lists_every_path() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/rest.md");
-    let page = std::fs::read_to_string(path).expect("docs/rest.md is there");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/clients/rest.md");
+    let page = std::fs::read_to_string(path).expect("docs/clients/rest.md is there");
     let (begin, end) = ("<!-- paths: made from the code -->\n", "<!-- end of paths -->");
     let (head, rest) = page.split_once(begin).expect("the marked section");
     let (_, tail) = rest.split_once(end).expect("its end");

@@ -1,4 +1,4 @@
-# Alerts of Geminga; docs/alerts.md says what to do on each, and which labels the targets need: geminga_cluster, geminga_role.
+# Alerts of Geminga; docs/operate/alerts.md says what to do on each, and which labels the targets need: geminga_cluster, geminga_role.
 #
 # Every selector has geminga_cluster=~".*", in just these characters: the chart puts its own cluster there.
 groups:
@@ -45,7 +45,7 @@ groups:
           summary: >-
             {{ $labels.geminga_cluster }}: the backlog of {{ $labels.subscription }} on {{ $labels.topic }}
             grows by {{ $value | humanize }} messages in 10 minutes
-          runbook: docs/alerts.md#gemingalaggrowing
+          runbook: docs/operate/alerts.md#gemingalaggrowing
 
       # The count moves with its segment, to a series that begins above 0: so segments are compared, not series.
       - alert: GemingaDeadLetters
@@ -63,7 +63,7 @@ groups:
           summary: >-
             {{ $labels.geminga_cluster }}: {{ $labels.subscription }} on {{ $labels.topic }}
             gave up {{ $value | humanize }} messages in 30 minutes
-          runbook: docs/alerts.md#gemingadeadletters
+          runbook: docs/operate/alerts.md#gemingadeadletters
 
   - name: geminga-members
     rules:
@@ -78,7 +78,7 @@ groups:
         annotations:
           summary: >-
             {{ $labels.geminga_cluster }}: no broker answers
-          runbook: docs/alerts.md#geminganobrokerup
+          runbook: docs/operate/alerts.md#geminganobrokerup
 
       - alert: GemingaSegmentsNotServed
         expr: sum by (geminga_cluster, instance) (increase(geminga_broker_segment_load_failures_total{geminga_cluster=~".*"}[3m])) > 0
@@ -87,7 +87,7 @@ groups:
         annotations:
           summary: >-
             {{ $labels.geminga_cluster }}: {{ $labels.instance }} is asked for segments that it cannot serve
-          runbook: docs/alerts.md#gemingasegmentsnotserved
+          runbook: docs/operate/alerts.md#gemingasegmentsnotserved
 
       - alert: GemingaClaimsProvisional
         expr: geminga_broker_provisional{geminga_cluster=~".*"} == 1
@@ -96,7 +96,7 @@ groups:
         annotations:
           summary: >-
             {{ $labels.geminga_cluster }}: etcd does not confirm what {{ $labels.instance }} owns
-          runbook: docs/alerts.md#gemingaclaimsprovisional
+          runbook: docs/operate/alerts.md#gemingaclaimsprovisional
 
       - alert: GemingaMemberDown
         expr: up{geminga_cluster=~".*", geminga_role!=""} == 0
@@ -105,7 +105,7 @@ groups:
         annotations:
           summary: >-
             {{ $labels.geminga_cluster }}: the {{ $labels.geminga_role }} {{ $labels.instance }} does not answer
-          runbook: docs/alerts.md#gemingamemberdown
+          runbook: docs/operate/alerts.md#gemingamemberdown
 
       - alert: GemingaMemberWaiting
         expr: geminga_process_waiting{geminga_cluster=~".*"} == 1
@@ -114,7 +114,7 @@ groups:
         annotations:
           summary: >-
             {{ $labels.geminga_cluster }}: {{ $labels.instance }} does not serve, and waits for: {{ $labels.for }}
-          runbook: docs/alerts.md#gemingamemberwaiting
+          runbook: docs/operate/alerts.md#gemingamemberwaiting
 
       - alert: GemingaNotScraped
         expr: absent(up{geminga_cluster=~".*", geminga_role!=""})
@@ -123,7 +123,7 @@ groups:
         annotations:
           summary: >-
             {{ or $labels.geminga_cluster "Geminga" }}: Prometheus has no target with the label geminga_role
-          runbook: docs/alerts.md#geminganotscraped
+          runbook: docs/operate/alerts.md#geminganotscraped
 
       # 0 says that there is no certificate.
       - alert: GemingaCertificateExpiring
@@ -133,7 +133,7 @@ groups:
         annotations:
           summary: >-
             {{ $labels.geminga_cluster }}: the certificate of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}
-          runbook: docs/alerts.md#gemingacertificateexpiring
+          runbook: docs/operate/alerts.md#gemingacertificateexpiring
 
       - alert: GemingaCertificateAlmostExpired
         expr: (geminga_tls_expiry_timestamp_seconds{geminga_cluster=~".*"} > 0) - time() < 3 * 86400
@@ -142,7 +142,7 @@ groups:
         annotations:
           summary: >-
             {{ $labels.geminga_cluster }}: the certificate of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}
-          runbook: docs/alerts.md#gemingacertificatealmostexpired
+          runbook: docs/operate/alerts.md#gemingacertificatealmostexpired
 
   - name: geminga-storage
     rules:
@@ -154,7 +154,7 @@ groups:
         annotations:
           summary: >-
             {{ $labels.geminga_cluster }}: {{ $value | humanize }} ledgers lack copies
-          runbook: docs/alerts.md#gemingaunderreplicated
+          runbook: docs/operate/alerts.md#gemingaunderreplicated
 
       - alert: GemingaNotEnoughBookies
         expr: sum by (geminga_cluster) (increase(geminga_broker_refused_total{geminga_cluster=~".*", reason="NOT_ENOUGH_BOOKIES"}[3m])) > 0
@@ -163,7 +163,7 @@ groups:
         annotations:
           summary: >-
             {{ $labels.geminga_cluster }}: calls are refused, since too few bookies take messages
-          runbook: docs/alerts.md#geminganotenoughbookies
+          runbook: docs/operate/alerts.md#geminganotenoughbookies
 
       - alert: GemingaDiskFilling
         expr: |
@@ -178,7 +178,7 @@ groups:
           summary: >-
             {{ $labels.geminga_cluster }}: the disk of {{ $labels.instance }}{{ with $labels.bookie }} (bookie {{ . }}){{ end }}
             is {{ $value | humanizePercentage }} full, and takes no new messages from 90%
-          runbook: docs/alerts.md#gemingadiskfilling
+          runbook: docs/operate/alerts.md#gemingadiskfilling
 
       # As the bookie does it: read-only from 90 % on, until it is below 85 %.
       - alert: GemingaDiskFull
@@ -194,7 +194,7 @@ groups:
           summary: >-
             {{ $labels.geminga_cluster }}: the disk of {{ $labels.instance }}{{ with $labels.bookie }} (bookie {{ . }}){{ end }}
             is {{ $value | humanizePercentage }} full, and takes no new messages
-          runbook: docs/alerts.md#gemingadiskfull
+          runbook: docs/operate/alerts.md#gemingadiskfull
 
       - alert: GemingaDataUnreadable
         expr: max by (geminga_cluster) (geminga_bookie_repair_unreadable{geminga_cluster=~".*"}) > 0
@@ -203,7 +203,7 @@ groups:
         annotations:
           summary: >-
             {{ $labels.geminga_cluster }}: {{ $value | humanize }} ledgers have entries that no bookie gives
-          runbook: docs/alerts.md#gemingadataunreadable
+          runbook: docs/operate/alerts.md#gemingadataunreadable
 
       - alert: GemingaDataDamaged
         expr: |
@@ -215,7 +215,7 @@ groups:
           summary: >-
             {{ $labels.geminga_cluster }}: {{ $labels.instance }}{{ with $labels.bookie }} (bookie {{ . }}){{ end }}
             found stored bytes damaged
-          runbook: docs/alerts.md#gemingadatadamaged
+          runbook: docs/operate/alerts.md#gemingadatadamaged
 
       - alert: GemingaWritersConflict
         expr: increase(geminga_bookie_digest_conflicts_total{geminga_cluster=~".*"}[1h]) > 0
@@ -224,7 +224,7 @@ groups:
           summary: >-
             {{ $labels.geminga_cluster }}: {{ $labels.instance }}{{ with $labels.bookie }} (bookie {{ . }}){{ end }}
             was sent one entry with two contents
-          runbook: docs/alerts.md#gemingawritersconflict
+          runbook: docs/operate/alerts.md#gemingawritersconflict
 
       - alert: GemingaGarbageCollectionStopped
         expr: increase(geminga_bookie_gc_refused_total{geminga_cluster=~".*"}[1h]) > 0
@@ -233,7 +233,7 @@ groups:
           summary: >-
             {{ $labels.geminga_cluster }}: {{ $labels.instance }}{{ with $labels.bookie }} (bookie {{ . }}){{ end }}
             refuses to drop much of what it stores
-          runbook: docs/alerts.md#gemingagarbagecollectionstopped
+          runbook: docs/operate/alerts.md#gemingagarbagecollectionstopped
 
       - alert: GemingaUploadsFailing
         expr: sum by (geminga_cluster) (increase(geminga_managed_ledger_upload_failures_total{geminga_cluster=~".*"}[15m])) > 0
@@ -242,7 +242,7 @@ groups:
         annotations:
           summary: >-
             {{ $labels.geminga_cluster }}: uploads to object storage keep failing
-          runbook: docs/alerts.md#gemingauploadsfailing
+          runbook: docs/operate/alerts.md#gemingauploadsfailing
 
   - name: geminga-metadata
     rules:
@@ -258,7 +258,7 @@ groups:
         annotations:
           summary: >-
             {{ $labels.geminga_cluster }}: etcd has used {{ $value | humanizePercentage }} of its quota
-          runbook: docs/alerts.md#gemingametadatafilling
+          runbook: docs/operate/alerts.md#gemingametadatafilling
 
       # 0 says that there is no backup: either none is wanted, or the next alert fires.
       - alert: GemingaBackupLate
@@ -268,7 +268,7 @@ groups:
         annotations:
           summary: >-
             {{ $labels.geminga_cluster }}: the newest backup of etcd is {{ $value | humanizeDuration }} old
-          runbook: docs/alerts.md#gemingabackuplate
+          runbook: docs/operate/alerts.md#gemingabackuplate
 
       - alert: GemingaBackupFailing
         expr: sum by (geminga_cluster) (increase(geminga_broker_backup_failures_total{geminga_cluster=~".*"}[15m])) > 0
@@ -277,4 +277,4 @@ groups:
         annotations:
           summary: >-
             {{ $labels.geminga_cluster }}: backups keep failing
-          runbook: docs/alerts.md#gemingabackupfailing
+          runbook: docs/operate/alerts.md#gemingabackupfailing

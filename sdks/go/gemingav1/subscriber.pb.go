@@ -234,10 +234,10 @@ type OpenConsume struct {
 	// The same instance comes back, and `claims` is all that its application got. Other messages on their way to it were never
 	// seen, and come again without counting as an attempt.
 	Resumes bool `protobuf:"varint,13,opt,name=resumes,proto3" json:"resumes,omitempty"`
-	// The newest frames and fields that the client knows (docs/compatibility.md); 0 and 1: those of the first release. The server
+	// The newest frames and fields that the client knows (docs/reference/compatibility.md); 0 and 1: those of the first release. The server
 	// sends nothing newer.
 	FeatureLevel uint32 `protobuf:"varint,14,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
-	// Set on one segment by a consumer of a crowd, which opens the others only while it roams (docs/api.md).
+	// Set on one segment by a consumer of a crowd, which opens the others only while it roams (docs/clients/grpc.md).
 	Home          Home `protobuf:"varint,15,opt,name=home,proto3,enum=geminga.v1.Home" json:"home,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

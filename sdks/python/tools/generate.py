@@ -25,11 +25,11 @@ def stubs(out: Path) -> None:
 
 def reasons(out: Path) -> None:
     rows = re.findall(
-        r"^\| `(\w+)` \| \w+ \| (\w+).*? \| (.*) \| (.*) \|$", (ROOT / "docs/reasons.md").read_text(), re.M
+        r"^\| `(\w+)` \| \w+ \| (\w+).*? \| (.*) \| (.*) \|$", (ROOT / "docs/reference/errors.md").read_text(), re.M
     )
     names = [row[0].title().replace("_", "") for row in rows]
     lines = [
-        '"""One exception for each reason. Generated from docs/reasons.md by `scripts/sdks/python generate`."""',
+        '"""One exception for each reason. Generated from docs/reference/errors.md by `scripts/sdks/python generate`."""',
         "",
     ]
     lines += ["from ._errors import Refused, Retry", "", "__all__ = [", *(f'    "{name}",' for name in names), "]"]

@@ -1,4 +1,4 @@
-//! The figures of docs/performance.md that need real processes: `cargo measure NAME`. Prints; asserts nothing about speed.
+//! The figures of docs/reference/performance.md that need real processes: `cargo measure NAME`. Prints; asserts nothing about speed.
 
 #![allow(clippy::print_stdout, reason = "its figures are its result")]
 #![allow(

@@ -1,4 +1,4 @@
-//! Seeded simulation of ledgers and segments on virtual time: see `harness/mod.rs` and `docs/simulation.md`.
+//! Seeded simulation of ledgers and segments on virtual time: see `harness/mod.rs` and `docs/internals/simulation.md`.
 //! The crate has tests only.
 //!
 //! - `cargo test` runs 40 seeds (SIM_SEEDS=n for more), `cargo sim` the long set, both after the kept ones.

@@ -1,153 +1,202 @@
-//! The members of one share group. Each is assigned every partition of its topics, so nothing is ever revoked and no epoch has to be
-//! fenced: a member that names its topics is taken in at any epoch, as after a change of the coordinator.
+//! The requests by which members come, stay and go, and by which tools see them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Settings, next};
-use crate::{
-    Code,
-    group::{Client, Topic},
+use geminga_kafka_protocol::{
+    Code, RequestHeader, group,
     messages::{
-        Assignment, DescribedShareGroup, DescribedShareMember, NamedAssignment, NamedPartitions,
-        ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, TopicPartitions,
+        DescribedShareGroup, ListedGroup, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
+        ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
     },
-    wire::Nullable,
+    share::{Member, ShareGroup},
 };
+use geminga_proto::access::Action;
 
-pub(super) const MEMBERS_MAX: usize = 5_000;
-/// The memory of a member, and of an item of its lists, beside their texts.
-const MEMBER_BYTES: usize = 512;
-const ITEM_BYTES: usize = 64;
+use super::{Group, no_answer, queues::is_of_share_group};
+use crate::{client::Client, distinct, failure::Failure, groups, operations};
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Member {
-    pub client: Client,
-    pub rack: Option<String>,
-    /// The topics that it subscribes to.
-    pub names: Vec<String>,
-    /// Those of them that exist.
-    pub topics: Vec<Topic>,
-    /// The group's configuration when the member joined.
-    pub settings: Settings,
+/// The epoch of a member that leaves.
+const LEAVING: i32 = -1;
+const MEMBER_ID_BYTES_MAX: usize = 128;
+const CLIENT_ID_BYTES_MAX: usize = 200;
+
+pub(super) fn check_member_id(id: &str) -> Result<(), Failure> {
+    if id.is_empty() || id.len() > MEMBER_ID_BYTES_MAX {
+        let words = format!("a member id has 1 to {MEMBER_ID_BYTES_MAX} bytes");
+        return Err(Failure::new(Code::INVALID_REQUEST, words));
+    }
+    Ok(())
 }
 
-impl Member {
-    /// About its memory.
-    #[must_use]
-    pub fn bytes(&self) -> usize {
-        let texts = self.names.iter().chain(self.topics.iter().map(|topic| &topic.name));
-        let texts = texts.chain(&self.rack).chain([&self.client.id]);
-        MEMBER_BYTES + texts.map(|text| ITEM_BYTES + text.len()).sum::<usize>()
-    }
+pub(crate) async fn heartbeat(
+    client: &Client,
+    request: ShareGroupHeartbeatRequest,
+    header: &RequestHeader,
+) -> ShareGroupHeartbeatResponse {
+    let heard = async {
+        match groups::elsewhere(client, &request.group_id, &request, header).await? {
+            Some(response) => Ok(response),
+            None => Group::of(client, &request.group_id)?.heartbeat(&request, header).await,
+        }
+    };
+    Box::pin(heard).await.unwrap_or_else(|failure: Failure| {
+        let (error_code, error_message) = client.tell(failure.of_group());
+        ShareGroupHeartbeatResponse { error_code, error_message, ..Default::default() }
+    })
 }
 
-#[derive(Debug, Default)]
-pub struct ShareGroup {
-    /// Rises whenever a member or an assignment changes. It is also the epoch of every member.
-    epoch: i32,
-    /// With the time at which each expires.
-    members: BTreeMap<String, (Member, u64)>,
-}
-
-impl ShareGroup {
-    #[must_use]
-    pub fn member(&self, id: &str) -> Option<&Member> {
-        self.members.get(id).map(|(member, _)| member)
-    }
-
-    pub fn members(&self) -> impl Iterator<Item = &Member> {
-        self.members.values().map(|(member, _)| member)
-    }
-
-    /// Takes a member in, or keeps it.
-    ///
-    /// # Errors
-    /// The group is full.
-    pub fn heartbeat(
-        &mut self,
+impl Group<'_> {
+    async fn heartbeat(
+        &self,
         request: &ShareGroupHeartbeatRequest,
-        member: Member,
-        now_ms: u64,
-    ) -> Result<ShareGroupHeartbeatResponse, Code> {
-        let before = self.member(&request.member_id);
-        if before.is_none() && self.members.len() >= MEMBERS_MAX {
-            return Err(Code::GROUP_MAX_SIZE_REACHED);
+        header: &RequestHeader,
+    ) -> Result<ShareGroupHeartbeatResponse, Failure> {
+        let (client, table, id) =
+            (self.client, &self.client.kafka.share_groups, &request.member_id);
+        check_member_id(id)?;
+        let before = table.with(&self.key, |group| group.member(id).cloned()).flatten();
+        let named =
+            request.subscribed_topic_names.clone().map(|names| distinct(names, Clone::clone));
+        for name in named.iter().chain(before.as_ref().map(|before| &before.names)).flatten() {
+            self.check_consumer(&client.name_of(name)?)?;
         }
-        if before.is_none_or(|before| before.topics != member.topics) {
-            self.epoch = next(self.epoch);
-        }
-        // A client names its topics again after every failure, which may have been the loss of an answer.
-        let is_news =
-            request.member_epoch != self.epoch || request.subscribed_topic_names.is_some();
-        let all = |topic: &Topic| TopicPartitions {
-            topic_id: topic.id,
-            partitions: (0..topic.partitions).collect(),
+        let names = match (request.member_epoch, named, &before) {
+            (LEAVING, ..) => {
+                table.with(&self.key, |group| group.leave(id));
+                let member_id = Some(id.clone());
+                return Ok(ShareGroupHeartbeatResponse {
+                    member_id,
+                    member_epoch: LEAVING,
+                    ..Default::default()
+                });
+            }
+            (0.., Some(names), _) if !names.is_empty() || before.is_some() => names,
+            (1.., None, Some(before)) => before.names.clone(),
+            (1.., ..) => {
+                return Err(Failure::new(Code::UNKNOWN_MEMBER_ID, "the member has to join again"));
+            }
+            _ => {
+                let words = "a member joins with epoch 0 and at least one topic";
+                return Err(Failure::new(Code::INVALID_REQUEST, words));
+            }
         };
-        let assignment = is_news
-            .then(|| Assignment { topic_partitions: member.topics.iter().map(all).collect() });
-        let Settings { heartbeat_ms, session_ms, .. } = member.settings;
-        self.members.insert(request.member_id.clone(), (member, now_ms + u64::from(session_ms)));
-        Ok(ShareGroupHeartbeatResponse {
-            member_id: Some(request.member_id.clone()),
-            member_epoch: self.epoch,
-            heartbeat_interval_ms: heartbeat_ms.cast_signed(),
-            assignment: Nullable(assignment),
-            ..Default::default()
+        let (settings, rack) = match before {
+            Some(before) => (before.settings, request.rack_id.clone().or(before.rack)),
+            None => {
+                self.check_no_consumer_group()?;
+                (self.settings().await?, request.rack_id.clone())
+            }
+        };
+        let mut topics = Vec::new();
+        for name in &names {
+            let Some(topic) = client.shared().hub.topic_named(&client.name_of(name)?) else {
+                continue;
+            };
+            Box::pin(self.subscribe(&topic, true)).await?;
+            topics.push(group::Topic {
+                id: client.uuid_of(topic.id),
+                name: client.shown(&topic.name),
+                partitions: topic.segments.len() as i32,
+            });
+        }
+        let who = group::Client {
+            id: header.client_id[..header.client_id.floor_char_boundary(CLIENT_ID_BYTES_MAX)]
+                .into(),
+            host: format!("/{}", client.connection.pass().address.ip().to_canonical()),
+        };
+        let topics = distinct(topics, |topic| topic.id);
+        table.heartbeat(&self.key, request, Member { client: who, rack, names, topics, settings })
+    }
+
+    /// Whether the group has members. Refuses a client that may not do this on every topic that they read.
+    pub(super) fn has_members(&self, action: Action) -> Result<bool, Failure> {
+        let names = |group: &mut ShareGroup| -> BTreeSet<String> {
+            group.members().flat_map(|member| &member.names).cloned().collect()
+        };
+        let Some(names) = self.client.kafka.share_groups.with(&self.key, names) else {
+            return Ok(false);
+        };
+        let may =
+            |name: &String| self.client.name_of(name).is_ok_and(|name| self.may(action, &name));
+        if !names.iter().all(may) {
+            let words = format!("no grant allows that for group {:?}", self.id());
+            return Err(Failure::new(Code::GROUP_AUTHORIZATION_FAILED, words));
+        }
+        Ok(true)
+    }
+
+    /// Whether the client can see the group, and may do this with it.
+    fn allows(&self, action: Action) -> Result<bool, Failure> {
+        Ok(self.has_members(action)? || !self.queues(action).is_empty())
+    }
+
+    fn described(&self, with_operations: bool) -> Result<DescribedShareGroup, Failure> {
+        if !self.allows(Action::Describe)? {
+            let words = format!("there is no share group {:?}", self.id());
+            return Err(Failure::new(Code::GROUP_ID_NOT_FOUND, words));
+        }
+        let joined = self.client.kafka.share_groups.with(&self.key, |group| group.described());
+        let may = |action| self.allows(action) == Ok(true);
+        Ok(DescribedShareGroup {
+            authorized_operations: operations::of_group(with_operations, may),
+            ..joined.unwrap_or_else(|| ShareGroup::default().described())
         })
     }
+}
 
-    pub fn leave(&mut self, id: &str) {
-        if self.members.remove(id).is_some() {
-            self.epoch = next(self.epoch);
-        }
-    }
-
-    /// Removes the members whose session has timed out.
-    pub fn expire(&mut self, now_ms: u64) {
-        let before = self.members.len();
-        self.members.retain(|_, (_, until_ms)| *until_ms > now_ms);
-        if self.members.len() < before {
-            self.epoch = next(self.epoch);
-        }
-    }
-
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.members.is_empty()
-    }
-
-    /// As Kafka names it.
-    #[must_use]
-    pub fn state(&self) -> &'static str {
-        if self.is_empty() { "Empty" } else { "Stable" }
-    }
-
-    /// Without the group's id.
-    #[must_use]
-    pub fn described(&self) -> DescribedShareGroup {
-        let all = |topic: &Topic| NamedPartitions {
-            topic_id: topic.id,
-            topic_name: topic.name.clone(),
-            partitions: (0..topic.partitions).collect(),
+pub(crate) async fn describe(
+    client: &Client,
+    request: ShareGroupDescribeRequest,
+    header: &RequestHeader,
+) -> ShareGroupDescribeResponse {
+    let mut response = ShareGroupDescribeResponse::default();
+    let include_authorized_operations = request.include_authorized_operations;
+    for group_id in distinct(request.group_ids, Clone::clone) {
+        let alone = ShareGroupDescribeRequest {
+            group_ids: vec![group_id.clone()],
+            include_authorized_operations,
         };
-        let members = self.members.iter().map(|(id, (member, _))| DescribedShareMember {
-            member_id: id.clone(),
-            rack_id: member.rack.clone(),
-            member_epoch: self.epoch,
-            client_id: member.client.id.clone(),
-            client_host: member.client.host.clone(),
-            subscribed_topic_names: member.names.clone(),
-            assignment: NamedAssignment {
-                topic_partitions: member.topics.iter().map(all).collect(),
-            },
+        let described = match groups::elsewhere(client, &group_id, &alone, header).await {
+            Ok(Some(mut answer)) => answer.groups.pop().ok_or_else(no_answer),
+            Ok(None) => Group::of(client, &group_id)
+                .and_then(|group| group.described(include_authorized_operations)),
+            Err(failure) => Err(failure),
+        };
+        let described = described.unwrap_or_else(|failure| {
+            let (error_code, error_message) = client.tell(failure.of_group());
+            DescribedShareGroup { error_code, error_message, ..Default::default() }
         });
-        DescribedShareGroup {
-            group_state: self.state().to_owned(),
-            group_epoch: self.epoch,
-            assignment_epoch: self.epoch,
-            assignor_name: "simple".to_owned(),
-            members: members.collect(),
-            ..Default::default()
+        response.groups.push(DescribedShareGroup { group_id, ..described });
+    }
+    response
+}
+
+/// The share groups that this broker coordinates. A native queue is one only while Kafka clients are its members.
+pub(crate) fn listed(client: &Client) -> Vec<ListedGroup> {
+    let (hub, mut states) = (&client.shared().hub, BTreeMap::new());
+    for topic in client.topics() {
+        for name in hub.subscription_names(topic.id) {
+            let group = hub
+                .subscription(topic.id, &name)
+                .filter(is_of_share_group)
+                .and_then(|_| Group::of(client, &groups::group_of(&name)?).ok());
+            if let Some(group) = group.filter(|group| group.may(Action::Describe, &topic.name)) {
+                states.insert(group.key.1, "Empty");
+            }
         }
     }
+    for id in client.kafka.share_groups.ids_in(&client.namespace) {
+        if Group::of(client, &id).and_then(|group| group.has_members(Action::Describe)) == Ok(true)
+        {
+            states.insert(id, "Stable");
+        }
+    }
+    states.retain(|id, _| client.kafka.other_coordinator((&client.namespace, id)).is_none());
+    let listed = |(group_id, state): (String, &str)| ListedGroup {
+        group_id,
+        protocol_type: "share".to_owned(),
+        group_state: state.to_owned(),
+        group_type: "share".to_owned(),
+    };
+    states.into_iter().map(listed).collect()
 }

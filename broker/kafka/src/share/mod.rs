@@ -1,24 +1,80 @@
-//! Pure: the decisions about share groups (KIP-932). The broker's dispatcher decides who gets which record, as for any shared
-//! subscription.
+//! Share groups (KIP-932, docs/clients/kafka-share-groups.md). A share group is the shared subscription of its name on each of its topics, and
+//! its members pull and settle as native workers do.
 //!
-//! - `members`: who is in a group; `session`: the partitions that a member fetches from one broker, and the records that it holds;
-//! - `settings`: a group's configuration.
-//!
-//! Times are monotonic milliseconds.
+//! - at the coordinator: `members` and `offsets` answer the requests, `table` keeps the members in memory;
+//! - at the broker that a member fetches from: `session` holds its leases and settles them, `fetch` pulls;
+//! - `queues`: a group's subscriptions; `configs`: its configuration.
 
+mod configs;
+mod fetch;
 mod members;
+mod offsets;
+mod queues;
 mod session;
-mod settings;
-#[cfg(test)]
-mod tests;
+mod table;
 
-pub use self::{
-    members::{Member, ShareGroup},
-    session::{Acknowledged, CLOSING_EPOCH, Lease, Partition, Session, Settle, Verdict},
-    settings::{ATTEMPTS_MAX, CONFIGS, LEASE, Settings, Start},
+use geminga_kafka_protocol::Code;
+use geminga_proto::{
+    KAFKA_APPLICATIONS_SINCE,
+    access::{Action, Scope},
+    names::{SubscriptionName, TopicName},
+    v1::PullRequest,
 };
 
-/// The next epoch. Those below 1 mean something else.
-fn next(epoch: i32) -> i32 {
-    epoch.checked_add(1).unwrap_or(1)
+pub(super) use self::{
+    configs::{GROUP, configs_of, configure},
+    fetch::fetch,
+    members::{describe, heartbeat, listed},
+    offsets::{alter_offsets, delete, delete_offsets, describe_offsets},
+    session::{Slot, acknowledge},
+    table::ShareGroups,
+};
+use super::{client::Client, failure::Failure, groups};
+use geminga_core::errors::Refusal;
+
+/// A share group, as a client names it.
+struct Group<'a> {
+    client: &'a Client,
+    key: table::Key,
+    subscription: SubscriptionName,
+}
+
+impl<'a> Group<'a> {
+    fn of(client: &'a Client, id: &str) -> Result<Self, Failure> {
+        let subscription = groups::subscription_of(id)?;
+        Ok(Self { client, key: (client.namespace.clone(), id.to_owned()), subscription })
+    }
+
+    fn id(&self) -> &str {
+        &self.key.1
+    }
+
+    fn may(&self, action: Action, topic: &TopicName) -> bool {
+        self.client.may(action, &Scope::Subscription(topic.clone(), self.subscription.clone()))
+    }
+
+    /// Refuses a client that may not consume the group's subscription of this topic.
+    fn check_consumer(&self, topic: &TopicName) -> Result<(), Refusal> {
+        self.client.check(&PullRequest {
+            topic: topic.to_string(),
+            subscription: self.subscription.to_string(),
+            ..PullRequest::default()
+        })
+    }
+
+    /// An earlier release would expire the group's subscriptions, and drop its configuration.
+    async fn check_upgraded(&self) -> Result<(), Refusal> {
+        let shared = self.client.shared();
+        let words = "share groups are served once every member is upgraded";
+        Box::pin(shared.feature_level.check(
+            KAFKA_APPLICATIONS_SINCE,
+            words,
+            shared.catalog.store(),
+        ))
+        .await
+    }
+}
+
+fn no_answer() -> Failure {
+    Failure::new(Code::COORDINATOR_NOT_AVAILABLE, "the coordinator did not answer for the group")
 }

@@ -1,242 +1,292 @@
-//! A share session. Acknowledgements name offsets, and a settle needs the handle of its delivery: the session keeps the handles.
+//! The share session of a connection, and its acknowledgements. It ends with the connection, as in Kafka. Settles go to a segment's
+//! owner wherever that is, so a session outlives a move.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use bytes::Bytes;
+use geminga_kafka_protocol::{
+    Code,
+    messages::{
+        AcknowledgedPartition, AcknowledgedTopic, AcknowledgementBatch, ShareAcknowledgeRequest,
+        ShareAcknowledgeResponse, ShareTopic,
+    },
+    share::{Acknowledged, CLOSING_EPOCH, Partition, Session, Settle, Verdict},
+    wire::Uuid,
+};
+use geminga_proto::{
+    reason::Reason,
+    v1::{self, Accept, Extend, OffsetRange, Reject, Release, SettleRequest, settle::Verb},
+};
+use tokio::{
+    sync::{Mutex, MutexGuard},
+    time::timeout,
+};
 
-use super::next;
-use crate::{Code, messages::AcknowledgementBatch, wire::Uuid};
+use super::{Group, queues::Queue};
+use crate::{client::Client, failure::Failure, in_turns};
+use geminga_core::{context::SharedContext, errors::Refusal, listener::Connection, subscription};
 
-/// The epoch of a request that closes its session.
-pub const CLOSING_EPOCH: i32 = -1;
-pub(super) const PARTITIONS_MAX: usize = 10_000;
-/// Records that a session holds. One settle takes as many ranges, and as many dead letters.
-pub(super) const HELD_MAX: u64 = 10_000;
+/// Time for giving back the records of a session that has ended. After it they wait for the end of their leases.
+const GIVE_BACK_MAX: Duration = Duration::from_secs(3);
 
-/// A topic's id and a partition's index.
-pub type Partition = (Uuid, i32);
+/// The place of a connection's session.
+#[derive(Clone, Default)]
+pub(crate) struct Slot(Arc<Mutex<Option<Open>>>);
 
-/// The terms of one delivery.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Lease {
-    pub handle: Bytes,
-    pub ms: u64,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Verdict {
-    Accept,
-    Release,
-    Reject,
-    Renew,
-}
-
-impl Verdict {
-    /// Type 0 says that an offset has no record.
-    fn of(acknowledge_type: i8) -> Result<Self, Code> {
-        match acknowledge_type {
-            0 | 1 => Ok(Self::Accept),
-            2 => Ok(Self::Release),
-            3 => Ok(Self::Reject),
-            4 => Ok(Self::Renew),
-            _ => Err(Code::INVALID_REQUEST),
-        }
+impl Slot {
+    pub(super) async fn lock(&self) -> MutexGuard<'_, Option<Open>> {
+        self.0.lock().await
     }
 }
 
-/// Records of one partition that are held under one lease.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Settle {
-    pub lease: Lease,
-    /// Half-open, in order.
-    pub runs: Vec<(u64, u64)>,
+pub(super) struct Open {
+    shared: SharedContext,
+    connection: Connection,
+    pub(super) group: String,
+    pub(super) member: String,
+    pub(super) session: Session,
+    /// The subscriptions whose records it may hold, by topic.
+    pub(super) queues: BTreeMap<Uuid, Arc<Queue>>,
+    /// Of its last delivery; 0 before the first.
+    pub(super) lease_ms: i32,
 }
 
-/// The work that the acknowledgements of a partition ask for.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct Acknowledged {
-    pub settles: Vec<(Verdict, Settle)>,
-    /// An offset that the session does not hold. The others count all the same, since clients do not send them again.
-    pub not_held: Option<u64>,
+/// How the records of a session that ends come again.
+#[derive(Clone, Copy)]
+enum Ending {
+    /// No attempt has failed.
+    GivenBack,
+    /// Their leases end now. One of them may have ended the member, which the dispatcher finds out as for any lost worker.
+    Lost,
 }
 
-#[derive(Clone, Debug)]
-struct Held {
-    end: u64,
-    lease: Lease,
-    until_ms: u64,
-}
-
-#[derive(Debug, Default)]
-pub struct Session {
-    /// Of the last request.
-    epoch: i32,
-    partitions: BTreeSet<Partition>,
-    /// The partition that had the last turn.
-    last: Option<Partition>,
-    /// Runs that do not overlap, by their first offset.
-    held: BTreeMap<(Partition, u64), Held>,
-}
-
-impl Session {
-    /// The client begins anew. It goes on holding its records.
-    pub fn reopen(&mut self) {
-        self.epoch = 0;
-        self.partitions.clear();
-    }
-
-    /// Takes the epoch of a request that is not the first.
-    ///
-    /// # Errors
-    /// It is neither the next one nor [`CLOSING_EPOCH`].
-    pub fn advance(&mut self, epoch: i32) -> Result<(), Code> {
-        if epoch != CLOSING_EPOCH && epoch != next(self.epoch) {
-            return Err(Code::INVALID_SHARE_SESSION_EPOCH);
-        }
-        self.epoch = epoch;
-        Ok(())
-    }
-
-    /// Adds partitions, and then removes some. The records of a removed one can still be acknowledged.
-    ///
-    /// # Errors
-    /// There would be too many; none is added.
-    pub fn change(&mut self, added: &[Partition], removed: &[Partition]) -> Result<(), Code> {
-        let new = added.iter().filter(|partition| !self.partitions.contains(partition));
-        let fits = self.partitions.len() + new.count() <= PARTITIONS_MAX;
-        self.partitions.extend(added.iter().filter(|_| fits));
-        for partition in removed {
-            self.partitions.remove(partition);
-        }
-        if fits { Ok(()) } else { Err(Code::SHARE_SESSION_LIMIT_REACHED) }
-    }
-
-    /// All partitions, beginning behind the one that had the last turn.
-    #[must_use]
-    pub fn in_turn(&self) -> Vec<Partition> {
-        let mut all: Vec<Partition> = self.partitions.iter().copied().collect();
-        let done = all.partition_point(|partition| Some(*partition) <= self.last);
-        all.rotate_left(done);
-        all
-    }
-
-    pub fn had_turn(&mut self, partition: Partition) {
-        self.last = Some(partition);
-    }
-
-    /// Forgets the records whose leases have ended.
-    pub fn expire(&mut self, now_ms: u64) {
-        self.held.retain(|_, held| held.until_ms >= now_ms);
-    }
-
-    /// Whether it holds no record.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.held.is_empty()
-    }
-
-    /// The number of further records that it may hold.
-    #[must_use]
-    pub fn room(&self) -> u64 {
-        HELD_MAX.saturating_sub(self.held.iter().map(|((_, start), held)| held.end - start).sum())
-    }
-
-    /// These records were delivered or renewed now. That replaces an earlier lease of them.
-    pub fn hold(&mut self, partition: Partition, of: &Settle, now_ms: u64) {
-        self.forget(partition, &of.runs);
-        for &(start, end) in &of.runs {
-            let held = Held { end, lease: of.lease.clone(), until_ms: now_ms + of.lease.ms };
-            self.held.insert((partition, start), held);
+impl Open {
+    pub(super) fn new(client: &Client, group: &str, member: &str) -> Self {
+        client.shared().metrics.kafka.share_sessions.inc();
+        Self {
+            shared: Arc::clone(client.shared()),
+            connection: client.connection.clone(),
+            group: group.to_owned(),
+            member: member.to_owned(),
+            session: Session::default(),
+            queues: BTreeMap::new(),
+            lease_ms: 0,
         }
     }
 
-    /// These half-open runs are held no more.
-    pub fn forget(&mut self, partition: Partition, runs: &[(u64, u64)]) {
-        for &(from, until) in runs {
-            let touched: Vec<u64> =
-                self.touching(partition, (from, until)).map(|(start, _)| start).collect();
-            for start in touched {
-                let Some(held) = self.held.remove(&(partition, start)) else { continue };
-                if start < from {
-                    self.held.insert((partition, start), Held { end: from, ..held.clone() });
-                }
-                if until < held.end {
-                    self.held.insert((partition, until), held);
-                }
+    pub(super) fn is_of(&self, group: &str, member: &str) -> bool {
+        self.group == group && self.member == member
+    }
+
+    /// The session that a request continues.
+    pub(super) fn continued<'a>(
+        slot: &'a mut Option<Self>,
+        client: &Client,
+        (group, member): (&str, &str),
+        epoch: i32,
+    ) -> Result<&'a mut Self, Failure> {
+        let open = slot.as_mut().filter(|open| open.is_of(group, member)).ok_or_else(|| {
+            let words = "the member has no share session on this connection";
+            Failure::new(Code::SHARE_SESSION_NOT_FOUND, words)
+        })?;
+        let wrong = |code| Failure::new(code, format!("{epoch} is not the session's next epoch"));
+        open.session.advance(epoch).map_err(wrong)?;
+        open.session.expire(client.kafka.share_groups.now_ms());
+        // The client may have logged in again.
+        open.connection = client.connection.clone();
+        Ok(open)
+    }
+
+    /// Carries out acknowledgements. Returns once they are durable, with an outcome for each partition that has some.
+    pub(super) async fn acknowledge(
+        &mut self,
+        group: &Group<'_>,
+        topics: &[ShareTopic],
+    ) -> BTreeMap<Partition, Result<(), Failure>> {
+        let mut asked = BTreeMap::<Partition, Vec<AcknowledgementBatch>>::new();
+        for ShareTopic { topic_id, partitions } in topics {
+            for one in partitions.iter().filter(|one| !one.acknowledgement_batches.is_empty()) {
+                let batches = asked.entry((*topic_id, one.partition_index)).or_default();
+                batches.extend_from_slice(&one.acknowledgement_batches);
             }
         }
+        let (mut outcomes, mut work, mut settles) = (BTreeMap::new(), Vec::new(), Vec::new());
+        for (partition, batches) in asked {
+            let outcome = self.checked(group, partition, &batches).and_then(|acknowledged| {
+                for (verdict, settle) in acknowledged.settles {
+                    work.push(self.settle(partition, verb(verdict, &settle)));
+                    settles.push((partition, verdict, settle));
+                }
+                acknowledged.not_held.map_or(Ok(()), |offset| {
+                    Err(not_held(format!("the member does not hold offset {offset}")))
+                })
+            });
+            outcomes.insert(partition, outcome);
+        }
+        let results = in_turns(work).await;
+        let now_ms = group.client.kafka.share_groups.now_ms();
+        for ((partition, verdict, settle), result) in settles.into_iter().zip(results) {
+            let result = result.map_err(|refusal| match refusal.reason {
+                Reason::InvalidHandle | Reason::SubscriptionNotFound => not_held(refusal.message),
+                _ => Failure::from(refusal).of_admin(),
+            });
+            match &result {
+                Ok(()) if verdict == Verdict::Renew => {
+                    self.session.hold(partition, &settle, now_ms)
+                }
+                // The client asks again.
+                Err(failure) if failure.passes() => {}
+                _ => self.session.forget(partition, &settle.runs),
+            }
+            if result.is_err() {
+                outcomes.insert(partition, result);
+            }
+        }
+        outcomes
     }
 
-    /// The held runs that have an offset in this one, in order.
-    fn touching(
+    fn checked(
         &self,
-        partition: Partition,
-        (from, until): (u64, u64),
-    ) -> impl Iterator<Item = (u64, &Held)> {
-        let before = self.held.range((partition, 0)..(partition, from)).next_back();
-        let all = before.into_iter().chain(self.held.range((partition, from)..(partition, until)));
-        all.filter(move |(_, held)| held.end > from).map(|((_, start), held)| (*start, held))
-    }
-
-    /// Turns acknowledgements into settles. It changes nothing: a settle may fail, and be asked for again.
-    ///
-    /// # Errors
-    /// The batches are not in order, overlap, or have wrong types.
-    pub fn acknowledged(
-        &self,
+        group: &Group<'_>,
         partition: Partition,
         batches: &[AcknowledgementBatch],
-    ) -> Result<Acknowledged, Code> {
-        let mut settles = BTreeMap::<(Verdict, &Lease), Vec<(u64, u64)>>::new();
-        let mut not_held = None;
-        for (verdict, (from, until)) in verdicts(batches)? {
-            let mut at = from;
-            for (start, held) in self.touching(partition, (from, until)) {
-                not_held = not_held.or((at < start).then_some(at));
-                let run = (at.max(start), until.min(held.end));
-                settles.entry((verdict, &held.lease)).or_default().push(run);
-                at = run.1;
-            }
-            not_held = not_held.or((at < until).then_some(at));
+    ) -> Result<Acknowledged, Failure> {
+        if let Some(queue) = self.queues.get(&partition.0) {
+            group.check_consumer(&queue.0.name)?;
         }
-        let settles = settles
-            .into_iter()
-            .map(|((verdict, lease), runs)| (verdict, Settle { lease: lease.clone(), runs }));
-        Ok(Acknowledged { settles: settles.collect(), not_held })
+        self.session.acknowledged(partition, batches).map_err(|code| {
+            let words = "acknowledgements go by rising offsets, with one type from 0 to 4 for a batch or for each of its offsets";
+            Failure::new(code, words)
+        })
     }
 
-    /// Ends the session, and returns all that it held.
-    pub fn close(&mut self) -> Vec<(Partition, Settle)> {
-        let mut all = BTreeMap::<(Partition, Lease), Vec<(u64, u64)>>::new();
-        for ((partition, start), held) in std::mem::take(self).held {
-            all.entry((partition, held.lease)).or_default().push((start, held.end));
+    fn settle(
+        &self,
+        (topic, index): Partition,
+        verb: Verb,
+    ) -> impl Future<Output = Result<(), Refusal>> + use<> {
+        let (shared, connection) = (Arc::clone(&self.shared), self.connection.clone());
+        let queue = self.queues.get(&topic).cloned();
+        Box::pin(async move {
+            let queue = queue.ok_or_else(geminga_core::dispatchers::deleted)?;
+            let request = SettleRequest {
+                topic: queue.0.name.to_string(),
+                segment: index.cast_unsigned(),
+                subscription: queue.1.name.to_string(),
+                settle: Some(v1::Settle { token: 0, verb: Some(verb) }),
+            };
+            subscription::settle_admitted(&shared, &connection, &queue, request).await.map(drop)
+        })
+    }
+
+    /// Frees all that it holds. None if that is nothing.
+    fn end(&mut self, ending: Ending) -> Option<impl Future<Output = ()> + use<>> {
+        let mut work = Vec::new();
+        for (partition, settle) in self.session.close() {
+            let (ranges, handle) = (ranges(&settle), settle.lease.handle);
+            let verb = match ending {
+                Ending::GivenBack => {
+                    Verb::Release(Release { ranges, handle, ..Release::default() })
+                }
+                Ending::Lost => Verb::Extend(Extend { ranges, handle, lease_ms: 1 }),
+            };
+            work.push(self.settle(partition, verb));
         }
-        all.into_iter()
-            .map(|((partition, lease), runs)| (partition, Settle { lease, runs }))
-            .collect()
+        (!work.is_empty()).then_some(async move {
+            let _or_when_their_leases_end = timeout(GIVE_BACK_MAX, in_turns(work)).await;
+        })
+    }
+
+    /// Ends a session at its client's wish.
+    pub(super) async fn close(slot: &mut Option<Self>) {
+        if let Some(freed) = slot.take().and_then(|mut open| open.end(Ending::GivenBack)) {
+            freed.await;
+        }
     }
 }
 
-type Judged = (Verdict, (u64, u64));
-
-/// The batches as half-open runs of one verdict each.
-fn verdicts(batches: &[AcknowledgementBatch]) -> Result<Vec<Judged>, Code> {
-    let mut all = Vec::<Judged>::new();
-    for AcknowledgementBatch { first_offset, last_offset, acknowledge_types } in batches {
-        let behind = all.last().map_or(0, |(_, run)| run.1);
-        let first = u64::try_from(*first_offset).ok().filter(|first| *first >= behind);
-        let mut at = first.filter(|_| first_offset <= last_offset).ok_or(Code::INVALID_REQUEST)?;
-        let offsets = last_offset.abs_diff(*first_offset) + 1;
-        let each = match acknowledge_types.len() as u64 {
-            1 => offsets,
-            count if count == offsets => 1,
-            _ => return Err(Code::INVALID_REQUEST),
-        };
-        for same in acknowledge_types.chunk_by(|one, other| one == other) {
-            let end = at + each * same.len() as u64;
-            all.push((Verdict::of(same[0])?, (at, end)));
-            at = end;
+impl Drop for Open {
+    fn drop(&mut self) {
+        self.shared.metrics.kafka.share_sessions.dec();
+        let ending = if self.shared.draining.begun() { Ending::GivenBack } else { Ending::Lost };
+        if let Some(freed) = self.end(ending) {
+            tracing::info!(
+                group = self.group,
+                member = self.member,
+                "a share session has ended while it held records"
+            );
+            self.shared.streams.spawn("share session's end", freed);
         }
     }
-    Ok(all)
+}
+
+fn not_held(message: String) -> Failure {
+    Failure::new(Code::INVALID_RECORD_STATE, format!("{message}; its lease may have ended"))
+}
+
+fn ranges(settle: &Settle) -> Vec<OffsetRange> {
+    settle.runs.iter().map(|&(first, end)| OffsetRange { first, last: end - 1 }).collect()
+}
+
+fn verb(verdict: Verdict, settle: &Settle) -> Verb {
+    let (ranges, handle) = (ranges(settle), settle.lease.handle.clone());
+    match verdict {
+        Verdict::Accept => Verb::Accept(Accept { ranges, handle }),
+        Verdict::Release => {
+            Verb::Release(Release { ranges, handle, counts: true, ..Release::default() })
+        }
+        Verdict::Reject => {
+            let reason = "rejected by a Kafka share consumer".to_owned();
+            Verb::Reject(Reject { ranges, handle, reason })
+        }
+        Verdict::Renew => Verb::Extend(Extend { ranges, handle, lease_ms: settle.lease.ms }),
+    }
+}
+
+/// Partitions in their order, by topic.
+pub(super) fn by_topic<T>(all: impl IntoIterator<Item = (Partition, T)>) -> BTreeMap<Uuid, Vec<T>> {
+    let mut topics = BTreeMap::<Uuid, Vec<T>>::new();
+    for ((topic, _), one) in all {
+        topics.entry(topic).or_default().push(one);
+    }
+    topics
+}
+
+pub(crate) async fn acknowledge(
+    client: &Client,
+    request: ShareAcknowledgeRequest,
+) -> ShareAcknowledgeResponse {
+    let (id, member) =
+        (request.group_id.unwrap_or_default(), request.member_id.unwrap_or_default());
+    let acknowledged = async {
+        let (group, mut slot) = (Group::of(client, &id)?, client.share.lock().await);
+        let open = Open::continued(&mut slot, client, (&id, &member), request.share_session_epoch)?;
+        let outcomes = open.acknowledge(&group, &request.topics).await;
+        let acquisition_lock_timeout_ms = open.lease_ms;
+        if request.share_session_epoch == CLOSING_EPOCH {
+            Open::close(&mut slot).await;
+        }
+        let partitions = outcomes.into_iter().map(|(partition, outcome)| {
+            let (error_code, error_message) = client.outcome(outcome);
+            let answer = AcknowledgedPartition {
+                partition_index: partition.1,
+                error_code,
+                error_message,
+                ..Default::default()
+            };
+            (partition, answer)
+        });
+        let responses = by_topic(partitions)
+            .into_iter()
+            .map(|(topic_id, partitions)| AcknowledgedTopic { topic_id, partitions })
+            .collect();
+        Ok(ShareAcknowledgeResponse {
+            acquisition_lock_timeout_ms,
+            responses,
+            ..Default::default()
+        })
+    };
+    Box::pin(acknowledged).await.unwrap_or_else(|failure: Failure| {
+        let (error_code, error_message) = client.tell(failure);
+        ShareAcknowledgeResponse { error_code, error_message, ..Default::default() }
+    })
 }

@@ -1,4 +1,4 @@
-//! The format of objects in cold storage (docs/object-format.md): whole entries in checksummed blocks, and an index at the
+//! The format of objects in cold storage (docs/internals/object-format.md): whole entries in checksummed blocks, and an index at the
 //! end that leads from an offset or an entry to its block. Nothing here does I/O.
 //!
 //! ```text

@@ -1,4 +1,4 @@
-//! How far a listed ledger's way to cold storage has come (docs/protocol.md, "Offload"), and its stored form.
+//! How far a listed ledger's way to cold storage has come (docs/internals/protocol.md, "Offload"), and its stored form.
 //!
 //! ```text
 //! None ──► Uploading{uuid} ──► Uploaded{uuid, objects, digests} ──► LedgerDeleted

@@ -1,4 +1,4 @@
-//! Offload: closed ledgers move to cold storage (docs/protocol.md, "Offload", X1 to X5).
+//! Offload: closed ledgers move to cold storage (docs/internals/protocol.md, "Offload", X1 to X5).
 //!
 //! Promise: a ledger is deleted on bookies only after the lag has passed and [`check`] has read its objects back again (X2, X3); an
 //! object is deleted only by [`janitor`], which must have read the list and found its uuid nowhere (X4). Whatever fails or

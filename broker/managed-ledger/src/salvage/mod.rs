@@ -1,4 +1,4 @@
-//! Brings segments back onto what bookies hold, after the metadata store was restored from a backup (docs/backup.md).
+//! Brings segments back onto what bookies hold, after the metadata store was restored from a backup (docs/operate/backup.md).
 //!
 //! ```text
 //! holdings.rs  which ledgers bookies hold, and which of them the restored store does not know

@@ -1,6 +1,6 @@
 //! What is no request ends its own connection; what is a wrong one gets its code.
 
-use geminga_kafka::Kind;
+use geminga_kafka_protocol::Kind;
 
 use super::*;
 use crate::harness::Cluster;

@@ -1,6 +1,6 @@
 //! The listener's port.
 
-use geminga_kafka::Code;
+use geminga_kafka_protocol::Code;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::Wire;

@@ -20,7 +20,7 @@ use std::net::SocketAddr;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use geminga_broker::{Broker, BrokerConfig};
-use geminga_kafka::{Code, Request, messages::*, wire::Records};
+use geminga_kafka_protocol::{Code, Request, messages::*, wire::Records};
 use kafka_protocol::records::{
     Compression, Record, RecordBatchDecoder, RecordBatchEncoder, RecordEncodeOptions, TimestampType,
 };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use geminga_kafka::wire::Uuid;
+use geminga_kafka_protocol::wire::Uuid;
 use geminga_managed_ledger::ColdStorage;
 use geminga_metadata::{MetadataStore, Op, Txn, keys};
 use geminga_proto::{

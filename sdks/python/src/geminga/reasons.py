@@ -1,4 +1,4 @@
-"""One exception for each reason. Generated from docs/reasons.md by `scripts/sdks/python generate`."""
+"""One exception for each reason. Generated from docs/reference/errors.md by `scripts/sdks/python generate`."""
 
 from ._errors import Refused, Retry
 

@@ -202,7 +202,7 @@ async fn settle_oldest(
     }
 }
 
-/// Closes the ledger (docs/protocol.md, "Closing by the writer"). True if it ended where this writer says.
+/// Closes the ledger (docs/internals/protocol.md, "Closing by the writer"). True if it ended where this writer says.
 async fn close(
     world: &World,
     node: &ClientNode,

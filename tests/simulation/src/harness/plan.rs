@@ -22,7 +22,7 @@ pub(crate) struct ClusterPlan {
     pub(crate) quorum: (usize, usize, usize),
     /// Helpers that recover the newest ledger, again and again.
     pub(crate) recoverers: u32,
-    /// Disks that may be lost or damaged in this run: at most Qa-1 (docs/protocol.md, "Faults and promise").
+    /// Disks that may be lost or damaged in this run: at most Qa-1 (docs/internals/protocol.md, "Faults and promise").
     pub(crate) losses: usize,
     /// How long faults go on.
     pub(crate) faulty_for: Duration,

@@ -110,7 +110,7 @@ func run(plugin string, request *pluginpb.CodeGeneratorRequest, out string) erro
 }
 
 func reasons(checkout, out string) error {
-	page, err := os.ReadFile(filepath.Join(checkout, "docs", "reasons.md"))
+	page, err := os.ReadFile(filepath.Join(checkout, "docs", "reference", "errors.md"))
 	if err != nil {
 		return err
 	}
@@ -126,7 +126,7 @@ func reasons(checkout, out string) error {
 		}
 		cells := strings.Split(strings.Trim(line, "| \n"), " | ")
 		if len(cells) != 5 || retries[cells[2]] == "" {
-			return fmt.Errorf("docs/reasons.md: cannot read %q", line)
+			return fmt.Errorf("docs/reference/errors.md: cannot read %q", line)
 		}
 		text, name := strings.Trim(cells[0], "`"), "Reason"
 		for word := range strings.SplitSeq(text, "_") {
@@ -135,7 +135,7 @@ func reasons(checkout, out string) error {
 		fmt.Fprintf(&constants, "// %s: %s\n%s Reason = %q\n", name, cells[3], name, text)
 		fmt.Fprintf(&table, "%s: {codes.%s, %s, %q, %q},\n", name, cells[1], retries[cells[2]], cells[3], cells[4])
 	}
-	source, err := format.Source(fmt.Appendf(nil, `// Code generated from docs/reasons.md by scripts/sdks/go generate. DO NOT EDIT.
+	source, err := format.Source(fmt.Appendf(nil, `// Code generated from docs/reference/errors.md by scripts/sdks/go generate. DO NOT EDIT.
 
 package geminga
 

@@ -31,7 +31,7 @@ use super::history::{Event, EventNumber};
 /// A broken invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Violation {
-    /// Its code in docs/protocol.md, such as `I1`, or the name of the check.
+    /// Its code in docs/internals/protocol.md, such as `I1`, or the name of the check.
     pub(crate) invariant: &'static str,
     /// What was seen.
     pub(crate) what: String,

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::{BufMut, Bytes};
-use geminga_kafka::{Code, Request, messages::*};
+use geminga_kafka_protocol::{Code, Request, messages::*};
 use geminga_runtime::random::Random;
 use kafka_protocol::records::RecordBatchDecoder;
 use tokio::{

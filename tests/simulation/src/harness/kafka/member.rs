@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes};
-use geminga_kafka::{Code, messages::*};
+use geminga_kafka_protocol::{Code, messages::*};
 
 use super::{CHURN_MS, GROUP, TOPIC, events::KafkaEvent, link::Link};
 use crate::harness::{coverage::Seen, history::EventNumber};

@@ -21,7 +21,7 @@ use std::{
     time::Duration,
 };
 
-use geminga_kafka::messages::*;
+use geminga_kafka_protocol::messages::*;
 use geminga_runtime::{clock::Clock, random::Random, tasks::Tasks};
 use tokio::{
     io::DuplexStream,

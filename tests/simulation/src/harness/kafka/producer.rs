@@ -3,7 +3,7 @@
 use std::{collections::VecDeque, ops::Range};
 
 use bytes::{Bytes, BytesMut};
-use geminga_kafka::{Code, messages::*, wire::Records};
+use geminga_kafka_protocol::{Code, messages::*, wire::Records};
 use kafka_protocol::records::{
     Compression, Record, RecordBatchEncoder, RecordEncodeOptions, TimestampType,
 };

@@ -1,7 +1,7 @@
 //! The layer "disasters": a topic lives on after its backup, with trims, compactions, offloads whose objects rot, and the bookies' GC.
 //! Then etcd is lost or rolled back to a snapshot, and the operator restores it, perhaps with one bookie away and another in limbo.
 //!
-//! It checks what docs/backup.md promises: the restore ends without `--accept-loss`, every message that was not acked and every key of a
+//! It checks what docs/operate/backup.md promises: the restore ends without `--accept-loss`, every message that was not acked and every key of a
 //! compacted topic is there, no offset is given twice, and the subscription gets what is published next.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};

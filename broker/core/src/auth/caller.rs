@@ -1,0 +1,103 @@
+//! Who made a request, and on what proof.
+
+use std::{net::SocketAddr, sync::Arc};
+
+use geminga_proto::{
+    access::{Action, Principal, Scope, TokenHash},
+    internal::v1::OnBehalf,
+};
+use parking_lot::Mutex;
+
+/// Somebody whose proof was good when it was shown.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Caller {
+    pub principal: Principal,
+    pub groups: Vec<Principal>,
+    /// The static token that it showed.
+    pub token: Option<TokenHash>,
+    /// The public key of its JWT. For a relayed stream the relay watches that.
+    pub signed_by: Option<Arc<str>>,
+    pub issued_at_ms: u64,
+    pub expires_at_ms: Option<u64>,
+}
+
+impl Caller {
+    /// With a proof that does not end.
+    pub fn named(principal: Principal) -> Self {
+        Self {
+            principal,
+            groups: Vec::new(),
+            token: None,
+            signed_by: None,
+            issued_at_ms: u64::MAX,
+            expires_at_ms: None,
+        }
+    }
+
+    /// From [`Self::names`] as text.
+    pub fn of_names(names: &[String]) -> Option<Self> {
+        let mut names = names.iter().map(|name| Principal::parse_any(name).ok());
+        let principal = names.next()??;
+        Some(Self { groups: names.collect::<Option<_>>()?, ..Self::named(principal) })
+    }
+
+    /// The principal, then its groups.
+    pub fn names(&self) -> impl Iterator<Item = &Principal> {
+        std::iter::once(&self.principal).chain(&self.groups)
+    }
+}
+
+/// One request as the gate knows it.
+#[derive(Debug)]
+pub struct Pass {
+    pub caller: Caller,
+    pub address: SocketAddr,
+    /// Why the credential does not count, in a mode that lets it pass as anonymous.
+    pub problem: Option<String>,
+    /// Another broker passed it on: it is not passed on again (O6).
+    pub is_relayed: bool,
+    /// A broker publishes for itself, which policies do not limit.
+    pub is_internal: bool,
+    /// What it was admitted for, and must be allowed for as long as it lasts.
+    pub(super) needs: Mutex<Vec<(Action, Scope)>>,
+}
+
+impl Pass {
+    pub fn new(caller: Caller, address: SocketAddr) -> Self {
+        Self {
+            caller,
+            address,
+            problem: None,
+            is_relayed: false,
+            is_internal: false,
+            needs: Mutex::default(),
+        }
+    }
+
+    pub fn anonymous(address: SocketAddr) -> Self {
+        Self::new(Caller::named(Principal::anonymous()), address)
+    }
+
+    pub(super) fn on_behalf(&self, names: Vec<String>) -> OnBehalf {
+        let caller = &self.caller;
+        // Each broker has a token of its own for its admin, and only the relay knows this one.
+        let token = caller.token.as_ref().filter(|_| caller.principal.is_user());
+        OnBehalf {
+            names,
+            token_hash: token.map_or("", TokenHash::as_str).to_owned(),
+            issued_at_ms: caller.issued_at_ms,
+            expires_at_ms: caller.expires_at_ms.unwrap_or(0),
+            address: self.address.to_string(),
+        }
+    }
+
+    pub(super) fn of_relay(told: &OnBehalf) -> Option<Self> {
+        let caller = Caller {
+            token: TokenHash::parse(&told.token_hash).ok(),
+            issued_at_ms: told.issued_at_ms,
+            expires_at_ms: Some(told.expires_at_ms).filter(|at| *at > 0),
+            ..Caller::of_names(&told.names)?
+        };
+        Some(Self::new(caller, told.address.parse().ok()?))
+    }
+}

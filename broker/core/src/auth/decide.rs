@@ -1,0 +1,231 @@
+//! Whether a caller may: asked when a request comes, and again for an open stream when rights change. Never for a message.
+
+use std::time::Duration;
+
+use geminga_proto::{
+    access::{Action, Grant, MISSING_GRANT, Scope},
+    reason::Reason,
+};
+use tokio::time::{sleep, timeout};
+
+use super::{Authorized, Caller, Gate, Pass, audit::Event};
+use crate::{config::Mode, errors::Refusal};
+
+/// A stream looks at its right at most so often, however many grants change; and at least so often, for clocks and files.
+const LOOK_PAUSE: Duration = Duration::from_millis(250);
+const LOOK_EVERY: Duration = Duration::from_secs(4);
+
+/// Why something is allowed.
+pub enum Allowed {
+    Grant(Grant),
+    Settings,
+    Broker,
+}
+
+impl Gate {
+    /// The answer of the mode `on`. Nothing is counted or written down.
+    ///
+    /// # Errors
+    /// PERMISSION_DENIED with the grant that is missing; UNAUTHENTICATED.
+    pub fn decide(
+        &self,
+        caller: &Caller,
+        action: Action,
+        scope: &Scope,
+    ) -> Result<Allowed, Refusal> {
+        let name = &caller.principal;
+        self.stands(caller)?;
+        let allowed = match action {
+            Action::Serve => {
+                (name.is_broker() || self.has_unproven_brokers()).then_some(Allowed::Broker)
+            }
+            _ if !name.can_have_rights_on(scope) => None,
+            _ if name.is_local_admin()
+                || caller.names().any(|name| self.config.admins.contains(name)) =>
+            {
+                Some(Allowed::Settings)
+            }
+            _ => self.rights().allowing(caller, action, scope).map(Allowed::Grant),
+        };
+        allowed.ok_or_else(|| {
+            let (missing, resource) = (Grant::least(name, action, scope), scope.in_words());
+            let (reason, help) = match &missing {
+                None if name.tenant().is_some() => {
+                    (Reason::PermissionDenied, "a tenant's user has rights only within that tenant".to_owned())
+                }
+                None => (Reason::PermissionDenied, "no grant allows that".to_owned()),
+                Some(_) if name.is_anonymous() => {
+                    (Reason::Unauthenticated, "no credential that counts was shown".to_owned())
+                }
+                // A look-up comes before most other calls, and `view` would let the client get no further.
+                Some(grant) if action == Action::Lookup => (
+                    Reason::PermissionDenied,
+                    format!("a producer needs the role publish, a consumer the role consume; for a look-up alone {MISSING_GRANT}{grant}"),
+                ),
+                Some(grant) => (Reason::PermissionDenied, format!("{MISSING_GRANT}{grant}")),
+            };
+            let refusal =
+                Refusal::new(reason, format!("{name} may not {action} on {resource}; {help}"))
+                    .with("principal", name)
+                    .with("action", format!("{action:?}"))
+                    .with("resource", resource);
+            missing.into_iter().fold(refusal, |refusal, grant| refusal.with("missing_grant", grant))
+        })
+    }
+
+    /// The scopes within which a caller is let do this.
+    pub fn scopes(&self, caller: &Caller, action: Action) -> Vec<Scope> {
+        if self.mode() != Mode::On || self.decide(caller, action, &Scope::Cluster).is_ok() {
+            return vec![Scope::Cluster];
+        }
+        if self.stands(caller).is_err() {
+            return Vec::new();
+        }
+        let rights = self.rights();
+        let grants = rights.held_by(caller).filter(|grant| grant.role.has(action));
+        grants.map(|grant| grant.scope.clone()).collect()
+    }
+
+    /// Checks all that a request needs, and returns what it is about. A stream keeps needing it: see [`Self::lapsed`].
+    ///
+    /// # Errors
+    /// INVALID_NAME for names that cannot exist; as [`Self::decide`].
+    pub fn admit(&self, pass: &Pass, request: &impl Authorized) -> Result<Option<Scope>, Refusal> {
+        let needs = request.needs()?;
+        // Noted first: a change is seen either by the check below, or by who watches the stream.
+        pass.needs.lock().clone_from(&needs);
+        self.check_all(pass, &needs).inspect_err(|_| pass.needs.lock().clear())?;
+        Ok(needs.into_iter().next().map(|(_, scope)| scope))
+    }
+
+    /// Checks what is done on the way, or for somebody.
+    ///
+    /// # Errors
+    /// As [`Self::admit`].
+    pub fn check(&self, pass: &Pass, request: &impl Authorized) -> Result<(), Refusal> {
+        self.check_all(pass, &request.needs()?)
+    }
+
+    fn check_all(&self, pass: &Pass, needs: &[(Action, Scope)]) -> Result<(), Refusal> {
+        for (action, scope) in needs {
+            let is_enforced = self.mode() == Mode::On || *action == Action::Serve;
+            // A dead letter was checked where it was made.
+            let is_asked = (is_enforced || self.mode() == Mode::Observe)
+                && !(pass.is_internal && *action == Action::Publish);
+            if is_asked && let Err(refusal) = self.decide(&pass.caller, *action, scope) {
+                let refusal = self.refuse(pass, (*action, scope), refusal, is_enforced);
+                if is_enforced {
+                    return Err(refusal);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn refuse(
+        &self,
+        pass: &Pass,
+        (action, scope): (Action, &Scope),
+        refusal: Refusal,
+        is_enforced: bool,
+    ) -> Refusal {
+        let verdict = super::verdict(is_enforced);
+        self.metrics.refuse(&pass.caller.principal, action, verdict);
+        if let Some(audit) = &self.audit {
+            audit.refusal(Event {
+                kind: "permission",
+                verdict,
+                detail: refusal.message.clone(),
+                ..event(pass, action, scope)
+            });
+        }
+        refusal
+    }
+
+    /// Time until the caller's token ends, where that ends its streams.
+    pub fn time_left(&self, pass: &Pass) -> Option<Duration> {
+        let at = pass.caller.expires_at_ms.filter(|_| self.mode() == Mode::On)?;
+        Some(Duration::from_millis(at.saturating_sub(self.clock.now().0)))
+    }
+
+    /// Whether what was admitted is allowed by the rights as they are now.
+    ///
+    /// # Errors
+    /// As [`Self::decide`].
+    pub fn still_admits(&self, pass: &Pass) -> Result<(), Refusal> {
+        if self.mode() != Mode::On {
+            return Ok(());
+        }
+        let needs = pass.needs.lock().clone();
+        // That a token ends is the common way of things, and nothing for the audit.
+        self.stands(&pass.caller).and_then(|()| self.check_all(pass, &needs))
+    }
+
+    /// Resolves when what was admitted is allowed no longer. The refusal is one after which clients come again: their next token may be good.
+    pub async fn lapsed(&self, pass: &Pass) -> Refusal {
+        if self.mode() != Mode::On {
+            return std::future::pending().await;
+        }
+        let mut changes = self.rights.clone();
+        loop {
+            changes.mark_unchanged();
+            if let Err(refusal) = self.still_admits(pass) {
+                return Refusal { reason: Reason::AccessEnded, ..refusal };
+            }
+            sleep(LOOK_PAUSE).await;
+            let _changed_or_due = timeout(
+                self.time_left(pass).unwrap_or(LOOK_EVERY).min(LOOK_EVERY),
+                changes.changed(),
+            )
+            .await;
+        }
+    }
+
+    /// For the audit: what is to be written down of a request, if it changes anything.
+    pub fn change<R: Authorized>(&self, pass: &Pass, request: &R) -> Change<'_> {
+        let need =
+            (R::IS_CHANGE && self.audit.is_some()).then(|| request.needs().ok()?.pop()).flatten();
+        let event = need.map(|(action, scope)| Event {
+            kind: "change",
+            verdict: "unknown",
+            detail: format!("{request:?}"),
+            ..event(pass, action, &scope)
+        });
+        Change { gate: self, event }
+    }
+}
+
+fn event(pass: &Pass, action: Action, scope: &Scope) -> Event {
+    Event {
+        principal: pass.caller.principal.to_string(),
+        address: Some(pass.address.ip()),
+        action: action.as_str(),
+        resource: scope.to_string(),
+        ..Event::default()
+    }
+}
+
+/// A change under way. It is written down also if its caller hangs up, since it may have happened.
+pub struct Change<'a> {
+    gate: &'a Gate,
+    event: Option<Event>,
+}
+
+impl Change<'_> {
+    pub async fn ended<T>(mut self, result: Result<T, Refusal>) -> Result<T, Refusal> {
+        if let (Some(event), Some(audit)) = (self.event.take(), &self.gate.audit) {
+            let verdict =
+                result.as_ref().map_or_else(|refusal| refusal.reason.as_str(), |_| "done");
+            audit.change(&Event { verdict, ..event }).await;
+        }
+        result
+    }
+}
+
+impl Drop for Change<'_> {
+    fn drop(&mut self) {
+        if let (Some(event), Some(audit)) = (&self.event, &self.gate.audit) {
+            audit.write(event, 1);
+        }
+    }
+}

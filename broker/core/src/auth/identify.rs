@@ -1,0 +1,218 @@
+//! From a request's headers and its connection's certificate to who made it.
+
+use std::{net::SocketAddr, sync::atomic::Ordering, time::Duration};
+
+use geminga_proto::{
+    access::{Action, Principal, Scope, TOKEN_PREFIX, TokenHash},
+    reason::Reason,
+};
+use geminga_runtime::{
+    secret::Secret,
+    tls::{Member, Peer},
+};
+use tokio::time::timeout;
+use tonic::metadata::MetadataMap;
+
+use super::{Caller, Gate, PROOFS_SINCE, Pass, audit::Event, relayed, unproven};
+use crate::{config::Mode, errors::Refusal};
+
+const NEWS_MAX: Duration = Duration::from_secs(1);
+/// Groups without a grant that are passed on and stored: they may get one.
+const IDLE_GROUPS_MAX: usize = 32;
+const NO_ALT_NAME: &str = "the client certificate has no DNS name or URI as a subject alternative name, and its common name is not used: issue it again with subjectAltName=DNS:NAME";
+
+impl Gate {
+    /// # Errors
+    /// UNAUTHENTICATED; PERMISSION_DENIED for the headers of a relay that is no broker; BUSY while an issuer is away.
+    pub async fn identify(
+        &self,
+        headers: &MetadataMap,
+        peer: &Peer,
+        address: SocketAddr,
+    ) -> Result<Pass, Refusal> {
+        let is_broker = *peer == Peer::Member(Member::Broker)
+            || (!self.links.members_need_tls && self.relay_key.has_signed(headers));
+        if *peer == Peer::Plain {
+            self.metrics.plain_requests.inc();
+            if self.links.clients_need_tls && !is_broker {
+                return Err(self.failed_proof(
+                    address,
+                    unproven("this server takes TLS only: its address begins with https://"),
+                    true,
+                ));
+            }
+        }
+        if relayed::is_relayed(headers) {
+            return match relayed::on_behalf(headers).filter(|_| is_broker) {
+                Some(pass) => {
+                    if let Some(hash) = &pass.caller.token {
+                        self.hear_of(hash).await;
+                    }
+                    Ok(pass)
+                }
+                None if self.has_unproven_brokers() => {
+                    Ok(relayed::marked(Pass::anonymous(address), headers))
+                }
+                None => {
+                    let refusal = Refusal::new(
+                        Reason::PermissionDenied,
+                        "only brokers of the cluster may relay",
+                    );
+                    Err(self.refuse(
+                        &Pass::anonymous(address),
+                        (Action::Serve, &Scope::Cluster),
+                        refusal,
+                        true,
+                    ))
+                }
+            };
+        }
+        let shown = match (headers.get("authorization"), peer) {
+            (Some(header), _) => self.bearer(header.to_str().unwrap_or_default(), address).await,
+            _ if is_broker => Ok(Caller::named(Principal::broker())),
+            (None, Peer::Member(_)) => Ok(Caller::named(Principal::bookie())),
+            (None, Peer::Client { name, issued_at_ms }) => Principal::vouched("cert", name)
+                .map(|name| Caller { issued_at_ms: *issued_at_ms, ..Caller::named(name) })
+                .map_err(|_| unproven("the certificate's name is empty or too long")),
+            (None, Peer::Plain | Peer::Nameless) => {
+                self.nobody("neither a token nor a certificate with a name was shown")
+            }
+            (None, Peer::WithoutAltName) => self.nobody(NO_ALT_NAME),
+        };
+        match (shown.and_then(|caller| self.stands(&caller).map(|()| caller)), self.mode()) {
+            (Ok(caller), _) => Ok(Pass::new(caller, address)),
+            (Err(refusal), Mode::On) => Err(self.failed_proof(address, refusal, true)),
+            (Err(refusal), mode) => {
+                let refusal = if mode == Mode::Observe {
+                    self.failed_proof(address, refusal, false)
+                } else {
+                    refusal
+                };
+                Ok(Pass { problem: Some(refusal.message), ..Pass::anonymous(address) })
+            }
+        }
+    }
+
+    /// Whether there may be brokers of a version that proves nothing. Who asks for identities takes no such broker.
+    pub(super) fn has_unproven_brokers(&self) -> bool {
+        self.feature_level.load(Ordering::Relaxed) < PROOFS_SINCE
+            && self.mode() != Mode::On
+            && !self.links.members_need_tls
+    }
+
+    /// Where `anonymous` may do nothing, not a byte of its request is read (S4).
+    fn nobody(&self, why: &str) -> Result<Caller, Refusal> {
+        let nobody = Principal::anonymous();
+        if self.mode() == Mode::On && self.rights().grants_of(&nobody).next().is_none() {
+            return Err(unproven(why));
+        }
+        Ok(Caller::named(nobody))
+    }
+
+    async fn bearer(&self, header: &str, address: SocketAddr) -> Result<Caller, Refusal> {
+        let token =
+            header.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
+        let (_, token) =
+            token.ok_or_else(|| unproven("expected the header authorization: Bearer TOKEN"))?;
+        let token = Secret::token(token).map_err(unproven)?;
+        // Only hashes are compared, so the time that this takes tells nothing of a token.
+        let hash = TokenHash::of(token.reveal());
+        if self.is_admin_token(&hash) {
+            if !self.config.admin_token_from_afar && !address.ip().to_canonical().is_loopback() {
+                return Err(unproven("a broker's own admin token counts from loopback only"));
+            }
+            return Ok(Caller { token: Some(hash), ..Caller::named(Principal::local_admin()) });
+        }
+        if token.reveal().starts_with(TOKEN_PREFIX) {
+            self.hear_of(&hash).await;
+        }
+        let user = self.rights().user(hash.clone());
+        match user {
+            Some(user) => Ok(user),
+            None if token.reveal().starts_with(TOKEN_PREFIX) => {
+                Err(unproven("the token is not known: revoked, or of another cluster"))
+            }
+            None => Box::pin(self.issuers.verify(token.reveal(), hash, self.clock.now().0)).await,
+        }
+    }
+
+    /// Waits a little for a token that is unknown: another broker may just have made it, and a refusal is final.
+    async fn hear_of(&self, hash: &TokenHash) {
+        if self.mode() == Mode::On {
+            let _or_unknown = timeout(
+                NEWS_MAX,
+                self.rights.clone().wait_for(|rights| rights.users.contains_key(hash.as_str())),
+            )
+            .await
+            .map(drop);
+        }
+    }
+
+    fn is_admin_token(&self, hash: &TokenHash) -> bool {
+        self.admin_token.as_ref().is_some_and(|token| TokenHash::of(token.get().reveal()) == *hash)
+    }
+
+    /// Whether a proof that was good is so now.
+    pub(super) fn stands(&self, caller: &Caller) -> Result<(), Refusal> {
+        let (rights, name) = (self.rights(), &caller.principal);
+        let is_known = |hash: &TokenHash| {
+            rights.users.get(hash.as_str()) == Some(name) || self.is_admin_token(hash)
+        };
+        // Nothing in the store locks out who is named in the settings.
+        let stored = rights.principals.get(name).filter(|_| !self.config.admins.contains(name));
+        let why = match stored {
+            _ if caller.expires_at_ms.is_some_and(|at| at <= self.clock.now().0) => "has expired",
+            _ if !caller.token.as_ref().is_none_or(is_known) => "was revoked",
+            _ if caller.signed_by.as_ref().is_some_and(|key| !self.issuers.have(key)) => {
+                "is signed by a key that was withdrawn"
+            }
+            Some(stored) if stored.disabled => return Err(unproven(format!("{name} is disabled"))),
+            Some(stored) if caller.issued_at_ms < stored.tokens_after_ms => {
+                "was made void: one counts whose iat or begin is later than that"
+            }
+            _ => return Ok(()),
+        };
+        Err(unproven(format!("the credential of {name} {why}")))
+    }
+
+    /// Counts it and writes it down.
+    pub fn failed_proof(
+        &self,
+        address: SocketAddr,
+        refusal: Refusal,
+        is_enforced: bool,
+    ) -> Refusal {
+        self.metrics.failed_proofs.inc();
+        if let Some(audit) = &self.audit {
+            let (verdict, detail) = (super::verdict(is_enforced), refusal.message.clone());
+            audit.refusal(Event {
+                kind: "proof",
+                verdict,
+                address: Some(address.ip()),
+                detail,
+                ..Event::default()
+            });
+        }
+        refusal
+    }
+
+    /// The caller's names that matter: of hundreds of groups few have grants.
+    pub fn names_of(&self, caller: &Caller) -> Vec<String> {
+        let rights = self.rights();
+        let matters = |name: &&Principal| {
+            **name == caller.principal
+                || self.config.admins.contains(name)
+                || rights.grants_of(name).next().is_some()
+        };
+        let (now, later): (Vec<_>, Vec<_>) = caller.names().partition(matters);
+        now.into_iter()
+            .chain(later.into_iter().take(IDLE_GROUPS_MAX))
+            .map(ToString::to_string)
+            .collect()
+    }
+
+    /// Says in a request to another broker for whom it is made.
+    pub fn relay(&self, pass: &Pass, headers: &mut MetadataMap) {
+        relayed::write(headers, &pass.on_behalf(self.names_of(&pass.caller)), pass.is_internal);
+    }
+}

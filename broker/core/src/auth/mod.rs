@@ -1,0 +1,157 @@
+//! Who calls, and who may do what. One gate checks, one table says what each request needs (S1).
+//!
+//! ```text
+//! request ─► identify   a token (rights, issuers and jwt), a certificate, or a broker's word (relayed)
+//!         ─► decide     the request's row of the table against the caller's grants (rights, kept by follow)
+//!         ─► audit      what was refused or changed
+//! ```
+
+mod audit;
+mod caller;
+mod decide;
+mod follow;
+mod identify;
+mod issuers;
+mod jwt;
+mod relayed;
+mod rights;
+mod sasl;
+mod table;
+
+use std::{
+    path::Path,
+    sync::{Arc, atomic::AtomicU32},
+};
+
+use geminga_metadata::SharedStore;
+use geminga_proto::{access::token_of, reason::Reason};
+use geminga_runtime::{
+    clock::SharedClock,
+    reread::{FileError, Reread},
+    secret::{Secret, unguessable},
+    tasks::Tasks,
+    tls::Links,
+};
+use tokio::{sync::watch, time::sleep};
+
+use self::{audit::Audit, issuers::Issuers};
+pub use self::{
+    caller::{Caller, Pass},
+    decide::Allowed,
+    relayed::{PROOFS_SINCE, RelayKey},
+    rights::{FORMAT, Rights},
+    sasl::scram_keys,
+    table::{Authorized, DeleteRecords, ReadMetrics, SetKafkaAcl, scope_or_cluster},
+};
+use crate::{
+    config::{AuthConfig, BrokerConfig, Mode},
+    errors::Refusal,
+    metrics::AuthMetrics,
+};
+
+#[derive(Debug)]
+pub struct Gate {
+    config: AuthConfig,
+    links: Links,
+    rights: watch::Receiver<Rights>,
+    issuers: Issuers,
+    admin_token: Option<Reread<Secret>>,
+    relay_key: RelayKey,
+    feature_level: Arc<AtomicU32>,
+    audit: Option<Audit>,
+    clock: SharedClock,
+    metrics: AuthMetrics,
+}
+
+pub struct GateParts {
+    pub store: SharedStore,
+    pub relay_key: RelayKey,
+    pub feature_level: Arc<AtomicU32>,
+    pub clock: SharedClock,
+    pub metrics: AuthMetrics,
+}
+
+impl Gate {
+    /// It knows no grants before it has [`Self::caught_up`].
+    pub fn start(
+        broker: &BrokerConfig,
+        parts: GateParts,
+        tasks: &Tasks,
+    ) -> Result<Arc<Self>, FileError> {
+        let GateParts { store, relay_key, feature_level, clock, metrics } = parts;
+        let (config, links) = (broker.auth.clone(), broker.links.clone());
+        let asks = config.mode != Mode::Open;
+        for problem in config.admins.iter().filter_map(|admin| config.unknown_issuer(admin)) {
+            tracing::warn!(problem, "an entry of auth.admins can never log in");
+        }
+        let audit = || {
+            Audit::start(
+                config.audit_file.clone(),
+                broker.id.clone(),
+                clock.clone(),
+                metrics.audit_lost.clone(),
+            )
+        };
+        let audit = (asks || config.audit_file.is_some()).then(audit).transpose()?;
+        let admin_token = config.admin_token_file.as_deref().map(admin_token).transpose()?;
+        let issuers = Issuers::start(&config.issuers, &metrics, tasks)?;
+        let (told, rights) = watch::channel(Rights::default());
+        tasks.spawn("rights", follow::follow(store, told, asks.then(|| metrics.clone())));
+        let gate = Arc::new(Self {
+            config,
+            links,
+            rights,
+            issuers,
+            admin_token,
+            relay_key,
+            feature_level,
+            audit,
+            clock,
+            metrics,
+        });
+        let counting = Arc::clone(&gate);
+        tasks.spawn("audit", async move {
+            loop {
+                sleep(audit::WINDOW).await;
+                counting.write_repeats().await;
+            }
+        });
+        Ok(gate)
+    }
+
+    pub fn mode(&self) -> Mode {
+        self.config.mode
+    }
+
+    /// Not to be held over an await, or while it is called again.
+    pub fn rights(&self) -> watch::Ref<'_, Rights> {
+        self.rights.borrow()
+    }
+
+    /// Resolves when the rights are of this version or a later one; the first is 1.
+    pub async fn caught_up(&self, version: u64) {
+        let _or_stopped =
+            self.rights.clone().wait_for(|rights| rights.version >= version).await.map(drop);
+    }
+
+    pub async fn write_repeats(&self) {
+        if let Some(audit) = &self.audit {
+            audit.end_window().await;
+        }
+    }
+}
+
+fn admin_token(path: &Path) -> Result<Reread<Secret>, FileError> {
+    if !path.exists() {
+        Secret::new(token_of(unguessable())).save(path)?;
+    }
+    Secret::token_file(path)
+}
+
+pub fn unproven(why: impl Into<String>) -> Refusal {
+    Refusal::new(Reason::Unauthenticated, why)
+}
+
+fn verdict(is_enforced: bool) -> &'static str {
+    if is_enforced { "refused" } else { "observed" }
+}

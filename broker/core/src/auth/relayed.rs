@@ -1,0 +1,115 @@
+//! The headers of one broker to another, and their proof where there are no certificates: an HMAC with a key from the store (S2).
+
+use std::fmt;
+
+use bytes::Bytes;
+use geminga_metadata::{Compare, Op, SharedStore, StoreError, Txn, TxnOutcome, keys};
+use geminga_proto::internal::v1::OnBehalf;
+use geminga_runtime::{clock::SharedClock, secret::unguessable};
+use hmac::{Hmac, KeyInit, Mac};
+use prost::Message;
+use sha2::Sha256;
+use tonic::metadata::{MetadataMap, MetadataValue};
+
+use super::Pass;
+
+/// The feature level since which every broker proves that it is one.
+pub const PROOFS_SINCE: u32 = 7;
+
+/// Marks a relayed request. Brokers below [`PROOFS_SINCE`] take no other value than `anonymous`.
+const RELAYED_FOR: &str = "geminga-relayed-for";
+const RELAYED_INTERNAL: &str = "geminga-relayed-internal";
+const ON_BEHALF: &str = "geminga-on-behalf-bin";
+/// The time in 8 bytes, and the HMAC of that and the headers above.
+const PROOF: &str = "geminga-broker-proof-bin";
+/// Nothing else asks for clocks that agree, so this is generous.
+const PROOF_AGE_MS_MAX: u64 = 3_600_000;
+
+#[derive(Clone)]
+pub struct RelayKey {
+    key: Bytes,
+    clock: SharedClock,
+}
+
+impl fmt::Debug for RelayKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("RelayKey")
+    }
+}
+
+impl RelayKey {
+    /// The cluster's; the first broker makes it.
+    pub async fn load(store: &SharedStore, clock: SharedClock) -> Result<Self, StoreError> {
+        if let (_, Some(found)) = store.get(&keys::relay_key()).await? {
+            return Ok(Self { key: found.value, clock });
+        }
+        let made = Bytes::copy_from_slice(&unguessable());
+        let txn = Txn::new()
+            .when(Compare::Absent(keys::relay_key()))
+            .then(Op::put(keys::relay_key(), made.clone()));
+        let key = match store.txn(txn).await? {
+            TxnOutcome::Done(_) => made,
+            TxnOutcome::Conflict { found, .. } => {
+                let unseen = || {
+                    StoreError::Unavailable(
+                        "the brokers' key is neither there nor absent".to_owned(),
+                    )
+                };
+                found.into_iter().next().flatten().ok_or_else(unseen)?.value
+            }
+        };
+        Ok(Self { key, clock })
+    }
+
+    fn mac(&self, time: [u8; 8], headers: &MetadataMap) -> Hmac<Sha256> {
+        let mut mac = Hmac::<Sha256>::new_from_slice(&self.key).expect("any length will do");
+        mac.update(&time);
+        mac.update(
+            &[RELAYED_FOR, RELAYED_INTERNAL].map(|name| u8::from(headers.contains_key(name))),
+        );
+        mac.update(headers.get_bin(ON_BEHALF).map_or(&[], MetadataValue::as_encoded_bytes));
+        mac
+    }
+
+    pub fn sign(&self, headers: &mut MetadataMap) {
+        let time = self.clock.now().0.to_be_bytes();
+        let mut proof = MetadataValue::from_bytes(
+            &[&time[..], &self.mac(time, headers).finalize().into_bytes()].concat(),
+        );
+        proof.set_sensitive(true);
+        headers.insert_bin(PROOF, proof);
+    }
+
+    pub(super) fn has_signed(&self, headers: &MetadataMap) -> bool {
+        let Some(proof) = headers.get_bin(PROOF).and_then(|proof| proof.to_bytes().ok()) else {
+            return false;
+        };
+        proof.split_first_chunk().is_some_and(|(time, mac)| {
+            u64::from_be_bytes(*time).abs_diff(self.clock.now().0) <= PROOF_AGE_MS_MAX
+                && self.mac(*time, headers).verify_slice(mac).is_ok()
+        })
+    }
+}
+
+/// Says that a request is made for somebody else.
+pub(super) fn write(headers: &mut MetadataMap, on_behalf: &OnBehalf, is_internal: bool) {
+    headers.insert(RELAYED_FOR, MetadataValue::from_static("anonymous"));
+    headers.insert_bin(ON_BEHALF, MetadataValue::from_bytes(&on_behalf.encode_to_vec()));
+    if is_internal {
+        headers.insert(RELAYED_INTERNAL, MetadataValue::from_static("true"));
+    }
+}
+
+pub(super) fn is_relayed(headers: &MetadataMap) -> bool {
+    headers.contains_key(RELAYED_FOR)
+}
+
+/// For whom a broker says that it asks.
+pub(super) fn on_behalf(headers: &MetadataMap) -> Option<Pass> {
+    let told = OnBehalf::decode(headers.get_bin(ON_BEHALF)?.to_bytes().ok()?).ok()?;
+    Some(marked(Pass::of_relay(&told)?, headers))
+}
+
+pub(super) fn marked(pass: Pass, headers: &MetadataMap) -> Pass {
+    Pass { is_relayed: true, is_internal: headers.contains_key(RELAYED_INTERNAL), ..pass }
+}

@@ -1,0 +1,126 @@
+//! All principals and grants, as stored. Pure. What cannot be read allows nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use geminga_metadata::{
+    Key,
+    keys::{self, ParsedKey},
+};
+use geminga_proto::{
+    access::{Action, Grant, Principal, Role, Scope, TokenHash},
+    storage::v1::{GrantValue, PrincipalValue},
+};
+use prost::Message;
+
+use super::Caller;
+
+pub const FORMAT: u32 = 1;
+
+#[derive(Debug, Default)]
+pub struct Rights {
+    pub principals: BTreeMap<Principal, PrincipalValue>,
+    pub grants: BTreeSet<Grant>,
+    /// Users by the hashes of their tokens.
+    pub users: BTreeMap<String, Principal>,
+    /// The counter of changes.
+    pub version: u64,
+}
+
+/// A counter that is missing stands at 1.
+pub(super) fn version_of(value: Option<&[u8]>) -> u64 {
+    value.and_then(|value| value.try_into().ok()).map_or(1, u64::from_be_bytes)
+}
+
+impl Rights {
+    pub(super) fn empty() -> Self {
+        Self { version: version_of(None), ..Self::default() }
+    }
+
+    /// A key has this value now, or none.
+    pub(super) fn set(&mut self, key: &Key, value: Option<&[u8]>) {
+        match keys::parse(key) {
+            Some(ParsedKey::AccessVersion) => self.version = version_of(value),
+            Some(ParsedKey::Grant(grant)) => {
+                self.grants.remove(&grant);
+                if value.is_some_and(|value| {
+                    GrantValue::decode(value).is_ok_and(|value| value.format == FORMAT)
+                }) {
+                    self.grants.insert(grant);
+                }
+            }
+            Some(ParsedKey::Principal(name)) => {
+                for token in self.principals.remove(&name).unwrap_or_default().tokens {
+                    self.users.remove(&token.hash);
+                }
+                let Some(value) = value else { return };
+                let value =
+                    PrincipalValue::decode(value).ok().filter(|value| value.format == FORMAT);
+                let value = value.unwrap_or_else(|| PrincipalValue {
+                    disabled: true,
+                    ..PrincipalValue::default()
+                });
+                self.users
+                    .extend(value.tokens.iter().map(|token| (token.hash.clone(), name.clone())));
+                self.principals.insert(name, value);
+            }
+            _ => {}
+        }
+    }
+
+    /// Who has this static token.
+    pub(super) fn user(&self, hash: TokenHash) -> Option<Caller> {
+        let name = self.users.get(hash.as_str())?;
+        let token =
+            self.principals.get(name)?.tokens.iter().find(|token| token.hash == hash.as_str())?;
+        let expires_at_ms = Some(token.expires_at_ms).filter(|at| *at > 0);
+        Some(Caller {
+            token: Some(hash),
+            issued_at_ms: token.created_at_ms,
+            expires_at_ms,
+            ..Caller::named(name.clone())
+        })
+    }
+
+    pub(super) fn is_disabled(&self, name: &Principal) -> bool {
+        self.principals.get(name).is_some_and(|stored| stored.disabled)
+    }
+
+    pub fn grants_of<'a>(&'a self, name: &'a Principal) -> impl Iterator<Item = &'a Grant> {
+        let first = Grant { principal: name.clone(), scope: Scope::Cluster, role: Role::ALL[0] };
+        self.grants.range(first..).take_while(move |grant| grant.principal == *name)
+    }
+
+    /// The grants of a caller and of its groups.
+    pub(super) fn held_by<'a>(&'a self, caller: &'a Caller) -> impl Iterator<Item = &'a Grant> {
+        caller.names().filter(|name| !self.is_disabled(name)).flat_map(|name| self.grants_of(name))
+    }
+
+    pub(super) fn allowing(&self, caller: &Caller, action: Action, scope: &Scope) -> Option<Grant> {
+        self.held_by(caller).find(|grant| grant.allows(action, scope)).cloned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bytes_of_format_1_let_a_user_in_and_those_of_a_later_one_do_not() {
+        let (hash, topic) = (TokenHash::of("gmt_sample"), Scope::parse("a/b/topic").unwrap());
+        for (of_principal, of_grant) in [(1, 1), (2, 1), (1, 2)] {
+            let mut rights = Rights::empty();
+            let user =
+                [&[0x08, of_principal, 0x22, 68, 0x0a, 64], hash.as_str().as_bytes(), &[0x10, 7]]
+                    .concat();
+            rights.set(&Key("access/principals/user%3aann".into()), Some(&user));
+            rights.set(
+                &Key("access/grants/user%3aann/publish/a%2fb%2ft%2a".into()),
+                Some(&[0x08, of_grant]),
+            );
+            let allowing = rights
+                .user(hash.clone())
+                .and_then(|ann| rights.allowing(&ann, Action::Publish, &topic));
+            assert_eq!(allowing.is_some(), of_principal == of_grant);
+        }
+    }
+}

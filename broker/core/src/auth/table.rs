@@ -1,0 +1,294 @@
+//! The permission table: request type -> (action, resource). A request type without a row has no [`Authorized`] and does
+//! not compile where a handler passes it to the gate.
+
+use geminga_proto::{
+    access::{Action, Grant, Principal, Scope, TokenHash},
+    admin::v1::{
+        AddGrantRequest, CanRequest, CancelDelayedRequest, CompactTopicRequest,
+        CreateNamespaceRequest, CreateSubscriptionRequest, CreateTenantRequest, CreateTokenRequest,
+        CreateTopicRequest, DeleteNamespaceRequest, DeletePrincipalRequest,
+        DeleteSubscriptionRequest, DeleteTenantRequest, DeleteTopicRequest, DescribeClusterRequest,
+        DescribeLedgerRequest, DescribeNamespaceRequest, DescribeSubscriptionRequest,
+        DescribeTenantRequest, DescribeTopicRequest, DiscardDeadLettersRequest, DrainBookieRequest,
+        DrainBrokerRequest, GetPoliciesRequest, ListActionsRequest, ListBookiesRequest,
+        ListBrokersRequest, ListDeadLettersRequest, ListDelayedRequest, ListGrantsRequest,
+        ListLagRequest, ListLedgersRequest, ListNamespacesRequest, ListPrincipalsRequest,
+        ListSubscriptionsRequest, ListTenantsRequest, ListTopicActivityRequest, ListTopicsRequest,
+        LocateTopicRequest, OffloadTopicRequest, PreviewSeekRequest, RemoveGrantRequest,
+        ReplayDeadLettersRequest, RevokeTokenRequest, SearchMessagesRequest, SetPoliciesRequest,
+        TierStatusRequest, UpdatePrincipalRequest, UpdateSubscriptionRequest, UpdateTopicRequest,
+        VerifyTierRequest, WhoAmIRequest,
+    },
+    internal::v1::{PresenceRequest, ReportRequest, SegmentRequest},
+    names::{NamespaceName, SubscriptionName, TenantName, TopicName},
+    v1::{
+        DoneRequest, ExplainRequest, OpenConsume, OpenPublish, PeekRequest, PublishRequest,
+        PullRequest, ReceiveRequest, SeekRequest, SendRequest, SettleRequest, WatchRequest,
+        WatchTopicsRequest,
+    },
+};
+
+use crate::errors::Refusal;
+
+/// What a request needs; a bulk call needs the sum of its single ones.
+pub trait Authorized: std::fmt::Debug {
+    /// Whether the audit has it, with all its fields.
+    const IS_CHANGE: bool = false;
+
+    /// Every (action, resource) pair.
+    ///
+    /// # Errors
+    /// INVALID_NAME when a name cannot exist: there is nothing to permit.
+    fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal>;
+}
+
+macro_rules! table {
+    (changes: $changes:literal; $($request:ty => |$r:ident| $action:ident, $resource:expr;)*) => {
+        $(impl Authorized for $request {
+            const IS_CHANGE: bool = $changes;
+
+            fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
+                let $r = self;
+                Ok(vec![(Action::$action, $resource)])
+            }
+        })*
+    };
+}
+
+fn cluster() -> Scope {
+    Scope::Cluster
+}
+
+fn tenant(name: &str) -> Result<Scope, Refusal> {
+    Ok(Scope::Tenant(TenantName::parse(name)?))
+}
+
+fn namespace(name: &str) -> Result<Scope, Refusal> {
+    Ok(Scope::Namespace(NamespaceName::parse(name)?))
+}
+
+fn topic(name: &str) -> Result<Scope, Refusal> {
+    Ok(Scope::Topic(TopicName::parse(name)?))
+}
+
+/// The resource that a name stands for: empty, tenant, tenant/namespace, or tenant/namespace/topic.
+fn scope(name: &str) -> Result<Scope, Refusal> {
+    match name.matches('/').count() {
+        0 if name.is_empty() => Ok(cluster()),
+        0 => tenant(name),
+        2 => topic(name),
+        _ => namespace(name),
+    }
+}
+
+fn subscription(topic: &str, name: &str) -> Result<Scope, Refusal> {
+    Ok(Scope::Subscription(TopicName::parse(topic)?, SubscriptionName::parse(name)?))
+}
+
+/// A tenant's user belongs to that tenant, every other principal to the cluster. A token in the place of its hash is refused
+/// here, before the audit sees it.
+fn principal<'a>(
+    name: &str,
+    hashes: impl IntoIterator<Item = &'a String>,
+) -> Result<Scope, Refusal> {
+    let name = Principal::parse(name)?;
+    hashes.into_iter().try_for_each(|hash| TokenHash::parse(hash).map(drop))?;
+    name.tenant().map_or(Ok(cluster()), tenant)
+}
+
+pub fn scope_or_cluster(text: &str) -> Result<Scope, Refusal> {
+    Ok(if text.is_empty() { cluster() } else { Scope::parse(text)? })
+}
+
+/// `GET /metrics`, which names topics (S17).
+#[derive(Debug)]
+pub struct ReadMetrics;
+
+table! {
+    changes: false;
+    PublishRequest              => |r| Publish,  topic(&r.topic)?;
+    OpenPublish                 => |r| Publish,  topic(&r.topic)?;
+    SettleRequest               => |r| Consume,  subscription(&r.topic, &r.subscription)?;
+    PullRequest                 => |r| Consume,  subscription(&r.topic, &r.subscription)?;
+    SendRequest                 => |r| Publish,  topic(&r.topic)?;
+    ReceiveRequest              => |r| Consume,  subscription(&r.topic, &r.subscription)?;
+    DoneRequest                 => |r| Consume,  subscription(&r.topic, &r.subscription)?;
+    PeekRequest                 => |r| Consume,  topic(&r.topic)?;
+    SearchMessagesRequest       => |r| Consume,  topic(&r.topic)?;
+    PreviewSeekRequest          => |r| Consume,  subscription(&r.topic, &r.subscription)?;
+    ExplainRequest              => |r| Describe, subscription(&r.topic, &r.subscription)?;
+    ListDelayedRequest          => |r| Describe, subscription(&r.topic, &r.subscription)?;
+    ListDeadLettersRequest      => |r| Describe, subscription(&r.topic, &r.subscription)?; // and consuming its dead-letter topic
+    ListTenantsRequest          => |_r| List,    cluster();
+    DescribeTenantRequest       => |r| Describe, tenant(&r.name)?;
+    ListNamespacesRequest       => |r| List,     tenant(&r.tenant)?;
+    DescribeNamespaceRequest    => |r| Describe, namespace(&r.name)?;
+    ListTopicsRequest           => |r| List,     namespace(&r.namespace)?;
+    WatchTopicsRequest          => |r| List,     Scope::prefix(NamespaceName::parse(&r.namespace)?, &r.prefix)?;
+    DescribeTopicRequest        => |r| Describe, topic(&r.name)?;
+    ListSubscriptionsRequest    => |r| List,     topic(&r.topic)?;
+    DescribeSubscriptionRequest => |r| Describe, subscription(&r.topic, &r.name)?;
+    DescribeClusterRequest      => |_r| Describe, cluster();
+    ListBrokersRequest          => |_r| List,    cluster();
+    ListBookiesRequest          => |_r| List,    cluster();
+    LocateTopicRequest          => |r| Lookup,   topic(&r.name)?;
+    ListLedgersRequest          => |r| List,     if r.topic.is_empty() { cluster() } else { topic(&r.topic)? };
+    DescribeLedgerRequest       => |_r| Describe, cluster();
+    GetPoliciesRequest          => |r| Describe, scope(&r.scope)?;
+    TierStatusRequest           => |r| Describe, topic(&r.topic)?;
+    VerifyTierRequest           => |r| Operate,  topic(&r.topic)?;
+    PresenceRequest             => |_r| Serve,   cluster();
+    ReportRequest               => |_r| Serve,   cluster();
+    SegmentRequest              => |_r| Serve,   cluster();
+    ReadMetrics                 => |_r| List,     cluster();
+    ListGrantsRequest           => |r| Grant,    scope_or_cluster(&r.scope)?;
+    ListPrincipalsRequest       => |r| Grant,    if !r.tenant.is_empty() { tenant(&r.tenant)? } else if r.name.is_empty() { cluster() } else { principal(&r.name, [])? };
+}
+
+table! {
+    changes: true;
+    SeekRequest                 => |r| Consume,  subscription(&r.topic, &r.subscription)?;
+    UpdateSubscriptionRequest   => |r| Configure, subscription(&r.topic, &r.name)?;
+    CancelDelayedRequest        => |r| Consume,  subscription(&r.topic, &r.subscription)?;
+    ReplayDeadLettersRequest    => |r| Publish,  topic(&r.topic)?; // and, on the way, what consuming its dead letters needs
+    DiscardDeadLettersRequest   => |r| Consume,  subscription(&r.topic, &r.subscription)?; // the same
+    CreateTenantRequest         => |_r| Create,  cluster();
+    DeleteTenantRequest         => |_r| Delete,  cluster();
+    CreateNamespaceRequest      => |r| Create,   Scope::Tenant(NamespaceName::parse(&r.name)?.tenant().clone());
+    DeleteNamespaceRequest      => |r| Delete,   Scope::Tenant(NamespaceName::parse(&r.name)?.tenant().clone());
+    CreateTopicRequest          => |r| Create,   topic(&r.name)?;
+    UpdateTopicRequest          => |r| Configure, topic(&r.name)?;
+    DeleteTopicRequest          => |r| Delete,   topic(&r.name)?;
+    CreateSubscriptionRequest   => |r| Subscribe, subscription(&r.topic, &r.name)?;
+    DeleteSubscriptionRequest   => |r| Delete,   subscription(&r.topic, &r.name)?;
+    DrainBrokerRequest          => |_r| Operate, cluster();
+    DrainBookieRequest          => |_r| Operate, cluster();
+    OffloadTopicRequest         => |r| Operate,  topic(&r.topic)?;
+    CompactTopicRequest         => |r| Operate,  topic(&r.topic)?;
+    RemoveGrantRequest          => |r| Grant,    Grant::parse(&r.principal, &r.role, &r.scope)?.scope;
+    CreateTokenRequest          => |r| Grant,    principal(&r.principal, [])?;
+    RevokeTokenRequest          => |r| Grant,    principal(&r.principal, [&r.hash])?;
+    DeletePrincipalRequest      => |r| Grant,    principal(&r.name, [])?;
+}
+
+/// Kafka's DeleteRecords. Its other requests need what the calls above need that do the same.
+#[derive(Debug)]
+pub struct DeleteRecords {
+    pub topic: String,
+    pub segment: u32,
+    pub below: i64,
+}
+
+/// Adds or removes a Kafka ACL entry that has no equivalent grant.
+#[derive(Debug)]
+pub struct SetKafkaAcl {
+    pub namespace: String,
+    pub acl: geminga_proto::storage::v1::KafkaAcl,
+    pub is_wanted: bool,
+}
+
+table! { changes: true;
+    DeleteRecords               => |r| Delete,   topic(&r.topic)?;
+    SetKafkaAcl                 => |r| Grant,    namespace(&r.namespace)?;
+}
+
+impl Authorized for OpenConsume {
+    /// Consuming needs the subscription; creating it on the way needs what `CreateSubscription` needs.
+    fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
+        if self.reader.is_some() {
+            return Ok(vec![(Action::Consume, topic(&self.topic)?)]);
+        }
+        let mut needs = vec![(Action::Consume, subscription(&self.topic, &self.subscription)?)];
+        if self.create_at.is_some() {
+            needs.push((Action::Subscribe, subscription(&self.topic, &self.subscription)?));
+        }
+        Ok(needs)
+    }
+}
+
+impl Authorized for WatchRequest {
+    /// A client that says why it looks is checked for that, so that the first refusal names the grant that it lacks.
+    fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
+        Ok(vec![match (self.action.as_str(), self.subscription.as_str()) {
+            ("publish", _) => (Action::Publish, topic(&self.topic)?),
+            ("consume", "") => (Action::Consume, topic(&self.topic)?),
+            ("consume", name) => (Action::Consume, subscription(&self.topic, name)?),
+            _ => (Action::Lookup, topic(&self.topic)?),
+        }])
+    }
+}
+
+/// The action `grant` on a scope, and on the cluster too if the change reaches beyond that scope.
+fn granting(scope: Scope, affects_cluster: bool) -> Vec<(Action, Scope)> {
+    let scopes = affects_cluster.then(cluster).into_iter().chain([scope]);
+    scopes.map(|scope| (Action::Grant, scope)).collect()
+}
+
+impl Authorized for AddGrantRequest {
+    const IS_CHANGE: bool = true;
+
+    /// Any grant to `anonymous` lets unauthenticated clients past the gate of every broker (S4).
+    fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
+        let grant = Grant::parse(&self.principal, &self.role, &self.scope)?;
+        Ok(granting(grant.scope, grant.principal.is_anonymous()))
+    }
+}
+
+impl Authorized for UpdatePrincipalRequest {
+    const IS_CHANGE: bool = true;
+
+    /// Hashes are public and unique in the cluster: a tenant that could add any would take over other tenants' tokens.
+    fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
+        let hashes = &self.add_token_hashes;
+        Ok(granting(principal(&self.name, hashes)?, !hashes.is_empty()))
+    }
+}
+
+impl Authorized for SetPoliciesRequest {
+    const IS_CHANGE: bool = true;
+
+    /// A lower level overrides a higher one, so who could set his own limits would have none.
+    fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
+        let set = self.policies.unwrap_or_default();
+        let limits = [
+            ("publish_messages_per_s", set.publish_messages_per_s),
+            ("publish_bytes_per_s", set.publish_bytes_per_s),
+            ("deliver_messages_per_s", set.deliver_messages_per_s),
+            ("deliver_bytes_per_s", set.deliver_bytes_per_s),
+            ("producers_max", set.producers_max),
+            ("consumers_max", set.consumers_max),
+            ("subscriptions_max", set.subscriptions_max),
+            ("topics_max", set.topics_max),
+        ];
+        let is_limit = limits
+            .iter()
+            .any(|(name, value)| value.is_some() || self.unset.iter().any(|unset| unset == name));
+        Ok(is_limit
+            .then(cluster)
+            .into_iter()
+            .chain([scope(&self.scope)?])
+            .map(|scope| (Action::Configure, scope))
+            .collect())
+    }
+}
+
+/// Everybody may ask: the answer has only what is the caller's own, or what he may describe.
+macro_rules! own {
+    ($($request:ty),*) => {
+        $(impl Authorized for $request {
+            fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
+                Ok(Vec::new())
+            }
+        })*
+    };
+}
+
+own!(WhoAmIRequest, ListActionsRequest, ListTopicActivityRequest, ListLagRequest);
+
+impl Authorized for CanRequest {
+    /// Everybody may ask about himself.
+    fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
+        let scope = Scope::parse(&self.scope)?;
+        Ok(if self.principal.is_empty() { Vec::new() } else { vec![(Action::Grant, scope)] })
+    }
+}

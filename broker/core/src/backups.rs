@@ -1,0 +1,237 @@
+//! Backups of the metadata store: one broker writes them, every few minutes and soon after topics, subscriptions or policies changed.
+//! Bookies keep what was deleted until a backup knows of it.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use futures::{StreamExt, stream};
+use geminga_managed_ledger::{
+    TierError,
+    backups::{BackupFile, BackupFileError, BackupStorage},
+};
+use geminga_metadata::{
+    BackupReader, Cluster, Compare, Election, Key, LeaseKeeper, Op, SharedStore, Txn, TxnOutcome,
+    keys, newest_backup,
+};
+use geminga_proto::storage::v1::Backup;
+use geminga_runtime::tasks::Tasks;
+use prost::Message;
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep, timeout_at},
+};
+
+use crate::{
+    config::BackupConfig,
+    context::SharedContext,
+    mirror::{Seen, follow},
+    ownership::Segment,
+};
+
+/// How soon a backup follows a change of what is rarely changed.
+const AFTER_CHANGE: Duration = Duration::from_secs(10);
+/// Pause after a failure, and between two looks at whether this broker is the one that writes.
+const LOOK_EVERY: Duration = Duration::from_secs(10);
+/// Segments whose cursors are copied at a time.
+const COPIES_AT_ONCE: usize = 8;
+/// Backups take at most a share of the time, one in so many.
+const SHARE: u32 = 20;
+
+/// The role of the broker that writes backups.
+const ROLE: &str = "backup";
+
+const HOUR_MS: u64 = 3_600_000;
+const DAY_MS: u64 = 24 * HOUR_MS;
+
+/// Starts what writes backups; it ends with `tasks`.
+pub fn start(shared: &SharedContext, store: &SharedStore, lease: &LeaseKeeper, tasks: &Tasks) {
+    let Some(config) = shared.config.backups.clone() else {
+        tasks.spawn("backups off", forget_newest(store.clone()));
+        return;
+    };
+    let (id, instance) = (&shared.config.id, shared.random.uuid());
+    let election = Election::start(store.clone(), ROLE, id, instance, lease.clone(), tasks);
+    let changed = Arc::new(Notify::new());
+    for prefix in [
+        keys::tenants(),
+        keys::namespaces(),
+        keys::topics(),
+        keys::subscriptions(),
+        keys::cluster_policies(),
+        keys::cookies(),
+        keys::access(),
+    ] {
+        tasks.spawn("backup trigger", tell(store.clone(), prefix, Arc::clone(&changed)));
+    }
+    tasks.spawn("cursor copies", copy_cursors(shared.clone(), config.interval));
+    tasks.spawn("backups", keep(shared.clone(), store.clone(), config, election, changed));
+}
+
+/// Removes the key `backup` once no broker writes backups: bookies would keep every deleted ledger for a day, waiting for the next one.
+async fn forget_newest(store: SharedStore) {
+    loop {
+        // After a restart of all brokers, one that writes backups is elected within this time.
+        sleep(LOOK_EVERY).await;
+        let found = match store.get_many(&[keys::backup(), keys::election(ROLE)]).await {
+            Ok((_, found)) => found,
+            Err(_) => continue,
+        };
+        match &found[..] {
+            [None, None] => return,
+            [Some(newest), None] => {
+                let txn = Txn::new()
+                    .when(Compare::ModRevision(keys::backup(), newest.mod_revision))
+                    .when(Compare::Absent(keys::election(ROLE)))
+                    .then(Op::Delete(keys::backup()));
+                if matches!(store.txn(txn).await, Ok(TxnOutcome::Done(_))) {
+                    tracing::info!(
+                        "backups are off: bookies no longer keep deleted ledgers for one"
+                    );
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Copies the cursors of segments that have messages in cold storage beside these, for the day when no bookie is left.
+async fn copy_cursors(shared: SharedContext, interval: Duration) {
+    loop {
+        sleep(interval).await;
+        let copy = async |segment: Arc<Segment>| {
+            // Without cold storage there is nothing to be beside, and who lost the segment leaves it to the next owner.
+            if let Err(error @ TierError::Unavailable(_)) = segment.ledger().copy_cursors().await {
+                shared.metrics.backup_failures.inc();
+                tracing::warn!(topic = %segment.topic(), %error, "cursors are not copied to cold storage");
+            }
+        };
+        stream::iter(shared.ownership.served()).for_each_concurrent(COPIES_AT_ONCE, copy).await;
+    }
+}
+
+/// Tells of each change below a prefix.
+async fn tell(store: SharedStore, prefix: Key, changed: Arc<Notify>) {
+    let apply = |seen: Seen<'_>| {
+        if matches!(seen, Seen::Changes(_)) {
+            changed.notify_one();
+        }
+    };
+    follow(store, prefix, apply).await;
+}
+
+async fn keep(
+    shared: SharedContext,
+    store: SharedStore,
+    config: BackupConfig,
+    election: Election,
+    changed: Arc<Notify>,
+) {
+    let mut due = Instant::now();
+    loop {
+        let newest = store.get(&keys::backup()).await.ok().and_then(|(_, found)| found);
+        if let Some(newest) = newest.as_ref().and_then(newest_backup) {
+            shared.metrics.backup_time.set(i64::try_from(newest.at_ms / 1_000).unwrap_or(0));
+        }
+        if !election.is_leader() {
+            sleep(LOOK_EVERY).await;
+            due = Instant::now();
+            continue;
+        }
+        if Instant::now() < due {
+            if timeout_at(due, changed.notified()).await.is_ok() {
+                due = due.min(Instant::now() + AFTER_CHANGE);
+                sleep(due.saturating_duration_since(Instant::now())).await;
+            }
+            continue;
+        }
+        let begun = Instant::now();
+        match write(&shared, &store, &config.storage).await {
+            Ok(()) => due = begun + config.interval.max(begun.elapsed() * SHARE),
+            Err(error) => {
+                shared.metrics.backup_failures.inc();
+                tracing::warn!(%error, "no backup of the metadata store was written");
+                due = Instant::now() + LOOK_EVERY.max(begun.elapsed());
+            }
+        }
+    }
+}
+
+async fn write(
+    shared: &SharedContext,
+    store: &SharedStore,
+    storage: &BackupStorage,
+) -> Result<(), BackupFileError> {
+    let at_ms = shared.catalog.now_ms();
+    let reader = BackupReader::new(store.clone(), at_ms).await?;
+    let cluster = Cluster::decode(&reader.head.cluster);
+    let generation = cluster.map_or(shared.catalog.cluster().generation, |one| one.generation);
+    let revision = reader.head.revision;
+    let name = BackupStorage::name(generation, geminga_metadata::Revision(revision));
+    let written = storage.write(&name, reader).await?;
+    let (bytes, keys) = (written.bytes, written.keys);
+    let value = Backup { format: 1, revision, at_ms, name, bytes, keys };
+    let put = Op::put(keys::backup(), value.encode_to_vec());
+    store.txn(Txn::new().then(put)).await?;
+    tracing::debug!(revision, bytes, keys, "metadata store backed up");
+    if let Err(error) = thin(storage, at_ms).await {
+        tracing::warn!(%error, "backups that are not wanted any more stay");
+    }
+    Ok(())
+}
+
+async fn thin(storage: &BackupStorage, now_ms: u64) -> Result<(), BackupFileError> {
+    for name in superseded(&storage.all().await?, now_ms) {
+        storage.remove(&name).await?;
+    }
+    Ok(())
+}
+
+/// Backups that may go: kept are all of an hour, the newest of each hour for a day, and of each day for 30 days. Pure. `all` begins with
+/// the newest.
+fn superseded(all: &[BackupFile], now_ms: u64) -> Vec<String> {
+    let mut kept = BTreeSet::new();
+    let goes = |file: &&BackupFile| {
+        let age = now_ms.saturating_sub(file.written_ms);
+        let span = match age {
+            0..HOUR_MS => return false,
+            HOUR_MS..DAY_MS => HOUR_MS,
+            _ => DAY_MS,
+        };
+        age >= 30 * DAY_MS || !kept.insert((span, file.written_ms / span))
+    };
+    all.iter().skip(1).filter(goes).map(|file| file.name.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use geminga_metadata::MemoryStore;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_newest_backup_is_forgotten_once_no_broker_writes_backups() {
+        let store: SharedStore = Arc::new(MemoryStore::new());
+        let puts = [keys::backup(), keys::election(ROLE)].map(|key| Op::put(key, "there"));
+        store.txn(puts.into_iter().fold(Txn::new(), Txn::then)).await.expect("put");
+        let is_there = async || store.get(&keys::backup()).await.expect("read").1.is_some();
+        let forgetting = timeout_at(Instant::now() + 10 * LOOK_EVERY, forget_newest(store.clone()));
+        assert!(forgetting.await.is_err() && is_there().await, "another broker writes them");
+        store.txn(Txn::new().then(Op::Delete(keys::election(ROLE)))).await.expect("deleted");
+        forget_newest(store.clone()).await;
+        assert!(!is_there().await);
+    }
+
+    #[test]
+    fn backups_get_rarer_with_their_age_and_the_newest_stays() {
+        let now = 100 * DAY_MS;
+        let all: Vec<BackupFile> = (0..40 * 24 * 12)
+            .map(|n| BackupFile { name: n.to_string(), written_ms: now - n * HOUR_MS / 12 })
+            .collect();
+        let gone: BTreeSet<String> = superseded(&all, now).into_iter().collect();
+        let left: Vec<&BackupFile> = all.iter().filter(|f| !gone.contains(&f.name)).collect();
+        assert!((12 + 23 + 29..=12 + 24 + 31).contains(&left.len()), "{}", left.len());
+        let again: Vec<BackupFile> = left.into_iter().cloned().collect();
+        assert!(superseded(&again, now).is_empty());
+        let old = [BackupFile { name: "only".to_owned(), written_ms: 0 }];
+        assert!(superseded(&old, now).is_empty());
+    }
+}

@@ -1,0 +1,445 @@
+//! A mirror in memory of `topics/` and `subs/`, kept by two watches: thousands of clients cost the store two. It is a hint only:
+//! code that decides reads the store (MD2). The claims are mirrored in `ownership/members.rs`.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use geminga_metadata::{
+    Change, Key, KeyValue, Revision, SharedStore,
+    keys::{self, ParsedKey},
+};
+use geminga_proto::{
+    ids::TopicId,
+    names::{NamespaceName, SubscriptionName, TopicName},
+    storage::v1::{SubscriptionValue, TopicValue},
+};
+use geminga_runtime::tasks::Tasks;
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Notify, watch},
+    time::Instant,
+};
+
+use super::{
+    Record, State, Subscription, Topic,
+    told::{self, Step, Told},
+};
+use crate::{
+    followers::{Followers, Following},
+    mirror::{self, Seen},
+};
+
+/// A subscription of a topic.
+pub type SubscriptionKey = (TopicId, SubscriptionName);
+
+/// A topic with the subscriptions that clients see.
+#[derive(Debug)]
+pub struct Listed {
+    pub id: TopicId,
+    pub name: Arc<TopicName>,
+    pub segments: u64,
+    pub subscriptions: Vec<Subscription>,
+}
+
+/// The mirror. Clones share it.
+#[derive(Clone, Debug)]
+pub struct Hub {
+    mirror: Arc<Mutex<Mirror>>,
+    topics: watch::Sender<u64>,
+    subscriptions: watch::Sender<u64>,
+    /// Followers of a topic, and of the topics of a namespace.
+    of_topic: Followers<TopicId>,
+    of_namespace: Followers<NamespaceName>,
+}
+
+#[derive(Debug, Default)]
+struct Mirror {
+    topics: BTreeMap<TopicId, Topic>,
+    names: BTreeMap<Arc<TopicName>, TopicId>,
+    namespaces: BTreeMap<NamespaceName, Population>,
+    /// The mirror has every change of `topics/` that was committed up to here.
+    topics_seen: Option<Revision>,
+    subscriptions: BTreeMap<SubscriptionKey, Stored>,
+    subscriptions_of: BTreeMap<TopicId, usize>,
+    subscriptions_seen: bool,
+    /// Subscriptions that changed since [`Hub::take_changed`] was last called.
+    changed: BTreeSet<SubscriptionKey>,
+    /// Subscriptions being created or deleted (C6).
+    unsettled: BTreeMap<SubscriptionKey, Unsettled>,
+}
+
+/// A subscription as encoded bytes: there may be a hundred thousand of them.
+#[derive(Clone, Debug)]
+struct Stored {
+    revision: Revision,
+    value: Bytes,
+}
+
+/// What a change touched: these topics, and the namespaces they are in.
+#[derive(Debug, Default)]
+struct News {
+    topics: BTreeSet<TopicId>,
+    namespaces: BTreeSet<NamespaceName>,
+}
+
+/// The topics of a namespace.
+#[derive(Clone, Copy, Debug, Default)]
+struct Population {
+    topics: usize,
+    /// Rises with each change.
+    version: u64,
+}
+
+/// A subscription whose creation or deletion is half done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Unsettled {
+    revision: Revision,
+    since: Instant,
+}
+
+impl Hub {
+    /// Starts to follow the store.
+    pub fn start(store: &SharedStore, tasks: &Tasks) -> Self {
+        let hub = Self::new();
+        let watched =
+            [("topic watch", keys::topics()), ("subscription watch", keys::subscriptions())];
+        for (name, prefix) in watched {
+            tasks.spawn(name, hub.clone().follow(store.clone(), prefix));
+        }
+        hub
+    }
+
+    fn new() -> Self {
+        Self {
+            mirror: Arc::default(),
+            topics: watch::Sender::new(0),
+            subscriptions: watch::Sender::new(0),
+            of_topic: Followers::default(),
+            of_namespace: Followers::default(),
+        }
+    }
+
+    /// Changes with every change of topics.
+    pub fn version(&self) -> watch::Receiver<u64> {
+        self.topics.subscribe()
+    }
+
+    /// From now on `told` is notified of each change of the topic.
+    pub fn follow_topic(&self, id: TopicId, told: &Arc<Notify>) -> Following<TopicId> {
+        self.of_topic.follow([id], told)
+    }
+
+    /// From now on `told` is notified of each change of a topic in the namespace.
+    pub fn follow_namespace(
+        &self,
+        namespace: &NamespaceName,
+        told: &Arc<Notify>,
+    ) -> Following<NamespaceName> {
+        self.of_namespace.follow([namespace.clone()], told)
+    }
+
+    /// A topic as last seen; none when it was never seen, or is deleted.
+    pub fn topic(&self, id: TopicId) -> Option<Topic> {
+        self.mirror.lock().topics.get(&id).cloned()
+    }
+
+    /// The topic with the next higher id, or the first, as last seen.
+    pub fn topic_after(&self, last: Option<TopicId>) -> Option<Topic> {
+        let behind = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        self.mirror.lock().topics.range(behind).next().map(|(_, topic)| topic.clone())
+    }
+
+    /// The topics whose names follow `last`, as last seen: about so many, with their subscriptions counted in.
+    pub fn listed_after(&self, last: Option<&TopicName>, rows: usize) -> Vec<Listed> {
+        let behind = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        let least = SubscriptionName::parse("-").expect("a name, and the first of all");
+        let (mirror, mut found, mut left) = (self.mirror.lock(), Vec::new(), rows);
+        for (name, id) in mirror.names.range::<TopicName, _>(behind) {
+            let Some(topic) = mirror.topics.get(id).filter(|topic| !topic.deleting) else {
+                continue;
+            };
+            let its = mirror
+                .subscriptions
+                .range((*id, least.clone())..)
+                .take_while(|((of, _), _)| of == id);
+            let its: Vec<_> =
+                its.map(|((_, name), stored)| (name.clone(), stored.clone())).collect();
+            left = left.saturating_sub(1 + its.len());
+            found.push((*id, Arc::clone(name), topic.segments.len() as u64, its));
+            if left == 0 {
+                break;
+            }
+        }
+        drop(mirror); // single publishes wait for it
+        let listed = found.into_iter().map(|(id, name, segments, its)| {
+            let decoded = its.iter().filter_map(|(name, stored)| {
+                Subscription::of(id, name, &stored.value, stored.revision).ok()
+            });
+            Listed {
+                id,
+                name,
+                segments,
+                subscriptions: decoded.filter(|one| one.state == State::Ready).collect(),
+            }
+        });
+        listed.collect()
+    }
+
+    /// So many topics of a namespace whose names follow `after`, as last seen.
+    pub fn topics_of(
+        &self,
+        namespace: &NamespaceName,
+        after: Option<&TopicName>,
+        most: usize,
+    ) -> Vec<Topic> {
+        let mirror = self.mirror.lock();
+        let topics = told::names_in(&mirror.names, namespace, "", after)
+            .filter_map(|(_, id)| mirror.topics.get(&id));
+        topics.filter(|topic| !topic.deleting).take(most).cloned().collect()
+    }
+
+    /// The names of a topic's subscriptions, as last seen.
+    pub fn subscription_names(&self, topic: TopicId) -> Vec<SubscriptionName> {
+        let least = SubscriptionName::parse("-").expect("a name, and the first of all");
+        let mirror = self.mirror.lock();
+        let its =
+            mirror.subscriptions.range((topic, least)..).take_while(|((of, _), _)| *of == topic);
+        its.map(|((_, name), _)| name.clone()).collect()
+    }
+
+    /// When a topic was last changed, as last seen.
+    pub fn revision(&self, id: TopicId) -> Option<Revision> {
+        self.mirror.lock().topics.get(&id).map(|topic| topic.revision)
+    }
+
+    /// A topic as last seen, by its name.
+    pub fn topic_named(&self, name: &TopicName) -> Option<Topic> {
+        let mirror = self.mirror.lock();
+        let found = mirror.topics.get(mirror.names.get(name)?)?;
+        (!found.deleting).then(|| found.clone())
+    }
+
+    /// Whether everything committed to `topics/` up to this revision was seen.
+    pub fn has_seen(&self, revision: Revision) -> bool {
+        self.mirror.lock().topics_seen.is_some_and(|seen| seen >= revision)
+    }
+
+    /// Topics of a namespace, as last seen; none while the mirror has seen nothing yet.
+    pub fn topics_in(&self, namespace: &NamespaceName) -> Option<usize> {
+        let mirror = self.mirror.lock();
+        mirror.topics_seen?;
+        Some(mirror.namespaces.get(namespace).map_or(0, |population| population.topics))
+    }
+
+    /// Rises with every change of a namespace's topics.
+    pub fn namespace_version(&self, namespace: &NamespaceName) -> u64 {
+        self.mirror.lock().namespaces.get(namespace).map_or(0, |population| population.version)
+    }
+
+    /// The next changes of topics to tell, whose own name begins with the prefix, behind `after`; see [`told::step`].
+    pub fn topics_step(
+        &self,
+        (namespace, prefix): (&NamespaceName, &str),
+        told: &Told,
+        after: Option<&TopicName>,
+    ) -> Step {
+        let mirror = self.mirror.lock();
+        let now = told::names_in(&mirror.names, namespace, prefix, after)
+            .filter(|(_, id)| mirror.topics.get(id).is_some_and(|topic| !topic.deleting));
+        told::step(told, now, after)
+    }
+
+    /// Subscriptions of a topic, as last seen; none while the mirror has seen nothing yet.
+    pub fn subscriptions_of(&self, topic: TopicId) -> Option<usize> {
+        let mirror = self.mirror.lock();
+        let seen = mirror.subscriptions_seen;
+        seen.then(|| mirror.subscriptions_of.get(&topic).copied().unwrap_or(0))
+    }
+
+    /// When a subscription was last changed, as last seen.
+    pub fn subscription_revision(&self, of: &SubscriptionKey) -> Option<Revision> {
+        self.mirror.lock().subscriptions.get(of).map(|stored| stored.revision)
+    }
+
+    /// A subscription as last seen, in any state.
+    pub fn subscription(&self, topic: TopicId, name: &SubscriptionName) -> Option<Subscription> {
+        let stored = self.mirror.lock().subscriptions.get(&(topic, name.clone())).cloned()?;
+        Subscription::of(topic, name, &stored.value, stored.revision).ok()
+    }
+
+    /// Changes when there is something to take by [`Self::take_changed`].
+    pub fn subscriptions_version(&self) -> watch::Receiver<u64> {
+        self.subscriptions.subscribe()
+    }
+
+    /// Subscriptions that were changed since the last call. Only one task may call it.
+    pub fn take_changed(&self) -> BTreeSet<SubscriptionKey> {
+        std::mem::take(&mut self.mirror.lock().changed)
+    }
+
+    /// A dispatcher has settings of this revision. If the mirror knows later ones, the subscription counts as changed again.
+    pub fn has_settings_of(&self, of: SubscriptionKey, revision: Revision) {
+        let mut mirror = self.mirror.lock();
+        if mirror.subscriptions.get(&of).is_some_and(|seen| seen.revision > revision) {
+            mirror.changed.insert(of);
+            drop(mirror);
+            self.subscriptions.send_modify(|version| *version += 1);
+        }
+    }
+
+    /// Subscriptions whose creation or deletion stands half done for so long, as last seen.
+    pub fn stalled(&self, for_at_least: Duration) -> Vec<SubscriptionKey> {
+        let mirror = self.mirror.lock();
+        let stalled = |(_, of): &(_, &Unsettled)| of.since.elapsed() >= for_at_least;
+        mirror.unsettled.iter().filter(stalled).map(|(key, _)| key.clone()).collect()
+    }
+
+    async fn follow(self, store: SharedStore, prefix: Key) {
+        let range = prefix.clone();
+        mirror::follow(store, prefix, move |seen| self.apply(&range, seen)).await;
+    }
+
+    fn apply(&self, prefix: &Key, seen: Seen<'_>) {
+        let of_topics = *prefix == keys::topics();
+        let mut news = News::default();
+        let mut mirror = self.mirror.lock();
+        let anew = matches!(seen, Seen::All(..));
+        match seen {
+            Seen::All(all, revision) => {
+                mirror.forget_all(of_topics);
+                all.iter().for_each(|item| mirror.put(item, &mut news));
+                if of_topics {
+                    mirror.topics_seen = Some(revision);
+                } else {
+                    mirror.subscriptions_seen = true;
+                }
+            }
+            Seen::Changes(changes) => {
+                for change in changes {
+                    let revision = match change {
+                        Change::Put(item) => {
+                            mirror.put(item, &mut news);
+                            item.mod_revision
+                        }
+                        Change::Deleted { key, revision } => {
+                            mirror.delete(key, &mut news);
+                            *revision
+                        }
+                    };
+                    if of_topics {
+                        mirror.topics_seen = mirror.topics_seen.max(Some(revision));
+                    }
+                }
+            }
+        }
+        drop(mirror);
+        let version = if of_topics { &self.topics } else { &self.subscriptions };
+        version.send_modify(|version| *version += 1);
+        if of_topics && anew {
+            self.of_topic.tell_all();
+            self.of_namespace.tell_all();
+        } else {
+            news.topics.iter().for_each(|id| self.of_topic.tell(id));
+            news.namespaces.iter().for_each(|name| self.of_namespace.tell(name));
+        }
+    }
+}
+
+impl Mirror {
+    fn forget_all(&mut self, of_topics: bool) {
+        if of_topics {
+            self.topics.clear();
+            self.names.clear();
+            for population in self.namespaces.values_mut() {
+                *population = Population { topics: 0, version: population.version + 1 };
+            }
+        } else {
+            self.subscriptions.clear();
+            self.subscriptions_of.clear();
+            self.unsettled.clear();
+        }
+    }
+
+    fn put(&mut self, item: &KeyValue, news: &mut News) {
+        match keys::parse(&item.key) {
+            Some(ParsedKey::Topic(id)) => {
+                let topic = TopicValue::decode_value(item)
+                    .and_then(|value| Topic::of(id, &value, item.mod_revision));
+                if let Ok(topic) = topic {
+                    news.topics.insert(id);
+                    news.namespaces.insert(topic.name.namespace().clone());
+                    self.put_topic(topic);
+                }
+            }
+            Some(ParsedKey::Subscription(topic, name)) => {
+                self.put_subscription((topic, name), item);
+            }
+            _ => {}
+        }
+    }
+
+    fn put_topic(&mut self, topic: Topic) {
+        let population = self.namespaces.entry(topic.name.namespace().clone()).or_default();
+        population.version += 1;
+        if self.names.insert(Arc::new(topic.name.clone()), topic.id).is_none() {
+            population.topics += 1;
+        }
+        self.topics.insert(topic.id, topic);
+    }
+
+    fn put_subscription(&mut self, key: SubscriptionKey, item: &KeyValue) {
+        let stored = Stored { revision: item.mod_revision, value: item.value.clone() };
+        if self.subscriptions.insert(key.clone(), stored).is_none() {
+            *self.subscriptions_of.entry(key.0).or_default() += 1;
+        }
+        let settled = SubscriptionValue::decode_value(item)
+            .is_ok_and(|value| value.state == i32::from(State::Ready));
+        if settled {
+            self.unsettled.remove(&key);
+            self.changed.insert(key);
+        } else {
+            let seen = Unsettled { revision: item.mod_revision, since: Instant::now() };
+            let known = self.unsettled.entry(key).or_insert(seen);
+            if known.revision != seen.revision {
+                *known = seen;
+            }
+        }
+    }
+
+    fn delete(&mut self, key: &Key, news: &mut News) {
+        match keys::parse(key) {
+            Some(ParsedKey::Topic(id)) => {
+                news.topics.insert(id);
+                if let Some(topic) = self.topics.remove(&id)
+                    && self.names.get(&topic.name) == Some(&id)
+                {
+                    self.names.remove(&topic.name);
+                    news.namespaces.insert(topic.name.namespace().clone());
+                    let population =
+                        self.namespaces.entry(topic.name.namespace().clone()).or_default();
+                    population.topics = population.topics.saturating_sub(1);
+                    population.version += 1;
+                }
+            }
+            Some(ParsedKey::Subscription(topic, name)) => {
+                let key = (topic, name);
+                if self.subscriptions.remove(&key).is_some()
+                    && let Some(count) = self.subscriptions_of.get_mut(&topic)
+                {
+                    *count -= 1;
+                    if *count == 0 {
+                        self.subscriptions_of.remove(&topic);
+                    }
+                }
+                self.changed.remove(&key);
+                self.unsettled.remove(&key);
+            }
+            _ => {}
+        }
+    }
+}

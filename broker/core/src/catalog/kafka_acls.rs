@@ -1,0 +1,59 @@
+//! Kafka ACL entries that have no equivalent grant. They are stored with their namespace, and have no effect.
+
+use geminga_metadata::{Compare, Txn, keys};
+use geminga_proto::{
+    names::NamespaceName,
+    storage::v1::{KafkaAcl, NamespaceValue},
+};
+use prost::Message;
+
+use super::{Catalog, TRIES_MAX, contended, put};
+use crate::errors::Refusal;
+
+/// Every broker mirrors the namespace's record.
+const RECORD_BYTES_MAX: usize = 256 << 10;
+
+impl Catalog {
+    /// # Errors
+    /// What the store answers.
+    pub async fn kafka_acls(&self, name: &NamespaceName) -> Result<Vec<KafkaAcl>, Refusal> {
+        let found = self.get::<NamespaceValue>(&keys::namespace(name)).await?;
+        Ok(found.map(|(value, _)| value.kafka_acls).unwrap_or_default())
+    }
+
+    /// Adds or removes one entry.
+    ///
+    /// # Errors
+    /// NAMESPACE_NOT_FOUND; INVALID_REQUEST if the namespace has too many entries.
+    pub async fn set_kafka_acl(
+        &self,
+        name: &NamespaceName,
+        acl: &KafkaAcl,
+        is_wanted: bool,
+    ) -> Result<(), Refusal> {
+        let key = keys::namespace(name);
+        for _ in 0..TRIES_MAX {
+            let Some((mut value, revision)) = self.get::<NamespaceValue>(&key).await? else {
+                self.namespace(name).await?; // gives the right refusal
+                continue;
+            };
+            if value.kafka_acls.contains(acl) == is_wanted {
+                return Ok(());
+            }
+            value.kafka_acls.retain(|other| other != acl);
+            value.kafka_acls.extend(is_wanted.then(|| acl.clone()));
+            if is_wanted && value.encoded_len() > RECORD_BYTES_MAX {
+                return Err(Refusal::request(format!(
+                    "the group and transactional id ACLs of {name} would exceed {RECORD_BYTES_MAX} bytes: delete some, or use prefixes"
+                )));
+            }
+            let txn = Txn::new()
+                .when(Compare::ModRevision(key.clone(), revision))
+                .then(put(key.clone(), &value));
+            if self.commit(&txn).await? {
+                return Ok(());
+            }
+        }
+        Err(contended("the namespace"))
+    }
+}

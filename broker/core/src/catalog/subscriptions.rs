@@ -1,0 +1,501 @@
+//! Subscriptions: one key each, Creating -> Ready -> Deleting (C6).
+
+use geminga_metadata::{
+    Compare, KeyValue, Op, Revision, Txn,
+    keys::{self, ParsedKey},
+};
+use geminga_proto::{
+    ids::{SubscriptionId, TopicId},
+    names::{SubscriptionName, TopicName},
+    reason::Reason,
+    storage::v1::{SubscriptionValue, subscription_value},
+    v1::{SubscriptionSettings, SubscriptionType},
+};
+
+use super::{
+    Catalog, Hub, Listing, PageRequest, Record, SUBSCRIPTIONS, TRIES_MAX, Topic, bad_token,
+    contended, put,
+    records::FORMAT,
+    settings::{self, Mismatch},
+    topics::topic_not_found,
+};
+use crate::errors::{Refusal, newer};
+
+pub use subscription_value::{Start, State};
+
+/// A subscription as stored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Subscription {
+    pub id: SubscriptionId,
+    pub topic: TopicId,
+    pub name: SubscriptionName,
+    pub start: Start,
+    pub state: State,
+    pub created_at_ms: u64,
+    /// With its defaults filled in.
+    pub settings: SubscriptionSettings,
+    /// Who named its dead-letter topic: a principal, then its groups.
+    pub letters_by: Vec<String>,
+    /// Of one that a Kafka group made and no native consumer has used: about when the group was last there.
+    pub group_seen_at_ms: Option<u64>,
+    /// Of a native one: a Kafka group has committed to it since a native consumer last used it.
+    pub used_by_group: bool,
+    /// The revision it was read at.
+    pub revision: Revision,
+}
+
+/// How a subscription begins.
+#[derive(Clone, Copy, Debug)]
+pub struct Beginning {
+    pub start: Start,
+    /// An existing one will do, whatever its start.
+    pub any_start: bool,
+    /// A Kafka group makes it, and it expires with that.
+    pub of_group: bool,
+}
+
+impl From<(Start, bool)> for Beginning {
+    fn from((start, any_start): (Start, bool)) -> Self {
+        Self { start, any_start, of_group: false }
+    }
+}
+
+impl Subscription {
+    /// Whether it holds the offsets of a Kafka consumer group. Kafka's tools list only these.
+    pub fn is_kafka_group(&self) -> bool {
+        (self.group_seen_at_ms.is_some() || self.used_by_group)
+            && matches!(
+                self.settings.r#type(),
+                SubscriptionType::Exclusive | SubscriptionType::Failover
+            )
+    }
+
+    /// Whether a Kafka share group is creating it, and may still have to move its cursors from the earliest message to a time.
+    pub fn awaits_share_start(&self) -> bool {
+        (self.state, self.start) == (State::Creating, Start::Earliest)
+            && self.group_seen_at_ms.is_some()
+            && self.settings.r#type() == SubscriptionType::Shared
+    }
+
+    /// Where its dead letters go; `topic` is its own.
+    pub fn dead_letter_topic(&self, topic: &TopicName) -> String {
+        let named = self.settings.retry.as_ref().map(|retry| retry.dead_letter_topic.clone());
+        named
+            .filter(|name| !name.is_empty())
+            .unwrap_or_else(|| topic.of_dead_letters(&self.name, self.id.0).to_string())
+    }
+
+    /// Decodes a stored value. The type may be one that this version does not know: the code that serves it checks that.
+    ///
+    /// # Errors
+    /// NEWER_VERSION for a start or a state that this version does not know; INTERNAL for a damaged one.
+    pub fn of(
+        topic: TopicId,
+        name: &SubscriptionName,
+        value: &[u8],
+        revision: Revision,
+    ) -> Result<Self, Refusal> {
+        let key = keys::subscription(topic, name);
+        let value = SubscriptionValue::decode_bytes(&key, value)?;
+        let unknown = |_| newer(format!("subscription {name} has an unknown state or start"));
+        Ok(Self {
+            id: SubscriptionId(value.id),
+            topic,
+            name: name.clone(),
+            start: Start::try_from(value.start).map_err(unknown)?,
+            state: State::try_from(value.state).map_err(unknown)?,
+            created_at_ms: value.created_at_ms,
+            letters_by: value.letters_by,
+            group_seen_at_ms: Some(value.group_seen_at_ms).filter(|at| *at > 0),
+            used_by_group: value.used_by_group,
+            // Subscriptions of versions without settings are exclusive.
+            settings: settings::with_defaults(&value.settings.unwrap_or_default()),
+            revision,
+        })
+    }
+
+    fn found(topic: TopicId, name: &SubscriptionName, found: &KeyValue) -> Result<Self, Refusal> {
+        Self::of(topic, name, &found.value, found.mod_revision)
+    }
+
+    /// Whether an existing subscription is the one that a caller asks to create.
+    ///
+    /// # Errors
+    /// ALREADY_EXISTS with other settings, if some are asked for.
+    pub fn agrees(
+        &self,
+        topic: &Topic,
+        settings: Option<&SubscriptionSettings>,
+    ) -> Result<(), Refusal> {
+        let Some(requested) = settings.filter(|settings| **settings != self.settings) else {
+            return Ok(());
+        };
+        let default_dead_letters = topic.name.of_dead_letters(&self.name, self.id.0).to_string();
+        let Mismatch { fields, flags } =
+            Mismatch::of(&self.settings, requested, &default_dead_letters);
+        let (name, topic) = (&self.name, &topic.name);
+        let next = match flags {
+            Some(flags) => format!("To change it, run: geminga sub update {topic} {name} {flags}"),
+            None => "The type cannot be changed: request the same one, or use another name".into(),
+        };
+        let message =
+            format!("subscription {name} of {topic} exists with other settings: {fields}. {next}");
+        let kind = SubscriptionType::try_from(self.settings.r#type);
+        let kind = kind.unwrap_or_default().as_str_name();
+        Err(Refusal::new(Reason::AlreadyExists, message).with("type", kind))
+    }
+
+    fn value(&self) -> SubscriptionValue {
+        SubscriptionValue {
+            format: FORMAT,
+            id: self.id.0,
+            start: self.start.into(),
+            state: self.state.into(),
+            created_at_ms: self.created_at_ms,
+            settings: Some(self.settings.clone()),
+            letters_by: self.letters_by.clone(),
+            group_seen_at_ms: self.group_seen_at_ms.unwrap_or(0),
+            used_by_group: self.used_by_group,
+        }
+    }
+}
+
+impl Catalog {
+    /// Writes the key of a new subscription as Creating, or returns the one that exists, Creating or Ready (C6). The
+    /// topic must stand as given.
+    ///
+    /// # Errors
+    /// ALREADY_EXISTS with another start (unless any will do), with other settings (if some are asked for), or while it is
+    /// being deleted; TOPIC_NOT_FOUND.
+    pub async fn begin_subscription(
+        &self,
+        topic: &Topic,
+        name: &SubscriptionName,
+        beginning: impl Into<Beginning>,
+        settings: Option<&SubscriptionSettings>,
+        letters_by: &[String],
+    ) -> Result<Subscription, Refusal> {
+        let Beginning { start, any_start, of_group } = beginning.into();
+        let key = keys::subscription(topic.id, name);
+        let _turn = self.creating.lock().await;
+        for _ in 0..TRIES_MAX {
+            if let Some(found) = self.find_subscription(topic.id, name).await? {
+                if found.state == State::Deleting {
+                    let message = format!("subscription {name} of {} is being deleted", topic.name);
+                    return Err(Refusal::new(Reason::AlreadyExists, message).with("deleting", true));
+                }
+                if !any_start && found.start != start {
+                    let [stored, requested] = [found.start, start].map(settings::start_name);
+                    let message = format!(
+                        "subscription {name} of {} exists with another start: it is {stored}, requested {requested}",
+                        topic.name
+                    );
+                    return Err(Refusal::new(Reason::AlreadyExists, message)
+                        .with("start", found.start.as_str_name()));
+                }
+                found.agrees(topic, settings)?;
+                return Ok(found);
+            }
+            let Some(topic) = self.topic_by_id(topic.id).await?.filter(|topic| !topic.deleting)
+            else {
+                return Err(topic_not_found(&topic.name));
+            };
+            let (id, txn) = self.next_id(SUBSCRIPTIONS).await?;
+            let subscription = Subscription {
+                id: SubscriptionId(id),
+                topic: topic.id,
+                name: name.clone(),
+                start,
+                state: State::Creating,
+                created_at_ms: self.clock.now().0,
+                settings: match settings {
+                    Some(settings) => settings.clone(),
+                    None => settings::settings(&SubscriptionSettings::default())?,
+                },
+                letters_by: letters_by.to_vec(),
+                group_seen_at_ms: of_group.then(|| self.now_ms().max(1)),
+                used_by_group: false,
+                revision: Revision(0),
+            };
+            let txn = txn
+                .when(Compare::Absent(key.clone()))
+                .when(Compare::ModRevision(keys::topic(topic.id), topic.revision))
+                .then(put(key.clone(), &subscription.value()));
+            self.commit(&txn).await?; // done or not, the next round reads what stands
+        }
+        Err(contended("the list of subscriptions"))
+    }
+
+    /// Reads a subscription in any state.
+    ///
+    /// # Errors
+    /// What the store answers.
+    pub async fn find_subscription(
+        &self,
+        topic: TopicId,
+        name: &SubscriptionName,
+    ) -> Result<Option<Subscription>, Refusal> {
+        let key = keys::subscription(topic, name);
+        let (_, found) = self.read(self.store.get(&key)).await?;
+        found.map(|found| Subscription::found(topic, name, &found)).transpose()
+    }
+
+    /// Reads a subscription that streams may open: its key decides, and never one being deleted (C6). While the store is away,
+    /// the subscription as last seen.
+    ///
+    /// # Errors
+    /// SUBSCRIPTION_NOT_FOUND.
+    pub async fn subscription(
+        &self,
+        topic: &Topic,
+        name: &SubscriptionName,
+    ) -> Result<Subscription, Refusal> {
+        let found = self.subscription_of(topic.id, name).await?;
+        found.ok_or_else(|| not_found(topic, name))
+    }
+
+    /// As [`Self::subscription`], by the topic's id; none where it is not found.
+    ///
+    /// # Errors
+    /// What the store answers.
+    pub async fn subscription_of(
+        &self,
+        topic: TopicId,
+        name: &SubscriptionName,
+    ) -> Result<Option<Subscription>, Refusal> {
+        let stands = |found: &Subscription| found.state != State::Deleting;
+        let find = async { Ok(self.find_subscription(topic, name).await?.filter(stands)) };
+        let seen = |mirror: &Hub| mirror.subscription(topic, name).filter(stands).map(Some);
+        self.found_or_seen(find, seen).await
+    }
+
+    /// Changes the settings; the type stays.
+    ///
+    /// # Errors
+    /// SUBSCRIPTION_NOT_FOUND; INVALID_REQUEST for another type.
+    pub async fn update_subscription(
+        &self,
+        topic: &Topic,
+        name: &SubscriptionName,
+        settings: &SubscriptionSettings,
+        letters_by: &[String],
+    ) -> Result<Subscription, Refusal> {
+        let key = keys::subscription(topic.id, name);
+        for _ in 0..TRIES_MAX {
+            let found = self.subscription(topic, name).await?;
+            if found.settings.r#type != settings.r#type {
+                let message = "the type of a subscription never changes: create another one";
+                return Err(Refusal::request(message));
+            }
+            let updated = Subscription {
+                settings: settings.clone(),
+                letters_by: letters_by.to_vec(),
+                ..found.clone()
+            };
+            let txn = Txn::new()
+                .when(Compare::ModRevision(key.clone(), found.revision))
+                .then(put(key.clone(), &updated.value()));
+            if self.commit(&txn).await? {
+                return Ok(updated);
+            }
+        }
+        Err(contended("the subscription"))
+    }
+
+    /// Notes that a Kafka group uses a subscription at this time. With none a native consumer uses it, and it never expires again.
+    ///
+    /// # Errors
+    /// What the store answers.
+    pub async fn note_group(
+        &self,
+        of: &Subscription,
+        seen_at_ms: Option<u64>,
+    ) -> Result<(), Refusal> {
+        let key = keys::subscription(of.topic, &of.name);
+        for _ in 0..TRIES_MAX {
+            let found = self.find_subscription(of.topic, &of.name).await?;
+            let Some(found) = found.filter(|found| found.id == of.id) else { return Ok(()) };
+            let noted = Subscription {
+                group_seen_at_ms: found.group_seen_at_ms.and(seen_at_ms),
+                used_by_group: found.group_seen_at_ms.is_none() && seen_at_ms.is_some(),
+                ..found.clone()
+            };
+            if noted == found {
+                return Ok(());
+            }
+            let txn = Txn::new().when(Compare::ModRevision(key.clone(), found.revision));
+            if self.commit(&txn.then(put(key.clone(), &noted.value()))).await? {
+                return Ok(());
+            }
+        }
+        Err(contended("the subscription"))
+    }
+
+    /// Begins to delete a subscription, unless it has changed since it was read.
+    ///
+    /// # Errors
+    /// What the store answers.
+    pub async fn mark_deleting_if_unchanged(&self, found: &Subscription) -> Result<bool, Refusal> {
+        let key = keys::subscription(found.topic, &found.name);
+        let marked = Subscription { state: State::Deleting, ..found.clone() };
+        self.commit(
+            &Txn::new()
+                .when(Compare::ModRevision(key.clone(), found.revision))
+                .then(put(key, &marked.value())),
+        )
+        .await
+    }
+
+    /// Creating -> Ready, if neither the key nor the topic's layout changed since they were read. False: read again.
+    ///
+    /// # Errors
+    /// What the store answers.
+    pub async fn subscription_ready(
+        &self,
+        topic: &Topic,
+        subscription: &Subscription,
+    ) -> Result<bool, Refusal> {
+        let key = keys::subscription(topic.id, &subscription.name);
+        let ready = Subscription { state: State::Ready, ..subscription.clone() };
+        let txn = Txn::new()
+            .when(Compare::ModRevision(key.clone(), subscription.revision))
+            .when(Compare::ModRevision(keys::topic(topic.id), topic.revision))
+            .then(put(key, &ready.value()));
+        self.commit(&txn).await
+    }
+
+    /// Creating or Ready -> Deleting; returns it, or none when it is gone.
+    ///
+    /// # Errors
+    /// What the store answers.
+    pub async fn mark_subscription_deleting(
+        &self,
+        topic: TopicId,
+        name: &SubscriptionName,
+    ) -> Result<Option<Subscription>, Refusal> {
+        for _ in 0..TRIES_MAX {
+            let Some(found) = self.find_subscription(topic, name).await? else { return Ok(None) };
+            if found.state == State::Deleting {
+                return Ok(Some(found));
+            }
+            self.mark_deleting_if_unchanged(&found).await?;
+        }
+        Err(contended("the subscription"))
+    }
+
+    /// Removes the key of a subscription that is Deleting; it goes last (C6).
+    ///
+    /// # Errors
+    /// What the store answers.
+    pub async fn remove_subscription(&self, subscription: &Subscription) -> Result<(), Refusal> {
+        let key = keys::subscription(subscription.topic, &subscription.name);
+        let txn = Txn::new()
+            .when(Compare::ModRevision(key.clone(), subscription.revision))
+            .then(Op::Delete(key));
+        self.commit(&txn).await?; // a conflict: another caller removed it
+        Ok(())
+    }
+
+    /// One page of a topic's subscriptions.
+    ///
+    /// # Errors
+    /// INVALID_REQUEST for a foreign page token.
+    pub async fn subscriptions(
+        &self,
+        topic: &Topic,
+        page: &PageRequest,
+    ) -> Result<Listing<Subscription>, Refusal> {
+        let after = match page.token.as_str() {
+            "" => None,
+            token => {
+                let name = SubscriptionName::parse(token).map_err(|_| bad_token())?;
+                Some(keys::subscription(topic.id, &name))
+            }
+        };
+        self.page(keys::subscriptions_of(topic.id), after, page.size, |found| {
+            let Some(ParsedKey::Subscription(_, name)) = keys::parse(&found.key) else {
+                return Err(Refusal::internal(format!("unexpected key {}", found.key)));
+            };
+            let token = name.to_string();
+            Ok((Subscription::found(topic.id, &name, found)?, token))
+        })
+        .await
+    }
+
+    /// How many subscriptions a topic has, in any state.
+    ///
+    /// # Errors
+    /// What the store answers.
+    pub async fn subscription_count(&self, topic: TopicId) -> Result<usize, Refusal> {
+        self.count(keys::subscriptions_of(topic)).await
+    }
+
+    /// All subscriptions of a topic, in any state. Those that a newer version stored and this one cannot read are left out: this
+    /// version must not change them.
+    ///
+    /// # Errors
+    /// What the store answers.
+    pub async fn all_subscriptions_of(&self, topic: TopicId) -> Result<Vec<Subscription>, Refusal> {
+        let read = |name: &SubscriptionName, found: &KeyValue| match Subscription::found(
+            topic, name, found,
+        ) {
+            Err(refusal) if refusal.reason == Reason::NewerVersion => {
+                tracing::warn!(%topic, %refusal, "a subscription is left as it is");
+                Ok(None)
+            }
+            read => read.map(Some),
+        };
+        Ok(self.each_subscription(topic, read).await?.into_iter().flatten().collect())
+    }
+
+    /// The ids of all subscriptions of a topic; none if one of them cannot be read by this version.
+    ///
+    /// # Errors
+    /// METADATA_UNAVAILABLE.
+    pub async fn subscription_ids(
+        &self,
+        topic: TopicId,
+    ) -> Result<Option<Vec<SubscriptionId>>, Refusal> {
+        let read = |name: &SubscriptionName, found: &KeyValue| {
+            Ok(Subscription::found(topic, name, found).ok().map(|subscription| subscription.id))
+        };
+        Ok(self.each_subscription(topic, read).await?.into_iter().collect())
+    }
+
+    /// The names of all subscriptions of a topic, whatever they are.
+    pub(super) async fn subscription_names(
+        &self,
+        topic: TopicId,
+    ) -> Result<Vec<SubscriptionName>, Refusal> {
+        self.each_subscription(topic, |name, _| Ok(name.clone())).await
+    }
+
+    async fn each_subscription<T>(
+        &self,
+        topic: TopicId,
+        read: impl Fn(&SubscriptionName, &KeyValue) -> Result<T, Refusal>,
+    ) -> Result<Vec<T>, Refusal> {
+        let (mut all, mut after) = (Vec::new(), None);
+        loop {
+            let read = |found: &KeyValue| {
+                let Some(ParsedKey::Subscription(_, name)) = keys::parse(&found.key) else {
+                    return Err(Refusal::internal(format!("unexpected key {}", found.key)));
+                };
+                Ok((read(&name, found)?, name.to_string()))
+            };
+            let page = self.page(keys::subscriptions_of(topic), after.take(), 1_000, read).await?;
+            all.extend(page.items);
+            if page.next_page_token.is_empty() {
+                return Ok(all);
+            }
+            let last = SubscriptionName::parse(&page.next_page_token)?;
+            after = Some(keys::subscription(topic, &last));
+        }
+    }
+}
+
+/// The subscription does not exist.
+fn not_found(topic: &Topic, name: &SubscriptionName) -> Refusal {
+    let message = format!("topic {} has no subscription {name}", topic.name);
+    Refusal::new(Reason::SubscriptionNotFound, message)
+}

@@ -1,0 +1,282 @@
+//! The broker's settings and limits, with their defaults. Limits are part of the contract with clients.
+
+mod auth;
+mod kafka;
+
+use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
+
+use geminga_managed_ledger::backups::BackupStorage;
+use geminga_runtime::tls::Links;
+
+pub use self::{
+    auth::{AuthConfig, IssuerConfig, IssuerKind, Mode, check_keys_url},
+    kafka::{Addressing, KafkaConfig, host_and_port},
+};
+
+const MIB: u64 = 1024 * 1024;
+
+/// Bytes that a batch's frame may have beyond its payload: open-frame fields, record index, protobuf tags. An index row
+/// is 5 bytes, so the largest batch needs 320 KiB of it.
+pub const FRAME_OVERHEAD_BYTES: usize = 512 * 1024;
+
+/// Largest gRPC message that holds names and numbers only, bytes (S4).
+pub const REQUEST_BYTES_MAX: usize = 64 * 1024;
+/// An encoded range of offsets: two numbers of up to 10 bytes, their tags, and the range's own tag and length.
+const RANGE_BYTES_MAX: usize = 24;
+
+/// The highest value of [`Limits::segments_max`].
+pub const SEGMENTS_MAX: u32 = 4_000;
+
+/// With a greater weight a tenant would leave others next to nothing.
+pub const WEIGHT_MAX: u64 = 16;
+/// Largest body of an HTTP request, bytes. JSON may take six bytes for one of a message, which has a limit of its own.
+pub const HTTP_BODY_BYTES_MAX: usize = 32 << 20;
+
+/// Settings of one broker.
+#[derive(Clone, Debug)]
+pub struct BrokerConfig {
+    /// Name of this broker in the cluster, for instance `broker-0`.
+    pub id: String,
+    /// Where the gRPC listener binds; port 0 takes any free one.
+    pub listen: SocketAddr,
+    /// `host:port` that clients are told; none means the bound address.
+    pub advertise: Option<String>,
+    /// Further host names under which pages in a browser may reach this broker.
+    pub http_hosts: Vec<String>,
+    /// Length of the ownership lease (O1).
+    pub lease_ttl: Duration,
+    /// Time that producers have to leave a segment that is handed to another broker, and any client to leave an old stream.
+    pub move_drain: Duration,
+    /// Time that a broker that stops serves on while no other broker can take over; at most a third of its time to stop. Zero
+    /// where no other broker will come.
+    pub successor_wait: Duration,
+    /// Mean time between two rounds of the janitor over cold storage (X4). No object is deleted within a day of its upload, and
+    /// each round lists everything there, so rounds are rare. The brokers share them.
+    pub sweep_interval: Duration,
+    /// Time between two looks for segments that have a policy and that nobody has asked for.
+    pub unasked_interval: Duration,
+    /// A segment without duties that nobody has used for so long leaves memory; zero: never.
+    pub unload_after: Duration,
+    /// Fewest writable bookies that a drain may leave: the ensemble size (DC1).
+    pub bookies_min: usize,
+    /// Whether missing topics may be created on first use at all; if so, the namespace's policy decides.
+    pub auto_create_topics: bool,
+    /// Where backups of the metadata store go; none: there are none.
+    pub backups: Option<BackupConfig>,
+    pub auth: AuthConfig,
+    pub kafka: KafkaConfig,
+    pub links: Links,
+    /// The bounds below.
+    pub limits: Limits,
+}
+
+/// Backups of the metadata store.
+#[derive(Clone, Debug)]
+pub struct BackupConfig {
+    pub storage: BackupStorage,
+    /// Time between two, if nothing changes that is rarely changed.
+    pub interval: Duration,
+}
+
+/// Bounds on what clients may ask for and hold. Past each of them the answer is a typed refusal or back-pressure.
+#[derive(Clone, Debug)]
+pub struct Limits {
+    /// Largest single message, bytes of key, value and headers.
+    pub message_bytes_max: u64,
+    /// Bytes of HTTP request bodies in memory.
+    pub http_bodies_bytes_max: u64,
+    /// Largest payload of one batch, bytes, compressed and uncompressed alike.
+    pub batch_bytes_max: u64,
+    /// Most records of one batch.
+    pub batch_records_max: u32,
+    /// Most connections at a time; more are closed at once.
+    pub connections_max: usize,
+    /// Most connections from one address; none means no limit but `connections_max`. One address may be that of a balancer, a
+    /// relay or a Kubernetes Service, with all clients behind it.
+    pub connections_per_address_max: Option<usize>,
+    /// Most publish, consume and watch streams of all connections together.
+    pub streams_max: usize,
+    /// Most publish, consume and watch streams of one connection.
+    pub streams_per_connection_max: usize,
+    /// Bytes of batches, payload and index, that one connection may have taken but not settled.
+    pub connection_bytes_max: u64,
+    /// Bytes of batches that all connections together may have taken but not settled.
+    pub broker_bytes_max: u64,
+    /// Payload bytes read ahead for consumers and not yet taken by their connections, all streams together. A stream may
+    /// always hold one batch beyond it.
+    pub dispatch_bytes_max: u64,
+    /// Read-ahead of one consume stream, payload bytes.
+    pub read_ahead_bytes_max: u64,
+    /// Payload bytes of relayed streams and calls on their way through this broker: half of it to owners, half back (O6). A
+    /// stream may always hold one reply beyond it.
+    pub relay_bytes_max: u64,
+    /// Delivered bytes that wait for a slow connection, per stream.
+    pub outbox_bytes_max: usize,
+    /// Messages delivered to a subscription of one segment and not settled.
+    pub unacked_messages_max: u64,
+    /// Messages delivered to one consumer and not settled.
+    pub unacked_per_consumer_max: u64,
+    /// Consumers of a subscription on one segment, where no policy says how many.
+    pub consumers_max: usize,
+    /// Time that a consumer whose stream broke has to come back, and that consumers have after a crash of the owner (L4).
+    pub consumer_grace: Duration,
+    /// Messages of a subscription on one segment that wait for a time, a key or a consumer. At this number the dispatcher looks
+    /// at no later messages until some have left.
+    pub delayed_messages_max: u64,
+    /// Dead letters of a subscription on one segment whose copy is not stored yet. At this number rejects are refused.
+    pub dead_letters_max: usize,
+    /// Time for which a dead letter that cannot be copied for a reason of its own may hold up those behind it.
+    pub letter_patience: Duration,
+    /// Claims in one open frame. Each has a handle to check.
+    pub claims_max: usize,
+    /// Encoded bytes of all claims in one open frame, which limits how many scattered messages a consumer can claim. The answer
+    /// is about as long, and must fit the 4 MiB that gRPC clients take by default.
+    pub claims_bytes_max: usize,
+    /// Ranges in one settle frame.
+    pub settle_ranges_max: usize,
+    /// Settles of one stream that wait for their record to become durable.
+    pub settles_in_flight_max: usize,
+    /// Batches, and payload bytes, that one publish stream may have in flight: its credit.
+    pub publish_window_batches: u64,
+    /// See `publish_window_batches`.
+    pub publish_window_bytes: u64,
+    /// Segments of one topic.
+    pub segments_max: u32,
+    /// Subscriptions of one topic, where no policy says how many.
+    pub subscriptions_max: usize,
+    /// Time for which a subscription's creation or deletion may stand half done before the broker finishes it (C6).
+    pub subscription_stall: Duration,
+    /// Items on one page of a listing.
+    pub page_items_max: usize,
+    /// Time from a stream's start to its open frame, and from a connection's start to its first bytes.
+    pub open_deadline: Duration,
+    /// Time that an open or an admin call may wait for a segment to be loaded.
+    pub load_deadline: Duration,
+    /// Time that a unary publish may wait for its share of the bytes in flight before it is refused as BUSY, and for its topic's
+    /// rate before it is refused as RATE_LIMITED.
+    pub busy_after: Duration,
+    /// Time that a unary publish or settle may wait for its record.
+    pub unary_deadline: Duration,
+    /// Time without any sign of life after which the server pings a connection.
+    pub keepalive_interval: Duration,
+    /// Time for the answer to such a ping; then the connection ends.
+    pub keepalive_timeout: Duration,
+    /// Age at which a publish, consume or watch stream is told to go, give or take a tenth. So clients spread over brokers that
+    /// joined later, and credentials are checked again.
+    pub stream_age_max: Duration,
+    /// Time that a write to a connection may make no progress before the connection ends.
+    pub write_stall_max: Duration,
+    /// Of tenants that compete, 1 to [`WEIGHT_MAX`]; others have 1.
+    pub weights: BTreeMap<String, u64>,
+    /// While several tenants publish: bytes in flight for each unit of weight, beyond which a tenant's streams go a batch at a time.
+    pub pipelined_bytes: u64,
+}
+
+impl BrokerConfig {
+    /// The defaults, listening on a port of this machine only.
+    #[must_use]
+    pub fn new(id: impl Into<String>, listen: SocketAddr) -> Self {
+        Self {
+            id: id.into(),
+            listen,
+            advertise: None,
+            http_hosts: Vec::new(),
+            lease_ttl: Duration::from_secs(5),
+            move_drain: Duration::from_secs(2),
+            successor_wait: Duration::ZERO,
+            sweep_interval: Duration::from_secs(6 * 3600),
+            unasked_interval: Duration::from_secs(60),
+            unload_after: Duration::from_secs(24 * 3600),
+            bookies_min: 3,
+            auto_create_topics: true,
+            backups: None,
+            auth: AuthConfig::default(),
+            kafka: KafkaConfig::default(),
+            links: Links::default(),
+            limits: Limits::default(),
+        }
+    }
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            message_bytes_max: 5 * MIB,
+            http_bodies_bytes_max: 256 * MIB,
+            batch_bytes_max: 6 * MIB,
+            batch_records_max: 65_536,
+            connections_max: 10_000,
+            connections_per_address_max: None,
+            streams_max: 50_000,
+            streams_per_connection_max: 1_000,
+            connection_bytes_max: 64 * MIB,
+            broker_bytes_max: 256 * MIB,
+            dispatch_bytes_max: 256 * MIB,
+            relay_bytes_max: 64 * MIB,
+            read_ahead_bytes_max: 2 * MIB,
+            outbox_bytes_max: MIB as usize,
+            unacked_messages_max: 500_000,
+            unacked_per_consumer_max: 500_000,
+            consumers_max: 1_000,
+            consumer_grace: Duration::from_secs(5),
+            delayed_messages_max: 2_000_000,
+            dead_letters_max: 10_000,
+            letter_patience: Duration::from_secs(600),
+            claims_max: 1_000,
+            claims_bytes_max: 3 * MIB as usize,
+            settle_ranges_max: 10_000,
+            settles_in_flight_max: 1_024,
+            publish_window_batches: 1_024,
+            publish_window_bytes: 32 * MIB,
+            segments_max: 1_000,
+            subscriptions_max: 10_000,
+            subscription_stall: Duration::from_secs(60),
+            page_items_max: 1_000,
+            open_deadline: Duration::from_secs(10),
+            load_deadline: Duration::from_secs(15),
+            busy_after: Duration::from_secs(2),
+            unary_deadline: Duration::from_secs(30),
+            keepalive_interval: Duration::from_secs(20),
+            keepalive_timeout: Duration::from_secs(10),
+            stream_age_max: Duration::from_secs(3_600),
+            write_stall_max: Duration::from_secs(60),
+            weights: BTreeMap::new(),
+            pipelined_bytes: MIB / 2,
+        }
+    }
+}
+
+impl Limits {
+    /// Largest gRPC message with a batch in it. Deliveries and dead letters may hold a Kafka record that exceeds `batch_bytes_max`.
+    #[must_use]
+    pub fn frame_bytes_max(&self) -> usize {
+        (self.batch_bytes_max as usize).max(geminga_proto::records::BATCH_BYTES_MAX)
+            + FRAME_OVERHEAD_BYTES
+    }
+
+    /// Largest gRPC message with a settle of as many ranges as are allowed.
+    #[must_use]
+    pub fn settle_frame_bytes_max(&self) -> usize {
+        self.settle_ranges_max * RANGE_BYTES_MAX + REQUEST_BYTES_MAX
+    }
+
+    /// Largest gRPC message that the broker decodes from a consumer: a settle, or an open frame with its claims.
+    #[must_use]
+    pub fn consume_frame_bytes_max(&self) -> usize {
+        self.settle_frame_bytes_max().max(self.claims_bytes_max + REQUEST_BYTES_MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_batch_with_its_index_fits_one_frame_and_the_frame_every_transport() {
+        let limits = Limits::default();
+        assert!(limits.batch_records_max as usize * 5 + 4_096 < FRAME_OVERHEAD_BYTES);
+        assert!(limits.frame_bytes_max() < 16 * 1024 * 1024);
+        assert!(limits.message_bytes_max < limits.batch_bytes_max);
+        assert!(limits.publish_window_bytes >= limits.batch_bytes_max);
+    }
+}

@@ -1,0 +1,270 @@
+//! Whom a broker believes, and how strictly it asks.
+
+use std::{fmt, path::PathBuf, str::FromStr};
+
+use geminga_gateway::Login;
+use geminga_proto::access::Principal;
+use reqwest::Url;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Mode {
+    /// Everybody may do everything but act as a broker.
+    #[default]
+    Open,
+    /// The same, but what would be refused is counted and named.
+    Observe,
+    On,
+}
+
+impl FromStr for Mode {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        [Self::Open, Self::Observe, Self::On]
+            .into_iter()
+            .find(|mode| mode.to_string() == text)
+            .ok_or("expected open, observe or on")
+    }
+}
+
+impl fmt::Display for Mode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Open => "open",
+            Self::Observe => "observe",
+            Self::On => "on",
+        })
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct AuthConfig {
+    pub mode: Mode,
+    /// Admins of the cluster, whatever is stored.
+    pub admins: Vec<Principal>,
+    /// Has the token of `local:admin`; made if it is missing.
+    pub admin_token_file: Option<PathBuf>,
+    /// Whether that token counts from other addresses than loopback.
+    pub admin_token_from_afar: bool,
+    pub issuers: Vec<IssuerConfig>,
+    /// None: standard error, unless the mode is open.
+    pub audit_file: Option<PathBuf>,
+}
+
+/// Somebody who signs tokens.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IssuerConfig {
+    pub kind: IssuerKind,
+    /// Where its keys are found. Of an OIDC issuer also the claim `iss`, letter for letter.
+    pub url: String,
+    pub audience: String,
+    /// None: the system's CAs.
+    pub ca_file: Option<PathBuf>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum IssuerKind {
+    /// An API server, which wants a token for its keys.
+    Kubernetes { token_file: Option<PathBuf> },
+    Oidc {
+        name: String,
+        subject_claim: String,
+        groups_claim: String,
+        /// Its keys (JWKS), where they are not fetched.
+        keys_file: Option<PathBuf>,
+        /// The public client under which the console logs people in. Its ID tokens are accepted too.
+        client_id: Option<String>,
+        /// Of its token endpoint, where that is not the origin of its URL.
+        token_origin: Option<String>,
+        /// Scopes that the console asks for beside `openid`.
+        scopes: Vec<String>,
+        /// More parameters of the console's authorization request.
+        login_params: Vec<(String, String)>,
+    },
+}
+
+/// Whoever can change keys on their way can be anybody.
+///
+/// # Errors
+/// What is expected.
+pub fn check_keys_url(text: &str) -> Result<(), &'static str> {
+    let is_sound = |url: Url| {
+        let is_local = url.scheme() == "http"
+            && matches!(url.host_str(), Some("localhost" | "127.0.0.1" | "[::1]"));
+        (url.scheme() == "https" || is_local) && url.password().is_none()
+    };
+    Url::parse(text)
+        .is_ok_and(is_sound)
+        .then_some(())
+        .ok_or("keys are fetched from an https:// URL without a password, or from loopback")
+}
+
+/// From a query string. The parameters that the code flow depends on cannot be replaced.
+fn parse_login_params(query: &str) -> Result<Vec<(String, String)>, String> {
+    const RESERVED: [&str; 9] = [
+        "response_type",
+        "response_mode",
+        "client_id",
+        "redirect_uri",
+        "scope",
+        "state",
+        "nonce",
+        "code_challenge",
+        "code_challenge_method",
+    ];
+    let mut url = Url::parse("https://issuer.invalid").expect("it is a URL");
+    url.set_query(Some(query));
+    let check = |(name, value): (String, String)| {
+        if name.is_empty() || value.is_empty() {
+            return Err("login_params: expected NAME=VALUE, joined by &".to_owned());
+        }
+        if RESERVED.contains(&name.as_str()) {
+            return Err(format!(
+                "login_params: the console sets {name} itself; scopes go into scopes=A+B"
+            ));
+        }
+        Ok((name, value))
+    };
+    url.query_pairs().into_owned().map(check).collect()
+}
+
+impl AuthConfig {
+    /// Says so if a principal names an issuer that is not set: no token could ever prove it.
+    pub fn unknown_issuer(&self, principal: &Principal) -> Option<String> {
+        let named = principal.issuer()?;
+        let known: Vec<_> = self.issuers.iter().filter_map(IssuerConfig::name).collect();
+        // A cluster that asks for no identities yet may be given its grants first.
+        if known.contains(&named) || (known.is_empty() && self.mode == Mode::Open) {
+            return None;
+        }
+        let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+        Some(format!(
+            "{principal} names the issuer {named}, but auth.issuers has {known}: correct the name, or add the issuer first"
+        ))
+    }
+}
+
+impl IssuerConfig {
+    /// From `name=corp url=https://id.example.com`, with this audience unless it names one.
+    ///
+    /// # Errors
+    /// What is wrong with it.
+    pub fn parse(text: &str, audience: &str) -> Result<Self, String> {
+        const FIELDS: [&str; 11] = [
+            "name",
+            "url",
+            "audience",
+            "ca_file",
+            "keys_file",
+            "subject_claim",
+            "groups_claim",
+            "client_id",
+            "token_origin",
+            "scopes",
+            "login_params",
+        ];
+        let mut values = [None; FIELDS.len()];
+        for word in text.split_whitespace() {
+            let (field, value) = word.split_once('=').unwrap_or((word, ""));
+            match FIELDS.iter().position(|known| *known == field) {
+                Some(at) if !value.is_empty() && values[at].is_none() => values[at] = Some(value),
+                _ => {
+                    return Err(format!(
+                        "{field}: expected FIELD=VALUE, once each, of {}",
+                        FIELDS.join(", ")
+                    ));
+                }
+            }
+        }
+        let [
+            Some(name),
+            Some(url),
+            own_audience,
+            ca_file,
+            keys_file,
+            subject,
+            groups,
+            client_id,
+            token_origin,
+            scopes,
+            login_params,
+        ] = values
+        else {
+            return Err("an issuer needs name=NAME and url=URL".to_owned());
+        };
+        if name.contains(':') || Principal::vouched(&format!("oidc:{name}"), "any").is_err() {
+            return Err("an issuer's name is made of A-Z a-z 0-9 . _ ~ -".to_owned());
+        }
+        if keys_file.is_none() || client_id.is_some() {
+            check_keys_url(url)?;
+        }
+        if token_origin.is_some_and(|origin| check_keys_url(origin).is_err()) {
+            return Err("token_origin is an https:// URL, or one of loopback".to_owned());
+        }
+        if client_id.is_none() && scopes.or(login_params).is_some() {
+            return Err(
+                "scopes and login_params are for the console's log-in, which needs client_id"
+                    .to_owned(),
+            );
+        }
+        let scopes = scopes.unwrap_or_default().split('+').filter(|scope| !scope.is_empty());
+        let kind = IssuerKind::Oidc {
+            name: name.to_owned(),
+            subject_claim: subject.unwrap_or("sub").to_owned(),
+            groups_claim: groups.unwrap_or("groups").to_owned(),
+            keys_file: keys_file.map(PathBuf::from),
+            client_id: client_id.map(str::to_owned),
+            token_origin: token_origin.map(str::to_owned),
+            scopes: scopes.map(str::to_owned).collect(),
+            login_params: parse_login_params(login_params.unwrap_or_default())?,
+        };
+        Ok(Self {
+            kind,
+            url: url.to_owned(),
+            audience: own_audience.unwrap_or(audience).to_owned(),
+            ca_file: ca_file.map(PathBuf::from),
+        })
+    }
+
+    fn name(&self) -> Option<&str> {
+        match &self.kind {
+            IssuerKind::Kubernetes { .. } => None,
+            IssuerKind::Oidc { name, .. } => Some(name),
+        }
+    }
+
+    /// The audience of the console's ID tokens.
+    pub fn client_id(&self) -> Option<&str> {
+        match &self.kind {
+            IssuerKind::Kubernetes { .. } => None,
+            IssuerKind::Oidc { client_id, .. } => client_id.as_deref(),
+        }
+    }
+
+    /// How the console logs people in here, if it does.
+    pub fn login(&self) -> Option<Login> {
+        let IssuerKind::Oidc { name, client_id, token_origin, scopes, login_params, .. } =
+            &self.kind
+        else {
+            return None;
+        };
+        let origin = |url: &String| Some(Url::parse(url).ok()?.origin().ascii_serialization());
+        Some(Login {
+            name: name.clone(),
+            url: self.url.clone(),
+            client_id: client_id.clone()?,
+            scopes: scopes.clone(),
+            params: login_params.clone(),
+            origins: token_origin.iter().chain([&self.url]).filter_map(origin).collect(),
+        })
+    }
+
+    /// How the names of its principals begin.
+    #[must_use]
+    pub fn prefix(&self) -> String {
+        match &self.kind {
+            IssuerKind::Kubernetes { .. } => "k8s".to_owned(),
+            IssuerKind::Oidc { name, .. } => format!("oidc:{name}"),
+        }
+    }
+}

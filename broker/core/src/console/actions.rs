@@ -1,0 +1,32 @@
+//! What the console offers a person, so that it has no button that would be refused.
+
+use geminga_proto::{access::Action, admin::v1::ListActionsResponse};
+
+use crate::{
+    auth::{Pass, scope_or_cluster},
+    config::Mode,
+    context::Context,
+    errors::Refusal,
+};
+
+pub fn actions(
+    context: &Context,
+    pass: &Pass,
+    scope: &str,
+) -> Result<ListActionsResponse, Refusal> {
+    let (scope, gate) = (scope_or_cluster(scope)?, &context.gate);
+    let is_nobody = match gate.mode() {
+        Mode::Open => true,
+        Mode::Observe => pass.caller.principal.is_anonymous(),
+        Mode::On => false,
+    };
+    // In `observe` the console keeps to a person's grants already, as the cluster will.
+    let offered = |action: &&Action| match action {
+        Action::Serve => false,
+        action => is_nobody || gate.decide(&pass.caller, **action, &scope).is_ok(),
+    };
+    Ok(ListActionsResponse {
+        actions: Action::ALL.iter().filter(offered).map(Action::to_string).collect(),
+        read_only: is_nobody && !pass.address.ip().to_canonical().is_loopback(),
+    })
+}

@@ -1,0 +1,250 @@
+//! All topics and subscriptions with their figures. One census serves every console for a moment, so that ten cost little more than one.
+
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures::future::join_all;
+use geminga_proto::{
+    admin::v1::{CoursePoint, Lag, SubscriptionLag, TopicActivity},
+    dead_letter,
+    internal::v1::{ReportReply, ReportRequest, report_reply::Segment, report_request::Of},
+    names::{SubscriptionName, TopicName},
+};
+use tokio::{
+    sync::{Mutex, oneshot},
+    task::yield_now,
+    time::{Instant, timeout},
+};
+
+use super::{course::add, tracker::Tracker};
+use crate::{
+    catalog::Listed,
+    context::{Context, SharedContext, shutting_down},
+    errors::Refusal,
+};
+
+/// Topics and subscriptions that are handled between two turns of other tasks.
+pub(super) const TOPICS_A_TURN: usize = 1_024;
+/// A census is good for this time and ten times what it took: a small one is fresh, and a large one takes a bounded share of a core.
+const GOOD_FOR: Duration = Duration::from_millis(200);
+const GOOD_FOR_MAX: Duration = Duration::from_secs(5);
+/// A broker that takes longer counts as silent.
+const REPORT_DEADLINE: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Default)]
+pub(super) struct Census {
+    /// Both in the order of their names.
+    pub(super) topics: Vec<TopicRow>,
+    pub(super) subscriptions: Vec<LagRow>,
+    pub(super) silent_brokers: Vec<String>,
+}
+
+#[derive(Debug)]
+pub(super) struct TopicRow {
+    pub(super) name: Arc<TopicName>,
+    pub(super) shown: TopicActivity,
+}
+
+#[derive(Debug)]
+pub(super) struct LagRow {
+    pub(super) topic: Arc<TopicName>,
+    pub(super) name: SubscriptionName,
+    pub(super) ids: Of,
+    pub(super) shown: SubscriptionLag,
+}
+
+/// A census with the end of its time.
+type Kept = (Arc<Census>, Instant);
+
+#[derive(Debug)]
+pub struct Censuses {
+    tracker: Tracker,
+    last: Arc<Mutex<Option<Kept>>>,
+}
+
+impl Censuses {
+    pub fn new(tracker: Tracker) -> Self {
+        Self { tracker, last: Arc::default() }
+    }
+
+    /// A new census is taken by a task of its own, so that callers who hang up cannot have it begun again and again.
+    pub(super) async fn current(
+        self: &Arc<Self>,
+        context: &SharedContext,
+    ) -> Result<Arc<Census>, Refusal> {
+        let mut last = Arc::clone(&self.last).lock_owned().await;
+        if let Some((census, _)) = last.as_ref().filter(|(_, until)| Instant::now() < *until) {
+            return Ok(Arc::clone(census));
+        }
+        let (this, shared, (tell, told)) =
+            (Arc::clone(self), Arc::clone(context), oneshot::channel());
+        context.streams.spawn("census", async move {
+            let began = Instant::now();
+            let (reports, silent_brokers) =
+                this.ask_all(&shared, &ReportRequest::default(), &[]).await;
+            let census = Arc::new(Census { silent_brokers, ..take(&shared, reports).await });
+            let good_for = (GOOD_FOR + 10 * began.elapsed()).min(GOOD_FOR_MAX);
+            *last = Some((Arc::clone(&census), Instant::now() + good_for));
+            let _or_hung_up = tell.send(census);
+        });
+        told.await.map_err(|_| shutting_down())
+    }
+
+    /// The course of each of these lags; a gap where that of a segment is not known.
+    pub(super) async fn courses(
+        &self,
+        context: &Context,
+        (rows, silent): (&[&LagRow], &[String]),
+        times_ms: Vec<u64>,
+    ) -> Vec<Vec<CoursePoint>> {
+        if rows.is_empty() {
+            return Vec::new();
+        }
+        let request = ReportRequest { courses: rows.iter().map(|row| row.ids).collect(), times_ms };
+        let (reports, _) = self.ask_all(context, &request, silent).await;
+        let course = |(n, row): (usize, &&LagRow)| {
+            let parts: Vec<_> = reports.iter().filter_map(|report| report.courses.get(n)).collect();
+            let is_whole =
+                parts.iter().map(|part| part.segments).sum::<u64>() == row.shown.segments;
+            let point = |at: usize| {
+                let sum = parts.iter().try_fold(Lag::default(), |mut sum, part| {
+                    add(&mut sum, part.points.get(at)?.lag?);
+                    Some(sum)
+                });
+                CoursePoint { lag: sum.filter(|_| is_whole) }
+            };
+            (0..request.times_ms.len()).map(point).collect()
+        };
+        rows.iter().enumerate().map(course).collect()
+    }
+
+    /// The reports of all brokers but those to `skip`, and the names of those that gave none.
+    async fn ask_all(
+        &self,
+        context: &Context,
+        request: &ReportRequest,
+        skip: &[String],
+    ) -> (Vec<ReportReply>, Vec<String>) {
+        let others = context.ownership.members().view().brokers.into_iter();
+        let others = others.filter(|(id, _)| *id != context.config.id && !skip.contains(id));
+        let asked = others.map(|(id, member)| async move {
+            let asked = context.peers.report(&member.address, request.clone());
+            timeout(REPORT_DEADLINE, asked).await.ok().and_then(Result::ok).ok_or(id)
+        });
+        let (own, others) = tokio::join!(self.tracker.report(context, request), join_all(asked));
+        let (mut reports, mut silent) = (vec![own], Vec::new());
+        for answer in others {
+            match answer {
+                Ok(report) => reports.push(report),
+                Err(id) => silent.push(id),
+            }
+        }
+        (reports, silent)
+    }
+}
+
+async fn take(context: &Context, reports: Vec<ReportReply>) -> Census {
+    let mut segments: BTreeMap<(u64, u32), Segment> = BTreeMap::new();
+    for told in reports.into_iter().flat_map(|report| report.segments) {
+        tokio::task::coop::consume_budget().await;
+        // In a move two brokers may tell of one segment.
+        match segments.entry((told.topic, told.segment)) {
+            Entry::Vacant(place) => drop(place.insert(told)),
+            Entry::Occupied(mut other) if other.get().epoch < told.epoch => {
+                drop(other.insert(told))
+            }
+            Entry::Occupied(_) => {}
+        }
+    }
+    let mut census = Census::default();
+    loop {
+        let last = census.topics.last().map(|row| &*row.name);
+        let some = context.hub.listed_after(last, TOPICS_A_TURN);
+        if some.is_empty() {
+            break;
+        }
+        for topic in some {
+            let loaded = segments.range((topic.id.0, 0)..=(topic.id.0, u32::MAX));
+            census.add(topic, &loaded.map(|(_, told)| told).collect::<Vec<_>>());
+        }
+        yield_now().await;
+    }
+    for n in 0..census.subscriptions.len() {
+        let shown = &census.subscriptions[n].shown;
+        if let Some(decided @ 1..) = shown.dead_letters {
+            // Its topic may hold messages of others, of which this row must not tell.
+            let outstanding = census.outstanding(&shown.dead_letter_topic);
+            census.subscriptions[n].shown.dead_letters = outstanding.map(|all| all.min(decided));
+        }
+    }
+    census
+}
+
+impl Census {
+    /// Its `dead_letters` are all that were ever decided, until [`Self::outstanding`] is known.
+    fn add(&mut self, topic: Listed, loaded: &[&Segment]) {
+        let mut shown = TopicActivity {
+            name: topic.name.to_string(),
+            segments: topic.segments,
+            segments_loaded: loaded.len() as u64,
+            subscriptions: topic.subscriptions.len() as u64,
+            ..TopicActivity::default()
+        };
+        for told in loaded {
+            shown.published_messages_per_s += told.published_messages_per_s;
+            shown.published_bytes_per_s += told.published_bytes_per_s;
+            shown.stored_messages += told.stored_messages;
+            shown.stored_bytes += told.stored_bytes;
+        }
+        for subscription in topic.subscriptions {
+            let mut row = SubscriptionLag {
+                topic: shown.name.clone(),
+                name: subscription.name.to_string(),
+                r#type: subscription.settings.r#type,
+                kafka_group: subscription.is_kafka_group(),
+                segments: topic.segments,
+                dead_letter_topic: subscription.dead_letter_topic(&topic.name),
+                ..SubscriptionLag::default()
+            };
+            let (id, mut lag, mut decided) = (subscription.id.0, Lag::default(), 0);
+            for told in loaded {
+                let Ok(at) = told.cursors.binary_search_by_key(&id, |of| of.subscription) else {
+                    continue;
+                };
+                let cursor = &told.cursors[at];
+                add(&mut lag, cursor.lag.unwrap_or_default());
+                decided += cursor.dead_letters;
+                row.segments_loaded += 1;
+                row.settled_messages_per_s += cursor.settled_messages_per_s;
+                row.consumers = row.consumers.max(cursor.consumers);
+            }
+            shown.backlog_messages += lag.messages;
+            shown.settled_messages_per_s += row.settled_messages_per_s;
+            self.subscriptions.push(LagRow {
+                topic: Arc::clone(&topic.name),
+                name: subscription.name,
+                ids: Of { topic: topic.id.0, subscription: id },
+                shown: SubscriptionLag { lag: Some(lag), dead_letters: Some(decided), ..row },
+            });
+        }
+        self.topics.push(TopicRow { name: topic.name, shown });
+    }
+
+    /// The letters of a dead-letter topic that were not played back; none while it is not loaded.
+    fn outstanding(&self, topic: &str) -> Option<u64> {
+        let name = TopicName::parse(topic).ok()?;
+        let Ok(at) = self.topics.binary_search_by(|row| (*row.name).cmp(&name)) else {
+            return Some(0);
+        };
+        let letters = &self.topics[at].shown;
+        let first = self.subscriptions.partition_point(|row| *row.topic < name);
+        let mut its = self.subscriptions[first..].iter().take_while(|row| *row.topic == name);
+        let replay = its.find(|row| row.name.as_str() == dead_letter::REPLAY);
+        let left = replay.and_then(|replay| replay.shown.lag).map(|lag| lag.messages);
+        (letters.segments_loaded == letters.segments)
+            .then(|| left.unwrap_or(letters.stored_messages))
+    }
+}

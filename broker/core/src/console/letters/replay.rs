@@ -1,0 +1,261 @@
+//! Replays dead letters, each once, in whatever order they are picked.
+//!
+//! Storing letters in the topic and taking them off the list are two writes, so a crash can come between them. Each stored batch
+//! therefore names its letters in a checkpoint, which its segment keeps with the producer's last sequence. A round does this:
+//!
+//! ```text
+//! 1. read sequence and checkpoint on each segment of the topic
+//! 2. take the checkpoints' letters off the list, and see which selected letters are still on it
+//! 3. store those, one batch a segment, each only if it follows the sequence that was read
+//! 4. take them off the list
+//! ```
+//! A checkpoint is replaced only after its letters are off the list, and of two rounds that run at once only one stores its batch.
+
+use std::collections::BTreeMap;
+
+use futures::{StreamExt, TryStreamExt, future::join_all, stream};
+use geminga_gateway::{Outgoing, Seen, batch};
+use geminga_proto::{
+    admin::v1::{ReplayDeadLettersRequest, ReplayDeadLettersResponse},
+    dead_letter,
+    ids::SegmentId,
+    internal::v1::segment_request::{ReadProducers, StoreReplayed, Verb},
+    outputs,
+    reason::Reason,
+    storage::v1::ReplayCheckpoint,
+    v1::{OffsetRange, Record},
+};
+use prost::Message;
+
+use super::{
+    LETTERS_MAX,
+    queue::{Queue, Use},
+    runs,
+    selection::{Stretch, token},
+};
+use crate::{context::SharedContext, errors::Refusal, listener::Connection, relay};
+
+/// The letters of a round have at most so many bytes, unless it has only one.
+const ROUND_BYTES_MAX: usize = 1 << 20;
+/// Segments that are asked at a time.
+const ASKED_MAX: usize = 16;
+
+/// A letter's offset in the dead-letter topic, and the message that is made of it.
+type Letter = (u64, Record);
+
+/// The progress of a replay from one dead-letter segment into one segment of the topic.
+#[derive(Debug, Default)]
+struct Mark {
+    sequence: u64,
+    done: Vec<OffsetRange>,
+    /// The last sequence of a replay below feature level 10. That went through the letters in order, and numbered them by offset.
+    in_order_sequence: u64,
+}
+
+struct Replay<'a> {
+    queue: Queue<'a>,
+    /// 0: all subscriptions.
+    addressee: u64,
+}
+
+pub async fn replay(
+    shared: &SharedContext,
+    connection: &Connection,
+    request: ReplayDeadLettersRequest,
+) -> Result<ReplayDeadLettersResponse, Refusal> {
+    let names = (request.topic.as_str(), request.subscription.as_str());
+    let mut done = ReplayDeadLettersResponse::default();
+    let queue = Queue::open((shared, connection), names, request.filter, Use::TakeOff).await?;
+    let Some(queue) = queue else { return Ok(done) };
+    let addressee = if request.all_subscriptions { 0 } else { queue.subscription.id.0 };
+    let replay = Replay { queue, addressee };
+    let queue = &replay.queue;
+    let mut pass = queue.pass(&request.page_token, None).await?;
+    let mut is_first = true;
+    while let Some(stretch) = queue.next(&mut pass, is_first) {
+        match Box::pin(replay.round(*stretch, &mut done)).await {
+            Ok(next) => stretch.next = next,
+            Err(_) if done.replayed + done.passed_over > 0 => break, // the next call tells why
+            Err(refusal) => return Err(refusal),
+        }
+        is_first = false;
+    }
+    if done.replayed > 0 {
+        tracing::info!(
+            topic = %queue.topic.name, subscription = %queue.subscription.name,
+            replayed = done.replayed, all_subscriptions = request.all_subscriptions, "dead letters replayed"
+        );
+    }
+    let left = queue.left(&pass).await;
+    Ok(ReplayDeadLettersResponse { left, next_page_token: token(&pass), ..done })
+}
+
+impl Replay<'_> {
+    /// Replays the first selected letters of a stretch. Returns where to go on.
+    async fn round(
+        &self,
+        stretch: Stretch,
+        done: &mut ReplayDeadLettersResponse,
+    ) -> Result<u64, Refusal> {
+        let (queue, from) = (&self.queue, stretch.segment);
+        let (letters, next) = self.select(stretch).await?;
+        if letters.is_empty() {
+            return Ok(next);
+        }
+        let marks = self.marks(from).await?;
+        let stored = runs::joined(marks.values().flat_map(|mark| mark.done.iter().copied()));
+        let open =
+            queue.take_off(from, stored, runs::of(letters.iter().map(|letter| letter.0))).await?;
+        done.passed_over += open.taken_off;
+        if open.consumed {
+            let words = format!(
+                "the subscription {} of {} has a consumer, such as the replay of an earlier release: wait until it has ended",
+                dead_letter::REPLAY,
+                queue.letters.name
+            );
+            return Err(Refusal::new(Reason::Busy, words));
+        }
+        let (mut batches, mut finished) = (BTreeMap::<u32, Vec<Letter>>::new(), Vec::new());
+        for (offset, record) in
+            letters.into_iter().filter(|letter| runs::contains(&open.runs, letter.0))
+        {
+            let to = match record.key.as_deref() {
+                Some(key) => queue.topic.segment_of_key(key),
+                None => queue.topic.segment_of(outputs::hash(None, from, offset)),
+            };
+            if outputs::sequence(offset, 0).is_some_and(|its| its <= marks[&to].in_order_sequence) {
+                finished.push(offset);
+            } else {
+                batches.entry(to).or_default().push((offset, record));
+            }
+        }
+        let (passed_over, mut refused) = (finished.len() as u64, None);
+        let mut stores = Vec::new();
+        for (to, letters) in batches {
+            stores.push(self.store(
+                (from, to),
+                marks[&to].sequence,
+                open.mark_delete_next,
+                letters,
+            ));
+        }
+        for stored in join_all(stores).await {
+            match stored {
+                Ok(offsets) => {
+                    done.replayed += offsets.len() as u64;
+                    queue.shared.metrics.dead_letters_replayed.inc_by(offsets.len() as u64);
+                    finished.extend(offsets);
+                }
+                Err(refusal) => refused = Some(refusal),
+            }
+        }
+        queue.take_off(from, runs::of(finished), Vec::new()).await?;
+        done.passed_over += passed_over;
+        refused.map_or(Ok(next), Err)
+    }
+
+    /// The letters of a round, and where the next round begins. A letter that cannot be decoded stays on the list.
+    async fn select(&self, stretch: Stretch) -> Result<(Vec<Letter>, u64), Refusal> {
+        let (mut letters, mut bytes) = (Vec::new(), 0);
+        let add = |letter: Seen<'_>| {
+            let (true, Ok(record)) = (self.queue.owns(&letter), letter.content) else {
+                return true;
+            };
+            let message = self.message(record, (letter.segment, letter.offset));
+            bytes += message.encoded_len();
+            let fits =
+                letters.is_empty() || letters.len() < LETTERS_MAX && bytes <= ROUND_BYTES_MAX;
+            letters.extend(fits.then_some((letter.offset, message)));
+            fits
+        };
+        let next = self.queue.scan(stretch, add).await?;
+        Ok((letters, next))
+    }
+
+    /// The message as it was published, with headers that say where it comes from.
+    fn message(&self, mut letter: Record, (segment, offset): (u32, u64)) -> Record {
+        let note = |name| letter.headers.get(name);
+        let origin = note(dead_letter::ORIGIN_SEGMENT).zip(note(dead_letter::ORIGIN_OFFSET));
+        let origin = origin.map(|(segment, offset)| format!("{segment}:{offset}"));
+        // These two say that the value is not the message's own.
+        let stays = |name: &str| {
+            !dead_letter::is_note(name)
+                || [dead_letter::UNDECODABLE, dead_letter::NOT_COPIED].contains(&name)
+        };
+        letter.headers.retain(|name, _| stays(name));
+        letter.more_headers.retain(|header| stays(&header.name));
+        if let Some(origin) = origin {
+            // A message that is replayed again keeps its first origin.
+            letter.headers.entry(dead_letter::REPLAY_ORIGIN.to_owned()).or_insert(origin);
+        }
+        letter.headers.extend([
+            (dead_letter::REPLAY_LETTER.to_owned(), format!("{segment}:{offset}")),
+            (dead_letter::REPLAY_SUBSCRIPTION.to_owned(), self.queue.subscription.name.to_string()),
+        ]);
+        letter
+    }
+
+    /// The producer of the letters of one dead-letter segment.
+    fn producer(&self, from: u32) -> String {
+        let job = format!("{}~resend", self.queue.subscription.name);
+        outputs::producer_name(&job, self.queue.letters.id.0, from)
+    }
+
+    /// Of every segment of the topic: since the last round the topic may have grown, and a key may have moved.
+    async fn marks(&self, from: u32) -> Result<BTreeMap<u32, Mark>, Refusal> {
+        let Queue { topic, subscription, letters, .. } = &self.queue;
+        let in_order = outputs::producer_name(
+            &dead_letter::replay_job(&subscription.name),
+            letters.id.0,
+            from,
+        );
+        let names = [self.producer(from), outputs::name_in_layout(&in_order, topic.layout_epoch)];
+        let asked: Vec<_> = topic.segment_ids().map(|id| self.mark(id, names.to_vec())).collect();
+        stream::iter(asked).buffer_unordered(ASKED_MAX).try_collect().await
+    }
+
+    async fn mark(&self, id: SegmentId, names: Vec<String>) -> Result<(u32, Mark), Refusal> {
+        let reply = Box::pin(relay::ask(
+            self.queue.shared,
+            id,
+            Verb::ReadProducers(ReadProducers { names }),
+        ))
+        .await?;
+        let [own, in_order] = &reply.producers[..] else {
+            return Err(Refusal::internal("an owner did not tell of both producers"));
+        };
+        let checkpoint = ReplayCheckpoint::decode(own.checkpoint.clone()).map_err(|error| {
+            Refusal::internal(format!("a replay's checkpoint cannot be decoded: {error}"))
+        })?;
+        let mut done = runs::of(checkpoint.offsets);
+        done.extend(runs::between(0, checkpoint.below));
+        Ok((
+            id.segment,
+            Mark { sequence: own.sequence, done, in_order_sequence: in_order.sequence },
+        ))
+    }
+
+    /// Stores letters behind the batch that ends with `sequence`, and returns their offsets. All letters `below` are off the list:
+    /// the checkpoint says so too, so that they are not replayed again if the cursor of `replay` is moved back.
+    async fn store(
+        &self,
+        (from, to): (u32, u32),
+        sequence: u64,
+        below: u64,
+        letters: Vec<Letter>,
+    ) -> Result<Vec<u64>, Refusal> {
+        let (offsets, messages): (Vec<u64>, Vec<Outgoing>) =
+            letters.into_iter().map(|(offset, record)| (offset, Outgoing::from(record))).unzip();
+        let checkpoint = ReplayCheckpoint { below, offsets };
+        let sequences =
+            (sequence.saturating_add(1), sequence.saturating_add(messages.len() as u64));
+        let verb = Verb::StoreReplayed(StoreReplayed {
+            producer: self.producer(from),
+            batch: Some(batch(messages, sequences)),
+            addressee: self.addressee,
+            checkpoint: checkpoint.encode_to_vec().into(),
+        });
+        Box::pin(relay::ask(self.queue.shared, self.queue.topic.segment(to)?, verb)).await?;
+        Ok(checkpoint.offsets)
+    }
+}

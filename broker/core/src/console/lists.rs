@@ -1,0 +1,207 @@
+//! A page of a census: what matches and the caller may see, in the order that was asked for.
+
+use std::{cmp::Reverse, sync::Arc};
+
+use geminga_proto::{
+    access::{Action, Scope},
+    admin::v1::{
+        LagOrder, ListLagRequest, ListLagResponse, ListTopicActivityRequest,
+        ListTopicActivityResponse, SubscriptionLag, TopicActivity, TopicOrder,
+    },
+};
+use tokio::task::yield_now;
+
+use super::{
+    census::{Census, Censuses, LagRow, TOPICS_A_TURN, TopicRow},
+    course::KEPT_MS,
+};
+use crate::{context::SharedContext, errors::Refusal, listener::Connection};
+
+const PAGE_SIZE: u32 = 100;
+const PAGE_SIZE_MAX: u32 = 500;
+/// Points of a course: of one subscription alone, and in a list.
+const POINTS_ALONE: u64 = 240;
+const POINTS_IN_LIST: u64 = 48;
+
+pub async fn topics(
+    context: &SharedContext,
+    connection: &Connection,
+    censuses: &Arc<Censuses>,
+    request: ListTopicActivityRequest,
+) -> Result<ListTopicActivityResponse, Refusal> {
+    let order = TopicOrder::try_from(request.order).map_err(|_| unknown_order(request.order))?;
+    let size = page_size(request.page_size, PAGE_SIZE_MAX)?;
+    let (census, scopes) = census_for(context, connection, censuses).await?;
+    let matches = |row: &TopicRow| row.shown.name.contains(&request.contains);
+    let scope = |row: &TopicRow| Scope::Topic((*row.name).clone());
+    let found = visible(&scopes, &census.topics, matches, scope).await;
+    let mut sum = TopicActivity::default();
+    for TopicRow { shown, .. } in &found {
+        sum.segments += shown.segments;
+        sum.segments_loaded += shown.segments_loaded;
+        sum.subscriptions += shown.subscriptions;
+        sum.published_messages_per_s += shown.published_messages_per_s;
+        sum.published_bytes_per_s += shown.published_bytes_per_s;
+        sum.settled_messages_per_s += shown.settled_messages_per_s;
+        sum.backlog_messages += shown.backlog_messages;
+        sum.stored_messages += shown.stored_messages;
+        sum.stored_bytes += shown.stored_bytes;
+    }
+    let weight = |TopicRow { shown, .. }: &TopicRow| match order {
+        TopicOrder::Unspecified => 0,
+        TopicOrder::Rate => shown.published_messages_per_s.to_bits(), // never negative, so in the same order
+        TopicOrder::Backlog => shown.backlog_messages,
+        TopicOrder::Size => shown.stored_bytes,
+    };
+    let page = page(&found, weight, request.skip as usize, size);
+    Ok(ListTopicActivityResponse {
+        topics: page.into_iter().map(|row| row.shown.clone()).collect(),
+        total: found.len() as u64,
+        sum: Some(sum),
+        silent_brokers: census.silent_brokers.clone(),
+    })
+}
+
+pub async fn lag(
+    context: &SharedContext,
+    connection: &Connection,
+    censuses: &Arc<Censuses>,
+    request: ListLagRequest,
+) -> Result<ListLagResponse, Refusal> {
+    let order = LagOrder::try_from(request.order).map_err(|_| unknown_order(request.order))?;
+    let size = page_size(
+        request.page_size,
+        if request.course_ms > 0 { PAGE_SIZE } else { PAGE_SIZE_MAX },
+    )?;
+    if request.course_ms > KEPT_MS {
+        return Err(Refusal::request(format!("course_ms is at most {KEPT_MS}")));
+    }
+    let (census, scopes) = census_for(context, connection, censuses).await?;
+    let is = |asked: &str, name: &str| asked.is_empty() || asked == name;
+    let matches = |LagRow { shown, .. }: &LagRow| {
+        let has_text = match request.contains.split_once(':') {
+            Some((topic, name)) => shown.topic.ends_with(topic) && shown.name.starts_with(name),
+            None => {
+                shown.topic.contains(&request.contains) || shown.name.contains(&request.contains)
+            }
+        };
+        has_text && is(&request.topic, &shown.topic) && is(&request.subscription, &shown.name)
+    };
+    let scope = |row: &LagRow| Scope::Subscription((*row.topic).clone(), row.name.clone());
+    let found = visible(&scopes, &census.subscriptions, matches, scope).await;
+    let weight = |LagRow { shown, .. }: &LagRow| match (order, shown.lag.unwrap_or_default()) {
+        (LagOrder::Unspecified, _) => 0,
+        (LagOrder::Messages, lag) => lag.messages.saturating_sub(lag.delayed_messages),
+        (LagOrder::Bytes, lag) => lag.bytes,
+        (LagOrder::Age, lag) => lag.age_ms,
+        (LagOrder::DeadLetters, _) => shown.dead_letters.unwrap_or(1),
+    };
+    let page = page(&found, weight, request.skip as usize, size);
+    let mut response = ListLagResponse {
+        total: found.len() as u64,
+        silent_brokers: census.silent_brokers.clone(),
+        ..ListLagResponse::default()
+    };
+    let mut courses = Vec::new();
+    if request.course_ms > 0 {
+        let points = if found.len() == 1 { POINTS_ALONE } else { POINTS_IN_LIST };
+        let step = request.course_ms.div_ceil(points);
+        let from = context.catalog.now_ms().saturating_sub(points * step);
+        (response.course_from_ms, response.course_step_ms) = (from, step);
+        let times = (0..=points).map(|n| from + n * step).collect();
+        courses = censuses.courses(context, (&page, &census.silent_brokers), times).await;
+    }
+    let mut courses = courses.into_iter();
+    let shown = |row: &LagRow| SubscriptionLag {
+        course: courses.next().unwrap_or_default(),
+        ..row.shown.clone()
+    };
+    response.subscriptions = page.into_iter().map(shown).collect();
+    Ok(response)
+}
+
+fn unknown_order(order: i32) -> Refusal {
+    Refusal::request(format!("order {order} is unknown"))
+}
+
+fn page_size(asked: u32, most: u32) -> Result<usize, Refusal> {
+    match asked {
+        0 => Ok(PAGE_SIZE as usize),
+        _ if asked <= most => Ok(asked as usize),
+        _ => Err(Refusal::request(format!("page_size is at most {most}"))),
+    }
+}
+
+/// The census, and the scopes that the caller may describe. Who has none causes no census, and earns no lasting place.
+async fn census_for(
+    context: &SharedContext,
+    connection: &Connection,
+    censuses: &Arc<Censuses>,
+) -> Result<(Arc<Census>, Vec<Scope>), Refusal> {
+    let scopes = context.gate.scopes(&connection.pass().caller, Action::Describe);
+    if scopes.is_empty() {
+        return Ok((Arc::default(), scopes));
+    }
+    connection.count_for(context.tenant(connection.pass(), None))?;
+    Ok((censuses.current(context).await?, scopes))
+}
+
+/// The rows that match, within these scopes (S17).
+async fn visible<'a, R>(
+    scopes: &[Scope],
+    rows: &'a [R],
+    matches: impl Fn(&R) -> bool,
+    scope: impl Fn(&R) -> Scope,
+) -> Vec<&'a R> {
+    let sees_all = scopes.contains(&Scope::Cluster);
+    let sees = |row: &R| {
+        let its = scope(row);
+        scopes.iter().any(|granted| granted.contains(&its))
+    };
+    let mut found = Vec::new();
+    let a_turn = if sees_all {
+        16 * TOPICS_A_TURN
+    } else {
+        (TOPICS_A_TURN / scopes.len().max(1)).max(1) * 16
+    };
+    for some in rows.chunks(a_turn) {
+        found.extend(some.iter().filter(|row| matches(row) && (sees_all || sees(row))));
+        yield_now().await;
+    }
+    found
+}
+
+/// The heaviest first, equal ones as they stand. Only the page itself is sorted.
+fn page<'a, R>(rows: &[&'a R], weight: impl Fn(&R) -> u64, skip: usize, size: usize) -> Vec<&'a R> {
+    if skip >= rows.len() {
+        return Vec::new();
+    }
+    let mut keys: Vec<_> =
+        rows.iter().enumerate().map(|(n, row)| (Reverse(weight(row)), n)).collect();
+    keys.select_nth_unstable(skip);
+    let rest = &mut keys[skip..];
+    let size = size.min(rest.len());
+    rest.select_nth_unstable(size - 1);
+    rest[..size].sort_unstable();
+    rest[..size].iter().map(|(_, n)| rows[*n]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_page_is_that_part_of_the_whole_list_sorted(
+            weights in prop::collection::vec(0..5u64, 0..80), skip in 0..90usize, size in 1..30usize,
+        ) {
+            let rows: Vec<(usize, u64)> = weights.into_iter().enumerate().collect();
+            let mut all: Vec<_> = rows.iter().collect();
+            let page = page(&all, |row| row.1, skip, size);
+            all.sort_by_key(|row| Reverse(row.1));
+            prop_assert_eq!(page, all.into_iter().skip(skip).take(size).collect::<Vec<_>>());
+        }
+    }
+}

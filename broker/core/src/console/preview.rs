@@ -1,0 +1,98 @@
+//! What a seek would change.
+
+use futures::{StreamExt, TryStreamExt, stream};
+use geminga_proto::{
+    admin::v1::{PreviewSeekRequest, PreviewSeekResponse, SeekEffect},
+    ids::SubscriptionId,
+    internal::v1::segment_request::{PreviewSeek, Verb},
+    offset_set::OffsetSet,
+    reason::Reason,
+    v1::read_from::From,
+};
+
+use crate::{
+    context::SharedContext,
+    errors::Refusal,
+    ownership::Segment,
+    relay,
+    subscription::{offset_of, subscription_of},
+};
+
+/// Segments that are asked at once.
+const CONCURRENT: usize = 16;
+
+pub async fn preview(
+    shared: &SharedContext,
+    request: PreviewSeekRequest,
+) -> Result<PreviewSeekResponse, Refusal> {
+    let (topic, subscription) =
+        subscription_of(shared, &request.topic, &request.subscription).await?;
+    let ids = match request.segment {
+        Some(segment) => vec![topic.segment(segment)?],
+        None => topic.segment_ids().collect(),
+    };
+    let asked = PreviewSeek { subscription: subscription.id.0, to: request.to };
+    let effects = ids.into_iter().map(|id| async move {
+        let reply = relay::ask(shared, id, Verb::PreviewSeek(asked)).await?;
+        Ok::<_, Refusal>(reply.seek_effect.unwrap_or_default())
+    });
+    let segments: Vec<SeekEffect> =
+        stream::iter(effects).buffered(CONCURRENT).try_collect().await?;
+    // As the seek itself: beyond the end of some segments is their end, beyond that of all a mistake.
+    if let Some(From::Offset(offset)) = request.to.and_then(|to| to.from)
+        && segments.iter().all(|effect| effect.to_offset < offset)
+    {
+        return Err(Refusal::request(format!(
+            "offset {offset} lies beyond the end; a time is given as time_ms"
+        )));
+    }
+    Ok(PreviewSeekResponse { segments })
+}
+
+/// On a segment that is here.
+pub async fn preview_here(segment: &Segment, asked: PreviewSeek) -> Result<SeekEffect, Refusal> {
+    let to = offset_of(segment, asked.to).await?;
+    let cursor = segment.ledger().settled(SubscriptionId(asked.subscription));
+    let (next, settled) = cursor.ok_or_else(|| {
+        Refusal::new(Reason::SubscriptionNotFound, "the subscription was deleted")
+    })?;
+    let end = segment.ledger().end().borrow().0;
+    Ok(SeekEffect { segment: segment.id().segment, ..effect((next.0, &settled), end, to) })
+}
+
+/// Afterwards everything below `to` is settled, and nothing from there on.
+fn effect((from, settled): (u64, &OffsetSet), end: u64, to: u64) -> SeekEffect {
+    let settled_below: u64 = settled.within(0, to).map(|run| run.1 - run.0).sum();
+    let settled_beyond = settled.len() - settled_below;
+    let skipped_messages = to.saturating_sub(from) - settled_below;
+    let repeated_messages = from.saturating_sub(to) + settled_beyond;
+    SeekEffect {
+        from_offset: from,
+        to_offset: to,
+        skipped_messages,
+        repeated_messages,
+        backlog_messages_after: end.saturating_sub(to),
+        ..SeekEffect::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_skipped_and_repeated_is_counted_around_the_holes() {
+        let is_settled = |offset: &u64| matches!(offset, 0..3 | 5..=6 | 9);
+        let mut settled = OffsetSet::default();
+        settled.extend([(5, 7), (9, 10)]);
+        for to in 0..=12 {
+            let told = effect((3, &settled), 12, to);
+            let skipped = (0..to).filter(|offset| !is_settled(offset)).count() as u64;
+            let repeated = (to..12).filter(is_settled).count() as u64;
+            assert_eq!(
+                (told.skipped_messages, told.repeated_messages, told.backlog_messages_after),
+                (skipped, repeated, 12 - to)
+            );
+        }
+    }
+}

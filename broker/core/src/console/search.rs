@@ -1,0 +1,132 @@
+//! Looks through a segment by peeks, until enough is found or the budget is used up.
+
+use std::{slice, time::Duration};
+
+use bytes::Bytes;
+use geminga_gateway::{Filter, Seen, each_seen};
+use geminga_proto::{
+    admin::v1::{FoundMessage, SearchMessagesRequest, SearchMessagesResponse},
+    v1::{Header, PeekRequest, ReadFrom, read_from::From},
+};
+use tokio::{task::yield_now, time::Instant};
+
+use crate::{context::SharedContext, errors::Refusal, listener::Connection, subscription};
+
+/// No further batch is begun after this time.
+const TIME_MAX: Duration = Duration::from_secs(2);
+/// Nor a further message shown after so many bytes.
+const ANSWER_BYTES_MAX: usize = 2 << 20;
+/// What a header costs beside its name and value.
+const HEADER_BYTES: usize = 8;
+const PEEK_MESSAGES: u32 = 1_000;
+
+pub async fn search(
+    shared: &SharedContext,
+    connection: &Connection,
+    request: SearchMessagesRequest,
+) -> Result<SearchMessagesResponse, Refusal> {
+    let filter = Filter::new(&request).map_err(Refusal::request)?;
+    let messages_max = within("messages_max", request.messages_max.into(), 50, 200)? as usize;
+    let budget = within("budget_bytes", request.budget_bytes, 8 << 20, 64 << 20)?;
+    let shown_max =
+        within("shown_bytes_max", request.shown_bytes_max.into(), 4_096, 65_536)? as usize;
+    let (deadline, mut from) = (Instant::now() + TIME_MAX, request.from);
+    let (mut found, mut bytes) = (SearchMessagesResponse::default(), 0);
+    loop {
+        let peek = PeekRequest {
+            topic: request.topic.clone(),
+            segment: request.segment,
+            from,
+            messages_max: if filter.takes_all() { messages_max as u32 } else { PEEK_MESSAGES },
+        };
+        let peeked = match subscription::peek_admitted(shared, connection, peek).await {
+            Ok(peeked) => peeked,
+            Err(_) if found.searched_messages > 0 => return Ok(found), // the next call tells why
+            Err(refusal) => return Err(refusal),
+        };
+        (found.first_offset, found.next_offset) = (peeked.first_offset, peeked.next_offset);
+        if peeked.deliveries.is_empty() {
+            return Ok(SearchMessagesResponse { go_on_offset: peeked.next_offset, ..found });
+        }
+        // A batch at a time, since each may be inflated to megabytes.
+        for delivery in &peeked.deliveries {
+            let mut is_full = false;
+            each_seen(request.segment, slice::from_ref(delivery), |seen| {
+                if is_full {
+                    return;
+                }
+                (found.go_on_offset, found.searched_messages) =
+                    (seen.offset + 1, found.searched_messages + 1);
+                if seen.content.as_ref().map_or(filter.takes_all(), |record| filter.matches(record))
+                {
+                    let message = shown(seen, shown_max);
+                    bytes += prost::Message::encoded_len(&message);
+                    found.messages.push(message);
+                    is_full = found.messages.len() >= messages_max || bytes >= ANSWER_BYTES_MAX;
+                }
+            });
+            found.searched_bytes += u64::from(delivery.uncompressed_size);
+            if is_full || found.searched_bytes >= budget || Instant::now() >= deadline {
+                return Ok(found);
+            }
+            yield_now().await;
+        }
+        if found.go_on_offset >= found.next_offset {
+            return Ok(found);
+        }
+        from = Some(ReadFrom { from: Some(From::Offset(found.go_on_offset)) });
+    }
+}
+
+/// A number of the request; 0 stands for the usual one.
+pub(super) fn within(name: &str, asked: u64, usual: u64, most: u64) -> Result<u64, Refusal> {
+    match asked {
+        0 => Ok(usual),
+        _ if asked <= most => Ok(asked),
+        _ => Err(Refusal::request(format!("{name} is at most {most}"))),
+    }
+}
+
+pub(super) fn shown(seen: Seen<'_>, bytes_max: usize) -> FoundMessage {
+    let mut message = FoundMessage {
+        offset: seen.offset,
+        publish_time_ms: seen.delivery.publish_time_ms,
+        producer_name: seen.delivery.producer_name.clone(),
+        ..FoundMessage::default()
+    };
+    let record = match seen.content {
+        Ok(record) => record,
+        Err(bytes) => return FoundMessage { undecodable: bytes.why, ..message },
+    };
+    // A copy: a slice would keep its whole batch in memory.
+    let mut cut = |bytes: &[u8], most: usize| {
+        message.cut |= bytes.len() > most;
+        Bytes::copy_from_slice(&bytes[..bytes.len().min(most)])
+    };
+    let key = record.key.as_deref().map(|key| cut(key, bytes_max));
+    let value = record.value.as_deref().map(|value| cut(value, bytes_max));
+    let texts = record.headers.iter().map(|(name, value)| (name, value.as_bytes()));
+    let mut texts: Vec<_> = texts.collect();
+    texts.sort_unstable();
+    let (mut headers, mut room) = (Vec::new(), bytes_max);
+    for (name, value) in
+        texts.into_iter().chain(record.more_headers.iter().map(|one| (&one.name, &one.value[..])))
+    {
+        let Some(left) = room.checked_sub(name.len() + HEADER_BYTES) else {
+            message.cut = true;
+            break;
+        };
+        let value = cut(value, left);
+        room = left - value.len();
+        headers.push(Header { name: name.clone(), value });
+    }
+    let value_bytes = record.value.map_or(0, |value| value.len() as u64);
+    FoundMessage {
+        key,
+        value,
+        headers,
+        value_bytes,
+        event_time_ms: record.event_time_ms,
+        ..message
+    }
+}

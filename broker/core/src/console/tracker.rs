@@ -1,0 +1,184 @@
+//! What a broker remembers of its own segments: their rates, and the course of each lag. It begins anew with each load.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use geminga_proto::{
+    admin::v1::{CoursePoint, Lag},
+    ids::{Epoch, Offset, SegmentId, SubscriptionId, TopicId},
+    internal::v1::{
+        ReportReply, ReportRequest,
+        report_reply::{Course as ToldCourse, Cursor as ToldCursor, Segment as ToldSegment},
+        report_request::Of,
+    },
+};
+use parking_lot::Mutex;
+use tokio::{
+    task::coop::consume_budget,
+    time::{Instant, sleep},
+};
+
+use super::course::{Behind, Course, add};
+use crate::{
+    context::{Context, SharedContext},
+    ownership::Segment,
+    subscription,
+};
+
+/// Time between two looks; rates are taken over it.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+
+/// Clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct Tracker(Arc<Mutex<BTreeMap<SegmentId, Tracked>>>);
+
+#[derive(Debug)]
+struct Tracked {
+    epoch: Epoch,
+    looked_at: Instant,
+    end: Offset,
+    messages_per_s: f64,
+    bytes_per_s: f64,
+    /// A list, since there are few and a map costs a kilobyte.
+    cursors: Vec<TrackedCursor>,
+}
+
+#[derive(Debug)]
+struct TrackedCursor {
+    id: SubscriptionId,
+    settled: u64,
+    settled_per_s: f64,
+    course: Course,
+}
+
+impl Tracker {
+    /// Runs until it is dropped.
+    pub async fn keep(self, shared: SharedContext) {
+        loop {
+            sleep(LOOK_EVERY).await;
+            let began = Instant::now();
+            for segment in shared.ownership.served() {
+                consume_budget().await;
+                let mut all = self.0.lock();
+                let tracked = all.entry(segment.id()).or_insert_with(|| Tracked::new(&segment));
+                tracked.look(&segment, shared.catalog.now_ms());
+            }
+            self.0.lock().retain(|_, tracked| tracked.looked_at >= began);
+        }
+    }
+
+    /// The courses that are asked for; without any, the figures of all segments.
+    pub async fn report(&self, context: &Context, request: &ReportRequest) -> ReportReply {
+        let mut reply = ReportReply::default();
+        for of in &request.courses {
+            consume_budget().await;
+            reply.courses.push(self.course(context, *of, &request.times_ms));
+        }
+        if request.courses.is_empty() {
+            for segment in context.ownership.served() {
+                consume_budget().await;
+                reply.segments.push(self.figures(&segment, context.catalog.now_ms()));
+            }
+        }
+        reply
+    }
+
+    /// Rates are of the last look; the rest is of now.
+    fn figures(&self, segment: &Segment, now_ms: u64) -> ToldSegment {
+        let (all, stats) = (self.0.lock(), segment.ledger().stats());
+        let tracked = all.get(&segment.id()).filter(|tracked| tracked.epoch == segment.epoch());
+        let cursor = |(id, _): (SubscriptionId, _)| {
+            Some(ToldCursor {
+                subscription: id.0,
+                lag: Some(behind(segment, id)?.at(now_ms)),
+                settled_messages_per_s: tracked
+                    .and_then(|of| of.cursor(id))
+                    .map_or(0.0, |of| of.settled_per_s),
+                consumers: segment.dispatchers().seen(id).map_or(0, |seen| seen.consumers),
+                dead_letters: subscription::dead_letters(segment, id),
+            })
+        };
+        ToldSegment {
+            topic: segment.id().topic.0,
+            segment: segment.id().segment,
+            epoch: segment.epoch().0,
+            published_messages_per_s: tracked.map_or(0.0, |of| of.messages_per_s),
+            published_bytes_per_s: tracked.map_or(0.0, |of| of.bytes_per_s),
+            stored_messages: stats.next_offset.0.saturating_sub(stats.first_offset.0),
+            stored_bytes: stats.stored_bytes,
+            cursors: segment.subscriptions().into_iter().filter_map(cursor).collect(),
+        }
+    }
+
+    /// The sum over the segments that are here; a gap where one of them has one.
+    fn course(&self, context: &Context, of: Of, times_ms: &[u64]) -> ToldCourse {
+        let (all, topic) = (self.0.lock(), TopicId(of.topic));
+        let here =
+            all.range(SegmentId { topic, segment: 0 }..=SegmentId { topic, segment: u32::MAX });
+        let courses: Vec<&Course> = here
+            .filter(|(id, tracked)| {
+                context.ownership.loaded(**id).is_some_and(|now| now.epoch() == tracked.epoch)
+            })
+            .filter_map(|(_, tracked)| {
+                Some(&tracked.cursor(SubscriptionId(of.subscription))?.course)
+            })
+            .collect();
+        let point = |time: &u64| {
+            let sum = courses.iter().try_fold(Lag::default(), |mut sum, course| {
+                add(&mut sum, course.at(*time)?);
+                Some(sum)
+            });
+            CoursePoint { lag: sum }
+        };
+        ToldCourse { segments: courses.len() as u64, points: times_ms.iter().map(point).collect() }
+    }
+}
+
+impl Tracked {
+    fn new(segment: &Segment) -> Self {
+        Self {
+            epoch: segment.epoch(),
+            looked_at: Instant::now(),
+            end: *segment.ledger().end().borrow(),
+            messages_per_s: 0.0,
+            bytes_per_s: 0.0,
+            cursors: Vec::new(),
+        }
+    }
+
+    fn cursor(&self, id: SubscriptionId) -> Option<&TrackedCursor> {
+        Some(&self.cursors[self.cursors.binary_search_by_key(&id, |cursor| cursor.id).ok()?])
+    }
+
+    fn look(&mut self, segment: &Segment, now_ms: u64) {
+        if self.epoch != segment.epoch() {
+            *self = Self::new(segment);
+        }
+        let seconds = self.looked_at.elapsed().max(LOOK_EVERY).as_secs_f64();
+        let end = *segment.ledger().end().borrow();
+        self.messages_per_s = end.0.saturating_sub(self.end.0) as f64 / seconds;
+        let bytes = if end > self.end { segment.ledger().backlog(self.end).bytes } else { 0 };
+        self.bytes_per_s = bytes as f64 / seconds;
+        (self.end, self.looked_at) = (end, Instant::now());
+        // Both are in the order of their ids.
+        let mut before = std::mem::take(&mut self.cursors).into_iter().peekable();
+        for (id, _) in segment.subscriptions() {
+            let Some(behind) = behind(segment, id) else { continue };
+            let settled = end.0.saturating_sub(behind.messages);
+            while before.next_if(|deleted| deleted.id < id).is_some() {}
+            let new =
+                || TrackedCursor { id, settled, settled_per_s: 0.0, course: Course::default() };
+            let mut cursor = before.next_if(|cursor| cursor.id == id).unwrap_or_else(new);
+            cursor.settled_per_s = settled.saturating_sub(cursor.settled) as f64 / seconds;
+            cursor.settled = settled;
+            cursor.course.note(now_ms, behind);
+            self.cursors.push(cursor);
+        }
+        self.cursors.shrink_to_fit();
+    }
+}
+
+fn behind(segment: &Segment, id: SubscriptionId) -> Option<Behind> {
+    let (backlog, not_due) = segment.backlog(id)?;
+    let oldest_ms = backlog.oldest_publish_ms.unwrap_or(u64::MAX);
+    Some(Behind { messages: backlog.messages, not_due, bytes: backlog.bytes, oldest_ms })
+}

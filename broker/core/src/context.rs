@@ -1,0 +1,328 @@
+//! What every service shares, and how streams learn that the broker is stopping.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::BoxFuture;
+use geminga_metadata::Standing;
+use geminga_proto::{
+    access::Scope,
+    ids::SegmentId,
+    internal::v1::{SegmentReply, segment_request::Verb},
+    reason::Reason,
+    v1::{GoAway, OwnerHint},
+};
+use geminga_runtime::{budget::ByteBudget, random::Random, tasks::Tasks, waits::Seldom};
+use parking_lot::Mutex;
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::{Instant, sleep, sleep_until},
+};
+use tokio_util::sync::CancellationToken;
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::{
+    auth::{Authorized, Gate, Pass},
+    catalog::{Catalog, Hub},
+    config::{BrokerConfig, Mode},
+    errors::Refusal,
+    feature_level::FeatureLevel,
+    limits::{Shares, Tenant},
+    listener::{Connection, Cutter, Life, Outbox, OutboxStream, StreamSlot, outbox, respite},
+    metrics::Metrics,
+    ownership::{Ownership, Segment},
+    peers::{Peers, RelayBytes},
+};
+
+/// A stream is told to go so long before its time to leave would end with its token.
+const TOKEN_MARGIN: Duration = Duration::from_secs(1);
+
+/// Shared handle to what every service needs.
+pub type SharedContext = Arc<Context>;
+
+/// Carries out a request about a segment that this broker should own; NOT_OWNER if it does not.
+pub type Owner = for<'a> fn(
+    &'a SharedContext,
+    SegmentId,
+    &'a Verb,
+) -> BoxFuture<'a, Result<SegmentReply, Refusal>>;
+
+/// What every service needs.
+#[derive(Debug)]
+pub struct Context {
+    pub config: BrokerConfig,
+    pub catalog: Catalog,
+    pub ownership: Ownership,
+    /// Carries out the requests of `relay::ask` that are for this broker.
+    pub owner: Owner,
+    /// Whether the store confirmed this broker's claims a short while ago (O3).
+    pub standing: Standing,
+    pub hub: Hub,
+    pub gate: Arc<Gate>,
+    pub shares: Shares,
+    /// Changes of rights take turns: they all compare one key.
+    pub changing_rights: tokio::sync::Mutex<()>,
+    pub metrics: Metrics,
+    pub random: Random,
+    /// Owner of the streams' tasks.
+    pub streams: Tasks,
+    pub draining: Draining,
+    /// One for each stream there may be, all connections together.
+    pub stream_slots: Arc<Semaphore>,
+    /// Bytes of batches taken from producers, all connections together.
+    pub publish_bytes: ByteBudget,
+    /// Other brokers.
+    pub peers: Peers,
+    /// Payload bytes on their way to and from other brokers.
+    pub relay_bytes: RelayBytes,
+    /// Payload bytes read for consumers and not taken by their connections, all streams together.
+    pub dispatch_bytes: ByteBudget,
+    /// The cluster's feature level, which says what may be stored.
+    pub feature_level: FeatureLevel,
+}
+
+impl Context {
+    /// What every handler does first: is the broker open, and may the caller do this (S1)?
+    pub fn admit<R: Authorized>(
+        &self,
+        connection: &Connection,
+        request: &R,
+    ) -> Result<(), Refusal> {
+        if self.draining.begun() {
+            return Err(shutting_down());
+        }
+        // What needs no grant earns no lasting place.
+        let Some(about) = self.gate.admit(connection.pass(), request)? else { return Ok(()) };
+        connection.count_for(self.tenant(connection.pass(), Some(&about)))
+    }
+
+    /// Whether what comes with Kafka's clients may be stored (U2).
+    ///
+    /// # Errors
+    /// INVALID_REQUEST; what the store answers.
+    pub async fn knows_kafka(&self) -> Result<(), Refusal> {
+        let words = "Kafka's clients and its partitioner are served once every member is upgraded";
+        self.feature_level.check(geminga_proto::KAFKA_SINCE, words, self.catalog.store()).await
+    }
+
+    /// Whose share a request uses. Without identities anybody could use anybody's.
+    pub fn tenant(&self, pass: &Pass, about: Option<&Scope>) -> Tenant {
+        let principal = &pass.caller.principal;
+        if self.gate.mode() == Mode::Open || principal.is_broker() {
+            return Tenant::default();
+        }
+        // A tenant gains no shares by making more users.
+        let own = principal.tenant().unwrap_or(principal.as_str());
+        self.shares.of(about.and_then(Scope::tenant).map_or(own, |tenant| tenant.as_str()))
+    }
+
+    /// Resolves when producers on a segment are to be told to go: it moves to another broker, or this broker stops.
+    /// Cancel-safe.
+    pub async fn told_to_go(&self, segment: &Segment) -> GoAway {
+        tokio::select! {
+            biased;
+            moving = segment.moving() => {
+                let left = moving.until.saturating_duration_since(Instant::now()).as_millis();
+                let drain_by_ms = u32::try_from(left).unwrap_or(u32::MAX);
+                GoAway { drain_by_ms, owner: Some(moving.to) }
+            }
+            go_away = self.told_of_stop(segment) => go_away,
+        }
+    }
+
+    /// Resolves when this broker stops, with what streams on this segment tell their clients. Cancel-safe.
+    pub async fn told_of_stop(&self, segment: &Segment) -> GoAway {
+        self.draining.started().await;
+        self.draining.go_away(self.ownership.next_owner(segment.id()))
+    }
+
+    /// The life of a stream that begins now.
+    pub fn life(&self, connection: &Connection, heartbeat_ms: u32) -> Life {
+        let (age, drain) = (self.stream_age(), self.config.move_drain);
+        // Who comes back with the same token is not sent away again.
+        let of_token = self
+            .gate
+            .time_left(connection.pass())
+            .and_then(|left| left.checked_sub(drain + TOKEN_MARGIN));
+        let ages = (of_token.unwrap_or(age).min(age), drain);
+        Life::new(Instant::now(), heartbeat_ms, ages, self.standing.clone())
+    }
+
+    /// Resolves when a stream that begins at this call has reached its age; never while claims are provisional.
+    pub async fn grown_old(&self) {
+        let age = self.stream_age();
+        sleep(age).await;
+        while !self.standing.confirmed() {
+            sleep(respite(age)).await;
+        }
+    }
+
+    /// The age at which a stream is told to go. It varies, so that streams that began together do not end together.
+    fn stream_age(&self) -> Duration {
+        let most = self.config.limits.stream_age_max;
+        let tenth = u64::try_from((most / 10).as_millis()).unwrap_or(u64::MAX / 4);
+        most - most / 10 + Duration::from_millis(self.random.below(2 * tenth + 1))
+    }
+
+    /// Tells a stream to go by this time although its segment stays here: the client may come back at once.
+    pub fn rotate(&self, segment: &Segment, by: Instant) -> GoAway {
+        let left = by.saturating_duration_since(Instant::now()).as_millis();
+        GoAway {
+            drain_by_ms: u32::try_from(left).unwrap_or(u32::MAX),
+            owner: Some(self.ownership.hint(segment.id(), 0)),
+        }
+    }
+
+    /// Opens a stream: a task of its own serves it and sends the last reply. Its end is counted.
+    ///
+    /// # Errors
+    /// TOO_MANY_STREAMS.
+    pub fn serve_stream<F, R, S>(
+        self: &Arc<Self>,
+        kind: &'static str,
+        request: Request<Streaming<F>>,
+        serve: impl FnOnce(SharedContext, Connection, Box<Streaming<F>>, Outbox<R>) -> S
+        + Send
+        + 'static,
+    ) -> Result<Response<OutboxStream<R>>, Status>
+    where
+        F: Send + 'static,
+        R: Send + 'static,
+        S: Future<Output = Result<(), Refusal>> + Send,
+    {
+        let shared = Arc::clone(self);
+        let connection = Connection::of(&request, &shared.config.limits);
+        let slot = shared.stream_slot(&connection).map_err(|refusal| shared.refused(refusal))?;
+        let (sender, stream) = outbox(shared.config.limits.outbox_bytes_max);
+        let inbound = Box::new(request.into_inner());
+        let task = async move {
+            let _slot = slot;
+            let _open = shared.metrics.stream(kind);
+            let cutter = sender.cutter();
+            let served = Box::pin(serve(Arc::clone(&shared), connection.clone(), inbound, sender));
+            if let Err(refusal) = shared.while_allowed(&connection, cutter, served).await {
+                shared.metrics.refuse(refusal.reason);
+                tracing::debug!(
+                    kind,
+                    reason = refusal.reason.as_str(),
+                    message = refusal.message,
+                    "stream ended"
+                );
+            }
+        };
+        self.streams.spawn(kind, task);
+        Ok(Response::new(stream))
+    }
+
+    /// Runs a stream, but ends it with its caller's right.
+    pub async fn while_allowed<R>(
+        &self,
+        connection: &Connection,
+        cutter: Cutter<R>,
+        mut stream: BoxFuture<'_, Result<(), Refusal>>,
+    ) -> Result<(), Refusal> {
+        tokio::select! {
+            biased;
+            why = Seldom::new(self.gate.lapsed(connection.pass())) => {
+                cutter.cut(why.clone());
+                Err(why)
+            }
+            ended = &mut stream => ended,
+        }
+    }
+
+    /// Runs a stream, but ends it when the broker's time to stop is over, open or not.
+    pub async fn until_over(
+        &self,
+        stream: BoxFuture<'_, Result<(), Refusal>>,
+    ) -> Result<(), Refusal> {
+        tokio::select! {
+            biased;
+            ended = stream => ended,
+            () = Seldom::new(self.draining.over()) => Err(shutting_down()),
+        }
+    }
+
+    /// A place for a stream, counted for its connection and for the broker.
+    ///
+    /// # Errors
+    /// TOO_MANY_STREAMS.
+    pub fn stream_slot(&self, connection: &Connection) -> Result<Slot, Refusal> {
+        let of_connection = connection.stream_slot()?;
+        match Arc::clone(&self.stream_slots).try_acquire_owned() {
+            Ok(of_all) => Ok(Slot { _of_connection: of_connection, _of_all: of_all }),
+            Err(_) => {
+                let streams_max = self.config.limits.streams_max;
+                let message = format!("the broker has {streams_max} streams, as many as it may");
+                Err(Refusal::new(Reason::TooManyStreams, message).with("streams_max", streams_max))
+            }
+        }
+    }
+
+    /// Counts a refusal on its way out.
+    pub fn refused(&self, refusal: Refusal) -> Status {
+        self.count_refusal(&refusal);
+        refusal.into()
+    }
+
+    /// Counts the refusal of a request, or of a part of one.
+    pub fn count_refusal(&self, refusal: &Refusal) {
+        self.metrics.refuse(refusal.reason);
+        tracing::debug!(
+            reason = refusal.reason.as_str(),
+            message = refusal.message,
+            "request refused"
+        );
+    }
+}
+
+/// A stream's place; free again when dropped.
+#[derive(Debug)]
+pub struct Slot {
+    _of_connection: StreamSlot,
+    _of_all: OwnedSemaphorePermit,
+}
+
+pub fn shutting_down() -> Refusal {
+    Refusal::new(Reason::ShuttingDown, "the broker is stopping").after(Duration::from_secs(1))
+}
+
+/// The broker's stop: streams are told to go, and have until a deadline.
+#[derive(Debug)]
+pub struct Draining {
+    token: CancellationToken,
+    deadline: Mutex<Option<Instant>>,
+}
+
+impl Draining {
+    pub fn new(token: CancellationToken) -> Self {
+        Self { token, deadline: Mutex::new(None) }
+    }
+
+    pub fn begin(&self, grace: Duration) {
+        self.deadline.lock().get_or_insert(Instant::now() + grace);
+        self.token.cancel();
+    }
+
+    pub fn begun(&self) -> bool {
+        self.token.is_cancelled()
+    }
+
+    /// Resolves when streams are to be told to go. Cancel-safe.
+    pub async fn started(&self) {
+        self.token.cancelled().await;
+    }
+
+    /// Resolves when streams must have ended. Cancel-safe.
+    pub async fn over(&self) {
+        self.token.cancelled().await;
+        let deadline = self.deadline.lock().unwrap_or_else(Instant::now);
+        sleep_until(deadline).await;
+    }
+
+    /// What streams tell their clients when the broker stops.
+    pub fn go_away(&self, owner: Option<OwnerHint>) -> GoAway {
+        let deadline = self.deadline.lock().unwrap_or_else(Instant::now);
+        let left = deadline.saturating_duration_since(Instant::now()).as_millis();
+        GoAway { drain_by_ms: u32::try_from(left).unwrap_or(u32::MAX), owner }
+    }
+}

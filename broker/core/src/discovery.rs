@@ -1,0 +1,255 @@
+//! The gRPC service `Discovery`: the layout and owners of a topic, and the topics of a namespace; once, then at every change.
+
+use std::{pin::pin, sync::Arc, time::Duration};
+
+use futures::FutureExt;
+use geminga_metadata::Revision;
+use geminga_proto::{
+    names::{NamespaceName, TopicName},
+    reason::Reason,
+    v1::{
+        WatchReply, WatchRequest, WatchTopicsReply, WatchTopicsRequest, discovery_server::Discovery,
+    },
+};
+use tokio::{sync::Notify, time::sleep};
+use tonic::{Request, Response, Status};
+
+use crate::{
+    catalog::{Told, Topic},
+    context::{SharedContext, shutting_down},
+    errors::Refusal,
+    lifecycle,
+    limits::Pool,
+    listener::{Connection, Outbox, OutboxStream, outbox},
+};
+
+/// Pause between two looks at a namespace, so that many changes make one frame.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The service.
+#[derive(Clone, Debug)]
+pub struct DiscoveryService(pub SharedContext);
+
+impl DiscoveryService {
+    /// A stream on which only the server speaks: `open` checks the request, `follow` runs until the end.
+    async fn watch<Q, T, R, F>(
+        &self,
+        request: Request<Q>,
+        open: impl AsyncFnOnce(&SharedContext, &Connection, &Q) -> Result<T, Refusal>,
+        follow: impl FnOnce(SharedContext, T, Outbox<R>) -> F,
+    ) -> Result<Response<OutboxStream<R>>, Status>
+    where
+        R: Send + 'static,
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let shared = self.0.clone();
+        let connection = Connection::of(&request, &shared.config.limits);
+        let slot = shared.stream_slot(&connection).map_err(|refusal| shared.refused(refusal))?;
+        let opened = open(&shared, &connection, request.get_ref()).await;
+        let opened = opened.map_err(|refusal| shared.refused(refusal))?;
+        let (sender, stream) = outbox(shared.config.limits.outbox_bytes_max);
+        let cutter = sender.cutter();
+        let following = Box::pin(follow(shared.clone(), opened, sender).map(Ok));
+        self.0.streams.spawn("watch stream", async move {
+            let _slot = slot;
+            let _open = shared.metrics.stream("watch");
+            let _told_to_the_client = shared.while_allowed(&connection, cutter, following).await;
+        });
+        Ok(Response::new(stream))
+    }
+}
+
+#[tonic::async_trait]
+impl Discovery for DiscoveryService {
+    type WatchStream = OutboxStream<WatchReply>;
+
+    async fn watch(
+        &self,
+        request: Request<WatchRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        let follow = |shared: SharedContext, topic, outbox: Outbox<_>| async move {
+            let result = follow(&shared, topic, &outbox).await;
+            outbox.finish(result);
+        };
+        self.watch(request, open, follow).await
+    }
+
+    type WatchTopicsStream = OutboxStream<WatchTopicsReply>;
+
+    async fn watch_topics(
+        &self,
+        request: Request<WatchTopicsRequest>,
+    ) -> Result<Response<Self::WatchTopicsStream>, Status> {
+        let follow = |shared: SharedContext, watched, outbox: Outbox<_>| async move {
+            let result = follow_topics(&shared, watched, &outbox).await;
+            outbox.finish(result);
+        };
+        self.watch(request, open_topics, follow).await
+    }
+}
+
+async fn open(
+    shared: &SharedContext,
+    connection: &Connection,
+    request: &WatchRequest,
+) -> Result<Topic, Refusal> {
+    shared.admit(connection, request)?;
+    let name = TopicName::parse(&request.topic)?;
+    lifecycle::topic_for(shared, connection, &name, request.create_if_missing).await
+}
+
+/// Tells of the topic until the client leaves, the topic is deleted, the stream is old, or the broker stops.
+async fn follow(
+    shared: &SharedContext,
+    mut topic: Topic,
+    outbox: &Outbox<WatchReply>,
+) -> Result<(), Refusal> {
+    // A change of another topic, or of another bundle's owner, does not wake this stream.
+    let news = Arc::new(Notify::new());
+    let _topic = shared.hub.follow_topic(topic.id, &news);
+    let mut owners = (topic.layout_epoch, shared.ownership.follow(topic.segment_ids(), &news));
+    let mut told: Option<WatchReply> = None;
+    let mut old = pin!(shared.grown_old());
+    // The mirror may lag behind the topic just read (or created); it counts once it has caught up.
+    let read_at = topic.revision;
+    loop {
+        match shared.hub.topic(topic.id) {
+            Some(seen) if seen.revision >= read_at => topic = seen,
+            Some(_) => {}
+            None if told.is_some() && gone(shared, &topic).await? => topic.deleting = true,
+            None => {}
+        }
+        if topic.deleting {
+            return Err(Refusal::new(
+                Reason::TopicNotFound,
+                format!("topic {} was deleted", topic.name),
+            ));
+        }
+        if owners.0 != topic.layout_epoch {
+            owners = (topic.layout_epoch, shared.ownership.follow(topic.segment_ids(), &news));
+        }
+        let reply = reply(shared, &topic);
+        if told.as_ref() != Some(&reply) && outbox.is_open() {
+            outbox.push(reply.clone(), 100 * topic.segments.len());
+            told = Some(reply);
+        }
+        tokio::select! {
+            biased;
+            // The stream has nothing half done, so the broker's stop need not wait for it.
+            () = shared.draining.started() => return Err(shutting_down()),
+            () = &mut old => return Ok(()),
+            () = outbox.changed() => {
+                if outbox.is_gone() {
+                    return Ok(());
+                }
+            }
+            () = news.notified() => {}
+        }
+    }
+}
+
+/// Whether a topic that the mirror does not show is really deleted.
+async fn gone(shared: &SharedContext, topic: &Topic) -> Result<bool, Refusal> {
+    Ok(shared.catalog.topic_by_id(topic.id).await?.is_none())
+}
+
+fn reply(shared: &SharedContext, topic: &Topic) -> WatchReply {
+    let owner = |id| shared.ownership.hint(id, topic.layout_epoch);
+    WatchReply {
+        topic_id: topic.id.0,
+        layout: Some(topic.layout()),
+        owners: topic.segment_ids().map(owner).collect(),
+    }
+}
+
+/// A namespace that is watched.
+struct Watched {
+    namespace: NamespaceName,
+    prefix: String,
+    /// Topics created before this revision must have been told before the list is called complete.
+    created_at: Revision,
+}
+
+async fn open_topics(
+    shared: &SharedContext,
+    connection: &Connection,
+    request: &WatchTopicsRequest,
+) -> Result<Watched, Refusal> {
+    shared.admit(connection, request)?;
+    let namespace = NamespaceName::parse(&request.namespace)?;
+    let prefix = request.prefix.clone();
+    let _turn = connection.tenant().take(Pool::Lookups, 1).await;
+    let read = async {
+        shared.catalog.namespace(&namespace).await?;
+        shared.catalog.topics_created_at().await
+    };
+    let created_at = match read.await {
+        // The store is away: the mirror answers, if it has seen topics of the namespace.
+        Err(refusal) if refusal.reason == Reason::MetadataUnavailable => {
+            let seen = shared.hub.topics_in(&namespace).filter(|topics| *topics > 0);
+            seen.map(|_| Revision(0)).ok_or(refusal)?
+        }
+        created_at => created_at?,
+    };
+    Ok(Watched { namespace, prefix, created_at })
+}
+
+/// Tells of the topics until the client leaves, the stream is old, or the broker stops.
+async fn follow_topics(
+    shared: &SharedContext,
+    watched: Watched,
+    outbox: &Outbox<WatchTopicsReply>,
+) -> Result<(), Refusal> {
+    let news = Arc::new(Notify::new());
+    let _topics = shared.hub.follow_namespace(&watched.namespace, &news);
+    // Until the mirror has caught up, a change of any topic may be the one that completes it.
+    let mut version = shared.hub.version();
+    let (mut told, mut synced, mut after) = (Told::new(), false, None);
+    // The namespace's version, and whether it had caught up, when the current pass began; none between passes.
+    let mut pass: Option<(u64, bool)> = None;
+    let mut done: Option<u64> = None;
+    let mut old = pin!(shared.grown_old());
+    loop {
+        version.borrow_and_update();
+        let (complete, now) = (
+            shared.hub.has_seen(watched.created_at),
+            shared.hub.namespace_version(&watched.namespace),
+        );
+        if pass.is_none() && (done != Some(now) || complete != synced) {
+            (pass, after) = (Some((now, complete)), None);
+        }
+        let mut more = false;
+        if let Some((of, complete)) = pass
+            && outbox.is_open()
+        {
+            let place = (&watched.namespace, watched.prefix.as_str());
+            let step = shared.hub.topics_step(place, &told, after.as_deref());
+            after.clone_from(&step.next);
+            more = after.is_some();
+            let news = !more && complete && !synced;
+            if !more {
+                (pass, done, synced) = (None, Some(of), synced || complete);
+            }
+            if !step.is_empty() || news {
+                let reply = step.tell(&mut told, synced);
+                let bytes = prost::Message::encoded_len(&reply);
+                outbox.push(reply, bytes);
+            }
+        }
+        tokio::select! {
+            biased;
+            () = shared.draining.started() => return Err(shutting_down()),
+            () = &mut old => return Ok(()),
+            () = outbox.changed() => {
+                if outbox.is_gone() {
+                    return Ok(());
+                }
+            }
+            () = std::future::ready(()), if more => {}
+            Ok(()) = version.changed(), if !synced => {}
+            () = news.notified(), if pass.is_none() => if synced {
+                sleep(PAUSE).await;
+            },
+        }
+    }
+}

@@ -1,0 +1,304 @@
+//! The dispatchers of one segment, by subscription, and their commands. The first command for a subscription starts its
+//! dispatcher, which ends when it has nothing to do. The tasks themselves are in `subscription`.
+
+mod wanted;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures::stream::BoxStream;
+use geminga_metadata::Revision;
+use geminga_proto::{
+    admin::v1::KafkaGroup,
+    ids::SubscriptionId,
+    internal::v1::segment_request::Attend,
+    names::SubscriptionName,
+    reason::Reason,
+    storage::v1::Commit,
+    v1::{
+        ConsumeFrame, ConsumeReply, Delivery, OpenConsume, SegmentExplained, SubscriptionSettings,
+    },
+};
+use parking_lot::Mutex;
+use tokio::{
+    sync::{mpsc, oneshot, watch},
+    time::Instant,
+};
+use tokio_util::sync::CancellationToken;
+use tonic::Status;
+
+use crate::{
+    catalog::Subscription,
+    errors::Refusal,
+    listener::{Life, Outbox},
+};
+use geminga_dispatcher::Redelivery;
+pub use wanted::{SettleWanted, policy, runs};
+
+/// Commands that wait for a dispatcher.
+const COMMANDS_MAX: usize = 64;
+
+/// Frames as they come from the transport.
+pub type Frames = BoxStream<'static, Result<ConsumeFrame, Status>>;
+/// Where the answer to a command goes.
+pub type Answer<T> = oneshot::Sender<Result<T, Refusal>>;
+
+/// A consume stream that a dispatcher takes over whole.
+pub struct Attach {
+    pub open: OpenConsume,
+    pub life: Life,
+    pub layout_epoch: u64,
+    pub segments: u32,
+    pub frames: Frames,
+    pub outbox: Outbox<ConsumeReply>,
+    /// Told how the stream ended.
+    pub ended: Answer<()>,
+}
+
+/// A pull.
+#[derive(Clone, Debug)]
+pub struct PullAsked {
+    pub consumer_name: String,
+    pub messages_max: u64,
+    pub bytes_max: u64,
+    pub wait_ms: u64,
+    pub lease_ms: u64,
+    /// False for a member of a Kafka share group.
+    pub is_native: bool,
+}
+
+/// Asks for a page of the messages that wait for a time.
+#[derive(Clone, Debug)]
+pub struct DelayedAsked {
+    /// (due, offset) of the last message on the page before.
+    pub after: (u64, u64),
+    pub most: usize,
+}
+
+/// The messages that wait for a time, as a dispatcher knows them.
+#[derive(Clone, Debug)]
+pub struct DelayedFound {
+    pub known: Vec<Redelivery>,
+    /// Runs whose times are in the log alone.
+    pub in_log: Vec<(u64, u64)>,
+}
+
+/// A command to a dispatcher.
+pub enum Command {
+    Attach(Box<Attach>),
+    Settle(SettleWanted, Answer<u64>),
+    Pull(PullAsked, Answer<Vec<Delivery>>),
+    /// Answer when a pull may find messages. True: the caller pulls under a name.
+    Await(bool, Answer<()>),
+    /// Everything below this offset is to count as settled, and nothing above.
+    Seek(u64, Answer<u64>),
+    /// Of a Kafka group.
+    Commit(Commit, Answer<u64>),
+    Explain(Answer<SegmentExplained>),
+    Delayed(DelayedAsked, Answer<DelayedFound>),
+    /// Settle the messages in these runs that wait for a time; and these offsets, which the caller found waiting in the log.
+    Cancel(Vec<(u64, u64)>, Vec<(u64, u64)>, Answer<u64>),
+    /// Write the exact lease table and deliver nothing more: the segment is about to be closed (L4).
+    Stop(oneshot::Sender<()>),
+    /// Wakes the dispatcher: it has dead letters to publish.
+    Resume,
+}
+
+/// What metrics and the admin API show of a dispatcher.
+#[derive(Clone, Debug, Default)]
+pub struct Seen {
+    /// The consumer that gets the messages.
+    pub consumer: Option<String>,
+    pub consumers: u32,
+    pub dead_letters: u64,
+    pub delayed: u64,
+    /// What holds the next message up, as of some seconds ago; none if no message waits, or it is on its way.
+    pub blocked: Option<&'static str>,
+}
+
+/// Settings, and the revision they were read at.
+pub type SettingsRead = (Revision, SubscriptionSettings);
+
+/// One dispatcher.
+#[derive(Clone, Debug)]
+struct Entry {
+    name: SubscriptionName,
+    commands: mpsc::Sender<Command>,
+    settings: watch::Sender<SettingsRead>,
+    seen: Arc<Mutex<Seen>>,
+    deleted: CancellationToken,
+}
+
+/// The dispatchers of one segment.
+#[derive(Clone, Debug, Default)]
+pub struct Dispatchers {
+    entries: Arc<Mutex<BTreeMap<SubscriptionId, Entry>>>,
+    kafka_members: Arc<Mutex<BTreeMap<SubscriptionId, Attending>>>,
+}
+
+/// The member of a Kafka group that reads the segment.
+#[derive(Debug)]
+struct Attending {
+    member: String,
+    /// On segment 0 only.
+    group: Option<KafkaGroup>,
+    valid_until: Instant,
+}
+
+/// What a dispatcher is started with.
+pub struct Starting {
+    pub commands: mpsc::Receiver<Command>,
+    pub settings: watch::Receiver<SettingsRead>,
+    pub seen: Arc<Mutex<Seen>>,
+    /// The subscription is deleted.
+    pub deleted: CancellationToken,
+}
+
+impl Dispatchers {
+    /// The queue of the subscription's dispatcher; `start` starts one if none runs.
+    ///
+    /// # Errors
+    /// What `start` says; nothing is entered then.
+    pub fn running(
+        &self,
+        subscription: &Subscription,
+        start: impl FnOnce(Starting) -> Result<(), Refusal>,
+    ) -> Result<mpsc::Sender<Command>, Refusal> {
+        let mut entries = self.entries.lock();
+        if let Some(entry) = entries.get(&subscription.id)
+            && !entry.commands.is_closed()
+        {
+            return Ok(entry.commands.clone());
+        }
+        let (commands, received) = mpsc::channel(COMMANDS_MAX);
+        let seen: Arc<Mutex<Seen>> = Arc::default();
+        let deleted = CancellationToken::new();
+        let read = (subscription.revision, subscription.settings.clone());
+        let (settings, told) = watch::channel(read);
+        start(Starting {
+            commands: received,
+            settings: told,
+            seen: Arc::clone(&seen),
+            deleted: deleted.clone(),
+        })?;
+        let (name, entered) = (subscription.name.clone(), commands.clone());
+        entries.insert(subscription.id, Entry { name, commands: entered, settings, seen, deleted });
+        Ok(commands)
+    }
+
+    /// Removes a dispatcher that has nothing to do, unless a command came meanwhile.
+    pub fn leave(&self, id: SubscriptionId, commands: &mut mpsc::Receiver<Command>) -> bool {
+        let mut entries = self.entries.lock();
+        if !commands.is_empty() {
+            return false;
+        }
+        commands.close();
+        remove_closed(&mut entries, id);
+        true
+    }
+
+    /// Whether none runs.
+    pub fn is_empty(&self) -> bool {
+        self.entries.lock().is_empty()
+    }
+
+    /// Removes a dispatcher that has ended.
+    pub fn forget(&self, id: SubscriptionId) {
+        remove_closed(&mut self.entries.lock(), id);
+    }
+
+    /// The subscriptions whose dispatcher runs, with the revision of its settings.
+    pub fn running_settings(&self) -> Vec<(SubscriptionName, Revision)> {
+        let entries = self.entries.lock();
+        entries.values().map(|entry| (entry.name.clone(), entry.settings.borrow().0)).collect()
+    }
+
+    /// Tells the subscription's dispatcher, if it runs, these settings, unless it has later ones.
+    pub fn tell_settings(&self, subscription: &Subscription) {
+        let Some(entry) = self.entries.lock().get(&subscription.id).cloned() else { return };
+        entry.settings.send_if_modified(|told| {
+            let later = subscription.revision > told.0;
+            if later {
+                *told = (subscription.revision, subscription.settings.clone());
+            }
+            later
+        });
+    }
+
+    /// Whether the subscription's dispatcher runs.
+    pub fn runs(&self, id: SubscriptionId) -> bool {
+        self.entries.lock().contains_key(&id)
+    }
+
+    /// What can be seen of the subscription's consumers, of either family.
+    pub fn seen(&self, id: SubscriptionId) -> Option<Seen> {
+        let seen = self.entries.lock().get(&id).map(|entry| entry.seen.lock().clone());
+        let Some(member) = self.kafka_member(id) else { return seen };
+        Some(Seen { consumer: Some(member), consumers: 1, ..seen.unwrap_or_default() })
+    }
+
+    /// The member of a Kafka group that reads the segment under this subscription's name.
+    pub fn kafka_member(&self, id: SubscriptionId) -> Option<String> {
+        self.attending(id, |attending| Some(attending.member.clone()))
+    }
+
+    /// The group of that member, as its coordinator last described it.
+    pub fn kafka_group(&self, id: SubscriptionId) -> Option<KafkaGroup> {
+        self.attending(id, |attending| attending.group.clone())
+    }
+
+    fn attending<T>(&self, id: SubscriptionId, read: fn(&Attending) -> Option<T>) -> Option<T> {
+        let members = self.kafka_members.lock();
+        members.get(&id).filter(|one| Instant::now() < one.valid_until).and_then(read)
+    }
+
+    /// Notes the member that reads the segment; without one nothing changes. False: native consumers are there, and it does not.
+    pub fn attend(&self, asked: &Attend) -> bool {
+        let id = SubscriptionId(asked.subscription);
+        let is_free =
+            self.entries.lock().get(&id).is_none_or(|entry| entry.seen.lock().consumers == 0);
+        if !asked.member.is_empty() {
+            let (mut members, now) = (self.kafka_members.lock(), Instant::now());
+            let valid = Duration::from_millis(if is_free { asked.for_ms.into() } else { 0 });
+            let (member, group) = (asked.member.clone(), asked.group.clone());
+            members.insert(id, Attending { member, group, valid_until: now + valid });
+            members.retain(|_, one| now < one.valid_until);
+        }
+        is_free
+    }
+
+    /// What can be seen of every dispatcher that runs.
+    pub fn all_seen(&self) -> Vec<Seen> {
+        self.entries.lock().values().map(|entry| entry.seen.lock().clone()).collect()
+    }
+
+    /// Ends the dispatcher of a deleted subscription, with its consumers.
+    pub fn end(&self, id: SubscriptionId) {
+        if let Some(entry) = self.entries.lock().remove(&id) {
+            entry.deleted.cancel();
+        }
+    }
+
+    /// Every dispatcher writes its exact lease table and delivers nothing more (L4).
+    pub async fn stop(&self) {
+        let all: Vec<Entry> = self.entries.lock().values().cloned().collect();
+        let stops = all.into_iter().map(|entry| async move {
+            let (done, stopped) = oneshot::channel();
+            if entry.commands.send(Command::Stop(done)).await.is_ok() {
+                let _ended_meanwhile = stopped.await;
+            }
+        });
+        futures::future::join_all(stops).await;
+    }
+}
+
+/// Removes the entry of a dispatcher that has ended. If its successor is there already, that one stays.
+fn remove_closed(entries: &mut BTreeMap<SubscriptionId, Entry>, id: SubscriptionId) {
+    if entries.get(&id).is_some_and(|entry| entry.commands.is_closed()) {
+        entries.remove(&id);
+    }
+}
+
+/// The subscription was deleted.
+pub fn deleted() -> Refusal {
+    Refusal::new(Reason::SubscriptionNotFound, "the subscription was deleted")
+}

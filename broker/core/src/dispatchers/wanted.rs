@@ -1,0 +1,128 @@
+//! What clients ask of a dispatcher, checked before anything is built from it (S4).
+
+use bytes::Bytes;
+use geminga_proto::v1::{
+    OffsetRange, Settle, SubscriptionSettings, SubscriptionType, settle::Verb as Asked,
+};
+
+use crate::{
+    catalog::{lease, with_defaults},
+    errors::{Refusal, newer},
+};
+use geminga_dispatcher::{Kind, Policy, Verb};
+
+/// Longest reason of a rejected or released message, bytes.
+const REASON_BYTES_MAX: usize = 256;
+/// Longest delay: a hundred years.
+const DELAY_MS_MAX: u64 = 100 * 366 * 24 * 3_600_000;
+
+/// A settle as asked for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SettleWanted {
+    pub token: u64,
+    pub handle: Bytes,
+    pub verb: Verb,
+}
+
+impl SettleWanted {
+    /// Checks it.
+    ///
+    /// # Errors
+    /// INVALID_REQUEST.
+    pub fn parse(settle: Settle, ranges_max: usize) -> Result<Self, Refusal> {
+        let token = settle.token;
+        let (handle, verb) = match settle.verb {
+            None => return Err(Refusal::request("settle has no verb")),
+            Some(Asked::Accept(verb)) => {
+                (verb.handle, Verb::Accept { runs: runs(&verb.ranges, ranges_max)? })
+            }
+            Some(Asked::AcceptUpTo(verb)) => {
+                let end = verb.offset.checked_add(1);
+                let end = end.ok_or_else(|| Refusal::request("offset is out of range"))?;
+                (verb.handle, Verb::UpTo { end })
+            }
+            Some(Asked::Release(verb)) => {
+                if verb.delay_ms.is_some_and(|delay| delay > DELAY_MS_MAX) {
+                    let message = format!("delay_ms is more than {DELAY_MS_MAX}");
+                    return Err(Refusal::request(message).with("delay_ms_max", DELAY_MS_MAX));
+                }
+                let runs = runs(&verb.ranges, ranges_max)?;
+                // A refusal would leave the message held, only because its handler's error is long.
+                let reason =
+                    verb.reason[..verb.reason.floor_char_boundary(REASON_BYTES_MAX)].into();
+                let (delay_ms, counts) = (verb.delay_ms, verb.counts);
+                (verb.handle, Verb::Release { runs, delay_ms, counts, reason })
+            }
+            Some(Asked::Reject(verb)) => {
+                if verb.reason.len() > REASON_BYTES_MAX {
+                    let message = format!("reason is longer than {REASON_BYTES_MAX} bytes");
+                    return Err(
+                        Refusal::request(message).with("reason_bytes_max", REASON_BYTES_MAX)
+                    );
+                }
+                let runs = runs(&verb.ranges, ranges_max)?;
+                (verb.handle, Verb::Reject { runs, reason: verb.reason })
+            }
+            Some(Asked::Extend(verb)) => {
+                lease(verb.lease_ms)?;
+                let runs = runs(&verb.ranges, ranges_max)?;
+                (verb.handle, Verb::Extend { runs, lease_ms: verb.lease_ms })
+            }
+        };
+        Ok(Self { token, handle, verb })
+    }
+}
+
+/// Ranges as half-open runs in order; those that overlap or touch are one.
+///
+/// # Errors
+/// INVALID_REQUEST for none, too many, or one that is empty or out of range.
+pub fn runs(ranges: &[OffsetRange], ranges_max: usize) -> Result<Vec<(u64, u64)>, Refusal> {
+    if ranges.is_empty() || ranges.len() > ranges_max {
+        let message = format!("there must be 1 to {ranges_max} ranges, not {}", ranges.len());
+        return Err(Refusal::request(message).with("ranges_max", ranges_max));
+    }
+    let mut runs = Vec::with_capacity(ranges.len());
+    for range in ranges {
+        if range.first > range.last || range.last == u64::MAX {
+            let message =
+                format!("the range {}..={} is empty or out of range", range.first, range.last);
+            return Err(Refusal::request(message));
+        }
+        runs.push((range.first, range.last + 1));
+    }
+    runs.sort_unstable();
+    let mut joined: Vec<(u64, u64)> = Vec::with_capacity(runs.len());
+    for (start, end) in runs {
+        match joined.last_mut() {
+            Some((_, last)) if *last >= start => *last = (*last).max(end),
+            _ => joined.push((start, end)),
+        }
+    }
+    Ok(joined)
+}
+
+/// The dispatcher's policy for stored settings.
+///
+/// # Errors
+/// NEWER_VERSION for a type that this version does not know.
+pub fn policy(settings: &SubscriptionSettings) -> Result<Policy, Refusal> {
+    let kind = match SubscriptionType::try_from(settings.r#type) {
+        Ok(SubscriptionType::Unspecified | SubscriptionType::Exclusive) => Kind::Exclusive,
+        Ok(SubscriptionType::Failover) => Kind::Failover,
+        Ok(SubscriptionType::Shared) => Kind::Shared,
+        Ok(SubscriptionType::KeyShared) => Kind::KeyShared,
+        Err(_) => {
+            return Err(newer(format!("the subscription has the type {}", settings.r#type)));
+        }
+    };
+    let settings = with_defaults(settings);
+    let retry = settings.retry.unwrap_or_default();
+    Ok(Policy {
+        kind,
+        attempts_max: retry.attempts_max,
+        backoff_ms: retry.backoff_ms,
+        backoff_ms_max: retry.backoff_ms_max,
+        lease_ms: settings.lease_ms,
+    })
+}

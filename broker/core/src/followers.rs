@@ -1,0 +1,97 @@
+//! Who follows which key: a change of a key wakes its own followers only, however many others there are.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+/// The followers of keys of one kind. Clones share them.
+#[derive(Debug)]
+pub struct Followers<K>(Arc<Mutex<State<K>>>);
+
+#[derive(Debug)]
+struct State<K> {
+    number: u64,
+    told: BTreeMap<(K, u64), Arc<Notify>>,
+}
+
+/// Some keys, followed until this is dropped.
+#[derive(Debug)]
+pub struct Following<K: Ord> {
+    followers: Followers<K>,
+    keys: Vec<(K, u64)>,
+}
+
+impl<K> Clone for Followers<K> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<K> Default for Followers<K> {
+    fn default() -> Self {
+        Self(Arc::new(Mutex::new(State { number: 0, told: BTreeMap::new() })))
+    }
+}
+
+impl<K: Clone + Ord> Followers<K> {
+    /// From here on `told` is notified of changes of these keys. Read the present state after this call, or a change is missed.
+    pub fn follow(&self, keys: impl IntoIterator<Item = K>, told: &Arc<Notify>) -> Following<K> {
+        let mut state = self.0.lock();
+        state.number += 1;
+        let number = state.number;
+        let keys: Vec<(K, u64)> = keys.into_iter().map(|key| (key, number)).collect();
+        for key in &keys {
+            state.told.insert(key.clone(), Arc::clone(told));
+        }
+        Following { followers: self.clone(), keys }
+    }
+
+    /// Wakes the followers of this key.
+    pub fn tell(&self, key: &K) {
+        let state = self.0.lock();
+        let followers = state.told.range((key.clone(), 0)..=(key.clone(), u64::MAX));
+        followers.for_each(|(_, told)| told.notify_one());
+    }
+
+    /// Wakes all followers.
+    pub fn tell_all(&self) {
+        self.0.lock().told.values().for_each(|told| told.notify_one());
+    }
+}
+
+impl<K: Ord> Drop for Following<K> {
+    fn drop(&mut self) {
+        let mut state = self.followers.0.lock();
+        for key in &self.keys {
+            state.told.remove(key);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn news_of_a_key_wakes_those_who_follow_it_and_nobody_else() {
+        let followers = Followers::default();
+        let told: [Arc<Notify>; 3] = Default::default();
+        let _first = followers.follow([1, 2], &told[0]);
+        let second = followers.follow([2], &told[1]);
+        let _third = followers.follow([3], &told[2]);
+        let woken = || told.each_ref().map(|told| told.notified().now_or_never().is_some());
+        followers.tell(&2);
+        assert_eq!(woken(), [true, true, false]);
+        drop(second);
+        followers.tell(&2);
+        followers.tell(&4);
+        assert_eq!(woken(), [true, false, false]);
+        followers.tell_all();
+        assert_eq!(woken(), [true, false, true]);
+        drop(_third);
+        assert_eq!(followers.0.lock().told.len(), 2, "who left is forgotten");
+    }
+}

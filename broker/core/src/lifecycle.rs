@@ -1,0 +1,463 @@
+//! The steps of a topic's and a subscription's life that touch both the catalog and the segments' owners (C6).
+//!
+//! Each step is resumable: what a crash leaves half done is finished by the next call of the same kind, or by the next load of a
+//! segment.
+
+use futures::{StreamExt, TryStreamExt, stream};
+use geminga_proto::{
+    access::{Action, Scope},
+    admin::v1::CreateTopicRequest,
+    ids::{SegmentId, TopicId},
+    internal::v1::segment_request::{Delete, EnsureCursor, RemoveCursor, SettingsChanged, Verb},
+    names::{NamespaceName, SubscriptionName, TopicName},
+    reason::Reason,
+    v1::{Partitioner, PublishRequest, SubscriptionSettings},
+};
+use tokio::time::timeout;
+
+use crate::{
+    auth::Pass,
+    catalog::{Beginning, Limit, NewTopic, State, Subscription, Topic, settings},
+    config::Mode,
+    context::SharedContext,
+    errors::Refusal,
+    limits::Pool,
+    listener::Connection,
+    relay,
+};
+
+/// Tries to make a subscription ready; each failed one means that the layout or the key changed meanwhile.
+const TRIES_MAX: u32 = 16;
+/// Segments of one topic that are asked at a time.
+const SEGMENTS_AT_ONCE: usize = 16;
+
+/// Asks the owner of each segment; true if every reply stands.
+async fn ask_all(context: &SharedContext, topic: &Topic, verb: Verb) -> Result<bool, Refusal> {
+    let ask = |id| Box::pin(relay::ask(context, id, verb.clone()));
+    let asked: Vec<_> = topic.segment_ids().map(ask).collect();
+    let replies = stream::iter(asked).buffer_unordered(SEGMENTS_AT_ONCE);
+    let replies: Vec<_> = replies.try_collect().await?;
+    Ok(replies.iter().all(|reply| reply.stands))
+}
+
+/// Creates a topic where its namespace has room for it.
+///
+/// # Errors
+/// TOO_MANY_TOPICS; as [`create_topic_unlimited`].
+pub async fn create_topic(
+    context: &SharedContext,
+    name: &TopicName,
+    new: NewTopic,
+) -> Result<Topic, Refusal> {
+    if context.catalog.find_topic(name).await?.is_none() {
+        room_for_topic(context, name.namespace()).await?;
+    }
+    create_topic_unlimited(context, name, new).await
+}
+
+/// Refuses a topic too many. Exact, except for creations at the same moment.
+async fn room_for_topic(context: &SharedContext, namespace: &NamespaceName) -> Result<(), Refusal> {
+    let set = context.catalog.set_policies_in(namespace).await?;
+    let Some(limit) = set.limit("topics_max") else { return Ok(()) };
+    if context.hub.topics_in(namespace).is_some_and(|seen| far_below(seen, limit)) {
+        return Ok(());
+    }
+    let topics = context.catalog.topic_count(namespace).await?;
+    if topics as u64 >= limit.most {
+        let message = format!("namespace {namespace} has {topics} topics");
+        return Err(limit.reached(Reason::TooManyTopics, "topics_max", &message));
+    }
+    Ok(())
+}
+
+/// Whether the mirror's count, which may be a little late, leaves no doubt that there is room. An exact count reads all keys.
+fn far_below(seen: usize, limit: Limit) -> bool {
+    (seen as u64).saturating_add((limit.most / 10).max(100)) < limit.most
+}
+
+/// Creates a topic; one whose deletion is half done is deleted first.
+///
+/// # Errors
+/// INVALID_REQUEST for too many segments; as [`Catalog::create_topic`].
+pub async fn create_topic_unlimited(
+    context: &SharedContext,
+    name: &TopicName,
+    new: NewTopic,
+) -> Result<Topic, Refusal> {
+    check_segments(context, new.segments)?;
+    if new.partitioner == Partitioner::Kafka {
+        context.knows_kafka().await?;
+    }
+    if let Some(topic) = context.catalog.find_topic(name).await?
+        && topic.deleting
+    {
+        finish_delete(context, &topic).await?;
+    }
+    context.catalog.create_topic(name, new).await
+}
+
+/// Refuses more segments than a topic may have.
+///
+/// # Errors
+/// INVALID_REQUEST.
+pub fn check_segments(context: &SharedContext, segments: u32) -> Result<(), Refusal> {
+    let segments_max = context.config.limits.segments_max;
+    if segments > segments_max {
+        let message = format!("segments is {segments}, at most {segments_max} are allowed");
+        return Err(Refusal::request(message).with("segments_max", segments_max));
+    }
+    Ok(())
+}
+
+/// Gives a topic so many segments. Their first loads make the cursors of its subscriptions, at their first messages (C6).
+///
+/// # Errors
+/// As [`Topic::grow`]; TOPIC_NOT_FOUND.
+pub async fn grow_topic(
+    context: &SharedContext,
+    topic: &Topic,
+    segments: u32,
+) -> Result<Topic, Refusal> {
+    check_segments(context, segments)?;
+    let grown = context.catalog.change_topic(topic, |topic| topic.grow(segments)).await?;
+    tracing::info!(topic = %grown.name, segments, epoch = grown.layout_epoch, "topic has its segments");
+    Ok(grown)
+}
+
+/// Switches a topic to Kafka's partitioner. Clients learn of it as a new layout. The topic keeps its native retention.
+///
+/// # Errors
+/// INVALID_REQUEST during an upgrade; TOPIC_NOT_FOUND.
+pub async fn use_kafka_partitioner(
+    context: &SharedContext,
+    topic: &Topic,
+) -> Result<Topic, Refusal> {
+    let words = "a topic can switch its partitioner once every member is upgraded";
+    let level = geminga_proto::KAFKA_APPLICATIONS_SINCE;
+    context.feature_level.check(level, words, context.catalog.store()).await?;
+    let switch = |topic: &mut Topic| {
+        if topic.partitioner != Partitioner::Kafka {
+            (topic.partitioner, topic.layout_epoch) = (Partitioner::Kafka, topic.layout_epoch + 1);
+            std::sync::Arc::make_mut(&mut topic.kafka).was_native = true;
+        }
+        Ok(())
+    };
+    let switched = context.catalog.change_topic(topic, switch).await?;
+    tracing::info!(topic = %switched.name, epoch = switched.layout_epoch, "topic places keys by Kafka's partitioner");
+    Ok(switched)
+}
+
+/// The topic; created with one segment if it is missing, the client asks for that, its namespace's policy allows it, and the caller may (S1).
+///
+/// # Errors
+/// TOPIC_NOT_FOUND, NAMESPACE_NOT_FOUND, TENANT_NOT_FOUND; PERMISSION_DENIED; TOO_MANY_TOPICS.
+pub async fn topic_for(
+    context: &SharedContext,
+    connection: &Connection,
+    name: &TopicName,
+    creates: bool,
+) -> Result<Topic, Refusal> {
+    let turn = connection.tenant().take(Pool::Lookups, 1).await;
+    let refusal = match context.catalog.topic(name).await {
+        Err(refusal) if creates && refusal.reason == Reason::TopicNotFound => refusal,
+        done => return done,
+    };
+    let namespace = context.catalog.namespace(name.namespace()).await?;
+    if !context.config.auto_create_topics || !namespace.auto_create_topics {
+        return Err(refusal);
+    }
+    drop(turn);
+    let _turn = connection.tenant().take(Pool::Changes, 1).await;
+    create_topic_as(context, connection.pass(), name, NewTopic::default()).await
+}
+
+/// Creates a topic on its first use, as if the caller had asked for that.
+///
+/// # Errors
+/// PERMISSION_DENIED; as [`create_topic`].
+pub async fn create_topic_as(
+    context: &SharedContext,
+    pass: &Pass,
+    name: &TopicName,
+    new: NewTopic,
+) -> Result<Topic, Refusal> {
+    let request = CreateTopicRequest {
+        name: name.to_string(),
+        segments: new.segments,
+        partitioner: new.partitioner.into(),
+    };
+    context.gate.check(pass, &request).map_err(|denied| Refusal {
+        message: format!("topic {name} does not exist, and {}", denied.message),
+        ..denied
+    })?;
+    tracing::info!(topic = %name, "topic created on first use");
+    context.gate.change(pass, &request).ended(create_topic(context, name, new).await).await
+}
+
+/// Deletes a topic with all its data. Its streams end with TOPIC_NOT_FOUND.
+///
+/// # Errors
+/// TOPIC_NOT_FOUND; what kept the rest, in which case the call is to be repeated.
+pub async fn delete_topic(context: &SharedContext, name: &TopicName) -> Result<(), Refusal> {
+    let topic = match context.catalog.find_topic(name).await? {
+        Some(topic) => topic,
+        None => context.catalog.topic(name).await?, // gives the right refusal
+    };
+    context.catalog.mark_topic_deleting(&topic).await?;
+    finish_delete(context, &topic).await
+}
+
+async fn finish_delete(context: &SharedContext, topic: &Topic) -> Result<(), Refusal> {
+    ask_all(context, topic, Verb::Delete(Delete { name: topic.name.to_string() })).await?;
+    context.catalog.remove_topic(topic).await
+}
+
+/// Creates a subscription: its key as Creating, a cursor on every segment, then Ready (C6). Without
+/// settings those of an existing one will do.
+///
+/// # Errors
+/// ALREADY_EXISTS, TOPIC_NOT_FOUND, TOO_MANY_SUBSCRIPTIONS; what kept a segment from loading.
+pub async fn create_subscription(
+    context: &SharedContext,
+    topic: &Topic,
+    name: &SubscriptionName,
+    start: impl Into<Beginning> + Copy,
+    settings: Option<&SubscriptionSettings>,
+    letters_by: &[String],
+) -> Result<Subscription, Refusal> {
+    for _ in 0..TRIES_MAX {
+        let subscription =
+            begin_subscription(context, topic, name, start.into(), settings, letters_by).await?;
+        if subscription.state == State::Ready {
+            return Ok(subscription);
+        }
+        finish_subscription(context, topic, &subscription).await?;
+        // Read again what stands now.
+    }
+    Err(Refusal::new(
+        Reason::MetadataUnavailable,
+        "the subscription is being changed by many; try again",
+    ))
+}
+
+/// The first step of [`create_subscription`]: returns the subscription as Creating, or an existing one.
+///
+/// # Errors
+/// As [`create_subscription`].
+pub async fn begin_subscription(
+    context: &SharedContext,
+    topic: &Topic,
+    name: &SubscriptionName,
+    beginning: Beginning,
+    settings: Option<&SubscriptionSettings>,
+    letters_by: &[String],
+) -> Result<Subscription, Refusal> {
+    let catalog = &context.catalog;
+    match catalog.find_subscription(topic.id, name).await? {
+        None => room_for_subscription(context, topic).await?,
+        Some(found) if found.state == State::Deleting => {
+            remove_cursors(context, topic, &found).await?;
+            catalog.remove_subscription(&found).await?;
+        }
+        Some(_) => {}
+    }
+    catalog.begin_subscription(topic, name, beginning, settings, letters_by).await
+}
+
+/// The second step: the missing cursors, then Ready. It stays as it is if it or the topic's layout has changed meanwhile.
+///
+/// # Errors
+/// As [`create_subscription`].
+pub async fn finish_subscription(
+    context: &SharedContext,
+    topic: &Topic,
+    subscription: &Subscription,
+) -> Result<(), Refusal> {
+    let catalog = &context.catalog;
+    let Some(topic) = catalog.topic_by_id(topic.id).await?.filter(|topic| !topic.deleting) else {
+        let message = format!("topic {} was deleted", topic.name);
+        return Err(Refusal::new(Reason::TopicNotFound, message));
+    };
+    if make_cursors(context, &topic, subscription).await.map_err(goes_on)? {
+        catalog.subscription_ready(&topic, subscription).await?;
+    }
+    Ok(())
+}
+
+/// Whether a caller may name this topic for a subscription's dead letters. The broker publishes there on the caller's behalf, and
+/// creates a missing topic, so the caller needs both permissions (S1). A topic that the subscription has already may stay.
+/// Returns in whose name the letters are copied.
+///
+/// # Errors
+/// PERMISSION_DENIED.
+pub async fn check_dead_letter_topic(
+    context: &SharedContext,
+    pass: &Pass,
+    (topic, name): (&Topic, &SubscriptionName),
+    settings: &SubscriptionSettings,
+) -> Result<Vec<String>, Refusal> {
+    let named = |settings: &SubscriptionSettings| {
+        settings.retry.as_ref().map(|retry| retry.dead_letter_topic.clone()).unwrap_or_default()
+    };
+    let to = named(settings);
+    if to.is_empty() {
+        return Ok(Vec::new());
+    }
+    let (target, caller) = (TopicName::parse(&to)?, &pass.caller);
+    let stands = context.catalog.subscription_of(topic.id, name).await?;
+    if let Some(stands) = stands.filter(|stands| named(&stands.settings) == to) {
+        if context.gate.decide(caller, Action::Publish, &Scope::Topic(target)).is_err() {
+            return Ok(stands.letters_by);
+        }
+    } else {
+        context
+            .gate
+            .check(pass, &PublishRequest { topic: to.clone(), ..PublishRequest::default() })?;
+        if context.catalog.topic(&target).await.is_err() {
+            context.gate.check(pass, &CreateTopicRequest { name: to, ..Default::default() })?;
+        }
+    }
+    let is_nameless = caller.principal.is_anonymous() && context.gate.mode() != Mode::On;
+    Ok(if is_nameless { Vec::new() } else { context.gate.names_of(caller) })
+}
+
+/// Refuses a subscription too many. Exact, except for creations at the same moment.
+async fn room_for_subscription(context: &SharedContext, topic: &Topic) -> Result<(), Refusal> {
+    let set = context.catalog.set_policies(topic).await?;
+    let limit = set.limit("subscriptions_max");
+    let limit = limit.unwrap_or(Limit::of_server(context.config.limits.subscriptions_max));
+    if context.hub.subscriptions_of(topic.id).is_some_and(|seen| far_below(seen, limit)) {
+        return Ok(());
+    }
+    let there = context.catalog.subscription_count(topic.id).await?;
+    if there as u64 >= limit.most {
+        let message = format!("topic {} has {there} subscriptions", topic.name);
+        return Err(limit.reached(Reason::TooManySubscriptions, "subscriptions_max", &message));
+    }
+    Ok(())
+}
+
+/// Asks each segment's owner for the cursor. False: the subscription was deleted meanwhile.
+async fn make_cursors(
+    context: &SharedContext,
+    topic: &Topic,
+    subscription: &Subscription,
+) -> Result<bool, Refusal> {
+    let (name, subscription) = (subscription.name.to_string(), subscription.id.0);
+    ask_all(context, topic, Verb::EnsureCursor(EnsureCursor { name, subscription })).await
+}
+
+/// Changes a subscription's settings. Running dispatchers learn of it from the mirror; owners that can be reached read them at
+/// once, so that they hold when this returns.
+///
+/// # Errors
+/// SUBSCRIPTION_NOT_FOUND; INVALID_REQUEST for another type.
+pub async fn update_subscription(
+    context: &SharedContext,
+    topic: &Topic,
+    name: &SubscriptionName,
+    asked: &SubscriptionSettings,
+    letters_by: &[String],
+) -> Result<Subscription, Refusal> {
+    let found = context.catalog.subscription(topic, name).await?;
+    let mut asked = asked.clone();
+    if asked.r#type == 0 {
+        asked.r#type = found.settings.r#type; // the type never changes
+    }
+    let settings = settings(&asked)?;
+    let updated = context.catalog.update_subscription(topic, name, &settings, letters_by).await?;
+    for id in topic.segment_ids() {
+        let (subscription, settings) = (updated.id.0, Some(updated.settings.clone()));
+        let verb = Verb::SettingsChanged(SettingsChanged { subscription, settings });
+        let _not_served_now = relay::ask_if_claimed(context, id, verb).await;
+    }
+    Ok(updated)
+}
+
+/// Deletes a subscription: Deleting, its cursors, then the key. Its consumers' streams end.
+///
+/// # Errors
+/// SUBSCRIPTION_NOT_FOUND; what kept a segment from loading, in which case the call is to be repeated.
+pub async fn delete_subscription(
+    context: &SharedContext,
+    topic: &Topic,
+    name: &SubscriptionName,
+) -> Result<(), Refusal> {
+    let Some(marked) = context.catalog.mark_subscription_deleting(topic.id, name).await? else {
+        return context.catalog.subscription(topic, name).await.map(drop); // gives the right refusal
+    };
+    remove_cursors(context, topic, &marked).await.map_err(goes_on)?;
+    context.catalog.remove_subscription(&marked).await
+}
+
+/// Says that the server finishes by itself what it has noted (C6).
+fn goes_on(mut refusal: Refusal) -> Refusal {
+    refusal.message.push_str("; the change is noted, and is finished once this is over");
+    refusal
+}
+
+/// Asks each segment's owner to remove the cursor.
+async fn remove_cursors(
+    context: &SharedContext,
+    topic: &Topic,
+    subscription: &Subscription,
+) -> Result<(), Refusal> {
+    let verb = Verb::RemoveCursor(RemoveCursor { subscription: subscription.id.0 });
+    ask_all(context, topic, verb).await.map(drop)
+}
+
+/// The owner of segment 0 finishes creations and deletions that stood half done for too long: the broker that began them died, or
+/// gave up (C6).
+pub async fn drive_stalled_subscriptions(context: SharedContext) {
+    let stall = context.config.limits.subscription_stall;
+    loop {
+        tokio::time::sleep(stall / 4).await;
+        for (topic, name) in context.hub.stalled(stall) {
+            if context.ownership.loaded(SegmentId { topic, segment: 0 }).is_none() {
+                continue;
+            }
+            let driven = timeout(
+                context.config.limits.unary_deadline,
+                drive_subscription(&context, topic, &name),
+            );
+            match driven.await {
+                Ok(Ok(())) => {}
+                Ok(Err(refusal)) => {
+                    tracing::warn!(%topic, subscription = %name, %refusal, "half-done subscription stays so");
+                }
+                Err(_) => {
+                    tracing::warn!(%topic, subscription = %name, "half-done subscription stays so for now");
+                }
+            }
+        }
+    }
+}
+
+async fn drive_subscription(
+    context: &SharedContext,
+    topic: TopicId,
+    name: &SubscriptionName,
+) -> Result<(), Refusal> {
+    let catalog = &context.catalog;
+    let Some(topic) = catalog.topic_by_id(topic).await?.filter(|topic| !topic.deleting) else {
+        return Ok(()); // goes with its topic
+    };
+    let Some(found) = catalog.find_subscription(topic.id, name).await? else { return Ok(()) };
+    tracing::info!(topic = %topic.name, subscription = %name, state = ?found.state, "subscription driven on");
+    match found.state {
+        // Only the group's coordinator knows where it begins. The next heartbeat of a member creates it again.
+        State::Creating if found.awaits_share_start() => {
+            if catalog.mark_deleting_if_unchanged(&found).await? {
+                delete_subscription(context, &topic, name).await?;
+            }
+            Ok(())
+        }
+        State::Creating => {
+            create_subscription(context, &topic, name, (found.start, true), None, &[])
+                .await
+                .map(drop)
+        }
+        State::Deleting => delete_subscription(context, &topic, name).await,
+        State::Ready | State::Unspecified => Ok(()),
+    }
+}

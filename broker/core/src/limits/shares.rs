@@ -1,0 +1,298 @@
+//! Fair shares of what all tenants use together (S8).
+//!
+//! A tenant may hold up to `8 × weight × what is still free`. Alone it gets eight ninths; tenants that all want more end up in the proportion of
+//! their weights; and something is always left for the next one, so nothing that is held has to be taken away.
+
+use std::{
+    collections::BTreeMap,
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::SeqCst},
+    },
+};
+
+use geminga_proto::reason::Reason;
+use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
+use tokio::{sync::Notify, time::Instant};
+
+use crate::{config::Limits, errors::Refusal};
+
+const TIMES_FREE: u64 = 8;
+/// Administrative calls at a time, and look-ups of topics and subscriptions; more wait, each tenant in a queue of its own.
+const CALLS_MAX: u64 = 64;
+const LOOKUPS_MAX: u64 = 48;
+/// Few, since the store makes most of them one after the other.
+const CHANGES_MAX: u64 = 9;
+/// Tenants compete for so long after one published behind another.
+const COMPETE_MS: u64 = 2_000;
+/// With so many known tenants, those that hold nothing are forgotten.
+const KNOWN_MIN: usize = 1_024;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pool {
+    Connections,
+    Streams,
+    PublishBytes,
+    RelayBytes,
+    BodyBytes,
+    Calls,
+    Changes,
+    Lookups,
+}
+
+const POOLS: usize = Pool::Lookups as usize + 1;
+
+#[derive(Debug)]
+pub struct Shares {
+    common: Arc<Common>,
+    weights: BTreeMap<String, u64>,
+    known: Mutex<Known>,
+}
+
+#[derive(Debug, Default)]
+struct Known {
+    holders: BTreeMap<String, Arc<Holder>>,
+    made: u64,
+    forget_at: usize,
+}
+
+#[derive(Debug)]
+struct Common {
+    totals: [u64; POOLS],
+    used: [AtomicU64; POOLS],
+    freed: [Notify; POOLS],
+    pipelined_bytes: u64,
+    last_publisher: AtomicU64,
+    began: Instant,
+    compete_until_ms: AtomicU64,
+    reached: Counter,
+}
+
+#[derive(Debug)]
+struct Holder {
+    common: Arc<Common>,
+    number: u64,
+    name: String,
+    weight: u64,
+    held: [AtomicU64; POOLS],
+    queues: [tokio::sync::Mutex<()>; POOLS],
+}
+
+/// Whose share a request uses. The default has no limits.
+#[derive(Clone, Debug, Default)]
+pub struct Tenant(Option<Arc<Holder>>);
+
+/// Given back when it is dropped.
+#[derive(Debug)]
+pub struct Share {
+    of: Tenant,
+    pool: Pool,
+    amount: u64,
+}
+
+impl Shares {
+    pub fn new(limits: &Limits, reached: Counter) -> Self {
+        let (connections, streams) = (limits.connections_max as u64, limits.streams_max as u64);
+        let common = Common {
+            // In the order of `Pool`.
+            totals: [
+                connections,
+                streams,
+                limits.broker_bytes_max,
+                limits.relay_bytes_max / 2,
+                limits.http_bodies_bytes_max,
+                CALLS_MAX,
+                CHANGES_MAX,
+                LOOKUPS_MAX,
+            ],
+            used: Default::default(),
+            freed: Default::default(),
+            pipelined_bytes: limits.pipelined_bytes,
+            last_publisher: AtomicU64::new(0),
+            began: Instant::now(),
+            compete_until_ms: AtomicU64::new(0),
+            reached,
+        };
+        Self { common: Arc::new(common), weights: limits.weights.clone(), known: Mutex::default() }
+    }
+
+    /// By a tenant's name, or by a principal's for what is of no tenant.
+    pub fn of(&self, name: &str) -> Tenant {
+        let mut known = self.known.lock();
+        if let Some(holder) = known.holders.get(name) {
+            return Tenant(Some(Arc::clone(holder)));
+        }
+        if known.holders.len() >= known.forget_at {
+            known.holders.retain(|_, holder| Arc::strong_count(holder) > 1);
+            known.forget_at = KNOWN_MIN.max(2 * known.holders.len());
+        }
+        known.made += 1;
+        let (common, weight) =
+            (Arc::clone(&self.common), self.weights.get(name).copied().unwrap_or(1));
+        let holder = Arc::new(Holder {
+            common,
+            number: known.made,
+            name: name.to_owned(),
+            weight,
+            held: Default::default(),
+            queues: Default::default(),
+        });
+        known.holders.insert(name.to_owned(), Arc::clone(&holder));
+        Tenant(Some(holder))
+    }
+}
+
+impl Common {
+    fn now_ms(&self) -> u64 {
+        self.began.elapsed().as_millis() as u64
+    }
+}
+
+impl Holder {
+    /// Who holds nothing gets what he asks for. That, and two takers at once, may exceed the total: its hard bound is kept elsewhere.
+    fn take(&self, pool: Pool, amount: u64) -> bool {
+        let (common, at) = (&self.common, pool as usize);
+        let left = common.totals[at].saturating_sub(common.used[at].load(SeqCst) + amount);
+        let held = self.held[at].load(SeqCst);
+        if held > 0 && held + amount > left.saturating_mul(TIMES_FREE * self.weight) {
+            return false;
+        }
+        self.held[at].fetch_add(amount, SeqCst);
+        common.used[at].fetch_add(amount, SeqCst);
+        if pool == Pool::PublishBytes
+            && ![0, self.number].contains(&common.last_publisher.swap(self.number, SeqCst))
+        {
+            common.compete_until_ms.store(common.now_ms() + COMPETE_MS, SeqCst);
+        }
+        true
+    }
+}
+
+impl Tenant {
+    pub fn name(&self) -> &str {
+        self.0.as_ref().map_or("", |holder| &holder.name)
+    }
+
+    /// Unless it would have to wait, or others of this tenant do.
+    pub fn try_take(&self, pool: Pool, amount: u64) -> Option<Share> {
+        let takes = |holder: &Arc<Holder>| {
+            holder.queues[pool as usize].try_lock().is_ok() && holder.take(pool, amount)
+        };
+        self.0.as_ref().is_none_or(takes).then(|| Share { of: self.clone(), pool, amount })
+    }
+
+    /// Of a pool that nobody waits for.
+    ///
+    /// # Errors
+    /// TOO_MANY_STREAMS or BUSY.
+    pub fn take_now(&self, pool: Pool, amount: u64) -> Result<Share, Refusal> {
+        if let Some(holder) = self.0.as_ref().filter(|holder| !holder.take(pool, amount)) {
+            holder.common.reached.inc();
+            let (reason, what) = match pool {
+                Pool::Streams => (Reason::TooManyStreams, "streams"),
+                Pool::Connections => (Reason::Busy, "connections"),
+                _ => (Reason::Busy, "memory"),
+            };
+            return Err(Refusal::new(
+                reason,
+                format!("{} has its fair share of this broker's {what}", holder.name),
+            ));
+        }
+        Ok(Share { of: self.clone(), pool, amount })
+    }
+
+    /// Waits behind others of this tenant only. Cancel-safe.
+    pub async fn take(&self, pool: Pool, amount: u64) -> Share {
+        if let Some(share) = self.try_take(pool, amount) {
+            return share;
+        }
+        if let Some(holder) = &self.0 {
+            holder.common.reached.inc();
+            let _first = holder.queues[pool as usize].lock().await;
+            loop {
+                let freed = pin!(holder.common.freed[pool as usize].notified());
+                if holder.take(pool, amount) {
+                    break;
+                }
+                freed.await;
+            }
+        }
+        Share { of: self.clone(), pool, amount }
+    }
+
+    /// Whether so much of it lies in the bookies' queues that other tenants, who publish too, would wait behind it.
+    pub fn is_ahead(&self) -> bool {
+        self.0.as_ref().is_some_and(|holder| {
+            let common = &holder.common;
+            holder.held[Pool::PublishBytes as usize].load(SeqCst)
+                > common.pipelined_bytes.saturating_mul(holder.weight)
+                && common.now_ms() < common.compete_until_ms.load(SeqCst)
+        })
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        if let (Some(holder), at) = (&self.of.0, self.pool as usize) {
+            holder.held[at].fetch_sub(self.amount, SeqCst);
+            holder.common.used[at].fetch_sub(self.amount, SeqCst);
+            holder.common.freed[at].notify_waiters();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{iter::from_fn, time::Duration};
+
+    use futures::{FutureExt, poll};
+
+    use super::*;
+
+    fn tenants() -> [Tenant; 3] {
+        let limits = Limits {
+            broker_bytes_max: 9_000,
+            pipelined_bytes: 100,
+            weights: [("heavy".into(), 3)].into(),
+            ..Limits::default()
+        };
+        let shares = Shares::new(&limits, Counter::default());
+        ["light", "heavy", "quiet"].map(|name| shares.of(name))
+    }
+
+    fn all(tenant: &Tenant) -> impl Iterator<Item = Share> {
+        from_fn(|| tenant.try_take(Pool::PublishBytes, 1))
+    }
+
+    #[test]
+    fn alone_a_tenant_gets_most_and_two_floods_end_up_by_their_weights_with_room_for_a_third() {
+        let [light, heavy, quiet] = tenants();
+        let mut floods = [(&light, all(&light).collect::<Vec<_>>()), (&heavy, Vec::new())];
+        assert_eq!(floods[0].1.len(), 8_000);
+        for _ in 0..10_000 {
+            for (tenant, held) in &mut floods {
+                held.pop();
+                held.extend(all(tenant));
+            }
+        }
+        assert_eq!((10.0 * floods[1].1.len() as f64 / floods[0].1.len() as f64).round(), 30.0);
+        assert!(all(&quiet).collect::<Vec<_>>().len() > 200);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flood_waits_by_itself_and_is_held_back_only_while_others_publish() {
+        let [light, _, quiet] = tenants();
+        let held = light.take(Pool::PublishBytes, 7_000).await;
+        let mut waits = pin!(light.take(Pool::PublishBytes, 2_000));
+        assert!(
+            poll!(&mut waits).is_pending() && all(&light).next().is_none() && !light.is_ahead()
+        );
+        assert!(quiet.take(Pool::PublishBytes, 10).now_or_never().is_some() && light.is_ahead());
+        tokio::time::advance(Duration::from_millis(COMPETE_MS)).await;
+        assert!(!light.is_ahead());
+        drop(held);
+        assert!(poll!(waits).is_ready());
+    }
+}

@@ -1,0 +1,182 @@
+//! A request on its connection: who made it, whose share it uses, and the connection's own bounds on streams and bytes in flight (S6).
+
+use std::{
+    net::SocketAddr,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+    },
+};
+
+use geminga_proto::{access::Principal, reason::Reason};
+use geminga_runtime::{budget::ByteBudget, tls::Handshake};
+use parking_lot::Mutex;
+
+use crate::{
+    auth::{Caller, Pass},
+    config::Limits,
+    errors::Refusal,
+    limits::{Pool, Share, Tenant},
+};
+
+/// The address of what a broker does by itself.
+pub const NOWHERE: SocketAddr =
+    SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::UNSPECIFIED), 0);
+
+/// Clones are handles to the same request on the same connection.
+#[derive(Clone, Debug)]
+pub struct Connection {
+    inner: Arc<Inner>,
+    request: Arc<OfRequest>,
+}
+
+#[derive(Debug)]
+struct Inner {
+    peer: SocketAddr,
+    handshake: Handshake,
+    /// Of the tenant of the first request that was admitted.
+    share: OnceLock<Share>,
+    /// Whether a request on it got past the door.
+    has_entered: AtomicBool,
+    streams: AtomicUsize,
+    streams_max: usize,
+    bytes: ByteBudget,
+}
+
+#[derive(Debug)]
+struct OfRequest {
+    pass: Pass,
+    /// The principal's, until the request has said what it is about.
+    tenant: Mutex<Tenant>,
+    stream: Mutex<Option<Share>>,
+}
+
+impl OfRequest {
+    fn new(pass: Pass, tenant: Tenant) -> Arc<Self> {
+        Arc::new(Self { pass, tenant: Mutex::new(tenant), stream: Mutex::new(None) })
+    }
+}
+
+impl Connection {
+    pub(super) fn new(peer: SocketAddr, handshake: Handshake, limits: &Limits) -> Self {
+        let inner = Inner {
+            peer,
+            handshake,
+            share: OnceLock::new(),
+            has_entered: AtomicBool::new(false),
+            streams: AtomicUsize::new(0),
+            streams_max: limits.streams_per_connection_max,
+            bytes: ByteBudget::new(limits.connection_bytes_max),
+        };
+        Self {
+            inner: Arc::new(inner),
+            request: OfRequest::new(Pass::anonymous(peer), Tenant::default()),
+        }
+    }
+
+    /// For what a broker publishes for itself, which policies do not limit.
+    pub fn internal(limits: &Limits) -> Self {
+        let mut pass = Pass::new(Caller::named(Principal::broker()), NOWHERE);
+        pass.is_internal = true;
+        Self::new(NOWHERE, Handshake::default(), limits).with(pass, Tenant::default())
+    }
+
+    /// Another request on the same connection.
+    pub fn with(&self, pass: Pass, tenant: Tenant) -> Self {
+        self.inner.has_entered.store(true, Ordering::Relaxed);
+        Self { inner: Arc::clone(&self.inner), request: OfRequest::new(pass, tenant) }
+    }
+
+    /// The connection a request came on.
+    pub fn of<T>(request: &tonic::Request<T>, limits: &Limits) -> Self {
+        request.extensions().get::<Self>().cloned().unwrap_or_else(|| Self::in_process(limits))
+    }
+
+    /// For an anonymous caller in the same process, without a socket.
+    pub fn in_process(limits: &Limits) -> Self {
+        Self::new(NOWHERE, Handshake::default(), limits)
+    }
+
+    pub fn peer(&self) -> SocketAddr {
+        self.inner.peer
+    }
+
+    pub fn handshake(&self) -> &Handshake {
+        &self.inner.handshake
+    }
+
+    /// For whom the request is made: the caller, or the one that a relay names (S2).
+    pub fn pass(&self) -> &Pass {
+        &self.request.pass
+    }
+
+    pub fn is_relayed(&self) -> bool {
+        self.pass().is_relayed
+    }
+
+    pub fn is_internal(&self) -> bool {
+        self.pass().is_internal
+    }
+
+    pub fn tenant(&self) -> Tenant {
+        self.request.tenant.lock().clone()
+    }
+
+    pub(super) fn has_entered(&self) -> bool {
+        self.inner.has_entered.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn is_admitted(&self) -> bool {
+        self.inner.share.get().is_some()
+    }
+
+    /// The request was admitted, and counts for this tenant from now on.
+    ///
+    /// # Errors
+    /// BUSY or TOO_MANY_STREAMS beyond the tenant's share.
+    pub fn count_for(&self, tenant: Tenant) -> Result<(), Refusal> {
+        if !self.is_admitted() {
+            let _or_by_another_request =
+                self.inner.share.set(tenant.take_now(Pool::Connections, 1)?);
+        }
+        let mut stream = self.request.stream.lock();
+        if stream.take().is_some() {
+            *stream = Some(tenant.take_now(Pool::Streams, 1)?);
+        }
+        *self.request.tenant.lock() = tenant;
+        Ok(())
+    }
+
+    /// The connection's budget for bytes of batches in flight.
+    #[must_use]
+    pub fn bytes(&self) -> &ByteBudget {
+        &self.inner.bytes
+    }
+
+    /// Takes one of its stream slots.
+    ///
+    /// # Errors
+    /// TOO_MANY_STREAMS.
+    pub fn stream_slot(&self) -> Result<StreamSlot, Refusal> {
+        let taken = self.inner.streams.fetch_add(1, Ordering::Relaxed);
+        let slot = StreamSlot(self.clone()); // gives the place back also when it is refused
+        if taken >= self.inner.streams_max {
+            let message = format!("the connection has {taken} streams, as many as it may");
+            return Err(Refusal::new(Reason::TooManyStreams, message)
+                .with("streams_max", self.inner.streams_max));
+        }
+        let share = self.tenant().take_now(Pool::Streams, 1)?;
+        *self.request.stream.lock() = Some(share);
+        Ok(slot)
+    }
+}
+
+/// A stream counted against its connection until dropped.
+#[derive(Debug)]
+pub struct StreamSlot(Connection);
+
+impl Drop for StreamSlot {
+    fn drop(&mut self) {
+        self.0.inner.streams.fetch_sub(1, Ordering::Relaxed);
+    }
+}

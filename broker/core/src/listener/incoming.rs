@@ -1,0 +1,307 @@
+//! Accepts connections, so many of one address and of all, and ends those that are late with their first bytes, with a proof, or with
+//! reading (S6).
+
+use std::{
+    collections::BTreeMap,
+    io,
+    net::{IpAddr, SocketAddr},
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use futures::{Stream, stream};
+use geminga_runtime::tls::{self, ServerTls};
+use parking_lot::Mutex;
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::{TcpListener, TcpStream},
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::{Instant, Sleep, sleep, sleep_until},
+};
+use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+use tonic::transport::server::Connected;
+
+use super::Connection;
+use crate::{
+    auth::{Gate, unproven},
+    config::{Limits, Mode},
+    metrics::Metrics,
+};
+
+/// Length of the HTTP/2 preface, bytes: a peer that has sent as many has begun to speak.
+const PREFACE_BYTES: usize = 24;
+/// More time, once, for the first request of somebody with a name.
+const FIRST_BODY_MAX: Duration = Duration::from_secs(30);
+/// Pause after a failed accept (no file descriptors, for instance).
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// What the listener needs.
+#[derive(Clone, Debug)]
+pub struct ListenerParts {
+    /// Bounds.
+    pub limits: Limits,
+    pub open: OpenConnections,
+    pub tls: Option<ServerTls>,
+    pub gate: Arc<Gate>,
+    /// Counts connections.
+    pub metrics: Metrics,
+    /// No connection is accepted any more.
+    pub closing: CancellationToken,
+    /// Every connection is cut now.
+    pub killed: CancellationToken,
+}
+
+/// The connections of all listeners of a broker. Clones share the counts.
+#[derive(Clone, Debug)]
+pub struct OpenConnections {
+    free: Arc<Semaphore>,
+    addresses: Addresses,
+}
+
+impl OpenConnections {
+    pub fn new(limits: &Limits) -> Self {
+        let free = Arc::new(Semaphore::new(limits.connections_max));
+        Self { free, addresses: Addresses::default() }
+    }
+}
+
+/// Connections by the address they come from, so that one address leaves room for the others (S6).
+#[derive(Clone, Debug, Default)]
+struct Addresses(Arc<Mutex<BTreeMap<IpAddr, usize>>>);
+
+/// A connection counted against its address until dropped.
+#[derive(Debug)]
+struct AddressSlot {
+    addresses: Addresses,
+    of: IpAddr,
+}
+
+impl Addresses {
+    fn slot(&self, of: IpAddr, most: usize) -> Option<AddressSlot> {
+        let mut counts = self.0.lock();
+        let count = counts.entry(of).or_default();
+        if *count >= most {
+            return None;
+        }
+        *count += 1;
+        Some(AddressSlot { addresses: self.clone(), of })
+    }
+}
+
+impl Drop for AddressSlot {
+    fn drop(&mut self) {
+        let mut counts = self.addresses.0.lock();
+        match counts.get_mut(&self.of) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => drop(counts.remove(&self.of)),
+        }
+    }
+}
+
+/// Accepted connections for tonic to serve; ends with `closing`. Connections beyond a limit, of one address or of all, are closed
+/// at once.
+pub fn incoming(
+    listener: TcpListener,
+    parts: ListenerParts,
+) -> impl Stream<Item = io::Result<Incoming>> + Send {
+    stream::unfold((listener, parts), move |(listener, parts)| {
+        async move {
+            loop {
+                let accepted = tokio::select! {
+                    biased;
+                    () = parts.closing.cancelled() => return None,
+                    accepted = listener.accept() => accepted,
+                };
+                let (stream, peer) = match accepted {
+                    Ok(accepted) => accepted,
+                    Err(error) => {
+                        tracing::warn!(%error, "connection not accepted");
+                        sleep(ACCEPT_PAUSE).await;
+                        continue;
+                    }
+                };
+                let most = parts.limits.connections_per_address_max;
+                let of_address = parts.open.addresses.slot(peer.ip(), most.unwrap_or(usize::MAX));
+                let of_all = Arc::clone(&parts.open.free).try_acquire_owned();
+                let (Some(of_address), Ok(of_all)) = (of_address, of_all) else {
+                    parts.metrics.connections_refused.inc();
+                    continue; // dropped: the peer sees it closed
+                };
+                let _ = stream.set_nodelay(true); // without it small frames are only slower
+                let incoming = Incoming::new(stream, peer, &parts, (of_address, of_all));
+                return Some((Ok(incoming), (listener, parts)));
+            }
+        }
+    })
+}
+
+/// A connection's bytes, with deadlines for its first bytes and for stalled writes (S6).
+pub struct Incoming {
+    stream: tls::Stream,
+    gate: Arc<Gate>,
+    connection: Connection,
+    metrics: Metrics,
+    killed: Pin<Box<WaitForCancellationFutureOwned>>,
+    /// The bytes to come before the peer counts as speaking, and the deadline for them; none afterwards.
+    hello: Option<(usize, Pin<Box<Sleep>>)>,
+    write_stall_max: Duration,
+    stalled: Option<Pin<Box<Sleep>>>,
+    is_flushing: bool,
+    is_extended: bool,
+    _places: Places,
+}
+
+/// A connection's place among those of its address, and among all.
+type Places = (AddressSlot, OwnedSemaphorePermit);
+
+impl Incoming {
+    fn new(stream: TcpStream, peer: SocketAddr, parts: &ListenerParts, places: Places) -> Self {
+        parts.metrics.connections.inc();
+        let (stream, handshake) = tls::Stream::accept(stream, parts.tls.as_ref());
+        Self {
+            stream,
+            gate: Arc::clone(&parts.gate),
+            connection: Connection::new(peer, handshake, &parts.limits),
+            metrics: parts.metrics.clone(),
+            killed: Box::pin(parts.killed.clone().cancelled_owned()),
+            hello: Some((0, Box::pin(sleep(parts.limits.open_deadline)))),
+            write_stall_max: parts.limits.write_stall_max,
+            stalled: None,
+            is_flushing: false,
+            is_extended: false,
+            _places: places,
+        }
+    }
+
+    fn check_killed(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        match self.killed.as_mut().poll(cx) {
+            Poll::Ready(()) => Err(io::ErrorKind::ConnectionReset.into()),
+            Poll::Pending => Ok(()),
+        }
+    }
+
+    /// Starts or checks the stall timer of a write that could not go on.
+    fn write_waits<T>(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
+        let deadline = Instant::now() + self.write_stall_max;
+        let timer = self.stalled.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
+        if timer.as_mut().poll(cx).is_ready() {
+            tracing::info!(peer = %self.connection.peer(), "connection that reads nothing is closed");
+            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+        }
+        Poll::Pending
+    }
+}
+
+impl Drop for Incoming {
+    fn drop(&mut self) {
+        self.metrics.connections.dec();
+        if let Some(why) = self.connection.handshake().failure() {
+            self.gate.failed_proof(
+                self.connection.peer(),
+                unproven(format!("no TLS handshake: {why}")),
+                true,
+            );
+        }
+    }
+}
+
+impl Connected for Incoming {
+    type ConnectInfo = Connection;
+
+    fn connect_info(&self) -> Connection {
+        self.connection.clone()
+    }
+}
+
+impl AsyncRead for Incoming {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let this = &mut *self;
+        this.check_killed(cx)?;
+        let before = buf.filled().len();
+        let polled = Pin::new(&mut this.stream).poll_read(cx, buf);
+        if let Some((seen, deadline)) = &mut this.hello {
+            *seen += buf.filled().len() - before;
+            // Where names are asked for, nobody keeps a connection on which nothing was ever admitted.
+            if *seen >= PREFACE_BYTES
+                && (this.gate.mode() != Mode::On || this.connection.is_admitted())
+            {
+                this.hello = None;
+            } else if deadline.as_mut().poll(cx).is_ready() {
+                if !this.connection.has_entered() || std::mem::replace(&mut this.is_extended, true)
+                {
+                    return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+                }
+                deadline.as_mut().reset(Instant::now() + FIRST_BODY_MAX);
+                cx.waker().wake_by_ref();
+            }
+        }
+        polled
+    }
+}
+
+impl AsyncWrite for Incoming {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let this = &mut *self;
+        this.check_killed(cx)?;
+        match Pin::new(&mut this.stream).poll_write(cx, buf) {
+            Poll::Pending => this.write_waits(cx),
+            ready => {
+                this.stalled = None;
+                ready
+            }
+        }
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let this = &mut *self;
+        this.check_killed(cx)?;
+        match Pin::new(&mut this.stream).poll_write_vectored(cx, bufs) {
+            Poll::Pending => this.write_waits(cx),
+            ready => {
+                this.stalled = None;
+                ready
+            }
+        }
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match Pin::new(&mut self.stream).poll_flush(cx) {
+            Poll::Pending => {
+                self.is_flushing = true;
+                self.write_waits(cx)
+            }
+            ready => {
+                // A flush of plain text is done at once, and says nothing of a write that waits.
+                if std::mem::take(&mut self.is_flushing) {
+                    self.stalled = None;
+                }
+                ready
+            }
+        }
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match Pin::new(&mut self.stream).poll_shutdown(cx) {
+            Poll::Pending => self.write_waits(cx),
+            ready => ready,
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! `Done`: one settle for the ids of one delivery and verb. A settle counts whole or not at all, so the ids of one that is refused
+//! for a late message are tried one by one.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+use geminga_gateway::ReceivedId;
+use geminga_proto::{
+    reason::Reason,
+    v1::{
+        Accept, DoneRequest, DoneResponse, Extend, OffsetRange, Outcome, Reject, Release, Settle,
+        SettleRequest, settle,
+    },
+};
+use tokio::time::{Instant, timeout_at};
+
+use super::{CONCURRENT, at_most};
+use crate::{
+    catalog::{Subscription, Topic},
+    context::SharedContext,
+    errors::Refusal,
+    listener::Connection,
+    subscription::{settle_admitted, subscription_for},
+};
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Verb {
+    Accept,
+    Release { delay_ms: Option<u64>, counts: bool, reason: String },
+    Reject(String),
+    Extend(u64),
+}
+
+/// What ids must share to go in one settle.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Alike {
+    segment: u32,
+    handle: Bytes,
+    verb: Verb,
+}
+
+/// A settle, with the place in the call and the offset of each of its messages.
+type Group = (Alike, Vec<(usize, u64)>);
+
+pub async fn done(
+    shared: &SharedContext,
+    connection: &Connection,
+    request: DoneRequest,
+) -> Result<DoneResponse, Refusal> {
+    let DoneRequest { topic, subscription, accept, release, reject, extend } = request;
+    at_most("the number of ids", accept.len() + release.len() + reject.len() + extend.len())?;
+    let of = subscription_for(shared, connection, &topic, &subscription).await?;
+    let release = release.into_iter().map(|asked| {
+        let (delay_ms, counts, reason) = (asked.delay_ms, !asked.give_back, asked.reason);
+        (asked.id, Verb::Release { delay_ms, counts, reason })
+    });
+    let asked = (accept.into_iter().map(|id| (id, Verb::Accept)))
+        .chain(release)
+        .chain(reject.into_iter().map(|asked| (asked.id, Verb::Reject(asked.reason))))
+        .chain(extend.into_iter().map(|asked| (asked.id, Verb::Extend(asked.lease_ms))));
+    let (mut outcomes, mut refused) = (Vec::new(), Vec::new());
+    let mut groups: BTreeMap<Alike, Vec<(usize, u64)>> = BTreeMap::new();
+    for (place, (id, verb)) in asked.enumerate() {
+        match ReceivedId::parse(&id) {
+            Some(ReceivedId { segment, offset, handle }) => {
+                groups.entry(Alike { segment, handle, verb }).or_default().push((place, offset));
+            }
+            None => {
+                refused
+                    .push((place, Refusal::new(Reason::InvalidHandle, "the id was never given")));
+            }
+        }
+        outcomes.push(Outcome { id, ..Outcome::default() });
+    }
+    let deadline = Instant::now() + shared.config.limits.unary_deadline;
+    let settler = Settler { shared, connection, of, deadline };
+    // Releases go last: they take back the later messages of their keys, whose work may be done.
+    let (releases, others) =
+        groups.into_iter().partition(|(alike, _)| matches!(alike.verb, Verb::Release { .. }));
+    for groups in [others, releases] {
+        refused.extend(settler.each_for_itself(groups).await);
+    }
+    for (place, refusal) in refused {
+        shared.count_refusal(&refusal);
+        let outcome = &mut outcomes[place];
+        outcome.reason = refusal.reason.as_str().to_owned();
+        outcome.retry_safe = refusal.retry_safe();
+        outcome.message = refusal.message;
+    }
+    Ok(DoneResponse { outcomes })
+}
+
+struct Settler<'a> {
+    shared: &'a SharedContext,
+    connection: &'a Connection,
+    of: (Topic, Subscription),
+    deadline: Instant,
+}
+
+impl Settler<'_> {
+    /// The places of the messages that were not settled, and why.
+    async fn each_for_itself(&self, mut groups: Vec<Group>) -> Vec<(usize, Refusal)> {
+        let mut refused = Vec::new();
+        while !groups.is_empty() {
+            let settles = std::mem::take(&mut groups).into_iter().map(|group| self.settle(group));
+            let ended: Vec<_> = stream::iter(settles).buffer_unordered(CONCURRENT).collect().await;
+            for ((alike, messages), refusal) in ended.into_iter().filter_map(Result::err) {
+                if refusal.reason == Reason::InvalidHandle && messages.len() > 1 {
+                    groups.extend(messages.into_iter().map(|one| (alike.clone(), vec![one])));
+                } else {
+                    refused.extend(messages.into_iter().map(|(place, _)| (place, refusal.clone())));
+                }
+            }
+        }
+        refused
+    }
+
+    async fn settle(&self, group: Group) -> Result<(), (Group, Refusal)> {
+        let request = SettleRequest {
+            topic: self.of.0.name.to_string(),
+            segment: group.0.segment,
+            subscription: self.of.1.name.to_string(),
+            settle: Some(Settle { token: 0, verb: Some(on_the_wire(&group)) }),
+        };
+        let settled = Box::pin(settle_admitted(self.shared, self.connection, &self.of, request));
+        let late = |_| Err(Refusal::new(Reason::DeadlineExceeded, "it was not done in time"));
+        let settled = timeout_at(self.deadline, settled).await.unwrap_or_else(late);
+        settled.map(drop).map_err(|refusal| (group, refusal))
+    }
+}
+
+fn on_the_wire((alike, messages): &Group) -> settle::Verb {
+    let ranges = messages.iter().map(|(_, at)| OffsetRange { first: *at, last: *at }).collect();
+    let handle = alike.handle.clone();
+    match alike.verb.clone() {
+        Verb::Accept => settle::Verb::Accept(Accept { ranges, handle }),
+        Verb::Release { delay_ms, counts, reason } => {
+            settle::Verb::Release(Release { ranges, handle, delay_ms, counts, reason })
+        }
+        Verb::Reject(reason) => settle::Verb::Reject(Reject { ranges, handle, reason }),
+        Verb::Extend(lease_ms) => settle::Verb::Extend(Extend { ranges, handle, lease_ms }),
+    }
+}

@@ -1,0 +1,91 @@
+//! Metrics of the listener for Kafka clients. What they publish and fetch counts with all other messages.
+
+use geminga_kafka_protocol::{Code, Kind};
+use prometheus_client::{
+    encoding::EncodeLabelSet,
+    metrics::{counter::Counter, family::Family, gauge::Gauge},
+    registry::Registry,
+};
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct OfKind {
+    kind: &'static str,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct OfCode {
+    code: &'static str,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct KafkaMetrics {
+    requests: Family<OfKind, Counter>,
+    errors: Family<OfCode, Counter>,
+    pub connections: Gauge,
+    pub groups: Gauge,
+    pub members: Gauge,
+    pub share_sessions: Gauge,
+    pub rebalances: Counter,
+    pub groups_loaded: Counter,
+    pub group_writes: Counter,
+    pub groups_stored_without_members: Counter,
+    pub expired: Counter,
+    pub conversions: Counter,
+}
+
+impl KafkaMetrics {
+    pub(super) fn register(&self, registry: &mut Registry) {
+        let name = |name: &str| format!("geminga_broker_kafka_{name}");
+        registry.register(
+            name("requests"),
+            "Requests of Kafka clients, by kind",
+            self.requests.clone(),
+        );
+        registry.register(
+            name("errors"),
+            "Errors told to Kafka clients, by Kafka's name for the code",
+            self.errors.clone(),
+        );
+        let _at_zero = self.requests.get_or_create(&OfKind { kind: Kind::Produce.name() });
+        let _at_zero =
+            self.errors.get_or_create(&OfCode { code: Code::UNKNOWN_SERVER_ERROR.name() });
+        for (of, help, gauge) in [
+            ("connections", "Connections of Kafka clients open now", &self.connections),
+            ("groups", "Kafka groups with members that this broker coordinates", &self.groups),
+            ("members", "Members of these groups", &self.members),
+            ("share_sessions", "Sessions of share group members open now", &self.share_sessions),
+        ] {
+            registry.register(name(of), help, gauge.clone());
+        }
+        for (of, help, counter) in [
+            ("rebalances", "Generations that these groups began", &self.rebalances),
+            (
+                "groups_loaded",
+                "Kafka groups that continued here with their members after a restart or a move",
+                &self.groups_loaded,
+            ),
+            ("group_writes", "Writes of Kafka groups to the metadata store", &self.group_writes),
+            (
+                "group_writes_without_members",
+                "Writes that left out the members of a large Kafka group: a move would rebalance it",
+                &self.groups_stored_without_members,
+            ),
+            (
+                "expired",
+                "Subscriptions of Kafka groups deleted because they were idle",
+                &self.expired,
+            ),
+            ("conversions", "Native batches converted for Kafka clients", &self.conversions),
+        ] {
+            registry.register(name(of), help, counter.clone());
+        }
+    }
+
+    pub fn request(&self, kind: Kind) {
+        self.requests.get_or_create(&OfKind { kind: kind.name() }).inc();
+    }
+
+    pub fn error(&self, code: Code) {
+        self.errors.get_or_create(&OfCode { code: code.name() }).inc();
+    }
+}

@@ -1,0 +1,148 @@
+//! A subscription's cursor on a loaded segment: made when its first consumer comes, or before the segment is served (C6).
+
+use geminga_managed_ledger::{Settlement, Start as CursorStart, cursor::NO_OFFSET};
+use geminga_proto::{ids::SubscriptionId, reason::Reason, v1::SubscriptionType};
+
+use super::Segment;
+use crate::{
+    catalog::{Catalog, Start, State, Subscription},
+    errors::{Refusal, provisional},
+    storage_errors,
+};
+
+/// Makes the cursor on a loaded segment, then reads the subscription again: if it was deleted meanwhile, the deletion may have
+/// missed the new cursor, which would stay for ever, so it is removed. True if the subscription still exists.
+///
+/// # Errors
+/// SEGMENT_FENCED and the like.
+pub async fn make(
+    catalog: &Catalog,
+    segment: &Segment,
+    subscription: &Subscription,
+) -> Result<bool, Refusal> {
+    if segment.ledger().mark_delete_next(subscription.id).is_none() && !catalog.may_change() {
+        // The subscription could not be read again afterwards.
+        return Err(provisional());
+    }
+    if !ensure(segment, subscription).await? {
+        return Ok(true);
+    }
+    let topic = segment.id().topic;
+    let now = catalog.find_subscription(topic, &subscription.name).await?;
+    let stands = now.is_some_and(|now| now.id == subscription.id && now.state != State::Deleting);
+    if !stands {
+        let removed = segment.ledger().remove_cursor(subscription.id).await;
+        removed.map_err(|error| storage_errors::of_settle(&error))?;
+        segment.forget_subscription(subscription.id);
+    }
+    Ok(stands)
+}
+
+/// Makes sure that a consumer's stream has a cursor to open, unless the subscription is being deleted (C6).
+///
+/// # Errors
+/// SUBSCRIPTION_NOT_FOUND when it was deleted meanwhile; SEGMENT_FENCED and the like.
+pub async fn open(
+    catalog: &Catalog,
+    segment: &Segment,
+    subscription: &Subscription,
+) -> Result<(), Refusal> {
+    if !make(catalog, segment, subscription).await? {
+        let message = format!("subscription {} was deleted", subscription.name);
+        return Err(Refusal::new(Reason::SubscriptionNotFound, message));
+    }
+    Ok(())
+}
+
+/// Makes the cursor of a subscription on a segment, if it is missing: at `start` if the subscription is Creating, at the oldest
+/// message kept if it is Ready (C6). True if it was missing.
+///
+/// # Errors
+/// SEGMENT_FENCED and the like.
+async fn ensure(segment: &Segment, subscription: &Subscription) -> Result<bool, Refusal> {
+    segment.name_subscription(subscription);
+    if segment.ledger().mark_delete_next(subscription.id).is_some() {
+        return Ok(false);
+    }
+    segment.ledger().set_kafka_group(subscription.id, is_kafka_group(subscription));
+    let start = match (subscription.state, subscription.start) {
+        _ if is_kafka_group(subscription) => CursorStart::NoOffset,
+        (State::Creating, Start::Latest | Start::Unspecified) => CursorStart::Latest,
+        _ => CursorStart::Earliest,
+    };
+    segment
+        .ledger()
+        .create_cursor(subscription.id, start)
+        .await
+        .map(|()| true)
+        .map_err(|error| storage_errors::of_settle(&error))
+}
+
+/// Whether a Kafka consumer group made the subscription, and no native consumer has used it.
+fn is_kafka_group(subscription: &Subscription) -> bool {
+    subscription.group_seen_at_ms.is_some()
+        && subscription.settings.r#type() == SubscriptionType::Failover
+}
+
+/// Tells a loaded segment that a cursor is a Kafka group's. Earlier releases did not note in a cursor that its group has no offset.
+async fn restore_kafka_group(segment: &Segment, id: SubscriptionId) -> Result<(), Refusal> {
+    segment.ledger().set_kafka_group(id, true);
+    if segment.ledger().committed(id).is_none() {
+        let none = Settlement::Commit { commit: NO_OFFSET, back: false };
+        segment
+            .ledger()
+            .settle(id, none)
+            .await
+            .map_err(|error| storage_errors::of_settle(&error))?;
+    }
+    Ok(())
+}
+
+/// Before a segment is served every subscription gets its cursor, and those that are being deleted or do not exist lose theirs (C6).
+///
+/// # Errors
+/// What kept it; the segment is not served then.
+pub(crate) async fn restore(catalog: &Catalog, segment: &Segment) -> Result<(), Refusal> {
+    let subscriptions = catalog.all_subscriptions_of(segment.id().topic).await?;
+    let mut unknown = segment.ledger().subscriptions();
+    unknown.retain(|id| subscriptions.iter().all(|subscription| subscription.id != *id));
+    for subscription in subscriptions {
+        match subscription.state {
+            State::Creating | State::Ready => {
+                ensure(segment, &subscription).await?;
+                if is_kafka_group(&subscription) {
+                    restore_kafka_group(segment, subscription.id).await?;
+                }
+            }
+            State::Deleting | State::Unspecified => {
+                let removed = segment.ledger().remove_cursor(subscription.id).await;
+                removed.map_err(|error| storage_errors::of_settle(&error))?;
+            }
+        }
+    }
+    remove_orphans(catalog, segment, unknown).await
+}
+
+/// Removes those of these cursors whose subscription does not exist, because it was newer than the backup that the metadata store was
+/// restored from. Nobody could move or delete them, and they would hold back every trim.
+async fn remove_orphans(
+    catalog: &Catalog,
+    segment: &Segment,
+    unknown: Vec<SubscriptionId>,
+) -> Result<(), Refusal> {
+    if unknown.is_empty() {
+        return Ok(());
+    }
+    let Some(existing) = catalog.subscription_ids(segment.id().topic).await? else { return Ok(()) };
+    for id in unknown.into_iter().filter(|id| !existing.contains(id)) {
+        let removed = segment.ledger().remove_cursor(id).await;
+        removed.map_err(|error| storage_errors::of_settle(&error))?;
+        tracing::warn!(
+            topic = %segment.topic(),
+            segment = segment.id().segment,
+            subscription_id = id.0,
+            "removed the cursor of a subscription that does not exist"
+        );
+    }
+    Ok(())
+}

@@ -1,0 +1,299 @@
+//! A mirror of `brokers/`, `draining/brokers/` and `owners/`: the registered brokers, those that are to drain, and the claims. A
+//! hint only (MD2): it says where to send a client and which broker should have a bundle, never that a claim is held.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use geminga_metadata::{
+    Change, Key, KeyValue, Revision, SharedStore,
+    keys::{self, ParsedKey},
+};
+use geminga_proto::{
+    ids::Bundle,
+    storage::v1::{Broker, Claim},
+};
+use geminga_runtime::tasks::Tasks;
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Notify, watch},
+    time::{Instant, sleep},
+};
+
+use super::placement::{LEFT_TO_LAST_OWNER, Member, Vacated, Verdict, View};
+use crate::{
+    catalog::Record,
+    followers::{Followers, Following},
+    mirror::{self, Seen},
+};
+
+/// How long a claim that fell is remembered.
+const VACATED_KEPT: Duration = Duration::from_secs(2);
+
+/// A claim as last seen.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClaimSeen {
+    pub broker: String,
+    pub instance: Bytes,
+    pub address: String,
+    pub create_revision: Revision,
+}
+
+/// The mirror. Clones share it.
+#[derive(Clone, Debug)]
+pub struct Members {
+    me: Arc<(String, Member)>,
+    mirror: Arc<Mutex<Mirror>>,
+    version: watch::Sender<u64>,
+    /// Followers of a bundle's owner.
+    of_bundle: Followers<Bundle>,
+    /// Ranges of the store that were read at least once.
+    seen: watch::Sender<BTreeSet<Key>>,
+}
+
+#[derive(Debug)]
+struct Mirror {
+    view: View,
+    claims: BTreeMap<Bundle, ClaimSeen>,
+    vacated: BTreeMap<Bundle, Vacated>,
+    /// Brokers whose last registration said that they drain.
+    left_draining: BTreeSet<String>,
+    stable_since: Instant,
+}
+
+impl Members {
+    /// Starts to follow the store. `me` always counts as registered.
+    pub fn start(store: &SharedStore, me: (String, Member), tasks: &Tasks) -> Self {
+        let view = View { brokers: BTreeMap::from([me.clone()]), wishes: BTreeSet::new() };
+        let mirror = Mirror {
+            view,
+            claims: BTreeMap::new(),
+            vacated: BTreeMap::new(),
+            left_draining: BTreeSet::new(),
+            stable_since: Instant::now(),
+        };
+        let this = Self {
+            me: Arc::new(me),
+            mirror: Arc::new(Mutex::new(mirror)),
+            version: watch::Sender::new(0),
+            of_bundle: Followers::default(),
+            seen: watch::Sender::new(BTreeSet::new()),
+        };
+        let watched = [
+            ("broker watch", keys::brokers()),
+            ("broker drain watch", keys::draining_brokers()),
+            ("owner watch", keys::owners()),
+        ];
+        for (name, prefix) in watched {
+            let (range, that) = (prefix.clone(), this.clone());
+            let apply = move |seen: Seen<'_>| that.apply(&range, seen);
+            tasks.spawn(name, mirror::follow(store.clone(), prefix, apply));
+        }
+        this
+    }
+
+    /// Resolves when every range was read once: before that this broker would take itself for the only one. Cancel-safe.
+    pub async fn caught_up(&self) {
+        let mut seen = self.seen.subscribe();
+        let _ended = seen.wait_for(|seen| seen.len() == 3).await;
+    }
+
+    /// Changes with every change of the mirror.
+    pub fn version(&self) -> watch::Receiver<u64> {
+        self.version.subscribe()
+    }
+
+    /// From here on `told` is notified when one of these bundles may have got another owner.
+    pub fn follow(
+        &self,
+        bundles: impl IntoIterator<Item = Bundle>,
+        told: &Arc<Notify>,
+    ) -> Following<Bundle> {
+        self.of_bundle.follow(bundles, told)
+    }
+
+    /// The registered brokers, and the operator's wishes.
+    pub fn view(&self) -> View {
+        self.mirror.lock().view.clone()
+    }
+
+    /// Looks at them for a moment. Nothing that waits may happen inside.
+    pub fn with<T>(&self, look: impl FnOnce(&View) -> T) -> T {
+        look(&self.mirror.lock().view)
+    }
+
+    /// When the set of members last changed.
+    pub fn stable_since(&self) -> Instant {
+        self.mirror.lock().stable_since
+    }
+
+    /// Whether this run of a broker is registered.
+    pub fn is_registered(&self, broker: &str, instance: &Bytes) -> bool {
+        let mirror = self.mirror.lock();
+        mirror.view.brokers.get(broker).is_some_and(|member| member.instance == *instance)
+    }
+
+    /// Resolves when the broker at this address, the bundle's owner, has lost its registration and has not come back in time (O3).
+    pub async fn gone(&self, bundle: Bundle, address: &str) {
+        let news = Arc::new(Notify::new());
+        let _following = self.follow([bundle], &news);
+        let is_there =
+            || self.mirror.lock().view.brokers.values().any(|one| one.address == address);
+        // The store may have named one that the mirror does not know yet.
+        while !is_there() {
+            news.notified().await;
+        }
+        while is_there() {
+            news.notified().await;
+            if !is_there() {
+                sleep(LEFT_TO_LAST_OWNER).await;
+            }
+        }
+    }
+
+    /// The claim on a bundle.
+    pub fn claim_of(&self, bundle: Bundle) -> Option<ClaimSeen> {
+        self.mirror.lock().claims.get(&bundle).cloned()
+    }
+
+    /// Whether another instance has claimed one of these bundles.
+    pub fn any_foreign(&self, mine: impl IntoIterator<Item = (Bundle, Revision)>) -> bool {
+        let mirror = self.mirror.lock();
+        mine.into_iter().any(|(bundle, revision)| {
+            mirror.claims.get(&bundle).is_some_and(|claim| {
+                claim.instance != self.me.1.instance && claim.create_revision > revision
+            })
+        })
+    }
+
+    /// The preferred owner of a bundle, with or without this broker among the candidates.
+    pub fn preferred(&self, bundle: Bundle, not_me: bool) -> Option<(String, Member)> {
+        let mirror = self.mirror.lock();
+        let without = not_me.then_some(self.me.0.as_str());
+        mirror.view.preferred(bundle, without).map(|(id, member)| (id.clone(), member.clone()))
+    }
+
+    /// What this broker does with a bundle that nobody claims.
+    pub fn unclaimed(&self, bundle: Bundle) -> Verdict {
+        let mirror = self.mirror.lock();
+        mirror.view.unclaimed(&self.me.0, bundle, mirror.vacated.get(&bundle), Instant::now())
+    }
+
+    /// Whether the operator wishes this broker to drain.
+    pub fn wished_away(&self) -> bool {
+        self.mirror.lock().view.wishes.contains(&self.me.0)
+    }
+
+    fn apply(&self, prefix: &Key, seen: Seen<'_>) {
+        let mut mirror = self.mirror.lock();
+        let before = mirror.view.clone();
+        let (mut claimed, anew) = (BTreeSet::new(), matches!(seen, Seen::All(..)));
+        match seen {
+            Seen::All(all, _) => {
+                mirror.keep_only(prefix, all);
+                all.iter().for_each(|item| mirror.put(item));
+                self.seen.send_if_modified(|seen| seen.insert(prefix.clone()));
+            }
+            Seen::Changes(changes) => {
+                for change in changes {
+                    let key = match change {
+                        Change::Put(item) => {
+                            mirror.put(item);
+                            &item.key
+                        }
+                        Change::Deleted { key, .. } => {
+                            mirror.delete(key);
+                            key
+                        }
+                    };
+                    if let Some(ParsedKey::Owner(bundle)) = keys::parse(key) {
+                        claimed.insert(bundle);
+                    }
+                }
+            }
+        }
+        let (id, own) = &*self.me;
+        mirror.view.brokers.entry(id.clone()).or_insert_with(|| own.clone());
+        // The preferred owner of a bundle without a claim depends on the members.
+        let moved = mirror.view != before;
+        if moved {
+            mirror.stable_since = Instant::now();
+        }
+        mirror.vacated.retain(|_, vacated| vacated.at.elapsed() < VACATED_KEPT);
+        drop(mirror);
+        self.version.send_modify(|version| *version += 1);
+        if moved || anew {
+            self.of_bundle.tell_all();
+        } else {
+            claimed.iter().for_each(|bundle| self.of_bundle.tell(bundle));
+        }
+    }
+}
+
+impl Mirror {
+    fn put(&mut self, item: &KeyValue) {
+        match keys::parse(&item.key) {
+            Some(ParsedKey::Broker(id)) => {
+                let Ok(Broker { instance, address, draining, kafka_address, .. }) =
+                    Broker::decode_value(item)
+                else {
+                    return;
+                };
+                if draining {
+                    self.left_draining.insert(id.clone());
+                    // The watch of claims may be ahead of that of registrations.
+                    self.vacated.values_mut().for_each(|vacated| vacated.given |= vacated.by == id);
+                } else {
+                    self.left_draining.remove(&id);
+                }
+                let kafka_address = Some(kafka_address).filter(|address| !address.is_empty());
+                self.view.brokers.insert(id, Member { instance, address, kafka_address, draining });
+            }
+            Some(ParsedKey::DrainingBroker(id)) => drop(self.view.wishes.insert(id)),
+            Some(ParsedKey::Owner(bundle)) => {
+                let Ok(Claim { broker, instance, address, .. }) = Claim::decode_value(item) else {
+                    return;
+                };
+                let create_revision = item.create_revision;
+                let seen = ClaimSeen { broker, instance, address, create_revision };
+                self.vacated.remove(&bundle);
+                self.claims.insert(bundle, seen);
+            }
+            _ => {}
+        }
+    }
+
+    fn delete(&mut self, key: &Key) {
+        match keys::parse(key) {
+            Some(ParsedKey::Broker(id)) => drop(self.view.brokers.remove(&id)),
+            Some(ParsedKey::DrainingBroker(id)) => drop(self.view.wishes.remove(&id)),
+            Some(ParsedKey::Owner(bundle)) => self.vacate(bundle),
+            _ => {}
+        }
+    }
+
+    fn vacate(&mut self, bundle: Bundle) {
+        let Some(ClaimSeen { broker: by, .. }) = self.claims.remove(&bundle) else { return };
+        let given = self.view.drains(&by) || self.left_draining.contains(&by);
+        self.vacated.insert(bundle, Vacated { by, at: Instant::now(), given });
+    }
+
+    /// Forgets what a full read of the range does not show.
+    fn keep_only(&mut self, prefix: &Key, all: &[KeyValue]) {
+        if *prefix == keys::brokers() {
+            self.view.brokers.clear();
+        } else if *prefix == keys::draining_brokers() {
+            self.view.wishes.clear();
+        } else {
+            let stand: BTreeSet<&Key> = all.iter().map(|item| &item.key).collect();
+            let known: Vec<Bundle> = self.claims.keys().copied().collect();
+            known
+                .into_iter()
+                .filter(|b| !stand.contains(&keys::owner(*b)))
+                .for_each(|b| self.vacate(b));
+        }
+    }
+}

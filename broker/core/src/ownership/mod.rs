@@ -1,0 +1,605 @@
+//! Which broker owns which segments. Claims on bundles under this broker's lease are a hint (O1). What makes ownership safe is in
+//! the managed ledger: the epoch in the list value and the fencing of ledgers (O2, O4).
+//!
+//! ```text
+//! placement   whose a bundle should be, and when a dead owner's may be taken (pure)
+//! members     who is there, who claims what: a mirror, for hints
+//! claims      our claims: made, confirmed, made again, given back
+//! standing    confirms them in time, or says that they are provisional (O3)
+//! turns       how many segments are loaded at once; unload: which leave memory again
+//! balance     which bundles should be another broker's (pure), moves hands them over
+//! ```
+//! `segment` is a segment in service, with `cursors` for its subscriptions and the `anonymous` producer of single calls.
+//! [`Ownership::segment`] is the one way to a segment: it claims the bundle if it is this broker's to claim, loads the segment on
+//! first use, one load at a time, and hands out the loaded one until it is fenced, moved, or its topic is deleted.
+//! [`Ownership::find`] says where a segment is instead, for callers that can go there.
+
+mod anonymous;
+mod balance;
+mod claims;
+mod cursors;
+mod members;
+mod moves;
+mod placement;
+mod registry;
+mod repair;
+mod segment;
+mod standing;
+mod turns;
+mod unload;
+
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use geminga_managed_ledger::{Claim as LedgerClaim, LoadError, ManagedLedgers};
+use geminga_metadata::{LeaseKeeper, SharedStore, Standing, StandingSetter};
+use geminga_proto::{
+    ids::{Bundle, SegmentId},
+    reason::Reason,
+    v1::{HeldBy, OwnerHint},
+};
+use geminga_runtime::{tasks::Tasks, waits::Seldom};
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Notify, watch},
+    time::{Instant, sleep, timeout},
+};
+
+use crate::{
+    catalog::Catalog,
+    config::BrokerConfig,
+    errors::{Refusal, loading, not_owner, provisional},
+    followers::Following,
+    metrics::{BlockedBy, Metrics},
+    peers::Peers,
+    presence::{GrpcDial, Identity, Registration, Witness, WitnessParts},
+};
+
+use claims::{Claims, Made};
+pub use members::{ClaimSeen, Members};
+use placement::Verdict;
+use registry::{Registry, Turn};
+use standing::Confirmed;
+use turns::Turns;
+
+pub use cursors::{make as make_cursor, open as open_cursor};
+pub use placement::{Member, View};
+pub use segment::Segment;
+
+/// How often the backlog metrics are brought up to date.
+const BACKLOG_INTERVAL: Duration = Duration::from_secs(5);
+/// Time for writing the exact lease tables of a segment that ends cleanly (L4); without them messages are delivered again.
+const LEASES_MAX: Duration = Duration::from_secs(3);
+/// Tries of one claim; each failed one means that another broker wrote the key.
+const TRIES_MAX: u32 = 8;
+/// A claim that is about to fall is looked at again after so long, also if the mirror tells of nothing.
+const LOOK_AGAIN: Duration = Duration::from_millis(100);
+/// For so long after the line to an owner broke, callers wait for its claims to fall instead of being sent there (O5).
+const VERDICT_MAX: Duration = Duration::from_millis(600);
+
+/// The segments of this broker. Clones are handles to the same ones.
+#[derive(Clone, Debug)]
+pub struct Ownership {
+    inner: Arc<Inner>,
+}
+
+/// What ownership needs.
+#[derive(Debug)]
+pub struct OwnershipParts {
+    pub config: BrokerConfig,
+    /// The instance uuid of this run of the broker.
+    pub instance: [u8; 16],
+    /// `host:port` for clients.
+    pub address: String,
+    /// Where nobody but this process answers.
+    pub own_address: Option<SocketAddr>,
+    /// `host:port` for Kafka clients.
+    pub kafka_address: Option<String>,
+    pub started_at_ms: u64,
+    pub store: SharedStore,
+    pub catalog: Catalog,
+    pub managed: ManagedLedgers,
+    pub lease: LeaseKeeper,
+    /// Tells the ledger client whether the claims are confirmed (O3); none with an embedded store, which never fails alone.
+    pub told: Option<StandingSetter>,
+    /// Tells the broker's own parts the same: set here, read by the catalog.
+    pub setter: StandingSetter,
+    pub standing: Standing,
+    pub peers: Peers,
+    pub metrics: Metrics,
+    pub tasks: Tasks,
+}
+
+#[derive(Debug)]
+struct Inner {
+    parts: OwnershipParts,
+    instance: Bytes,
+    members: Members,
+    claims: Claims,
+    registration: Registration,
+    witness: Witness,
+    turns: Turns,
+    registry: Registry,
+    confirmed: Confirmed,
+    /// Bundles on their way to another broker, with that broker.
+    leaving: Mutex<BTreeMap<Bundle, Member>>,
+    /// Bundles that another broker announced to give to this one, and the time until which it has to do so.
+    expected: Mutex<BTreeMap<Bundle, Instant>>,
+    /// Grows with every segment that begins to be served.
+    loads: watch::Sender<u64>,
+    /// The broker is stopping: it takes no bundle and gives its own away.
+    stopping: watch::Sender<bool>,
+}
+
+/// Where a segment is.
+#[derive(Clone, Debug)]
+pub enum Found {
+    Here(Arc<Segment>),
+    Elsewhere(OwnerHint),
+}
+
+impl Ownership {
+    /// Starts ownership: segments are loaded when they are first asked for.
+    pub fn start(parts: OwnershipParts) -> Self {
+        let instance = Bytes::copy_from_slice(&parts.instance);
+        let me = Identity {
+            broker: parts.config.id.clone(),
+            instance: instance.clone(),
+            address: parts.address.clone(),
+            own_address: parts.own_address,
+            kafka_address: parts.kafka_address.clone(),
+            started_at_ms: parts.started_at_ms,
+        };
+        let member = Member {
+            instance: instance.clone(),
+            address: me.address.clone(),
+            kafka_address: me.kafka_address.clone(),
+            draining: false,
+        };
+        let members = Members::start(&parts.store, (me.broker.clone(), member), &parts.tasks);
+        let registration = Registration::new(parts.store.clone(), me.clone(), parts.lease.ttl());
+        let witness = Witness::start(WitnessParts {
+            broker: me.broker.clone(),
+            store: parts.store.clone(),
+            lease: parts.lease.clone(),
+            dial: Arc::new(GrpcDial(parts.peers.clone())),
+            metrics: parts.metrics.clone(),
+            tasks: parts.tasks.clone(),
+        });
+        let claims = Claims::new(&parts, me);
+        let tasks = parts.tasks.clone();
+        let inner = Inner {
+            parts,
+            instance,
+            members,
+            claims,
+            registration,
+            witness,
+            turns: Turns::default(),
+            registry: Registry::default(),
+            confirmed: Confirmed::default(),
+            leaving: Mutex::default(),
+            expected: Mutex::default(),
+            loads: watch::Sender::new(0),
+            stopping: watch::Sender::new(false),
+        };
+        let this = Self { inner: Arc::new(inner) };
+        tasks.spawn("claims", this.clone().keep_standing());
+        tasks.spawn("unload", this.clone().unload_unused());
+        tasks.spawn("balance", this.clone().keep_balance());
+        tasks.spawn("repair asks", this.clone().roll_what_lacks_copies());
+        tasks.spawn("backlog metric", this.clone().watch_backlog());
+        this
+    }
+
+    /// When this run of the broker began.
+    pub fn started_at_ms(&self) -> u64 {
+        self.inner.parts.started_at_ms
+    }
+
+    /// The uuid of this run of the broker.
+    pub fn instance(&self) -> Bytes {
+        self.inner.instance.clone()
+    }
+
+    /// The registered brokers and all claims, as last seen.
+    pub fn members(&self) -> &Members {
+        &self.inner.members
+    }
+
+    /// Whether this broker is registered under the lease that it holds, and takes bundles.
+    #[must_use]
+    pub fn ready(&self) -> watch::Receiver<bool> {
+        self.inner.confirmed.ready()
+    }
+
+    /// Resolves when the broker is registered for the first time. Cancel-safe.
+    pub async fn registered(&self) {
+        self.inner.confirmed.registered_once().await;
+    }
+
+    fn bundle(&self, id: SegmentId) -> Bundle {
+        id.bundle(self.inner.parts.catalog.bundles())
+    }
+
+    /// The segment, loaded. Waits for a load that is under way, up to the configured deadline.
+    ///
+    /// # Errors
+    /// NOT_OWNER with the owner; SEGMENT_LOADING with a delay; METADATA_UNAVAILABLE; NOT_ENOUGH_BOOKIES.
+    pub async fn segment(&self, id: SegmentId) -> Result<Arc<Segment>, Refusal> {
+        if let Some(to) = self.leaving(id) {
+            return Err(not_owner(id, &to));
+        }
+        let mut state = match self.inner.registry.ask(id) {
+            Turn::Served(segment) => return Ok(segment),
+            Turn::Refused(refusal) => return Err(refusal),
+            Turn::Wait(state) => state,
+            Turn::Load(state) => {
+                self.inner.parts.tasks.spawn("segment load", self.clone().load(id));
+                state
+            }
+        };
+        let wait = state.wait_for(Option::is_some);
+        match timeout(self.inner.parts.config.limits.load_deadline, wait).await {
+            Ok(Ok(result)) => result.clone().expect("waited for it"),
+            Ok(Err(_)) => Err(loading(id)), // the load was aborted: the broker ends
+            Err(_) => Err(loading(id)),
+        }
+    }
+
+    /// Where the segment is: here, loaded, or at the broker that claims it or should. A claim in the mirror is enough to send a
+    /// client there, also while the store is away; without one the store is read.
+    ///
+    /// # Errors
+    /// As [`Self::segment`], without NOT_OWNER.
+    pub async fn find(&self, id: SegmentId) -> Result<Found, Refusal> {
+        if let Some(to) = self.leaving(id) {
+            return Ok(Found::Elsewhere(to));
+        }
+        if let Some(segment) = self.used(id) {
+            return Ok(Found::Here(segment));
+        }
+        let news = Arc::new(Notify::new());
+        let _following = self.follow([id].into_iter(), &news);
+        while let Some(owner) = self.claimed_elsewhere(id) {
+            let claim = self.inner.members.claim_of(self.bundle(id));
+            let broke_at = claim.and_then(|claim| self.inner.witness.broke_at(&claim.broker));
+            if broke_at.is_none_or(|at| at.elapsed() >= VERDICT_MAX) {
+                return Ok(Found::Elsewhere(owner));
+            }
+            let _or_no_news = timeout(LOOK_AGAIN, news.notified()).await;
+        }
+        self.find_again(id).await
+    }
+
+    /// Loads a segment that nobody waits for, behind those that somebody does.
+    pub fn take(&self, id: SegmentId) {
+        let this = self.clone();
+        self.inner.parts.tasks.spawn("segment taken", async move {
+            // A load says by itself why it failed.
+            drop(this.inner.turns.unasked(this.segment(id)).await);
+        });
+    }
+
+    /// As [`Self::find`], by the store alone: for callers that the mirror misled.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn find_again(&self, id: SegmentId) -> Result<Found, Refusal> {
+        match self.segment(id).await {
+            Ok(segment) => Ok(Found::Here(segment)),
+            Err(Refusal { reason: Reason::NotOwner, owner: Some(owner), .. }) => {
+                Ok(Found::Elsewhere(owner))
+            }
+            Err(refusal) => Err(refusal),
+        }
+    }
+
+    /// The registered broker, other than this one, that claims the segment's bundle in the mirror. None when it has announced
+    /// that it gives the bundle to this one.
+    pub fn claimed_elsewhere(&self, id: SegmentId) -> Option<OwnerHint> {
+        let inner = &self.inner;
+        if self.expects(self.bundle(id)) {
+            return None;
+        }
+        let ClaimSeen { broker, instance, address, .. } =
+            inner.members.claim_of(self.bundle(id))?;
+        let stands = instance != inner.instance && inner.members.is_registered(&broker, &instance);
+        stands.then(|| hint(id, address))
+    }
+
+    /// Where clients find a segment: at the broker that claims its bundle, else at the preferred one.
+    pub fn hint(&self, id: SegmentId, layout_epoch: u64) -> OwnerHint {
+        let members = &self.inner.members;
+        let claimed = members.claim_of(self.bundle(id)).map(|claim| claim.address);
+        let placed = || members.preferred(self.bundle(id), false).map(|(_, member)| member.address);
+        let address = claimed.or_else(placed).unwrap_or_else(|| self.inner.parts.address.clone());
+        OwnerHint { segment: id.segment, address, layout_epoch }
+    }
+
+    /// From here on `told` is notified when the answer of [`Self::hint`] for one of these segments may have changed.
+    pub fn follow(
+        &self,
+        segments: impl Iterator<Item = SegmentId>,
+        told: &Arc<Notify>,
+    ) -> Following<Bundle> {
+        self.inner.members.follow(segments.map(|id| self.bundle(id)), told)
+    }
+
+    /// Waits for the answer of a segment's owner, but not beyond its lease: a lost host never answers, and another broker has the segment
+    /// by then.
+    ///
+    /// # Errors
+    /// What `answer` says; SEGMENT_FENCED, with an unknown outcome, when the owner is gone.
+    pub async fn while_there<T>(
+        &self,
+        (id, address): (SegmentId, &str),
+        answer: impl Future<Output = Result<T, Refusal>>,
+    ) -> Result<T, Refusal> {
+        tokio::select! {
+            biased;
+            answer = answer => answer,
+            () = Seldom::new(self.inner.members.gone(self.bundle(id), address)) => {
+                let message = format!("the owner at {address} has lost its lease, and does not answer");
+                Err(Refusal::new(Reason::SegmentFenced, message))
+            }
+        }
+    }
+
+    /// Where a segment goes when this broker stops; none if there is no other broker.
+    pub fn next_owner(&self, id: SegmentId) -> Option<OwnerHint> {
+        let (_, member) = self.inner.members.preferred(self.bundle(id), true)?;
+        Some(hint(id, member.address))
+    }
+
+    /// Changes with every segment that begins to be served.
+    pub fn loads(&self) -> watch::Receiver<u64> {
+        self.inner.loads.subscribe()
+    }
+
+    /// The managed ledgers behind the segments.
+    pub fn managed(&self) -> &ManagedLedgers {
+        &self.inner.parts.managed
+    }
+
+    /// Whether this broker is the preferred owner of the segment, as far as it knows. A hint.
+    pub fn is_placed_here(&self, id: SegmentId) -> bool {
+        let preferred = self.inner.members.preferred(self.bundle(id), false);
+        preferred.is_some_and(|(broker, _)| broker == self.inner.parts.config.id)
+    }
+
+    /// The segments that are served now.
+    #[must_use]
+    pub fn served(&self) -> Vec<Arc<Segment>> {
+        self.inner.registry.served()
+    }
+
+    /// A segment if it is loaded.
+    #[must_use]
+    pub fn loaded(&self, id: SegmentId) -> Option<Arc<Segment>> {
+        self.inner.registry.loaded(id)
+    }
+
+    /// As [`Self::loaded`], for a client: the segment stays in memory.
+    pub fn used(&self, id: SegmentId) -> Option<Arc<Segment>> {
+        self.inner.registry.used(id)
+    }
+
+    /// Ends the segment's streams and forgets it, so that it can be deleted or served elsewhere.
+    pub async fn drop_segment(&self, id: SegmentId, why: Refusal) {
+        if let Some(segment) = self.inner.registry.remove(id) {
+            let _late = timeout(LEASES_MAX, segment.dispatchers().stop()).await;
+            segment.end(why);
+            segment.ledger().close().await;
+            self.inner.parts.metrics.segments.dec();
+        }
+    }
+
+    /// Deletes a segment's ledgers and list value (MD4). Safe to repeat.
+    ///
+    /// # Errors
+    /// NOT_OWNER with the owner; what kept it; the deletion goes on when called again.
+    pub async fn delete_segment(&self, id: SegmentId, why: Refusal) -> Result<(), Refusal> {
+        if let Some(to) = self.leaving(id) {
+            return Err(not_owner(id, &to));
+        }
+        self.claim(id).await?;
+        self.drop_segment(id, why).await;
+        self.inner
+            .parts
+            .managed
+            .delete(id)
+            .await
+            .map_err(|error| crate::storage_errors::of_delete(&error))
+    }
+
+    /// Closes every segment cleanly: pending work is finished, ledgers are closed.
+    pub async fn close(&self, why: Refusal) {
+        let segments = self.inner.registry.served();
+        futures::future::join_all(segments.iter().map(|s| self.drop_segment(s.id(), why.clone())))
+            .await;
+    }
+
+    /// The claim on the segment's bundle: a held one, or one made here if the bundle is this broker's to claim.
+    async fn claim(&self, id: SegmentId) -> Result<LedgerClaim, Refusal> {
+        let (inner, bundle) = (&self.inner, self.bundle(id));
+        if !inner.parts.standing.confirmed() {
+            return Err(provisional());
+        }
+        let Some(lease) = inner.parts.lease.current() else {
+            let message = "the broker holds no ownership lease";
+            return Err(Refusal::new(Reason::MetadataUnavailable, message));
+        };
+        if let Some(claim) = inner.claims.held_under(bundle, lease) {
+            return Ok(claim);
+        }
+        if inner.claims.is_held(bundle) {
+            return Err(loading(id)); // the lease changed: the claim is being made again
+        }
+        let mut tries = 0;
+        let news = Arc::new(Notify::new());
+        let _following = inner.members.follow([bundle], &news);
+        while tries < TRIES_MAX {
+            // Where the bundle looks free, the transaction that claims it is also the read.
+            let looks_free =
+                inner.members.claim_of(bundle).is_none() && self.unclaimed(bundle) == Verdict::Take;
+            let read = if looks_free { None } else { inner.claims.read(bundle).await? };
+            let found = match read {
+                Some(found) => found,
+                None => match self.unclaimed(bundle) {
+                    Verdict::Elsewhere(_, member) => {
+                        return Err(not_owner(id, &hint(id, member.address)));
+                    }
+                    Verdict::Wait(left) => {
+                        let _or_no_news = timeout(left, news.notified()).await;
+                        continue;
+                    }
+                    Verdict::Take => match inner.claims.make(bundle, lease).await? {
+                        Made::Ours(claim) => {
+                            inner.expected.lock().remove(&bundle);
+                            return Ok(claim);
+                        }
+                        Made::Theirs(found) => found,
+                    },
+                },
+            };
+            if inner.claims.is_mine(&found) && found.lease == Some(lease) {
+                return Ok(inner.claims.adopt(bundle, lease, &found));
+            }
+            if inner.claims.is_mine(&found) || found.claim.broker == inner.parts.config.id {
+                return Err(loading(id)); // claimed by an earlier lease or run of this broker; it falls with that lease
+            }
+            if !self.expects(bundle) {
+                return Err(not_owner(id, &hint(id, found.claim.address)));
+            }
+            // The other broker announced the move, and has a deadline for it.
+            let _or_no_news = timeout(LOOK_AGAIN, news.notified()).await;
+            tries += u32::from(!self.expects(bundle));
+        }
+        Err(loading(id))
+    }
+
+    fn unclaimed(&self, bundle: Bundle) -> Verdict {
+        let members = &self.inner.members;
+        if *self.inner.stopping.borrow()
+            && let Some((id, member)) = members.preferred(bundle, true)
+        {
+            return Verdict::Elsewhere(id, member);
+        }
+        if self.expects(bundle) { Verdict::Take } else { members.unclaimed(bundle) }
+    }
+
+    /// The broker that the segment's bundle is on its way to, if any.
+    fn leaving(&self, id: SegmentId) -> Option<OwnerHint> {
+        let leaving = self.inner.leaving.lock();
+        leaving.get(&self.bundle(id)).map(|member| hint(id, member.address.clone()))
+    }
+
+    async fn load(self, id: SegmentId) {
+        let begun = Instant::now();
+        let result = self.try_load(id).await;
+        let metrics = &self.inner.parts.metrics;
+        match &result {
+            Ok(segment) => {
+                metrics.segment_load_duration.observe(begun.elapsed().as_secs_f64());
+                metrics.segments.inc();
+                tracing::info!(topic = %id.topic, segment = id.segment, epoch = segment.epoch().0, "segment served");
+                let watcher = self.clone().watch_segment(Arc::clone(segment));
+                self.inner.parts.tasks.spawn("segment watcher", watcher);
+            }
+            Err(refusal) if refusal.reason == Reason::NotOwner => {}
+            Err(refusal) => {
+                metrics
+                    .segment_load_failures
+                    .inc_by(u64::from(refusal.reason != Reason::TopicNotFound));
+                tracing::warn!(topic = %id.topic, segment = id.segment, %refusal, "segment not loaded");
+            }
+        }
+        let served = result.is_ok();
+        self.inner.registry.loaded_with(id, result);
+        if served {
+            self.inner.loads.send_modify(|loads| *loads += 1);
+        }
+    }
+
+    async fn try_load(&self, id: SegmentId) -> Result<Arc<Segment>, Refusal> {
+        let parts = &self.inner.parts;
+        let topic = parts.catalog.topic_by_id(id.topic).await?;
+        let Some(topic) = topic.filter(|topic| !topic.deleting) else {
+            let message = format!("topic {} does not exist", id.topic);
+            return Err(Refusal::new(Reason::TopicNotFound, message));
+        };
+        let claim = self.claim(id).await.map_err(|mut refusal| {
+            if let Some(owner) = &mut refusal.owner {
+                owner.layout_epoch = topic.layout_epoch;
+            }
+            refusal
+        })?;
+        let load = Box::pin(async {
+            let loaded = parts.managed.load(id, claim, topic.origin_of(id.segment)).await;
+            let ledger = loaded.map_err(|error| self.load_refused(id, &error))?;
+            ledger.delete_below(topic.deleted_below(id.segment));
+            let segment = Arc::new(Segment::new(id, topic.name, ledger));
+            // Missing cursors are made before the segment is served (C6).
+            cursors::restore(&parts.catalog, &segment).await?;
+            Ok(segment)
+        });
+        self.inner.turns.load(load).await
+    }
+
+    fn load_refused(&self, id: SegmentId, error: &LoadError) -> Refusal {
+        if crate::storage_errors::lost_claim(error) {
+            self.inner.claims.forget(self.bundle(id));
+        }
+        crate::storage_errors::of_load(error)
+    }
+
+    /// Waits until a segment is fenced, and takes it out of service; the next request loads it again.
+    async fn watch_segment(self, segment: Arc<Segment>) {
+        let why = segment.fenced().await;
+        if self.inner.registry.fenced(segment.id(), &segment) {
+            tracing::warn!(topic = %segment.id().topic, segment = segment.id().segment, %why, "segment fenced");
+            self.inner.parts.metrics.segments.dec();
+            segment.end(why);
+        }
+        // Otherwise the segment was taken out on purpose, and its streams end with that reason.
+    }
+
+    async fn watch_backlog(self) {
+        let metrics = &self.inner.parts.metrics;
+        loop {
+            sleep(BACKLOG_INTERVAL).await;
+            for family in [
+                &metrics.backlog,
+                &metrics.backlog_bytes,
+                &metrics.backlog_age,
+                &metrics.backlog_delayed,
+                &metrics.subscription_dead_letters,
+            ] {
+                family.clear();
+            }
+            let now_ms = self.inner.parts.catalog.now_ms();
+            // Causes that hold nothing up are reported as 0; without a value their last one would stand.
+            for by in (2..).map_while(|number| HeldBy::try_from(number).ok()) {
+                metrics.blocked.get_or_create(&BlockedBy { by: by.as_str_name() }).set(0);
+            }
+            let (mut delayed, mut consumers) = (0, 0);
+            for segment in self.inner.registry.served() {
+                segment.report_backlog(metrics, now_ms);
+                for seen in segment.dispatchers().all_seen() {
+                    delayed += seen.delayed;
+                    consumers += u64::from(seen.consumers);
+                    if let Some(by) = seen.blocked {
+                        metrics.blocked.get_or_create(&BlockedBy { by }).inc();
+                    }
+                }
+            }
+            metrics.delayed.set(i64::try_from(delayed).unwrap_or(i64::MAX));
+            metrics.consumers.set(i64::try_from(consumers).unwrap_or(i64::MAX));
+        }
+    }
+}
+
+fn hint(id: SegmentId, address: String) -> OwnerHint {
+    OwnerHint { segment: id.segment, address, layout_epoch: 0 }
+}

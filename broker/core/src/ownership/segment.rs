@@ -1,0 +1,290 @@
+//! A segment in service: its log, its topic, its producers and its consumers.
+
+use std::{collections::BTreeMap, fmt, sync::Arc};
+
+use bytes::Bytes;
+use geminga_managed_ledger::{Backlog, ManagedLedger, Status};
+use geminga_proto::{
+    ids::{Epoch, SegmentId, SubscriptionId},
+    names::{SubscriptionName, TopicName},
+    reason::Reason,
+    v1::{GoAway, OwnerHint, SubscriptionType},
+};
+use parking_lot::Mutex;
+use tokio::{sync::watch, time::Instant};
+
+use super::anonymous::Anonymous;
+use crate::{
+    catalog::Subscription,
+    dispatchers::Dispatchers,
+    errors::Refusal,
+    limits::{ProducerSlot, Producers, PublishRate, SegmentLimits},
+    metrics::{BacklogOf, Metrics},
+};
+
+/// A loaded segment. It serves until it is fenced or ended; streams on it end then.
+pub struct Segment {
+    id: SegmentId,
+    topic: TopicName,
+    ledger: ManagedLedger,
+    dispatchers: Dispatchers,
+    subscriptions: Mutex<BTreeMap<SubscriptionId, (SubscriptionName, SubscriptionType)>>,
+    anonymous: Anonymous,
+    limits: watch::Sender<SegmentLimits>,
+    publish_rate: PublishRate,
+    producers: Producers,
+    ended: watch::Sender<Option<Refusal>>,
+    /// Number of publish streams on the segment.
+    streams: watch::Sender<usize>,
+    moving: watch::Sender<Option<Moving>>,
+}
+
+/// A segment on its way to another broker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Moving {
+    pub to: OwnerHint,
+    /// When the segment's producers must have left.
+    pub until: Instant,
+}
+
+/// Counts a publish stream on a segment until dropped.
+#[derive(Debug)]
+pub struct Attending(Arc<Segment>);
+
+impl Drop for Attending {
+    fn drop(&mut self) {
+        self.0.streams.send_modify(|streams| *streams -= 1);
+    }
+}
+
+impl fmt::Debug for Segment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Segment").field("id", &self.id).finish_non_exhaustive()
+    }
+}
+
+impl Segment {
+    pub(super) fn new(id: SegmentId, topic: TopicName, ledger: ManagedLedger) -> Self {
+        Self {
+            id,
+            topic,
+            ledger,
+            dispatchers: Dispatchers::default(),
+            subscriptions: Mutex::new(BTreeMap::new()),
+            anonymous: Anonymous::default(),
+            limits: watch::Sender::default(),
+            publish_rate: PublishRate::default(),
+            producers: Producers::default(),
+            ended: watch::Sender::new(None),
+            streams: watch::Sender::new(0),
+            moving: watch::Sender::new(None),
+        }
+    }
+
+    /// Its id.
+    #[must_use]
+    pub fn id(&self) -> SegmentId {
+        self.id
+    }
+
+    /// Its topic's name.
+    #[must_use]
+    pub fn topic(&self) -> &TopicName {
+        &self.topic
+    }
+
+    /// The ownership epoch it is served under.
+    #[must_use]
+    pub fn epoch(&self) -> Epoch {
+        self.ledger.epoch()
+    }
+
+    /// Its log.
+    #[must_use]
+    pub fn ledger(&self) -> &ManagedLedger {
+        &self.ledger
+    }
+
+    /// The dispatchers of its subscriptions.
+    pub fn dispatchers(&self) -> &Dispatchers {
+        &self.dispatchers
+    }
+
+    /// The producer behind unary calls that name none.
+    pub fn anonymous(&self) -> &Anonymous {
+        &self.anonymous
+    }
+
+    /// What policies limit on the segment, and each change of it.
+    pub fn limits(&self) -> watch::Receiver<SegmentLimits> {
+        self.limits.subscribe()
+    }
+
+    /// Sets what policies limit here. Producers and consumers beyond a lowered count stay.
+    pub fn set_limits(&self, limits: SegmentLimits) {
+        self.publish_rate.set(limits.publish);
+        self.limits.send_if_modified(|now| {
+            let changed = *now != limits;
+            *now = limits;
+            changed
+        });
+    }
+
+    /// The rate that producers wait for.
+    pub fn publish_rate(&self) -> &PublishRate {
+        &self.publish_rate
+    }
+
+    /// A place among the producers; see [`Producers::slot`].
+    ///
+    /// # Errors
+    /// TOO_MANY_PRODUCERS.
+    pub fn producer_slot(&self, of: Option<Bytes>) -> Result<ProducerSlot, Refusal> {
+        self.producers.slot(of, self.limits.borrow().producers_max)
+    }
+
+    /// Remembers the name and the type of a subscription with a cursor here, for the backlog metrics.
+    pub fn name_subscription(&self, subscription: &Subscription) {
+        let known = (subscription.name.clone(), subscription.settings.r#type());
+        self.subscriptions.lock().insert(subscription.id, known);
+    }
+
+    /// The name of a subscription with a cursor here.
+    pub fn subscription_name(&self, id: SubscriptionId) -> Option<SubscriptionName> {
+        self.subscriptions.lock().get(&id).map(|(name, _)| name.clone())
+    }
+
+    /// Forgets a subscription and ends its consumers.
+    pub fn forget_subscription(&self, id: SubscriptionId) {
+        self.subscriptions.lock().remove(&id);
+        self.dispatchers.end(id);
+    }
+
+    /// Ends the segment's streams. Only the first reason counts.
+    pub fn end(&self, why: Refusal) {
+        self.ended.send_if_modified(|ended| {
+            let first = ended.is_none();
+            ended.get_or_insert(why);
+            first
+        });
+    }
+
+    /// Counts a publish stream on the segment.
+    pub fn attend(self: &Arc<Self>) -> Attending {
+        self.streams.send_modify(|streams| *streams += 1);
+        Attending(Arc::clone(self))
+    }
+
+    /// Resolves when the segment has no publish streams. Cancel-safe.
+    pub(super) async fn deserted(&self) {
+        let mut streams = self.streams.subscribe();
+        let _here = streams.wait_for(|streams| *streams == 0).await;
+    }
+
+    /// Asks the segment's producers to leave for another broker.
+    pub(super) fn move_to(&self, to: OwnerHint, until: Instant) {
+        self.moving.send_replace(Some(Moving { to, until }));
+    }
+
+    /// Whether it has producers or consumers.
+    pub(super) fn is_used(&self) -> bool {
+        *self.streams.borrow() > 0 || !self.dispatchers.is_empty()
+    }
+
+    /// The last frame for consumers and readers, if the segment moves. They have nothing to finish here: what they hold they claim at the
+    /// next owner (L4).
+    pub fn moved(&self) -> Option<GoAway> {
+        let owner = self.moving.borrow().as_ref()?.to.clone();
+        Some(GoAway { drain_by_ms: 0, owner: Some(owner) })
+    }
+
+    /// Whether the segment is on its way to another broker.
+    pub fn is_moving(&self) -> bool {
+        self.moving.borrow().is_some()
+    }
+
+    /// Resolves when the segment is on its way to another broker. Cancel-safe.
+    pub async fn moving(&self) -> Moving {
+        let mut moving = self.moving.subscribe();
+        let found = match moving.wait_for(Option::is_some).await {
+            Ok(moving) => moving.clone(),
+            Err(_) => None,
+        };
+        match found {
+            Some(moving) => moving,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Resolves when the segment's streams must end, with the reason. Cancel-safe.
+    pub async fn ended(&self) -> Refusal {
+        let mut ended = self.ended.subscribe();
+        match ended.wait_for(Option::is_some).await {
+            Ok(why) => why.clone().expect("waited for it"),
+            Err(_) => fenced("the segment is no longer served"),
+        }
+    }
+
+    /// Resolves when the segment's log is fenced, or the segment was ended otherwise. Cancel-safe.
+    pub async fn fenced(&self) -> Refusal {
+        let mut status = self.ledger.status();
+        tokio::select! {
+            biased;
+            why = self.ended() => why,
+            status = status.wait_for(|status| !matches!(status, Status::Serving)) => match status {
+                Ok(status) => fenced(&format!("the segment is no longer served here: {:?}", *status)),
+                Err(_) => fenced("the segment is no longer served here"),
+            },
+        }
+    }
+
+    /// Whether the segment's log serves, and nobody has ended the segment.
+    pub fn serves(&self) -> bool {
+        self.ended.borrow().is_none() && matches!(*self.ledger.status().borrow(), Status::Serving)
+    }
+
+    /// The subscriptions that have a cursor here.
+    pub fn subscriptions(&self) -> Vec<(SubscriptionId, SubscriptionName)> {
+        self.subscriptions.lock().iter().map(|(id, (name, _))| (*id, name.clone())).collect()
+    }
+
+    /// The backlog of a subscription, with the age of its oldest message that is due; and how many of its messages are not due.
+    pub fn backlog(&self, id: SubscriptionId) -> Option<(Backlog, u64)> {
+        let kind = self.subscriptions.lock().get(&id).map(|(_, kind)| *kind);
+        match kind {
+            Some(SubscriptionType::Shared | SubscriptionType::KeyShared) => {
+                self.ledger.due_backlog_of(id)
+            }
+            _ => Some((self.ledger.backlog_of(id)?, 0)),
+        }
+    }
+
+    pub(super) fn report_backlog(&self, metrics: &Metrics, now_ms: u64) {
+        for (id, name) in self.subscriptions() {
+            let Some((behind, not_due)) = self.backlog(id) else { continue };
+            let labels = BacklogOf {
+                topic: self.topic.to_string(),
+                segment: self.id.segment,
+                subscription: name.to_string(),
+            };
+            let backlog = i64::try_from(behind.messages).unwrap_or(i64::MAX);
+            metrics.backlog.get_or_create(&labels).set(backlog);
+            let not_due = i64::try_from(not_due).unwrap_or(i64::MAX);
+            metrics.backlog_delayed.get_or_create(&labels).set(not_due);
+            let bytes = i64::try_from(behind.bytes).unwrap_or(i64::MAX);
+            metrics.backlog_bytes.get_or_create(&labels).set(bytes);
+            let age_ms = behind.oldest_publish_ms.map_or(0, |at| now_ms.saturating_sub(at));
+            let age = i64::try_from(age_ms / 1_000).unwrap_or(i64::MAX);
+            metrics.backlog_age.get_or_create(&labels).set(age);
+            let dead = self.ledger.dead_letters(id).map_or(0, |letters| letters.decided);
+            metrics
+                .subscription_dead_letters
+                .get_or_create(&labels)
+                .set(i64::try_from(dead).unwrap_or(i64::MAX));
+        }
+    }
+}
+
+fn fenced(message: &str) -> Refusal {
+    Refusal::new(Reason::SegmentFenced, message)
+}

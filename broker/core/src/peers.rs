@@ -1,0 +1,247 @@
+//! Connections to other brokers: made when first used, a bounded number. Each tenant has its own, since a stream that is held up
+//! uses up the window of its whole connection.
+
+use std::{collections::BTreeMap, error::Error, sync::Arc, time::Duration};
+
+use geminga_proto::{
+    admin::v1::TierProgress,
+    internal::v1::{
+        ReportReply, ReportRequest, SegmentReply, SegmentRequest,
+        kafka_relay_client::KafkaRelayClient, segments_client::SegmentsClient,
+    },
+    reason::Reason,
+    v1::{publisher_client::PublisherClient, subscriber_client::SubscriberClient},
+};
+use geminga_runtime::{
+    budget::ByteBudget,
+    tls::{Links, Member},
+};
+use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
+use tonic::{
+    Code, Request, Status, Streaming,
+    service::{Interceptor, interceptor::InterceptedService},
+    transport::{self, Endpoint},
+};
+
+use crate::{
+    auth::RelayKey,
+    config::{Limits, REQUEST_BYTES_MAX},
+    errors::{Refusal, of_peer},
+    limits::Tenant,
+};
+
+/// Channels kept for later use.
+const CHANNELS_MAX: usize = 1_024;
+/// Enough for two million segments and cursors.
+const REPORT_BYTES_MAX: usize = 128 << 20;
+/// Enough for a Fetch, and for the list of all groups.
+const KAFKA_ANSWER_BYTES_MAX: usize = 64 << 20;
+/// Time for making a connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Pause before the retry when the owner cannot be reached: its registration stands until its lease has run out.
+const UNREACHABLE_DELAY: Duration = Duration::from_millis(500);
+/// HTTP/2 flow-control windows, bytes.
+const WINDOW_BYTES: u32 = 4 * 1024 * 1024;
+
+pub type Channel = InterceptedService<transport::Channel, RelayKey>;
+
+impl Interceptor for RelayKey {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        self.sign(request.metadata_mut());
+        Ok(request)
+    }
+}
+
+#[derive(Debug, Default)]
+struct Channels {
+    /// By address and tenant.
+    open: BTreeMap<(String, String), Channel>,
+    /// When the certificate ends with which they were made.
+    certificate: u64,
+}
+
+/// Connections to other brokers. Clones share them.
+#[derive(Clone, Debug)]
+pub struct Peers {
+    channels: Arc<Mutex<Channels>>,
+    links: Links,
+    relay_key: RelayKey,
+    limits: Arc<Limits>,
+}
+
+impl Peers {
+    pub fn new(limits: Limits, links: Links, relay_key: RelayKey) -> Self {
+        Self { channels: Arc::default(), limits: Arc::new(limits), links, relay_key }
+    }
+
+    /// Asks the broker at this address about a segment.
+    ///
+    /// # Errors
+    /// What it answers; SEGMENT_LOADING when it was not reached, DEADLINE_EXCEEDED when it was and did not answer.
+    pub async fn ask(
+        &self,
+        address: &str,
+        request: SegmentRequest,
+    ) -> Result<SegmentReply, Refusal> {
+        let mut client = SegmentsClient::new(self.channel(address, &Tenant::default()).await?)
+            .max_decoding_message_size(KAFKA_ANSWER_BYTES_MAX);
+        let answer = client.ask(request).await;
+        answer.map(tonic::Response::into_inner).map_err(|status| self.failed(address, &status))
+    }
+
+    /// Asks the broker at this address for the figures of its segments.
+    ///
+    /// # Errors
+    /// As [`Self::ask`].
+    pub async fn report(
+        &self,
+        address: &str,
+        request: ReportRequest,
+    ) -> Result<ReportReply, Refusal> {
+        let mut client = SegmentsClient::new(self.channel(address, &Tenant::default()).await?)
+            .max_decoding_message_size(REPORT_BYTES_MAX);
+        match client.report(request).await {
+            Ok(report) => Ok(report.into_inner()),
+            // An earlier release, which is well and has no figures.
+            Err(status) if status.code() == Code::Unimplemented => Ok(ReportReply::default()),
+            Err(status) => Err(self.failed(address, &status)),
+        }
+    }
+
+    /// Begins a walk over a segment's objects at the broker at this address.
+    ///
+    /// # Errors
+    /// As [`Self::ask`].
+    pub async fn walk(
+        &self,
+        address: &str,
+        request: SegmentRequest,
+    ) -> Result<Streaming<TierProgress>, Refusal> {
+        let mut client = SegmentsClient::new(self.channel(address, &Tenant::default()).await?)
+            .max_decoding_message_size(REQUEST_BYTES_MAX);
+        let steps = client.walk(request).await;
+        steps.map(tonic::Response::into_inner).map_err(|status| self.failed(address, &status))
+    }
+
+    pub async fn publisher(
+        &self,
+        address: &str,
+        tenant: &Tenant,
+    ) -> Result<PublisherClient<Channel>, Refusal> {
+        let most = self.limits.frame_bytes_max();
+        Ok(PublisherClient::new(self.channel(address, tenant).await?)
+            .max_decoding_message_size(most)
+            .max_encoding_message_size(most))
+    }
+
+    pub async fn subscriber(
+        &self,
+        address: &str,
+        tenant: &Tenant,
+    ) -> Result<SubscriberClient<Channel>, Refusal> {
+        let most = self.limits.frame_bytes_max().max(self.limits.settle_frame_bytes_max());
+        Ok(SubscriberClient::new(self.channel(address, tenant).await?)
+            .max_decoding_message_size(most)
+            .max_encoding_message_size(most))
+    }
+
+    pub async fn kafka(
+        &self,
+        address: &str,
+        tenant: &Tenant,
+    ) -> Result<KafkaRelayClient<Channel>, Refusal> {
+        Ok(KafkaRelayClient::new(self.channel(address, tenant).await?)
+            .max_decoding_message_size(KAFKA_ANSWER_BYTES_MAX))
+    }
+
+    /// The refusal for a failed call. If the connection failed, the call may be repeated; after any other failure of the
+    /// transport its outcome is unknown.
+    pub fn failed(&self, address: &str, status: &Status) -> Refusal {
+        if let Some(refusal) = of_peer(status) {
+            return refusal;
+        }
+        self.channels.lock().open.retain(|(to, _), _| to != address);
+        if never_connected(status) {
+            return unreachable(address, status.message());
+        }
+        let message = format!("the owner at {address} did not answer: {}", status.message());
+        Refusal::new(Reason::DeadlineExceeded, message)
+    }
+
+    /// A new connection to this address.
+    pub async fn connect(&self, address: &str) -> Result<Channel, transport::Error> {
+        let endpoint = Endpoint::from_shared(format!("http://{address}"))?
+            .connect_timeout(CONNECT_TIMEOUT)
+            .http2_keep_alive_interval(self.limits.keepalive_interval)
+            .keep_alive_timeout(self.limits.keepalive_timeout)
+            .keep_alive_while_idle(true)
+            .max_frame_size(geminga_proto::HTTP2_FRAME_BYTES_MAX)
+            .initial_stream_window_size(WINDOW_BYTES)
+            .initial_connection_window_size(WINDOW_BYTES);
+        let to = (self.links.clone(), address.to_owned());
+        let dial = tower::service_fn(move |_| {
+            let (links, address) = to.clone();
+            async move { links.dial(&address, Member::Broker).await.map(TokioIo::new) }
+        });
+        Ok(Channel::new(endpoint.connect_with_connector(dial).await?, self.relay_key.clone()))
+    }
+
+    async fn channel(&self, address: &str, tenant: &Tenant) -> Result<Channel, Refusal> {
+        let (key, certificate) = (
+            (address.to_owned(), tenant.name().to_owned()),
+            self.links.tls.as_ref().map_or(0, |tls| tls.ends_at_s()),
+        );
+        {
+            let mut channels = self.channels.lock();
+            if channels.open.len() >= CHANNELS_MAX || channels.certificate != certificate {
+                // Open streams keep their channels; other callers connect again.
+                *channels = Channels { open: BTreeMap::new(), certificate };
+            }
+            if let Some(channel) = channels.open.get(&key) {
+                return Ok(channel.clone());
+            }
+        }
+        let channel = self
+            .connect(address)
+            .await
+            .map_err(|error| unreachable(address, &error.source().unwrap_or(&error).to_string()))?;
+        self.channels.lock().open.insert(key, channel.clone());
+        Ok(channel)
+    }
+}
+
+/// Bytes on their way through this broker. Each direction has its own half, so that consumers that do not read cannot stop
+/// producers.
+#[derive(Clone, Debug)]
+pub struct RelayBytes {
+    pub to_owner: ByteBudget,
+    pub to_client: ByteBudget,
+}
+
+impl RelayBytes {
+    pub fn new(bytes_max: u64) -> Self {
+        let half = bytes_max / 2;
+        Self { to_owner: ByteBudget::new(half), to_client: ByteBudget::new(half) }
+    }
+
+    pub fn in_use(&self) -> u64 {
+        self.to_owner.in_use() + self.to_client.in_use()
+    }
+}
+
+fn unreachable(address: &str, why: &str) -> Refusal {
+    let message = format!("the segment's owner at {address} cannot be reached: {why}");
+    Refusal::new(Reason::SegmentLoading, message).after(UNREACHABLE_DELAY)
+}
+
+fn never_connected(status: &Status) -> bool {
+    let mut source = status.source();
+    while let Some(error) = source {
+        if error.is::<tonic::ConnectError>() {
+            return true;
+        }
+        source = error.source();
+    }
+    false
+}

@@ -1,0 +1,55 @@
+//! A line to another broker: a connection of its own, on which nothing is said after the greeting.
+
+use std::{error::Error, fmt, io, net::SocketAddr};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use geminga_proto::internal::v1::{PresenceRequest, segments_client::SegmentsClient};
+
+use crate::peers::Peers;
+
+/// What a dial found.
+pub enum Dialed {
+    /// This instance is there; `broken` resolves when the line to it ends.
+    Answered { instance: Bytes, broken: BoxFuture<'static, ()> },
+    /// The host says that nobody listens.
+    Refused,
+    /// Everything else: it proves nothing (T48).
+    Unknown,
+}
+
+/// The way to other brokers.
+#[tonic::async_trait]
+pub trait Dial: fmt::Debug + Send + Sync {
+    /// Makes a new connection, and asks who is there. The caller sets the deadline.
+    async fn dial(&self, address: SocketAddr) -> Dialed;
+}
+
+/// Over the network.
+#[derive(Debug)]
+pub struct GrpcDial(pub Peers);
+
+#[tonic::async_trait]
+impl Dial for GrpcDial {
+    async fn dial(&self, address: SocketAddr) -> Dialed {
+        let mut client = match self.0.connect(&address.to_string()).await {
+            Ok(channel) => SegmentsClient::new(channel),
+            Err(error) if is_refusal(&error) => return Dialed::Refused,
+            Err(_) => return Dialed::Unknown,
+        };
+        let Ok(replies) = client.presence(PresenceRequest {}).await else { return Dialed::Unknown };
+        let mut replies = replies.into_inner();
+        let Ok(Some(greeting)) = replies.message().await else { return Dialed::Unknown };
+        let broken = Box::pin(async move {
+            let _connection = client;
+            while let Ok(Some(_)) = replies.message().await {}
+        });
+        Dialed::Answered { instance: greeting.instance, broken }
+    }
+}
+
+fn is_refusal(error: &(dyn Error + 'static)) -> bool {
+    std::iter::successors(Some(error), |error| (*error).source())
+        .filter_map(|cause| cause.downcast_ref::<io::Error>())
+        .any(|cause| cause.kind() == io::ErrorKind::ConnectionRefused)
+}

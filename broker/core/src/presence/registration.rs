@@ -1,0 +1,195 @@
+//! This broker's key `brokers/<id>`.
+
+use std::{
+    net::{SocketAddr, UdpSocket},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use geminga_metadata::{LeaseId, Op, SharedStore, StoreError, Txn, keys};
+use geminga_proto::storage::v1::Broker;
+use parking_lot::Mutex;
+use prost::Message;
+use tokio::{
+    net::lookup_host,
+    time::{Instant, timeout},
+};
+
+use super::evidence::WARY_LEASES;
+use crate::{catalog::Record, errors::Refusal};
+
+/// Time for finding the addresses of a name.
+const LOOKUP_MAX: Duration = Duration::from_secs(2);
+
+/// This run of the broker, as in its registration and its claims.
+#[derive(Clone, Debug)]
+pub struct Identity {
+    pub broker: String,
+    pub instance: Bytes,
+    /// `host:port` for clients and brokers.
+    pub address: String,
+    /// Where nobody but this process answers, if it knows that.
+    pub own_address: Option<SocketAddr>,
+    /// `host:port` for Kafka clients.
+    pub kafka_address: Option<String>,
+    pub started_at_ms: u64,
+}
+
+/// The address of the listener itself. Of one that listens on all, that to which the advertised name leads, if it is this machine's: a
+/// proxy that refuses says nothing about the process behind it (O5).
+pub async fn own_address(listens: SocketAddr, advertised: &str) -> Option<SocketAddr> {
+    if !listens.ip().is_unspecified() {
+        return Some(listens);
+    }
+    let found = timeout(LOOKUP_MAX, lookup_host(advertised)).await.ok()?.ok()?;
+    found
+        .map(|found| found.ip())
+        .filter(|ip| !ip.is_unspecified() && (ip.is_ipv4() || listens.is_ipv6()))
+        .find(|ip| UdpSocket::bind((*ip, 0)).is_ok())
+        .map(|ip| SocketAddr::new(ip, listens.port()))
+}
+
+/// Writes the registration of one run.
+#[derive(Debug)]
+pub struct Registration {
+    store: SharedStore,
+    me: Identity,
+    ttl: Duration,
+    past: Mutex<Past>,
+}
+
+#[derive(Debug, Default)]
+struct Past {
+    lease: Option<LeaseId>,
+    /// When this run last found that it had lost a lease.
+    lost_at: Option<Instant>,
+}
+
+impl Registration {
+    /// Of a broker whose leases have this length.
+    #[must_use]
+    pub fn new(store: SharedStore, me: Identity, ttl: Duration) -> Self {
+        Self { store, me, ttl, past: Mutex::default() }
+    }
+
+    /// Writes `brokers/<id>` under this lease. A registration of another instance at this broker's address proves that the
+    /// earlier run is over, so its lease is revoked and its claims fall at once (O5). A late write of that run is replaced in the
+    /// next round. `anew`: this broker was not registered like this before, and replaces another broker of the same name at
+    /// another address; that one does not replace it in turn.
+    ///
+    /// # Errors
+    /// What the store answers.
+    pub async fn register(
+        &self,
+        lease: LeaseId,
+        draining: bool,
+        anew: bool,
+    ) -> Result<(), Refusal> {
+        let key = keys::broker(&self.me.broker);
+        let (_, found) = self.store.get(&key).await?;
+        if let Some(found) = &found {
+            let other = Broker::decode_value(found)?;
+            if other.revoked && other.instance == self.me.instance {
+                self.past.lock().lost_at = Some(Instant::now());
+            }
+            if !anew && other.instance != self.me.instance && other.address != self.me.address {
+                return Ok(());
+            }
+            if other.instance != self.me.instance
+                && other.address == self.me.address
+                && let Some(dead) = found.lease
+            {
+                tracing::info!("an earlier run's lease is revoked");
+                revoke(&self.store, dead).await?;
+            }
+        }
+        let value = Broker {
+            format: 1,
+            instance: self.me.instance.clone(),
+            address: self.me.address.clone(),
+            draining,
+            started_at_ms: self.me.started_at_ms,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            feature_level: geminga_proto::FEATURE_LEVEL,
+            own_address: self.me.own_address.map(|own| own.to_string()).unwrap_or_default(),
+            survived: self.has_survived(lease),
+            revoked: false,
+            kafka_address: self.me.kafka_address.clone().unwrap_or_default(),
+        };
+        let (value, lease) = (Bytes::from(value.encode_to_vec()), Some(lease));
+        if found.is_some_and(|found| found.value == value && found.lease == lease) {
+            return Ok(());
+        }
+        let put = Op::Put { key, value, lease };
+        self.store.txn(Txn::new().then(put)).await?;
+        Ok(())
+    }
+
+    fn has_survived(&self, lease: LeaseId) -> bool {
+        let mut past = self.past.lock();
+        if past.lease.replace(lease).is_some_and(|before| before != lease) {
+            past.lost_at = Some(Instant::now());
+        }
+        past.lost_at.is_some_and(|at| at.elapsed() < self.ttl * WARY_LEASES)
+    }
+}
+
+/// Ends a lease, unless it has ended.
+pub(super) async fn revoke(store: &SharedStore, lease: LeaseId) -> Result<(), StoreError> {
+    match store.revoke_lease(lease).await {
+        Err(StoreError::LeaseGone(_)) => Ok(()),
+        done => done,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use geminga_metadata::{MemoryStore, MetadataStore as _};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_advertised_address_counts_as_one_s_own_only_if_it_is_of_this_machine() {
+        let at = |text: &str| text.parse::<SocketAddr>().expect("an address");
+        assert_eq!(own_address(at("127.0.0.2:1"), "proxy:2").await, Some(at("127.0.0.2:1")));
+        assert_eq!(own_address(at("0.0.0.0:1"), "127.0.0.1:2").await, Some(at("127.0.0.1:1")));
+        assert_eq!(own_address(at("0.0.0.0:1"), "198.51.100.7:1").await, None);
+        assert_eq!(own_address(at("0.0.0.0:1"), "0.0.0.0:1").await, None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_registration_that_an_earlier_run_had_on_its_way_is_replaced_and_another_broker_s_is_not()
+     {
+        let store = MemoryStore::new();
+        let run = |instance: &'static str, address: &str| {
+            let (instance, address) = (Bytes::from(instance), address.to_owned());
+            let me = Identity {
+                broker: "b".into(),
+                instance,
+                address,
+                own_address: None,
+                kafka_address: None,
+                started_at_ms: 1,
+            };
+            Registration::new(Arc::new(store.clone()), me, Duration::from_secs(5))
+        };
+        let lease = async || store.grant_lease(Duration::from_secs(60)).await.expect("granted");
+        let stands = async || {
+            let found = store.get(&keys::broker("b")).await.expect("the store answers").1;
+            Broker::decode_value(&found.expect("there")).expect("sound").instance
+        };
+        let (earlier, ours) = (run("earlier", "here:1"), run("ours", "here:1"));
+        let (of_earlier, of_ours) = (lease().await, lease().await);
+        ours.register(of_ours, false, true).await.expect("registered");
+        earlier.register(of_earlier, false, true).await.expect("it lands late");
+        let again = lease().await; // the late registration made this run look like one that is over
+        ours.register(again, false, false).await.expect("the next round");
+        assert_eq!(stands().await, "ours");
+        assert!(store.keep_alive(of_earlier).await.is_err(), "with all that it claims");
+        run("other", "there:1").register(lease().await, false, true).await.expect("registered");
+        ours.register(again, false, false).await.expect("the next round");
+        assert_eq!(stands().await, "other", "two of one name do not take turns");
+    }
+}

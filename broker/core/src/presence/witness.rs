@@ -1,0 +1,263 @@
+//! Keeps a line to every other broker, and revokes the lease of one that has crashed (O5).
+//!
+//! ```text
+//! line breaks ─► dial: refused ─► 50 ms, and 200 more for each witness before this one ─► dial: refused ─► mark, revoke
+//! ```
+
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use geminga_metadata::{
+    Change, Compare, Key, KeyValue, LeaseId, LeaseKeeper, Op, SharedStore, Txn, TxnOutcome, keys,
+};
+use geminga_proto::storage::v1::Broker;
+use geminga_runtime::tasks::Tasks;
+use parking_lot::Mutex;
+use prost::Message;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::DropGuard;
+
+use super::{
+    dial::{Dial, Dialed},
+    evidence::{Case, Evidence, WARY_LEASES},
+    registration::revoke,
+};
+use crate::{
+    catalog::Record,
+    errors::Refusal,
+    metrics::Metrics,
+    mirror::{self, Seen},
+};
+
+/// Pause between the two dials that make the evidence.
+const APART: Duration = Duration::from_millis(50);
+/// Each witness comes so much later than the one before it.
+const TURN: Duration = Duration::from_millis(200);
+/// Time for one dial.
+const DIAL_MAX: Duration = Duration::from_secs(2);
+/// The first pause between dials that prove nothing, and the longest. A process that is being killed may still accept one.
+const AGAIN_MIN: Duration = Duration::from_millis(5);
+const AGAIN_MAX: Duration = Duration::from_secs(2);
+
+/// What a witness is made of.
+#[derive(Debug)]
+pub struct WitnessParts {
+    /// This broker's name.
+    pub broker: String,
+    pub store: SharedStore,
+    pub lease: LeaseKeeper,
+    pub dial: Arc<dyn Dial>,
+    pub metrics: Metrics,
+    /// Owner of its tasks.
+    pub tasks: Tasks,
+}
+
+/// See the module's text. Clones share it.
+#[derive(Clone, Debug)]
+pub struct Witness {
+    parts: Arc<WitnessParts>,
+    others: Arc<Mutex<Others>>,
+}
+
+#[derive(Debug, Default)]
+struct Others {
+    registered: BTreeMap<Key, Other>,
+    /// When brokers were seen to be revoked.
+    revoked: BTreeMap<Key, Instant>,
+}
+
+impl Others {
+    /// To how many a line stands.
+    fn lines(&self) -> usize {
+        self.registered.values().filter(|other| other.line == Line::Stands).count()
+    }
+}
+
+#[derive(Debug)]
+struct Other {
+    run: Run,
+    line: Line,
+    _watched: DropGuard,
+}
+
+/// An instance under one lease.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Run {
+    key: Key,
+    instance: Bytes,
+    lease: LeaseId,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Line {
+    Never,
+    Stands,
+    Broke(Instant),
+}
+
+impl Witness {
+    /// Starts to follow the registrations.
+    #[must_use]
+    pub fn start(parts: WitnessParts) -> Self {
+        let this = Self { parts: Arc::new(parts), others: Arc::default() };
+        let that = this.clone();
+        let follow =
+            mirror::follow(this.parts.store.clone(), keys::brokers(), move |seen| that.apply(seen));
+        this.parts.tasks.spawn("witness", follow);
+        this
+    }
+
+    /// When the line to this broker broke, if there was one and there is no new one.
+    pub fn broke_at(&self, broker: &str) -> Option<Instant> {
+        match self.others.lock().registered.get(&keys::broker(broker))?.line {
+            Line::Broke(at) => Some(at),
+            Line::Never | Line::Stands => None,
+        }
+    }
+
+    fn own_key(&self) -> Key {
+        keys::broker(&self.parts.broker)
+    }
+
+    fn apply(&self, seen: Seen<'_>) {
+        let mut others = self.others.lock();
+        match seen {
+            Seen::All(all, _) => {
+                others.registered.retain(|key, _| all.iter().any(|item| item.key == *key));
+                all.iter().for_each(|item| self.put(&mut others, item));
+            }
+            Seen::Changes(changes) => changes.iter().for_each(|change| match change {
+                Change::Put(item) => self.put(&mut others, item),
+                Change::Deleted { key, .. } => drop(others.registered.remove(key)),
+            }),
+        }
+        others.revoked.retain(|_, at| self.is_recent(*at));
+        self.parts.metrics.peers_watched.set(others.lines() as i64);
+    }
+
+    fn is_recent(&self, revoked_at: Instant) -> bool {
+        revoked_at.elapsed() < self.parts.lease.ttl() * WARY_LEASES
+    }
+
+    fn put(&self, others: &mut Others, item: &KeyValue) {
+        let (Ok(broker), Some(lease)) = (Broker::decode_value(item), item.lease) else { return };
+        if item.key == self.own_key() {
+            return;
+        }
+        if broker.revoked {
+            others.revoked.insert(item.key.clone(), Instant::now());
+        }
+        let run = Run { key: item.key.clone(), instance: broker.instance, lease };
+        if others.registered.get(&run.key).is_some_and(|known| known.run == run) {
+            return;
+        }
+        let watched = self.parts.tasks.token().child_token();
+        if let Ok(address) = broker.own_address.parse() {
+            let watch =
+                watched.clone().run_until_cancelled_owned(self.clone().watch(run.clone(), address));
+            self.parts.tasks.spawn("line", async { watch.await.unwrap_or_default() });
+        }
+        let other = Other { run, line: Line::Never, _watched: watched.drop_guard() };
+        others.registered.insert(item.key.clone(), other);
+    }
+
+    fn set_line(&self, run: &Run, line: Line) {
+        let mut others = self.others.lock();
+        if let Some(other) = others.registered.get_mut(&run.key).filter(|other| other.run == *run) {
+            other.line = line;
+        }
+        self.parts.metrics.peers_watched.set(others.lines() as i64);
+    }
+
+    /// Keeps the line to one run, until it is dropped.
+    async fn watch(self, run: Run, address: SocketAddr) {
+        let (mut broke_at, mut first, mut pause) = (None::<Instant>, None, AGAIN_MIN);
+        loop {
+            let found = match timeout(DIAL_MAX, self.parts.dial.dial(address)).await {
+                Ok(Dialed::Answered { instance, broken }) if instance == run.instance => {
+                    self.set_line(&run, Line::Stands);
+                    broken.await;
+                    self.set_line(&run, Line::Broke(*broke_at.insert(Instant::now())));
+                    pause = AGAIN_MIN;
+                    None
+                }
+                Ok(Dialed::Answered { .. }) => Some(Evidence::Replaced),
+                Ok(Dialed::Refused) => Some(Evidence::Refused),
+                Ok(Dialed::Unknown) | Err(_) => None,
+            };
+            // An address at which the run never answered may not lead to it from here. And one that is still registered a lease
+            // length after the break has renewed that lease.
+            let is_fresh = broke_at.is_some_and(|at| at.elapsed() < self.parts.lease.ttl());
+            match (first.take(), found.filter(|_| is_fresh)) {
+                (None, Some(evidence)) => {
+                    first = Some(evidence);
+                    sleep(APART + TURN * self.rank()).await;
+                    continue;
+                }
+                (Some(_), Some(evidence)) => match self.accuse(&run, evidence).await {
+                    Ok(()) => broke_at = None,
+                    Err(refusal) => {
+                        tracing::debug!(%refusal, "lease of a crashed broker not revoked")
+                    }
+                },
+                (_, None) => {}
+            }
+            sleep(pause).await;
+            pause = (pause * 2).min(AGAIN_MAX);
+        }
+    }
+
+    /// How many witnesses come before this one.
+    fn rank(&self) -> u32 {
+        let others = self.others.lock();
+        let before = others.registered.range(..self.own_key());
+        before.map(|(_, other)| u32::from(other.line == Line::Stands)).sum()
+    }
+
+    /// Brokers that are registered or were revoked lately, with this one.
+    fn brokers(&self) -> usize {
+        let Others { registered, revoked } = &*self.others.lock();
+        let gone = revoked
+            .iter()
+            .filter(|(key, at)| !registered.contains_key(key) && self.is_recent(**at));
+        1 + registered.len() + gone.count()
+    }
+
+    /// Decides by both registrations as they stand (MD2), and compares both: of two that accuse each other one succeeds.
+    async fn accuse(&self, run: &Run, evidence: Evidence) -> Result<(), Refusal> {
+        let WitnessParts { store, lease, .. } = &*self.parts;
+        let (_, found) = store.get_many(&[run.key.clone(), self.own_key()]).await?;
+        let [Some(theirs), Some(ours)] = &found[..] else { return Ok(()) };
+        if theirs.lease != Some(run.lease) {
+            return Ok(());
+        }
+        let (accused, witness) = (Broker::decode_value(theirs)?, Broker::decode_value(ours)?);
+        let in_touch = 1 + self.others.lock().lines();
+        let case = Case {
+            evidence,
+            accused: &accused,
+            witness: &witness,
+            punctual: ours.lease == lease.current() && lease.confirmed_within(lease.ttl() / 2),
+            in_touch,
+            brokers: self.brokers(),
+        };
+        let (broker, address) = (&run.key, accused.own_address.clone());
+        if let Some(why) = case.objection() {
+            tracing::warn!(%broker, address, why, "broker seems to have crashed: its lease is left to run out");
+            return Ok(());
+        }
+        // Claims of a broker that drains are not left to it when they fall (O3), by brokers of any version.
+        let value = Broker { draining: true, revoked: true, ..accused }.encode_to_vec().into();
+        let mark = Txn::new()
+            .when(Compare::ModRevision(theirs.key.clone(), theirs.mod_revision))
+            .when(Compare::ModRevision(ours.key.clone(), ours.mod_revision))
+            .then(Op::Put { key: run.key.clone(), value, lease: Some(run.lease) });
+        if let TxnOutcome::Done(_) = store.txn(mark).await? {
+            // Said first: the end of the registration ends this task.
+            tracing::warn!(%broker, address, ?evidence, "broker has crashed: its lease is revoked");
+            self.parts.metrics.leases_revoked.inc();
+            revoke(store, run.lease).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,221 @@
+//! Publish admission, for every protocol: the topic's rate, then the byte budgets, then the span and the metrics of the batch.
+//!
+//! A batch that waits for the rate holds no bytes of the budgets.
+
+use std::{fmt::Display, pin::pin, time::Duration};
+
+use geminga_managed_ledger::Stored;
+use geminga_proto::reason::Reason;
+use geminga_runtime::{
+    budget::Permit,
+    telemetry::{MessageSpan, TraceContext},
+};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::{
+    context::Context,
+    errors::Refusal,
+    limits::{Pool, Share},
+    listener::Connection,
+    metrics::Metrics,
+    ownership::Segment,
+    spans,
+};
+
+/// Memory that a batch needs beside its payload and index.
+const BATCH_OVERHEAD_BYTES: u64 = 256;
+/// Pause before the retry where the rate is 0.
+const RATE_DELAY: Duration = Duration::from_secs(5);
+
+/// The treatment of a batch that the rate or a budget does not allow at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Overload {
+    /// Streams: wait without a limit. The stream reads nothing meanwhile.
+    Wait,
+    /// Single calls: wait for `busy_after`, then refuse.
+    Refuse,
+    /// Kafka: store the batch over the rate, and tell its producer to pause. Budgets are as in [`Self::Refuse`].
+    Throttle,
+}
+
+/// A batch that asks to be stored.
+#[derive(Debug)]
+pub struct Admission {
+    messages: u32,
+    payload_bytes: u64,
+    held_bytes: u64,
+    has_passed_rate: bool,
+}
+
+/// The bytes of an admitted batch.
+#[derive(Debug)]
+pub struct Reserved {
+    of_broker: Permit,
+    of_sender: Option<(Permit, Share)>,
+    messages: u32,
+    payload_bytes: u64,
+    /// The pause that [`Overload::Throttle`] asks of the producer.
+    pub throttle: Duration,
+}
+
+/// A batch between its admission and its outcome.
+pub struct Publishing {
+    _of_sender: Option<(Permit, Share)>,
+    payload_bytes: u64,
+    began: Instant,
+    span: Option<MessageSpan>,
+}
+
+impl Admission {
+    /// The index counts against the budgets, since it may be far larger than the payload (S7).
+    pub fn new(messages: u32, payload_bytes: u64, index_bytes: u64) -> Self {
+        let held_bytes = payload_bytes + index_bytes + BATCH_OVERHEAD_BYTES;
+        Self { messages, payload_bytes, held_bytes, has_passed_rate: false }
+    }
+
+    pub(super) fn held_bytes(&self) -> u64 {
+        self.held_bytes
+    }
+
+    /// Admits the batch if nothing makes it wait. Otherwise [`Self::admit`] goes on from here.
+    pub(super) fn try_admit(
+        &mut self,
+        shared: &Context,
+        segment: &Segment,
+        sender: &Connection,
+    ) -> Option<Reserved> {
+        self.has_passed_rate =
+            segment.publish_rate().try_pass(self.messages.into(), self.payload_bytes);
+        let held = self.has_passed_rate.then_some(self.held_bytes)?;
+        let of_connection = sender.bytes().try_acquire(held)?;
+        let of_broker = shared.publish_bytes.try_acquire(held)?;
+        let of_tenant = sender.tenant().try_take(Pool::PublishBytes, held)?;
+        Some(self.reserved(of_broker, Some((of_connection, of_tenant)), Duration::ZERO))
+    }
+
+    /// Takes the bytes from the budgets of `sender`, of its tenant and of the broker. Without a `sender` only the broker's counts:
+    /// the request holds the other two already, or is the broker's own. No rate limits an internal sender.
+    ///
+    /// # Errors
+    /// RATE_LIMITED or BUSY. Nothing was stored.
+    pub async fn admit(
+        self,
+        shared: &Context,
+        segment: &Segment,
+        sender: Option<&Connection>,
+        overload: Overload,
+    ) -> Result<Reserved, Refusal> {
+        let throttle = match self.has_passed_rate || sender.is_some_and(Connection::is_internal) {
+            true => Duration::ZERO,
+            false => self.pass_rate(shared, segment, overload).await?,
+        };
+        let held = self.held_bytes;
+        let reserve = async {
+            let of_sender = match sender {
+                Some(sender) => Some((
+                    sender.bytes().acquire(held).await,
+                    sender.tenant().take(Pool::PublishBytes, held).await,
+                )),
+                None => None,
+            };
+            self.reserved(shared.publish_bytes.acquire(held).await, of_sender, throttle)
+        };
+        if overload == Overload::Wait {
+            return Ok(reserve.await);
+        }
+        timeout(shared.config.limits.busy_after, reserve).await.map_err(|_| {
+            let message = "the bytes in flight are at their limit; nothing of the batch was stored";
+            Refusal::new(Reason::Busy, message)
+        })
+    }
+
+    async fn pass_rate(
+        &self,
+        shared: &Context,
+        segment: &Segment,
+        overload: Overload,
+    ) -> Result<Duration, Refusal> {
+        let (rate, limits) = (segment.publish_rate(), &shared.config.limits);
+        let needs = (u64::from(self.messages), self.payload_bytes);
+        let limit = match overload {
+            Overload::Throttle => {
+                if let Ok(pause) = rate.charge(needs, &shared.metrics) {
+                    return Ok(pause);
+                }
+                // Without this pause the producer would retry at once.
+                sleep(limits.busy_after).await;
+                return rate.charge(needs, &shared.metrics).map_err(rate_limited);
+            }
+            Overload::Refuse => limits.busy_after,
+            Overload::Wait => limits.unary_deadline,
+        };
+        let mut passed = pin!(rate.pass(needs, &shared.metrics));
+        while timeout(limit, &mut passed).await.is_err() {
+            // At a rate of 0 even a stream is refused: its producer would never learn why it waits.
+            let wait = rate.wait();
+            if overload == Overload::Refuse || wait.is_none() {
+                return Err(rate_limited(wait));
+            }
+        }
+        Ok(Duration::ZERO)
+    }
+
+    fn reserved(
+        &self,
+        of_broker: Permit,
+        of_sender: Option<(Permit, Share)>,
+        throttle: Duration,
+    ) -> Reserved {
+        let Self { messages, payload_bytes, .. } = *self;
+        Reserved { of_broker, of_sender, messages, payload_bytes, throttle }
+    }
+}
+
+impl Reserved {
+    /// Starts the clock and the span. The permit goes into the log with the batch.
+    pub fn begin(self, segment: &Segment, traceparent: &str) -> (Permit, Publishing) {
+        let publishing = Publishing {
+            _of_sender: self.of_sender,
+            payload_bytes: self.payload_bytes,
+            began: Instant::now(),
+            span: spans::publish(traceparent, segment, self.messages),
+        };
+        (self.of_broker, publishing)
+    }
+}
+
+impl Publishing {
+    /// The parent of the spans of the batch's writes.
+    pub fn trace(&self) -> Option<TraceContext> {
+        self.span.as_ref().map(MessageSpan::context)
+    }
+
+    /// Counts the outcome, ends the span, and frees the sender's bytes.
+    pub fn finish(mut self, metrics: &Metrics, outcome: Result<&Stored, &impl Display>) {
+        match outcome {
+            Ok(stored) => {
+                metrics.publish_duration.observe(self.began.elapsed().as_secs_f64());
+                if stored.duplicate {
+                    metrics.publish_duplicates.inc();
+                } else {
+                    metrics.publish_messages.inc_by(u64::from(stored.count));
+                    metrics.publish_bytes.inc_by(self.payload_bytes);
+                }
+            }
+            Err(error) => {
+                if let Some(span) = &mut self.span {
+                    span.failed(error.to_string());
+                }
+            }
+        }
+    }
+}
+
+/// Refuses a batch that the rate holds back for this long; none: until the rate is changed.
+fn rate_limited(wait: Option<Duration>) -> Refusal {
+    let message = match wait {
+        Some(_) => "the topic's publish rate is used up; nothing of the batch was stored",
+        None => "the topic's publish rate is 0: nothing is stored until it is changed",
+    };
+    Refusal::new(Reason::RateLimited, message).after(wait.unwrap_or(RATE_DELAY))
+}

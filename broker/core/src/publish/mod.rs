@@ -1,0 +1,67 @@
+//! From a client's batch to its receipt: check, reserve its bytes, put it in order, answer in order.
+
+mod admission;
+mod batch;
+mod keys;
+mod order;
+mod replayed;
+mod service;
+mod stored;
+mod stream;
+mod unary;
+
+use geminga_proto::{
+    ids::SegmentId,
+    reason::Reason,
+    v1::{OwnerHint, Route},
+};
+
+use crate::{
+    catalog::Topic,
+    errors::{Refusal, not_owner},
+    listener::Connection,
+};
+
+pub use admission::{Admission, Overload};
+pub use keys::holds_native_keys;
+pub use replayed::store as store_replayed;
+pub use service::PublisherService;
+pub use unary::admitted as publish_admitted;
+
+/// Whether a stream for another broker's segment is relayed: only if the client asks for it, and never twice (O6). Otherwise the
+/// client is sent to the owner; if it cannot reach the owner it comes back and asks for a relay.
+pub fn relays(connection: &Connection, route: i32) -> bool {
+    route == i32::from(Route::Relay) && !connection.is_relayed()
+}
+
+/// Checks that this version knows the route that a stream asks for.
+///
+/// # Errors
+/// INVALID_REQUEST.
+pub fn check_route(route: i32) -> Result<(), Refusal> {
+    match Route::try_from(route) {
+        Ok(_) => Ok(()),
+        Err(_) => Err(Refusal::request(format!("route {route} is unknown"))),
+    }
+}
+
+/// The refusal that sends a stream to the segment's owner.
+pub fn elsewhere(topic: &Topic, id: SegmentId, mut owner: OwnerHint) -> Refusal {
+    owner.layout_epoch = topic.layout_epoch;
+    not_owner(id, &owner)
+}
+
+/// Checks that a request was routed by the current layout; 0 means that it does not say.
+///
+/// # Errors
+/// LAYOUT_CHANGED with the epoch that stands.
+pub fn check_layout(topic: &Topic, layout_epoch: u64) -> Result<(), Refusal> {
+    if layout_epoch == 0 || layout_epoch == topic.layout_epoch {
+        return Ok(());
+    }
+    let message = format!(
+        "the layout of {} stands at epoch {}, not {layout_epoch}",
+        topic.name, topic.layout_epoch
+    );
+    Err(Refusal::new(Reason::LayoutChanged, message).with("layout_epoch", topic.layout_epoch))
+}

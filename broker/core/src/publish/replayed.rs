@@ -1,0 +1,81 @@
+//! Stores a batch of replayed dead letters on its segment's owner. Only a broker can ask for it, so no client can address a batch.
+
+use std::sync::Arc;
+
+use futures::future::join_all;
+use geminga_managed_ledger::{PublishBatch, Settlement};
+use geminga_proto::{
+    ids::{Offset, SubscriptionId},
+    internal::v1::segment_request::StoreReplayed,
+    names::ProducerName,
+    reason::Reason,
+};
+
+use super::{
+    Overload,
+    batch::{self, Of},
+    unary::named,
+};
+use crate::{context::SharedContext, errors::Refusal, ownership::Segment};
+
+/// Stores the batch if it follows its producer's last one. Success means that this call stored it.
+///
+/// # Errors
+/// BUSY if another replay came first; INVALID_REQUEST if Kafka clients consume the addressee; what refuses any batch.
+pub async fn store(
+    shared: &SharedContext,
+    segment: &Arc<Segment>,
+    asked: StoreReplayed,
+) -> Result<(), Refusal> {
+    let StoreReplayed { producer, batch, addressee, checkpoint } = asked;
+    let name = ProducerName::parse(&producer)?;
+    let batch = batch.ok_or_else(|| Refusal::request("batch is missing"))?;
+    let addressee = (addressee != 0).then_some(SubscriptionId(addressee));
+    if addressee.is_some_and(|id| is_of_kafka_group(segment, id)) {
+        let words = "a Kafka group consumes the subscription, and Kafka clients get only messages that are for all \
+                     subscriptions: replay with --all-subscriptions, or while a native consumer is attached";
+        return Err(Refusal::request(words));
+    }
+    batch::check(&batch, Of::Broker, &shared.config.limits)?;
+    let reserved = batch::admission(&batch).admit(shared, segment, None, Overload::Refuse).await?;
+    let (permit, publishing) = reserved.begin(segment, &batch.traceparent);
+    let addressed = |batch| PublishBatch { addressee, checkpoint, ..batch };
+    let overtaken =
+        || Refusal::new(Reason::Busy, "another replay of these dead letters is running");
+    let stored =
+        named(segment, (name, false), batch, (permit, publishing.trace()), addressed).await;
+    publishing.finish(&shared.metrics, stored.as_ref().map(|(_, stored)| stored));
+    let stored = match stored {
+        Ok((_, stored)) if stored.duplicate => return Err(overtaken()),
+        Ok((_, stored)) => stored,
+        Err(refusal)
+            if matches!(refusal.reason, Reason::OutOfSequence | Reason::SequenceConflict) =>
+        {
+            return Err(overtaken());
+        }
+        Err(refusal) => return Err(refusal),
+    };
+    if let (Some(addressee), Some(first)) = (addressee, stored.base_offset) {
+        settle_for_others(segment, addressee, (first, first.advance(u64::from(stored.count) - 1)))
+            .await;
+    }
+    Ok(())
+}
+
+/// Whether Kafka clients consume the subscription, or may come back to it. They would commit past the batch without getting it.
+fn is_of_kafka_group(segment: &Segment, id: SubscriptionId) -> bool {
+    let dispatchers = segment.dispatchers();
+    let has_consumers = dispatchers.seen(id).is_some_and(|seen| seen.consumers > 0);
+    dispatchers.kafka_member(id).is_some() || !has_consumers && segment.ledger().has_commit(id)
+}
+
+/// Keeps the batch out of the backlog of the other subscriptions, also of those without consumers. If this fails, a subscription's
+/// dispatcher settles the batch when it reads it.
+async fn settle_for_others(segment: &Segment, addressee: SubscriptionId, run: (Offset, Offset)) {
+    let others = segment.subscriptions().into_iter().filter(|(id, _)| *id != addressee);
+    let settles = others.map(|(id, _)| segment.ledger().settle(id, Settlement::Accept(vec![run])));
+    let settles: Vec<_> = settles.collect();
+    for error in join_all(settles).await.into_iter().filter_map(Result::err) {
+        tracing::debug!(topic = %segment.topic(), %error, "a replayed batch stays in another subscription's backlog until it is read");
+    }
+}

@@ -1,0 +1,362 @@
+//! One batch in one call. The broker routes it: the given segment, else by its first record's key, else by the producer's
+//! name (so that a retry goes the same way), else round robin.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use geminga_managed_ledger::{
+    ProducerError, ProducerIdentity, ProducerOpen, ProducerOpened, PublishBatch, PublishError,
+    Stored,
+};
+use geminga_proto::{
+    ids::SegmentId,
+    key_hash::key_hash,
+    names::{ProducerName, TopicName},
+    payload::NEEDS_UPGRADE,
+    reason::Reason,
+    records::Records,
+    v1::{Batch, PublishRequest, PublishResponse},
+};
+use geminga_runtime::{budget::Permit, telemetry::TraceContext};
+use tokio::time::{sleep, timeout};
+
+use super::{
+    Overload,
+    batch::{self, Of},
+    stored::{receipt, to_publish},
+};
+use crate::{
+    catalog::Topic,
+    context::SharedContext,
+    errors::Refusal,
+    lifecycle,
+    listener::Connection,
+    ownership::{Found, Segment},
+    relay, storage_errors,
+};
+
+/// Sessions of the anonymous producer that one call tries.
+const SESSIONS_MAX: u32 = 3;
+/// How often one call looks for a segment that is being moved.
+const OWNERS_MAX: u32 = 20;
+/// Pause before it looks again.
+const LOOK_AGAIN: Duration = Duration::from_millis(50);
+/// The feature level since which owners know `sequences_have_gaps`; an older one would call an overtaken batch a duplicate.
+const GAPS_SINCE: u32 = 8;
+/// Name of the fact in the refusal of a batch that was overtaken: its producer's last sequence.
+const OVERTAKEN_BY: &str = "overtaken_by";
+/// Turns of the round robin.
+static TURN: AtomicU64 = AtomicU64::new(0);
+
+pub(super) async fn publish(
+    shared: &SharedContext,
+    connection: &Connection,
+    request: PublishRequest,
+) -> Result<PublishResponse, Refusal> {
+    shared.admit(connection, &request)?;
+    admitted(shared, connection, request).await
+}
+
+/// Publishes a batch that passed the permission check, or one of the broker itself.
+///
+/// # Errors
+/// What kept it from being stored.
+pub async fn admitted(
+    shared: &SharedContext,
+    connection: &Connection,
+    mut request: PublishRequest,
+) -> Result<PublishResponse, Refusal> {
+    let name = match request.producer_name.as_str() {
+        "" => None,
+        name => Some(ProducerName::parse(name)?),
+    };
+    let mut batch = request.batch.take().ok_or_else(|| Refusal::request("batch is missing"))?;
+    if name.is_none() {
+        // Without a producer's name the broker assigns the sequences; those of the client count for nothing.
+        (batch.prev_sequence, batch.lo_sequence, batch.hi_sequence) =
+            (0, 1, u64::from(batch.count.max(1)));
+    }
+    if connection.is_internal() {
+        batch::check(&batch, Of::Broker, &shared.config.limits)?;
+    } else {
+        batch::check_of_client(&batch, &shared.config)?;
+        let needed = batch::feature_level(&batch, shared.feature_level.get());
+        shared.feature_level.check(needed, NEEDS_UPGRADE, shared.catalog.store()).await?;
+    }
+    let gaps = request.sequences_have_gaps && name.is_some();
+    if gaps {
+        let words = "Send takes a producer name once every member is upgraded";
+        shared.feature_level.check(GAPS_SINCE, words, shared.catalog.store()).await?;
+    }
+    for _ in 0..OWNERS_MAX {
+        let (id, found) = route_to(shared, connection, &request, &batch, name.as_ref()).await?;
+        let segment = match found {
+            Found::Here(segment) => segment,
+            Found::Elsewhere(owner) => {
+                let request = PublishRequest { batch: Some(batch), ..request };
+                return relay::publish_batch(shared, connection, (id, owner), request).await;
+            }
+        };
+        match store(shared, connection, &segment, batch.clone(), (name.clone(), gaps)).await {
+            // The segment is being handed to another broker, and nothing was stored.
+            Err(refusal) if refusal.reason == Reason::SegmentLoading && segment.is_moving() => {
+                sleep(LOOK_AGAIN).await;
+            }
+            stored => return stored,
+        }
+    }
+    Err(Refusal::new(Reason::Busy, "the segment keeps moving; nothing of the batch was stored"))
+}
+
+/// Stores a batch in a segment that is here.
+async fn store(
+    shared: &SharedContext,
+    connection: &Connection,
+    segment: &Arc<Segment>,
+    batch: Batch,
+    (name, gaps): (Option<ProducerName>, bool),
+) -> Result<PublishResponse, Refusal> {
+    let id = name.as_ref().map(|name| Bytes::from(name.as_str().to_owned()));
+    let _slot = match connection.is_internal() {
+        true => None,
+        // All calls without a name count as one producer.
+        false => Some(segment.producer_slot(Some(id.unwrap_or_default()))?),
+    };
+    let admission = batch::admission(&batch);
+    let reserved = admission.admit(shared, segment, Some(connection), Overload::Refuse).await?;
+    let (permit, publishing) = reserved.begin(segment, &batch.traceparent);
+    let admitted = (permit, publishing.trace());
+    let stored = timeout(shared.config.limits.unary_deadline, async {
+        match name {
+            Some(name) => named(segment, (name, gaps), batch, admitted, |batch| batch).await,
+            None => anonymous(shared, segment, batch, admitted).await,
+        }
+    });
+    let stored = stored.await.unwrap_or_else(|_| {
+        let message = "the batch was not stored in time; it may still be";
+        Err(Refusal::new(Reason::DeadlineExceeded, message))
+    });
+    publishing.finish(&shared.metrics, stored.as_ref().map(|(_, stored)| stored));
+    let (hi_sequence, stored) = stored?;
+    Ok(PublishResponse {
+        segment: segment.id().segment,
+        receipt: Some(receipt(segment, hi_sequence, &stored)),
+    })
+}
+
+/// The segment that a batch goes to. The mirror of topics is enough to route by, so that calls for loaded segments go on while
+/// the store is away. If the mirror does not know the topic or is wrong, the store is read.
+async fn route_to(
+    shared: &SharedContext,
+    connection: &Connection,
+    request: &PublishRequest,
+    batch: &Batch,
+    name: Option<&ProducerName>,
+) -> Result<(SegmentId, Found), Refusal> {
+    let topic = TopicName::parse(&request.topic)?;
+    let number = |topic: &Topic| request.segment.map_or_else(|| route(topic, batch, name), Ok);
+    if let Some(seen) = shared.hub.topic_named(&topic)
+        && let Ok(id) = seen.segment(number(&seen)?)
+    {
+        if let Some(loaded) = shared.ownership.used(id) {
+            return Ok((id, Found::Here(loaded)));
+        }
+        if let Some(owner) = shared.ownership.claimed_elsewhere(id) {
+            return Ok((id, Found::Elsewhere(owner)));
+        }
+    }
+    let topic = lifecycle::topic_for(shared, connection, &topic, true).await?;
+    let id = topic.segment(number(&topic)?)?;
+    Ok((id, shared.ownership.find(id).await?))
+}
+
+/// Publishes under a producer name; `finish` may add what no client can say of a batch.
+pub(super) async fn named(
+    segment: &Arc<Segment>,
+    (name, gaps): (ProducerName, bool),
+    mut batch: Batch,
+    admitted: (Permit, Option<TraceContext>),
+    finish: impl FnOnce(PublishBatch) -> PublishBatch,
+) -> Result<(u64, Stored), Refusal> {
+    let hi_sequence = batch.hi_sequence;
+    let ledger = segment.ledger();
+    let open =
+        |stream_number| ProducerOpen::shared(ProducerIdentity::Named(name.clone()), stream_number);
+    let mut stream_number = 0;
+    let producer = match ledger.open_producer(open(stream_number)).await {
+        // A stream of this name is open: the call uses its number, and the chain of sequences keeps the two apart.
+        Err(ProducerError::StaleStream { last }) => {
+            stream_number = last;
+            ledger.open_producer(open(stream_number)).await
+        }
+        opened => opened,
+    };
+    let producer = producer.map_err(|error| storage_errors::of_producer(&error))?;
+    if gaps {
+        batch.prev_sequence = producer.persisted.min(batch.lo_sequence - 1);
+    }
+    let stored = ledger.publish(finish(to_publish(batch, &producer, stream_number, admitted)));
+    // The call holds no stream, so a later stream of this name need not wait for it.
+    ledger.producer_gone(&producer.id, stream_number);
+    let stored = stored.await.map_err(|error| storage_errors::of_publish(&error))?;
+    // Between gaps a low sequence does not prove that its batch was stored: only being the last one does, or a remembered place.
+    if gaps && stored.base_offset.is_none() && hi_sequence != producer.persisted {
+        let message = "a later call of this producer name was stored first; this one stored nothing, and whether an \
+                       earlier try of it did is not known. Give each name one call at a time";
+        return Err(Refusal::new(Reason::SequenceConflict, message)
+            .with(OVERTAKEN_BY, producer.persisted.max(hi_sequence)));
+    }
+    Ok((hi_sequence, stored))
+}
+
+/// Publishes under the segment's anonymous producer. Its chain breaks when an earlier call was refused, and its session may have
+/// been forgotten. Nothing was stored then, so the call tries again under a new session.
+async fn anonymous(
+    shared: &SharedContext,
+    segment: &Arc<Segment>,
+    batch: Batch,
+    (permit, trace): (Permit, Option<TraceContext>),
+) -> Result<(u64, Stored), Refusal> {
+    let held = batch::admission(&batch).held_bytes();
+    let ledger = segment.ledger();
+    let mut permit = Some(permit);
+    for _ in 0..SESSIONS_MAX {
+        let permit = match permit.take() {
+            Some(permit) => permit,
+            None => shared.publish_bytes.acquire(held).await,
+        };
+        let publish = |batch: Batch, producer: &ProducerOpened| {
+            let hi_sequence = batch.hi_sequence;
+            (hi_sequence, ledger.publish(to_publish(batch, producer, 0, (permit, trace))))
+        };
+        let (session, (hi_sequence, stored)) =
+            segment.anonymous().publish(ledger, batch.clone(), publish).await?;
+        match stored.await {
+            Ok(stored) => return Ok((hi_sequence, stored)),
+            Err(error) => {
+                segment.anonymous().give_up(session).await;
+                let broken = matches!(
+                    error,
+                    PublishError::OutOfSequence { .. }
+                        | PublishError::UnknownProducer
+                        | PublishError::StaleStream
+                        | PublishError::ProducerFenced
+                );
+                if !broken {
+                    return Err(storage_errors::of_publish(&error));
+                }
+            }
+        }
+    }
+    let message = "the calls before this one keep failing; nothing of the batch was stored";
+    Err(Refusal::new(Reason::Busy, message))
+}
+
+/// The segment for a batch that names none.
+///
+/// # Errors
+/// INVALID_REQUEST when its keys belong to different segments: one call is one batch of one segment.
+fn route(topic: &Topic, batch: &Batch, name: Option<&ProducerName>) -> Result<u32, Refusal> {
+    let mut keyed = segments_of_keys(topic, batch)?.into_iter();
+    if let Some(segment) = keyed.next() {
+        if keyed.any(|other| other != segment) {
+            return Err(Refusal::request(
+                "the batch has keys of different segments; send one batch for each",
+            ));
+        }
+        return Ok(segment);
+    }
+    Ok(match name {
+        Some(name) => topic.segment_of(key_hash(name.as_str().as_bytes())),
+        None => {
+            let turn = TURN.fetch_add(1, Ordering::Relaxed) % topic.segments.len() as u64;
+            topic.segments[turn as usize].segment
+        }
+    })
+}
+
+/// The segment of each record with a key. Kafka's partitioner needs the keys themselves.
+fn segments_of_keys(topic: &Topic, batch: &Batch) -> Result<Vec<u32>, Refusal> {
+    let index = batch.index.as_ref().expect("checked before");
+    if topic.is_placed_by_ranges() {
+        let keyed = index.key_hash.iter().zip(&index.has_key).filter(|(_, has_key)| **has_key);
+        return Ok(keyed.map(|(hash, _)| topic.segment_of(*hash)).collect());
+    }
+    let read = || {
+        let mut records = Records::open(
+            batch.codec(),
+            batch.uncompressed_size,
+            batch.count,
+            batch.payload.clone(),
+        )?;
+        let mut segments = Vec::new();
+        while let Some(record) = records.read()? {
+            segments.extend(record.key.map(|key| topic.segment_of_key(&key)));
+        }
+        Ok(segments)
+    };
+    read().map_err(batch::unreadable)
+}
+
+#[cfg(test)]
+mod tests {
+    use geminga_metadata::Revision;
+    use geminga_proto::{ids::TopicId, key_hash::equal_ranges};
+
+    use geminga_proto::v1::RecordIndex;
+
+    use super::*;
+    use crate::catalog::SegmentRange;
+
+    fn topic() -> Topic {
+        let ranges = equal_ranges(4).into_iter().zip(0..);
+        Topic {
+            id: TopicId(1),
+            name: TopicName::parse("a/b/c").expect("valid"),
+            layout_epoch: 1,
+            segments: ranges
+                .map(|((first, last), segment)| SegmentRange { segment, first, last })
+                .collect(),
+            created_at_ms: 0,
+            deleting: false,
+            policies: None,
+            partitioner: Default::default(),
+            kafka: Arc::default(),
+            revision: Revision(1),
+        }
+    }
+
+    fn batch(hashes: &[(u32, bool)]) -> Batch {
+        let index = RecordIndex {
+            key_hash: hashes.iter().map(|h| h.0).collect(),
+            has_key: hashes.iter().map(|h| h.1).collect(),
+            ..Default::default()
+        };
+        Batch { index: Some(index), count: hashes.len() as u32, ..Batch::default() }
+    }
+
+    #[test]
+    fn a_key_decides_then_the_name_then_the_turn() {
+        let topic = topic();
+        assert_eq!(
+            route(&topic, &batch(&[(0, false), (u32::MAX, true)]), None).expect("routed"),
+            3
+        );
+        assert!(
+            route(&topic, &batch(&[(0, true), (u32::MAX, true)]), None).is_err(),
+            "two segments"
+        );
+        let name = ProducerName::parse("p").expect("valid");
+        let by_name = || route(&topic, &batch(&[(0, false)]), Some(&name)).expect("routed");
+        assert_eq!(by_name(), by_name(), "a retry goes the same way");
+        let turns: std::collections::BTreeSet<u32> =
+            (0..8).map(|_| route(&topic, &batch(&[(0, false)]), None).expect("routed")).collect();
+        assert!(turns.len() > 1, "round robin goes on");
+    }
+}

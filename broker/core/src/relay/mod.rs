@@ -1,0 +1,28 @@
+//! Requests for a segment that another broker owns (O6): relayed to the owner, or done there.
+//!
+//! - `streams`: a publish or consume stream, forwarded both ways; `unary`: one batch, one settle.
+//! - `walk`: work on a segment's objects or messages, reported step by step.
+//! - `ask`: what the life cycle and the admin API ask of a segment. The owner's end is `segments`.
+//!
+//! A relayed request names the principal that it is made for, and the owner authorises that principal. Only
+//! brokers may relay, and that grants nothing else (S2). A request is relayed once: the next broker
+//! refuses it and names the owner.
+
+mod ask;
+mod streams;
+mod unary;
+mod walk;
+
+use crate::{context::Context, listener::Connection};
+
+pub use ask::{ask, ask_if_claimed};
+pub use streams::{consume, publish};
+pub use unary::{peek, publish as publish_batch, pull, settle};
+pub use walk::{Steps, in_steps, walk, walk_here};
+
+/// A request as it goes to the owner, made for this connection's principal.
+pub fn relayed<T>(context: &Context, message: T, connection: &Connection) -> tonic::Request<T> {
+    let mut request = tonic::Request::new(message);
+    context.gate.relay(connection.pass(), request.metadata_mut());
+    request
+}

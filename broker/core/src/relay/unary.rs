@@ -1,0 +1,172 @@
+//! One call, a batch, a settle, a pull or a peek, relayed to the segment's owner.
+
+use std::time::Duration;
+
+use geminga_proto::{
+    ids::SegmentId,
+    reason::Reason,
+    v1::{
+        OwnerHint, PeekRequest, PeekResponse, PublishRequest, PublishResponse, PullRequest,
+        PullResponse, SettleRequest, SettleResponse, subscriber_client::SubscriberClient,
+    },
+};
+use tokio::time::{sleep, timeout};
+
+use super::relayed;
+use crate::{
+    context::SharedContext,
+    errors::{Refusal, loading, not_owner},
+    limits::Pool,
+    listener::Connection,
+    ownership::Found,
+    peers::Channel,
+};
+
+type Subscribers = SubscriberClient<Channel>;
+
+/// Brokers that one call is relayed to, one after the other, while each says that it is not the owner.
+const OWNERS_MAX: u32 = 5;
+/// Pause before the owner is looked for again.
+const LOOK_AGAIN: Duration = Duration::from_millis(50);
+
+/// Relays a batch. Its segment is named, so that the owner does not route it again.
+///
+/// # Errors
+/// What the owner refuses; BUSY within the byte budget; SEGMENT_LOADING when the owner cannot be reached; NOT_OWNER when the
+/// call was relayed already; DEADLINE_EXCEEDED when the outcome is unknown.
+pub async fn publish(
+    shared: &SharedContext,
+    connection: &Connection,
+    (id, owner): (SegmentId, OwnerHint),
+    request: PublishRequest,
+) -> Result<PublishResponse, Refusal> {
+    let request = PublishRequest { segment: Some(id.segment), ..request };
+    let bytes = request.batch.as_ref().map_or(0, |batch| batch.payload.len() as u64);
+    let reserve = async {
+        (
+            connection.tenant().take(Pool::RelayBytes, bytes).await,
+            shared.relay_bytes.to_owner.acquire(bytes).await,
+        )
+    };
+    let Ok(_permit) = timeout(shared.config.limits.busy_after, reserve).await else {
+        let message = "the bytes being relayed are at their limit; nothing of the batch was stored";
+        return Err(Refusal::new(Reason::Busy, message));
+    };
+    shared.metrics.relayed_bytes.inc_by(bytes);
+    at_owner(shared, connection, (id, owner), |address| {
+        let request = relayed(shared, request.clone(), connection);
+        async move {
+            let answer = shared
+                .peers
+                .publisher(&address, &connection.tenant())
+                .await?
+                .publish(request)
+                .await;
+            answer.map_err(|status| shared.peers.failed(&address, &status))
+        }
+    })
+    .await
+}
+
+/// Relays a settle.
+///
+/// # Errors
+/// As [`publish`].
+pub async fn settle(
+    shared: &SharedContext,
+    connection: &Connection,
+    (id, owner): (SegmentId, OwnerHint),
+    request: SettleRequest,
+) -> Result<SettleResponse, Refusal> {
+    let call = |mut client: Subscribers, request| async move { client.settle(request).await };
+    at_subscriber(shared, connection, (id, owner), request, call).await
+}
+
+/// Relays a pull, with its segment named.
+///
+/// # Errors
+/// As [`publish`].
+pub async fn pull(
+    shared: &SharedContext,
+    connection: &Connection,
+    (id, owner): (SegmentId, OwnerHint),
+    request: PullRequest,
+) -> Result<PullResponse, Refusal> {
+    let call = |mut client: Subscribers, request| async move { client.pull(request).await };
+    at_subscriber(shared, connection, (id, owner), request, call).await
+}
+
+/// Relays a peek.
+///
+/// # Errors
+/// As [`publish`].
+pub async fn peek(
+    shared: &SharedContext,
+    connection: &Connection,
+    (id, owner): (SegmentId, OwnerHint),
+    request: PeekRequest,
+) -> Result<PeekResponse, Refusal> {
+    let call = |mut client: Subscribers, request| async move { client.peek(request).await };
+    at_subscriber(shared, connection, (id, owner), request, call).await
+}
+
+/// Calls the owner's `Subscriber` service.
+async fn at_subscriber<Q, T, A>(
+    shared: &SharedContext,
+    connection: &Connection,
+    place: (SegmentId, OwnerHint),
+    request: Q,
+    call: impl Fn(Subscribers, tonic::Request<Q>) -> A,
+) -> Result<T, Refusal>
+where
+    Q: Clone,
+    A: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
+{
+    at_owner(shared, connection, place, |address| {
+        let request = relayed(shared, request.clone(), connection);
+        let call = &call;
+        async move {
+            let answer =
+                call(shared.peers.subscriber(&address, &connection.tenant()).await?, request).await;
+            answer.map_err(|status| shared.peers.failed(&address, &status))
+        }
+    })
+    .await
+}
+
+async fn at_owner<T, A>(
+    shared: &SharedContext,
+    connection: &Connection,
+    (id, mut owner): (SegmentId, OwnerHint),
+    call: impl Fn(String) -> A,
+) -> Result<T, Refusal>
+where
+    A: Future<Output = Result<tonic::Response<T>, Refusal>>,
+{
+    if connection.is_relayed() {
+        return Err(not_owner(id, &owner));
+    }
+    for _ in 0..OWNERS_MAX {
+        // The pull itself may wait as long as the deadline.
+        let deadline = shared.config.limits.unary_deadline * 2;
+        let answer = Box::pin(call(owner.address.clone()));
+        match timeout(deadline, shared.ownership.while_there((id, &owner.address), answer)).await {
+            Ok(Ok(answer)) => {
+                shared.metrics.relayed.inc();
+                return Ok(answer.into_inner());
+            }
+            Ok(Err(refusal)) if refusal.reason == Reason::NotOwner => {}
+            Ok(Err(refusal)) => return Err(refusal),
+            Err(_) => {
+                let message = "the owner did not answer in time; the call may still take effect";
+                return Err(Refusal::new(Reason::DeadlineExceeded, message));
+            }
+        }
+        sleep(LOOK_AGAIN).await;
+        match shared.ownership.find_again(id).await? {
+            Found::Elsewhere(found) => owner = found,
+            Found::Here(_) => return Err(loading(id).after(LOOK_AGAIN)),
+        }
+    }
+    Err(loading(id))
+}

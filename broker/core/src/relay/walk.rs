@@ -1,0 +1,196 @@
+//! A walk over a segment's messages or objects: an offload, a verification or a compaction. It runs at the owner and reports its
+//! steps, to a client there or to the broker that was asked.
+
+use std::{
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
+
+use futures::{FutureExt, StreamExt, stream::BoxStream};
+use geminga_proto::{
+    admin::v1::TierProgress,
+    ids::SegmentId,
+    internal::v1::{SegmentRequest, segment_request::Verb},
+    reason::Reason,
+};
+use tokio::{sync::mpsc, time::timeout};
+use tonic::Status;
+
+use super::{ask::at_owner, streams::broken};
+use crate::{
+    context::{Context, SharedContext, Slot, shutting_down},
+    errors::Refusal,
+    ownership::Segment,
+    storage_errors,
+};
+
+/// Steps that wait for a slow client.
+const STEPS_MAX: usize = 64;
+/// Longest time without a step: one ledger must be uploaded, or one object read, within it.
+const STEP_PATIENCE: Duration = Duration::from_secs(30 * 60);
+
+/// The steps that a client reads.
+pub type Steps = BoxStream<'static, Result<TierProgress, Status>>;
+/// Where the steps are sent.
+pub(crate) type ToClient = mpsc::Sender<Result<TierProgress, Status>>;
+
+/// Runs `walk` as a stream of its own. It ends when the walk ends, the client leaves, or the broker stops.
+pub fn in_steps<F>(shared: &SharedContext, slot: Slot, walk: impl FnOnce(ToClient) -> F) -> Steps
+where
+    F: Future<Output = Result<(), Refusal>> + Send + 'static,
+{
+    let (sender, receiver) = mpsc::channel(STEPS_MAX);
+    let (shared, walk) = (shared.clone(), walk(sender.clone()).boxed());
+    let tasks = shared.streams.clone();
+    tasks.spawn("tier stream", async move {
+        let _slot = slot;
+        let _open = shared.metrics.stream("tier");
+        let ended = tokio::select! {
+            biased;
+            () = sender.closed() => Ok(()),
+            () = shared.draining.started() => Err(shutting_down()),
+            ended = walk => ended,
+        };
+        if let Err(refusal) = ended {
+            let status = shared.refused(refusal);
+            // A client that does not read must not keep the broker from stopping.
+            let told = timeout(shared.config.limits.write_stall_max, sender.send(Err(status)));
+            let _gone = told.await;
+        }
+    });
+    let next = |mut steps: mpsc::Receiver<_>| async move { Some((steps.recv().await?, steps)) };
+    futures::stream::unfold(receiver, next).boxed()
+}
+
+/// Walks at the segment's owner, here or elsewhere; waits while the segment is being moved or recovered. After the first step the
+/// loss of the owner ends the walk. The call may be repeated: what is done stays done.
+///
+/// # Errors
+/// What the owner refuses; SEGMENT_LOADING when it is not reached within the load deadline; SEGMENT_FENCED or NOT_OWNER when
+/// it is lost on the way; DEADLINE_EXCEEDED without a step for too long.
+pub async fn walk(
+    context: &Context,
+    id: SegmentId,
+    verb: Verb,
+    to: &ToClient,
+) -> Result<(), Refusal> {
+    let ended = at_owner(context, id, |owner| {
+        let verb = verb.clone();
+        async move {
+            let begun = AtomicBool::new(false);
+            let ended = match owner {
+                Some(owner) => {
+                    let there = Box::pin(walk_there(context, &owner.address, id, verb, to, &begun));
+                    context.ownership.while_there((id, &owner.address), there).await
+                }
+                None => walk_begun(context, id, &verb, to, &begun).await,
+            };
+            match ended {
+                // The walk has begun, so no other owner is looked for.
+                Err(refusal) if begun.load(Ordering::Relaxed) => Ok(Err(refusal)),
+                ended => ended.map(Ok),
+            }
+        }
+    });
+    ended.await?
+}
+
+/// Walks over a segment that this broker owns.
+///
+/// # Errors
+/// As [`walk`]; NOT_OWNER with the owner.
+pub async fn walk_here(
+    context: &Context,
+    id: SegmentId,
+    verb: &Verb,
+    to: &ToClient,
+) -> Result<(), Refusal> {
+    walk_begun(context, id, verb, to, &AtomicBool::new(false)).await
+}
+
+/// A segment gets its policy a moment after a load or a change. A compaction that began before would ignore the topic's minimum lag and
+/// drop its tombstones early.
+async fn await_compaction_rules(context: &Context, segment: &Segment) -> Result<(), Refusal> {
+    let topic = [(segment.id().topic, segment.topic().clone())];
+    let set = context.catalog.set_policies_of(&topic).await?.pop().flatten();
+    let Some(set) = set.filter(|set| set.compaction.roll_ms.is_some()) else { return Ok(()) };
+    let told = segment.ledger().until_compacts_by(set.compaction);
+    timeout(context.config.limits.load_deadline, told).await.map_err(|_| {
+        let words = "the topic's configuration has not reached its segment yet; try again";
+        Refusal::new(Reason::MetadataUnavailable, words)
+    })
+}
+
+async fn walk_begun(
+    context: &Context,
+    id: SegmentId,
+    verb: &Verb,
+    to: &ToClient,
+    begun: &AtomicBool,
+) -> Result<(), Refusal> {
+    let segment = context.ownership.segment(id).await?;
+    let steps = match verb {
+        Verb::OffloadTier(asked) => segment.ledger().offload_now(asked.roll),
+        Verb::VerifyTier(_) => segment.ledger().verify_tier(),
+        Verb::Compact(_) => {
+            await_compaction_rules(context, &segment).await?;
+            segment.ledger().compact_now()
+        }
+        _ => return Err(Refusal::request("this is asked for, and is no walk")),
+    };
+    let mut steps = steps.map_err(|error| storage_errors::of_tier(&error))?;
+    loop {
+        let step = tokio::select! {
+            biased;
+            step = timeout(STEP_PATIENCE, steps.recv()) => step.map_err(|_| no_step(id))?,
+            why = segment.fenced() => return Err(why),
+        };
+        let Some(step) = step else {
+            // The steps also stop when the segment ends; that is not the end of the walk.
+            return if segment.serves() { Ok(()) } else { Err(segment.fenced().await) };
+        };
+        begun.store(true, Ordering::Relaxed);
+        let step = TierProgress {
+            segment: id.segment,
+            ledger: step.ledger.0,
+            bytes_done: step.bytes_done,
+            bytes_total: step.bytes_total,
+            problem: step.problem,
+        };
+        if to.send(Ok(step)).await.is_err() {
+            return Ok(()); // nobody listens
+        }
+    }
+}
+
+async fn walk_there(
+    context: &Context,
+    address: &str,
+    id: SegmentId,
+    verb: Verb,
+    to: &ToClient,
+    begun: &AtomicBool,
+) -> Result<(), Refusal> {
+    let request = SegmentRequest { topic: id.topic.0, segment: id.segment, verb: Some(verb) };
+    let mut steps = context.peers.walk(address, request).await?;
+    context.metrics.relayed.inc();
+    loop {
+        let step = timeout(STEP_PATIENCE, steps.message()).await.map_err(|_| no_step(id))?;
+        match step {
+            Ok(Some(step)) => {
+                begun.store(true, Ordering::Relaxed);
+                if to.send(Ok(step)).await.is_err() {
+                    return Ok(());
+                }
+            }
+            Ok(None) => return Ok(()),
+            Err(status) => return Err(broken(id, &status)),
+        }
+    }
+}
+
+fn no_step(id: SegmentId) -> Refusal {
+    let message =
+        format!("segment {} told no step within {STEP_PATIENCE:?}; it may go on", id.segment);
+    Refusal::new(Reason::DeadlineExceeded, message)
+}

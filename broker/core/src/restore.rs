@@ -1,0 +1,682 @@
+//! Brings a cluster back whose metadata store was lost: its keys from a backup, the rest from what bookies hold (docs/operate/backup.md).
+//!
+//! ```text
+//! begin    cluster's record first: the next generation, restoring; then the other keys
+//! missing  bookies that are not part of the generation yet: an old owner could still be acknowledged there
+//! finish   each segment's ledgers from the bookies; topics that are newer than the backup; then everybody serves
+//! confirm  an operator has seen the report: from then on things are deleted again (G3)
+//! ```
+//! Each step may be repeated, also by another process.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::{StreamExt, stream};
+use geminga_managed_ledger::{
+    ManagedLedgers,
+    salvage::{Salvage, SalvageError, SalvageParts, Salvaged, Unlisted},
+};
+use geminga_metadata::{
+    Backup, Cluster, ClusterError, Compare, Key, Op, SharedStore, StoreError, TXN_BYTES_MAX, Txn,
+    TxnOutcome, keys, keys::ParsedKey, newest_backup,
+};
+use geminga_proto::{
+    FEATURE_LEVEL,
+    ids::{Incarnation, SegmentId, SubscriptionId, TopicId},
+    key_hash::equal_ranges,
+    names::TopicName,
+    storage::v1 as storage,
+};
+use geminga_runtime::random::Random;
+use prost::Message;
+
+use crate::{config::SEGMENTS_MAX, mirror::read_all};
+
+/// Keys that go into one transaction.
+const KEYS_AT_ONCE: usize = 100;
+/// Segments that are worked on at a time.
+const SEGMENTS_AT_ONCE: usize = 16;
+const FORMAT: u32 = 1;
+
+/// Why a cluster was not restored. What was done stays, and the same command goes on.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    #[error(transparent)]
+    Salvage(#[from] SalvageError),
+    /// The store is in use.
+    #[error(
+        "the metadata store has a cluster with {topics} topics, and a backup is restored into an empty one: if that cluster is not wanted, empty the store first"
+    )]
+    InUse { topics: usize },
+    /// Nothing is there that could be brought back in place.
+    #[error("the metadata store has no cluster: name a backup")]
+    Empty,
+    /// There were 255 restores.
+    #[error("the cluster's generations are used up")]
+    GenerationsUsedUp,
+    /// Another restore, or a bookie that knows a later generation, changed the record.
+    #[error("the cluster's record changed meanwhile: run the same command again")]
+    Changed,
+    /// An earlier restore was interrupted, and was from another backup.
+    #[error(
+        "a restore from the backup whose name ends in {revision:016x} is under way: name that one, or begin anew with an empty metadata store"
+    )]
+    OtherBackup { revision: i64 },
+    /// What would be confirmed is not there yet.
+    #[error("the restore is under way: finish it first")]
+    UnderWay,
+    /// No restore was begun, or it has ended.
+    #[error("no restore is under way")]
+    NotRestoring,
+}
+
+/// What a restore found.
+#[derive(Clone, Debug, Default)]
+pub struct Report {
+    pub segments: u64,
+    pub salvaged: Salvaged,
+    /// Topics that are newer than the backup. Their subscriptions are gone.
+    pub topics_made: Vec<String>,
+    /// Ledgers that moved to other bookies after the backup.
+    pub moved: u64,
+    /// Ledgers with entries that could not be put into any segment: their first entry is missing, is of a member before feature level 4,
+    /// or names a place that another ledger has.
+    pub nameless: u64,
+    /// Per topic, how many subscriptions are newer than the backup. They are gone, and brokers remove their cursors.
+    pub subscriptions_lost: BTreeMap<String, u64>,
+    /// Subscriptions of the backup that lack a cursor, as `topic subscription`. They begin at the oldest message that is kept.
+    pub subscriptions_rewound: BTreeSet<String>,
+    /// An earlier run of this restore has lost messages, and this report does not count them.
+    pub lost_earlier: bool,
+    /// What could not be brought back.
+    pub problems: Vec<String>,
+}
+
+impl Report {
+    /// Whether `salvaged.lost_messages` is all that was lost.
+    #[must_use]
+    pub fn is_loss_known(&self) -> bool {
+        let unknown = self.salvaged.uncounted_losses + self.nameless;
+        unknown == 0 && !self.lost_earlier && self.problems.is_empty()
+    }
+}
+
+/// Makes the store that of the cluster's next generation, and puts the backup's keys into it. Without a backup what is there is used: a
+/// store that its own tools restored.
+///
+/// # Errors
+/// [`RestoreError`].
+pub async fn begin(
+    store: &SharedStore,
+    random: &Random,
+    backup: Option<&Backup>,
+) -> Result<Cluster, RestoreError> {
+    let found = store.get(&keys::cluster()).await?.1;
+    let there = found.as_ref().map(|found| Cluster::decode(&found.value)).transpose()?;
+    let cluster = match there {
+        Some(there) if there.restoring => there,
+        there => {
+            let topics = read_all(store, &keys::topics()).await?.1.len();
+            let base = match (backup, &there) {
+                (Some(_), Some(_)) if topics > 0 => return Err(RestoreError::InUse { topics }),
+                (Some(backup), _) => &backup.cluster,
+                (None, Some(there)) => there,
+                (None, None) => return Err(RestoreError::Empty),
+            };
+            // An earlier restore may have had no backup of its own.
+            let known = there.as_ref().filter(|there| there.id == base.id);
+            let last = known.map_or(0, |there| there.generation).max(base.generation);
+            let replaced = there.as_ref().map(|there| there.id.clone()).filter(|id| *id != base.id);
+            let next = Cluster {
+                generation: last.checked_add(1).ok_or(RestoreError::GenerationsUsedUp)?,
+                feature_level: FEATURE_LEVEL,
+                restore: random.uuid(),
+                restoring: true,
+                replaces: replaced.unwrap_or_default(),
+                ..base.clone()
+            };
+            let mut txn = next.replace(found.as_ref());
+            if let Some(backup) = backup {
+                txn = txn.then(Op::put(keys::backup(), restored(backup, 0)));
+            }
+            match store.txn(txn).await? {
+                TxnOutcome::Done(_) => next,
+                TxnOutcome::Conflict { .. } => return Err(RestoreError::Changed),
+            }
+        }
+    };
+    if let Some(backup) = backup {
+        let found = store.get(&keys::backup()).await?.1;
+        let found = found.as_ref().and_then(newest_backup).unwrap_or_default();
+        if (found.revision, found.at_ms) != (backup.revision.0, backup.at_ms) {
+            return Err(RestoreError::OtherBackup { revision: found.revision });
+        }
+        if found.keys == 0 {
+            put_all(store, &backup.keys).await?;
+            let whole = restored(backup, backup.keys.len().max(1) as u64);
+            store.txn(Txn::new().then(Op::put(keys::backup(), whole))).await?;
+        }
+    }
+    Ok(cluster)
+}
+
+/// What the store says of the backup that it comes from; without `keys` until all are there.
+fn restored(backup: &Backup, keys: u64) -> Vec<u8> {
+    let (revision, at_ms) = (backup.revision.0, backup.at_ms);
+    storage::Backup { format: FORMAT, revision, at_ms, keys, ..Default::default() }.encode_to_vec()
+}
+
+async fn put_all(store: &SharedStore, all: &[(Key, bytes::Bytes)]) -> Result<(), StoreError> {
+    let (mut txn, mut bytes) = (Txn::new(), 0);
+    for (key, value) in all {
+        let more = key.0.len() + value.len() + 64;
+        if txn.changes.len() == KEYS_AT_ONCE || (bytes + more > TXN_BYTES_MAX && bytes > 0) {
+            store.txn(std::mem::take(&mut txn)).await?;
+            bytes = 0;
+        }
+        txn = txn.then(Op::put(key.clone(), value.clone()));
+        bytes += more;
+    }
+    store.txn(txn).await.map(drop)
+}
+
+/// The cluster's record as it stands.
+///
+/// # Errors
+/// [`RestoreError`].
+pub async fn state(store: &SharedStore) -> Result<Cluster, RestoreError> {
+    let found = store.get(&keys::cluster()).await?.1.ok_or(RestoreError::Empty)?;
+    Ok(Cluster::decode(&found.value)?)
+}
+
+/// Bookies that may hold what nobody else does.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Away {
+    /// Not part of the cluster's generation yet.
+    pub missing: Vec<String>,
+    /// Whose disks were lost, and what they held may not have been copied yet.
+    pub lost: usize,
+    /// How many are part of the generation.
+    pub there: usize,
+}
+
+/// Bookies that a restore has to do without as things stand.
+///
+/// # Errors
+/// [`RestoreError`].
+pub async fn away(store: &SharedStore) -> Result<Away, RestoreError> {
+    let cluster = state(store).await?;
+    let losts = read_all(store, &keys::losts()).await?.1;
+    let lost: BTreeSet<u32> = losts
+        .iter()
+        .filter_map(|item| match keys::parse(&item.key) {
+            Some(ParsedKey::Lost(incarnation)) => Some(incarnation.0),
+            _ => None,
+        })
+        .collect();
+    let mut joined = BTreeSet::new();
+    for item in read_all(store, &keys::availables()).await?.1 {
+        let there = storage::Available::decode(&item.value[..]).unwrap_or_default();
+        if there.generation == u32::from(cluster.generation) {
+            joined.insert(there.incarnation);
+        }
+    }
+    let mut missing = Vec::new();
+    for item in read_all(store, &keys::cookies()).await?.1 {
+        let cookie = storage::Cookie::decode(&item.value[..]).unwrap_or_default();
+        if !joined.contains(&cookie.incarnation) && !lost.contains(&cookie.incarnation) {
+            missing.push(cookie.bookie_id);
+        }
+    }
+    Ok(Away { missing, lost: lost.difference(&joined).count(), there: joined.len() })
+}
+
+/// These bookies will not come back: others may take their names.
+///
+/// # Errors
+/// [`RestoreError`].
+pub async fn give_up(
+    store: &SharedStore,
+    bookies: &[String],
+    now_ms: u64,
+) -> Result<(), RestoreError> {
+    for bookie in bookies {
+        let key = keys::cookie(bookie);
+        let Some(found) = store.get(&key).await?.1 else { continue };
+        let cookie = storage::Cookie::decode(&found.value[..]).unwrap_or_default();
+        let lost = storage::Lost { format: FORMAT, at_ms: now_ms };
+        let txn = Txn::new()
+            .when(Compare::ModRevision(key.clone(), found.mod_revision))
+            .then(Op::Delete(key))
+            .then(Op::put(keys::lost(Incarnation(cookie.incarnation)), lost.encode_to_vec()));
+        store.txn(txn).await?; // one that has come meanwhile stays
+    }
+    Ok(())
+}
+
+/// Brings every segment back onto what the bookies hold, and lets everybody serve. With problems left it does not: the report has them.
+///
+/// # Errors
+/// [`RestoreError`].
+pub async fn finish(parts: SalvageParts) -> Result<Report, RestoreError> {
+    let store = parts.store.clone();
+    if !state(&store).await?.restoring {
+        return Err(RestoreError::NotRestoring);
+    }
+    let salvage = Salvage::begin(parts).await?;
+    let (unlisted, nameless) = salvage.unlisted().await?;
+    let mut report = Report { nameless, lost_earlier: salvage.lost_earlier(), ..Report::default() };
+    report.topics_made =
+        make_topics(&store, |topic| salvage.is_new_topic(topic), &unlisted).await?;
+    report.moved = salvage.follow_moved().await?;
+    let lists = read_all(&store, &keys::segment_lists()).await?.1;
+    let segments = lists.iter().filter_map(|item| match keys::parse(&item.key) {
+        Some(ParsedKey::SegmentList(segment)) => Some(segment),
+        _ => None,
+    });
+    let none = Vec::new();
+    let work = stream::iter(segments).map(|segment| {
+        let (salvage, unlisted) = (&salvage, unlisted.get(&segment).unwrap_or(&none));
+        let both = async move {
+            let done = salvage.segment(segment, unlisted).await?;
+            Ok::<_, SalvageError>((done, salvage.audit(segment, unlisted).await?))
+        };
+        async move { (segment, both.await) }
+    });
+    let mut work = work.buffer_unordered(SEGMENTS_AT_ONCE);
+    let mut cursors: BTreeMap<TopicId, Vec<BTreeSet<SubscriptionId>>> = BTreeMap::new();
+    while let Some((segment, done)) = work.next().await {
+        report.segments += 1;
+        match done {
+            Ok((done, audit)) => {
+                report.salvaged.add(&done);
+                report.nameless += audit.unplaced_ledgers;
+                cursors.entry(segment.topic).or_default().extend(audit.cursors);
+            }
+            Err(SalvageError::Store(error)) => return Err(error.into()),
+            Err(error) => report
+                .problems
+                .push(format!("segment {} of topic {}: {error}", segment.segment, segment.topic)),
+        }
+    }
+    compare_subscriptions(&store, &cursors, &mut report).await?;
+    if report.problems.is_empty() {
+        forget_lost(&store, &salvage.named().await?).await?;
+        salvage.retire_ids().await?;
+        end(&store).await?;
+    }
+    Ok(report)
+}
+
+/// Reports where the subscriptions in the store differ from the cursors that each topic's segments have.
+async fn compare_subscriptions(
+    store: &SharedStore,
+    cursors: &BTreeMap<TopicId, Vec<BTreeSet<SubscriptionId>>>,
+    report: &mut Report,
+) -> Result<(), StoreError> {
+    let mut stored: BTreeMap<TopicId, Vec<_>> = BTreeMap::new();
+    for item in read_all(store, &keys::subscriptions()).await?.1 {
+        if let Some(ParsedKey::Subscription(topic, name)) = keys::parse(&item.key)
+            && let Ok(value) = storage::SubscriptionValue::decode(&item.value[..])
+        {
+            stored.entry(topic).or_default().push((name, value));
+        }
+    }
+    for (topic, segments) in cursors {
+        let mut orphans: BTreeSet<SubscriptionId> = segments.iter().flatten().copied().collect();
+        let mut rewound = Vec::new();
+        for (name, value) in stored.get(topic).into_iter().flatten() {
+            let id = SubscriptionId(value.id);
+            orphans.remove(&id);
+            let is_ready = value.state() == storage::subscription_value::State::Ready;
+            if is_ready && segments.iter().any(|cursors| !cursors.contains(&id)) {
+                rewound.push(name);
+            }
+        }
+        if orphans.is_empty() && rewound.is_empty() {
+            continue;
+        }
+        let found = store.get(&keys::topic(*topic)).await?.1;
+        let value = found.and_then(|found| storage::TopicValue::decode(&found.value[..]).ok());
+        let topic = value.map_or_else(|| topic.to_string(), |value| value.name);
+        report.subscriptions_rewound.extend(rewound.iter().map(|name| format!("{topic} {name}")));
+        if !orphans.is_empty() {
+            report.subscriptions_lost.insert(topic, orphans.len() as u64);
+        }
+    }
+    Ok(())
+}
+
+/// Topics that were made or grew after the backup: their ledgers tell their names and their key ranges.
+async fn make_topics(
+    store: &SharedStore,
+    is_new: impl Fn(TopicId) -> bool,
+    unlisted: &BTreeMap<SegmentId, Vec<Unlisted>>,
+) -> Result<Vec<String>, RestoreError> {
+    let mut made = Vec::new();
+    for (segment, ledgers) in unlisted {
+        let (topic, Some(birth)) = (segment.topic, ledgers.last().map(|ledger| &ledger.birth))
+        else {
+            continue;
+        };
+        let Ok(name) = TopicName::parse(&birth.topic_name) else { continue };
+        let range = (birth.first_hash, birth.last_hash);
+        let has_it = |ranges: &Vec<_>| ranges.get(segment.segment as usize) == Some(&range);
+        // The ranges of a layout are equally wide, so the width tells their number.
+        let width = u64::from(range.1.saturating_sub(range.0)) + 1;
+        let count = (((1 << 32) + width / 2) / width).min(SEGMENTS_MAX.into()) as u32;
+        let Some(ranges) = Some(equal_ranges(count)).filter(has_it) else { continue };
+        if let Some(found) = store.get(&keys::topic(topic)).await?.1 {
+            grow_topic(store, topic, &found.value, birth, &ranges).await?;
+            continue;
+        }
+        if !is_new(topic) {
+            continue;
+        }
+        let before = store.get(&keys::topic_name(&name)).await?.1;
+        let before = before.and_then(|found| storage::TopicName::decode(&found.value[..]).ok());
+        let before = before.map(|before| TopicId(before.topic));
+        if before.is_some_and(|before| before > topic) {
+            continue; // it was deleted, and its name given to another one
+        }
+        make_topic(store, topic, &name, birth, &ranges).await?;
+        if let Some(before) = before.filter(|before| *before != topic) {
+            forget_topic(store, before).await?;
+        }
+        made.push(name.to_string());
+    }
+    Ok(made)
+}
+
+fn segments_of(ranges: &[(u32, u32)]) -> Vec<storage::topic_value::Segment> {
+    ranges
+        .iter()
+        .zip(0u32..)
+        .map(|(&(first, last), segment)| storage::topic_value::Segment { segment, first, last })
+        .collect()
+}
+
+/// Gives a topic the segments and the partitioner that it got after the backup, if a ledger tells of them.
+async fn grow_topic(
+    store: &SharedStore,
+    topic: TopicId,
+    stored: &[u8],
+    birth: &storage::Birth,
+    ranges: &[(u32, u32)],
+) -> Result<(), RestoreError> {
+    let value = storage::TopicValue::decode(stored).ok();
+    let Some(mut value) = value.filter(|value| {
+        value.layout_epoch < birth.layout_epoch && value.segments.len() <= ranges.len()
+    }) else {
+        return Ok(());
+    };
+    if value.partitioner != birth.partitioner {
+        value.kafka.get_or_insert_default().was_native = true;
+    }
+    let gained = (value.segments.len()..ranges.len())
+        .map(|segment| SegmentId { topic, segment: segment as u32 });
+    let value = storage::TopicValue {
+        layout_epoch: birth.layout_epoch,
+        segments: segments_of(ranges),
+        partitioner: birth.partitioner,
+        ..value
+    };
+    put_lists(store, gained.collect()).await?;
+    store.txn(Txn::new().then(Op::put(keys::topic(topic), value.encode_to_vec()))).await?;
+    Ok(())
+}
+
+/// Gives segments their empty lists, before a layout names them.
+async fn put_lists(store: &SharedStore, segments: Vec<SegmentId>) -> Result<(), StoreError> {
+    for some in segments.chunks(KEYS_AT_ONCE) {
+        let lists = some.iter().copied().map(ManagedLedgers::initial_list);
+        store.txn(lists.fold(Txn::new(), Txn::then)).await?;
+    }
+    Ok(())
+}
+
+async fn make_topic(
+    store: &SharedStore,
+    topic: TopicId,
+    name: &TopicName,
+    birth: &storage::Birth,
+    ranges: &[(u32, u32)],
+) -> Result<(), RestoreError> {
+    let value = storage::TopicValue {
+        format: FORMAT,
+        name: name.to_string(),
+        layout_epoch: birth.layout_epoch,
+        segments: segments_of(ranges),
+        partitioner: birth.partitioner,
+        ..storage::TopicValue::default()
+    };
+    let mut txn = Txn::new()
+        .when(Compare::Absent(keys::topic(topic)))
+        .then(Op::put(
+            keys::topic_name(name),
+            storage::TopicName { format: FORMAT, topic: topic.0 }.encode_to_vec(),
+        ))
+        .then(Op::put(keys::topic(topic), value.encode_to_vec()));
+    let segments = (0..ranges.len() as u32).map(|segment| SegmentId { topic, segment });
+    put_lists(store, segments.collect()).await?;
+    let namespace = name.namespace();
+    if store.get(&keys::namespace(namespace)).await?.1.is_none() {
+        let format = FORMAT;
+        let tenant = storage::TenantValue { format, ..Default::default() };
+        let value =
+            storage::NamespaceValue { format, auto_create_topics: true, ..Default::default() };
+        if store.get(&keys::tenant(namespace.tenant())).await?.1.is_none() {
+            txn = txn.then(Op::put(keys::tenant(namespace.tenant()), tenant.encode_to_vec()));
+        }
+        txn = txn.then(Op::put(keys::namespace(namespace), value.encode_to_vec()));
+    }
+    store.txn(txn).await.map(drop).map_err(Into::into)
+}
+
+/// Removes what the backup has of a topic that was deleted after it.
+async fn forget_topic(store: &SharedStore, topic: TopicId) -> Result<(), StoreError> {
+    let mut gone = vec![keys::topic(topic)];
+    for prefix in [keys::subscriptions_of(topic), keys::segment_lists_of(topic)] {
+        gone.extend(read_all(store, &prefix).await?.1.into_iter().map(|item| item.key));
+    }
+    for some in gone.chunks(KEYS_AT_ONCE) {
+        let txn = some.iter().fold(Txn::new(), |txn, key| txn.then(Op::Delete(key.clone())));
+        store.txn(txn).await?;
+    }
+    Ok(())
+}
+
+/// Lost incarnations that no ledger names any more are no loss to the next restore.
+async fn forget_lost(
+    store: &SharedStore,
+    named: &BTreeSet<Incarnation>,
+) -> Result<(), RestoreError> {
+    for item in read_all(store, &keys::losts()).await?.1 {
+        if let Some(ParsedKey::Lost(lost)) = keys::parse(&item.key)
+            && !named.contains(&lost)
+        {
+            store.txn(Txn::new().then(Op::Delete(item.key))).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn end(store: &SharedStore) -> Result<(), RestoreError> {
+    change(store, |cluster| Cluster { restoring: false, ..cluster }).await
+}
+
+/// From now on things are deleted again (G3).
+///
+/// # Errors
+/// [`RestoreError`].
+pub async fn confirm(store: &SharedStore) -> Result<(), RestoreError> {
+    if state(store).await?.restoring {
+        return Err(RestoreError::UnderWay);
+    }
+    change(store, |cluster| Cluster { confirmed: cluster.generation, ..cluster }).await
+}
+
+async fn change(
+    store: &SharedStore,
+    change: impl FnOnce(Cluster) -> Cluster,
+) -> Result<(), RestoreError> {
+    let found = store.get(&keys::cluster()).await?.1.ok_or(RestoreError::Empty)?;
+    let changed = change(Cluster::decode(&found.value)?);
+    match store.txn(changed.replace(Some(&found))).await? {
+        TxnOutcome::Done(_) => Ok(()),
+        TxnOutcome::Conflict { .. } => Err(RestoreError::Changed),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use geminga_metadata::{BackupReader, MemoryStore, ensure_cluster};
+    use geminga_proto::ids::LedgerId;
+    use geminga_runtime::clock::Timestamp;
+
+    use super::*;
+
+    async fn made() -> SharedStore {
+        let store: SharedStore = Arc::new(MemoryStore::new());
+        ensure_cluster(&store, &Random::from_seed(1), Timestamp(1), 4).await.expect("made");
+        store
+    }
+
+    async fn backup(store: &SharedStore) -> Backup {
+        let mut reader = BackupReader::new(store.clone(), 7).await.expect("a cluster");
+        let mut bytes = Vec::new();
+        while let Some(next) = reader.next().await.expect("read") {
+            bytes.extend(next);
+        }
+        Backup::decode(&bytes.into()).expect("whole")
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn lost_bookies_may_have_what_nobody_else_has() {
+        let store = made().await;
+        for n in [1u32, 2, 3] {
+            let (format, bookie_id) = (FORMAT, format!("b{n}"));
+            let key = keys::cookie(&bookie_id);
+            let cookie =
+                storage::Cookie { format, bookie_id, incarnation: n, ..Default::default() };
+            let mut txn = Txn::new().then(Op::put(key, cookie.encode_to_vec()));
+            if n < 3 {
+                txn = txn.then(Op::put(keys::lost(Incarnation(n)), "lost"));
+            }
+            store.txn(txn).await.expect("put");
+        }
+        let expected = Away { missing: vec!["b3".to_owned()], lost: 2, there: 0 };
+        assert_eq!(away(&store).await.expect("read"), expected);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_report_names_subscriptions_that_are_gone_or_have_lost_their_cursor() {
+        let (store, topic) = (made().await, TopicId(1));
+        let value = storage::TopicValue { name: "a/b/c".to_owned(), ..Default::default() };
+        let mut txn = Txn::new().then(Op::put(keys::topic(topic), value.encode_to_vec()));
+        for (id, name) in [(1, "kept"), (2, "deleted")] {
+            let name = geminga_proto::names::SubscriptionName::parse(name).expect("valid");
+            let state = storage::subscription_value::State::Ready.into();
+            let value = storage::SubscriptionValue { id, state, ..Default::default() };
+            txn = txn.then(Op::put(keys::subscription(topic, &name), value.encode_to_vec()));
+        }
+        store.txn(txn).await.expect("put");
+        let cursors = BTreeMap::from([(topic, vec![[1, 3].map(SubscriptionId).into(); 2])]);
+        let mut report = Report::default();
+        compare_subscriptions(&store, &cursors, &mut report).await.expect("compared");
+        assert_eq!(report.subscriptions_lost, [("a/b/c".to_owned(), 1)].into());
+        assert_eq!(report.subscriptions_rewound, ["a/b/c deleted".to_owned()].into());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_restore_under_way_is_not_confirmed_and_takes_no_other_backup() {
+        let store = made().await;
+        let first = backup(&store).await;
+        store.txn(Txn::new().then(Op::put(keys::counter("x"), "y"))).await.expect("put");
+        let second = backup(&store).await;
+        let (empty, random): (SharedStore, _) =
+            (Arc::new(MemoryStore::new()), Random::from_seed(2));
+        let begun = begin(&empty, &random, Some(&first)).await.expect("begun");
+        assert_eq!((begun.generation, begun.id), (1, first.cluster.id.clone()));
+        let other = begin(&empty, &random, Some(&second)).await;
+        assert!(matches!(other, Err(RestoreError::OtherBackup { .. })), "{other:?}");
+        begin(&empty, &random, Some(&first)).await.expect("the same one goes on");
+        assert!(matches!(confirm(&empty).await, Err(RestoreError::UnderWay)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_topic_that_was_made_again_survives_a_repeated_restore() {
+        let store = made().await;
+        let of = |topic: u64| {
+            let (first_hash, last_hash) = equal_ranges(1)[0];
+            let topic_name = "public/default/t".to_owned();
+            let birth =
+                storage::Birth { topic, topic_name, first_hash, last_hash, ..Default::default() };
+            let segment = SegmentId { topic: TopicId(topic), segment: 0 };
+            (segment, vec![Unlisted { id: LedgerId(topic), birth }])
+        };
+        let made = make_topics(&store, |_| true, &BTreeMap::from([of(1), of(2)])).await;
+        assert_eq!(made.expect("made").len(), 2);
+        let again = make_topics(&store, |_| true, &BTreeMap::from([of(1)])).await;
+        assert!(again.expect("repeated").is_empty());
+        let there =
+            async |id| store.get(&keys::topic(TopicId(id))).await.expect("read").1.is_some();
+        assert!(there(2).await && !there(1).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_topic_that_switched_its_partitioner_after_the_backup_stays_switched() {
+        use geminga_proto::v1::Partitioner;
+        let (store, topic) = (made().await, TopicId(1));
+        for (layout_epoch, partitioner) in [(1, Partitioner::Unspecified), (2, Partitioner::Kafka)]
+        {
+            let birth = storage::Birth {
+                topic: topic.0,
+                topic_name: "public/default/t".to_owned(),
+                last_hash: equal_ranges(2)[0].1,
+                layout_epoch,
+                partitioner: partitioner.into(),
+                ..Default::default()
+            };
+            let unlisted = vec![Unlisted { id: LedgerId(layout_epoch), birth }];
+            let ledgers = BTreeMap::from([(SegmentId { topic, segment: 0 }, unlisted)]);
+            make_topics(&store, |_| true, &ledgers).await.expect("made");
+        }
+        let stored = store.get(&keys::topic(topic)).await.expect("read").1.expect("a topic");
+        let value = storage::TopicValue::decode(&stored.value[..]).expect("whole");
+        assert_eq!((value.layout_epoch, value.partitioner()), (2, Partitioner::Kafka));
+        assert!(value.kafka.is_some_and(|kafka| kafka.was_native), "it keeps its native retention");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_topic_that_grew_after_the_backup_gets_the_segments_that_a_ledger_tells_of() {
+        let store = made().await;
+        let topic = TopicId(1);
+        let ledger_of = |segment: u32, segments: u32, layout_epoch: u64| {
+            let (first_hash, last_hash) = equal_ranges(segments)[segment as usize];
+            let birth = storage::Birth {
+                topic: topic.0,
+                topic_name: "public/default/t".to_owned(),
+                first_hash,
+                last_hash,
+                layout_epoch,
+                partitioner: geminga_proto::v1::Partitioner::Kafka.into(),
+                ..Default::default()
+            };
+            let unlisted = vec![Unlisted { id: LedgerId(layout_epoch), birth }];
+            BTreeMap::from([(SegmentId { topic, segment }, unlisted)])
+        };
+        for ledgers in [ledger_of(0, 2, 1), ledger_of(3, 5, 2), ledger_of(1, 2, 1)] {
+            make_topics(&store, |_| true, &ledgers).await.expect("made");
+        }
+        let stored = store.get(&keys::topic(topic)).await.expect("read").1.expect("a topic");
+        let value = storage::TopicValue::decode(&stored.value[..]).expect("whole");
+        assert_eq!((value.layout_epoch, &value.segments), (2, &segments_of(&equal_ranges(5))));
+        assert_eq!(value.partitioner(), geminga_proto::v1::Partitioner::Kafka);
+    }
+}

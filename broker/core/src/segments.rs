@@ -1,0 +1,274 @@
+//! What the owner of a segment does for other brokers, and for this broker's own calls: the other end of [`crate::relay::ask`].
+
+use std::time::Duration;
+
+use futures::{
+    FutureExt, StreamExt,
+    future::BoxFuture,
+    stream::{self, BoxStream},
+};
+use geminga_proto::{
+    admin::v1::SegmentState,
+    ids::{SegmentId, SubscriptionId, TopicId},
+    internal::v1::{
+        PresenceReply, PresenceRequest, ReportReply, ReportRequest, SegmentReply, SegmentRequest,
+        segment_request::{EnsureCursor, Verb},
+        segments_server::Segments,
+    },
+    names::SubscriptionName,
+    reason::Reason,
+};
+use tokio::time::{Instant, timeout};
+use tonic::{Request, Response, Status};
+
+use crate::{
+    admin::describe,
+    catalog::State,
+    console::{Tracker, preview_here, read_producers_here, take_off_here},
+    context::SharedContext,
+    errors::Refusal,
+    listener::Connection,
+    ownership::make_cursor,
+    publish,
+    relay::{Steps, in_steps, walk_here},
+    storage_errors, subscription,
+};
+
+/// A move waits so long for its successor to prepare; the old owner serves meanwhile.
+const PREPARE_MAX: Duration = Duration::from_millis(100);
+
+/// Carries out a request about a segment that this broker owns.
+///
+/// # Errors
+/// NOT_OWNER with the owner; as the verb says.
+pub fn perform<'a>(
+    context: &'a SharedContext,
+    id: SegmentId,
+    verb: &'a Verb,
+) -> BoxFuture<'a, Result<SegmentReply, Refusal>> {
+    performed(context, id, verb).boxed()
+}
+
+async fn performed(
+    context: &SharedContext,
+    id: SegmentId,
+    verb: &Verb,
+) -> Result<SegmentReply, Refusal> {
+    let ownership = &context.ownership;
+    let mut reply = SegmentReply::default();
+    match verb {
+        Verb::Expect(expect) => {
+            ownership.expect(id, Duration::from_millis(u64::from(expect.within_ms)))?;
+            ownership.managed().prepare(Instant::now() + PREPARE_MAX).await;
+        }
+        Verb::Take(_) => ownership.take(id),
+        Verb::FindNativeKeys(_) => {
+            reply.stands = publish::holds_native_keys(&*ownership.segment(id).await?).await?;
+        }
+        Verb::Describe(_) => {
+            reply.state = Some(match ownership.loaded(id) {
+                Some(segment) => describe::segment_state(&segment),
+                None => SegmentState { segment: id.segment, ..SegmentState::default() },
+            });
+        }
+        Verb::DescribeCursor(asked) => {
+            let segment = ownership.segment(id).await?;
+            reply.cursor = describe::cursor(&segment, SubscriptionId(asked.subscription));
+            reply.kafka_group =
+                segment.dispatchers().kafka_group(SubscriptionId(asked.subscription));
+        }
+        Verb::EnsureCursor(asked) => reply.stands = ensure_cursor(context, id, asked).await?,
+        Verb::RemoveCursor(asked) => {
+            // The cursor goes first: a consumer that comes in between finds none, or is ended with the others.
+            let (segment, subscription) =
+                (ownership.segment(id).await?, SubscriptionId(asked.subscription));
+            let removed = segment.ledger().remove_cursor(subscription).await;
+            removed.map_err(|error| storage_errors::of_settle(&error))?;
+            segment.forget_subscription(subscription);
+        }
+        Verb::Seek(asked) => {
+            let segment = ownership.segment(id).await?;
+            let sought = subscription::seek_here(context, &segment, &asked.name, asked.to).await?;
+            reply.mark_delete_next = sought;
+        }
+        Verb::CommitOffset(asked) => {
+            let segment = ownership.segment(id).await?;
+            reply.mark_delete_next = subscription::commit_here(context, &segment, asked).await?;
+        }
+        Verb::ReadCommit(asked) => {
+            let segment = ownership.segment(id).await?;
+            (reply.commit, reply.mark_delete_next) =
+                subscription::read_commit_here(context, &segment, asked).await?;
+        }
+        Verb::Attend(asked) => {
+            let segment = ownership.segment(id).await?;
+            reply.stands = segment.dispatchers().attend(asked);
+            if !asked.member.is_empty() {
+                let time = std::time::Duration::from_millis(asked.for_ms.into());
+                segment.ledger().attend_kafka_group(asked.subscription.into(), time);
+            }
+        }
+        // Without a subscription it asks whether one that begins there would miss messages of the compacted view.
+        Verb::PreviewSeek(asked) if asked.subscription == 0 => {
+            let segment = ownership.segment(id).await?;
+            reply.stands = Box::pin(subscription::misses_view(&segment, asked.to)).await?;
+            reply.mark_delete_next = segment.ledger().first_offset().0;
+        }
+        Verb::PreviewSeek(asked) => {
+            let segment = ownership.segment(id).await?;
+            reply.seek_effect = Some(preview_here(&segment, *asked).await?);
+        }
+        Verb::Explain(asked) => {
+            let segment = ownership.segment(id).await?;
+            let explained = subscription::explain_here(context, &segment, &asked.name).await?;
+            reply.explained = Some(explained);
+        }
+        Verb::AwaitMessages(asked) => {
+            let segment = ownership.segment(id).await?;
+            reply.stands = subscription::await_messages_here(context, &segment, asked).await?;
+        }
+        Verb::PullForKafka(asked) => {
+            let segment = ownership.segment(id).await?;
+            (reply.leased, reply.kafka_batches) =
+                subscription::pull_for_kafka_here(context, &segment, asked).await?;
+        }
+        Verb::ListDelayed(asked) => {
+            let segment = ownership.segment(id).await?;
+            let listed = subscription::list_delayed_here(context, &segment, asked).await?;
+            reply.delayed = Some(listed);
+        }
+        Verb::CancelDelayed(asked) => {
+            let segment = ownership.segment(id).await?;
+            let (name, ranges) = (&asked.name, &asked.ranges);
+            reply.cancelled =
+                subscription::cancel_delayed_here(context, &segment, name, ranges).await?;
+        }
+        Verb::TakeOffLetters(asked) => {
+            let segment = ownership.segment(id).await?;
+            reply.letters = Some(take_off_here(context, &segment, asked).await?);
+        }
+        Verb::ReadProducers(asked) => {
+            let segment = ownership.segment(id).await?;
+            reply.producers = read_producers_here(&segment, &asked.names).await?;
+        }
+        Verb::StoreReplayed(asked) => {
+            let segment = ownership.segment(id).await?;
+            Box::pin(publish::store_replayed(context, &segment, asked.clone())).await?;
+        }
+        // The request is a hint: the settings themselves are read from the store (MD2).
+        Verb::SettingsChanged(asked) => {
+            if let Some(segment) = ownership.loaded(id)
+                && let Some(name) = segment.subscription_name(SubscriptionId(asked.subscription))
+            {
+                subscription::reread_settings(context, &segment, &name).await?;
+            }
+        }
+        Verb::TierStatus(_) => {
+            let segment = ownership.segment(id).await?;
+            reply.tier = Some(describe::tier(&segment));
+        }
+        Verb::OffloadTier(_) | Verb::VerifyTier(_) | Verb::Compact(_) => {
+            return Err(Refusal::request("this is a walk, and is not asked for"));
+        }
+        Verb::Delete(asked) => {
+            let topic = context.catalog.topic_by_id(id.topic).await?;
+            if topic.is_some_and(|topic| !topic.deleting) {
+                return Err(Refusal::request("only a topic that is being deleted loses segments"));
+            }
+            let message = format!("topic {} was deleted", asked.name);
+            ownership.delete_segment(id, Refusal::new(Reason::TopicNotFound, message)).await?;
+        }
+    }
+    Ok(reply)
+}
+
+/// The owner reads the subscription's key, makes the cursor, and reads the key again: otherwise a late request would leave a
+/// cursor without a subscription (C6).
+async fn ensure_cursor(
+    context: &SharedContext,
+    id: SegmentId,
+    asked: &EnsureCursor,
+) -> Result<bool, Refusal> {
+    let name = SubscriptionName::parse(&asked.name)?;
+    let segment = context.ownership.segment(id).await?;
+    let found = context.catalog.find_subscription(id.topic, &name).await?;
+    let stands = found.filter(|found| {
+        found.id == SubscriptionId(asked.subscription) && found.state != State::Deleting
+    });
+    match stands {
+        Some(subscription) => make_cursor(&context.catalog, &segment, &subscription).await,
+        None => Ok(false),
+    }
+}
+
+/// The service.
+#[derive(Clone, Debug)]
+pub struct SegmentsService(pub SharedContext, pub Tracker);
+
+#[tonic::async_trait]
+impl Segments for SegmentsService {
+    type PresenceStream = BoxStream<'static, Result<PresenceReply, Status>>;
+
+    async fn presence(
+        &self,
+        request: Request<PresenceRequest>,
+    ) -> Result<Response<Self::PresenceStream>, Status> {
+        let context = self.0.clone();
+        let connection = Connection::of(&request, &context.config.limits);
+        context
+            .admit(&connection, request.get_ref())
+            .map_err(|refusal| context.refused(refusal))?;
+        let greeting = PresenceReply { instance: context.ownership.instance() };
+        let line = stream::iter([Ok(greeting)]).chain(stream::pending());
+        Ok(Response::new(line.take_until(async move { context.draining.started().await }).boxed()))
+    }
+
+    async fn report(
+        &self,
+        request: Request<ReportRequest>,
+    ) -> Result<Response<ReportReply>, Status> {
+        let shared = &self.0;
+        let connection = Connection::of(&request, &shared.config.limits);
+        shared.admit(&connection, request.get_ref()).map_err(|refusal| shared.refused(refusal))?;
+        Ok(Response::new(self.1.report(shared, request.get_ref()).await))
+    }
+
+    type WalkStream = Steps;
+
+    async fn walk(&self, request: Request<SegmentRequest>) -> Result<Response<Steps>, Status> {
+        let shared = &self.0;
+        let connection = Connection::of(&request, &shared.config.limits);
+        let begin = || {
+            let request = request.into_inner();
+            shared.admit(&connection, &request)?;
+            let verb = request.verb.ok_or_else(|| Refusal::request("verb is missing"))?;
+            let id = SegmentId { topic: TopicId(request.topic), segment: request.segment };
+            let slot = shared.stream_slot(&connection)?;
+            let here = shared.clone();
+            Ok(in_steps(shared, slot, |to| async move { walk_here(&here, id, &verb, &to).await }))
+        };
+        begin().map(Response::new).map_err(|refusal| shared.refused(refusal))
+    }
+
+    async fn ask(
+        &self,
+        request: Request<SegmentRequest>,
+    ) -> Result<Response<SegmentReply>, Status> {
+        let shared = &self.0;
+        let connection = Connection::of(&request, &shared.config.limits);
+        let reply = async {
+            let request = request.into_inner();
+            shared.admit(&connection, &request)?;
+            let verb = request.verb.ok_or_else(|| Refusal::request("verb is missing"))?;
+            let id = SegmentId { topic: TopicId(request.topic), segment: request.segment };
+            match timeout(shared.config.limits.unary_deadline, perform(shared, id, &verb)).await {
+                Ok(reply) => reply,
+                Err(_) => {
+                    let message = "not done in time; the call may be repeated";
+                    Err(Refusal::new(Reason::DeadlineExceeded, message))
+                }
+            }
+        };
+        reply.await.map(Response::new).map_err(|refusal| shared.refused(refusal))
+    }
+}

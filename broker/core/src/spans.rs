@@ -1,0 +1,53 @@
+//! The spans of recorded messages in this process. All other messages cost one branch.
+
+use geminga_runtime::telemetry::{MessageSpan, SpanKind, TraceContext};
+
+use crate::ownership::Segment;
+
+/// The parts of a client's `traceparent` that this version knows, or nothing if it is invalid. It is stored in every copy of the
+/// batch's header, so the client must not choose its length.
+pub fn sound(traceparent: &str) -> String {
+    TraceContext::parse(traceparent).map_or_else(|_| String::new(), |parsed| parsed.to_string())
+}
+
+/// From a batch's arrival to its receipt, below the send.
+pub fn publish(traceparent: &str, segment: &Segment, messages: u32) -> Option<MessageSpan> {
+    begin(traceparent, segment, "publish", SpanKind::Server, "receive", messages)
+}
+
+/// The delivery of a stored batch to a consumer, below its send.
+pub fn deliver(traceparent: &str, segment: &Segment, messages: u32) -> Option<MessageSpan> {
+    begin(traceparent, segment, "deliver", SpanKind::Producer, "send", messages)
+}
+
+fn begin(
+    traceparent: &str,
+    segment: &Segment,
+    name: &'static str,
+    kind: SpanKind,
+    operation: &'static str,
+    messages: u32,
+) -> Option<MessageSpan> {
+    if traceparent.is_empty() {
+        return None;
+    }
+    let sent = TraceContext::parse(traceparent).ok()?;
+    let mut span = MessageSpan::below(&sent, name, kind, operation)?;
+    span.set("messaging.destination.name", segment.topic().to_string());
+    span.set("messaging.destination.partition.id", i64::from(segment.id().segment));
+    span.set("messaging.batch.message_count", i64::from(messages));
+    Some(span)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_trace_of_a_later_version_is_kept_without_its_tail() {
+        let known = format!("{}-{}-01", "a".repeat(32), "b".repeat(16));
+        assert_eq!(sound(&format!("00-{known}")), format!("00-{known}"));
+        assert_eq!(sound(&format!("01-{known}-{}", "x".repeat(2_000_000))), format!("00-{known}"));
+        assert_eq!(sound("no trace"), "");
+    }
+}

@@ -1,0 +1,277 @@
+//! Calls around a subscription: settle, seek, explain, peek. The segment's owner carries them out.
+
+use std::{sync::Arc, time::Duration};
+
+use geminga_proto::{
+    ids::SegmentId,
+    internal::v1::segment_request::{ExplainSegment, SeekSegment, Verb},
+    names::{SubscriptionName, TopicName},
+    reason::Reason,
+    v1::{
+        ExplainRequest, ExplainResponse, PeekRequest, PeekResponse, ReadFrom, SeekRequest,
+        SeekResponse, SegmentExplained, SettleRequest, SettleResponse, Settled, SubscriptionStart,
+        read_from::From, seek_response::Place,
+    },
+};
+use tokio::{sync::oneshot, time::timeout};
+
+use super::{reader, start};
+use crate::{
+    catalog::{Subscription, Topic},
+    context::{Context, SharedContext},
+    dispatchers::{Answer, Command, SettleWanted, deleted},
+    errors::Refusal,
+    lifecycle,
+    limits::Pool,
+    listener::Connection,
+    ownership::{Found, Segment, open_cursor},
+    publish::elsewhere,
+    relay,
+};
+
+/// The topic and the subscription of a call.
+pub async fn subscription_of(
+    context: &Context,
+    topic: &str,
+    name: &str,
+) -> Result<(Topic, Subscription), Refusal> {
+    let topic = context.catalog.topic(&TopicName::parse(topic)?).await?;
+    let name = SubscriptionName::parse(name)?;
+    let subscription = context.catalog.subscription(&topic, &name).await?;
+    Ok((topic, subscription))
+}
+
+/// The same, in the turn of the caller's tenant.
+pub async fn subscription_for(
+    context: &Context,
+    connection: &Connection,
+    topic: &str,
+    name: &str,
+) -> Result<(Topic, Subscription), Refusal> {
+    let _turn = connection.tenant().take(Pool::Lookups, 1).await;
+    subscription_of(context, topic, name).await
+}
+
+/// Hands a command to the dispatcher and waits for its answer.
+pub(super) async fn ask<T>(
+    shared: &SharedContext,
+    segment: &Arc<Segment>,
+    subscription: &Subscription,
+    command: impl FnOnce(Answer<T>) -> Command,
+    deadline: Duration,
+) -> Result<T, Refusal> {
+    let (answer, answered) = oneshot::channel();
+    let asked = async {
+        open_cursor(&shared.catalog, segment, subscription).await?;
+        start::send(shared, segment, subscription, command(answer)).await?;
+        match answered.await {
+            Ok(result) => result,
+            Err(_) => Err(segment.fenced().await),
+        }
+    };
+    match timeout(deadline, asked).await {
+        Ok(result) => result,
+        Err(_) => Err(Refusal::new(Reason::DeadlineExceeded, "the call was not done in time")),
+    }
+}
+
+/// A settle outside a stream, with a handle that a delivery carried.
+pub(super) async fn settle(
+    shared: &SharedContext,
+    connection: &Connection,
+    request: SettleRequest,
+) -> Result<SettleResponse, Refusal> {
+    shared.admit(connection, &request)?;
+    let of = subscription_for(shared, connection, &request.topic, &request.subscription).await?;
+    settle_admitted(shared, connection, &of, request).await
+}
+
+/// A settle that passed the permission check, of this topic and subscription.
+pub async fn settle_admitted(
+    shared: &SharedContext,
+    connection: &Connection,
+    (topic, subscription): &(Topic, Subscription),
+    request: SettleRequest,
+) -> Result<SettleResponse, Refusal> {
+    let settle = request.settle.clone().ok_or_else(|| Refusal::request("settle is missing"))?;
+    let token = settle.token;
+    let wanted = SettleWanted::parse(settle, shared.config.limits.settle_ranges_max)?;
+    let id = topic.segment(request.segment)?;
+    let segment = match shared.ownership.find(id).await? {
+        Found::Here(segment) => segment,
+        Found::Elsewhere(owner) => {
+            return relay::settle(shared, connection, (id, owner), request).await;
+        }
+    };
+    let deadline = shared.config.limits.unary_deadline;
+    let command = |answer| Command::Settle(wanted, answer);
+    let mark_delete_next = ask(shared, &segment, subscription, command, deadline).await?;
+    Ok(SettleResponse { settled: Some(Settled { token, mark_delete_next }) })
+}
+
+/// Moves a subscription, segment by segment. Some may be moved when the call fails; it may be repeated.
+pub(super) async fn seek(
+    shared: &SharedContext,
+    connection: &Connection,
+    request: SeekRequest,
+) -> Result<SeekResponse, Refusal> {
+    shared.admit(connection, &request)?;
+    shared
+        .gate
+        .change(connection.pass(), &request)
+        .ended(admitted_seek(shared, connection, request).await)
+        .await
+}
+
+async fn admitted_seek(
+    shared: &SharedContext,
+    connection: &Connection,
+    request: SeekRequest,
+) -> Result<SeekResponse, Refusal> {
+    let to = request.to.ok_or_else(|| Refusal::request("the place to seek to is missing"))?;
+    if to.from.is_none() {
+        return Err(Refusal::request("the place to seek to is missing"));
+    }
+    let (topic, subscription) =
+        subscription_for(shared, connection, &request.topic, &request.subscription).await?;
+    let ids = match request.segment {
+        Some(segment) => vec![topic.segment(segment)?],
+        None => topic.segment_ids().collect(),
+    };
+    let mut response = SeekResponse::default();
+    let mut beyond = Vec::new();
+    let seek = async |id: SegmentId, to| {
+        let name = subscription.name.to_string();
+        let verb = Verb::Seek(SeekSegment { name, to: Some(to) });
+        let mark_delete_next = relay::ask(shared, id, verb).await?.mark_delete_next;
+        Ok::<_, Refusal>(Place { segment: id.segment, mark_delete_next })
+    };
+    for id in ids {
+        match seek(id, to).await {
+            Err(refusal) if refusal.facts.iter().any(|fact| fact.0 == reader::NEXT_OFFSET) => {
+                beyond.push((id, refusal));
+            }
+            place => response.segments.push(place?),
+        }
+    }
+    // An offset beyond the end of some segments means their end there; beyond the end of all it is a mistake.
+    match beyond.pop() {
+        Some((_, refusal)) if response.segments.is_empty() => return Err(refusal),
+        Some(last) => beyond.push(last),
+        None => {}
+    }
+    let end = ReadFrom { from: Some(From::At(SubscriptionStart::Latest.into())) };
+    for (id, _) in beyond {
+        response.segments.push(seek(id, end).await?);
+    }
+    response.segments.sort_by_key(|place| place.segment);
+    Ok(response)
+}
+
+/// As [`seek`], on a segment that is here.
+///
+/// # Errors
+/// What kept it.
+pub async fn seek_here(
+    shared: &SharedContext,
+    segment: &Arc<Segment>,
+    name: &str,
+    to: Option<ReadFrom>,
+) -> Result<u64, Refusal> {
+    let subscription = here(shared, segment, name).await?;
+    let to = reader::sought(segment, to).await?;
+    let deadline = shared.config.limits.unary_deadline;
+    ask(shared, segment, &subscription, |answer| Command::Seek(to, answer), deadline).await
+}
+
+/// The subscription of a loaded segment.
+pub(super) async fn here(
+    shared: &SharedContext,
+    segment: &Arc<Segment>,
+    name: &str,
+) -> Result<Subscription, Refusal> {
+    let name = SubscriptionName::parse(name)?;
+    let found = shared.catalog.subscription_of(segment.id().topic, &name).await?;
+    found.ok_or_else(deleted)
+}
+
+/// Why messages are not delivered, on all segments or one.
+pub(super) async fn explain(
+    shared: &SharedContext,
+    connection: &Connection,
+    request: ExplainRequest,
+) -> Result<ExplainResponse, Refusal> {
+    shared.admit(connection, &request)?;
+    let (topic, subscription) =
+        subscription_for(shared, connection, &request.topic, &request.subscription).await?;
+    let ids = match request.segment {
+        Some(segment) => vec![topic.segment(segment)?],
+        None => topic.segment_ids().collect(),
+    };
+    let patience = shared.config.limits.busy_after;
+    let asked = ids.into_iter().map(|id| {
+        let verb = Verb::Explain(ExplainSegment { name: subscription.name.to_string() });
+        async move {
+            match timeout(patience, relay::ask(shared, id, verb)).await {
+                Ok(Ok(reply)) => reply.explained.unwrap_or_else(|| explain_moving(id)),
+                _ => explain_moving(id),
+            }
+        }
+    });
+    Ok(ExplainResponse { segments: futures::future::join_all(asked).await })
+}
+
+/// The explanation while no broker serves the segment.
+pub(crate) fn explain_moving(id: SegmentId) -> SegmentExplained {
+    SegmentExplained {
+        segment: id.segment,
+        summary: "the segment is moving: nobody serves it at this moment".to_owned(),
+        ..SegmentExplained::default()
+    }
+}
+
+/// As [`explain`], on a segment that is here.
+///
+/// # Errors
+/// What kept it.
+pub async fn explain_here(
+    shared: &SharedContext,
+    segment: &Arc<Segment>,
+    name: &str,
+) -> Result<SegmentExplained, Refusal> {
+    let subscription = here(shared, segment, name).await?;
+    let deadline = shared.config.limits.unary_deadline;
+    ask(shared, segment, &subscription, Command::Explain, deadline).await
+}
+
+/// Messages as they are stored.
+pub(super) async fn peek(
+    shared: &SharedContext,
+    connection: &Connection,
+    request: PeekRequest,
+) -> Result<PeekResponse, Refusal> {
+    shared.admit(connection, &request)?;
+    peek_admitted(shared, connection, request).await
+}
+
+/// A peek that passed the permission check.
+pub async fn peek_admitted(
+    shared: &SharedContext,
+    connection: &Connection,
+    request: PeekRequest,
+) -> Result<PeekResponse, Refusal> {
+    let topic =
+        lifecycle::topic_for(shared, connection, &TopicName::parse(&request.topic)?, false).await?;
+    let id = topic.segment(request.segment)?;
+    match shared.ownership.find(id).await? {
+        Found::Here(segment) => {
+            let peeked = reader::peek(shared, &segment, request);
+            match timeout(shared.config.limits.unary_deadline, peeked).await {
+                Ok(peeked) => peeked,
+                Err(_) => Err(Refusal::new(Reason::DeadlineExceeded, "nothing was read in time")),
+            }
+        }
+        Found::Elsewhere(owner) if connection.is_relayed() => Err(elsewhere(&topic, id, owner)),
+        Found::Elsewhere(owner) => relay::peek(shared, connection, (id, owner), request).await,
+    }
+}

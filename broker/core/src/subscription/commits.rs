@@ -1,0 +1,65 @@
+//! What the owner of a segment does for the coordinator of a Kafka group.
+
+use std::sync::Arc;
+
+use geminga_proto::{
+    ids::SubscriptionId,
+    internal::v1::segment_request::{CommitOffset, ReadCommit},
+    names::SubscriptionName,
+    storage::v1::Commit,
+};
+
+use super::calls;
+use crate::{
+    catalog::{State, Subscription},
+    context::SharedContext,
+    dispatchers::{Command, deleted},
+    errors::Refusal,
+    ownership::{Segment, open_cursor},
+};
+
+/// The fact by which the refusal of an outdated commit names the cursor's fence.
+pub const FENCE: &str = "fence";
+
+/// By the mirror where that has it: groups commit all the time.
+pub(super) async fn find(
+    shared: &SharedContext,
+    segment: &Arc<Segment>,
+    (name, id): (&str, u64),
+) -> Result<Subscription, Refusal> {
+    let is_it = |found: &Subscription| found.id == SubscriptionId(id);
+    let seen = shared.hub.subscription(segment.id().topic, &SubscriptionName::parse(name)?);
+    match seen.filter(|seen| is_it(seen) && seen.state == State::Ready) {
+        Some(seen) => Ok(seen),
+        None => Some(calls::here(shared, segment, name).await?).filter(is_it).ok_or_else(deleted),
+    }
+}
+
+/// Answers once the commit is durable.
+///
+/// # Errors
+/// CONSUMER_EXISTS beside native consumers; what kept it.
+pub async fn commit_here(
+    shared: &SharedContext,
+    segment: &Arc<Segment>,
+    asked: &CommitOffset,
+) -> Result<u64, Refusal> {
+    let subscription = find(shared, segment, (&asked.name, asked.subscription)).await?;
+    let command = |answer| Command::Commit(asked.commit.clone().unwrap_or_default(), answer);
+    calls::ask(shared, segment, &subscription, command, shared.config.limits.unary_deadline).await
+}
+
+/// The group's offset, if it has one; and where the cursor stands.
+///
+/// # Errors
+/// What kept it.
+pub async fn read_commit_here(
+    shared: &SharedContext,
+    segment: &Arc<Segment>,
+    asked: &ReadCommit,
+) -> Result<(Option<Commit>, u64), Refusal> {
+    let subscription = find(shared, segment, (&asked.name, asked.subscription)).await?;
+    open_cursor(&shared.catalog, segment, &subscription).await?;
+    let next = segment.ledger().mark_delete_next(subscription.id).ok_or_else(deleted)?;
+    Ok((segment.ledger().committed(subscription.id), next.0))
+}

@@ -1,0 +1,353 @@
+//! The copies of dead letters: published in batches through their topic's owner by a named producer. The number of a dead letter is
+//! its sequence, so a copy that is published again after a crash is stored once (L1).
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::BoxFuture;
+use geminga_managed_ledger::StoredBatch;
+use geminga_proto::{
+    ids::{Offset, SubscriptionId},
+    names::{SubscriptionName, TopicName, part},
+    reason::Reason,
+    v1::{
+        Batch, Codec, PayloadFormat, PublishRequest, Record, RecordBatch, RecordIndex,
+        SubscriptionSettings,
+    },
+};
+use parking_lot::Mutex;
+use prost::Message;
+use tokio::time::{Instant, sleep};
+
+use super::{
+    copies::{self, Extent, Origin, Source},
+    start as dispatcher,
+};
+use crate::{
+    auth::{Caller, Pass},
+    catalog::Subscription,
+    config::Mode,
+    context::SharedContext,
+    dispatchers::Command,
+    errors::{Refusal, newer},
+    lifecycle,
+    listener::{Connection, NOWHERE},
+    ownership::Segment,
+    publish, storage_errors,
+};
+use geminga_dispatcher::DeadLetter;
+
+/// A batch of several copies has at most so many bytes.
+const BATCH_BYTES_MAX: u64 = 1 << 20;
+/// Pauses between tries of one batch.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// Pause between two looks for dead letters that no dispatcher publishes.
+const LOOK_EVERY: Duration = Duration::from_secs(30);
+/// Shortest such pause, so that many loads make one look.
+const LOOK_PAUSE: Duration = Duration::from_millis(200);
+
+/// Where a subscription's dead letters go.
+#[derive(Clone, Debug)]
+pub(super) struct DeadLetters {
+    /// Full name of the dead-letter topic; changes with the settings.
+    topic: Arc<Mutex<String>>,
+    default_topic: String,
+    producer: String,
+    subscription: SubscriptionName,
+    kept: Arc<Mutex<Option<Kept>>>,
+}
+
+/// The last batch that could not be taken apart, if a copy has its bytes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Kept {
+    batch: Offset,
+    /// The topic of that copy, and the offset of the message it is of.
+    topic: TopicName,
+    with: u64,
+}
+
+/// The copies of the first letters, as one batch.
+#[derive(Debug, Default)]
+struct Copies {
+    records: Vec<Record>,
+    index: RecordIndex,
+    kept: Option<Kept>,
+}
+
+impl DeadLetters {
+    pub(super) fn new(segment: &Segment, subscription: &Subscription) -> Self {
+        let default_topic =
+            segment.topic().of_dead_letters(&subscription.name, subscription.id.0).to_string();
+        let (name, id) = (part(subscription.name.as_str()), subscription.id.0);
+        let this = Self {
+            topic: Arc::default(),
+            default_topic,
+            producer: format!("{name}~{id}~{}~dlq", segment.id().segment),
+            subscription: subscription.name.clone(),
+            kept: Arc::default(),
+        };
+        this.settings(&subscription.settings);
+        this
+    }
+
+    /// Takes changed settings; a copy that could not be stored goes to the new topic at its next try.
+    pub(super) fn settings(&self, settings: &SubscriptionSettings) {
+        let named = settings.retry.as_ref().map(|retry| retry.dead_letter_topic.clone());
+        let named = named.filter(|name| !name.is_empty());
+        *self.topic.lock() = named.unwrap_or_else(|| self.default_topic.clone());
+    }
+
+    /// Stores the copies of the first of these letters, whose numbers follow each other; resolves with the last number stored. A
+    /// failure that concerns all dead letters is waited out for ever. One that concerns only one message holds up the others no
+    /// longer than `letter_patience`; then the copy is stored without the message, and says why.
+    pub(super) fn publish(
+        &self,
+        shared: &SharedContext,
+        segment: &Arc<Segment>,
+        letters: Vec<DeadLetter>,
+    ) -> BoxFuture<'static, u64> {
+        let (this, shared, segment) = (self.clone(), Arc::clone(shared), Arc::clone(segment));
+        Box::pin(async move {
+            let (letter, mut letters) = (&letters[0], &letters[..]);
+            let (mut pause, mut prev, mut extent) = (PAUSE_MIN, letter.number - 1, Extent::Whole);
+            let patience = shared.config.limits.letter_patience;
+            let mut over = Instant::now() + patience;
+            loop {
+                let tried = this.try_publish(&shared, &segment, letters, (prev, &extent)).await;
+                let refusal = match tried {
+                    Ok(last) => return last,
+                    Err(refusal) => refusal,
+                };
+                // Also after a crash: a batch of which only the beginning was stored before is a conflict, and that beginning
+                // alone is a repeat.
+                if letters.len() > 1 && is_its_own(refusal.reason) {
+                    letters = &letters[..letters.len() / 2];
+                    continue;
+                }
+                if refusal.reason == Reason::MessageTooLarge
+                    && let Some(less) = extent.less()
+                {
+                    extent = less;
+                    continue;
+                }
+                if Instant::now() >= over && is_its_own(refusal.reason) {
+                    over = Instant::now() + patience;
+                    extent = Extent::absent(&refusal);
+                    continue;
+                }
+                // The topic was created anew, or lost letters that were settled: the chain goes on from what it has.
+                let pushed = refusal.facts.iter().find(|(name, _)| name == "pushed_sequence");
+                if refusal.reason == Reason::OutOfSequence
+                    && let Some(pushed) = pushed.and_then(|(_, pushed)| pushed.parse().ok())
+                    && pushed < letter.number
+                    && pushed != prev
+                {
+                    prev = pushed;
+                    continue;
+                }
+                let id = segment.id();
+                tracing::warn!(
+                    topic = %id.topic, segment = id.segment, subscription = %this.subscription,
+                    offset = letter.offset, %refusal, "dead letter is not stored yet"
+                );
+                shared.metrics.refuse(refusal.reason);
+                sleep(pause).await;
+                pause = (pause * 2).min(PAUSE_MAX);
+            }
+        })
+    }
+
+    /// Who named this topic, and must still be allowed to publish there (S1). None for the subscription's own one.
+    async fn namer(
+        &self,
+        shared: &SharedContext,
+        segment: &Segment,
+        topic: &TopicName,
+    ) -> Result<Option<Pass>, Refusal> {
+        let topic = topic.to_string();
+        if topic == self.default_topic || shared.gate.mode() == Mode::Open {
+            return Ok(None);
+        }
+        let stands = shared.catalog.subscription_of(segment.id().topic, &self.subscription).await?;
+        let stands = stands.filter(|stands| {
+            stands.settings.retry.as_ref().is_some_and(|retry| retry.dead_letter_topic == topic)
+        });
+        match stands
+            .ok_or_else(|| Refusal::new(Reason::Busy, "the dead-letter topic is being changed"))?
+            .letters_by
+            .as_slice()
+        {
+            [] => Ok(None),
+            names => Ok(Some(Pass::new(
+                Caller::of_names(names).ok_or_else(|| newer("a kind of principal"))?,
+                NOWHERE,
+            ))),
+        }
+    }
+
+    /// Copies letters from the first on, until the batch is full or a message is trimmed or cannot be read. None are copied if the
+    /// first one is trimmed.
+    async fn copies(
+        &self,
+        shared: &SharedContext,
+        segment: &Segment,
+        (letters, extent): (&[DeadLetter], &Extent),
+        to: &TopicName,
+    ) -> Result<Copies, Refusal> {
+        let origin = Origin {
+            topic: segment.topic(),
+            segment: segment.id().segment,
+            subscription: &self.subscription,
+        };
+        let limits = &shared.config.limits;
+        let kept = self.kept.lock().clone().filter(|kept| kept.topic == *to);
+        let mut copies = Copies { kept, ..Copies::default() };
+        let (mut source, mut bytes): (Option<Source>, u64) = (None, 0);
+        for letter in letters.iter().take(limits.batch_records_max as usize) {
+            let is_read = source.as_ref().is_some_and(|source| source.has(letter.offset));
+            if !is_read && !matches!(extent, Extent::Absent(_)) {
+                match read(segment, letter.offset).await {
+                    Ok(Some(stored)) => source = Some(Source::new(stored)),
+                    Err(refusal) if copies.records.is_empty() => return Err(refusal),
+                    Ok(None) | Err(_) => break,
+                }
+            }
+            let batch = source.as_ref().map(Source::base_offset);
+            let kept = copies.kept.as_ref().filter(|kept| Some(kept.batch) == batch);
+            let with = kept.map(|kept| kept.with);
+            let copy = copies::copy(origin, letter, source.as_ref(), with, extent);
+            bytes += copy.record.encoded_len() as u64;
+            if bytes > BATCH_BYTES_MAX.min(limits.batch_bytes_max / 2) && !copies.records.is_empty()
+            {
+                break;
+            }
+            if let Some(batch) = batch.filter(|_| copy.holds_batch) {
+                copies.kept = Some(Kept { batch, topic: to.clone(), with: letter.offset });
+            }
+            copies.index.key_hash.push(copy.hash);
+            copies.index.has_key.push(copy.record.key.is_some());
+            copies.records.push(copy.record);
+        }
+        Ok(copies)
+    }
+
+    /// Publishes one batch. Returns the number of the last letter that is done.
+    async fn try_publish(
+        &self,
+        shared: &SharedContext,
+        segment: &Arc<Segment>,
+        letters: &[DeadLetter],
+        (prev, extent): (u64, &Extent),
+    ) -> Result<u64, Refusal> {
+        let name = TopicName::parse(&self.topic.lock().clone())?;
+        let Copies { records, index, kept } =
+            self.copies(shared, segment, (letters, extent), &name).await?;
+        let first = letters[0].number;
+        let Some(last) = letters[..records.len()].last().map(|letter| letter.number) else {
+            return Ok(first);
+        };
+        let namer = self.namer(shared, segment, &name).await?;
+        if let Some(namer) = &namer {
+            shared.gate.check(
+                namer,
+                &PublishRequest { topic: name.to_string(), ..PublishRequest::default() },
+            )?;
+        }
+        let topic = match shared.catalog.topic(&name).await {
+            // Unless somebody named it the topic is the broker's own, and no policy on the number of topics keeps it out.
+            Err(refusal) if refusal.reason == Reason::TopicNotFound => match &namer {
+                Some(namer) => lifecycle::create_topic_as(shared, namer, &name, 0.into()).await?,
+                None => lifecycle::create_topic_unlimited(shared, &name, 0.into()).await?,
+            },
+            topic => topic?,
+        };
+        let segments = u32::try_from(topic.segments.len()).unwrap_or(1).max(1);
+        let count = u32::try_from(records.len()).unwrap_or(u32::MAX);
+        let payload = RecordBatch { records }.encode_to_vec();
+        let batch = Batch {
+            prev_sequence: prev,
+            lo_sequence: first,
+            hi_sequence: last,
+            count,
+            format: PayloadFormat::Native.into(),
+            codec: Codec::Unspecified.into(),
+            uncompressed_size: u32::try_from(payload.len()).unwrap_or(u32::MAX),
+            index: Some(index),
+            payload: payload.into(),
+            ..Batch::default()
+        };
+        let request = PublishRequest {
+            topic: name.to_string(),
+            // A producer's sequences make a chain on one segment (DD5), so all copies of a segment go to the same one.
+            segment: Some(segment.id().segment % segments),
+            producer_name: self.producer.clone(),
+            batch: Some(batch),
+            sequences_have_gaps: false,
+        };
+        let own = Connection::internal(&shared.config.limits);
+        publish::publish_admitted(shared, &own, request).await?;
+        *self.kept.lock() = kept;
+        Ok(last)
+    }
+}
+
+/// The batch that has a message; none when the message was trimmed, and there is nothing to copy.
+async fn read(segment: &Segment, offset: u64) -> Result<Option<StoredBatch>, Refusal> {
+    match segment.ledger().read(Offset(offset), 1, 1).await {
+        Ok(stored) => Ok(stored.into_iter().next().filter(|found| found.base_offset.0 <= offset)),
+        Err(_) if offset < segment.ledger().first_offset().0 => Ok(None),
+        Err(error) => Err(storage_errors::of_read(&error)),
+    }
+}
+
+/// Whether a refusal concerns only some dead letters, so that others may pass.
+fn is_its_own(reason: Reason) -> bool {
+    matches!(
+        reason,
+        Reason::MessageTooLarge
+            | Reason::InvalidRequest
+            | Reason::SequenceConflict
+            | Reason::ReadDamaged
+    )
+}
+
+/// Dead letters decided so far of a subscription on a loaded segment.
+pub fn decided(segment: &Segment, id: SubscriptionId) -> u64 {
+    segment.ledger().dead_letters(id).map_or(0, |letters| letters.decided)
+}
+
+/// Copies of dead letters must be stored also when the subscription has no consumers: looks through the loaded segments after
+/// each load and from time to time, and starts their dispatchers.
+pub async fn resume(shared: SharedContext) {
+    let mut loads = shared.ownership.loads();
+    loop {
+        for segment in shared.ownership.served() {
+            for (id, name) in segment.subscriptions() {
+                if segment.ledger().dead_letters(id).is_some_and(|letters| letters.waiting)
+                    && !segment.dispatchers().runs(id)
+                    && let Err(refusal) = start(&shared, &segment, &name).await
+                {
+                    let topic = segment.id().topic;
+                    tracing::warn!(%topic, subscription = %name, %refusal, "dead letters wait");
+                }
+            }
+        }
+        sleep(LOOK_PAUSE).await;
+        tokio::select! {
+            changed = loads.changed() => if changed.is_err() { return },
+            () = sleep(LOOK_EVERY) => {}
+        }
+    }
+}
+
+async fn start(
+    shared: &SharedContext,
+    segment: &Arc<Segment>,
+    name: &SubscriptionName,
+) -> Result<(), Refusal> {
+    let found = shared.catalog.find_subscription(segment.id().topic, name).await?;
+    match found {
+        Some(found) => dispatcher::send(shared, segment, &found, Command::Resume).await,
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,249 @@
+//! Lists and cancels messages that wait for a time: those that the dispatcher knows, and those further on in the log.
+
+use std::sync::Arc;
+
+use geminga_managed_ledger::ReadError;
+use geminga_proto::{
+    admin::v1::{
+        CancelDelayedRequest, CancelDelayedResponse, DelayedMessage, ListDelayedRequest,
+        ListDelayedResponse,
+    },
+    ids::Offset,
+    internal::v1::segment_request::{CancelDelayed, ListDelayed, Verb},
+    v1::OffsetRange,
+};
+
+use super::calls::{ask, here, subscription_of};
+use crate::{
+    catalog::Subscription,
+    context::SharedContext,
+    dispatchers::{Command, DelayedAsked, DelayedFound, policy, runs as checked},
+    errors::Refusal,
+    ownership::Segment,
+    relay, storage_errors,
+};
+
+/// Messages on one page.
+const DELAYED_MAX: u32 = 1_000;
+/// Messages that are cancelled in one record: each may be a run of its own.
+const CANCEL_MAX: u32 = 10_000;
+/// Bytes of one read of the log, and messages that are looked through for one page.
+const LOOK_BYTES: usize = 1 << 20;
+const LOOK_MESSAGES_MAX: u64 = 200_000;
+
+/// A page of the messages that wait for a time.
+pub async fn list_delayed(
+    shared: &SharedContext,
+    request: ListDelayedRequest,
+) -> Result<ListDelayedResponse, Refusal> {
+    let (topic, subscription) =
+        subscription_of(shared, &request.topic, &request.subscription).await?;
+    let id = topic.segment(request.segment)?;
+    let verb = Verb::ListDelayed(ListDelayed {
+        name: subscription.name.to_string(),
+        page_size: request.page_size,
+        page_token: request.page_token,
+    });
+    Ok(relay::ask(shared, id, verb).await?.delayed.unwrap_or_default())
+}
+
+/// As [`list_delayed`], on a loaded segment: first what the dispatcher knows, by time; then what lies further on in the log, by
+/// offset.
+///
+/// # Errors
+/// INVALID_REQUEST for a foreign page token; what kept a read.
+pub async fn list_delayed_here(
+    shared: &SharedContext,
+    segment: &Arc<Segment>,
+    asked: &ListDelayed,
+) -> Result<ListDelayedResponse, Refusal> {
+    let subscription = here(shared, segment, &asked.name).await?;
+    let most = if asked.page_size == 0 { DELAYED_MAX } else { asked.page_size.min(DELAYED_MAX) };
+    let token = Token::parse(&asked.page_token)?;
+    let mut response = ListDelayedResponse::default();
+    let deadline = shared.config.limits.unary_deadline;
+    let after = match token {
+        Token::Known(due, offset) => (due, offset),
+        Token::Unseen(_) => (u64::MAX, u64::MAX),
+    };
+    // One message more than fits tells whether there is another page.
+    let known = DelayedAsked { after, most: most as usize + 1 };
+    let command = |answer| Command::Delayed(known, answer);
+    let DelayedFound { known: found, in_log } =
+        ask(shared, segment, &subscription, command, deadline).await?;
+    for run in found {
+        for offset in run.start..run.end {
+            if after.0 == run.due_ms && offset <= after.1 {
+                continue;
+            }
+            if response.messages.len() as u32 >= most {
+                let last = response.messages.last().expect("a page has at least one");
+                response.next_page_token = Token::Known(last.due_ms, last.offset).to_string();
+                return Ok(response);
+            }
+            let message = DelayedMessage { offset, due_ms: run.due_ms, attempt: run.attempt };
+            response.messages.push(message);
+        }
+    }
+    let from = match token {
+        Token::Known(..) => 0,
+        Token::Unseen(offset) => offset,
+    };
+    for (start, end) in in_log {
+        let run = (start.max(from), end);
+        let next = look_ahead(shared, segment, &subscription, (run, most), &mut response).await?;
+        if let Some(next) = next {
+            response.next_page_token = Token::Unseen(next).to_string();
+            break;
+        }
+    }
+    Ok(response)
+}
+
+/// Where a page of delayed messages ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Token {
+    /// Behind this (due, offset) among the messages that the dispatcher knows.
+    Known(u64, u64),
+    /// From this offset on in the log.
+    Unseen(u64),
+}
+
+impl Token {
+    fn parse(text: &str) -> Result<Self, Refusal> {
+        if text.is_empty() {
+            return Ok(Self::Known(0, 0));
+        }
+        let bad = || Refusal::request("the page token was never given");
+        let mut parts = text.split('.');
+        let mut number = || parts.next().and_then(|part| part.parse().ok()).ok_or_else(bad);
+        Ok(match number()? {
+            1 => Self::Known(number()?, number()?),
+            2 => Self::Unseen(number()?),
+            _ => return Err(bad()),
+        })
+    }
+}
+
+impl std::fmt::Display for Token {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Known(due, offset) => write!(f, "1.{due}.{offset}"),
+            Self::Unseen(offset) => write!(f, "2.{offset}"),
+        }
+    }
+}
+
+/// Reads the log for waiting messages that the dispatcher has not looked at yet or has deferred, and lists them by offset.
+/// Returns where to go on if there are more.
+async fn look_ahead(
+    shared: &SharedContext,
+    segment: &Segment,
+    subscription: &Subscription,
+    ((from, end), most): ((u64, u64), u32),
+    response: &mut ListDelayedResponse,
+) -> Result<Option<u64>, Refusal> {
+    if !policy(&subscription.settings)?.kind.is_shared() {
+        return Ok(None);
+    }
+    let ledger = segment.ledger();
+    let Some((next, above)) = ledger.settled(subscription.id) else { return Ok(None) };
+    let settled = |offset: u64| offset < next.0 || above.contains(offset);
+    let (now, end) = (shared.catalog.now_ms(), ledger.end().borrow().0.min(end));
+    let (mut at, mut looked) = (from, 0);
+    while at < end {
+        if looked >= LOOK_MESSAGES_MAX {
+            return Ok(Some(at));
+        }
+        let read = ledger.read_as_stored(Offset(at), LOOK_BYTES, usize::MAX).await;
+        let batches = match read {
+            Ok(batches) => batches,
+            Err(ReadError::Trimmed { first } | ReadError::Lost { next: first }) => {
+                at = first.0.max(at + 1);
+                continue;
+            }
+            Err(error) => return Err(storage_errors::of_read(&error)),
+        };
+        if batches.is_empty() {
+            return Ok(None);
+        }
+        for batch in batches {
+            let base = batch.base_offset.0;
+            looked += u64::from(batch.header.count);
+            let dues = batch.header.index.as_ref().map_or(&[][..], |index| &index.deliver_at_ms);
+            for (offset, due_ms) in (base..).zip(dues) {
+                if offset < at || offset >= end || *due_ms <= now || settled(offset) {
+                    continue;
+                }
+                if response.messages.len() as u32 >= most {
+                    return Ok(Some(offset));
+                }
+                response.messages.push(DelayedMessage { offset, due_ms: *due_ms, attempt: 1 });
+            }
+            at = at.max(base + u64::from(batch.header.count));
+        }
+    }
+    Ok(None)
+}
+
+/// Settles messages that wait for a time.
+pub async fn cancel_delayed(
+    shared: &SharedContext,
+    request: CancelDelayedRequest,
+) -> Result<CancelDelayedResponse, Refusal> {
+    checked(&request.ranges, shared.config.limits.settle_ranges_max)?;
+    let (topic, subscription) =
+        subscription_of(shared, &request.topic, &request.subscription).await?;
+    let id = topic.segment(request.segment)?;
+    let name = subscription.name.to_string();
+    let verb = Verb::CancelDelayed(CancelDelayed { name, ranges: request.ranges });
+    let cancelled = relay::ask(shared, id, verb).await?.cancelled;
+    Ok(CancelDelayedResponse { cancelled })
+}
+
+/// As [`cancel_delayed`], on a loaded segment: first what the dispatcher knows; then what lies further on in the log, a page at a
+/// time. A call that fails on the way may be repeated: what is settled stays settled.
+///
+/// # Errors
+/// INVALID_REQUEST; what kept a read, or a record.
+pub async fn cancel_delayed_here(
+    shared: &SharedContext,
+    segment: &Arc<Segment>,
+    name: &str,
+    ranges: &[OffsetRange],
+) -> Result<u64, Refusal> {
+    let runs = checked(ranges, shared.config.limits.settle_ranges_max)?;
+    let subscription = here(shared, segment, name).await?;
+    let deadline = shared.config.limits.unary_deadline;
+    let cancel = |runs, known| {
+        let command = |answer| Command::Cancel(runs, known, answer);
+        ask(shared, segment, &subscription, command, deadline)
+    };
+    let mut cancelled = cancel(runs.clone(), Vec::new()).await?;
+    for (start, end) in runs {
+        let mut next = Some(start);
+        while let Some(from) = next {
+            let mut page = ListDelayedResponse::default();
+            let place = ((from, end), CANCEL_MAX);
+            next = look_ahead(shared, segment, &subscription, place, &mut page).await?;
+            let found = joined(page.messages.iter().map(|message| message.offset));
+            if !found.is_empty() {
+                // The dispatcher may know some of them by this time, so they are given as both.
+                cancelled += cancel(found.clone(), found).await?;
+            }
+        }
+    }
+    Ok(cancelled)
+}
+
+/// Rising offsets, joined to runs.
+fn joined(offsets: impl Iterator<Item = u64>) -> Vec<(u64, u64)> {
+    let mut runs: Vec<(u64, u64)> = Vec::new();
+    for offset in offsets {
+        match runs.last_mut() {
+            Some((_, end)) if *end == offset => *end += 1,
+            _ => runs.push((offset, offset + 1)),
+        }
+    }
+    runs
+}

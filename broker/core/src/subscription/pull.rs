@@ -1,0 +1,219 @@
+//! `Pull`: takes messages of one segment, and waits for them on all segments at once.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::{StreamExt, stream::FuturesUnordered};
+use geminga_dispatcher::Kind;
+use geminga_proto::{
+    ids::SegmentId,
+    internal::v1::segment_request::{AwaitMessages, Verb},
+    names::{ConsumerName, SubscriptionName},
+    reason::Reason,
+    v1::{PullRequest, PullResponse},
+};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep_until, timeout_at},
+};
+
+use super::calls::{ask, here, subscription_for};
+use crate::{
+    catalog::{Subscription, lease},
+    context::SharedContext,
+    dispatchers::{Command, PullAsked, policy},
+    errors::Refusal,
+    listener::Connection,
+    ownership::{Found, Segment},
+    relay,
+};
+
+/// Longest wait of a pull.
+const PULL_WAIT_MS_MAX: u64 = 30_000;
+/// Messages and bytes of a pull that does not say how many.
+const PULL_MESSAGES: u32 = 100;
+const PULL_BYTES: u64 = 1 << 20;
+/// Most messages of a pull.
+const PULL_MESSAGES_MAX: u32 = 10_000;
+/// A pull that waits calls each segment again after this long, and so keeps its share of the keys, or its place.
+const TURN: Duration = Duration::from_millis(500);
+/// The same on shared subscriptions. A caller has nothing to keep there, but is not woken when a delivery rate has refilled.
+const TURN_SHARED: Duration = Duration::from_secs(1);
+/// Waits at other brokers. They share a connection with all other requests between brokers, and must leave room for those.
+static REMOTE_WAITS: Semaphore = Semaphore::const_new(256);
+
+/// Takes some messages at once.
+pub(super) async fn pull(
+    shared: &SharedContext,
+    connection: &Connection,
+    request: PullRequest,
+) -> Result<PullResponse, Refusal> {
+    shared.admit(connection, &request)?;
+    pull_admitted(shared, connection, request).await
+}
+
+/// A pull that passed the permission check.
+pub async fn pull_admitted(
+    shared: &SharedContext,
+    connection: &Connection,
+    request: PullRequest,
+) -> Result<PullResponse, Refusal> {
+    tokio::select! {
+        biased;
+        pulled = Box::pin(pull_anywhere(shared, connection, request)) => pulled,
+        // The wait ends with nothing, and the next call shows the next token.
+        _ = shared.gate.lapsed(connection.pass()) => Ok(PullResponse::default()),
+    }
+}
+
+async fn pull_anywhere(
+    shared: &SharedContext,
+    connection: &Connection,
+    request: PullRequest,
+) -> Result<PullResponse, Refusal> {
+    if !request.consumer_name.is_empty() {
+        ConsumerName::parse(&request.consumer_name)?;
+    }
+    if request.wait_ms > PULL_WAIT_MS_MAX {
+        let message = format!("wait_ms is at most {PULL_WAIT_MS_MAX}");
+        return Err(Refusal::request(message).with("wait_ms_max", PULL_WAIT_MS_MAX));
+    }
+    if request.messages_max > PULL_MESSAGES_MAX {
+        let message = format!("messages_max is at most {PULL_MESSAGES_MAX}");
+        return Err(Refusal::request(message).with("messages_max", PULL_MESSAGES_MAX));
+    }
+    lease(request.lease_ms)?;
+    let (topic, subscription) =
+        subscription_for(shared, connection, &request.topic, &request.subscription).await?;
+    if let Some(segment) = request.segment {
+        let id = topic.segment(segment)?;
+        return pull_over_move(shared, connection, (id, &subscription), request).await;
+    }
+    let ids: Vec<SegmentId> = topic.segment_ids().collect();
+    let deadline = Instant::now() + Duration::from_millis(request.wait_ms);
+    let turn = match policy(&subscription.settings)?.kind {
+        Kind::Shared => TURN_SHARED,
+        _ => TURN,
+    };
+    let mut first = usize::try_from(shared.random.u64() % ids.len().max(1) as u64).unwrap_or(0);
+    loop {
+        let left = || deadline.saturating_duration_since(Instant::now()).min(turn);
+        // A pull that waits on several segments could get messages from more than one, so there it only looks.
+        let wait_ms = if ids.len() == 1 { left().as_millis() as u64 } else { 0 };
+        let mut pulled = PullResponse::default();
+        for &id in ids[first..].iter().chain(&ids[..first]) {
+            let request = PullRequest { segment: Some(id.segment), wait_ms, ..request.clone() };
+            pulled = pull_over_move(shared, connection, (id, &subscription), request).await?;
+            if !pulled.deliveries.is_empty() {
+                return Ok(pulled);
+            }
+        }
+        if Instant::now() >= deadline {
+            return Ok(pulled);
+        }
+        if wait_ms == 0 {
+            let asked = AwaitMessages {
+                name: subscription.name.to_string(),
+                wait_ms: left().as_millis() as u64 + 1,
+                named: !request.consumer_name.is_empty(),
+            };
+            first = await_any(shared, &ids, asked).await.unwrap_or(first);
+        }
+    }
+}
+
+/// Waits on all segments at once, and takes nothing. Returns the place in `ids` of a segment that may have messages.
+pub async fn await_any(
+    shared: &SharedContext,
+    ids: &[SegmentId],
+    asked: AwaitMessages,
+) -> Option<usize> {
+    let mut over = Instant::now() + Duration::from_millis(asked.wait_ms);
+    let asked = &asked;
+    let wait = |place: usize, id: SegmentId| async move {
+        let remote = shared.ownership.claimed_elsewhere(id).is_some();
+        let _permit = if remote { Some(REMOTE_WAITS.try_acquire().ok()?) } else { None };
+        let reply = relay::ask(shared, id, Verb::AwaitMessages(asked.clone())).await.ok()?;
+        reply.stands.then_some(place)
+    };
+    let mut waits = FuturesUnordered::new();
+    for (place, id) in ids.iter().enumerate() {
+        waits.push(wait(place, *id));
+    }
+    while let Ok(Some(answer)) = timeout_at(over, waits.next()).await {
+        if answer.is_some() {
+            return answer;
+        }
+        // A segment that cannot be waited on is polled: its owner may be of a version without this request.
+        over = over.min(Instant::now() + TURN);
+    }
+    sleep_until(over).await;
+    None
+}
+
+/// Waits until a pull on a segment that is here may find messages. False: the wait is over.
+///
+/// # Errors
+/// Any reason why the segment or the subscription is not served.
+pub async fn await_messages_here(
+    shared: &SharedContext,
+    segment: &Arc<Segment>,
+    asked: &AwaitMessages,
+) -> Result<bool, Refusal> {
+    // The answer is only a hint, so the metadata cache is good enough.
+    let name = SubscriptionName::parse(&asked.name)?;
+    let subscription = match shared.hub.subscription(segment.id().topic, &name) {
+        Some(cached) => cached,
+        None => here(shared, segment, &asked.name).await?,
+    };
+    let wait = Duration::from_millis(asked.wait_ms.min(PULL_WAIT_MS_MAX));
+    let command = |answer| Command::Await(asked.named, answer);
+    match ask(shared, segment, &subscription, command, wait).await {
+        Err(refusal) if refusal.reason == Reason::DeadlineExceeded => Ok(false),
+        woken => woken.map(|()| true),
+    }
+}
+
+/// A pull that waits when its segment moves is answered with nothing; the next one finds the next owner.
+async fn pull_over_move(
+    shared: &SharedContext,
+    connection: &Connection,
+    place: (SegmentId, &Subscription),
+    request: PullRequest,
+) -> Result<PullResponse, Refusal> {
+    match pull_at(shared, connection, place, request).await {
+        Err(refusal) if refusal.reason == Reason::NotOwner && !connection.is_relayed() => {
+            Ok(PullResponse { segment: place.0.segment, deliveries: Vec::new() })
+        }
+        pulled => pulled,
+    }
+}
+
+async fn pull_at(
+    shared: &SharedContext,
+    connection: &Connection,
+    (id, subscription): (SegmentId, &Subscription),
+    request: PullRequest,
+) -> Result<PullResponse, Refusal> {
+    let segment = match shared.ownership.find(id).await? {
+        Found::Here(segment) => segment,
+        Found::Elsewhere(owner) => {
+            return relay::pull(shared, connection, (id, owner), request).await;
+        }
+    };
+    let start = geminga_proto::v1::SubscriptionStart::Unspecified;
+    Box::pin(super::takeover::place(shared, &segment, subscription, start)).await?;
+    let or = |value: u64, default: u64| if value == 0 { default } else { value };
+    let asked = PullAsked {
+        consumer_name: request.consumer_name,
+        messages_max: or(u64::from(request.messages_max), u64::from(PULL_MESSAGES)),
+        bytes_max: or(request.bytes_max, PULL_BYTES)
+            .min(shared.config.limits.outbox_bytes_max as u64),
+        wait_ms: request.wait_ms,
+        lease_ms: request.lease_ms,
+        is_native: true,
+    };
+    let deadline = shared.config.limits.unary_deadline + Duration::from_millis(request.wait_ms);
+    let command = |answer| Command::Pull(asked, answer);
+    let deliveries = ask(shared, &segment, subscription, command, deadline).await?;
+    Ok(PullResponse { segment: id.segment, deliveries })
+}

@@ -1,0 +1,295 @@
+//! The gRPC service `Subscriber`: opens consume streams, and answers the calls around them.
+
+use std::sync::Arc;
+
+use futures::StreamExt;
+use geminga_proto::{
+    admin::v1::CreateSubscriptionRequest,
+    ids::SegmentId,
+    names::{ConsumerName, SubscriptionName, TopicName},
+    reason::Reason,
+    v1::{
+        Claim, ConsumeFrame, ConsumeReply, ExplainRequest, ExplainResponse, OpenConsume,
+        PeekRequest, PeekResponse, PullRequest, PullResponse, SeekRequest, SeekResponse,
+        SettleRequest, SettleResponse, consume_frame::Frame, subscriber_server::Subscriber,
+    },
+};
+use tokio::sync::oneshot;
+use tonic::{Request, Response, Status, Streaming};
+use tracing::Instrument;
+
+use super::{
+    calls,
+    pace::Pace,
+    pull,
+    reader::{self, Reader},
+    start, takeover,
+};
+use crate::{
+    catalog::{self, State, Subscription, Topic, start_of},
+    config::Limits,
+    context::SharedContext,
+    dispatchers::{Attach, Command, Frames},
+    errors::Refusal,
+    lifecycle,
+    limits::Pool,
+    listener::{
+        Connection, Outbox, OutboxStream, check_heartbeat, first_frame, known_frames, not_opened,
+    },
+    ownership::{Found, Segment, open_cursor},
+    publish::{check_layout, check_route, elsewhere, relays},
+    relay,
+};
+
+/// The service.
+#[derive(Clone, Debug)]
+pub struct SubscriberService(pub SharedContext);
+
+impl SubscriberService {
+    async fn call<R, A, F>(
+        &self,
+        request: Request<R>,
+        call: impl FnOnce(SharedContext, Connection, R) -> F,
+    ) -> Result<Response<A>, Status>
+    where
+        F: Future<Output = Result<A, Refusal>>,
+    {
+        let connection = Connection::of(&request, &self.0.config.limits);
+        let answer = call(self.0.clone(), connection, request.into_inner()).await;
+        answer.map(Response::new).map_err(|refusal| self.0.refused(refusal))
+    }
+}
+
+#[tonic::async_trait]
+impl Subscriber for SubscriberService {
+    type ConsumeStream = OutboxStream<ConsumeReply>;
+
+    async fn consume(
+        &self,
+        request: Request<Streaming<ConsumeFrame>>,
+    ) -> Result<Response<Self::ConsumeStream>, Status> {
+        self.0.serve_stream("consume", request, |shared, connection, inbound, outbox| async move {
+            serve(&shared, &connection, inbound.boxed(), outbox).await
+        })
+    }
+
+    async fn settle(
+        &self,
+        request: Request<SettleRequest>,
+    ) -> Result<Response<SettleResponse>, Status> {
+        self.call(request, |s, c, r| async move { calls::settle(&s, &c, r).await }).await
+    }
+
+    async fn pull(&self, request: Request<PullRequest>) -> Result<Response<PullResponse>, Status> {
+        self.call(request, |s, c, r| async move { pull::pull(&s, &c, r).await }).await
+    }
+
+    async fn seek(&self, request: Request<SeekRequest>) -> Result<Response<SeekResponse>, Status> {
+        self.call(request, |s, c, r| async move { calls::seek(&s, &c, r).await }).await
+    }
+
+    async fn explain(
+        &self,
+        request: Request<ExplainRequest>,
+    ) -> Result<Response<ExplainResponse>, Status> {
+        self.call(request, |s, c, r| async move { calls::explain(&s, &c, r).await }).await
+    }
+
+    async fn peek(&self, request: Request<PeekRequest>) -> Result<Response<PeekResponse>, Status> {
+        self.call(request, |s, c, r| async move { calls::peek(&s, &c, r).await }).await
+    }
+}
+
+/// Runs a stream until it has ended and its outbox is finished.
+async fn serve(
+    shared: &SharedContext,
+    connection: &Connection,
+    mut inbound: Frames,
+    outbox: Outbox<ConsumeReply>,
+) -> Result<(), Refusal> {
+    let mut outbox = Some(outbox);
+    let served = shared.until_over(Box::pin(async {
+        let deadline = shared.config.limits.open_deadline;
+        let Some(first) = first_frame(&mut inbound, deadline).await? else { return Ok(()) };
+        let ConsumeFrame { frame: Some(Frame::Open(open)) } = first else {
+            return Err(not_opened());
+        };
+        let span = tracing::info_span!(
+            "consume",
+            topic = open.topic,
+            segment = open.segment,
+            subscription = open.subscription
+        );
+        // In a box: the stream would keep room all its life for what is done once.
+        let opening = Box::pin(open_stream(shared, connection, open, inbound, &mut outbox));
+        let Some(end) = opening.instrument(span).await? else { return Ok(()) };
+        end.await.map_err(|_| Refusal::new(Reason::Internal, "the dispatcher ended early"))?
+    }));
+    let result = served.await;
+    if let Some(outbox) = outbox {
+        outbox.finish(result.clone());
+    }
+    result
+}
+
+/// How a stream ends that a dispatcher serves.
+type End = oneshot::Receiver<Result<(), Refusal>>;
+
+/// None: the stream was served here, to its end.
+async fn open_stream(
+    shared: &SharedContext,
+    connection: &Connection,
+    open: OpenConsume,
+    inbound: Frames,
+    outbox: &mut Option<Outbox<ConsumeReply>>,
+) -> Result<Option<End>, Refusal> {
+    shared.admit(connection, &open)?;
+    let turn = connection.tenant().take(Pool::Lookups, 1).await;
+    let (topic, id) = checked(shared, &open).await?;
+    drop(turn);
+    let inbound = known_frames(inbound, open.feature_level).boxed();
+    let segment = match shared.ownership.find(id).await? {
+        Found::Here(segment) => segment,
+        Found::Elsewhere(owner) if relays(connection, open.route) => {
+            let Some(outbox) = outbox else { return Ok(None) };
+            return relay::consume(shared, connection, (id, owner), open, inbound, outbox)
+                .await
+                .map(|()| None);
+        }
+        Found::Elsewhere(owner) => return Err(elsewhere(&topic, id, owner)),
+    };
+    if open.reader.is_some() {
+        let (next, compacted) = reader::begin(&segment, &open).await?;
+        let (shared, layout_epoch) = (shared.clone(), topic.layout_epoch);
+        let pace = Pace::new(&segment, shared.life(connection, open.heartbeat_ms));
+        let (granted, used) = ((0, 0), (0, 0));
+        let reader = Reader { shared, segment, layout_epoch, next, compacted, granted, used, pace };
+        let Some(outbox) = outbox else { return Ok(None) };
+        return reader.run(inbound, outbox).await.map(|()| None);
+    }
+    let subscription = subscription(shared, connection, &topic, &open).await?;
+    open_cursor(&shared.catalog, &segment, &subscription).await?;
+    Box::pin(takeover::place(shared, &segment, &subscription, open.create_at())).await?;
+    attach(shared, connection, (&topic, &segment, &subscription), open, inbound, outbox).await
+}
+
+/// Hands the stream to the dispatcher.
+async fn attach(
+    shared: &SharedContext,
+    connection: &Connection,
+    (topic, segment, subscription): (&Topic, &Arc<Segment>, &Subscription),
+    open: OpenConsume,
+    frames: Frames,
+    outbox: &mut Option<Outbox<ConsumeReply>>,
+) -> Result<Option<End>, Refusal> {
+    let Some(outbox) = outbox.take() else { return Ok(None) };
+    let (ended, end) = oneshot::channel();
+    let attach = Attach {
+        life: shared.life(connection, open.heartbeat_ms),
+        open,
+        layout_epoch: topic.layout_epoch,
+        segments: u32::try_from(topic.segments.len()).unwrap_or(u32::MAX),
+        frames,
+        outbox,
+        ended,
+    };
+    let command = Command::Attach(Box::new(attach));
+    start::send(shared, segment, subscription, command).await?;
+    Ok(Some(end))
+}
+
+/// The topic and the segment of an open frame, checked before anything is loaded or relayed.
+async fn checked(
+    shared: &SharedContext,
+    open: &OpenConsume,
+) -> Result<(Topic, SegmentId), Refusal> {
+    let topic_name = TopicName::parse(&open.topic)?;
+    check_heartbeat(open.heartbeat_ms)?;
+    check_route(open.route)?;
+    if !open.consumer_name.is_empty() {
+        ConsumerName::parse(&open.consumer_name)?;
+    }
+    check_claims(&open.claims, &shared.config.limits)?;
+    if let Some(settings) = &open.settings {
+        catalog::settings(settings)?;
+    }
+    let topic = shared.catalog.topic(&topic_name).await?;
+    check_layout(&topic, open.layout_epoch)?;
+    let id = topic.segment(open.segment)?;
+    if open.reader.is_some() {
+        if !open.subscription.is_empty() || open.create_at.is_some() || !open.claims.is_empty() {
+            return Err(Refusal::request("a reader has no subscription, and claims nothing"));
+        }
+        return Ok((topic, id));
+    }
+    if open.compacted {
+        return Err(Refusal::request("only a reader can read what is compacted"));
+    }
+    let name = SubscriptionName::parse(&open.subscription)?;
+    match open.create_at {
+        Some(start) => drop(start_of(start)?),
+        None => drop(shared.catalog.subscription(&topic, &name).await?),
+    }
+    Ok((topic, id))
+}
+
+fn check_claims(claims: &[Claim], limits: &Limits) -> Result<(), Refusal> {
+    let bytes = claims.iter().map(prost::Message::encoded_len).sum();
+    for (name, is, most) in [
+        ("claims_max", claims.len(), limits.claims_max),
+        ("claims_bytes_max", bytes, limits.claims_bytes_max),
+    ] {
+        if is > most {
+            let message = format!("the claims have {is}, {name} is {most}: leave some out");
+            return Err(Refusal::request(message).with(name, most));
+        }
+    }
+    Ok(())
+}
+
+/// The subscription of an open frame; created if it is missing and the frame asks for that. An existing one needs no change of
+/// the store, so it opens also while the store is away.
+async fn subscription(
+    shared: &SharedContext,
+    connection: &Connection,
+    topic: &Topic,
+    open: &OpenConsume,
+) -> Result<Subscription, Refusal> {
+    let name = SubscriptionName::parse(&open.subscription)?;
+    let found = shared.catalog.subscription(topic, &name).await;
+    let Some(start) = open.create_at else { return found };
+    let settings = open.settings.as_ref().map(catalog::settings).transpose()?;
+    match found {
+        Ok(found) if found.state == State::Ready => {
+            // A running consumer outlives an update of the settings, as in a rolling deploy. Another type means another subscription.
+            let kind = found.settings.r#type;
+            let compared = settings.filter(|asked| !open.resumes || asked.r#type != kind);
+            found.agrees(topic, compared.as_ref())?;
+            return Ok(found);
+        }
+        Err(refusal) if refusal.reason != Reason::SubscriptionNotFound => return Err(refusal),
+        _ => {}
+    }
+    let _turn = connection.tenant().take(Pool::Changes, 1).await;
+    let letters_by = match &settings {
+        Some(settings) => {
+            lifecycle::check_dead_letter_topic(shared, connection.pass(), (topic, &name), settings)
+                .await?
+        }
+        None => Vec::new(),
+    };
+    let asked = CreateSubscriptionRequest {
+        topic: open.topic.clone(),
+        name: name.to_string(),
+        start,
+        settings,
+    };
+    let change = shared.gate.change(connection.pass(), &asked);
+    let (start, settings) = ((start_of(start)?, true), asked.settings.as_ref());
+    change
+        .ended(
+            lifecycle::create_subscription(shared, topic, &name, start, settings, &letters_by)
+                .await,
+        )
+        .await
+}

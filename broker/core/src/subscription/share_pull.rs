@@ -1,0 +1,159 @@
+//! A pull for a member of a Kafka share group, at the segment's owner. The dispatcher leases messages as it does for any pull. It has
+//! them in the native format only, so the records are read again as they are stored: a Kafka producer's arrive unchanged.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use bytes::Bytes;
+use geminga_dispatcher::Verb;
+use geminga_managed_ledger::{CompactedReadError, TimestampSought, kafka::leased_as_kafka};
+use geminga_proto::{
+    ids::Offset,
+    internal::v1::segment_request::PullForKafka,
+    reason::Reason,
+    v1::{Delivery, ReadFrom, read_from::From},
+};
+
+use super::{calls::ask, commits::find};
+use crate::{
+    catalog::Subscription,
+    context::SharedContext,
+    dispatchers::{Command, PullAsked, SettleWanted},
+    errors::Refusal,
+    ownership::Segment,
+    storage_errors,
+};
+
+/// Leased messages, and their records in the order of their offsets.
+#[derive(Default)]
+struct Pulled {
+    leased: Vec<Delivery>,
+    batches: Vec<Bytes>,
+    /// Deliveries of batches that Kafka's format cannot hold, because they are damaged.
+    damaged: Vec<Delivery>,
+}
+
+/// The deliveries without their payloads, and the Kafka batches that hold exactly their messages.
+///
+/// # Errors
+/// Any reason why the subscription is not served, or its messages cannot be read. Nothing stays leased then.
+pub async fn pull_for_kafka_here(
+    shared: &SharedContext,
+    segment: &Arc<Segment>,
+    asked: &PullForKafka,
+) -> Result<(Vec<Delivery>, Vec<Bytes>), Refusal> {
+    let subscription = find(shared, segment, (&asked.name, asked.subscription)).await?;
+    let limits = &shared.config.limits;
+    let pull = PullAsked {
+        consumer_name: asked.consumer.clone(),
+        messages_max: asked.messages_max.into(),
+        bytes_max: asked.bytes_max.min(limits.outbox_bytes_max as u64),
+        wait_ms: 0,
+        lease_ms: 0,
+        is_native: false,
+    };
+    let command = |answer| Command::Pull(pull, answer);
+    let mut deliveries =
+        ask(shared, segment, &subscription, command, limits.unary_deadline).await?;
+    deliveries.iter_mut().for_each(|delivery| delivery.payload = Bytes::new());
+    deliveries.sort_unstable_by_key(first);
+    let to = (shared, segment, &subscription);
+    match read(segment, deliveries.clone().into(), limits.outbox_bytes_max).await {
+        Ok(Pulled { leased, batches, damaged }) => {
+            let reason = || "the message cannot be decoded".to_owned();
+            settle(to, damaged, |runs| Verb::Reject { runs, reason: reason() }).await;
+            Ok((leased, batches))
+        }
+        Err(refusal) => {
+            let unseen =
+                |runs| Verb::Release { runs, delay_ms: None, counts: false, reason: String::new() };
+            settle(to, deliveries, unseen).await;
+            Err(refusal)
+        }
+    }
+}
+
+/// Whether the compacted view has a record at or behind this offset or time that the log has no more. No subscription can get it.
+///
+/// # Errors
+/// Any reason why the view cannot be read.
+pub async fn misses_view(segment: &Segment, from: Option<ReadFrom>) -> Result<bool, Refusal> {
+    let ledger = segment.ledger();
+    let (start, first) = (ledger.log_start(), ledger.first_offset());
+    let found = match from.and_then(|from| from.from) {
+        Some(From::Offset(offset)) if start.max(Offset(offset)) < first => {
+            let from = start.max(Offset(offset));
+            match ledger.read_compacted_as_stored(from, None, 1, 1).await {
+                Ok(read) => read.batches.first().and_then(|one| Some(one.kept().first()?.0)),
+                Err(CompactedReadError::Read(error)) => {
+                    return Err(storage_errors::of_read(&error));
+                }
+                Err(error) => return Err(Refusal::new(Reason::Busy, error.to_string())),
+            }
+        }
+        Some(From::TimeMs(ms)) if start < first => {
+            let found =
+                ledger.offset_of_timestamp(TimestampSought::AtLeast(ms.cast_signed()), true);
+            found.await.map_err(|error| storage_errors::of_read(&error))?.map(|found| found.0)
+        }
+        _ => None,
+    };
+    Ok(found.is_some_and(|found| found < first))
+}
+
+fn first(delivery: &Delivery) -> u64 {
+    delivery.deliver.first().map_or(delivery.base_offset, |range| range.first)
+}
+
+/// Half-open.
+fn runs(delivery: &Delivery) -> impl Iterator<Item = (u64, u64)> {
+    delivery.deliver.iter().map(|range| (range.first, range.last + 1))
+}
+
+/// Each delivery lies within one stored batch.
+async fn read(
+    segment: &Segment,
+    mut unread: VecDeque<Delivery>,
+    bytes_max: usize,
+) -> Result<Pulled, Refusal> {
+    let mut pulled = Pulled::default();
+    while let Some(from) = unread.front().map(first) {
+        let messages: u64 = unread.iter().flat_map(runs).map(|(start, end)| end - start).sum();
+        let batches = segment.ledger().read_as_stored(Offset(from), bytes_max, messages as usize);
+        let batches = batches.await.map_err(|error| storage_errors::of_read(&error))?;
+        if batches.last().is_none_or(|last| last.end().0 <= from) {
+            return Err(Refusal::new(Reason::Busy, format!("message {from} cannot be read now")));
+        }
+        for stored in batches {
+            let count = unread.partition_point(|delivery| first(delivery) < stored.end().0);
+            let own: Vec<Delivery> = unread.drain(..count).collect();
+            if own.is_empty() {
+                continue;
+            }
+            match leased_as_kafka(&stored, own.iter().flat_map(runs)) {
+                Ok(served) => {
+                    pulled.batches.extend(served.at(stored.base_offset));
+                    pulled.leased.extend(own);
+                }
+                Err(_) => pulled.damaged.extend(own),
+            }
+        }
+    }
+    Ok(pulled)
+}
+
+/// If a settle fails, its messages come again when their leases end.
+async fn settle(
+    (shared, segment, subscription): (&SharedContext, &Arc<Segment>, &Subscription),
+    deliveries: Vec<Delivery>,
+    verb: impl Fn(Vec<(u64, u64)>) -> Verb,
+) {
+    for delivery in deliveries {
+        let verb = verb(runs(&delivery).collect());
+        let wanted = SettleWanted { token: 0, handle: delivery.handle, verb };
+        let command = |answer| Command::Settle(wanted, answer);
+        let deadline = shared.config.limits.unary_deadline;
+        if let Err(refusal) = ask(shared, segment, subscription, command, deadline).await {
+            return tracing::debug!(%refusal, "messages that were not handed out stay leased");
+        }
+    }
+}

@@ -1,0 +1,23 @@
+//! Retention and offload, as the broker drives them; the managed ledger does the work (docs/internals/protocol.md, "Offload").
+//!
+//! - `policies`: tells every served segment what is set for cluster, tenant, namespace and topic. A segment without any such
+//!   policy is neither trimmed nor offloaded.
+//! - `unasked`: loads the segments that have such a policy, and that no client asks for.
+//! - `sweep`: the janitor's rounds over cold storage (X4), which the brokers of a cluster share.
+
+mod policies;
+mod sweep;
+mod unasked;
+
+use geminga_metadata::SharedStore;
+use geminga_runtime::tasks::Tasks;
+
+use crate::context::SharedContext;
+
+/// Starts all; they end with `tasks`.
+pub fn start(shared: &SharedContext, store: &SharedStore, tasks: &Tasks) {
+    let levels = policies::Levels::start(store, tasks);
+    tasks.spawn("unasked segments", unasked::keep_loading(shared.clone(), levels.clone()));
+    tasks.spawn("policy keeper", policies::keep(shared.clone(), levels));
+    tasks.spawn("object sweep", sweep::keep_sweeping(shared.clone()));
+}

@@ -1,0 +1,24 @@
+//! Pure: the decisions about share groups (KIP-932). The broker's dispatcher decides who gets which record, as for any shared
+//! subscription.
+//!
+//! - `members`: who is in a group; `session`: the partitions that a member fetches from one broker, and the records that it holds;
+//! - `settings`: a group's configuration.
+//!
+//! Times are monotonic milliseconds.
+
+mod members;
+mod session;
+mod settings;
+#[cfg(test)]
+mod tests;
+
+pub use self::{
+    members::{Member, ShareGroup},
+    session::{Acknowledged, CLOSING_EPOCH, Lease, Partition, Session, Settle, Verdict},
+    settings::{ATTEMPTS_MAX, CONFIGS, LEASE, Settings, Start},
+};
+
+/// The next epoch. Those below 1 mean something else.
+fn next(epoch: i32) -> i32 {
+    epoch.checked_add(1).unwrap_or(1)
+}

@@ -1,0 +1,168 @@
+//! Bytes that mean harm: nothing panics, and nothing allocates more than a multiple of what was sent (S4).
+//!
+//! `FUZZ_CASES` says how many cases each test tries, `SEED` with which it begins.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use bytes::{BufMut, Bytes};
+use geminga_kafka_protocol::{
+    Kind, RequestHeader,
+    messages::{DescribeGroupsRequest, MetadataRequest},
+    sasl::{Exchange, MECHANISMS, Proof, Step, scram_keys},
+    wire::{ITEMS_MAX, Malformed},
+};
+
+use crate::{made::Chance, sides::SIDES};
+
+/// An empty text takes one byte on the wire and 24 in a list, which lies in memory three times while it doubles.
+const BYTES_A_BYTE: u64 = 72;
+/// The first places of lists within lists.
+const BYTES_ANYWAY: u64 = 4_096;
+
+/// Lengths and counts, plain and as varints; and what SASL parts its messages by.
+const HARMFUL: &[&[u8]] = &[
+    b"\x7f\xff\xff\xff",
+    b"\xff\xff\xff\xff",
+    b"\x80\0\0\0",
+    b"\0\x01\0\0",
+    b"\0\0\0\x09",
+    b"\x7f\xff",
+    b"\xff\xff\xff\xff\x0f",
+    b"\xff\xff\xff\xff\x07",
+    b"\xff\xff\xff\xff\xff\xff",
+    b"\x80\x80\x04",
+    b"\0",
+    b"\x01",
+    b",",
+    b"=",
+    b"=2C",
+    b"@a/b",
+    b",p=",
+    "ü".as_bytes(),
+];
+
+fn number(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
+}
+
+fn for_each_seed(case: impl Fn(&mut Chance)) {
+    for seed in (number("SEED", 0)..).take(number("FUZZ_CASES", 100_000) as usize) {
+        assert!(catch_unwind(AssertUnwindSafe(|| case(&mut Chance(seed)))).is_ok(), "SEED={seed}");
+    }
+}
+
+fn mutated(valid: &[u8], chance: &mut Chance) -> Bytes {
+    let mut bytes = valid.to_vec();
+    if chance.below(10) == 0 {
+        bytes = (0..chance.below(64)).map(|_| (chance.bits() as u8) >> chance.below(8)).collect();
+    }
+    for _ in 0..=chance.below(3) {
+        let at = chance.below(bytes.len() + 1);
+        let (length, with) = match chance.below(12) {
+            0 => (bytes.len(), Vec::new()),
+            1 => (chance.below(9), Vec::new()),
+            2 => (0, bytes[chance.below(at + 1)..at].to_vec()),
+            // A count that is true, of the smallest items.
+            3 => (1, [vec![0xe8, 0x07], vec![chance.below(2) as u8; 1_000]].concat()),
+            4 => (0, chance.pick(HARMFUL).to_vec()),
+            5..8 => (1, vec![chance.bits() as u8]),
+            _ => {
+                let harmful = chance.pick(HARMFUL);
+                (harmful.len(), harmful.to_vec())
+            }
+        };
+        bytes.splice(at..(at + length).min(bytes.len()), with);
+    }
+    bytes.into()
+}
+
+/// Runs `read`, and holds it to the bound for an input of so many bytes.
+fn bounded<T>(input_bytes: usize, read: impl FnOnce() -> T) -> T {
+    let mut outcome = None;
+    let peak = allocation_counter::measure(|| outcome = Some(read())).bytes_max;
+    assert!(
+        peak <= BYTES_ANYWAY + BYTES_A_BYTE * input_bytes as u64,
+        "{peak} bytes for {input_bytes}"
+    );
+    outcome.expect("it ran")
+}
+
+#[test]
+fn five_bytes_that_ask_for_gigabytes_get_none() {
+    let bytes = Bytes::from_static(&[0x03, 0x3c, 0x0c, 0x00, 0xb6]);
+    assert_eq!(
+        bounded(0, || Kind::Metadata.decode::<MetadataRequest>(bytes, 1)),
+        Err(Malformed::Short)
+    );
+}
+
+#[test]
+fn a_message_has_a_most_of_items_even_if_they_are_all_there() {
+    for (count, outcome) in [(ITEMS_MAX, Ok(ITEMS_MAX)), (ITEMS_MAX + 1, Err(Malformed::TooMany))] {
+        let request = DescribeGroupsRequest {
+            groups: vec![String::new(); count],
+            include_authorized_operations: false,
+        };
+        let bytes = Kind::DescribeGroups.encode(&request, 5).into_bytes();
+        let read =
+            bounded(bytes.len(), || Kind::DescribeGroups.decode::<DescribeGroupsRequest>(bytes, 5));
+        assert_eq!(read.map(|read| read.groups.len()), outcome);
+    }
+}
+
+#[test]
+fn no_body_of_any_kind_and_version_does_harm() {
+    let all: Vec<_> = SIDES
+        .iter()
+        .flat_map(|side| side.kind.versions().map(move |version| (side, version)))
+        .collect();
+    for_each_seed(|chance| {
+        let (side, version) = *chance.pick(&all);
+        let bytes = mutated(&(side.make)(side.kind, chance, version).1, chance);
+        let _either = bounded(bytes.len(), || (side.we_read)(side.kind, bytes, version));
+    });
+}
+
+#[test]
+fn no_header_does_harm() {
+    for_each_seed(|chance| {
+        let mut valid = Vec::new();
+        valid.put_i16(*chance.pick(Kind::ALL) as i16);
+        valid.put_i16(chance.below(14) as i16);
+        valid.put_slice(b"\0\0\0\x07\0\x06client\x02\x00\x01a\x05\x02bcbody");
+        let bytes = mutated(&valid, chance);
+        bounded(bytes.len(), || {
+            if let Ok((header, body)) = RequestHeader::split(bytes) {
+                drop(header.answer(body.into()));
+            }
+        });
+    });
+}
+
+#[test]
+fn no_sasl_message_does_harm_or_passes_scram_without_the_password() {
+    let keys = [Bytes::new(), scram_keys("user", "secret").into()];
+    let last = |proof: String| format!("c=biws,r=theirsours,p={proof}");
+    let first = || "n,a=user,n=user@shop/eu,r=theirs,tokenauth=true".to_owned();
+    let talks = [
+        vec!["user\0user@shop/eu\0secret".to_owned()],
+        vec!["n,a=user,\x01auth=Bearer secret\x01namespace=shop/eu\x01\x01".to_owned()],
+        vec![first(), last("A".repeat(43) + "=")],
+        vec![first(), last("A".repeat(86) + "==")],
+    ];
+    for_each_seed(|chance| {
+        let which = chance.below(MECHANISMS.len());
+        let mut exchange = Exchange::new(MECHANISMS[which], "ours".into()).expect("it is offered");
+        let mut sent_bytes = 0;
+        for valid in &talks[which] {
+            let bytes = if chance.below(3) == 0 {
+                valid.clone().into()
+            } else {
+                mutated(valid.as_bytes(), chance)
+            };
+            sent_bytes += bytes.len();
+            let step = bounded(sent_bytes, || exchange.step(&bytes, |_| keys.to_vec()));
+            assert!(!matches!(step, Ok(Step::Done { proof: Proof::Scram { .. }, .. })));
+        }
+    });
+}

@@ -1,0 +1,103 @@
+//! Messages by chance, from a seed.
+
+use bytes::Bytes;
+use geminga_kafka_protocol::{
+    Code,
+    wire::{Nullable, Records},
+};
+
+/// SplitMix64.
+pub(crate) struct Chance(pub(crate) u64);
+
+impl Chance {
+    pub(crate) fn bits(&mut self) -> u64 {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.0 ^ self.0 >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+        mixed ^ mixed >> 31
+    }
+
+    pub(crate) fn below(&mut self, bound: usize) -> usize {
+        (self.bits() % bound as u64) as usize
+    }
+
+    pub(crate) fn pick<'a, T>(&mut self, all: &'a [T]) -> &'a T {
+        &all[self.below(all.len())]
+    }
+
+    /// Without signs that `Debug` uses. Lengths lie on both sides of a varint's second byte, and of what is written without a copy.
+    fn word(&mut self) -> String {
+        let length = match self.below(200) {
+            0 => 3_000,
+            1..5 => 125 + self.below(5),
+            _ => self.below(6),
+        };
+        (0..length).map(|_| *self.pick(&['a', 'B', 'c', '7', '-', '.', 'ü'])).collect()
+    }
+}
+
+/// Has chance in each field that the version has.
+pub(crate) trait Made {
+    fn made(chance: &mut Chance, version: i16) -> Self;
+}
+
+macro_rules! leaves {
+    ($($type:ty: |$chance:ident| $made:expr,)*) => {$(
+        impl Made for $type {
+            fn made($chance: &mut Chance, _: i16) -> Self {
+                $made
+            }
+        }
+    )*};
+}
+
+leaves! {
+    bool: |chance| chance.below(2) == 1,
+    i8: |chance| chance.bits() as i8,
+    i16: |chance| chance.bits() as i16,
+    i32: |chance| chance.bits() as i32,
+    i64: |chance| chance.bits() as i64,
+    u128: |chance| u128::from(chance.bits()) << 64 | u128::from(chance.bits()),
+    Code: |chance| Code(chance.bits() as i16),
+    String: |chance| chance.word(),
+    Bytes: |chance| chance.word().into(),
+    Records: |chance| Records(Some(Bytes::from(chance.word())).into_iter().filter(|bytes| !bytes.is_empty()).collect()),
+}
+
+impl<T: Made> Made for Vec<T> {
+    fn made(chance: &mut Chance, version: i16) -> Self {
+        let mut items = Self::new();
+        for _ in 0..chance.below(4) {
+            items.push(T::made(chance, version));
+        }
+        items
+    }
+}
+
+impl<T: Made> Made for Option<T> {
+    fn made(chance: &mut Chance, version: i16) -> Self {
+        if chance.below(4) == 0 { None } else { Some(T::made(chance, version)) }
+    }
+}
+
+impl<T: Made> Made for Nullable<T> {
+    fn made(chance: &mut Chance, version: i16) -> Self {
+        Self(Made::made(chance, version))
+    }
+}
+
+macro_rules! structures {
+    ($($(#[$doc:meta])* $name:ident { $($field:ident: $type:ty $([$versions:expr])? $(= $default:expr)?,)* })*) => {$(
+        impl $crate::made::Made for geminga_kafka_protocol::messages::$name {
+            fn made(chance: &mut $crate::made::Chance, version: i16) -> Self {
+                let mut made = Self::default();
+                $(if structures!(@has version $($versions)?) {
+                    made.$field = $crate::made::Made::made(chance, version);
+                })*
+                made
+            }
+        }
+    )*};
+    (@has $version:ident) => { true };
+    (@has $version:ident $versions:expr) => { ($versions).contains(&$version) };
+}

@@ -1,0 +1,196 @@
+//! DescribeAcls, CreateAcls and DeleteAcls, on the grants that the client may administer.
+
+mod mapping;
+
+use std::collections::BTreeMap;
+
+use geminga_kafka_protocol::{
+    Code,
+    messages::{
+        AclCreation, AclDescription, AclFilter, AclResource, CreateAclsRequest, CreateAclsResponse,
+        CreatedAcl, DeleteAclsRequest, DeleteAclsResponse, DeletedAcl, DeletedAcls,
+        DescribeAclsRequest, DescribeAclsResponse,
+    },
+};
+use geminga_proto::{
+    KAFKA_APPLICATIONS_SINCE,
+    access::{Action, Scope},
+    admin::v1::{self as pb, AddGrantRequest, ListGrantsRequest, RemoveGrantRequest},
+    reason::Reason,
+};
+
+use self::mapping::Stored;
+use super::{client::Client, failure::Failure};
+use geminga_core::{auth::SetKafkaAcl, config::Mode, errors::Refusal, limits::Pool, rights};
+
+/// Each filter is compared with every entry.
+const FILTERS_MAX: usize = 1_000;
+
+pub(super) async fn describe(
+    client: &Client,
+    request: DescribeAclsRequest,
+) -> DescribeAclsResponse {
+    let filter = AclFilter {
+        resource_type_filter: request.resource_type_filter,
+        resource_name_filter: request.resource_name_filter,
+        pattern_type_filter: request.pattern_type_filter,
+        principal_filter: request.principal_filter,
+        host_filter: request.host_filter,
+        operation: request.operation,
+        permission_type: request.permission_type,
+    };
+    let entries = match entries(client).await {
+        Ok(entries) => entries,
+        Err(failure) => {
+            let (error_code, error_message) = client.tell(failure);
+            return DescribeAclsResponse { error_code, error_message, ..Default::default() };
+        }
+    };
+    let mut by_resource = BTreeMap::<_, Vec<_>>::new();
+    for (acl, _) in entries.into_iter().filter(|(acl, _)| mapping::matches(&filter, acl)) {
+        let AclCreation { principal, host, operation, permission_type, .. } = acl;
+        by_resource
+            .entry((acl.resource_type, acl.resource_name, acl.resource_pattern_type))
+            .or_default()
+            .push(AclDescription { principal, host, operation, permission_type });
+    }
+    let resources =
+        by_resource.into_iter().map(|((resource_type, resource_name, pattern_type), acls)| {
+            AclResource { resource_type, resource_name, pattern_type, acls }
+        });
+    DescribeAclsResponse { resources: resources.collect(), ..Default::default() }
+}
+
+pub(super) async fn create(client: &Client, request: CreateAclsRequest) -> CreateAclsResponse {
+    let mut results = Vec::with_capacity(request.creations.len());
+    for acl in request.creations {
+        let created = async {
+            check_admin(client)?;
+            let stored = mapping::to_stored(&acl, &client.namespace)
+                .map_err(|why| Failure::new(Code::INVALID_REQUEST, why))?;
+            set(client, &stored, true).await.map_err(failure)
+        };
+        let (error_code, error_message) = client.outcome(created.await);
+        results.push(CreatedAcl { error_code, error_message });
+    }
+    CreateAclsResponse { results, ..Default::default() }
+}
+
+/// An entry that several filters match is reported with the first of them.
+pub(super) async fn delete(client: &Client, request: DeleteAclsRequest) -> DeleteAclsResponse {
+    let mut entries = match request.filters.len() {
+        ..=FILTERS_MAX => entries(client).await,
+        _ => Err(Failure::new(
+            Code::INVALID_REQUEST,
+            format!("a request has at most {FILTERS_MAX} filters"),
+        )),
+    };
+    let mut filter_results = Vec::with_capacity(request.filters.len());
+    for filter in request.filters {
+        let mut result = DeletedAcls::default();
+        let matching = match &mut entries {
+            Ok(all) => all.extract_if(.., |(acl, _)| mapping::matches(&filter, acl)).collect(),
+            Err(failure) => {
+                (result.error_code, result.error_message) = client.tell(failure.clone());
+                Vec::new()
+            }
+        };
+        for (acl, stored) in matching {
+            let (error_code, error_message) =
+                client.outcome(set(client, &stored, false).await.map_err(failure));
+            result.matching_acls.push(DeletedAcl {
+                error_code,
+                error_message,
+                resource_type: acl.resource_type,
+                resource_name: acl.resource_name,
+                pattern_type: acl.resource_pattern_type,
+                principal: acl.principal,
+                host: acl.host,
+                operation: acl.operation,
+                permission_type: acl.permission_type,
+            });
+        }
+        filter_results.push(result);
+        tokio::task::yield_now().await;
+    }
+    DeleteAclsResponse { filter_results, ..Default::default() }
+}
+
+/// Refuses a client that is an admin nowhere, and every client while access control is off.
+fn check_admin(client: &Client) -> Result<(), Failure> {
+    if client.shared().gate.mode() == Mode::Open {
+        let message = "access control is off: start the brokers with auth.mode = on";
+        return Err(Failure::new(Code::SECURITY_DISABLED, message));
+    }
+    if client.may_somewhere(Action::Grant) {
+        return Ok(());
+    }
+    let request = ListGrantsRequest { scope: client.namespace.to_string(), ..Default::default() };
+    client.check(&request).map_err(failure)
+}
+
+/// All entries that the client may administer.
+async fn entries(client: &Client) -> Result<Vec<(AclCreation, Stored)>, Failure> {
+    check_admin(client)?;
+    let (shared, namespace) = (client.shared(), &client.namespace);
+    let _turn = client.connection.tenant().take(Pool::Calls, 1).await;
+    rights::current(shared).await.map_err(failure)?;
+    let inert = match client.may(Action::Grant, &Scope::Namespace(namespace.clone())) {
+        true => shared.catalog.kafka_acls(namespace).await.map_err(failure)?,
+        false => Vec::new(),
+    };
+    let own = shared.gate.scopes(&client.connection.pass().caller, Action::Grant);
+    let rights = shared.gate.rights();
+    let grants =
+        rights.grants.iter().filter(|grant| own.iter().any(|own| own.contains(&grant.scope)));
+    let all = grants.cloned().map(Stored::Grant).chain(inert.into_iter().map(Stored::Inert));
+    Ok(all.filter_map(|stored| Some((mapping::to_acl(&stored, namespace)?, stored))).collect())
+}
+
+/// Adds or removes an entry, with the checks and the audit of the native calls.
+async fn set(client: &Client, stored: &Stored, is_wanted: bool) -> Result<(), Refusal> {
+    let shared = client.shared();
+    match stored {
+        Stored::Grant(grant) => {
+            let pb::Grant { principal, role, scope } = grant.into();
+            if !is_wanted {
+                let request = RemoveGrantRequest { principal, role, scope };
+                return client
+                    .change(&request, rights::remove_grant(shared, grant))
+                    .await
+                    .map(drop);
+            }
+            let (request, pass) =
+                (AddGrantRequest { principal, role, scope }, client.connection.pass());
+            // Notes the needed rights in the pass: `add_grant` checks them again at the version that it changes.
+            shared.gate.admit(pass, &request)?;
+            client.change(&request, rights::add_grant(shared, pass, grant)).await.map(drop)
+        }
+        Stored::Inert(acl) => {
+            let request = SetKafkaAcl {
+                namespace: client.namespace.to_string(),
+                acl: acl.clone(),
+                is_wanted,
+            };
+            let change = async {
+                let words = "ACLs of groups and transactional ids can be stored once every member is upgraded";
+                let store = shared.catalog.store();
+                shared.feature_level.check(KAFKA_APPLICATIONS_SINCE, words, store).await?;
+                shared
+                    .catalog
+                    .set_kafka_acl(&client.namespace, &request.acl, request.is_wanted)
+                    .await
+            };
+            client.change(&request, change).await
+        }
+    }
+}
+
+fn failure(refusal: Refusal) -> Failure {
+    match refusal.reason {
+        Reason::PermissionDenied | Reason::Unauthenticated => {
+            Failure::new(Code::CLUSTER_AUTHORIZATION_FAILED, refusal.message)
+        }
+        _ => Failure::from(refusal).of_admin(),
+    }
+}

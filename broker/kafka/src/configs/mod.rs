@@ -1,0 +1,324 @@
+//! The requests that show and change the configuration of topics. That of brokers is only shown.
+
+mod intake;
+mod kept;
+mod policies;
+mod table;
+
+use std::sync::Arc;
+
+use geminga_kafka_protocol::{
+    Code,
+    messages::{
+        AlterConfigsRequest, AlterConfigsResponse, AlteredConfigs, ChangedConfig, ConfigResource,
+        DescribeConfigsRequest, DescribeConfigsResponse, DescribedConfig, DescribedConfigs,
+        IncrementalAlterConfigsRequest, Synonym,
+    },
+};
+use geminga_proto::{
+    KAFKA_APPLICATIONS_SINCE,
+    admin::v1::{GetPoliciesRequest, SetPoliciesRequest},
+    names::TopicName,
+    v1::Partitioner,
+};
+
+pub(super) use self::{
+    intake::{admit, append_time_ms},
+    kept::{Kept, StartRule},
+    policies::{Changes, Made, Surroundings, apply, shown},
+};
+use self::{
+    kept::Said,
+    policies::{OF_DEFAULT, needs_upgrade},
+    table::{default_list, invalid, items},
+};
+use super::{client::Client, distinct, failure::Failure, share};
+use geminga_core::{catalog::Topic, errors::Refusal};
+
+/// Kinds of resources.
+const TOPIC: i8 = 2;
+const BROKER: i8 = 4;
+/// What an incremental change does.
+const SET: i8 = 0;
+const DELETE: i8 = 1;
+const APPEND: i8 = 2;
+const SUBTRACT: i8 = 3;
+
+/// For the audit: the call that needs the same, and what the client asked for.
+#[derive(Debug)]
+struct Altered<'a>(
+    SetPoliciesRequest,
+    #[expect(dead_code, reason = "the audit has it")] &'a Changes,
+);
+
+impl geminga_core::auth::Authorized for Altered<'_> {
+    const IS_CHANGE: bool = true;
+
+    fn needs(
+        &self,
+    ) -> Result<Vec<(geminga_proto::access::Action, geminga_proto::access::Scope)>, Refusal> {
+        self.0.needs()
+    }
+}
+
+pub(super) async fn describe(
+    client: &Client,
+    request: DescribeConfigsRequest,
+) -> DescribeConfigsResponse {
+    let mut response = DescribeConfigsResponse::default();
+    for asked in
+        distinct(request.resources, |asked| (asked.resource_type, asked.resource_name.clone()))
+    {
+        let mut configs = Vec::new();
+        let found = configs_of(client, &asked).await.map(|found| configs = found);
+        let (error_code, error_message) = client.outcome(found.map_err(Failure::of_admin));
+        configs.retain(|config| {
+            asked
+                .configuration_keys
+                .as_ref()
+                .is_none_or(|names| names.is_empty() || names.contains(&config.name))
+        });
+        for config in configs.iter_mut().filter(|_| request.include_synonyms) {
+            config.synonyms.push(Synonym {
+                name: config.name.clone(),
+                value: config.value.clone(),
+                source: config.config_source,
+            });
+        }
+        let ConfigResource { resource_type, resource_name, .. } = asked;
+        response.results.push(DescribedConfigs {
+            error_code,
+            error_message,
+            resource_type,
+            resource_name,
+            configs,
+        });
+    }
+    response
+}
+
+async fn configs_of(
+    client: &Client,
+    asked: &ConfigResource,
+) -> Result<Vec<DescribedConfig>, Failure> {
+    let shared = client.shared();
+    match asked.resource_type {
+        TOPIC => {
+            let name = client.name_of(&asked.resource_name)?;
+            client.check(&GetPoliciesRequest { scope: name.to_string() })?;
+            let topic = shared.catalog.topic(&name).await?;
+            let around = surroundings(client, &name, made(&topic)).await?;
+            Ok(shown(&topic.kafka.configs, &topic.policies.unwrap_or_default(), &around))
+        }
+        // Without a name: what was set for all brokers while they ran.
+        BROKER if asked.resource_name.is_empty() => Ok(Vec::new()),
+        BROKER => Ok(of_broker(client)),
+        share::GROUP => Box::pin(share::configs_of(client, &asked.resource_name)).await,
+        _ => Err(Failure::new(
+            Code::INVALID_REQUEST,
+            "only topics, groups and brokers have a configuration",
+        )),
+    }
+}
+
+fn made(topic: &Topic) -> Made {
+    let is_native = topic.partitioner != Partitioner::Kafka || topic.kafka.was_native;
+    if is_native { Made::Natively } else { Made::ForKafka }
+}
+
+/// The surroundings of a topic, as far as they do not depend on its subscriptions.
+pub(super) async fn surroundings(
+    client: &Client,
+    name: &TopicName,
+    made: Made,
+) -> Result<Surroundings, Refusal> {
+    let shared = client.shared();
+    let above = shared.catalog.set_policies_in(name.namespace()).await?.policies;
+    let message_bytes = shared.config.kafka.message_bytes;
+    Ok(Surroundings { above, message_bytes, made, has_native_backlog: false })
+}
+
+/// Refuses a change of a configuration that some broker of the cluster would not honour yet.
+pub(super) async fn check_level(
+    client: &Client,
+    before: &Said,
+    after: &Said,
+) -> Result<(), Failure> {
+    let shared = client.shared();
+    let needed = if needs_upgrade(before, after) { KAFKA_APPLICATIONS_SINCE } else { 0 };
+    let words = "this topic configuration can be set once every broker and bookie is upgraded";
+    Ok(shared.feature_level.check(needed, words, shared.catalog.store()).await?)
+}
+
+/// The values that tools and frameworks ask a broker for.
+fn of_broker(client: &Client) -> Vec<DescribedConfig> {
+    let (config, kafka) = (&client.shared().config, client.kafka.config());
+    let all = [
+        ("auto.create.topics.enable", config.auto_create_topics.to_string()),
+        ("broker.id", client.kafka.own_node_id().to_string()),
+        ("default.replication.factor", "1".to_owned()),
+        ("delete.topic.enable", "true".to_owned()),
+        ("log.cleanup.policy", "delete".to_owned()),
+        ("log.message.timestamp.type", "CreateTime".to_owned()),
+        ("message.max.bytes", kafka.message_bytes.to_string()),
+        ("min.insync.replicas", "1".to_owned()),
+        ("num.partitions", kafka.partitions.to_string()),
+        ("offsets.retention.minutes", (kafka.expires.as_secs() / 60).to_string()),
+        ("producer.id.expiration.ms", kafka.producer_expires.as_millis().to_string()),
+    ];
+    let config = |(name, value): (&str, String)| DescribedConfig {
+        name: name.to_owned(),
+        value: Some(value),
+        read_only: true,
+        config_source: OF_DEFAULT,
+        ..DescribedConfig::default()
+    };
+    all.map(config).into()
+}
+
+/// What is not named goes back to its default.
+pub(super) async fn replace(client: &Client, request: AlterConfigsRequest) -> AlterConfigsResponse {
+    let mut response = AlterConfigsResponse::default();
+    for asked in request.resources {
+        if asked.resource_type == share::GROUP {
+            let sets = asked.configs.into_iter().map(|config| ChangedConfig {
+                name: config.name,
+                config_operation: SET,
+                value: config.value,
+            });
+            let (sets, how) = (sets.collect(), (true, request.validate_only));
+            response.responses.push(share::configure(client, asked.resource_name, sets, how).await);
+            continue;
+        }
+        let changes = |topic: &Topic| {
+            let named = asked.configs.iter().map(|one| Ok((one.name.clone(), one.value.clone())));
+            let before = topic.kafka.configs.keys().map(|name| (name.clone(), None));
+            Ok(before.chain(each_once(named)?).collect())
+        };
+        response.responses.push(
+            altered(
+                client,
+                (asked.resource_type, &asked.resource_name),
+                changes,
+                request.validate_only,
+            )
+            .await,
+        );
+    }
+    response
+}
+
+pub(super) async fn change(
+    client: &Client,
+    request: IncrementalAlterConfigsRequest,
+) -> AlterConfigsResponse {
+    let mut response = AlterConfigsResponse::default();
+    for asked in request.resources {
+        if asked.resource_type == share::GROUP {
+            let (id, how) = (asked.resource_name, (false, request.validate_only));
+            response.responses.push(share::configure(client, id, asked.configs, how).await);
+            continue;
+        }
+        let changes = |topic: &Topic| {
+            each_once(
+                asked.configs.iter().map(|one| Ok((one.name.clone(), value_after(topic, one)?))),
+            )
+        };
+        response.responses.push(
+            altered(
+                client,
+                (asked.resource_type, &asked.resource_name),
+                changes,
+                request.validate_only,
+            )
+            .await,
+        );
+    }
+    response
+}
+
+fn each_once(
+    named: impl Iterator<Item = Result<(String, Option<String>), Failure>>,
+) -> Result<Changes, Failure> {
+    let mut changes = Changes::new();
+    for change in named {
+        let (name, value) = change?;
+        if changes.insert(name, value).is_some() {
+            return Err(Failure::new(Code::INVALID_REQUEST, "Error due to duplicate config keys"));
+        }
+    }
+    Ok(changes)
+}
+
+fn value_after(topic: &Topic, change: &ChangedConfig) -> Result<Option<String>, Failure> {
+    match (change.config_operation, &change.value) {
+        (DELETE, _) => Ok(None),
+        (SET, Some(value)) => Ok(Some(value.clone())),
+        (operation @ (APPEND | SUBTRACT), Some(value)) => {
+            let default = default_list(&change.name)?;
+            let before = topic.kafka.configs.get(&change.name).map_or(default, String::as_str);
+            let mut after: Vec<&str> = items(before)
+                .filter(|item| operation == APPEND || !items(value).any(|gone| gone == *item))
+                .collect();
+            after.extend(
+                items(value).filter(|item| {
+                    operation == APPEND && !items(before).any(|there| there == *item)
+                }),
+            );
+            Ok(Some(after.join(",")))
+        }
+        _ => Err(invalid(format!(
+            "the change of {} is no DELETE, and no SET, APPEND or SUBTRACT with a value",
+            change.name
+        ))),
+    }
+}
+
+async fn altered(
+    client: &Client,
+    (resource_type, name): (i8, &str),
+    changes: impl FnOnce(&Topic) -> Result<Changes, Failure>,
+    only_checks: bool,
+) -> AlteredConfigs {
+    let alter = async {
+        if resource_type != TOPIC {
+            return Err(Failure::new(
+                Code::INVALID_REQUEST,
+                "only topics and groups are configured here; brokers have their settings",
+            ));
+        }
+        let (shared, name) = (client.shared(), client.name_of(name)?);
+        let request =
+            SetPoliciesRequest { scope: name.to_string(), ..SetPoliciesRequest::default() };
+        client.check(&request)?;
+        shared.knows_kafka().await?;
+        let topic = shared.catalog.topic(&name).await?;
+        let changes = changes(&topic)?;
+        let subscriptions = shared.catalog.all_subscriptions_of(topic.id).await?;
+        let around = Surroundings {
+            has_native_backlog: subscriptions.iter().any(|one| one.group_seen_at_ms.is_none()),
+            ..surroundings(client, &name, made(&topic)).await?
+        };
+        let edit = |topic: &mut Topic| {
+            let did_compact = Kept::of(topic).compacts();
+            let (kafka, own) =
+                (Arc::make_mut(&mut topic.kafka), topic.policies.get_or_insert_default());
+            apply(&changes, (&mut kafka.configs, own), &around)?;
+            kafka.was_compacted |= did_compact && !Kept::by(&kafka.configs).compacts();
+            Ok::<_, Failure>(())
+        };
+        let mut tried = topic.clone();
+        edit(&mut tried)?;
+        check_level(client, &topic.kafka.configs, &tried.kafka.configs).await?;
+        if !only_checks {
+            let change = shared.catalog.change_topic(&topic, |topic| {
+                edit(topic).map_err(|why| Refusal::request(why.message))
+            });
+            client.until_seen(&client.change(&Altered(request, &changes), change).await?).await;
+        }
+        Ok(())
+    };
+    let (error_code, error_message) =
+        client.outcome(Box::pin(alter).await.map_err(Failure::of_admin));
+    AlteredConfigs { error_code, error_message, resource_type, resource_name: name.to_owned() }
+}

@@ -1,0 +1,242 @@
+//! Maps Kafka's configuration of a topic onto its policies, and back. Pure.
+//!
+//! Kafka deletes by age whatever groups have read, and Geminga nothing that a subscription has not settled: `retention_ms` and `ttl_ms`
+//! together are Kafka's rule. The policies decide; the names that a client set are stored beside them. Compaction and Produce read
+//! their names from there.
+
+use std::collections::BTreeMap;
+
+use geminga_kafka_protocol::messages::DescribedConfig;
+use geminga_proto::{
+    policies::{BYTES_MAX, TIME_MAX_MS},
+    v1::{BacklogAction, Policies},
+};
+
+use super::{
+    kept::{Kept, Said},
+    table::{
+        DELETE_RETENTION_MS, INTERNAL_SEGMENT_BYTES, KNOWN, LAG_MAX_MS, LAG_MIN_MS, MESSAGE_BYTES,
+        RETENTION_BYTES, RETENTION_MS, SEGMENT_BYTES, checked, invalid,
+    },
+};
+use crate::failure::Failure;
+
+/// Names with their new values; none takes a name back to its default.
+pub(crate) type Changes = BTreeMap<String, Option<String>>;
+
+const DAY_MS: u64 = 86_400_000;
+const WEEK_MS: u64 = 7 * DAY_MS;
+/// Kafka's numbers for the source of a value. A policy that was set natively, at any level, counts as the cluster's: a tool neither
+/// sends it back nor deletes it.
+const OF_TOPIC: i8 = 1;
+const OF_CLUSTER: i8 = 3;
+pub(super) const OF_DEFAULT: i8 = 5;
+
+/// The time of a topic's creation, and its protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Made {
+    Now,
+    ForKafka,
+    /// It keeps everything unless it is told otherwise.
+    Natively,
+}
+
+/// The facts around a topic that its configuration depends on.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Surroundings {
+    /// The policies of its namespace.
+    pub(crate) above: Policies,
+    /// The default of `max.message.bytes`.
+    pub(crate) message_bytes: u64,
+    pub(crate) made: Made,
+    /// Some subscription is no Kafka group: a change must not begin to expire or evict its backlog.
+    pub(crate) has_native_backlog: bool,
+}
+
+/// A policy for one of Kafka's numbers; below 0 is no limit.
+fn limit(number: i64, most: u64) -> u64 {
+    number.cast_unsigned().min(most)
+}
+
+/// Makes the changes to a topic's configuration and to its own policies. A policy changes only if its name gets another value than it
+/// shows, since somebody may have set the policy natively.
+pub(crate) fn apply(
+    changes: &Changes,
+    (said, own): (&mut Said, &mut Policies),
+    around: &Surroundings,
+) -> Result<(), Failure> {
+    let (before, showed) = (said.clone(), shown(said, own, around));
+    let mut changed = Vec::new();
+    for (name, value) in changes {
+        let Some(value) = value else {
+            changed.extend(said.remove(name).map(|_| name.as_str()));
+            continue;
+        };
+        let old = showed.iter().find(|old| old.name == *name).and_then(|old| old.value.as_ref());
+        // An earlier release may have taken a value that is refused now.
+        let value = if old == Some(value) { value.clone() } else { checked(name, value)? };
+        if old != Some(&value) {
+            changed.push(name);
+        } else if !before.contains_key(name) && !adopt((name, &value), (&before, own), around) {
+            continue;
+        }
+        said.insert(name.clone(), value);
+    }
+    let (was, kept) = (Kept::by(&before), Kept::by(said));
+    let is_changed = |name: &str| around.made == Made::Now || changed.contains(&name);
+    let has_new_cleanup = (was.compacts(), was.deletes()) != (kept.compacts(), kept.deletes());
+    if let (Some(least), Some(most)) = (kept.number(LAG_MIN_MS), kept.number(LAG_MAX_MS))
+        && least > most
+    {
+        return Err(invalid(format!("{LAG_MIN_MS} ({least}) is above {LAG_MAX_MS} ({most})")));
+    }
+    if is_changed(RETENTION_MS) || has_new_cleanup {
+        keep_by_age((was, kept), is_changed(RETENTION_MS), own, around);
+    }
+    let is_sized = kept.text(RETENTION_BYTES).is_some();
+    if is_changed(RETENTION_BYTES) || (has_new_cleanup && is_sized) {
+        keep_by_size(kept, own, around);
+    }
+    let has_new_size = is_changed(SEGMENT_BYTES) || is_changed(INTERNAL_SEGMENT_BYTES);
+    if was.compacts() != kept.compacts() || (has_new_size && kept.compacts()) {
+        let bytes = kept.number(INTERNAL_SEGMENT_BYTES).or(kept.number(SEGMENT_BYTES));
+        let bytes = bytes.map_or(128 << 20, |bytes| limit(bytes, BYTES_MAX));
+        own.compact_after_bytes = kept.compacts().then_some(bytes);
+    }
+    Ok(())
+}
+
+/// A client sets a name to the value that it has anyway; returns whether that is stored. As in Kafka, a topic of Kafka's clients then
+/// keeps the value when its namespace's changes. The policies of a native topic stay as they are, and stay native.
+fn adopt(
+    (name, value): (&str, &str),
+    (said, own): (&Said, &mut Policies),
+    around: &Surroundings,
+) -> bool {
+    let number = value.parse().unwrap_or(-1);
+    match (name, around.made) {
+        (RETENTION_MS, Made::Natively) => return own.retention_ms.or(own.ttl_ms).is_none(),
+        (RETENTION_BYTES, Made::Natively) => return own.retention_bytes.is_none(),
+        (RETENTION_MS, Made::ForKafka) if Kept::by(said).deletes() => {
+            let ms = limit(number, TIME_MAX_MS);
+            own.retention_ms = Some(ms);
+            if own.ttl_ms.or(around.above.ttl_ms).unwrap_or(TIME_MAX_MS) == ms {
+                own.ttl_ms = Some(ms);
+            }
+        }
+        (RETENTION_BYTES, Made::ForKafka) if number >= 0 => {
+            own.retention_bytes = Some(limit(number, BYTES_MAX));
+        }
+        _ => {}
+    }
+    true
+}
+
+/// Whether `cleanup.policy` is empty.
+fn keeps_all(kept: Kept<'_>) -> bool {
+    !kept.deletes() && !kept.compacts()
+}
+
+/// The topic's own `retention_ms` while no client has set `retention.ms`.
+fn default_retention_ms(Surroundings { above, made, .. }: &Surroundings) -> Option<u64> {
+    let inherits = *made == Made::Natively || above.retention_ms.is_some();
+    (!inherits).then(|| above.ttl_ms.unwrap_or(WEEK_MS))
+}
+
+/// Sets `retention_ms` and `ttl_ms`. `is_named`: `retention.ms` has changed, and not only `cleanup.policy`.
+fn keep_by_age(
+    (was, kept): (Kept<'_>, Kept<'_>),
+    is_named: bool,
+    own: &mut Policies,
+    around @ Surroundings { above, made, has_native_backlog, .. }: &Surroundings,
+) {
+    let ttl_follows = match (own.ttl_ms, made) {
+        (None, _) | (Some(TIME_MAX_MS), Made::Natively) => false,
+        (ttl_ms, _) => ttl_ms == own.retention_ms || (!was.deletes() && *made != Made::Natively),
+    };
+    own.retention_ms = match kept.number(RETENTION_MS) {
+        _ if keeps_all(kept) => Some(TIME_MAX_MS),
+        // The view has every key for ever, and the log beside it need not.
+        Some(-1) if !kept.deletes() => Some(WEEK_MS),
+        Some(ms) => Some(limit(ms, TIME_MAX_MS)),
+        None if !is_named && !keeps_all(was) => own.retention_ms,
+        None => default_retention_ms(around),
+    };
+    let ttl_ms = if kept.deletes() { own.retention_ms } else { Some(TIME_MAX_MS) };
+    let is_longer = own.ttl_ms.or(above.ttl_ms).is_some_and(|now| Some(now) <= ttl_ms);
+    if !has_native_backlog || ttl_follows || is_longer {
+        own.ttl_ms = ttl_ms;
+    }
+}
+
+/// Sets `retention_bytes`, and a backlog quota that evicts as much. A quota that was set natively stays.
+fn keep_by_size(kept: Kept<'_>, own: &mut Policies, around: &Surroundings) {
+    let evicts = Some(BacklogAction::EvictOldest.into());
+    let quota_follows = match own.backlog_quota_bytes {
+        None => !around.has_native_backlog && own.backlog_action.is_none(),
+        quota => quota == own.retention_bytes && own.backlog_action == evicts,
+    };
+    let bytes = kept
+        .number(RETENTION_BYTES)
+        .map(|bytes| if keeps_all(kept) { BYTES_MAX } else { limit(bytes, BYTES_MAX) });
+    own.retention_bytes =
+        bytes.filter(|bytes| *bytes < BYTES_MAX || around.above.retention_bytes.is_some());
+    if quota_follows {
+        // Of a compacted topic Kafka counts what compaction has left, and a quota counts the whole log.
+        own.backlog_quota_bytes = bytes.filter(|bytes| *bytes < BYTES_MAX && !kept.compacts());
+        own.backlog_action = own.backlog_quota_bytes.and(evicts);
+    }
+}
+
+/// Whether brokers below feature level 11 would break a promise of this configuration, or of the change to it.
+pub(crate) fn needs_upgrade(before: &Said, after: &Said) -> bool {
+    let (was, kept) = (Kept::by(before), Kept::by(after));
+    kept.has_append_time()
+        || kept.number(LAG_MIN_MS) > Some(0)
+        || kept.number(DELETE_RETENTION_MS) > Some(DAY_MS.cast_signed())
+        || (was.compacts() && !was.deletes() && (kept.deletes() || !kept.compacts()))
+}
+
+/// Every name with the value that holds, by the topic's own policies and those above it.
+pub(crate) fn shown(
+    said: &Said,
+    own: &Policies,
+    around @ Surroundings { above, message_bytes, .. }: &Surroundings,
+) -> Vec<DescribedConfig> {
+    let kept = Kept::by(said);
+    let of_policy = |name: &str, policy: Option<u64>, most: u64| {
+        let holds = policy.unwrap_or(most);
+        let value = match kept.number(name) {
+            Some(number) if limit(number, most) == holds || !kept.deletes() => number.to_string(),
+            _ if holds < most => holds.to_string(),
+            _ => "-1".to_owned(),
+        };
+        let is_default = policy.is_none() || (name == RETENTION_MS && holds == WEEK_MS);
+        (value, if is_default { OF_DEFAULT } else { OF_CLUSTER })
+    };
+    let described = KNOWN.iter().filter_map(|&(name, default, values)| {
+        let (value, source) = match (name, kept.text(name)) {
+            (RETENTION_MS, _) => {
+                let own_ms =
+                    if keeps_all(kept) { default_retention_ms(around) } else { own.retention_ms };
+                of_policy(name, own_ms.or(above.retention_ms), TIME_MAX_MS)
+            }
+            (RETENTION_BYTES, _) => {
+                of_policy(name, own.retention_bytes.or(above.retention_bytes), BYTES_MAX)
+            }
+            (MESSAGE_BYTES, None) => (message_bytes.to_string(), OF_DEFAULT),
+            (_, value) => (value.or(default)?.to_owned(), OF_DEFAULT),
+        };
+        Some(DescribedConfig {
+            name: name.to_owned(),
+            value: Some(value),
+            config_source: if said.contains_key(name) { OF_TOPIC } else { source },
+            config_type: values.config_type(),
+            ..DescribedConfig::default()
+        })
+    });
+    described.collect()
+}
+
+#[cfg(test)]
+mod tests;

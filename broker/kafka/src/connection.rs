@@ -1,0 +1,224 @@
+//! One connection. Requests are answered in their order, one at a time as in Kafka; only batches are handed over as they come, so that
+//! several share a sync.
+
+use std::{io, pin::pin, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::{
+    FutureExt,
+    future::{BoxFuture, ready},
+};
+use geminga_kafka_protocol::{
+    Code, Kind, RequestHeader,
+    messages::{ApiVersion, ApiVersionsResponse},
+    wire::Encoded,
+};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader},
+    sync::mpsc,
+    time::{sleep, timeout},
+};
+use tracing::Instrument;
+
+use super::{
+    Kafka,
+    frames::{Beginning, Room, unreadable},
+    login::Login,
+    produce::Producing,
+    requests::{self, Answer},
+};
+use geminga_core::listener::Connection;
+
+/// Requests of a connection that wait for their answer.
+const IN_FLIGHT_MAX: usize = 128;
+/// As Kafka's `connections.max.idle.ms`; Java's clients hang up a minute before.
+const IDLE_MAX: Duration = Duration::from_secs(600);
+/// Time for what a client asked before it hung up: a last commit, batches that want no answer.
+const LINGER_MAX: Duration = Duration::from_secs(5);
+
+/// A request that waits for its turn. Without an answer nothing is written; an error ends the connection.
+struct Waiting {
+    header: RequestHeader,
+    answer: BoxFuture<'static, io::Result<Option<Answer>>>,
+    _room: Option<Room>,
+}
+
+pub(super) async fn serve(
+    kafka: Arc<Kafka>,
+    stream: impl AsyncRead + AsyncWrite,
+    connection: Connection,
+) {
+    let shared = Arc::clone(&kafka.shared);
+    let span = tracing::info_span!("kafka", peer = %connection.peer());
+    let (from, to) = tokio::io::split(stream);
+    let (queue, waiting) = mpsc::channel(IN_FLIGHT_MAX);
+    let reading = Reading {
+        login: Login::new(Arc::clone(&kafka), connection),
+        producing: Producing::default(),
+        kafka,
+    };
+    let both = async {
+        let mut writing = pin!(write(to, waiting));
+        let ended = tokio::select! {
+            biased;
+            ended = &mut writing => return log(ended),
+            ended = Box::pin(reading.run(BufReader::new(from), queue)) => ended,
+            () = shared.draining.started() => Ok(()),
+        };
+        let has_left = ended.is_err();
+        log(ended);
+        tokio::select! {
+            ended = writing => log(ended),
+            () = sleep(LINGER_MAX), if has_left => {}
+            () = shared.draining.over() => {}
+        }
+    };
+    shared.metrics.kafka.connections.inc();
+    both.instrument(span).await;
+    shared.metrics.kafka.connections.dec();
+}
+
+/// Kafka's clients say no more than "disconnected", so the reason is here.
+fn log(ended: io::Result<()>) {
+    match ended {
+        Err(error)
+            if matches!(
+                error.kind(),
+                io::ErrorKind::InvalidData | io::ErrorKind::PermissionDenied
+            ) =>
+        {
+            tracing::info!(%error, "the connection of a Kafka client is ended");
+        }
+        Err(error) => tracing::debug!(%error, "the connection of a Kafka client has ended"),
+        Ok(()) => {}
+    }
+}
+
+async fn write(
+    mut to: impl AsyncWrite + Unpin,
+    mut waiting: mpsc::Receiver<Waiting>,
+) -> io::Result<()> {
+    while let Some(Waiting { header, answer, _room }) = waiting.recv().await {
+        let Some(Answer { body, held }) = answer.await? else { continue };
+        to.write_all_buf(&mut header.answer(body)).await?;
+        to.flush().await?;
+        drop(held);
+    }
+    to.shutdown().await
+}
+
+struct Reading {
+    kafka: Arc<Kafka>,
+    login: Login,
+    producing: Producing,
+}
+
+impl Reading {
+    async fn run(
+        mut self,
+        mut from: impl AsyncRead + Unpin,
+        queue: mpsc::Sender<Waiting>,
+    ) -> io::Result<()> {
+        loop {
+            let Ok(beginning) = timeout(IDLE_MAX, Beginning::read(&mut from)).await else {
+                return Ok(());
+            };
+            let beginning = beginning?;
+            self.login.check_tls()?;
+            let room = match beginning.is_greeting() {
+                true => None,
+                false => {
+                    let client = self.login.client().await?;
+                    self.producing.pause(client, beginning.is_produce()).await;
+                    Some(beginning.room(client).await?)
+                }
+            };
+            let frame = beginning.rest(&mut from).await?;
+            let (header, body) = RequestHeader::split(frame)
+                .map_err(|why| unreadable(format!("a request has no header: {why}")))?;
+            let (answer, goes_on) = self.begin(&header, body).await?;
+            if queue.send(Waiting { header, answer, _room: room }).await.is_err() || !goes_on {
+                return Ok(());
+            }
+        }
+    }
+
+    /// What answers a request in its turn, and whether more may follow.
+    async fn begin(
+        &mut self,
+        header: &RequestHeader,
+        body: Bytes,
+    ) -> io::Result<(BoxFuture<'static, io::Result<Option<Answer>>>, bool)> {
+        let now = |body: Encoded, code: Code| {
+            Ok((ready(Ok(Some(body.into()))).boxed(), code == Code::NONE))
+        };
+        let version = header.version;
+        let Some(kind) = header.kind() else {
+            return match Kind::of(header.key) {
+                // The client asks again in a version that it finds here (KIP-511).
+                Some(kind @ Kind::ApiVersions) => {
+                    now(kind.encode(&versions(Code::UNSUPPORTED_VERSION), 0), Code::NONE)
+                }
+                kind => Err(unreadable(format!(
+                    "{:?} asks for version {version} of {}, which is not answered",
+                    header.client_id,
+                    kind.map_or("a request", Kind::name)
+                ))),
+            };
+        };
+        self.kafka.shared.metrics.kafka.request(kind);
+        let malformed = move |why| {
+            unreadable(format!("version {version} of {} cannot be read: {why}", kind.name()))
+        };
+        let answer = match kind {
+            Kind::ApiVersions => {
+                return now(kind.encode(&versions(Code::NONE), version), Code::NONE);
+            }
+            Kind::SaslHandshake => {
+                let response =
+                    self.login.handshake(&kind.decode(body, version).map_err(malformed)?, version);
+                return now(kind.encode(&response, version), response.error_code);
+            }
+            Kind::SaslAuthenticate => {
+                self.producing.close_lines();
+                let response = Box::pin(
+                    self.login.authenticate(&kind.decode(body, version).map_err(malformed)?),
+                )
+                .await;
+                return now(kind.encode(&response, version), response.error_code);
+            }
+            Kind::Produce => {
+                let (bytes, client) = (body.len(), self.login.client().await?);
+                let request = kind.decode(body, version).map_err(malformed)?;
+                let produced = self.producing.begin(client, request, (version, bytes)).await;
+                produced
+                    .map(move |ended| {
+                        Ok(ended?.map(|response| kind.encode(&response, version).into()))
+                    })
+                    .boxed()
+            }
+            // Read in its turn: what waits takes no more memory than its bytes.
+            _ => {
+                let (client, header) = (self.login.client().await?.clone(), header.clone());
+                async move {
+                    requests::answer(&client, &header, body).await.map(Some).map_err(malformed)
+                }
+                .boxed()
+            }
+        };
+        Ok((answer, true))
+    }
+}
+
+fn versions(error_code: Code) -> ApiVersionsResponse {
+    let of = |kind: &Kind| ApiVersion {
+        api_key: *kind as i16,
+        min_version: *kind.versions().start(),
+        max_version: *kind.versions().end(),
+    };
+    ApiVersionsResponse {
+        error_code,
+        api_keys: Kind::ALL.iter().map(of).collect(),
+        throttle_time_ms: 0,
+    }
+}

@@ -1,0 +1,98 @@
+//! A refusal in Kafka's terms. Its clients decide by the code alone whether they try again, and each kind of request has its own few codes
+//! that all of them understand.
+
+use geminga_kafka_protocol::Code;
+use geminga_proto::reason::{Reason, Retry};
+
+use geminga_core::errors::Refusal;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Failure {
+    pub(super) code: Code,
+    pub(super) message: String,
+    /// The records for which a batch is refused (KIP-467).
+    pub(super) records: Vec<i32>,
+}
+
+impl Failure {
+    pub(super) fn new(code: Code, message: impl Into<String>) -> Self {
+        Self { code, message: message.into(), records: Vec::new() }
+    }
+
+    fn with(self, code: Code) -> Self {
+        Self { code, ..self }
+    }
+
+    /// Whether the client may simply ask again.
+    pub(super) fn passes(&self) -> bool {
+        matches!(
+            self.code,
+            Code::NOT_LEADER_OR_FOLLOWER | Code::NOT_ENOUGH_REPLICAS | Code::REQUEST_TIMED_OUT
+        )
+    }
+
+    /// For Fetch and ListOffsets: Java's consumer throws at any code that it does not expect.
+    pub(super) fn of_read(self) -> Self {
+        match self.code {
+            _ if self.passes() => self.with(Code::NOT_LEADER_OR_FOLLOWER),
+            Code::INVALID_TOPIC_EXCEPTION => self.with(Code::UNKNOWN_TOPIC_OR_PARTITION),
+            Code::INVALID_REQUEST | Code::POLICY_VIOLATION => self.with(Code::UNKNOWN_SERVER_ERROR),
+            _ => self,
+        }
+    }
+
+    /// For the requests of a group.
+    pub(super) fn of_group(self) -> Self {
+        match self.code {
+            _ if self.passes() => self.with(Code::COORDINATOR_LOAD_IN_PROGRESS),
+            Code::TOPIC_AUTHORIZATION_FAILED => self.with(Code::GROUP_AUTHORIZATION_FAILED),
+            Code::INVALID_TOPIC_EXCEPTION => self.with(Code::UNKNOWN_TOPIC_OR_PARTITION),
+            _ => self,
+        }
+    }
+
+    /// For the requests of admin clients.
+    pub(super) fn of_admin(self) -> Self {
+        if self.passes() { self.with(Code::REQUEST_TIMED_OUT) } else { self }
+    }
+}
+
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Self {
+        let code = match refusal.reason {
+            Reason::InvalidName => Code::INVALID_TOPIC_EXCEPTION,
+            // An upgrade is under way.
+            Reason::InvalidRequest
+                if refusal.facts.iter().any(|(name, _)| name == "feature_level") =>
+            {
+                Code::NOT_ENOUGH_REPLICAS
+            }
+            Reason::InvalidRequest => Code::INVALID_REQUEST,
+            Reason::TenantNotFound
+            | Reason::NamespaceNotFound
+            | Reason::TopicNotFound
+            | Reason::SegmentNotFound => Code::UNKNOWN_TOPIC_OR_PARTITION,
+            Reason::NotOwner | Reason::SegmentLoading | Reason::NewerVersion => {
+                Code::NOT_LEADER_OR_FOLLOWER
+            }
+            Reason::PermissionDenied | Reason::Unauthenticated | Reason::AccessEnded => {
+                Code::TOPIC_AUTHORIZATION_FAILED
+            }
+            Reason::MessageTooLarge => Code::MESSAGE_TOO_LARGE,
+            Reason::ReadDamaged => Code::CORRUPT_MESSAGE,
+            Reason::ConsumerExists => Code::UNKNOWN_MEMBER_ID,
+            Reason::TooManyTopics | Reason::TooManySubscriptions | Reason::ProducerFenced => {
+                Code::POLICY_VIOLATION
+            }
+            // Deleted at this moment: the next try finds it gone.
+            Reason::SubscriptionNotFound | Reason::AlreadyExists => Code::NOT_ENOUGH_REPLICAS,
+            Reason::Internal => Code::UNKNOWN_SERVER_ERROR,
+            other => match other.retry() {
+                Retry::Safe => Code::NOT_ENOUGH_REPLICAS,
+                Retry::SameSequence => Code::REQUEST_TIMED_OUT,
+                Retry::Never => Code::UNKNOWN_SERVER_ERROR,
+            },
+        };
+        Self::new(code, refusal.message)
+    }
+}

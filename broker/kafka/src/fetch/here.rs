@@ -1,0 +1,266 @@
+//! A Fetch of partitions that this broker owns.
+
+use std::time::Duration;
+
+use futures::{
+    FutureExt,
+    future::{join_all, select_all},
+};
+use geminga_kafka_protocol::{
+    Code,
+    messages::{FetchRequest, FetchResponse, FetchedPartition},
+};
+use geminga_proto::v1::PeekRequest;
+use geminga_runtime::budget::Permit;
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+
+use super::{Fetched, answered_with};
+use crate::{
+    client::Client,
+    failure::Failure,
+    in_turns,
+    log::{self, Log, Read},
+};
+
+/// Time for segments to be loaded. Those that are late do not hold up the others: the client asks again.
+pub(super) const PLACING_MAX: Duration = Duration::from_secs(3);
+/// Time for one read, also from object storage; clients give up after 30 s.
+const READ_MAX: Duration = Duration::from_secs(15);
+const WAIT_MAX: Duration = Duration::from_secs(30);
+/// Partitions that are read at the same time. Each may bring one batch more than it should.
+const READS_AT_ONCE: usize = 16;
+
+/// A partition that is read.
+struct Part {
+    /// Its topic and its place in that, in the answer.
+    at: (usize, usize),
+    log: Log,
+    next: u64,
+    bytes_left: usize,
+}
+
+/// An answer in the making.
+struct Fetch<'a> {
+    client: &'a Client,
+    response: FetchResponse,
+    parts: Vec<Part>,
+    bytes: usize,
+    bytes_max: usize,
+    /// Nothing is gained by waiting: something has failed, or did not fit.
+    is_due: bool,
+    held: Vec<Permit>,
+}
+
+pub(super) async fn fetch(client: &Client, request: FetchRequest) -> Fetched {
+    let wait = Duration::from_millis(request.max_wait_ms.max(0) as u64).min(WAIT_MAX);
+    let deadline = Instant::now() + wait;
+    let (response, bytes_max) = (answered_with(&request, Code::NONE), request.max_bytes as usize);
+    let mut fetch = Fetch {
+        client,
+        response,
+        parts: Vec::new(),
+        bytes: 0,
+        bytes_max,
+        is_due: false,
+        held: Vec::new(),
+    };
+    fetch.open(&request).await;
+    let mut has_waited = false;
+    loop {
+        fetch.read().await;
+        if fetch.is_due
+            || fetch.bytes >= request.min_bytes.max(0) as usize
+            || !fetch.wait(deadline).await
+        {
+            break;
+        }
+        has_waited = true;
+    }
+    let segments = fetch.parts.iter().map(|part| (&*part.log.segment, part.next < part.log.end()));
+    fetch.response.throttle_time_ms =
+        client.kafka.paces.throttle(client, segments).as_millis() as i32;
+    for part in std::mem::take(&mut fetch.parts) {
+        // A grant may have been taken away meanwhile.
+        let allowed = || {
+            client.check(&PeekRequest {
+                topic: part.log.segment.topic().to_string(),
+                ..PeekRequest::default()
+            })
+        };
+        if has_waited
+            && fetch.answer(part.at).records.bytes() > 0
+            && let Err(refusal) = allowed()
+        {
+            fetch.answer(part.at).records.0.clear();
+            fetch.fail(part.at, refusal.into());
+        }
+        let (start, end, answer) =
+            (part.log.start(), part.log.end().cast_signed(), fetch.answer(part.at));
+        (answer.log_start_offset, answer.high_watermark, answer.last_stable_offset) =
+            (start.cast_signed(), end, end);
+    }
+    (fetch.response, fetch.held)
+}
+
+fn late() -> Failure {
+    Failure::new(Code::NOT_LEADER_OR_FOLLOWER, "the partition cannot be read at this moment")
+}
+
+impl Fetch<'_> {
+    fn answer(&mut self, (topic, partition): (usize, usize)) -> &mut FetchedPartition {
+        &mut self.response.responses[topic].partitions[partition]
+    }
+
+    /// What was read before a failure is given: the client meets that with its next request.
+    fn fail(&mut self, at: (usize, usize), failure: Failure) {
+        if self.answer(at).records.0.is_empty() {
+            self.answer(at).error_code = self.client.tell(failure.of_read()).0;
+        }
+        self.is_due = true;
+    }
+
+    async fn open(&mut self, request: &FetchRequest) {
+        let (client, deadline) = (self.client, Instant::now() + PLACING_MAX);
+        for (t, wanted) in request.topics.iter().enumerate() {
+            let highest =
+                wanted.partitions.iter().map(|wanted| wanted.partition).max().unwrap_or(0);
+            let topic = &timeout_at(deadline, log::readable(client, &wanted.topic, highest))
+                .await
+                .unwrap_or_else(|_| Err(late()));
+            let logs = wanted.partitions.iter().map(|wanted| {
+                timeout_at(deadline, async move {
+                    let log =
+                        Log::open(client, topic.as_ref().map_err(Clone::clone)?, wanted.partition)
+                            .await?;
+                    let next = log.within(client, wanted.fetch_offset).await;
+                    Ok((log, next, wanted.partition_max_bytes.max(1) as usize))
+                })
+            });
+            for (p, opened) in in_turns(logs.collect()).await.into_iter().enumerate() {
+                match opened.unwrap_or_else(|_| Err(late())) {
+                    Ok((log, Ok(next), bytes_left)) => {
+                        log.segment.ledger().follow();
+                        self.parts.push(Part { at: (t, p), log, next, bytes_left });
+                    }
+                    Ok((log, Err(failure), _)) => {
+                        self.fail((t, p), failure);
+                        self.parts.push(Part { at: (t, p), log, next: 0, bytes_left: 0 });
+                    }
+                    Err(failure) => self.fail((t, p), failure),
+                }
+            }
+        }
+    }
+
+    /// Reads what there is, in the order of the request, until the answer is full.
+    async fn read(&mut self) {
+        let (client, paces) = (self.client, &self.client.kafka.paces);
+        let has_more = |part: &Part| {
+            part.bytes_left > 0
+                && part.next < part.log.end()
+                && paces.wait(client, &part.log.segment).is_zero()
+        };
+        let mut due = (0..self.parts.len())
+            .filter(|n| has_more(&self.parts[*n]))
+            .collect::<Vec<_>>()
+            .into_iter()
+            .peekable();
+        let (budget, began) = (&client.shared().dispatch_bytes, Instant::now());
+        while due.peek().is_some() && self.bytes < self.bytes_max && began.elapsed() < PLACING_MAX {
+            let (mut room, mut wave) = (self.bytes_max - self.bytes, Vec::new());
+            while room > 0
+                && wave.len() < READS_AT_ONCE
+                && let Some(n) = due.next()
+            {
+                let bytes = self.parts[n].bytes_left.min(room);
+                let held = budget.try_acquire(bytes as u64);
+                // Beyond the budget an answer has one batch.
+                if held.is_none() {
+                    self.is_due = true;
+                    wave.extend((self.bytes == 0 && wave.is_empty()).then_some((n, 1, None)));
+                    due.by_ref().for_each(drop);
+                } else {
+                    wave.push((n, bytes, held));
+                }
+                room -= bytes;
+            }
+            let reads = wave.iter().map(|(n, bytes, _)| {
+                timeout(READ_MAX, self.parts[*n].log.read(client, self.parts[*n].next, *bytes))
+            });
+            let reads = join_all(reads.collect::<Vec<_>>()).await;
+            for ((n, _, held), read) in wave.into_iter().zip(reads) {
+                match read.unwrap_or_else(|_| Err(late())) {
+                    Ok(batches) => self.take(n, batches, held),
+                    Err(failure) => {
+                        self.parts[n].bytes_left = 0;
+                        self.fail(self.parts[n].at, failure);
+                    }
+                }
+            }
+        }
+        self.is_due |= self.bytes >= self.bytes_max;
+    }
+
+    /// The first batch of an answer is given whatever its size, and that of a partition if the answer has room: nobody is stuck before one.
+    fn take(&mut self, n: usize, batches: Vec<Read>, held: Option<Permit>) {
+        let (before, part) = (self.bytes, &mut self.parts[n]);
+        let records = &mut self.response.responses[part.at.0].partitions[part.at.1].records.0;
+        let mut messages = 0;
+        for Read { base, end, served } in batches {
+            let bytes = served.bytes();
+            if self.bytes > 0
+                && (self.bytes + bytes > self.bytes_max
+                    || (bytes > part.bytes_left && !records.is_empty()))
+            {
+                (part.bytes_left, self.is_due) = (0, true);
+                break;
+            }
+            (self.bytes, part.bytes_left, part.next) =
+                (self.bytes + bytes, part.bytes_left.saturating_sub(bytes), end.0);
+            messages += u64::from(served.batch().count());
+            records.extend(served.at(base));
+        }
+        self.is_due |= part.bytes_left == 0;
+        let (metrics, bytes) = (&self.client.shared().metrics, (self.bytes - before) as u64);
+        metrics.dispatch_messages.inc_by(messages);
+        metrics.dispatch_bytes.inc_by(bytes);
+        self.client.kafka.paces.took(self.client, &part.log.segment, messages, bytes);
+        self.held.extend(held.map(|mut held| held.split(bytes)));
+    }
+
+    /// Waits until there may be more. False: the answer is due.
+    async fn wait(&mut self, deadline: Instant) -> bool {
+        let (client, paces) = (self.client, &self.client.kafka.paces);
+        if Instant::now() >= deadline {
+            return false;
+        }
+        let news = self.parts.iter().map(|part| {
+            let (segment, mut end) = (&part.log.segment, part.log.segment.ledger().end());
+            let more = async move {
+                let _or_ended = end.wait_for(|end| end.0 > part.next).await.map(drop);
+                // Also lets others run where a read finds nothing again and again.
+                tokio::task::yield_now().await;
+                let pause = paces.wait(client, segment);
+                if !pause.is_zero() {
+                    tokio::time::sleep(pause).await;
+                }
+            };
+            async move {
+                tokio::select! {
+                    biased;
+                    why = segment.ended() => Some((part.at, why)),
+                    () = more => None,
+                }
+            }
+            .boxed()
+        });
+        let news: Vec<_> = news.chain([std::future::pending().boxed()]).collect();
+        let ended = tokio::select! {
+            biased;
+            () = client.shared().draining.started() => return false,
+            () = sleep_until(deadline) => return false,
+            ended = select_all(news).map(|(ended, ..)| ended) => ended,
+        };
+        ended.map(|(at, why)| self.fail(at, why.into())).is_none()
+    }
+}

@@ -1,0 +1,163 @@
+//! Fetch: stored batches as they are, as soon as there are enough. There are no sessions: every request names its partitions.
+
+mod here;
+mod paces;
+
+use std::collections::BTreeMap;
+
+use futures::{StreamExt, stream::FuturesUnordered};
+use geminga_kafka_protocol::{
+    Code, RequestHeader,
+    messages::{FetchRequest, FetchResponse, FetchTopic, FetchedPartition, FetchedTopic},
+};
+use geminga_runtime::budget::Permit;
+use tokio::time::{Instant, timeout_at};
+
+pub(super) use self::paces::Paces;
+use super::{
+    client::{Client, partition},
+    in_turns, log,
+    nodes::Place,
+    relay,
+};
+
+/// Records of one answer, beside a first batch that is larger.
+const BYTES_MAX: i32 = 16 << 20;
+
+/// An answer, and its bytes in the broker's budget.
+type Fetched = (FetchResponse, Vec<Permit>);
+
+pub(super) async fn fetch(
+    client: &Client,
+    mut request: FetchRequest,
+    header: &RequestHeader,
+) -> Fetched {
+    if request.session_id != 0 {
+        return (
+            FetchResponse {
+                error_code: Code::FETCH_SESSION_ID_NOT_FOUND,
+                ..FetchResponse::default()
+            },
+            Vec::new(),
+        );
+    }
+    request.max_bytes = request.max_bytes.clamp(1, BYTES_MAX);
+    if !client.is_relayed_to(None) {
+        return here::fetch(client, request).await;
+    }
+    let parts = by_owner(client, request).await;
+    // With several owners each is asked for what it has, and only if none has anything all of them wait.
+    let waits = parts.len() == 1;
+    let asked = parts.iter().map(|(owner, part)| {
+        ask(
+            client,
+            owner.as_deref(),
+            FetchRequest { max_wait_ms: if waits { part.max_wait_ms } else { 0 }, ..part.clone() },
+            header,
+        )
+    });
+    let mut answers = in_turns(asked.collect()).await;
+    let has_news = |(response, _): &Fetched| {
+        let mut partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+        partitions
+            .any(|partition| partition.error_code != Code::NONE || partition.records.bytes() > 0)
+    };
+    if !waits && !answers.iter().any(has_news) {
+        let mut waiting = FuturesUnordered::new();
+        for (n, (owner, part)) in parts.iter().enumerate() {
+            waiting.push(
+                async move { (n, ask(client, owner.as_deref(), part.clone(), header).await) },
+            );
+        }
+        if let Some((n, first)) = waiting.next().await {
+            answers[n] = first;
+        }
+    }
+    joined(answers)
+}
+
+/// The request in parts, by the address of the owner; this broker's part also has what cannot be placed.
+async fn by_owner(
+    client: &Client,
+    mut request: FetchRequest,
+) -> Vec<(Option<String>, FetchRequest)> {
+    let deadline = Instant::now() + here::PLACING_MAX;
+    let mut parts: BTreeMap<Option<String>, Vec<FetchTopic>> = BTreeMap::new();
+    for FetchTopic { topic: name, partitions } in std::mem::take(&mut request.topics) {
+        let highest = partitions.iter().map(|wanted| wanted.partition).max().unwrap_or(0);
+        let topic = timeout_at(deadline, log::readable(client, &name, highest))
+            .await
+            .ok()
+            .and_then(Result::ok);
+        let owners = partitions.iter().map(|wanted| {
+            let id = topic.as_ref().and_then(|topic| partition(topic, wanted.partition).ok());
+            async move { timeout_at(deadline, client.place(id?)).await.ok()?.ok() }
+        });
+        for (place, wanted) in in_turns(owners.collect()).await.into_iter().zip(partitions) {
+            let owner = if let Some(Place::Behind(address)) = place { Some(address) } else { None };
+            let topics = parts.entry(owner).or_default();
+            match topics.last_mut().filter(|last| last.topic == name) {
+                Some(last) => last.partitions.push(wanted),
+                None => topics.push(FetchTopic { topic: name.clone(), partitions: vec![wanted] }),
+            }
+        }
+    }
+    request.max_bytes = (request.max_bytes / parts.len().max(1) as i32).max(1);
+    parts
+        .into_iter()
+        .map(|(owner, topics)| (owner, FetchRequest { topics, ..request.clone() }))
+        .collect()
+}
+
+async fn ask(
+    client: &Client,
+    owner: Option<&str>,
+    mut part: FetchRequest,
+    header: &RequestHeader,
+) -> Fetched {
+    let Some(owner) = owner else { return Box::pin(here::fetch(client, part)).await };
+    // An answer counts once it is there: thousands of clients that wait for nothing must not use the budget up.
+    let budget = &client.shared().dispatch_bytes;
+    part.max_bytes = (budget.total() - budget.in_use()).clamp(1, part.max_bytes as u64) as i32;
+    match relay::call(client, owner, &part, header).await {
+        Ok(response) => {
+            let bytes = response
+                .responses
+                .iter()
+                .flat_map(|topic| &topic.partitions)
+                .map(|partition| partition.records.bytes() as u64);
+            let held = budget.try_acquire(bytes.sum::<u64>().min(budget.total() - budget.in_use()));
+            (response, held.into_iter().collect())
+        }
+        Err(failure) => (answered_with(&part, client.tell(failure.of_read()).0), Vec::new()),
+    }
+}
+
+/// An answer without records, with this code for every partition.
+fn answered_with(request: &FetchRequest, error_code: Code) -> FetchResponse {
+    let responses = request.topics.iter().map(|FetchTopic { topic, partitions }| {
+        let partitions = partitions.iter().map(|wanted| FetchedPartition {
+            partition_index: wanted.partition,
+            error_code,
+            ..Default::default()
+        });
+        FetchedTopic { topic: topic.clone(), partitions: partitions.collect() }
+    });
+    FetchResponse { responses: responses.collect(), ..FetchResponse::default() }
+}
+
+fn joined(answers: Vec<Fetched>) -> Fetched {
+    let (mut topics, mut all_held) = (BTreeMap::<String, Vec<FetchedPartition>>::new(), Vec::new());
+    let throttle_time_ms =
+        answers.iter().map(|(response, _)| response.throttle_time_ms).min().unwrap_or(0);
+    for (response, held) in answers {
+        all_held.extend(held);
+        response
+            .responses
+            .into_iter()
+            .for_each(|part| topics.entry(part.topic).or_default().extend(part.partitions));
+    }
+    let responses =
+        topics.into_iter().map(|(topic, partitions)| FetchedTopic { topic, partitions }).collect();
+    (FetchResponse { responses, throttle_time_ms, ..FetchResponse::default() }, all_held)
+}

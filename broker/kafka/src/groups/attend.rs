@@ -1,0 +1,201 @@
+//! Members read without their subscription, so its owners hear from the coordinator who they are: to show them, and to keep native
+//! consumers out meanwhile. What is not said again is forgotten.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use geminga_kafka_protocol::Code;
+use geminga_proto::{
+    admin::v1::{KafkaGroup, KafkaMember},
+    ids::{SegmentId, SubscriptionId},
+    internal::v1::segment_request::{Attend, Verb},
+    names::{SubscriptionName, TopicName},
+};
+use tokio::{sync::OwnedMutexGuard, time::timeout};
+
+use super::{
+    Coordinated, check_ordered, expiry, names,
+    table::{Key, Members},
+};
+use crate::{Kafka, failure::Failure, in_turns};
+use geminga_core::{
+    catalog::{State, Subscription, Topic},
+    context::SharedContext,
+    relay,
+};
+
+const AGAIN_AFTER_MS: u64 = 5_000;
+const VALID_MS: u32 = 20_000;
+const TELL_MAX: Duration = Duration::from_secs(3);
+const MEMBERS_SHOWN_MAX: usize = 1_000;
+
+/// What the segments of a group were told last.
+#[derive(Default)]
+pub(super) struct Attended {
+    members: BTreeMap<(SegmentId, SubscriptionId), String>,
+    revision: u64,
+    next_ms: u64,
+}
+
+impl Attended {
+    pub(super) fn is_due(&self, revision: u64, has_members: bool, now_ms: u64) -> bool {
+        revision != self.revision || (has_members && now_ms >= self.next_ms)
+    }
+}
+
+/// A topic that members name, and the group's subscription there, as last seen.
+fn seen(
+    shared: &SharedContext,
+    (namespace, _): &Key,
+    topic: &str,
+    name: &SubscriptionName,
+) -> Option<(Topic, Subscription)> {
+    let full = TopicName::parse(topic)
+        .or_else(|_| TopicName::parse(&format!("{namespace}/{topic}")))
+        .ok()?;
+    let topic = shared.hub.topic_named(&full)?;
+    let subscription =
+        shared.hub.subscription(topic.id, name).filter(|found| found.state == State::Ready)?;
+    Some((topic, subscription))
+}
+
+/// A text that a client has chosen, cut to a length that can be shown.
+fn cut(text: &str) -> String {
+    text[..text.floor_char_boundary(256)].to_owned()
+}
+
+/// The group as the admin API shows it for one topic.
+fn shown(group: &Members, topic: &str, readers: &BTreeMap<(String, i32), String>) -> KafkaGroup {
+    let mut segments = BTreeMap::<&str, Vec<u32>>::new();
+    for ((_, index), id) in readers.range((topic.to_owned(), 0)..=(topic.to_owned(), i32::MAX)) {
+        segments.entry(id).or_default().push(index.cast_unsigned());
+    }
+    let (listed, mut subscribers) = (group.listed(""), group.subscribers(topic));
+    // If the list is cut, the idle members go.
+    subscribers.sort_by_key(|(id, ..)| !segments.contains_key(id));
+    let members =
+        subscribers.iter().take(MEMBERS_SHOWN_MAX).map(|(id, instance, client)| KafkaMember {
+            id: cut(id),
+            instance_id: cut(instance.unwrap_or_default()),
+            client_id: client.id.clone(),
+            host: client.host.trim_start_matches('/').to_owned(),
+            segments: segments.remove(id).unwrap_or_default(),
+        });
+    KafkaGroup {
+        state: listed.group_state,
+        protocol: listed.group_type,
+        assignor: cut(group.assignor()),
+        generation: group.generation(),
+        member_count: subscribers.len() as u32,
+        members: members.collect(),
+    }
+}
+
+/// Tells the segments who reads them now, and those that nobody reads any more.
+pub(super) async fn tell(kafka: Arc<Kafka>, key: Key, mut attended: OwnedMutexGuard<Attended>) {
+    let shared = &kafka.shared;
+    let now = kafka
+        .groups
+        .look(&key, |entry| (entry.group.revision(), entry.topics(), entry.group.readers()));
+    let (Some((revision, topics, readers)), Ok(name)) = (now, names::subscription_of(&key.1))
+    else {
+        return;
+    };
+    let (mut members, mut groups) = (BTreeMap::new(), BTreeMap::new());
+    for named in topics.iter() {
+        let Some((topic, subscription)) = seen(shared, &key, named, &name) else { continue };
+        for id in topic.segment_ids() {
+            let member = readers.get(&(named.clone(), id.segment.cast_signed())).unwrap_or(&key.1);
+            members.insert((id, subscription.id), cut(member));
+        }
+        let group = kafka.groups.look(&key, |entry| shown(&entry.group, named, &readers));
+        groups.extend(group.map(|group| (SegmentId { topic: topic.id, segment: 0 }, group)));
+        if subscription.is_kafka_group() {
+            expiry::note_seen(shared, &subscription).await;
+        }
+    }
+    let before = std::mem::replace(&mut attended.members, members);
+    let left =
+        before.iter().filter(|(at, _)| !attended.members.contains_key(at)).map(|told| (told, 0));
+    let told = left.chain(attended.members.iter().map(|told| (told, VALID_MS))).map(
+        |(((id, subscription), member), for_ms)| {
+            let verb = Verb::Attend(Attend {
+                subscription: subscription.0,
+                member: member.clone(),
+                for_ms,
+                group: groups.get(id).cloned(),
+            });
+            Box::pin(timeout(TELL_MAX, relay::ask(shared, *id, verb)))
+        },
+    );
+    let is_taken = in_turns(told.collect())
+        .await
+        .into_iter()
+        .any(|reply| matches!(reply, Ok(Ok(reply)) if !reply.stands));
+    kafka.groups.look(&key, |entry| entry.is_taken = is_taken);
+    let again_ms = AGAIN_AFTER_MS.min(expiry::note_every_ms(shared));
+    (attended.revision, attended.next_ms) = (revision, kafka.groups.now_ms() + again_ms);
+}
+
+impl Coordinated<'_> {
+    /// Tells the segments before a request is answered: what its client does next finds them told.
+    pub(super) async fn attend(&self) {
+        let kafka = &self.client.kafka;
+        if let Some(attended) = kafka.groups.look(&self.key, |entry| Arc::clone(&entry.attended)) {
+            let told = async {
+                tell(Arc::clone(kafka), self.key.clone(), attended.lock_owned().await).await
+            };
+            let _or_by_the_keeper = timeout(TELL_MAX, Box::pin(told)).await;
+        }
+    }
+
+    /// Whether native consumers have the group's subscription on this topic.
+    pub(super) async fn is_taken(&self, topic: &str) -> bool {
+        let shared = self.client.shared();
+        let Some((topic, subscription)) = seen(shared, &self.key, topic, &self.subscription) else {
+            return false;
+        };
+        let ask = |id| {
+            Box::pin(relay::ask_if_claimed(
+                shared,
+                id,
+                Verb::Attend(Attend { subscription: subscription.id.0, ..Attend::default() }),
+            ))
+        };
+        in_turns(topic.segment_ids().map(ask).collect())
+            .await
+            .into_iter()
+            .flatten()
+            .any(|reply| !reply.stands)
+    }
+
+    /// Refuses a member beside native consumers. Topics that the group has already are not asked for again.
+    pub(super) async fn check_free(&self, topics: Vec<String>) -> Result<(), Failure> {
+        let held = self
+            .client
+            .kafka
+            .groups
+            .look(&self.key, |entry| (!entry.is_taken).then(|| entry.topics()))
+            .flatten()
+            .unwrap_or_default();
+        for topic in topics {
+            if let Some((_, found)) =
+                seen(self.client.shared(), &self.key, &topic, &self.subscription)
+            {
+                check_ordered(&found)?;
+            }
+            if !held.contains(&topic) && self.is_taken(&topic).await {
+                let words = format!(
+                    "subscription {} of {topic} has native consumers; the group gets it once they have left",
+                    self.subscription
+                );
+                tracing::info!(
+                    group = self.key.1,
+                    topic,
+                    "a Kafka member is refused beside native consumers"
+                );
+                return Err(Failure::new(Code::INCONSISTENT_GROUP_PROTOCOL, words));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,266 @@
+//! The requests by which members come, stay and go.
+
+use std::sync::Arc;
+
+use geminga_kafka_protocol::{
+    Code, RequestHeader,
+    group::{self, Answer, subscribed_topics},
+    messages::{
+        ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, HeartbeatRequest,
+        HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
+        LeaveGroupResponse, SyncGroupRequest, SyncGroupResponse,
+    },
+};
+use geminga_proto::access::{Action, Scope};
+use regex::RegexBuilder;
+use tokio::sync::oneshot;
+
+use super::{Coordinated, Turn, not_coordinator, turn};
+use crate::{
+    client::{Client, holds_dead_letters},
+    distinct,
+    failure::Failure,
+};
+use geminga_core::catalog::Topic;
+
+/// What a member takes beside what it says of itself, bytes.
+const MEMBER_BYTES: usize = 1_024;
+const PATTERN_BYTES_MAX: usize = 1 << 20;
+
+/// The value of a request that is answered here, or the answer of its coordinator.
+macro_rules! here {
+    ($client:expr, $request:expr, $header:expr) => {
+        match turn($client, &$request.group_id, &$request, $header).await? {
+            Turn::Here(group) => group,
+            Turn::Answered(response) => return Ok(response),
+        }
+    };
+}
+pub(super) use here;
+
+impl Coordinated<'_> {
+    /// Who asks, and an id in case he needs one.
+    fn member(&self, header: &RequestHeader) -> (group::Client, String) {
+        let id = &header.client_id[..header.client_id.floor_char_boundary(200)];
+        let host = format!("/{}", self.client.connection.pass().address.ip().to_canonical());
+        (
+            group::Client { id: id.to_owned(), host },
+            format!("{id}-{:032x}", u128::from_be_bytes(self.client.shared().random.uuid())),
+        )
+    }
+
+    async fn answer(&self, answered: oneshot::Receiver<Answer>) -> Result<Answer, Failure> {
+        let answer = tokio::select! {
+            biased;
+            answer = answered => answer.map_err(|_| not_coordinator())?,
+            () = self.client.shared().draining.started() => return Err(not_coordinator()),
+        };
+        self.flush().await?;
+        Ok(answer)
+    }
+}
+
+fn code_of(client: &Client, failure: Failure) -> Code {
+    client.tell(failure.of_group()).0
+}
+
+pub(crate) async fn join(
+    client: &Client,
+    request: JoinGroupRequest,
+    header: &RequestHeader,
+) -> JoinGroupResponse {
+    let member_id = request.member_id.clone();
+    let joined = async {
+        let group = here!(client, request, header);
+        match subscribed_topics(&request) {
+            Some(topics) => {
+                group.check(topics.iter())?;
+                group.check_free(topics.into_iter().collect()).await?;
+            }
+            // Workers of Connect and the like: nothing says whose they are.
+            None if !client.may(Action::Consume, &Scope::Namespace(client.namespace.clone())) => {
+                return Err(group.denied());
+            }
+            None => group.check([].iter())?,
+        }
+        let ((member, new_id), (waiter, answered)) = (group.member(header), oneshot::channel());
+        let adds = MEMBER_BYTES
+            + request
+                .protocols
+                .iter()
+                .map(|one| one.name.len() + one.metadata.len())
+                .sum::<usize>();
+        client.kafka.groups.with(&group.key, adds, |members, now_ms| {
+            members.join(request, header.version, &member, new_id, waiter, now_ms)
+        })?;
+        match group.answer(answered).await? {
+            Answer::Join(response) => Ok(response),
+            Answer::Sync(_) => Err(not_coordinator()),
+        }
+    };
+    joined.await.unwrap_or_else(|failure| JoinGroupResponse {
+        error_code: code_of(client, failure),
+        member_id,
+        ..Default::default()
+    })
+}
+
+pub(crate) async fn sync(
+    client: &Client,
+    request: SyncGroupRequest,
+    header: &RequestHeader,
+) -> SyncGroupResponse {
+    let synced = async {
+        let group = here!(client, request, header);
+        group.check([].iter())?;
+        let (adds, (waiter, answered)) =
+            (request.assignments.iter().map(|one| one.assignment.len()).sum(), oneshot::channel());
+        client
+            .kafka
+            .groups
+            .with(&group.key, adds, |members, now_ms| members.sync(request, waiter, now_ms))?;
+        match group.answer(answered).await? {
+            Answer::Sync(response) => Ok(response),
+            Answer::Join(_) => Err(not_coordinator()),
+        }
+    };
+    synced.await.unwrap_or_else(|failure| SyncGroupResponse {
+        error_code: code_of(client, failure),
+        ..Default::default()
+    })
+}
+
+pub(crate) async fn heartbeat(
+    client: &Client,
+    request: HeartbeatRequest,
+    header: &RequestHeader,
+) -> HeartbeatResponse {
+    let heard = async {
+        let group = here!(client, request, header);
+        group.check([].iter())?;
+        let error_code = client
+            .kafka
+            .groups
+            .with(&group.key, 0, |members, now_ms| members.heartbeat(&request, now_ms))?;
+        Ok(HeartbeatResponse { error_code, throttle_time_ms: 0 })
+    };
+    heard.await.unwrap_or_else(|failure| HeartbeatResponse {
+        error_code: code_of(client, failure),
+        throttle_time_ms: 0,
+    })
+}
+
+pub(crate) async fn leave(
+    client: &Client,
+    request: LeaveGroupRequest,
+    header: &RequestHeader,
+) -> LeaveGroupResponse {
+    let left = async {
+        let group = here!(client, request, header);
+        group.check([].iter())?;
+        let response = client.kafka.groups.with(&group.key, 0, |members, now_ms| {
+            members.leave(&request, header.version, now_ms)
+        })?;
+        group.flush().await?;
+        group.attend().await;
+        Ok(response)
+    };
+    left.await.unwrap_or_else(|failure| LeaveGroupResponse {
+        error_code: code_of(client, failure),
+        ..Default::default()
+    })
+}
+
+pub(crate) async fn consumer_heartbeat(
+    client: &Client,
+    request: ConsumerGroupHeartbeatRequest,
+    header: &RequestHeader,
+) -> ConsumerGroupHeartbeatResponse {
+    let heard = async {
+        let group = here!(client, request, header);
+        let (named, leaves) =
+            (request.subscribed_topic_names.clone().unwrap_or_default(), request.member_epoch < 0);
+        group.check(named.iter())?;
+        let adds = if request.member_epoch == 0 { MEMBER_BYTES } else { 0 }
+            + named.iter().map(String::len).sum::<usize>();
+        if !leaves {
+            group.check_free(named).await?;
+        }
+        // Compiled and kept here, outside the lock of all groups.
+        if let Some(pattern) =
+            request.subscribed_topic_regex.as_deref().filter(|pattern| !pattern.is_empty())
+        {
+            matching(client, pattern).map_err(|code| {
+                Failure::new(code, "the pattern is no regular expression, or too large")
+            })?;
+        }
+        let (member, new_id) = group.member(header);
+        let resolve = |names: &[String], pattern: Option<&str>| resolve(&group, names, pattern);
+        let response = client.kafka.groups.with(&group.key, adds, |members, now_ms| {
+            members.consumer_heartbeat(request, &member, new_id, resolve, now_ms)
+        })?;
+        group.flush().await?;
+        if leaves {
+            group.attend().await;
+        }
+        Ok(response)
+    };
+    heard.await.unwrap_or_else(|failure: Failure| {
+        let (error_code, error_message) = client.tell(failure.of_group());
+        ConsumerGroupHeartbeatResponse { error_code, error_message, ..Default::default() }
+    })
+}
+
+/// The topics that a member's names and pattern stand for, as last seen.
+fn resolve(
+    group: &Coordinated<'_>,
+    names: &[String],
+    pattern: Option<&str>,
+) -> Result<Vec<group::Topic>, Code> {
+    let client = group.client;
+    let of = |topic: &Topic| group::Topic {
+        id: client.uuid_of(topic.id),
+        name: client.shown(&topic.name),
+        partitions: topic.segments.len() as i32,
+    };
+    let named = names.iter().filter_map(|name| {
+        Some(of(&client.shared().hub.topic_named(&client.name_of(name).ok()?)?))
+    });
+    let mut topics: Vec<_> = named.collect();
+    if let Some(pattern) = pattern.filter(|pattern| !pattern.is_empty()) {
+        let may_read = |topic: &&Topic| {
+            client.may(
+                Action::Consume,
+                &Scope::Subscription(topic.name.clone(), group.subscription.clone()),
+            )
+        };
+        topics.extend(matching(client, pattern)?.iter().filter(may_read).map(of));
+    }
+    Ok(distinct(topics, |topic| topic.id))
+}
+
+/// The topics of the client's namespace whose whole name matches. Looked for again only when one has come, gone or changed.
+fn matching(client: &Client, pattern: &str) -> Result<Arc<[Topic]>, Code> {
+    let (cache, key) =
+        (&client.kafka.groups.patterns, (client.namespace.clone(), pattern.to_owned()));
+    let version = client.shared().hub.namespace_version(&client.namespace);
+    if let Some((_, topics)) = cache.get(&key).filter(|(of, _)| *of == version) {
+        return Ok(topics);
+    }
+    let build = |pattern: &str| {
+        RegexBuilder::new(pattern)
+            .size_limit(PATTERN_BYTES_MAX)
+            .build()
+            .map_err(|_| Code::INVALID_REGULAR_EXPRESSION)
+    };
+    // Alone first: `a)(b` is no pattern, and would be one in brackets.
+    let whole = build(pattern).and_then(|_| build(&format!("^(?:{pattern})$")))?;
+    // As for native consumers, only a pattern with a tilde matches dead-letter topics.
+    let is_meant = |topic: &Topic| pattern.contains('~') || !holds_dead_letters(topic);
+    let topics: Arc<[Topic]> = client
+        .topics()
+        .filter(|topic| is_meant(topic) && whole.is_match(topic.name.topic()))
+        .collect();
+    cache.insert(key, (version, Arc::clone(&topics)));
+    Ok(topics)
+}

@@ -1,0 +1,456 @@
+//! A group's members in the metadata store, so that its next coordinator continues with the same generation and assignment.
+//!
+//! The key exists while the group has members. It is written when members or assignments change, never for a heartbeat or a commit
+//! that changes neither. Every write is a compare-and-swap, and a coordinator begins by writing the key again: from then on the
+//! writes of its predecessor fail. Members get a new assignment once it is stored, or once the store has been silent for a while.
+//!
+//! The revision of the last write is also the *fence* that commits carry to their cursors.
+
+use std::{io::Read as _, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use geminga_kafka_protocol::Code;
+use geminga_metadata::{
+    Committed, Compare, KeyValue, Op, RangeRequest, Revision, Txn, commit,
+    keys::{self, ParsedKey},
+};
+use geminga_proto::{KAFKA_APPLICATIONS_SINCE, storage::v1::KafkaGroupValue};
+use prost::Message;
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    not_coordinator,
+    table::{Entry, Key, Members},
+};
+use crate::{AT_ONCE, Kafka, failure::Failure, in_turns};
+
+const FORMAT: u32 = 1;
+/// The largest group that is stored with its members: in memory, and compressed.
+const GROUP_BYTES_MAX: usize = 64 << 20;
+const VALUE_BYTES_MAX: usize = 1 << 20;
+/// A group of at most this size in memory is stored whatever its tenant has written lately.
+const SMALL_GROUP_BYTES: usize = 16 << 10;
+/// Changes that come within this time after a write share the next one.
+const WRITE_GAP: Duration = Duration::from_millis(100);
+/// An answer waits this long for the store. After that the group rebalances without it.
+const STORE_WAIT_MS: u64 = 3_000;
+const LOAD_WAIT: Duration = Duration::from_secs(10);
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// The low bits of a fence count the changes that are not stored yet.
+const UNSTORED_BITS: u32 = 16;
+
+/// The relation between a group in memory and its key.
+#[derive(Default)]
+pub(super) struct Stored {
+    /// The group's count of changes when it was last written; none until it is loaded.
+    changes: watch::Sender<Option<u64>>,
+    /// Of the key; none if there is none.
+    revision: Option<Revision>,
+    /// The fence at `changes`.
+    fence: u64,
+    /// The members were left out for now, and are written as soon as that is allowed.
+    is_postponed: bool,
+    behind_since_ms: Option<u64>,
+    /// A task reads or writes the key.
+    pub(super) is_busy: bool,
+    /// Ends that task when the group leaves the table.
+    dropped: CancellationToken,
+}
+
+impl Drop for Stored {
+    fn drop(&mut self) {
+        self.dropped.cancel();
+    }
+}
+
+impl Entry {
+    pub(super) fn is_loaded(&self) -> bool {
+        self.stored.changes.borrow().is_some()
+    }
+
+    fn unstored_changes(&self) -> u64 {
+        self.stored.changes.borrow().map_or(0, |stored| self.group.changes() - stored)
+    }
+
+    /// Rises with every change of members or assignments, and from one coordinator to the next.
+    pub(super) fn fence(&self) -> u64 {
+        self.stored.fence + self.unstored_changes()
+    }
+
+    /// Starts the task that loads or writes the group, if there is work for one.
+    pub(super) fn store(&mut self, kafka: &Arc<Kafka>, key: &Key) {
+        if self.unstored_changes() > 0 {
+            self.stored.behind_since_ms.get_or_insert(kafka.groups.now_ms());
+        }
+        if self.stored.is_busy || (self.is_loaded() && !self.needs_write(kafka, key)) {
+            return;
+        }
+        self.stored.is_busy = true;
+        let dropped = self.stored.dropped.clone();
+        let task = Task { kafka: Arc::clone(kafka), key: key.clone(), dropped };
+        kafka.shared.streams.spawn("kafka group store", async move {
+            task.dropped.run_until_cancelled(task.run()).await;
+        });
+    }
+
+    fn needs_write(&self, kafka: &Kafka, key: &Key) -> bool {
+        self.unstored_changes() > 0
+            || (self.stored.is_postponed && self.may_write(kafka) && self.has_budget(kafka, key))
+    }
+
+    fn may_write(&self, kafka: &Kafka) -> bool {
+        self.stored.revision.is_some()
+            || kafka.shared.feature_level.get() >= KAFKA_APPLICATIONS_SINCE
+    }
+
+    fn has_budget(&self, kafka: &Kafka, key: &Key) -> bool {
+        self.bytes <= SMALL_GROUP_BYTES
+            || kafka.groups.budget.lock().allows(key.0.tenant(), kafka.groups.now_ms())
+    }
+}
+
+fn fence_at(kafka: &Kafka, revision: Revision) -> u64 {
+    kafka.shared.catalog.cluster().generation_base_64()
+        + (revision.0.cast_unsigned() << UNSTORED_BITS)
+}
+
+/// Puts a group into the table, as it is stored, unless it is there.
+pub(super) async fn load(kafka: &Arc<Kafka>, key: &Key) -> Result<(), Failure> {
+    let mut changes = kafka.groups.enter(key, |entry| {
+        entry.store(kafka, key);
+        entry.stored.changes.subscribe()
+    })?;
+    match timeout(LOAD_WAIT, changes.wait_for(Option::is_some)).await {
+        Ok(Ok(_)) => Ok(()),
+        // Java's consumer throws at COORDINATOR_LOAD_IN_PROGRESS in the answer to a heartbeat.
+        _ => Err(Failure::new(
+            Code::COORDINATOR_NOT_AVAILABLE,
+            "the group cannot be loaded from the metadata store now; try again",
+        )),
+    }
+}
+
+/// Waits until the group's changes so far are stored, or the store is overdue.
+pub(super) async fn flush(kafka: &Arc<Kafka>, key: &Key) -> Result<(), Failure> {
+    let (wanted, since_ms, mut changes) = kafka
+        .groups
+        .look(key, |entry| {
+            entry.store(kafka, key);
+            (entry.group.changes(), entry.stored.behind_since_ms, entry.stored.changes.subscribe())
+        })
+        .ok_or_else(not_coordinator)?;
+    let Some(since_ms) = since_ms else { return Ok(()) };
+    let left_ms = (since_ms + STORE_WAIT_MS).saturating_sub(kafka.groups.now_ms());
+    let stored = changes.wait_for(|stored| *stored >= Some(wanted));
+    match timeout(Duration::from_millis(left_ms), stored).await {
+        Ok(Err(_)) => Err(not_coordinator()),
+        _ => Ok(()),
+    }
+}
+
+/// Loads this broker's groups at its start, whenever brokers change, and after one was dropped. So they are listed, and members that
+/// never return expire. Runs until it is dropped.
+pub(super) async fn load_all(kafka: &Arc<Kafka>) {
+    let mut brokers = kafka.shared.ownership.members().version();
+    loop {
+        let version = *brokers.borrow_and_update();
+        let scanned = scan(kafka).await;
+        if let Some(revision) = scanned {
+            let table = &mut *kafka.groups.table.lock();
+            table.fence_floor = table.fence_floor.max(fence_at(kafka, revision));
+            table.complete_for = Some(version);
+        }
+        sleep(RETRY_AFTER).await;
+        if scanned.is_some() {
+            tokio::select! {
+                biased;
+                () = kafka.groups.incomplete.notified() => {}
+                changed = brokers.changed() => if changed.is_err() { return },
+            }
+        }
+    }
+}
+
+/// The revision at which the scan began, if every group of this broker is loaded now.
+async fn scan(kafka: &Arc<Kafka>) -> Option<Revision> {
+    let (mut after, mut began, mut is_complete) = (None, None, true);
+    while !kafka.shared.draining.begun() {
+        let request =
+            RangeRequest { prefix: keys::kafka_groups(), after, limit: AT_ONCE, at: None };
+        let page = kafka.shared.catalog.store().range(request).await.ok()?;
+        began = began.or(Some(page.revision));
+        let loaded = in_turns(page.items.iter().map(|found| adopt(kafka, found)).collect()).await;
+        is_complete &= loaded.into_iter().all(|is_loaded| is_loaded);
+        if !page.more {
+            return began.filter(|_| is_complete);
+        }
+        after = page.items.last().map(|last| last.key.clone());
+    }
+    None
+}
+
+/// False if the group is this broker's and could not be loaded.
+async fn adopt(kafka: &Arc<Kafka>, found: &KeyValue) -> bool {
+    let Some(ParsedKey::KafkaGroup(namespace, id)) = keys::parse(&found.key) else { return true };
+    if kafka.other_coordinator((&namespace, &id)).is_some() {
+        return true;
+    }
+    // Another broker had the group while this one was cut off.
+    let (key, written) = ((namespace, id), fence_at(kafka, found.mod_revision));
+    kafka.groups.drop_if(&key, |entry| !entry.stored.is_busy && entry.stored.fence < written);
+    load(kafka, &key).await.is_ok()
+}
+
+/// The one task that reads and writes a group's key.
+struct Task {
+    kafka: Arc<Kafka>,
+    key: Key,
+    dropped: CancellationToken,
+}
+
+/// A group as it is to be written.
+struct Snapshot {
+    changes: u64,
+    revision: Option<Revision>,
+    may_write: bool,
+    members: Saved,
+}
+
+enum Saved {
+    Nobody,
+    Members(Bytes),
+    Postponed,
+    TooLarge,
+}
+
+impl Task {
+    /// None if the group has left the table. A later entry under the same key has its own task.
+    fn own<T>(&self, work: impl FnOnce(&mut Entry) -> T) -> Option<T> {
+        let own = |entry: &mut Entry| (!self.dropped.is_cancelled()).then(|| work(entry));
+        self.kafka.groups.look(&self.key, own).flatten()
+    }
+
+    async fn run(&self) {
+        if self.work().await.is_none() {
+            self.kafka.groups.drop_if(&self.key, |_| !self.dropped.is_cancelled());
+        }
+    }
+
+    /// None if this broker cannot coordinate the group as it has it.
+    async fn work(&self) -> Option<()> {
+        if !self.own(|entry| entry.is_loaded())? {
+            self.load().await?;
+        }
+        while let Some(snapshot) = self.own(|entry| self.snapshot(entry))? {
+            if self.write(snapshot).await? {
+                sleep(WRITE_GAP).await;
+            }
+        }
+        Some(())
+    }
+
+    async fn load(&self) -> Option<()> {
+        let (kafka, (namespace, id)) = (&*self.kafka, &self.key);
+        let key = keys::kafka_group(namespace, id);
+        let read = kafka.shared.catalog.store().get(&key);
+        let Ok(Ok((read_at, found))) = timeout(Duration::from_millis(STORE_WAIT_MS), read).await
+        else {
+            // The last scan would have loaded the group, so it is a new or an empty one.
+            let version = *kafka.shared.ownership.members().version().borrow();
+            let is_complete = kafka.groups.table.lock().complete_for == Some(version);
+            return is_complete.then(|| self.install(Members::default(), None, 0)).flatten();
+        };
+        let Some(found) = found else {
+            return self.install(Members::default(), None, fence_at(kafka, read_at));
+        };
+        let value = KafkaGroupValue::decode(found.value).unwrap_or_default();
+        if value.format > FORMAT {
+            tracing::error!(%namespace, group = id, "a newer version has stored this Kafka group: upgrade this broker");
+            return None;
+        }
+        let plain = self.unpack(&value);
+        let group = plain.and_then(|plain| Members::load(plain, kafka.groups.now_ms()).ok());
+        if !kafka.groups.has_room(&self.key, group.as_ref().map_or(0, Members::bytes)) {
+            return None;
+        }
+        let members = group.is_some().then_some(value.members);
+        let written = self.replace(Some(found.mod_revision), members).await?;
+        let revision = group.is_some().then_some(written);
+        match &group {
+            Some(group) => {
+                kafka.shared.metrics.kafka.groups_loaded.inc();
+                tracing::info!(%namespace, group = id, generation = group.generation(), members = group.members(), "a Kafka group continues on this broker");
+            }
+            None => {
+                tracing::warn!(%namespace, group = id, "the members of a Kafka group were not stored, or predate a restore: they join again");
+            }
+        }
+        self.install(group.unwrap_or_default(), revision, fence_at(kafka, written))
+    }
+
+    fn unpack(&self, value: &KafkaGroupValue) -> Option<Bytes> {
+        if value.cluster_generation != u32::from(self.kafka.shared.catalog.cluster().generation) {
+            return None;
+        }
+        let (decoder, mut plain) = (zstd::Decoder::with_buffer(&value.members[..]).ok()?, vec![]);
+        decoder.take(GROUP_BYTES_MAX as u64).read_to_end(&mut plain).ok()?;
+        Some(plain.into())
+    }
+
+    fn install(&self, group: Members, revision: Option<Revision>, fence: u64) -> Option<()> {
+        // The keeper drops the group after any later change of brokers.
+        if self.kafka.other_coordinator((&self.key.0, &self.key.1)).is_some() {
+            return None;
+        }
+        let floor = self.kafka.groups.table.lock().fence_floor;
+        self.own(|entry| {
+            (entry.stored.revision, entry.stored.fence) = (revision, fence.max(floor));
+            entry.stored.changes.send_replace(Some(group.changes()));
+            (entry.counted, entry.group) = (group.generation(), group);
+        })?;
+        // Counts its bytes.
+        self.kafka.groups.with(&self.key, 0, |_, _| ()).ok()
+    }
+
+    /// None if nothing is left to do.
+    fn snapshot(&self, entry: &mut Entry) -> Option<Snapshot> {
+        entry.stored.is_busy = entry.needs_write(&self.kafka, &self.key);
+        if !entry.stored.is_busy {
+            return None;
+        }
+        let may_write = entry.may_write(&self.kafka);
+        let members = match () {
+            () if entry.group.members() == 0 => Saved::Nobody,
+            () if entry.bytes > GROUP_BYTES_MAX => Saved::TooLarge,
+            () if !may_write || !entry.has_budget(&self.kafka, &self.key) => Saved::Postponed,
+            () => entry.group.save().map_or(Saved::Nobody, Saved::Members),
+        };
+        let (changes, revision) = (entry.group.changes(), entry.stored.revision);
+        Some(Snapshot { changes, revision, may_write, members })
+    }
+
+    /// Whether the store was asked.
+    async fn write(&self, snapshot: Snapshot) -> Option<bool> {
+        let Snapshot { changes, revision, may_write, members } = snapshot;
+        let is_postponed = matches!(members, Saved::Postponed);
+        let packed = match members {
+            Saved::Nobody => None,
+            Saved::Members(plain) => Some(self.pack(&plain)),
+            Saved::Postponed | Saved::TooLarge => Some(Bytes::new()),
+        };
+        let has_key = may_write && packed.is_some();
+        if has_key && packed.as_ref().is_some_and(Bytes::is_empty) {
+            self.kafka.shared.metrics.kafka.groups_stored_without_members.inc();
+        }
+        let written = match has_key || revision.is_some() {
+            true => Some(self.replace(revision, packed).await?),
+            false => None,
+        };
+        self.own(|entry| {
+            let is_behind = entry.group.changes() > changes;
+            let stored = &mut entry.stored;
+            let before = stored.changes.send_replace(Some(changes)).unwrap_or(changes);
+            let fence = written.map_or(0, |written| fence_at(&self.kafka, written));
+            stored.fence = fence.max(stored.fence + (changes - before));
+            (stored.revision, stored.is_postponed) = (written.filter(|_| has_key), is_postponed);
+            stored.behind_since_ms = is_behind.then(|| self.kafka.groups.now_ms());
+        })?;
+        Some(written.is_some())
+    }
+
+    /// Empty if it is too large.
+    fn pack(&self, plain: &[u8]) -> Bytes {
+        let groups = &self.kafka.groups;
+        let packed = zstd::bulk::compress(plain, 1).unwrap_or_default();
+        let bytes = packed.len().min(VALUE_BYTES_MAX);
+        groups.budget.lock().spend(self.key.0.tenant(), bytes, groups.now_ms());
+        if packed.len() > VALUE_BYTES_MAX { Bytes::new() } else { packed.into() }
+    }
+
+    /// Writes the key, or deletes it without `members`, and returns the revision of that. None if another broker has changed it.
+    async fn replace(&self, known: Option<Revision>, members: Option<Bytes>) -> Option<Revision> {
+        let (shared, (namespace, id)) = (&self.kafka.shared, &self.key);
+        let key = keys::kafka_group(namespace, id);
+        let value = members.map(|members| {
+            let (nonce, cluster_generation) =
+                (shared.random.u64(), shared.catalog.cluster().generation.into());
+            let value = KafkaGroupValue { format: FORMAT, nonce, cluster_generation, members };
+            Bytes::from(value.encode_to_vec())
+        });
+        let unchanged = match known {
+            Some(revision) => Compare::ModRevision(key.clone(), revision),
+            None => Compare::Absent(key.clone()),
+        };
+        let change = value.clone().map_or(Op::Delete(key.clone()), |value| Op::put(key, value));
+        let txn = Txn::new().when(unchanged).then(change);
+        shared.metrics.kafka.group_writes.inc();
+        loop {
+            match commit(shared.catalog.store(), &txn, &self.dropped).await {
+                Committed::Done(revision) => return Some(revision),
+                Committed::Conflict { revision, found } => {
+                    // An earlier try of this write may be the reason (MD3).
+                    let found = found.into_iter().next().flatten();
+                    if found.as_ref().map(|found| &found.value) == value.as_ref() {
+                        return Some(found.map_or(revision, |found| found.mod_revision));
+                    }
+                    tracing::info!(%namespace, group = id, "another broker has taken over a Kafka group");
+                    return None;
+                }
+                Committed::Undecided => return None,
+                Committed::Doubtful(error) | Committed::Refused(error) => {
+                    tracing::debug!(%namespace, group = id, %error, "a Kafka group is stored later");
+                    sleep(RETRY_AFTER).await;
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use geminga_kafka_protocol::{
+        group::{Client, Group},
+        messages::{JoinGroupRequest, MemberAssignment, Protocol, SyncGroupRequest},
+    };
+    use geminga_runtime::random::Random;
+
+    use super::*;
+
+    #[test]
+    fn a_group_of_5000_consumers_fits_into_one_value() {
+        let (mut group, random, mut assignments) = (Group::default(), Random::from_seed(1), vec![]);
+        let topics = b"\0\x03\0\0\0\x02\0\x06orders\0\x08payments";
+        let protocols = ["range", "cooperative-sticky"]
+            .map(|name| Protocol { name: name.into(), metadata: Bytes::from_static(topics) });
+        for n in 0..5_000u32 {
+            let client = Client {
+                id: format!("consumer-billing-{n}"),
+                host: format!("/10.0.{}.{}", random.below(256), random.below(256)),
+            };
+            let member_id = format!("{}-{:032x}", client.id, u128::from_be_bytes(random.uuid()));
+            let request = JoinGroupRequest {
+                session_timeout_ms: 45_000,
+                protocol_type: "consumer".into(),
+                protocols: protocols.to_vec(),
+                ..JoinGroupRequest::default()
+            };
+            group.join(request, 3, &client, member_id.clone(), (), 0);
+            let assignment = [&topics[..], &n.to_be_bytes()].concat().into();
+            assignments.push(MemberAssignment { member_id, assignment });
+        }
+        group.tick(1_000);
+        let member_id = assignments[0].member_id.clone();
+        let sync =
+            SyncGroupRequest { generation_id: 1, member_id, assignments, ..Default::default() };
+        group.sync(sync, (), 1_000);
+        let saved = group.save().expect("it has members");
+        let packed = zstd::bulk::compress(&saved, 1).expect("compressed");
+        assert!(packed.len() < VALUE_BYTES_MAX / 4, "{} bytes", packed.len());
+        let loaded = Members::load(saved, 0).expect("it was saved").described("g");
+        assert_eq!((&*loaded.group_state, &loaded), ("Stable", &group.described("g")));
+    }
+}

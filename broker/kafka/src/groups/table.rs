@@ -1,0 +1,256 @@
+//! The groups that this broker coordinates, within a bound on their memory.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use geminga_kafka_protocol::{
+    Code,
+    group::{Answer, Group},
+};
+use geminga_proto::names::{NamespaceName, TenantName};
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Notify, oneshot},
+    time::Instant,
+};
+
+use super::{attend::Attended, budget::Budget, not_coordinator, stored::Stored};
+use crate::failure::Failure;
+use geminga_core::catalog::Topic;
+
+const PATTERNS_KEPT: usize = 256;
+/// What a group takes beside its members, bytes.
+const GROUP_BYTES: usize = 2_048;
+/// A tenant holds at most so many times what is free, as with all shares (S8).
+const TIMES_FREE: usize = 8;
+/// Of what members said of themselves and were assigned, all groups together.
+const BYTES_MAX: usize = 256 << 20;
+
+/// A group's id counts within the namespace of its clients.
+pub(super) type Key = (NamespaceName, String);
+type Matched = (u64, Arc<[Topic]>);
+pub(super) type Members = Group<oneshot::Sender<Answer>>;
+
+pub(crate) struct Groups {
+    began: Instant,
+    pub(super) table: Mutex<Table>,
+    /// Locked after `table`.
+    pub(super) budget: Mutex<Budget>,
+    /// There is a group again.
+    pub(super) some: Notify,
+    /// A group that may be stored has left the table.
+    pub(super) incomplete: Notify,
+    /// What the patterns of members match, as of a version of their namespace.
+    pub(super) patterns: quick_cache::sync::Cache<(NamespaceName, String), Matched>,
+}
+
+#[derive(Default)]
+pub(super) struct Table {
+    pub(super) entries: BTreeMap<Key, Entry>,
+    pub(super) held: Held,
+    /// No group is loaded with a lower fence.
+    pub(super) fence_floor: u64,
+    /// The version of the list of brokers for which all stored groups of this broker are in the table.
+    pub(super) complete_for: Option<u64>,
+}
+
+impl Table {
+    /// Members that wait for an answer are sent to look for their coordinator.
+    fn remove(&mut self, key: &Key) -> Option<Entry> {
+        let entry = self.entries.remove(key)?;
+        self.held.change(key, GROUP_BYTES + entry.bytes, 0);
+        Some(entry)
+    }
+}
+
+/// The memory of the groups.
+#[derive(Default)]
+pub(super) struct Held {
+    of_all: usize,
+    of_tenants: BTreeMap<TenantName, usize>,
+}
+
+impl Held {
+    pub(super) fn count(&mut self, key: &Key, entry: &Entry) {
+        self.change(key, 0, GROUP_BYTES + entry.bytes);
+    }
+
+    fn change(&mut self, (namespace, _): &Key, before: usize, now: usize) {
+        let of_tenant = self.of_tenants.entry(namespace.tenant().clone()).or_default();
+        (*of_tenant, self.of_all) = (*of_tenant + now - before, self.of_all + now - before);
+    }
+
+    fn has_room(&self, (namespace, _): &Key, adds: usize) -> bool {
+        let of_tenant = self.of_tenants.get(namespace.tenant()).unwrap_or(&0);
+        of_tenant + adds <= TIMES_FREE * BYTES_MAX.saturating_sub(self.of_all + adds)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Entry {
+    pub(super) group: Members,
+    pub(super) stored: Stored,
+    pub(super) bytes: usize,
+    /// When somebody last asked.
+    pub(super) used_ms: u64,
+    /// The generation that the metrics have counted.
+    pub(super) counted: i32,
+    /// Its members' topics, as of this revision of the group.
+    topics: Option<(u64, Arc<BTreeSet<String>>)>,
+    /// What segments were told; one telling at a time.
+    pub(super) attended: Arc<tokio::sync::Mutex<Attended>>,
+    /// The last telling found native consumers.
+    pub(super) is_taken: bool,
+}
+
+impl Entry {
+    /// Lets those go who waited, and returns how many bytes it had before.
+    pub(super) fn changed(&mut self) -> usize {
+        for (waiter, answer) in self.group.take_answers() {
+            let _or_gone = waiter.send(answer);
+        }
+        std::mem::replace(&mut self.bytes, self.group.bytes())
+    }
+
+    pub(super) fn topics(&mut self) -> Arc<BTreeSet<String>> {
+        let revision = self.group.revision();
+        self.topics.take_if(|(of, _)| *of != revision);
+        Arc::clone(&self.topics.get_or_insert_with(|| (revision, Arc::new(self.group.topics()))).1)
+    }
+}
+
+impl Default for Groups {
+    fn default() -> Self {
+        Self {
+            began: Instant::now(),
+            table: Mutex::default(),
+            budget: Mutex::default(),
+            some: Notify::new(),
+            incomplete: Notify::new(),
+            patterns: quick_cache::sync::Cache::new(PATTERNS_KEPT),
+        }
+    }
+}
+
+impl Groups {
+    pub(super) fn now_ms(&self) -> u64 {
+        self.began.elapsed().as_millis() as u64
+    }
+
+    /// Works on a group's entry, which is made if there is none.
+    pub(super) fn enter<T>(
+        &self,
+        key: &Key,
+        work: impl FnOnce(&mut Entry) -> T,
+    ) -> Result<T, Failure> {
+        let table = &mut *self.table.lock();
+        if !table.entries.contains_key(key) {
+            if !table.held.has_room(key, GROUP_BYTES) {
+                return Err(full(key));
+            }
+            table.held.change(key, 0, GROUP_BYTES);
+            self.some.notify_one();
+        }
+        let entry = table.entries.entry(key.clone()).or_default();
+        entry.used_ms = self.now_ms();
+        Ok(work(entry))
+    }
+
+    pub(super) fn has_room(&self, key: &Key, adds: usize) -> bool {
+        self.table.lock().held.has_room(key, adds)
+    }
+
+    /// Gives a request to a loaded group. `adds`: about what it leaves there, bytes.
+    pub(super) fn with<T>(
+        &self,
+        key: &Key,
+        adds: usize,
+        work: impl FnOnce(&mut Members, u64) -> T,
+    ) -> Result<T, Failure> {
+        self.with_fence(key, adds, work).map(|(result, _)| result)
+    }
+
+    /// As [`Self::with`], and the group's fence at that moment.
+    pub(super) fn with_fence<T>(
+        &self,
+        key: &Key,
+        adds: usize,
+        work: impl FnOnce(&mut Members, u64) -> T,
+    ) -> Result<(T, u64), Failure> {
+        let table = &mut *self.table.lock();
+        if adds > 0 && !table.held.has_room(key, adds) {
+            return Err(full(key));
+        }
+        let entry = table.entries.get_mut(key).filter(|entry| entry.is_loaded());
+        let entry = entry.ok_or_else(not_coordinator)?;
+        entry.used_ms = self.now_ms();
+        let result = work(&mut entry.group, entry.used_ms);
+        let before = entry.changed();
+        table.held.change(key, before, entry.bytes);
+        Ok((result, entry.fence()))
+    }
+
+    /// Drops a group whose state here is outdated. Its next request loads it again, or the next scan.
+    pub(super) fn drop_if(&self, key: &Key, is_outdated: impl FnOnce(&Entry) -> bool) {
+        let table = &mut *self.table.lock();
+        if table.entries.get(key).is_some_and(is_outdated) {
+            table.remove(key);
+            table.complete_for = None;
+            self.incomplete.notify_one();
+        }
+    }
+
+    /// A cursor has refused a commit because it has this fence. If the group never had it here, another coordinator is at work.
+    pub(super) fn fenced(&self, key: &Key, fence: u64) {
+        {
+            let floor = &mut self.table.lock().fence_floor;
+            *floor = fence.max(*floor);
+        }
+        self.drop_if(key, |entry| entry.is_loaded() && entry.fence() < fence);
+    }
+
+    /// Looks at a group, if it is there.
+    pub(super) fn look<T>(&self, key: &Key, look: impl FnOnce(&mut Entry) -> T) -> Option<T> {
+        self.table.lock().entries.get_mut(key).map(look)
+    }
+
+    /// As its members name them.
+    pub(super) fn topics(&self, key: &Key) -> Arc<BTreeSet<String>> {
+        self.look(key, Entry::topics).unwrap_or_default()
+    }
+
+    /// Forgets a group, unless somebody is in it. Whether it was there; none if it stays.
+    pub(super) fn forget(&self, key: &Key) -> Option<bool> {
+        let table = &mut *self.table.lock();
+        if table.entries.get(key).is_some_and(|entry| !entry.group.is_idle()) {
+            return None;
+        }
+        Some(table.remove(key).is_some_and(|entry| entry.group.generation() > 0))
+    }
+}
+
+fn full((namespace, _): &Key) -> Failure {
+    let words = format!(
+        "tenant {} is at this broker's limit for Kafka groups and members; close unused ones",
+        namespace.tenant()
+    );
+    Failure::new(Code::COORDINATOR_NOT_AVAILABLE, words)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tenant_that_makes_all_the_groups_it_can_leaves_room_for_another() {
+        let groups = Groups::default();
+        let makes = |namespace: &str, n: usize| {
+            let key = (NamespaceName::parse(namespace).expect("a name"), n.to_string());
+            groups.enter(&key, |_| ()).is_ok()
+        };
+        assert!(!(0..BYTES_MAX / GROUP_BYTES).all(|n| makes("acme/prod", n)));
+        assert!(!makes("acme/test", 0) && makes("acme/prod", 0) && makes("shop/prod", 0));
+    }
+}

@@ -1,0 +1,179 @@
+//! Where things are: brokers, the leaders of partitions, the coordinators of groups.
+
+use geminga_kafka_protocol::{
+    Code,
+    messages::{
+        Coordinator, DescribeClusterRequest, DescribeClusterResponse, DescribedBroker,
+        FindCoordinatorRequest, FindCoordinatorResponse, MetadataRequest, MetadataResponse,
+        MetadataTopic, Node, PartitionMetadata, TopicMetadata,
+    },
+};
+use geminga_proto::{
+    access::{Action, Scope},
+    admin::v1::LocateTopicRequest,
+    reason::Reason,
+};
+
+use super::{
+    client::Client, distinct, failure::Failure, in_turns, produce::no_transactions, topics,
+};
+use geminga_core::{catalog::Topic, ownership::View};
+
+/// Kinds of coordinators.
+const OF_GROUP: i8 = 0;
+const OF_TRANSACTION: i8 = 1;
+/// An endpoint that is a broker's.
+const OF_BROKERS: i8 = 1;
+
+pub(super) async fn metadata(
+    client: &Client,
+    request: MetadataRequest,
+    version: i16,
+) -> MetadataResponse {
+    let creates = request.allow_auto_topic_creation;
+    let mut found = Vec::new();
+    // Version 0 has no null.
+    match request.topics.filter(|named| version > 0 || !named.is_empty()) {
+        None => {
+            let visible = client
+                .listed_topics()
+                .filter(|topic| client.may(Action::Lookup, &Scope::Topic(topic.name.clone())));
+            found.extend(visible.map(|topic| (MetadataTopic::default(), Ok(topic))));
+        }
+        Some(named) => {
+            let named = distinct(named, |one| (one.name.clone(), one.topic_id));
+            let topics =
+                in_turns(named.iter().map(|one| Box::pin(find(client, one, creates))).collect())
+                    .await;
+            found.extend(named.into_iter().zip(topics));
+        }
+    }
+    let view = client.shared().ownership.members().view();
+    let topics = found.into_iter().map(|(asked, topic)| match topic {
+        Ok(topic) => TopicMetadata {
+            topic_authorized_operations: client
+                .topic_operations(request.include_topic_authorized_operations, &topic.name),
+            ..described(client, &view, &topic, asked.name.filter(|name| !name.is_empty()))
+        },
+        Err(failure) => TopicMetadata {
+            error_code: if failure.passes() { Code::LEADER_NOT_AVAILABLE } else { failure.code },
+            // Null is for version 12.
+            name: asked.name.or_else(|| (version < 12).then(String::new)),
+            topic_id: asked.topic_id,
+            ..TopicMetadata::default()
+        },
+    });
+    MetadataResponse {
+        brokers: client.kafka.nodes(&view),
+        cluster_id: Some(client.shared().catalog.cluster().id.clone()),
+        controller_id: controller(client, &view),
+        topics: topics.collect(),
+        cluster_authorized_operations: client
+            .cluster_operations(request.include_cluster_authorized_operations),
+        ..MetadataResponse::default()
+    }
+}
+
+/// Any broker makes topics, but all name the same one.
+fn controller(client: &Client, view: &View) -> i32 {
+    client.kafka.nodes(view).iter().map(|node| node.node_id).min().unwrap_or(-1)
+}
+
+async fn find(client: &Client, asked: &MetadataTopic, creates: bool) -> Result<Topic, Failure> {
+    let Some(name) = asked.name.as_ref().filter(|_| asked.topic_id == 0) else {
+        return client.topic_of(asked.topic_id).await;
+    };
+    let name = client.name_of(name)?;
+    client.check(&LocateTopicRequest { name: name.to_string() })?;
+    match client.topic(&name, 0).await {
+        Err(missing) if creates && missing.reason == Reason::TopicNotFound => {
+            Ok(topics::create_on_first_use(client, &name).await?.ok_or(missing)?)
+        }
+        found => Ok(found?),
+    }
+}
+
+fn described(client: &Client, view: &View, topic: &Topic, name: Option<String>) -> TopicMetadata {
+    let nodes = client.kafka.nodes(view);
+    let partitions = topic.segment_ids().map(|id| {
+        let leader = client.kafka.leader(view, id);
+        let replicas = topics::replicas(topic, leader, &nodes);
+        PartitionMetadata {
+            error_code: leader.map_or(Code::LEADER_NOT_AVAILABLE, |_| Code::NONE),
+            partition_index: id.segment.cast_signed(),
+            leader_id: leader.unwrap_or(-1),
+            replica_nodes: replicas.clone(),
+            isr_nodes: replicas,
+            ..PartitionMetadata::default()
+        }
+    });
+    TopicMetadata {
+        name: name.or_else(|| Some(client.shown(&topic.name))),
+        topic_id: client.uuid_of(topic.id),
+        partitions: partitions.collect(),
+        ..TopicMetadata::default()
+    }
+}
+
+pub(super) async fn describe_cluster(
+    client: &Client,
+    request: DescribeClusterRequest,
+) -> DescribeClusterResponse {
+    if request.endpoint_type != OF_BROKERS {
+        let (error_code, error_message) = client.tell(Failure::new(
+            Code::INVALID_REQUEST,
+            "there are no controllers: use --bootstrap-server",
+        ));
+        return DescribeClusterResponse {
+            error_code,
+            error_message,
+            ..DescribeClusterResponse::default()
+        };
+    }
+    let view = client.shared().ownership.members().view();
+    let broker = |Node { node_id, host, port, rack }| DescribedBroker {
+        broker_id: node_id,
+        host,
+        port,
+        rack,
+    };
+    DescribeClusterResponse {
+        cluster_id: client.shared().catalog.cluster().id.clone(),
+        controller_id: controller(client, &view),
+        brokers: client.kafka.nodes(&view).into_iter().map(broker).collect(),
+        cluster_authorized_operations: client
+            .cluster_operations(request.include_cluster_authorized_operations),
+        ..DescribeClusterResponse::default()
+    }
+}
+
+pub(super) async fn find_coordinator(
+    client: &Client,
+    request: FindCoordinatorRequest,
+    version: i16,
+) -> FindCoordinatorResponse {
+    let of = |key: String| {
+        let found = match request.key_type {
+            OF_GROUP => client.kafka.coordinator((&client.namespace, &key)).ok_or_else(|| {
+                Failure::new(Code::COORDINATOR_NOT_AVAILABLE, "no broker can coordinate it")
+            }),
+            OF_TRANSACTION => Err(no_transactions()),
+            _ => Err(Failure::new(
+                Code::INVALID_REQUEST,
+                "only groups have coordinators: ask for a share group's with the key type of a group",
+            )),
+        };
+        let Node { node_id, host, port, .. } =
+            found.clone().unwrap_or(Node { node_id: -1, port: -1, ..Node::default() });
+        let (error_code, error_message) = client.outcome(found.map(drop));
+        Coordinator { key, node_id, host, port, error_code, error_message }
+    };
+    if version >= 4 {
+        return FindCoordinatorResponse {
+            coordinators: request.coordinator_keys.into_iter().map(of).collect(),
+            ..Default::default()
+        };
+    }
+    let Coordinator { node_id, host, port, error_code, error_message, .. } = of(request.key);
+    FindCoordinatorResponse { error_code, error_message, node_id, host, port, ..Default::default() }
+}

@@ -1,0 +1,282 @@
+//! Produce: the batches of a connection are handed over in their order, here or to their owners, and awaited later.
+
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::{
+    FutureExt,
+    future::{BoxFuture, ready},
+};
+use geminga_kafka_protocol::{
+    Code,
+    messages::{
+        InitProducerIdRequest, InitProducerIdResponse, ProducePartition, ProduceRequest,
+        ProduceResponse, ProducedPartition, ProducedTopic, RecordError,
+    },
+};
+use geminga_managed_ledger::kafka::Batch;
+use geminga_proto::{
+    KAFKA_APPLICATIONS_SINCE, access::Action, internal::v1::KafkaBatch, v1::PublishRequest,
+};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep_until};
+
+use super::{
+    append::{self, Appending},
+    client::{Client, partition},
+    failure::Failure,
+    nodes::Place,
+    records,
+    relay::Lines,
+};
+use geminga_core::{catalog::Topic, errors::Refusal};
+
+/// Older versions carry older formats of batches.
+const VERSION_MIN: i16 = 3;
+/// Partitions of which a connection remembers a batch without a receipt.
+const UNANSWERED_MAX: usize = 10_000;
+/// And for so long: its producer may have stored it by another connection, and be forgotten by the segment since.
+const UNANSWERED_KEPT: Duration = Duration::from_secs(300);
+/// A batch that is less than half of its request is copied: in the caches it would keep all of that alive.
+const SHARED_PARTS: usize = 2;
+
+/// For this long after a throttle, a connection that relays has one request in flight: it learns of the next throttle only by the answer.
+const THROTTLE_REMEMBERED: Duration = Duration::from_secs(1);
+
+/// A producer's id, epoch and sequence.
+type Numbers = (u64, u16, u32);
+type Unanswered = BTreeMap<(String, i32), (Numbers, Instant)>;
+
+/// What a connection knows of its batches.
+#[derive(Default)]
+pub(super) struct Producing {
+    /// By topic and partition, the oldest batch of an idempotent producer that has no receipt. A segment takes any sequence from a
+    /// producer that it does not know, but not one that would overtake this.
+    unanswered: Arc<Mutex<Unanswered>>,
+    /// The end of the latest throttle.
+    throttled_until: Arc<Mutex<Option<Instant>>>,
+    lines: Lines,
+}
+
+impl Producing {
+    /// Hands all batches over. The future has the answer, if one is wanted.
+    pub(super) async fn begin(
+        &mut self,
+        client: &Client,
+        request: ProduceRequest,
+        (version, bytes): (i16, usize),
+    ) -> BoxFuture<'static, io::Result<Option<ProduceResponse>>> {
+        let (refused, wants_answer) = (check(&request, version), request.acks != 0);
+        let mut topics = Vec::with_capacity(request.topic_data.len());
+        for data in request.topic_data {
+            let highest = data.partition_data.iter().map(|data| data.index).max().unwrap_or(0);
+            let topic = match &refused {
+                Ok(()) => topic(client, &data.name, highest).await,
+                Err(failure) => Err(failure.clone()),
+            };
+            let mut partitions = Vec::with_capacity(data.partition_data.len());
+            for ProducePartition { index, mut records } in data.partition_data {
+                let batch = records.0.pop().unwrap_or_default();
+                let batch = if batch.len() * SHARED_PARTS < bytes {
+                    Bytes::copy_from_slice(&batch)
+                } else {
+                    batch
+                };
+                let follows = topic.as_ref().is_ok_and(|_| self.note(&data.name, index, &batch));
+                let appending = match &topic {
+                    Ok(topic) => self.hand_over(client, (topic, index), batch, follows).await,
+                    Err(failure) => Err(failure.clone()),
+                };
+                partitions
+                    .push((index, appending.unwrap_or_else(|failure| ready(Err(failure)).boxed())));
+            }
+            topics.push((data.name, partitions));
+        }
+        let (client, unanswered) = (client.clone(), Arc::clone(&self.unanswered));
+        let relayed_throttle = (!self.lines.is_empty()).then(|| Arc::clone(&self.throttled_until));
+        let answer = async move {
+            let (mut response, mut has_failed) = (ProduceResponse::default(), false);
+            for (name, partitions) in topics {
+                let mut produced = ProducedTopic {
+                    name,
+                    partition_responses: Vec::with_capacity(partitions.len()),
+                };
+                for (index, appending) in partitions {
+                    let mut answer = ProducedPartition {
+                        index,
+                        base_offset: -1,
+                        ..ProducedPartition::default()
+                    };
+                    match appending.await {
+                        Ok(stored) => {
+                            (answer.base_offset, answer.log_start_offset) =
+                                (stored.base_offset, stored.log_start);
+                            answer.log_append_time_ms = stored.append_time_ms.unwrap_or(-1);
+                            response.throttle_time_ms =
+                                response.throttle_time_ms.max(stored.throttle_ms.cast_signed());
+                            unanswered.lock().remove(&(produced.name.clone(), index));
+                        }
+                        Err(failure) => {
+                            let named = |&batch_index| RecordError {
+                                batch_index,
+                                batch_index_error_message: None,
+                            };
+                            answer.record_errors = failure.records.iter().map(named).collect();
+                            ((answer.error_code, answer.error_message), has_failed) =
+                                (client.tell(failure), true)
+                        }
+                    }
+                    produced.partition_responses.push(answer);
+                }
+                response.responses.push(produced);
+            }
+            if let Some(until) = relayed_throttle {
+                throttle(&until, Duration::from_millis(response.throttle_time_ms as u64));
+            }
+            // A client that wants no answer learns only so that it has to look for the owner again.
+            if has_failed && !wants_answer {
+                return Err(io::Error::other("a batch with acks=0 was not stored"));
+            }
+            Ok(wants_answer.then_some(response))
+        };
+        answer.boxed()
+    }
+
+    /// Waits before the connection's next request is read: out of a throttle, as Kafka mutes a channel, and for the answers in flight while
+    /// the tenant has more in the bookies' queues than its fair share (S8).
+    pub(super) async fn pause(&self, client: &Client, is_produce: bool) {
+        let until = || *self.throttled_until.lock();
+        let is_throttled_elsewhere = !self.lines.is_empty()
+            && until().is_some_and(|until| Instant::now() < until + THROTTLE_REMEMBERED);
+        if is_produce && (is_throttled_elsewhere || client.connection.tenant().is_ahead()) {
+            // Each request holds some of these bytes until it is answered.
+            let bytes = client.connection.bytes();
+            drop(bytes.acquire(bytes.total()).await);
+        }
+        if let Some(until) = until().filter(|until| *until > Instant::now()) {
+            sleep_until(until).await;
+        }
+    }
+
+    /// Batches that are passed on from now on go under the client's new proof.
+    pub(super) fn close_lines(&mut self) {
+        self.lines = Lines::default();
+    }
+
+    /// Notes a batch as without a receipt, and says whether an earlier one of its producer is.
+    fn note(&self, topic: &str, index: i32, batch: &Bytes) -> bool {
+        let Some(numbers @ (id, epoch, _)) = Batch::of(batch).ok().and_then(Batch::producer) else {
+            return false;
+        };
+        let mut unanswered = self.unanswered.lock();
+        if unanswered.len() >= UNANSWERED_MAX {
+            unanswered.pop_first();
+        }
+        let now = Instant::now();
+        let (oldest, since) = unanswered.entry((topic.to_owned(), index)).or_insert((numbers, now));
+        if (oldest.0, oldest.1) != (id, epoch) || now - *since > UNANSWERED_KEPT {
+            (*oldest, *since) = (numbers, now);
+        }
+        *oldest != numbers
+    }
+
+    async fn hand_over(
+        &mut self,
+        client: &Client,
+        (topic, index): (&Topic, i32),
+        batch: Bytes,
+        follows: bool,
+    ) -> Result<Appending, Failure> {
+        append::check_size(client, topic, &batch)?;
+        let id = partition(topic, index)?;
+        match client.place(id).await? {
+            Place::Here(segment) => {
+                let (appending, pause) =
+                    append::hand_over(client, (topic, segment), batch, follows).await?;
+                throttle(&self.throttled_until, pause);
+                Ok(appending)
+            }
+            Place::Behind(address) => {
+                // An older owner relies on this broker to check the records.
+                if client.shared().feature_level.get() < KAFKA_APPLICATIONS_SINCE {
+                    let unchanged = |batch, _| ready(Ok(batch));
+                    Box::pin(records::check(topic, id.segment, batch.clone(), unchanged)).await?;
+                }
+                let batch = KafkaBatch {
+                    topic: topic.name.to_string(),
+                    segment: id.segment,
+                    batch,
+                    follows,
+                };
+                Box::pin(self.lines.send(client, (id, address), batch)).await
+            }
+        }
+    }
+}
+
+fn throttle(until: &Mutex<Option<Instant>>, pause: Duration) {
+    if !pause.is_zero() {
+        let mut until = until.lock();
+        *until = until.max(Some(Instant::now() + pause));
+    }
+}
+
+fn check(request: &ProduceRequest, version: i16) -> Result<(), Failure> {
+    if version < VERSION_MIN {
+        Err(Failure::new(Code::UNSUPPORTED_VERSION, "Produce is answered from version 3 on"))
+    } else if !(-1..=1).contains(&request.acks) {
+        Err(Failure::new(Code::INVALID_REQUIRED_ACKS, "acks is 0, 1 or all"))
+    } else if request.transactional_id.is_some() {
+        Err(no_transactions())
+    } else {
+        Ok(())
+    }
+}
+
+/// The topic of this name, if the client may publish there.
+pub(super) async fn topic(client: &Client, name: &str, highest: i32) -> Result<Topic, Failure> {
+    let name = client.name_of(name)?;
+    client.check(&PublishRequest { topic: name.to_string(), ..PublishRequest::default() })?;
+    Ok(client.topic(&name, highest).await?)
+}
+
+/// With any other code librdkafka tries until its timeout.
+pub(super) fn no_transactions() -> Failure {
+    Failure::new(
+        Code::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+        "Geminga has no Kafka transactions: leave transactional.id unset",
+    )
+}
+
+/// Always a new id, as Kafka gives without a transaction.
+pub(super) async fn init_producer_id(
+    client: &Client,
+    request: InitProducerIdRequest,
+) -> InitProducerIdResponse {
+    let draw = async {
+        if request.transactional_id.is_some() {
+            return Err(no_transactions());
+        }
+        if !client.may_somewhere(Action::Publish) {
+            return Err(Failure::new(
+                Code::CLUSTER_AUTHORIZATION_FAILED,
+                "no grant lets this client publish",
+            ));
+        }
+        let id = client.kafka.producer_ids.next().await;
+        id.map_err(|error| {
+            Failure::new(Code::COORDINATOR_LOAD_IN_PROGRESS, Refusal::from(error).message)
+        })
+    };
+    match draw.await {
+        Ok(id) => InitProducerIdResponse {
+            producer_id: id.cast_signed() & i64::MAX,
+            ..Default::default()
+        },
+        Err(failure) => InitProducerIdResponse {
+            error_code: client.tell(failure).0,
+            producer_epoch: -1,
+            ..Default::default()
+        },
+    }
+}

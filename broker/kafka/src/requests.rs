@@ -1,0 +1,91 @@
+//! Every request that is answered in its turn, by its kind: from a client, or from a broker that asks for one.
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use geminga_kafka_protocol::{
+    Kind, RequestHeader,
+    wire::{Encoded, Malformed},
+};
+use geminga_runtime::budget::Permit;
+
+use super::{
+    acls, client::Client, configs, fetch, groups, list_offsets, log_dirs, metadata, produce, share,
+    topics,
+};
+
+/// The body of an answer, and what that holds of a budget until it is written.
+pub(super) struct Answer {
+    pub(super) body: Encoded,
+    pub(super) held: Vec<Permit>,
+}
+
+impl From<Encoded> for Answer {
+    fn from(body: Encoded) -> Self {
+        Self { body, held: Vec::new() }
+    }
+}
+
+/// # Errors
+/// [`Malformed`], also for the kinds that belong to a connection.
+pub(super) fn answer<'a>(
+    client: &'a Client,
+    header: &'a RequestHeader,
+    body: Bytes,
+) -> BoxFuture<'a, Result<Answer, Malformed>> {
+    let (Some(kind), version) = (header.kind(), header.version) else {
+        return Box::pin(async { Err(Malformed::Kind) });
+    };
+    // A future of its own for each kind: one for all would be as large as the largest.
+    macro_rules! by {
+        ($handler:path $(, $more:expr)*) => {
+            Box::pin(async move { Ok(kind.encode(&$handler(client, kind.decode(body, version)? $(, $more)*).await, version).into()) })
+        };
+    }
+    match kind {
+        Kind::Fetch => Box::pin(async move {
+            let (response, held) = fetch::fetch(client, kind.decode(body, version)?, header).await;
+            Ok(Answer { body: kind.encode(&response, version), held })
+        }),
+        Kind::ListOffsets => by!(list_offsets::list_offsets, header),
+        Kind::InitProducerId => by!(produce::init_producer_id),
+        Kind::Metadata => by!(metadata::metadata, version),
+        Kind::DescribeCluster => by!(metadata::describe_cluster),
+        Kind::FindCoordinator => by!(metadata::find_coordinator, version),
+        Kind::JoinGroup => by!(groups::join, header),
+        Kind::SyncGroup => by!(groups::sync, header),
+        Kind::Heartbeat => by!(groups::heartbeat, header),
+        Kind::LeaveGroup => by!(groups::leave, header),
+        Kind::ConsumerGroupHeartbeat => by!(groups::consumer_heartbeat, header),
+        Kind::OffsetCommit => by!(groups::commit, header),
+        Kind::OffsetFetch => by!(groups::fetch_offsets, version),
+        Kind::OffsetDelete => by!(groups::delete_offsets, header),
+        Kind::ListGroups => by!(groups::list, header),
+        Kind::DescribeGroups => by!(groups::describe, header),
+        Kind::ConsumerGroupDescribe => by!(groups::describe_consumers, header),
+        Kind::DeleteGroups => by!(groups::delete, header),
+        Kind::ShareGroupHeartbeat => by!(share::heartbeat, header),
+        Kind::ShareGroupDescribe => by!(share::describe, header),
+        Kind::ShareFetch => Box::pin(async move {
+            let (response, held) = share::fetch(client, kind.decode(body, version)?).await;
+            Ok(Answer { body: kind.encode(&response, version), held })
+        }),
+        Kind::ShareAcknowledge => by!(share::acknowledge),
+        Kind::DescribeShareGroupOffsets => by!(share::describe_offsets, header),
+        Kind::AlterShareGroupOffsets => by!(share::alter_offsets, header),
+        Kind::DeleteShareGroupOffsets => by!(share::delete_offsets, header),
+        Kind::CreateTopics => by!(topics::create),
+        Kind::DeleteTopics => by!(topics::delete),
+        Kind::CreatePartitions => by!(topics::grow),
+        Kind::DeleteRecords => by!(topics::delete_records, header),
+        Kind::DescribeLogDirs => by!(log_dirs::describe),
+        Kind::DescribeAcls => by!(acls::describe),
+        Kind::CreateAcls => by!(acls::create),
+        Kind::DeleteAcls => by!(acls::delete),
+        Kind::DescribeConfigs => by!(configs::describe),
+        Kind::AlterConfigs => by!(configs::replace),
+        Kind::IncrementalAlterConfigs => by!(configs::change),
+        Kind::Produce | Kind::ApiVersions | Kind::SaslHandshake | Kind::SaslAuthenticate => {
+            Box::pin(async { Err(Malformed::Kind) })
+        }
+    }
+}

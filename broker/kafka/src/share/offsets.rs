@@ -1,0 +1,263 @@
+//! The requests that show, move and delete the subscriptions of a share group.
+
+use geminga_kafka_protocol::{
+    Code, RequestHeader,
+    messages::{
+        AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlteredSharePartition,
+        AlteredShareTopic, DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse,
+        DeletedShareTopic, DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
+        ShareOffset, ShareOffsetsOfGroup, ShareOffsetsOfTopic, ShareStart, ShareStartsOfTopic,
+        ShareTopicIndexes,
+    },
+};
+use geminga_proto::{
+    access::Action,
+    admin::v1::{DeleteSubscriptionRequest, DescribeSubscriptionRequest},
+    internal::v1::segment_request::{DescribeCursor, Verb},
+    v1::{ReadFrom, SeekRequest, read_from::From},
+};
+
+use super::{
+    Group, no_answer,
+    queues::{Queue, check_not_native, is_of_share_group},
+};
+use crate::{
+    client::{Client, partition},
+    distinct,
+    failure::Failure,
+    groups, in_turns,
+};
+use geminga_core::{
+    catalog::{Subscription, Topic},
+    lifecycle, relay,
+};
+
+fn cursor_of(subscription: &Subscription) -> Verb {
+    Verb::DescribeCursor(DescribeCursor { subscription: subscription.id.0 })
+}
+
+pub(crate) async fn describe_offsets(
+    client: &Client,
+    request: DescribeShareGroupOffsetsRequest,
+    header: &RequestHeader,
+) -> DescribeShareGroupOffsetsResponse {
+    let mut response = DescribeShareGroupOffsetsResponse::default();
+    for wanted in distinct(request.groups, |wanted| wanted.group_id.clone()) {
+        let group_id = wanted.group_id.clone();
+        let described = async {
+            let alone = DescribeShareGroupOffsetsRequest { groups: vec![wanted.clone()] };
+            if let Some(mut answer) = groups::elsewhere(client, &group_id, &alone, header).await? {
+                return answer.groups.pop().ok_or_else(no_answer);
+            }
+            let group = Group::of(client, &group_id)?;
+            let whole = |(topic, _): Queue| ShareTopicIndexes {
+                topic_name: client.shown(&topic.name),
+                partitions: (0..topic.segments.len() as i32).collect(),
+            };
+            let all = || group.queues(Action::Describe).into_iter().map(whole).collect();
+            let mut topics = Vec::new();
+            for asked in distinct(wanted.topics.unwrap_or_else(all), |one| one.topic_name.clone()) {
+                topics.push(group.offsets(asked).await?);
+            }
+            Ok(ShareOffsetsOfGroup { topics, ..Default::default() })
+        };
+        let described = Box::pin(described).await.unwrap_or_else(|failure: Failure| {
+            let (error_code, error_message) = client.tell(failure.of_group());
+            ShareOffsetsOfGroup { error_code, error_message, ..Default::default() }
+        });
+        response.groups.push(ShareOffsetsOfGroup { group_id, ..described });
+    }
+    response
+}
+
+pub(crate) async fn alter_offsets(
+    client: &Client,
+    request: AlterShareGroupOffsetsRequest,
+    header: &RequestHeader,
+) -> AlterShareGroupOffsetsResponse {
+    let altered = async {
+        if let Some(answer) = groups::elsewhere(client, &request.group_id, &request, header).await?
+        {
+            return Ok(answer);
+        }
+        let group = Group::of(client, &request.group_id)?;
+        group.check_no_consumer_group()?;
+        group.check_empty(Action::Consume).await?;
+        let mut response = AlterShareGroupOffsetsResponse::default();
+        for asked in &request.topics {
+            response.responses.push(group.alter(asked).await);
+        }
+        Ok(response)
+    };
+    Box::pin(altered).await.unwrap_or_else(|failure: Failure| {
+        let (error_code, error_message) = client.tell(failure.of_group());
+        AlterShareGroupOffsetsResponse { error_code, error_message, ..Default::default() }
+    })
+}
+
+pub(crate) async fn delete_offsets(
+    client: &Client,
+    request: DeleteShareGroupOffsetsRequest,
+    header: &RequestHeader,
+) -> DeleteShareGroupOffsetsResponse {
+    let deleted = async {
+        if let Some(answer) = groups::elsewhere(client, &request.group_id, &request, header).await?
+        {
+            return Ok(answer);
+        }
+        let group = Group::of(client, &request.group_id)?;
+        group.check_empty(Action::Delete).await?;
+        let mut response = DeleteShareGroupOffsetsResponse::default();
+        for asked in &request.topics {
+            let deleted = group.unsubscribe(&asked.topic_name).await.map_err(Failure::of_admin);
+            let topic_id = deleted.as_ref().map_or(0, |topic| client.uuid_of(topic.id));
+            let (error_code, error_message) = client.outcome(deleted.map(drop));
+            let topic_name = asked.topic_name.clone();
+            response.responses.push(DeletedShareTopic {
+                topic_name,
+                topic_id,
+                error_code,
+                error_message,
+            });
+        }
+        Ok(response)
+    };
+    Box::pin(deleted).await.unwrap_or_else(|failure: Failure| {
+        let (error_code, error_message) = client.tell(failure.of_group());
+        DeleteShareGroupOffsetsResponse { error_code, error_message, ..Default::default() }
+    })
+}
+
+/// Deletes a share group at its coordinator. False: there is none with this id. Its configuration and its dead letters stay.
+pub(crate) async fn delete(client: &Client, id: &str) -> Result<bool, Failure> {
+    let group = Group::of(client, id)?;
+    group.check_empty(Action::Delete).await?;
+    let mut queues = group.queues(Action::Describe);
+    queues.retain(|queue| is_of_share_group(&queue.1));
+    for (topic, _) in &queues {
+        client.check(&group.deletion(topic.name.to_string()))?;
+    }
+    for (topic, _) in &queues {
+        group.unsubscribe(&topic.name.to_string()).await?;
+    }
+    Ok(!queues.is_empty())
+}
+
+impl Group<'_> {
+    /// -1 where the group has no subscription, as for a partition that does not exist.
+    async fn offsets(&self, asked: ShareTopicIndexes) -> Result<ShareOffsetsOfTopic, Failure> {
+        let (client, name) = (self.client, self.client.name_of(&asked.topic_name)?);
+        client.check(&DescribeSubscriptionRequest {
+            topic: name.to_string(),
+            name: self.subscription.to_string(),
+        })?;
+        let topic = client.shared().hub.topic_named(&name);
+        let queue = topic.as_ref().and_then(|topic| Some((topic, self.seen(topic)?)));
+        let mut reads = Vec::new();
+        for partition_index in distinct(asked.partitions, |index| *index) {
+            let asked = queue.as_ref().and_then(|(topic, subscription)| {
+                Some((partition(topic, partition_index).ok()?, cursor_of(subscription)))
+            });
+            reads.push(async move {
+                let cursor = match asked {
+                    Some((id, verb)) => {
+                        Box::pin(relay::ask(client.shared(), id, verb)).await?.cursor
+                    }
+                    None => None,
+                };
+                let (start_offset, lag) = cursor.map_or((-1, -1), |cursor| {
+                    (cursor.mark_delete_next.cast_signed(), cursor.backlog_messages.cast_signed())
+                });
+                Ok(ShareOffset { partition_index, start_offset, lag, ..Default::default() })
+            });
+        }
+        Ok(ShareOffsetsOfTopic {
+            topic_name: asked.topic_name,
+            topic_id: topic.as_ref().map_or(0, |topic| client.uuid_of(topic.id)),
+            partitions: in_turns(reads).await.into_iter().collect::<Result<_, Failure>>()?,
+        })
+    }
+
+    /// Refuses a group with members. A new coordinator does not know them until their next heartbeat, so the partitions are asked too.
+    async fn check_empty(&self, action: Action) -> Result<(), Failure> {
+        if self.has_members(action)? {
+            return Err(Failure::new(Code::NON_EMPTY_GROUP, "the share group has members"));
+        }
+        for (topic, subscription) in self.queues(action) {
+            let ask = |id| {
+                Box::pin(relay::ask_if_claimed(self.client.shared(), id, cursor_of(&subscription)))
+            };
+            let ids = topic.segment_ids().filter(|_| is_of_share_group(&subscription));
+            let asked: Vec<_> = ids.map(ask).collect();
+            let replies = in_turns(asked).await.into_iter().flatten();
+            if replies.filter_map(|reply| reply.cursor).any(|cursor| cursor.consumers > 0) {
+                let words = "a member fetched a moment ago, or still holds records; try again";
+                return Err(Failure::new(Code::COORDINATOR_LOAD_IN_PROGRESS, words));
+            }
+        }
+        Ok(())
+    }
+
+    async fn alter(&self, asked: &ShareStartsOfTopic) -> AlteredShareTopic {
+        let client = self.client;
+        let found = async {
+            let name = client.name_of(&asked.topic_name)?;
+            self.check_consumer(&name)?;
+            let topic = client.shared().catalog.topic(&name).await?;
+            let subscription = self.subscribe(&topic, false).await?;
+            let queue = (topic, subscription);
+            check_not_native(&queue, "seek").map(|()| queue.0)
+        };
+        let topic: Result<Topic, Failure> = Box::pin(found).await;
+        let mut partitions = Vec::new();
+        for start in &asked.partitions {
+            let moved = match &topic {
+                Ok(topic) => Box::pin(self.start_at(topic, start)).await,
+                Err(failure) => Err(failure.clone()),
+            };
+            let (error_code, error_message) = client.outcome(moved.map_err(Failure::of_admin));
+            let partition_index = start.partition_index;
+            partitions.push(AlteredSharePartition { partition_index, error_code, error_message });
+        }
+        let topic_id = topic.map_or(0, |topic| client.uuid_of(topic.id));
+        AlteredShareTopic { topic_name: asked.topic_name.clone(), topic_id, partitions }
+    }
+
+    async fn start_at(&self, topic: &Topic, start: &ShareStart) -> Result<(), Failure> {
+        let id = partition(topic, start.partition_index)?;
+        let negative = |_| Failure::new(Code::INVALID_REQUEST, "a start offset is 0 or more");
+        let to = From::Offset(u64::try_from(start.start_offset).map_err(negative)?);
+        self.check_in_log(topic, id, to).await?;
+        let request = SeekRequest {
+            topic: topic.name.to_string(),
+            segment: Some(id.segment),
+            subscription: self.subscription.to_string(),
+            to: Some(ReadFrom { from: Some(to) }),
+        };
+        Ok(self.client.change(&request, self.seek(id, to)).await?)
+    }
+
+    fn deletion(&self, topic: String) -> DeleteSubscriptionRequest {
+        DeleteSubscriptionRequest { topic, name: self.subscription.to_string() }
+    }
+
+    /// Deletes the group's subscription of a topic.
+    async fn unsubscribe(&self, topic: &str) -> Result<Topic, Failure> {
+        let (client, shared, name) =
+            (self.client, self.client.shared(), self.client.name_of(topic)?);
+        let request = self.deletion(name.to_string());
+        client.check(&request)?;
+        let topic = Box::pin(shared.catalog.topic(&name)).await?;
+        // From the store: a native worker may have come a moment ago.
+        let found = Box::pin(shared.catalog.subscription_of(topic.id, &self.subscription)).await?;
+        let Some(subscription) = found.filter(super::queues::is_shared) else {
+            let words = format!("the share group has no offsets for {name}");
+            return Err(Failure::new(Code::UNKNOWN_TOPIC_OR_PARTITION, words));
+        };
+        check_not_native(&(topic.clone(), subscription), "delete")?;
+        let delete = lifecycle::delete_subscription(shared, &topic, &self.subscription);
+        Box::pin(client.change(&request, delete)).await?;
+        client.until_subscriptions(|| self.seen(&topic).is_none()).await;
+        Ok(topic)
+    }
+}

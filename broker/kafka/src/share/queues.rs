@@ -1,0 +1,183 @@
+//! The shared subscriptions of a share group. Kafka's tools change and delete only those that a share group made and no native worker
+//! has used.
+
+use geminga_kafka_protocol::{
+    Code,
+    share::{Settings, Start as GroupStart},
+};
+use geminga_proto::{
+    access::Action,
+    admin::v1::CreateSubscriptionRequest,
+    ids::SegmentId,
+    internal::v1::segment_request::{PreviewSeek, SeekSegment, Verb},
+    reason::Reason,
+    v1::{
+        ReadFrom, RetryPolicy, SubscriptionSettings, SubscriptionStart, SubscriptionType,
+        read_from::From,
+    },
+};
+
+use super::Group;
+use crate::{configs::Kept, failure::Failure, groups, in_turns};
+use geminga_core::{
+    catalog::{self, Beginning, Start, State, Subscription, Topic},
+    errors::Refusal,
+    lifecycle, relay,
+};
+
+pub(super) type Queue = (Topic, Subscription);
+
+pub(super) fn is_shared(subscription: &Subscription) -> bool {
+    subscription.settings.r#type() == SubscriptionType::Shared && subscription.state == State::Ready
+}
+
+/// Whether a share group made it, and no native worker has used it.
+pub(super) fn is_of_share_group(subscription: &Subscription) -> bool {
+    is_shared(subscription) && subscription.group_seen_at_ms.is_some()
+}
+
+/// Refuses a change of a native queue. `command` is the one of `geminga sub` that makes the change.
+pub(super) fn check_not_native(queue: &Queue, command: &str) -> Result<(), Failure> {
+    let (topic, name) = (&queue.0.name, &queue.1.name);
+    if is_of_share_group(&queue.1) {
+        return Ok(());
+    }
+    let words = format!(
+        "subscription {name} of {topic} belongs to native workers: use geminga sub {command}"
+    );
+    Err(Failure::new(Code::INVALID_REQUEST, words))
+}
+
+impl Group<'_> {
+    /// The group's subscription of a topic, as last seen.
+    pub(super) fn seen(&self, topic: &Topic) -> Option<Subscription> {
+        self.client.shared().hub.subscription(topic.id, &self.subscription).filter(is_shared)
+    }
+
+    /// Those in the client's namespace with which it may do this.
+    pub(super) fn queues(&self, action: Action) -> Vec<Queue> {
+        let all = self.client.topics().filter_map(|topic| Some((self.seen(&topic)?, topic)));
+        all.filter(|(_, topic)| self.may(action, &topic.name))
+            .map(|(subscription, topic)| (topic, subscription))
+            .collect()
+    }
+
+    /// An id is either a consumer group or a share group.
+    pub(super) fn check_no_consumer_group(&self) -> Result<(), Failure> {
+        if groups::has_members(self.client, self.id()) {
+            let words =
+                format!("{:?} is a consumer group: give the share group another id", self.id());
+            return Err(Failure::new(Code::GROUP_ID_NOT_FOUND, words));
+        }
+        Ok(())
+    }
+
+    /// The group's subscription of a topic. A missing one is made as the group's configuration says; `for_member`: and is read from
+    /// there, without a reset.
+    pub(super) async fn subscribe(
+        &self,
+        topic: &Topic,
+        for_member: bool,
+    ) -> Result<Subscription, Failure> {
+        if let Some(seen) = self.seen(topic) {
+            return Ok(seen);
+        }
+        let (client, shared, name) = (self.client, self.client.shared(), &self.subscription);
+        self.check_upgraded().await?;
+        let Settings { start, attempts_max, lease_ms, .. } = self.settings().await?;
+        let (from, _alone) = match start {
+            GroupStart::Latest => (None, None),
+            GroupStart::Earliest => (Some(From::Offset(0)), None),
+            GroupStart::Ago(ms) => (
+                Some(From::TimeMs(shared.catalog.now_ms().saturating_sub(ms))),
+                Some(client.kafka.share_groups.seeking.lock().await),
+            ),
+        };
+        let found = shared.catalog.subscription_of(topic.id, name).await?;
+        if found.as_ref().is_some_and(|found| found.settings.r#type() != SubscriptionType::Shared) {
+            let words = format!(
+                "subscription {name} of {} is not of the type shared: give the share group another id",
+                topic.name
+            );
+            return Err(Failure::new(Code::GROUP_ID_NOT_FOUND, words));
+        }
+        if let Some(from) = from.filter(|_| for_member && found.is_none()) {
+            let checks = topic.segment_ids().map(|id| self.check_in_log(topic, id, from)).collect();
+            in_turns(checks).await.into_iter().collect::<Result<(), _>>()?;
+        }
+        let settings = catalog::settings(&SubscriptionSettings {
+            r#type: SubscriptionType::Shared.into(),
+            retry: Some(RetryPolicy { attempts_max, ..RetryPolicy::default() }),
+            lease_ms: lease_ms.into(),
+        })?;
+        let (at, asked_at) = match start {
+            GroupStart::Latest => (Start::Latest, SubscriptionStart::Latest),
+            _ => (Start::Earliest, SubscriptionStart::Earliest),
+        };
+        let request = CreateSubscriptionRequest {
+            topic: topic.name.to_string(),
+            name: name.to_string(),
+            start: asked_at.into(),
+            settings: found.is_none().then_some(settings),
+        };
+        let (beginning, settings) =
+            (Beginning { start: at, any_start: true, of_group: true }, request.settings.as_ref());
+        let create = async {
+            let Some(time @ From::TimeMs(_)) = from else {
+                return lifecycle::create_subscription(
+                    shared,
+                    topic,
+                    name,
+                    beginning,
+                    settings,
+                    &[],
+                )
+                .await;
+            };
+            // No member fetches before it is Ready, and a failure leaves it Creating: so the next heartbeat seeks again.
+            let begun =
+                lifecycle::begin_subscription(shared, topic, name, beginning, settings, &[])
+                    .await?;
+            if begun.awaits_share_start() {
+                let seeks = topic.segment_ids().map(|id| self.seek(id, time)).collect();
+                in_turns(seeks).await.into_iter().collect::<Result<(), _>>()?;
+            }
+            if begun.state == State::Creating {
+                lifecycle::finish_subscription(shared, topic, &begun).await?;
+            }
+            let made = shared.catalog.subscription_of(topic.id, name).await?.filter(is_shared);
+            made.ok_or_else(|| Refusal::new(Reason::Busy, "the subscription has just changed"))
+        };
+        let made = Box::pin(client.change(&request, Box::pin(create))).await?;
+        client.until_subscriptions(|| self.seen(topic).is_some()).await;
+        Ok(made)
+    }
+
+    /// Refuses a start from which a Kafka consumer would get records that the group cannot get.
+    pub(super) async fn check_in_log(
+        &self,
+        topic: &Topic,
+        id: SegmentId,
+        from: From,
+    ) -> Result<(), Refusal> {
+        if !Kept::of(topic).reads_view() {
+            return Ok(());
+        }
+        let asked = PreviewSeek { subscription: 0, to: Some(ReadFrom { from: Some(from) }) };
+        let reply =
+            Box::pin(relay::ask(self.client.shared(), id, Verb::PreviewSeek(asked))).await?;
+        if !reply.stands {
+            return Ok(());
+        }
+        Err(Refusal::request(format!(
+            "the share group would miss keys of {}: partition {} has the records below offset {} only in compacted form, which share groups cannot read. Use a consumer group, or begin later with share.auto.offset.reset or kafka-share-groups.sh --reset-offsets",
+            topic.name, id.segment, reply.mark_delete_next
+        )))
+    }
+
+    pub(super) async fn seek(&self, id: SegmentId, to: From) -> Result<(), Refusal> {
+        let to = Some(ReadFrom { from: Some(to) });
+        let verb = Verb::Seek(SeekSegment { name: self.subscription.to_string(), to });
+        Box::pin(relay::ask(self.client.shared(), id, verb)).await.map(drop)
+    }
+}

@@ -1,0 +1,352 @@
+//! Topics are made, grown, cut and deleted, as the native calls do it.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use geminga_kafka_protocol::{
+    Code, RequestHeader,
+    messages::{
+        CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest,
+        CreateTopicsResponse, CreatedConfig, CreatedTopic, DeleteRecordsRequest,
+        DeleteRecordsResponse, DeleteRecordsTopic, DeleteTopicsRequest, DeleteTopicsResponse,
+        DeletedRecords, DeletedRecordsTopic, DeletedTopic, GrownTopic, ListOffsetsPartition,
+        MorePartitions, NameOrId, NewTopic as Asked, Node,
+    },
+};
+use geminga_proto::{
+    admin::v1::{CreateTopicRequest, DeleteTopicRequest, UpdateTopicRequest},
+    names::TopicName,
+    reason::Reason,
+    storage::v1::KafkaTopic,
+    v1::Partitioner,
+};
+
+use super::{
+    client::Client,
+    configs::{self, Changes},
+    distinct,
+    failure::Failure,
+    list_offsets,
+};
+use geminga_core::{
+    auth::DeleteRecords,
+    catalog::{NewTopic, Topic},
+    errors::Refusal,
+    lifecycle,
+};
+
+/// Each answer to Metadata names so many replicas for each partition.
+const REPLICATION_FACTOR_MAX: i16 = 16;
+
+/// The replicas that a partition shows, all of them in sync: as many as were asked for, the leader first. Bookies keep the copies, and
+/// are no nodes. Where there are fewer brokers their ids repeat, since tools take an unknown id for a broker that is down.
+pub(super) fn replicas(topic: &Topic, leader: Option<i32>, nodes: &[Node]) -> Vec<i32> {
+    let ids = || nodes.iter().map(|node| node.node_id);
+    let first = ids().position(|id| Some(id) == leader).unwrap_or(0);
+    ids().cycle().skip(first).take(topic.kafka.replication_factor.max(1) as usize).collect()
+}
+
+/// The topic that is made for a Kafka client.
+async fn planned(
+    client: &Client,
+    name: &TopicName,
+    segments: u32,
+    configs: &Changes,
+) -> Result<NewTopic, Failure> {
+    let around = configs::surroundings(client, name, configs::Made::Now).await?;
+    let (mut kafka, mut policies) = (KafkaTopic::default(), Default::default());
+    configs::apply(configs, (&mut kafka.configs, &mut policies), &around)?;
+    configs::check_level(client, &BTreeMap::new(), &kafka.configs).await?;
+    Ok(NewTopic { segments, partitioner: Partitioner::Kafka, policies: Some(policies), kafka })
+}
+
+fn as_request(name: &TopicName, segments: u32) -> CreateTopicRequest {
+    CreateTopicRequest { name: name.to_string(), segments, partitioner: Partitioner::Kafka.into() }
+}
+
+/// None where missing topics are not made.
+pub(super) async fn create_on_first_use(
+    client: &Client,
+    name: &TopicName,
+) -> Result<Option<Topic>, Failure> {
+    let (shared, segments) = (client.shared(), client.kafka.config().partitions);
+    if !shared.config.auto_create_topics
+        || !shared.catalog.namespace(name.namespace()).await?.auto_create_topics
+    {
+        return Ok(None);
+    }
+    let new = planned(client, name, segments, &Changes::new()).await?;
+    let topic = client
+        .change(&as_request(name, segments), lifecycle::create_topic(shared, name, new))
+        .await?;
+    tracing::info!(topic = %name, "topic created on first use");
+    client.until_seen(&topic).await;
+    Ok(Some(topic))
+}
+
+pub(super) async fn create(client: &Client, request: CreateTopicsRequest) -> CreateTopicsResponse {
+    let mut response = CreateTopicsResponse::default();
+    for asked in distinct(request.topics, |asked| asked.name.clone()) {
+        let created =
+            create_one(client, &asked, request.validate_only).await.unwrap_or_else(|failure| {
+                let (error_code, error_message) = client.tell(failure.of_admin());
+                CreatedTopic { error_code, error_message, ..CreatedTopic::default() }
+            });
+        response.topics.push(CreatedTopic { name: asked.name, ..created });
+    }
+    response
+}
+
+fn check_partitions(client: &Client, count: i32) -> Result<u32, Failure> {
+    let segments = u32::try_from(count).ok().filter(|count| *count > 0);
+    let segments = segments.ok_or_else(|| {
+        Failure::new(Code::INVALID_PARTITIONS, "a topic has at least one partition")
+    })?;
+    let most = client.shared().config.limits.segments_max;
+    match segments > most {
+        true => Err(Failure::new(
+            Code::POLICY_VIOLATION,
+            format!(
+                "a topic has at most {most} partitions, not {segments}; see kafka.partitions_max"
+            ),
+        )),
+        false => Ok(segments),
+    }
+}
+
+/// Assignments only give the numbers of partitions and replicas: bookies keep the copies.
+async fn create_one(
+    client: &Client,
+    asked: &Asked,
+    only_checks: bool,
+) -> Result<CreatedTopic, Failure> {
+    let (shared, name) = (client.shared(), client.name_of(&asked.name)?);
+    let segments = match asked.num_partitions {
+        -1 if asked.assignments.is_empty() => client.kafka.config().partitions,
+        -1 => check_partitions(client, asked.assignments.len() as i32)?,
+        count => check_partitions(client, count)?,
+    };
+    let request = as_request(&name, segments);
+    client.check(&request)?;
+    let replication_factor = match (asked.replication_factor, asked.assignments.first()) {
+        (-1, Some(first)) => first.broker_ids.len().try_into().unwrap_or(i16::MAX),
+        (-1, None) => 1,
+        (factor, _) => factor,
+    };
+    if !(1..=REPLICATION_FACTOR_MAX).contains(&replication_factor) {
+        return Err(Failure::new(
+            Code::INVALID_REPLICATION_FACTOR,
+            format!("the replication factor is 1 to {REPLICATION_FACTOR_MAX}, or -1"),
+        ));
+    }
+    let exists = || {
+        Failure::new(Code::TOPIC_ALREADY_EXISTS, format!("Topic '{}' already exists.", asked.name))
+    };
+    match shared.catalog.topic(&name).await {
+        Ok(_) => return Err(exists()),
+        Err(missing) if missing.reason == Reason::TopicNotFound => {}
+        Err(missing)
+            if matches!(missing.reason, Reason::NamespaceNotFound | Reason::TenantNotFound) =>
+        {
+            return Err(Failure::new(Code::POLICY_VIOLATION, missing.message));
+        }
+        Err(refusal) => return Err(refusal.into()),
+    }
+    let changes =
+        asked.configs.iter().map(|config| (config.name.clone(), config.value.clone())).collect();
+    let mut new = planned(client, &name, segments, &changes).await?;
+    new.kafka.replication_factor = replication_factor.cast_unsigned().into();
+    let around = configs::surroundings(client, &name, configs::Made::Now).await?;
+    let configs = configs::shown(&new.kafka.configs, &new.policies.unwrap_or_default(), &around);
+    let configs = configs.into_iter().map(|one| CreatedConfig {
+        name: one.name,
+        value: one.value,
+        config_source: one.config_source,
+        ..Default::default()
+    });
+    let mut created = CreatedTopic {
+        num_partitions: segments.cast_signed(),
+        replication_factor,
+        configs: Some(configs.collect()),
+        ..Default::default()
+    };
+    if !only_checks {
+        let topic = client.change(&request, lifecycle::create_topic(shared, &name, new)).await;
+        let topic = topic.map_err(|refusal| {
+            if refusal.reason == Reason::AlreadyExists { exists() } else { refusal.into() }
+        })?;
+        client.until_seen(&topic).await;
+        created.topic_id = client.uuid_of(topic.id);
+    }
+    Ok(created)
+}
+
+pub(super) async fn delete(client: &Client, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
+    let named =
+        request.topic_names.into_iter().map(|name| NameOrId { name: Some(name), topic_id: 0 });
+    let mut response = DeleteTopicsResponse::default();
+    for asked in distinct(named.chain(request.topics).collect(), |asked| {
+        (asked.name.clone(), asked.topic_id)
+    }) {
+        let mut deleted =
+            DeletedTopic { name: asked.name, topic_id: asked.topic_id, ..DeletedTopic::default() };
+        let result = delete_one(client, &mut deleted).await;
+        (deleted.error_code, deleted.error_message) =
+            client.outcome(result.map_err(Failure::of_admin));
+        response.responses.push(deleted);
+    }
+    response
+}
+
+async fn delete_one(client: &Client, deleted: &mut DeletedTopic) -> Result<(), Failure> {
+    let name = match &deleted.name {
+        Some(name) => client
+            .name_of(name)
+            .map_err(|why| Failure::new(Code::UNKNOWN_TOPIC_OR_PARTITION, why.message))?,
+        None => client.topic_of(deleted.topic_id).await?.name,
+    };
+    deleted.name.get_or_insert_with(|| client.shown(&name));
+    let seen = client.shared().hub.topic_named(&name);
+    client
+        .change(
+            &DeleteTopicRequest { name: name.to_string() },
+            lifecycle::delete_topic(client.shared(), &name),
+        )
+        .await?;
+    if let Some(topic) = seen {
+        deleted.topic_id = client.uuid_of(topic.id);
+        client.until_seen(&Topic { deleting: true, ..topic }).await;
+    }
+    Ok(())
+}
+
+pub(super) async fn grow(
+    client: &Client,
+    request: CreatePartitionsRequest,
+) -> CreatePartitionsResponse {
+    let mut response = CreatePartitionsResponse::default();
+    for asked in distinct(request.topics, |asked| asked.name.clone()) {
+        let (error_code, error_message) = client.outcome(
+            grow_one(client, &asked, request.validate_only).await.map_err(Failure::of_admin),
+        );
+        response.results.push(GrownTopic { name: asked.name, error_code, error_message });
+    }
+    response
+}
+
+async fn grow_one(
+    client: &Client,
+    asked: &MorePartitions,
+    only_checks: bool,
+) -> Result<(), Failure> {
+    let (name, segments) = (client.name_of(&asked.name)?, check_partitions(client, asked.count)?);
+    let request = UpdateTopicRequest { name: name.to_string(), segments, ..Default::default() };
+    client.check(&request)?;
+    let topic = client.shared().catalog.topic(&name).await?;
+    let has = topic.segments.len();
+    if segments as usize <= has {
+        return Err(Failure::new(
+            Code::INVALID_PARTITIONS,
+            format!("the topic has {has} partitions already, and can only gain some"),
+        ));
+    }
+    if asked.assignments.as_ref().is_some_and(|new| new.len() != segments as usize - has) {
+        return Err(Failure::new(
+            Code::INVALID_REPLICA_ASSIGNMENT,
+            "there is one assignment for each new partition, or none",
+        ));
+    }
+    topic
+        .clone()
+        .grow(segments)
+        .map_err(|why| Failure::new(Code::POLICY_VIOLATION, why.message))?;
+    if !only_checks {
+        client
+            .until_seen(
+                &client
+                    .change(&request, lifecycle::grow_topic(client.shared(), &topic, segments))
+                    .await?,
+            )
+            .await;
+    }
+    Ok(())
+}
+
+pub(super) async fn delete_records(
+    client: &Client,
+    request: DeleteRecordsRequest,
+    header: &RequestHeader,
+) -> DeleteRecordsResponse {
+    // The ends are asked for as a client would.
+    let header = RequestHeader { version: 1, ..header.clone() };
+    let mut response = DeleteRecordsResponse::default();
+    for DeleteRecordsTopic { name, partitions } in
+        distinct(request.topics, |asked| asked.name.clone())
+    {
+        let mut deleted = Vec::new();
+        for asked in distinct(partitions, |asked| asked.partition_index) {
+            let (partition_index, start) = (
+                asked.partition_index,
+                Box::pin(cut(client, &name, (asked.partition_index, asked.offset), &header)).await,
+            );
+            deleted.push(match start {
+                Ok(start) => {
+                    DeletedRecords { partition_index, low_watermark: start, error_code: Code::NONE }
+                }
+                Err(failure) => DeletedRecords {
+                    partition_index,
+                    low_watermark: -1,
+                    error_code: client.tell(failure).0,
+                },
+            });
+        }
+        response.topics.push(DeletedRecordsTopic { name, partitions: deleted });
+    }
+    response
+}
+
+/// Moves a partition's log start, and returns that. The owner's policy then lets the messages go.
+async fn cut(
+    client: &Client,
+    name: &str,
+    (index, offset): (i32, i64),
+    header: &RequestHeader,
+) -> Result<i64, Failure> {
+    let (shared, name, segment) = (client.shared(), client.name_of(name)?, index.cast_unsigned());
+    let mut request = DeleteRecords { topic: name.to_string(), segment, below: offset };
+    client.check(&request)?;
+    let topic = client.topic(&name, index).await?;
+    let kept = configs::Kept::of(&topic);
+    if kept.compacts() && !kept.deletes() {
+        return Err(Failure::new(
+            Code::POLICY_VIOLATION,
+            "records of a compacted topic are deleted only if cleanup.policy also has delete",
+        ));
+    }
+    let latest = ListOffsetsPartition {
+        partition_index: index,
+        timestamp: list_offsets::LATEST,
+        ..Default::default()
+    };
+    let end = list_offsets::one(client, &topic, &latest, header).await?;
+    if end.error_code != Code::NONE {
+        return Err(Failure::new(end.error_code, "the partition's end is not known"));
+    }
+    request.below = if offset == -1 { end.offset } else { offset };
+    let below = u64::try_from(request.below).ok().filter(|_| request.below <= end.offset);
+    let below = below.ok_or_else(|| {
+        Failure::new(Code::OFFSET_OUT_OF_RANGE, format!("the partition ends at {}", end.offset))
+    })?;
+    shared.knows_kafka().await?;
+    let edit = |topic: &mut Topic| {
+        if below > topic.kafka.deleted_below.get(&segment).copied().unwrap_or(0) {
+            Arc::make_mut(&mut topic.kafka).deleted_below.insert(segment, below);
+        }
+        Ok::<_, Refusal>(())
+    };
+    let changed = client.change(&request, shared.catalog.change_topic(&topic, edit)).await?;
+    client.until_seen(&changed).await;
+    // The owner learns of the deletion with this question, so readers of every protocol obey it from the answer on.
+    let earliest = ListOffsetsPartition { timestamp: list_offsets::EARLIEST, ..latest };
+    let start = list_offsets::one(client, &changed, &earliest, header).await;
+    Ok(start.map_or(0, |start| start.offset).max(changed.deleted_below(segment).0.cast_signed()))
+}
