@@ -1,4 +1,4 @@
-//! The README's section "A cluster by hand" works as printed.
+//! The section "A cluster by hand" of docs/operate/cluster.md works as printed.
 
 use std::process::Command;
 
@@ -6,8 +6,8 @@ use crate::harness::Etcd;
 
 /// The `sh` blocks below the heading, as one script.
 fn by_hand() -> String {
-    let readme = include_str!("../../README.md");
-    let section = readme.split("## A cluster by hand").nth(1).expect("the section");
+    let page = include_str!("../../docs/operate/cluster.md");
+    let section = page.split("## A cluster by hand").nth(1).expect("the section");
     let section = section.split("\n## ").next().expect("its end");
     section
         .split("```sh\n")

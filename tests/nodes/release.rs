@@ -1,4 +1,4 @@
-//! The two releases that the README installs, and the operations on them.
+//! The two releases that docs/operate/kubernetes.md installs, and the operations on them.
 
 use std::time::{Duration, Instant};
 
@@ -17,10 +17,10 @@ pub(crate) const BROKERS: &str = "geminga.io/cluster=demo,app.kubernetes.io/comp
 pub(crate) const BOOKIES: &str = "geminga.io/cluster=demo,app.kubernetes.io/component=bookie";
 pub(crate) const OPERATOR: &str = "app.kubernetes.io/name=geminga-operator";
 
-/// The `sh` blocks of the README's section, command by command.
+/// The `sh` blocks of the section "Install", command by command.
 pub(crate) fn commands() -> Vec<String> {
-    let readme = include_str!("../../README.md");
-    let section = readme.split("## On Kubernetes").nth(1).expect("the section");
+    let page = include_str!("../../docs/operate/kubernetes.md");
+    let section = page.split("## Install\n").nth(1).expect("the section");
     let section = section.split("\n## ").next().expect("its end");
     let blocks =
         section.split("```sh\n").skip(1).map(|block| block.split("```").next().expect("closed"));
@@ -42,7 +42,7 @@ pub(crate) fn upgrade(kubernetes: &Kubernetes, release: &str, chart: &str, value
     kubernetes.helm(&args);
 }
 
-/// Runs a README command as printed.
+/// Runs a command of the manual as printed.
 pub(crate) fn shell(kubernetes: &Kubernetes, command: &str) -> String {
     run(&mut kubernetes.command("bash", &["-euo", "pipefail", "-c", command]))
 }

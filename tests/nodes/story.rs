@@ -36,7 +36,7 @@ async fn a_release_lives_through_everything_and_loses_nothing() {
     kubernetes.load(S3_IMAGE, Path::new(tool("versitygw")));
     step.end("");
 
-    the_readme(&kubernetes).await;
+    the_installation(&kubernetes).await;
     the_command_line(&kubernetes);
     let servers = servers(&kubernetes);
     let loads = [Load::at(&servers, "one", 1).await, Load::at(&servers, "four", 4).await];
@@ -51,8 +51,8 @@ async fn a_release_lives_through_everything_and_loses_nothing() {
     story.the_end(&servers).await;
 }
 
-/// Runs the README's commands as printed, from nothing to the first message.
-async fn the_readme(kubernetes: &Kubernetes) {
+/// Runs the manual's commands as printed, from nothing to the first message.
+async fn the_installation(kubernetes: &Kubernetes) {
     let commands = commands();
     assert_eq!(commands.len(), 4, "four commands: {commands:#?}");
     let step = Step::begin("helm install, twice, to Ready");
