@@ -1,12 +1,10 @@
-//! The README's tour works as printed.
+//! The quick start, docs/start.md, works as printed.
 
 use std::process::Command;
 
-/// The `sh` blocks below the heading of the tour, as one script.
+/// The `sh` blocks of the quick start, as one script.
 fn tour() -> String {
-    let readme = include_str!("../../README.md");
-    let tour = readme.split("## Five-minute tour").nth(1).expect("the tour");
-    let tour = tour.split("\n## ").next().expect("its end");
+    let tour = include_str!("../../docs/start.md");
     let blocks: Vec<&str> = tour
         .split("```sh\n")
         .skip(1)

@@ -1,7 +1,7 @@
 //! The promises of Geminga as rows of one table, each run against both shapes: the standalone, and a cluster of real parts.
 //!
-//! `cargo test` runs all rows in the standalone; `cargo conformance` runs them in the cluster as well. Which rows
-//! passed stands in docs/reference/guarantees.md beside what other systems promise; `UPDATE_DOCS=1` writes that part anew.
+//! `cargo test` runs all rows in the standalone; `cargo conformance` runs them in the cluster as well. The guarantees are in
+//! docs/reference/guarantees.md and the results in docs/internals/tests.md, which `UPDATE_DOCS=1` rewrites.
 //! `ROWS=text` runs only the rows whose promise or name has the text, and leaves the page alone.
 //!
 //! The rows with a Kafka client need Go, so only `cargo conformance` runs them; `KAFKA_CLIENT_LOG=1` shows what that client does.

@@ -1,10 +1,11 @@
-//! The part of docs/reference/guarantees.md that says which rows passed.
+//! The table of conformance results in docs/internals/tests.md.
 
 use std::{collections::BTreeMap, fmt::Write as _, sync::Mutex};
 
 use crate::{rows::table, run::Row, world::Shape};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/guarantees.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/internals/tests.md");
+const GUARANTEES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/guarantees.md");
 const BEGIN: &str = "<!-- rows: made by tests/conformance, UPDATE_DOCS=1 writes them -->\n";
 const END: &str = "<!-- end of rows -->\n";
 
@@ -24,9 +25,9 @@ fn column(shape: Shape) -> usize {
 /// The text between the two marks, with the text before and after.
 fn split(page: &str) -> (&str, &str, &str) {
     let (head, rest) =
-        page.split_once(BEGIN).expect("docs/reference/guarantees.md has the mark of the rows");
+        page.split_once(BEGIN).expect("docs/internals/tests.md has the mark of the rows");
     let (rows, tail) =
-        rest.split_once(END).expect("docs/reference/guarantees.md has the end of the rows");
+        rest.split_once(END).expect("docs/internals/tests.md has the end of the rows");
     (head, rows, tail)
 }
 
@@ -48,7 +49,7 @@ fn not_run() -> [String; 2] {
 
 fn print(rows: &[Row], marks: &Marks) -> String {
     let mut text =
-        "| promise | what is shown | standalone | cluster |\n|---|---|---|---|\n".to_owned();
+        "| guarantee | scenario | standalone | cluster |\n|---|---|---|---|\n".to_owned();
     for row in rows {
         let [standalone, cluster] = marks.get(row.name).cloned().unwrap_or_else(not_run);
         let _ = writeln!(text, "| {} | {} | {standalone} | {cluster} |", row.promise, row.name);
@@ -63,7 +64,7 @@ pub(crate) fn is_to_be_written() -> bool {
 
 /// The rows' part of the page as it should be after this run, and the present page.
 fn after(shape: Shape, rows: &[Row], passed: &[bool]) -> (String, String) {
-    let page = std::fs::read_to_string(PAGE).expect("docs/reference/guarantees.md exists");
+    let page = std::fs::read_to_string(PAGE).expect("docs/internals/tests.md exists");
     let mut marks = marks(split(&page).1);
     for (row, passed) in rows.iter().zip(passed) {
         let cells = marks.entry(row.name.to_owned()).or_insert_with(not_run);
@@ -90,23 +91,23 @@ pub(crate) fn compare(shape: Shape, rows: &[Row], passed: &[bool]) {
     let differs: Vec<&str> = now.lines().filter(|line| !before.contains(line)).collect();
     assert!(
         differs.is_empty(),
-        "docs/reference/guarantees.md says something else: run UPDATE_DOCS=1 cargo test --workspace --test conformance\n{differs:#?}"
+        "docs/internals/tests.md says something else: run UPDATE_DOCS=1 cargo test --workspace --test conformance\n{differs:#?}"
     );
 }
 
-/// The ids of the promises on the page: the first cells of its tables, except in the rows' part.
-fn promises(page: &str) -> Vec<String> {
-    let (head, _, tail) = split(page);
-    let lines = head.lines().chain(tail.lines());
-    let ids = lines.filter_map(|line| line.strip_prefix("| `")?.split_once('`').map(|(id, _)| id));
+/// The ids of the documented guarantees, from the first cells of their tables.
+fn promises() -> Vec<String> {
+    let page = std::fs::read_to_string(GUARANTEES).expect("docs/reference/guarantees.md exists");
+    let ids =
+        page.lines().filter_map(|line| line.strip_prefix("| `")?.split_once('`').map(|(id, _)| id));
     ids.map(str::to_owned).collect()
 }
 
 #[test]
-fn the_page_lists_each_row_once_and_every_row_has_a_promise_on_the_page() {
-    let page = std::fs::read_to_string(PAGE).expect("docs/reference/guarantees.md exists");
+fn the_page_lists_each_row_once_and_every_row_checks_a_documented_guarantee() {
+    let page = std::fs::read_to_string(PAGE).expect("docs/internals/tests.md exists");
     let (_, rows, _) = split(&page);
-    let promises = promises(&page);
+    let promises = promises();
     let mut names = std::collections::BTreeSet::new();
     for row in table() {
         assert!(names.insert(row.name), "two rows are called {:?}", row.name);

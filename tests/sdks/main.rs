@@ -1,6 +1,6 @@
 //! One suite for every SDK: each row runs in each language, through the language's driver (README.md).
 //!
-//! `cargo test` runs the Rust SDK's rows that need nothing else; `cargo sdks` runs all. The marks stand in docs/clients/README.md;
+//! `cargo test` runs the Rust SDK's rows that need nothing else; `cargo sdks` runs all. The results are in docs/internals/tests.md;
 //! `UPDATE_DOCS=1` writes them anew.
 
 #![allow(

@@ -1,4 +1,4 @@
-//! The table of rows and marks in docs/clients/README.md.
+//! The table of SDK test results in docs/internals/tests.md.
 
 use std::{collections::BTreeMap, fmt::Write as _};
 
@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 
 use crate::{language::Language, rows};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/clients/README.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/internals/tests.md");
 const BEGIN: &str = "<!-- rows: made by tests/sdks, UPDATE_DOCS=1 writes them -->\n";
 const END: &str = "<!-- end of rows -->\n";
 
@@ -21,14 +21,14 @@ impl Marks {
 
     /// Writes the page if that is asked for; else tells whether it says what this run has seen.
     pub(crate) fn bring_to_page(&self) -> bool {
-        let page = std::fs::read_to_string(PAGE).expect("docs/clients/README.md exists");
+        let page = std::fs::read_to_string(PAGE).expect("docs/internals/tests.md exists");
         let (head, rest) = page.split_once(BEGIN).expect("the page has the mark of the rows");
         let (before, tail) = rest.split_once(END).expect("the page has the end of the rows");
         let now = self.table(before);
         if std::env::var_os("UPDATE_DOCS").is_some() {
             std::fs::write(PAGE, format!("{head}{BEGIN}{now}{END}{tail}")).expect("it is written");
         } else if now != before {
-            eprintln!("docs/clients/README.md has other rows or marks: UPDATE_DOCS=1 cargo sdks");
+            eprintln!("docs/internals/tests.md has other rows or marks: UPDATE_DOCS=1 cargo sdks");
             return false;
         }
         true
@@ -37,7 +37,7 @@ impl Marks {
     /// What did not run keeps the mark that it has.
     fn table(&self, before: &str) -> String {
         let mut text =
-            "| what holds | against | Rust | Python | Go |\n|---|---|---|---|---|\n".to_owned();
+            "| scenario | against | Rust | Python | Go |\n|---|---|---|---|---|\n".to_owned();
         for row in rows::table() {
             let begin = format!("| {} | {} |", row.name.replace('_', " "), row.against.name());
             let kept = before.lines().find_map(|line| line.strip_prefix(&begin));

@@ -161,7 +161,7 @@ pub(super) async fn a_settle_that_is_refused_for_the_moment_is_sent_again(langua
     assert_eq!(late.failure().await.kind, "not_held");
 }
 
-pub(super) async fn a_message_in_work_keeps_its_lease_and_a_revoked_one_is_not_held(
+pub(super) async fn a_message_being_processed_keeps_its_lease_and_a_revoked_one_is_not_held(
     language: Language,
 ) {
     let (server, sdk) = scripted(language).await;
@@ -203,7 +203,7 @@ pub(super) async fn no_lease_is_extended_of_a_message_whose_accept_is_on_its_way
     }
 }
 
-pub(super) async fn after_a_break_what_is_in_work_is_claimed(language: Language) {
+pub(super) async fn messages_being_processed_are_claimed_after_a_reconnect(language: Language) {
     let (server, sdk) = scripted(language).await;
     let (consumer, call) = consuming(&server, &sdk, json!({})).await;
     call.deliver(delivery(0, 3, "old")).await;
@@ -344,7 +344,7 @@ pub(super) async fn a_consumer_that_is_replaced_ends_with_that_reason(language: 
     sdk.ask_receive(consumer).failure().await;
 }
 
-pub(super) async fn a_reader_goes_on_where_it_was(language: Language) {
+pub(super) async fn a_reader_resumes_at_its_position(language: Language) {
     let (server, sdk) = scripted(language).await;
     // The first release names no feature level.
     for (end, feature_level) in [(5, FEATURE_LEVEL), (0, FEATURE_LEVEL), (0, 0)] {

@@ -31,7 +31,7 @@ fn vectors() -> Vec<(&'static str, u32)> {
     vectors
 }
 
-pub(super) async fn keys_lie_where_kafka_puts_them_if_the_layout_says_so(language: Language) {
+pub(super) async fn keys_use_the_kafka_partitioner_if_the_layout_says_so(language: Language) {
     let server = Server::showing(kafka_layout(7, 1)).await;
     let sdk = Sdk::at(language, &server.address).await;
     for (key, segment) in vectors() {
@@ -84,7 +84,7 @@ pub(super) async fn a_producer_that_opens_under_an_old_layout_goes_on_under_the_
     stores(&mut moved, sent, "behind", 0).await;
 }
 
-pub(super) async fn consumers_and_readers_take_up_a_new_segment_from_its_start(language: Language) {
+pub(super) async fn consumers_and_readers_read_a_new_segment_from_its_start(language: Language) {
     for reads in [false, true] {
         let server = Server::showing(kafka_layout(1, 1)).await;
         let sdk = Sdk::at(language, &server.address).await;

@@ -62,11 +62,11 @@ rows! {
         messages_that_wait_share_batches_and_each_gets_its_offset,
         batches_are_compressed_by_lz4_and_zstd,
         a_refusal_in_the_middle_reorders_nothing_and_repeats_the_same_bounds,
-        a_hopeless_refusal_fails_its_message_alone,
-        what_has_no_receipt_is_sent_again_unless_it_was_stored,
+        a_permanent_refusal_fails_only_its_message,
+        a_batch_without_a_receipt_is_resent_unless_it_was_stored,
         a_producer_never_goes_beyond_its_credit,
-        a_message_out_of_time_is_not_sent_or_indeterminate,
-        a_forgotten_session_is_told_and_a_new_one_begins,
+        a_timed_out_message_is_not_sent_or_indeterminate,
+        an_expired_session_is_reported_and_a_new_one_begins,
         a_fenced_producer_ends,
         flush_and_close_wait_for_every_receipt,
         an_older_server_gets_no_headers_that_it_would_drop,
@@ -78,15 +78,15 @@ rows! {
         the_default_window_of_shared_work_begins_small_and_grows_with_the_rate,
         each_verb_is_sent_as_asked_and_answered_when_it_is_durable,
         a_settle_that_is_refused_for_the_moment_is_sent_again,
-        a_message_in_work_keeps_its_lease_and_a_revoked_one_is_not_held,
+        a_message_being_processed_keeps_its_lease_and_a_revoked_one_is_not_held,
         no_lease_is_extended_of_a_message_whose_accept_is_on_its_way,
-        after_a_break_what_is_in_work_is_claimed,
+        messages_being_processed_are_claimed_after_a_reconnect,
         an_accept_whose_answer_was_lost_is_confirmed_on_the_next_stream,
         a_batch_that_cannot_be_decoded_is_rejected_and_holds_up_nothing,
         a_segment_that_cannot_be_read_is_retried_and_logged_once,
         close_waits_for_settles_and_leaves,
         a_consumer_that_is_replaced_ends_with_that_reason,
-        a_reader_goes_on_where_it_was,
+        a_reader_resumes_at_its_position,
         frames_fields_and_values_of_a_newer_server_harm_no_consumer,
     }
     Script connecting {
@@ -102,10 +102,10 @@ rows! {
         the_next_server_is_tried_when_one_is_down,
     }
     Script growing {
-        keys_lie_where_kafka_puts_them_if_the_layout_says_so,
+        keys_use_the_kafka_partitioner_if_the_layout_says_so,
         an_unknown_partitioner_refuses_keys_and_nothing_else,
         a_producer_that_opens_under_an_old_layout_goes_on_under_the_new_one,
-        consumers_and_readers_take_up_a_new_segment_from_its_start,
+        consumers_and_readers_read_a_new_segment_from_its_start,
     }
     Standalone growing {
         a_topic_grows_under_running_clients_and_nothing_is_missed,
@@ -124,7 +124,7 @@ rows! {
         topics_are_administered_and_errors_have_reasons,
         a_message_at_the_limit_goes_through_and_a_larger_one_is_refused,
         rust_reads_what_it_writes_and_the_reverse,
-        tls_tokens_and_certificates_let_in_who_may,
+        tls_tokens_and_certificates_admit_authorized_clients,
         a_lease_is_extended_for_work_and_not_for_a_handler_that_hangs,
         closing_leaves_no_task_and_no_connection,
     }

@@ -138,7 +138,7 @@ pub(super) async fn a_refusal_in_the_middle_reorders_nothing_and_repeats_the_sam
     stores(&mut call, sdk.send(producer, "d"), "d", 3).await;
 }
 
-pub(super) async fn a_hopeless_refusal_fails_its_message_alone(language: Language) {
+pub(super) async fn a_permanent_refusal_fails_only_its_message(language: Language) {
     let (server, sdk) = scripted(language).await;
     let (_, [_, sent_b, sent_c], mut call, [a, b, c]) = three_in_flight(&server, &sdk).await;
     call.receipt(&a, 0).await;
@@ -152,7 +152,7 @@ pub(super) async fn a_hopeless_refusal_fails_its_message_alone(language: Languag
     assert_eq!(sent_c.offset().await, Some(1));
 }
 
-pub(super) async fn what_has_no_receipt_is_sent_again_unless_it_was_stored(language: Language) {
+pub(super) async fn a_batch_without_a_receipt_is_resent_unless_it_was_stored(language: Language) {
     let (server, sdk) = scripted(language).await;
     let (_, [sent_a, sent_b, sent_c], call, [a, _, c]) = three_in_flight(&server, &sdk).await;
     call.receipt(&a, 0).await;
@@ -196,7 +196,7 @@ pub(super) async fn a_producer_never_goes_beyond_its_credit(language: Language) 
     batch_of(&mut call, "c").await;
 }
 
-pub(super) async fn a_message_out_of_time_is_not_sent_or_indeterminate(language: Language) {
+pub(super) async fn a_timed_out_message_is_not_sent_or_indeterminate(language: Language) {
     let (server, sdk) = scripted(language).await;
     let producer = one_by_one(&sdk, json!({"message_timeout_ms": 5_000})).await;
     let [sent_a, sent_b] = ["a", "b"].map(|value| sdk.send(producer, value));
@@ -210,7 +210,7 @@ pub(super) async fn a_message_out_of_time_is_not_sent_or_indeterminate(language:
     no_batch_comes(&mut call).await;
 }
 
-pub(super) async fn a_forgotten_session_is_told_and_a_new_one_begins(language: Language) {
+pub(super) async fn an_expired_session_is_reported_and_a_new_one_begins(language: Language) {
     let (server, sdk) = scripted(language).await;
     let (producer, sent, call, _) = three_in_flight(&server, &sdk).await;
     call.end(Status::unavailable("the connection is lost")).await;

@@ -319,7 +319,7 @@ pub(super) async fn rust_reads_what_it_writes_and_the_reverse(language: Language
     }
 }
 
-pub(super) async fn tls_tokens_and_certificates_let_in_who_may(language: Language) {
+pub(super) async fn tls_tokens_and_certificates_admit_authorized_clients(language: Language) {
     let (files, foreign) = (Access::new(), Access::new());
     let issued = geminga().args(["tls", "issue", &files.path(""), "--client", "app"]).output();
     assert!(issued.expect("it runs").status.success());
