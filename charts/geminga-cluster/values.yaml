@@ -92,14 +92,22 @@ pools:
 # Fields of GemingaCluster's spec.ledgers: ensemble, writeQuorum, ackQuorum. Absent: 3, 3 and 2.
 ledgers: {}
 
-# Fields of GemingaCluster's spec.service: type, annotations. Absent: ClusterIP.
+# The brokers' listeners by protocol, as in GemingaCluster's spec.listeners, with `enabled` to turn one on:
+#   kafka: {enabled: true}    each broker at its own address, for clients inside Kubernetes (docs/clients/kafka.md)
+#   kafka: {enabled: true, addressing: front, advertise: "kafka.example.com:9092", service: {type: LoadBalancer, annotations: {}}}
+#   grpc: {service: {type: LoadBalancer}}    always on, on port 8650; only `service` can be set
+# `port` defaults to the protocol's usual port, `namespace` (of short topic names) to public/default, `service.type` to ClusterIP.
+listeners: {}
+
+# Another spelling of listeners.grpc.service.
 service: {}
 
-# A listener for Kafka clients on port 9092, as `spec.kafka` of the Cluster (docs/clients/kafka.md):
-#   {enabled: true}                                     each broker by its own address, for clients inside the cluster
-#   {enabled: true, addressing: front, advertise: "kafka.example.com:9092", service: {type: LoadBalancer, annotations: {}}}
-# `namespace` says where short topic names lie; default public/default.
+# Another spelling of listeners.kafka.
 kafka: {}
+
+# Keeps the cluster's feature level from rising above this number, so that an upgrade can be rolled back
+# (docs/operate/upgrade.md). 0: no hold.
+featureLevelMax: 0
 
 # Object storage for cold data: url, credentialsSecret. Empty: none.
 tiering: {}

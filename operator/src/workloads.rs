@@ -3,13 +3,13 @@
 //! Every pod passes the restricted Pod Security level: not root, a read-only root, no capabilities, no privilege escalation,
 //! seccomp. Settings travel as environment variables of the roles' own table; nothing is templated into files.
 
-mod kafka;
+mod listeners;
 mod security;
 
 use serde_json::{Value, json};
 
-pub(crate) use self::kafka::kafka_service_names;
-pub use self::{kafka::kafka_services, security::cluster_account};
+pub(crate) use self::listeners::listener_service_names;
+pub use self::{listeners::listener_services, security::cluster_account};
 use crate::{
     crd::{BookiePoolSpec, CLUSTER_ACCOUNT, GemingaClusterSpec, Resources},
     manifest::{Manifest, TEMPLATE, hash, without_nulls},
@@ -266,6 +266,7 @@ pub fn broker_deployment(owner: &Owner, spec: &GemingaClusterSpec, image: &str) 
     let (mut env, mut parts) = common(&owner.namespace, &owner.name, spec);
     env.extend([
         plain("GEMINGA_BROKER_ID", "$(POD_NAME)"),
+        // Released images know the gRPC listener only by these names.
         plain("GEMINGA_BROKER_LISTEN", format!("0.0.0.0:{CLIENT_PORT}")),
         plain("GEMINGA_BROKER_ADVERTISE", format!("$(POD_IP):{CLIENT_PORT}")),
         plain("GEMINGA_BROKER_HEALTH_LISTEN", format!("0.0.0.0:{HEALTH_PORT}")),
@@ -285,10 +286,8 @@ pub fn broker_deployment(owner: &Owner, spec: &GemingaClusterSpec, image: &str) 
         json!({"name": "grpc", "containerPort": CLIENT_PORT, "protocol": "TCP"}),
         json!({"name": "health", "containerPort": HEALTH_PORT, "protocol": "TCP"}),
     ];
-    if let Some(wish) = &spec.kafka {
-        env.extend(kafka::settings(owner, spec, wish));
-        ports.push(kafka::container_port());
-    }
+    listeners::add_to_container(owner, spec, &mut env, &mut ports);
+    env.extend(spec.feature_level_max.map(|max| plain("GEMINGA_CLUSTER_FEATURE_LEVEL_MAX", max)));
     let mut secrets = Vec::new();
     if let Some(tiering) = &spec.tiering {
         env.push(plain("GEMINGA_TIER_URL", &tiering.url));
@@ -345,13 +344,13 @@ pub fn broker_service(owner: &Owner, spec: &GemingaClusterSpec) -> Manifest {
     let mut metadata = owner.metadata(&broker_name(&owner.name), &labels);
     // A mesh or a gateway that reads `grpc` expects plain text.
     let protocol = if spec.tls.is_some() { "tcp" } else { "grpc" };
-    for (key, value) in &spec.service.annotations {
+    for (key, value) in &spec.grpc_service().annotations {
         metadata["annotations"][key] = json!(value);
     }
     Manifest::new(json!({
         "apiVersion": "v1", "kind": "Service", "metadata": metadata,
         "spec": {
-            "type": spec.service.type_,
+            "type": spec.grpc_service().type_,
             "selector": selector(&owner.name, "broker", None),
             "ports": [{"name": "grpc", "port": CLIENT_PORT, "targetPort": "grpc", "protocol": "TCP", "appProtocol": protocol}],
         },

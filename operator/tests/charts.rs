@@ -146,6 +146,15 @@ fn of_values(schema: &Value) -> Value {
     Value::Object(kept)
 }
 
+/// In the chart a listener has a switch, and the template checks its text fields, so that an error can name the next step.
+fn as_listener_values(listener: &mut Value) {
+    let fields = &mut listener["properties"];
+    fields["enabled"] = json!({"description": "Turns this listener on.", "type": "boolean"});
+    for name in ["addressing", "advertise", "namespace"] {
+        fields[name] = json!({"description": fields[name]["description"], "type": "string"});
+    }
+}
+
 #[test]
 fn fields_of_the_kinds_are_in_the_values_schema_as_their_definitions_have_them() {
     let file = "geminga-cluster/values.schema.json";
@@ -153,9 +162,17 @@ fn fields_of_the_kinds_are_in_the_values_schema_as_their_definitions_have_them()
     let mut expected = found.clone();
     let values = &mut expected["properties"];
     let cluster = spec_of("GemingaCluster");
-    for part in ["brokers", "ledgers", "service", "tiering", "backup", "policies", "auth"] {
+    let parts = ["brokers", "ledgers", "listeners", "service", "kafka", "featureLevelMax"];
+    for part in parts.into_iter().chain(["tiering", "backup", "policies", "auth"]) {
         values[part] = of_values(&cluster["properties"][part]);
     }
+    values["featureLevelMax"]["minimum"] = json!(0); // the chart's default: no hold
+    as_listener_values(&mut values["kafka"]);
+    let listeners = values["listeners"]["properties"].as_object_mut().expect("protocols");
+    listeners
+        .iter_mut()
+        .filter(|(name, _)| *name != "grpc")
+        .for_each(|(_, one)| as_listener_values(one));
     // A bare `on` is true in YAML.
     let mode = &mut values["auth"]["properties"]["mode"];
     mode["type"] = json!(["string", "boolean"]);

@@ -16,7 +16,7 @@ use geminga_operator::{
     server_resource::Described,
     workloads::{
         Owner, bookie_service, bookie_set, broker_deployment, broker_service, disruption_budget,
-        kafka_services, template_hash,
+        listener_services, template_hash,
     },
 };
 use geminga_runtime::clock::Timestamp;
@@ -219,7 +219,7 @@ impl World {
                 disruption_budget(&owner, "bookie"),
                 broker_deployment(&owner, &old, &old.image),
             ];
-            for manifest in always.into_iter().chain(kafka_services(&owner, &old)) {
+            for manifest in always.into_iter().chain(listener_services(&owner, &old)) {
                 let key = format!("{}/{}", manifest.kind(), manifest.name());
                 objects.insert(key, live(&manifest, &self.drift));
             }
@@ -396,6 +396,33 @@ fn pods_without_tls_and_auth_keep_their_templates_so_a_new_operator_replaces_non
 }
 
 #[test]
+fn pods_with_a_kafka_listener_keep_the_templates_of_0_2_0_in_either_spelling() {
+    let tls = json!({"brokerSecret": "a", "bookieSecret": "b", "caConfigMap": "c"});
+    let front = json!({"addressing": "front", "advertise": "kafka.example:443"});
+    for (kafka, hash) in [(empty(), "56fe94b5c5ea7b27"), (front, "99a203371b463492")] {
+        for over in [json!({"kafka": kafka}), json!({"listeners": {"kafka": kafka}})] {
+            let rest = json!({"tls": tls, "tiering": {"url": "s3://b/p"}});
+            let spec = cluster_spec(&patched(rest, &over));
+            let brokers = broker_deployment(&owner("GemingaCluster", "demo"), &spec, &spec.image);
+            assert_eq!(template_hash(&brokers), hash, "{over}");
+        }
+    }
+}
+
+#[test]
+fn a_listener_has_its_port_in_the_pod_its_addresses_and_both_services() {
+    let tls = json!({"brokerSecret": "a", "bookieSecret": "b", "caConfigMap": "c"});
+    let spec = cluster_spec(&json!({"listeners": {"kafka": {"port": 9093}}, "tls": tls}));
+    let owner = owner("GemingaCluster", "demo");
+    let mut all = listener_services(&owner, &spec);
+    all.push(broker_deployment(&owner, &spec, &spec.image));
+    let counts = |port: &str| -> Vec<usize> {
+        all.iter().map(|one| one.object()["spec"].to_string().matches(port).count()).collect()
+    };
+    assert_eq!((counts("9093"), counts("9092")), (vec![1, 1, 3], vec![0, 0, 0]));
+}
+
+#[test]
 fn kafka_clients_are_told_an_address_that_they_reach_and_can_verify() {
     let tls = json!({"brokerSecret": "a", "bookieSecret": "b", "caConfigMap": "c"});
     let balancer = json!({"addressing": "front", "advertise": "kafka.example:443"});
@@ -435,7 +462,7 @@ fn brokers_get_the_public_certificate_and_the_scopes_and_parameters_of_an_issuer
 }
 
 #[test]
-fn the_listener_for_kafka_replaces_no_bookie() {
+fn neither_a_listener_nor_a_hold_on_the_feature_level_replaces_a_bookie() {
     let set = |over: Value| {
         bookie_set(
             &owner("BookiePool", "pool"),
@@ -445,7 +472,7 @@ fn the_listener_for_kafka_replaces_no_bookie() {
             3,
         )
     };
-    assert_eq!(set(json!({"kafka": {}})), set(empty()));
+    assert_eq!(set(json!({"kafka": {}, "featureLevelMax": 9})), set(empty()));
 }
 
 #[test]

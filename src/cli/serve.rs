@@ -31,15 +31,6 @@ pub(crate) struct StandaloneArgs {
     /// directory has, or 1.
     #[arg(long, env = "GEMINGA_BOOKIES", value_name = "N", value_parser = bookies)]
     bookies: Option<u32>,
-    /// Where clients connect.
-    #[arg(
-        long,
-        env = "GEMINGA_LISTEN",
-        default_value = "127.0.0.1:8650",
-        value_name = "ADDRESS",
-        value_parser = address
-    )]
-    listen: SocketAddr,
     /// Where metrics and health are served.
     #[arg(
         long,
@@ -103,14 +94,19 @@ pub(crate) async fn run(args: StandaloneArgs, global: &Global) -> Result<(), Fai
     let access =
         Effective::load(Reader::Standalone, &args.access.0, |name| std::env::var(name).ok())?;
     let links = roles::links(&access, None).map_err(unusable)?;
+    let listeners = roles::listeners(&access).map_err(unusable)?;
+    let defaults = BrokerConfig::new("standalone", listeners[0].listen);
     let mut broker = BrokerConfig {
+        listeners,
+        feature_level_max: roles::feature_level_max(&access).map_err(unusable)?,
         http_hosts: args.http_hosts,
         links,
-        kafka: roles::kafka_config(&access, Some(args.listen)).map_err(unusable)?,
-        ..BrokerConfig::new("standalone", args.listen)
+        kafka: roles::kafka_config(&access).map_err(unusable)?,
+        ..defaults
     };
     broker.limits.segments_max = roles::segments_max(&access).map_err(unusable)?;
     roles::configure_access(&access, &mut broker).map_err(unusable)?;
+    roles::export_spans(&access, "geminga-standalone", &broker.id).map_err(unusable)?;
     let settings = Settings {
         data_dir: args.data_dir,
         bookies: args.bookies,
@@ -173,11 +169,10 @@ impl From<StartError> for Failure {
             StartError::FewerBookies { found, .. } => {
                 (Code::Refused, format!("geminga standalone --bookies {found}"))
             }
-            StartError::Broker(geminga_broker::StartError::Listen { .. }) => {
-                (Code::Failed, "geminga standalone --listen 127.0.0.1:0".to_owned())
-            }
-            StartError::Broker(geminga_broker::StartError::KafkaListen { .. }) => {
-                (Code::Failed, "geminga standalone --kafka-listen 127.0.0.1:0".to_owned())
+            StartError::Broker(geminga_broker::StartError::Listen { protocol, .. }) => {
+                let is_main = *protocol == geminga_broker::config::GRPC;
+                let flag = if is_main { "listen".to_owned() } else { format!("{protocol}-listen") };
+                (Code::Failed, format!("geminga standalone --{flag} 127.0.0.1:0"))
             }
             StartError::Exposed(_) => (Code::Usage, "the same command with --auth on".to_owned()),
             StartError::NoDirectory => {

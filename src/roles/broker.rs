@@ -13,6 +13,7 @@ use geminga_ledger::{ClientMetrics, LedgerClient, LedgerClientConfig, LedgerClie
 use geminga_metadata::{
     Cluster, ClusterError, ROLLED_BACK, RangeRequest, Standing, StoreError, keys,
 };
+use geminga_proto::FEATURE_LEVEL;
 use geminga_runtime::tls;
 use tokio::time::Instant;
 
@@ -86,7 +87,7 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
         clock: process.clock.clone(),
         random: process.random.fork(),
         config,
-        metrics: process.registry.with(geminga_broker::metrics::Metrics::register),
+        metrics: process.registry.with(geminga_broker::register_metrics),
         standing: Some(standing_setter),
     };
     let started = process
@@ -184,20 +185,19 @@ fn missing(settings: &Effective, error: StartError) -> Missing {
             error @ (StoreError::Unavailable(_) | StoreError::Unknown(_)),
         )) => Missing::NotYet(error.to_string()),
         StartError::Lease => Missing::NotYet(StartError::Lease.to_string()),
-        StartError::KafkaListen { source, .. } => {
-            Missing::Never(cannot_listen(settings, "kafka.listen", &source))
-        }
-        StartError::Listen { source, .. } => {
-            Missing::Never(cannot_listen(settings, "broker.listen", &source))
+        StartError::Listen { protocol, source, .. } => {
+            let key = settings.spelling(&format!("{protocol}.listen"));
+            Missing::Never(cannot_listen(settings, key, &source))
         }
         error => Missing::Never(Failure::failed(crate::standalone::with_causes(&error))),
     }
 }
 
 fn broker_config(settings: &Effective) -> Result<BrokerConfig, SettingsError> {
-    let listen = settings.parse::<SocketAddr>("broker.listen")?;
-    let mut config = BrokerConfig::new(member_id(settings, "broker.id")?, listen);
-    config.advertise = settings.text("broker.advertise").map(ToOwned::to_owned);
+    let listeners = super::listeners(settings)?;
+    let mut config = BrokerConfig::new(member_id(settings, "broker.id")?, listeners[0].listen);
+    config.listeners = listeners;
+    config.feature_level_max = feature_level_max(settings)?;
     config.http_hosts = settings.list("broker.http_hosts").map(ToOwned::to_owned).collect();
     config.limits.connections_per_address_max =
         Some(settings.parse("broker.connections_per_address_max")?).filter(|most| *most > 0);
@@ -205,11 +205,24 @@ fn broker_config(settings: &Effective) -> Result<BrokerConfig, SettingsError> {
     config.successor_wait = SUCCESSOR_WAIT;
     config.lease_ttl = settings.time("metadata.lease_ttl_ms")?;
     config.auto_create_topics = settings.parse("broker.auto_create_topics")?;
-    config.kafka = super::kafka_config(settings, None)?;
+    config.kafka = super::kafka_config(settings)?;
     config.limits.segments_max = super::segments_max(settings)?;
     access::configure_access(settings, &mut config)?;
     access::check_way_in(settings, &config.auth)?;
     Ok(config)
+}
+
+/// A hold above this version's level is valid: it may be set for a later version.
+pub(crate) fn feature_level_max(settings: &Effective) -> Result<u32, SettingsError> {
+    let key = "cluster.feature_level_max";
+    match settings.text(key).map(str::parse::<u32>) {
+        None => Ok(FEATURE_LEVEL),
+        Some(Ok(max @ 1..)) => Ok(max.min(FEATURE_LEVEL)),
+        Some(_) => Err(settings.invalid(
+            key,
+            "expected the feature_level that `geminga cluster status` shows, or nothing for no hold",
+        )),
+    }
 }
 
 fn managed_ledger_config(settings: &Effective) -> Result<ManagedLedgerConfig, SettingsError> {
@@ -218,7 +231,7 @@ fn managed_ledger_config(settings: &Effective) -> Result<ManagedLedgerConfig, Se
         roll_bytes: settings.bytes("ledger.roll_bytes")?,
         roll_age: settings.time("ledger.roll_ms")?,
         idle_after: settings.time("ledger.idle_ms")?,
-        kafka_producer_idle: settings.time("kafka.producer_expires_ms")?,
+        wrapping_producer_idle: settings.time("kafka.producer_expires_ms")?,
         ..ManagedLedgerConfig::default()
     })
 }
@@ -258,4 +271,22 @@ pub(crate) fn cold_storage(
     ColdStorage::from_url(url, cluster, ColdStorageConfig::default())
         .map(Some)
         .map_err(|error| settings.invalid("tier.url", error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::settings::{Flags, Reader};
+
+    #[test]
+    fn a_hold_is_a_level_from_1_and_never_exceeds_this_version() {
+        let hold = |text: &str| {
+            let settings = Effective::load(Reader::Broker, &Flags::default(), |name| {
+                (name == "GEMINGA_CLUSTER_FEATURE_LEVEL_MAX").then(|| text.to_owned())
+            });
+            broker_config(&settings.unwrap()).ok().map(|config| config.feature_level_max)
+        };
+        assert_eq!(["9", "", "999"].map(hold), [Some(9), Some(FEATURE_LEVEL), Some(FEATURE_LEVEL)]);
+        assert_eq!(["0", "0.2.0", "-1"].map(hold), [None; 3]);
+    }
 }

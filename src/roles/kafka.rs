@@ -1,14 +1,11 @@
-//! The settings of the listener for Kafka clients, for brokers and the standalone.
+//! Reads the Kafka protocol's settings, apart from its listener, for a broker or a standalone.
 
-use std::{net::SocketAddr, time::Duration};
+use std::time::Duration;
 
-use geminga_broker::config::{Addressing, KafkaConfig, SEGMENTS_MAX, host_and_port};
+use geminga_broker::config::{KafkaConfig, SEGMENTS_MAX};
 use geminga_proto::names::NamespaceName;
 
 use crate::settings::{Effective, SettingsError};
-
-/// Kafka's own port.
-const PORT: u16 = 9092;
 
 /// Most segments of a topic.
 pub(crate) fn segments_max(settings: &Effective) -> Result<u32, SettingsError> {
@@ -18,39 +15,7 @@ pub(crate) fn segments_max(settings: &Effective) -> Result<u32, SettingsError> {
     })
 }
 
-/// `standalone`: where its other clients connect. It listens for Kafka's beside that, unless told otherwise. Only that default
-/// port is optional: one that the settings name is bound, or the start fails.
-pub(crate) fn kafka_config(
-    settings: &Effective,
-    standalone: Option<SocketAddr>,
-) -> Result<KafkaConfig, SettingsError> {
-    let listen = match settings.text("kafka.listen") {
-        None => standalone.map(|listen| SocketAddr::new(listen.ip(), PORT)),
-        Some("off") => None,
-        Some(text) => Some(text.parse().map_err(|_| {
-            settings.invalid("kafka.listen", "expected an address such as 127.0.0.1:9092, or off")
-        })?),
-    };
-    let own =
-        standalone.is_none().then(|| host_and_port(settings.text("broker.advertise")?)).flatten();
-    let advertise = settings.text("kafka.advertise").map(|address| match own {
-        Some((host, _)) => address.replace("{ip}", &host.replace(['.', ':'], "-")),
-        None => address.to_owned(),
-    });
-    let addressing = settings.parse("kafka.addressing")?;
-    if advertise
-        .as_deref()
-        .is_some_and(|address| host_and_port(address).is_none() || address.contains('{'))
-    {
-        return Err(settings
-            .invalid("kafka.advertise", "expected host:port, such as kafka.example.com:9092"));
-    }
-    if addressing == Addressing::Front && advertise.is_none() {
-        return Err(settings.invalid(
-            "kafka.addressing",
-            "it needs kafka.advertise, the one address of all brokers",
-        ));
-    }
+pub(crate) fn kafka_config(settings: &Effective) -> Result<KafkaConfig, SettingsError> {
     let namespace = NamespaceName::parse(settings.text("kafka.namespace").unwrap_or_default());
     let namespace =
         namespace.map_err(|error| settings.invalid("kafka.namespace", error.to_string()))?;
@@ -71,15 +36,5 @@ pub(crate) fn kafka_config(
     if producer_expires < Duration::from_secs(1) {
         return Err(settings.invalid("kafka.producer_expires_ms", "expected at least a second"));
     }
-    Ok(KafkaConfig {
-        message_bytes,
-        producer_expires,
-        listen,
-        is_optional: standalone.is_some() && settings.text("kafka.listen").is_none(),
-        advertise,
-        addressing,
-        namespace,
-        partitions,
-        expires,
-    })
+    Ok(KafkaConfig { namespace, partitions, message_bytes, producer_expires, expires })
 }

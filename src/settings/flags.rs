@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, path::PathBuf};
 
 use clap::{Arg, ArgMatches, Args, Command, Error, FromArgMatches, value_parser};
 
-use super::table::{Reader, SETTINGS};
+use super::table::{Reader, spellings};
 
 /// What was given on the command line.
 #[derive(Clone, Debug, Default)]
@@ -16,8 +16,7 @@ pub(crate) struct Flags {
 }
 
 const HEADING: &str = "Settings (also in the file and the environment; see: geminga config show)";
-const STANDALONE_HEADING: &str =
-    "TLS, access and Kafka (also in the environment, as GEMINGA_AUTH_MODE)";
+const STANDALONE_HEADING: &str = "Listeners, TLS, access control, Kafka and traces (also in the environment, as GEMINGA_AUTH_MODE)";
 
 impl Flags {
     fn augment(role: Reader, command: Command) -> Command {
@@ -27,7 +26,7 @@ impl Flags {
             .value_name("FILE")
             .value_parser(value_parser!(PathBuf))
             .help("Configuration file (TOML)");
-        SETTINGS.iter().filter(|setting| setting.is_for(role)).fold(
+        spellings(role).fold(
             if role == Reader::Standalone { command } else { command.arg(file) },
             |command, setting| {
                 let help = if setting.default.is_empty() {
@@ -54,9 +53,7 @@ impl Flags {
 
     fn read(role: Reader, matches: &ArgMatches) -> Self {
         let given = |key: &str| matches.get_one::<String>(key).cloned();
-        let values = SETTINGS
-            .iter()
-            .filter(|setting| setting.is_for(role))
+        let values = spellings(role)
             .filter_map(|setting| Some((setting.key, given(setting.key)?)))
             .collect();
         Self { file: matches.try_get_one::<PathBuf>("config").ok().flatten().cloned(), values }

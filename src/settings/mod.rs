@@ -1,6 +1,8 @@
 //! The settings of the roles, from four layers: default, file, environment, flags; the later one wins.
 
 mod flags;
+#[cfg(test)]
+mod reference;
 mod table;
 
 use std::{
@@ -40,8 +42,16 @@ impl fmt::Display for Source {
 /// A value with its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Value {
+    /// The key as it was spelled.
+    key: &'static str,
     pub(crate) text: String,
     pub(crate) source: Source,
+}
+
+impl fmt::Display for Value {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} = {:?} ({})", self.key, self.text, self.source)
+    }
 }
 
 /// The settings in force for one role.
@@ -60,6 +70,8 @@ pub(crate) enum SettingsError {
     Unknown { path: PathBuf, key: String, near: String },
     #[error("{key} = {text:?} ({from}): {why}")]
     Invalid { key: &'static str, text: String, from: String, why: String },
+    #[error("{first} and {second} are two spellings of one setting, and they differ: remove one")]
+    Conflict { first: String, second: String },
 }
 
 impl From<SettingsError> for Failure {
@@ -72,7 +84,7 @@ impl Effective {
     /// Merges the layers. `environment` looks a variable up.
     ///
     /// # Errors
-    /// A file that cannot be read, or names what is no setting.
+    /// The file cannot be read or has an unknown key, or two spellings of a setting have different values.
     pub(crate) fn load(
         role: Reader,
         flags: &Flags,
@@ -82,52 +94,75 @@ impl Effective {
             Some(path) => read_file(path)?,
             None => BTreeMap::new(),
         };
-        let mut values = BTreeMap::new();
-        for setting in SETTINGS.iter().filter(|setting| setting.is_for(role)) {
-            let (variable, flag) = (setting.variable(), setting.flag());
-            let value = if let Some(text) = flags.values.get(setting.key) {
-                Value { text: text.clone(), source: Source::Flag(flag) }
+        let given = |setting: Setting| {
+            let (key, variable) = (setting.key, setting.variable());
+            let (text, source) = if let Some(text) = flags.values.get(key) {
+                (text.clone(), Source::Flag(setting.flag()))
             } else if let Some(text) = environment(&variable) {
-                Value { text: bare(&text).to_owned(), source: Source::Variable(variable) }
-            } else if let (Some(text), Some(path)) = (file.get(setting.key), &flags.file) {
-                Value { text: text.clone(), source: Source::File(path.clone()) }
+                (bare(&text).to_owned(), Source::Variable(variable))
             } else {
-                Value { text: setting.default.to_owned(), source: Source::Default }
+                (file.get(key)?.clone(), Source::File(flags.file.clone()?))
             };
+            Some(Value { key, text, source })
+        };
+        let mut values = BTreeMap::new();
+        for &setting in SETTINGS.iter().filter(|setting| setting.is_for(role)) {
+            let alias = setting.alias(role);
+            let value = match (given(setting), alias.and_then(given)) {
+                (Some(first), Some(second)) if first.text != second.text => {
+                    let (first, second) = (first.to_string(), second.to_string());
+                    return Err(SettingsError::Conflict { first, second });
+                }
+                (first, second) => first.or(second).unwrap_or_else(|| Value {
+                    key: setting.key,
+                    text: setting.default.to_owned(),
+                    source: Source::Default,
+                }),
+            };
+            values.extend(alias.map(|alias| (alias.key, value.clone())));
             values.insert(setting.key, value);
         }
         Ok(Self { role, values })
     }
 
     /// All values, in the order of the table.
-    pub(crate) fn rows(&self) -> impl Iterator<Item = (&'static Setting, &Value)> + '_ {
-        SETTINGS.iter().filter_map(|setting| Some((setting, self.values.get(setting.key)?)))
+    pub(crate) fn rows(&self) -> impl Iterator<Item = (Setting, &Value)> + '_ {
+        table::spellings(self.role).map(|setting| (setting, self.value(setting.key)))
+    }
+
+    pub(crate) fn is_standalone(&self) -> bool {
+        self.role == Reader::Standalone
+    }
+
+    /// The key of a setting as the user spelled it, for advice that must not add a second spelling.
+    pub(crate) fn spelling(&self, key: &str) -> &'static str {
+        self.value(key).key
     }
 
     /// The text of a setting; none if it is empty.
     ///
     /// # Panics
     /// For a key that the role does not read: a defect.
-    pub(crate) fn text(&self, key: &'static str) -> Option<&str> {
+    pub(crate) fn text(&self, key: &str) -> Option<&str> {
         Some(self.value(key).text.as_str()).filter(|text| !text.is_empty())
     }
 
     /// As [`Self::text`], also for a key that the role does not read.
-    pub(crate) fn path(&self, key: &'static str) -> Option<PathBuf> {
+    pub(crate) fn path(&self, key: &str) -> Option<PathBuf> {
         self.values.get(key).and_then(|_| self.text(key)).map(PathBuf::from)
     }
 
     /// The items between its commas.
-    pub(crate) fn list(&self, key: &'static str) -> impl Iterator<Item = &str> {
+    pub(crate) fn list(&self, key: &str) -> impl Iterator<Item = &str> {
         self.value(key).text.split(',').map(str::trim).filter(|item| !item.is_empty())
     }
 
     /// Whether somebody has set it.
-    pub(crate) fn is_given(&self, key: &'static str) -> bool {
+    pub(crate) fn is_given(&self, key: &str) -> bool {
         self.values.get(key).is_some_and(|value| value.source != Source::Default)
     }
 
-    fn value(&self, key: &'static str) -> &Value {
+    fn value(&self, key: &str) -> &Value {
         let role = self.role;
         self.values.get(key).unwrap_or_else(|| panic!("{role:?} does not read {key}"))
     }
@@ -138,7 +173,7 @@ impl Effective {
     /// [`SettingsError::Invalid`] with the key, the value and its source.
     pub(crate) fn parse<T: FromStr<Err: fmt::Display>>(
         &self,
-        key: &'static str,
+        key: &str,
     ) -> Result<T, SettingsError> {
         self.value(key).text.parse().map_err(|error: T::Err| self.invalid(key, error.to_string()))
     }
@@ -147,7 +182,7 @@ impl Effective {
     ///
     /// # Errors
     /// As [`Self::parse`].
-    pub(crate) fn time(&self, key: &'static str) -> Result<Duration, SettingsError> {
+    pub(crate) fn time(&self, key: &str) -> Result<Duration, SettingsError> {
         table::time(&self.value(key).text).map_err(|error| self.invalid(key, error.to_string()))
     }
 
@@ -155,13 +190,13 @@ impl Effective {
     ///
     /// # Errors
     /// As [`Self::parse`].
-    pub(crate) fn bytes(&self, key: &'static str) -> Result<u64, SettingsError> {
+    pub(crate) fn bytes(&self, key: &str) -> Result<u64, SettingsError> {
         self.parse::<ByteSize>(key).map(|size| size.0)
     }
 
     /// The error for a value that cannot be used.
-    pub(crate) fn invalid(&self, key: &'static str, why: impl Into<String>) -> SettingsError {
-        let Value { text, source } = self.value(key).clone();
+    pub(crate) fn invalid(&self, key: &str, why: impl Into<String>) -> SettingsError {
+        let Value { key, text, source } = self.value(key).clone();
         SettingsError::Invalid { key, text, from: source.to_string(), why: why.into() }
     }
 }
@@ -225,10 +260,11 @@ fn plain(value: &toml::Value) -> Option<String> {
 /// Settings of the same name or section, for a hint.
 fn near(key: &str) -> String {
     let (section, name) = key.split_once('.').unwrap_or(("", key));
-    let like = |setting: &&Setting| {
+    let like = |setting: &Setting| {
         setting.key.split_once('.').is_some_and(|(s, n)| n == name || s == section)
     };
-    let found: Vec<&str> = SETTINGS.iter().filter(like).map(|setting| setting.key).collect();
+    let found: Vec<&str> =
+        table::spellings(Reader::All).filter(like).map(|setting| setting.key).collect();
     if found.is_empty() { String::new() } else { format!("; there are {}", found.join(", ")) }
 }
 
@@ -345,10 +381,32 @@ mod tests {
     }
 
     #[test]
+    fn two_spellings_set_one_setting_and_must_agree() {
+        let load = |given: &[(&'static str, &str)], variable: Option<&str>| {
+            Effective::load(Reader::Broker, &flags(None, given), |name| {
+                variable.filter(|_| name == "GEMINGA_BROKER_LISTEN").map(str::to_owned)
+            })
+        };
+        let (old, new) = (("broker.listen", "a:1"), ("grpc.listen", "a:1"));
+        for given in [&[old][..], &[new], &[old, new]] {
+            let settings = load(given, None).expect("sound");
+            assert_eq!([settings.text(old.0), settings.text(new.0)], [Some("a:1"); 2]);
+            assert_eq!(settings.spelling(new.0), given[given.len() - 1].0);
+        }
+        assert_eq!(load(&[old], Some("b:2")).expect("a flag wins").text(new.0), Some("a:1"));
+        assert_eq!(
+            load(&[new], Some("b:2")).expect_err("a conflict").to_string(),
+            "grpc.listen = \"a:1\" (flag --grpc-listen) and broker.listen = \"b:2\" (environment GEMINGA_BROKER_LISTEN) \
+             are two spellings of one setting, and they differ: remove one"
+        );
+    }
+
+    #[test]
     fn keys_flags_and_variables_are_unique() {
-        for (at, setting) in SETTINGS.iter().enumerate() {
+        let all: Vec<Setting> = table::spellings(Reader::All).collect();
+        for (at, setting) in all.iter().enumerate() {
             assert!(setting.key.split_once('.').is_some(), "{}", setting.key);
-            for other in &SETTINGS[at + 1..] {
+            for other in &all[at + 1..] {
                 assert_ne!(setting.flag(), other.flag());
                 assert_ne!(setting.variable(), other.variable());
             }

@@ -1,12 +1,13 @@
-//! Every setting of the roles, once: its key, who reads it, its default and what it means.
+//! Every setting of the roles, once: its key, the roles that read it, its default and its meaning.
 //!
 //! The same key is `[section] name` in the file, `GEMINGA_SECTION_NAME` in the environment and `--section-name` as a flag.
+//! `docs/reference/configuration.md` is generated from this table.
 
 use std::time::Duration;
 
 use geminga_runtime::units::{ByteSize, Period, UnitError};
 
-/// Who reads a setting.
+/// The roles that read a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reader {
     Broker,
@@ -14,7 +15,7 @@ pub(crate) enum Reader {
     /// Brokers and bookies.
     Both,
     Operator,
-    /// Beside flags of its own, a standalone reads those of a broker's settings that are about clients' access, and Kafka's.
+    /// A standalone has flags of its own, and reads the broker's settings for listeners, security, traces and the feature level.
     Standalone,
     /// Every role.
     All,
@@ -51,336 +52,372 @@ const fn setting(
 
 use Reader::{All, Bookie, Both, Broker, Operator, Standalone};
 
-/// All of them, in the order in which they are shown.
+/// All settings, in the order in which they are shown.
 pub(crate) const SETTINGS: &[Setting] = &[
     setting(
         "metadata.endpoints",
         Both,
         "http://127.0.0.1:2379",
-        "etcd's client URLs, separated by commas",
+        "Client URLs of etcd, separated by commas",
     ),
     setting(
         "metadata.prefix",
         Both,
         "/geminga/",
-        "Prefix of every key: one etcd can serve several clusters",
+        "Prefix of every key in etcd, so that one etcd can serve several clusters",
     ),
-    setting("metadata.user", Both, "", "User name at etcd; empty: none"),
-    setting("metadata.password_file", Both, "", "File with the password of that user"),
+    setting("metadata.user", Both, "", "User name for authentication to etcd; empty: none"),
+    setting("metadata.password_file", Both, "", "File with the password of metadata.user"),
     setting(
         "metadata.ca_file",
         Both,
         "",
-        "CA certificates (PEM) that etcd's is checked against; makes it TLS",
+        "CA certificates (PEM) that verify etcd's certificate; turns on TLS to etcd",
     ),
-    setting("metadata.cert_file", Both, "", "Our own certificate (PEM) for etcd"),
-    setting("metadata.key_file", Both, "", "The key of that certificate (PEM)"),
+    setting("metadata.cert_file", Both, "", "Client certificate (PEM) for mTLS to etcd"),
+    setting("metadata.key_file", Both, "", "Private key (PEM) of metadata.cert_file"),
     setting(
         "metadata.lease_ttl_ms",
         Both,
         "5000",
-        "Length of this process's lease: a crash is noticed after it at the latest",
+        "TTL of this process's lease in etcd: the longest time that a failure goes undetected",
     ),
-    setting("broker.id", Broker, "", "Name of this broker in the cluster; empty: the host's name"),
-    setting("broker.listen", Broker, "127.0.0.1:8650", "Where clients connect"),
     setting(
-        "broker.advertise",
+        "cluster.feature_level_max",
         Broker,
         "",
-        "host:port that clients are told; empty: the bound address",
+        "Keep the cluster's feature level from rising above this number, so that an upgrade can be rolled back; empty: the level rises as soon as every node is upgraded",
     ),
+    setting("broker.id", Broker, "", "Name of this broker in the cluster; empty: the host name"),
     setting(
         "broker.http_hosts",
         Broker,
         "",
-        "Names, beside broker.advertise, under which browsers may reach this broker; separated by commas",
+        "More host names, beside that of grpc.advertise, under which browsers may reach this broker; separated by commas",
     ),
     setting(
         "broker.connections_per_address_max",
         Broker,
         "0",
-        "Most connections from one address; 0: no limit. Behind a balancer, a relay or a Kubernetes Service many clients share one",
+        "Maximum connections from one IP address; 0: no limit. Clients behind a load balancer, a proxy or a Kubernetes Service may share one address",
     ),
     setting(
         "broker.health_listen",
         Broker,
         "127.0.0.1:8651",
-        "Where metrics and health are served",
+        "Listen address for metrics and health checks",
     ),
     setting(
         "broker.auto_create_topics",
         Broker,
         "false",
-        "Whether missing topics are created on first use where their namespace allows it",
+        "Create a missing topic on first use, if its namespace allows that",
     ),
     setting(
         "broker.drain_grace_ms",
         Broker,
         "30000",
-        "Time after SIGTERM to hand topics over and to finish what was accepted",
+        "Graceful shutdown timeout: time after SIGTERM to hand topics to other brokers and finish accepted requests",
     ),
     setting(
         "broker.unload_ms",
         Broker,
         "86400000",
-        "A segment that nobody uses for so long leaves memory, unless it has a backlog or messages under a policy; 0: never",
+        "Idle time after which a segment (partition) is unloaded from memory, unless it has a backlog or messages under a policy; 0: never",
+    ),
+    setting(
+        "grpc.listen",
+        Broker,
+        "127.0.0.1:8650",
+        "Listen address for gRPC, REST, the console and other brokers",
+    ),
+    setting(
+        "grpc.advertise",
+        Broker,
+        "",
+        "Advertised host:port for gRPC clients and other brokers; empty: the listen address",
     ),
     setting(
         "kafka.listen",
         Broker,
         "",
-        "Where Kafka clients connect, such as 0.0.0.0:9092, or off; empty: off, for a standalone port 9092 beside --listen",
+        "Listen address for Kafka clients, such as 0.0.0.0:9092, or off; empty: off on a broker, and port 9092 on the host of --listen on a standalone",
     ),
     setting(
         "kafka.advertise",
         Broker,
         "",
-        "host:port that Kafka clients are told; empty: the host that other clients are told, with the port of kafka.listen. {ip} stands for the host of broker.advertise with dashes, as Kubernetes names pods",
+        "Advertised host:port for Kafka clients; empty: the host of grpc.advertise with the port of kafka.listen. {ip} is replaced by that host with dashes for dots, as in the DNS names of Kubernetes pods",
     ),
     setting(
         "kafka.addressing",
         Broker,
         "owners",
-        "owners: Kafka clients reach each broker by its own address; front: kafka.advertise is one address for all of them",
+        "owners: Kafka clients connect to each broker at its own address; front: kafka.advertise is one address for all brokers, such as a load balancer's",
     ),
     setting(
         "kafka.namespace",
         Broker,
         "public/default",
-        "Where the topics of Kafka clients lie, unless they name another one when they log in",
+        "Namespace of Kafka clients' topics, unless a client names another one when it authenticates",
     ),
     setting(
         "kafka.partitions",
         Broker,
         "1",
-        "Partitions of a topic that a Kafka client makes without a number",
+        "Default partition count of a topic that a Kafka client creates",
     ),
     setting(
         "kafka.partitions_max",
         Broker,
         "1000",
-        "Most partitions (segments) of a topic, whoever makes it; at most 4000",
+        "Maximum partitions (segments) of a topic, for every protocol; at most 4000",
     ),
     setting(
         "kafka.message_bytes",
         Broker,
         "5242880",
-        "Largest batch of a Kafka producer, where the topic sets no max.message.bytes; at most 10.5 MiB",
+        "Maximum batch size of a Kafka producer, for topics without max.message.bytes; at most 10.5 MiB",
     ),
     setting(
         "kafka.producer_expires_ms",
         Broker,
         "86400000",
-        "An idempotent Kafka producer is forgotten so long after its last batch",
+        "Time after its last batch at which an idempotent Kafka producer's state expires",
     ),
     setting(
         "kafka.expires_ms",
         Broker,
         "604800000",
-        "What a Kafka group has committed is deleted when the group was away for so long",
+        "Offset retention: a Kafka group's committed offsets are deleted after the group has been empty for this long",
     ),
-    setting("bookie.id", Bookie, "", "Name of this bookie in the cluster; empty: the host's name"),
+    setting("bookie.id", Bookie, "", "Name of this bookie in the cluster; empty: the host name"),
     setting(
         "bookie.data_dir",
         Bookie,
         "./geminga-bookie",
-        "Where it keeps everything; made if it is missing",
+        "Data directory of this bookie; created if it is missing",
     ),
-    setting("bookie.listen", Bookie, "127.0.0.1:8660", "Where brokers and other bookies connect"),
+    setting(
+        "bookie.listen",
+        Bookie,
+        "127.0.0.1:8660",
+        "Listen address for brokers and other bookies",
+    ),
     setting(
         "bookie.advertise",
         Bookie,
         "",
-        "host:port that others are told; empty: the bound address",
+        "Advertised host:port for brokers and other bookies; empty: the listen address",
     ),
     setting(
         "bookie.health_listen",
         Bookie,
         "127.0.0.1:8651",
-        "Where metrics and health are served",
+        "Listen address for metrics and health checks",
     ),
     setting(
         "bookie.zone",
         Bookie,
         "",
-        "Failure domain: copies are spread over zones; empty: none is known",
+        "Failure domain, such as a rack or an availability zone; replicas are spread over zones. Empty: unknown",
     ),
     setting(
         "bookie.take_new_incarnation",
         Bookie,
         "false",
-        "Let an empty directory take the place of a disk that is gone for good: the old copies count as lost",
+        "Allow an empty directory to replace a permanently lost disk; the replicas on the old disk count as lost",
     ),
     setting(
         "bookie.drain_grace_ms",
         Bookie,
         "30000",
-        "Time after SIGTERM to finish what was accepted",
+        "Graceful shutdown timeout: time after SIGTERM to finish accepted requests",
     ),
     setting(
         "bookie.auto_recovery",
         Bookie,
         "true",
-        "Whether this bookie takes part in copying ledgers that lack copies",
+        "Let this bookie re-replicate under-replicated ledgers",
     ),
     setting(
         "bookie.lost_after_ms",
         Bookie,
         "600000",
-        "Time after which a bookie that is gone is declared lost and its ledgers are copied",
+        "Time after which an absent bookie is declared lost and its ledgers are re-replicated",
     ),
     setting(
         "bookie.scan_ms",
         Bookie,
         "60000",
-        "Time between looks at ledgers that lack a holder, and between the two full scans that prove a drain",
+        "Interval between checks of under-replicated ledgers, and between the two full scans that confirm a drain",
     ),
     setting(
         "bookie.copy_bytes_per_second",
         Bookie,
         "52428800",
-        "Bytes a second that this bookie copies at most, for ledgers that lack copies",
+        "Throttle for re-replication by this bookie, per second",
     ),
-    setting("ledger.ensemble", Both, "3", "Bookies that a ledger is spread over"),
-    setting("ledger.write_quorum", Both, "3", "Copies of each entry"),
+    setting(
+        "ledger.ensemble",
+        Both,
+        "3",
+        "Ensemble size: the number of bookies that a ledger is striped over",
+    ),
+    setting(
+        "ledger.write_quorum",
+        Both,
+        "3",
+        "Write quorum (replication factor): the number of replicas of each entry",
+    ),
     setting(
         "ledger.ack_quorum",
         Both,
         "2",
-        "Synced copies before a receipt; at least 2 in a cluster",
+        "Ack quorum: the number of replicas that must sync an entry to disk before the producer gets an acknowledgement; at least 2 in a cluster",
     ),
     setting(
         "ledger.roll_bytes",
         Broker,
         "268435456",
-        "A segment's open ledger is closed, and the next one begun, at this size",
+        "Size at which a segment closes its open ledger and starts the next one",
     ),
-    setting("ledger.roll_ms", Broker, "14400000", "... and at this age"),
+    setting(
+        "ledger.roll_ms",
+        Broker,
+        "14400000",
+        "Age at which a segment closes its open ledger and starts the next one",
+    ),
     setting(
         "ledger.idle_ms",
         Broker,
         "600000",
-        "A segment that nobody uses for so long closes its ledgers",
+        "Idle time after which a segment closes its ledgers",
     ),
     setting(
         "tier.url",
         Broker,
         "",
-        "Object storage for cold ledgers: s3://bucket/prefix, gs://, az:// or file:///dir; empty: none. Credentials come from the provider's environment variables",
+        "Object storage for tiered storage: s3://bucket/prefix, gs://, az:// or file:///dir; empty: none. Credentials come from the provider's environment variables",
     ),
     setting(
         "backup.url",
         Broker,
         "",
-        "Where backups of the metadata store go, as tier.url; empty: to tier.url, if that is set",
+        "Object storage for backups of the metadata store, in the form of tier.url; empty: tier.url, if that is set",
     ),
     setting(
         "backup.interval_ms",
         Broker,
         "300000",
-        "Time between two of them; one comes sooner after topics, subscriptions or policies changed. 0: there are none",
+        "Interval between backups of the metadata store; a change of topics, subscriptions or policies triggers one sooner. 0: no backups",
     ),
     setting(
         "telemetry.otlp_endpoint",
         Both,
         "",
-        "Collector that spans are sent to by OTLP over gRPC, http://host:4317; empty: none",
+        "OpenTelemetry collector that receives traces by OTLP over gRPC, such as http://host:4317; empty: none",
     ),
     setting(
         "telemetry.sample_ratio",
         Both,
         "1",
-        "Share of the traces recorded by producers that this process takes part in, 0 to 1",
+        "Fraction, 0 to 1, of the traces sampled by producers for which this process records spans",
     ),
     setting(
         "operator.id",
         Operator,
         "",
-        "Name of this operator; empty: the host's name. A random suffix makes it one of a kind",
+        "Name of this operator process, to which it adds a random suffix; empty: the host name",
     ),
     setting(
         "operator.namespace",
         Operator,
         "",
-        "The namespace whose objects it works on; empty: all of them",
+        "Kubernetes namespace that the operator watches; empty: all namespaces",
     ),
     setting(
         "operator.health_listen",
         Operator,
         "127.0.0.1:8651",
-        "Where metrics and health are served",
+        "Listen address for metrics and health checks",
     ),
     setting(
         "operator.lease_namespace",
         Operator,
         "default",
-        "Namespace of the Lease by which one of several operators works",
+        "Kubernetes namespace of the Lease for leader election",
     ),
-    setting("operator.lease_name", Operator, "geminga-operator", "Name of that Lease"),
+    setting(
+        "operator.lease_name",
+        Operator,
+        "geminga-operator",
+        "Name of the Lease for leader election",
+    ),
     setting(
         "operator.lease_ttl_ms",
         Operator,
         "15000",
-        "Length of that Lease: another operator takes over after this much silence; whole seconds",
+        "Duration of that Lease in whole seconds: a standby operator takes over when the leader has not renewed it for this long",
     ),
     setting(
         "operator.resync_ms",
         Operator,
         "60000",
-        "How often every object is compared with what it describes, without any event",
+        "Interval at which every resource is reconciled, even without a change",
     ),
     setting(
         "tls.cert_file",
         All,
         "",
-        "This process's certificate (PEM); with it every port speaks TLS. All files are followed without a restart",
+        "Certificate (PEM) of this process; turns on TLS on every port. All TLS files are reloaded without a restart",
     ),
-    setting("tls.key_file", All, "", "The key of that certificate (PEM)"),
+    setting("tls.key_file", All, "", "Private key (PEM) of tls.cert_file"),
     setting(
         "tls.public_cert_file",
         Broker,
         "",
-        "A second certificate (PEM) from any CA, shown to clients that connect to one of its DNS names; others get tls.cert_file",
+        "Second certificate (PEM), from any CA, for clients that ask for one of its DNS names (SNI); other clients get tls.cert_file",
     ),
-    setting("tls.public_key_file", Broker, "", "The key of the public certificate (PEM)"),
-    setting(
-        "tls.ca_file",
-        Both,
-        "",
-        "CA certificates (PEM) by which brokers and bookies know each other",
-    ),
+    setting("tls.public_key_file", Broker, "", "Private key (PEM) of tls.public_cert_file"),
+    setting("tls.ca_file", Both, "", "CA certificates (PEM) for mTLS between brokers and bookies"),
     setting(
         "tls.client_ca_file",
         Broker,
         "",
-        "CA certificates (PEM) by which clients are known as cert:NAME; empty: none are",
+        "CA certificates (PEM) for mTLS authentication of clients, as the principal cert:NAME; empty: none",
     ),
     setting(
         "tls.internal",
         Both,
         "require",
-        "Between members, once there is a certificate: require TLS, or prefer it and take plain text too",
+        "TLS between brokers and bookies, if there is a certificate: require, or prefer, which also accepts plaintext",
     ),
-    setting("tls.clients", All, "require", "The same for clients and metrics"),
+    setting(
+        "tls.clients",
+        All,
+        "require",
+        "TLS for clients and metrics, if there is a certificate: require, or prefer, which also accepts plaintext",
+    ),
     setting(
         "auth.mode",
         Broker,
         "open",
-        "open: everybody may do everything; observe: the same, but what would be refused is counted and named; on",
+        "Authentication and authorization. open: allow everything; observe: allow everything, but count and log what would be denied; on: enforce grants",
     ),
     setting(
         "auth.admins",
         Broker,
         "",
-        "Principals that are admin of the cluster whatever is stored, separated by commas",
+        "Superusers: principals that are cluster admins regardless of stored grants, separated by commas",
     ),
     setting(
         "auth.admin_token_file",
         Broker,
         "",
-        "File with the token of local:admin, made if it is missing; at a broker of a cluster it counts from loopback only",
+        "File with the token of local:admin, created if it is missing; a broker of a cluster accepts that token from loopback only",
     ),
-    setting("auth.audience", Broker, "geminga", "The audience that tokens of issuers must have"),
+    setting("auth.audience", Broker, "geminga", "Audience that OIDC and JWT tokens must have"),
     setting(
         "auth.issuers",
         Broker,
@@ -391,30 +428,40 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "auth.kubernetes_url",
         Broker,
         "",
-        "The API server whose service-account tokens count, https://kubernetes.default.svc; empty: none",
+        "Kubernetes API server whose service account tokens are accepted, such as https://kubernetes.default.svc; empty: none",
     ),
-    setting("auth.kubernetes_ca_file", Broker, "", "CA certificates (PEM) of that server"),
-    setting("auth.kubernetes_token_file", Broker, "", "A token with which its keys are read"),
+    setting(
+        "auth.kubernetes_ca_file",
+        Broker,
+        "",
+        "CA certificates (PEM) that verify the Kubernetes API server",
+    ),
+    setting(
+        "auth.kubernetes_token_file",
+        Broker,
+        "",
+        "File with the token that the broker uses to read the API server's signing keys",
+    ),
     setting(
         "audit.file",
         Broker,
         "",
-        "Where refusals and changes are appended as lines of JSON; empty: standard error, unless auth.mode is open",
+        "Audit log: the file to which denials and changes are appended as JSON lines; empty: standard error, unless auth.mode is open",
     ),
     setting(
         "shares.weights",
         Broker,
         "",
-        "Tenants' weights when they compete, 1 to 16: acme=4,beta=2; others have 1. Shares hold unless auth.mode is open",
+        "Fair-share weights of tenants, 1 to 16, such as acme=4,beta=2; other tenants have 1. Not enforced when auth.mode is open",
     ),
     setting(
         "shares.pipelined_bytes",
         Broker,
         "524288",
-        "While several tenants publish: bytes in flight for each unit of weight, beyond which a tenant's streams go a batch at a time",
+        "Bytes in flight per unit of weight while several tenants publish; above that, a tenant's streams send one batch at a time",
     ),
     setting("log.level", All, "info", "Log filter: a level, or target=level pairs"),
-    setting("log.format", All, "pretty", "How log lines look: pretty or json"),
+    setting("log.format", All, "pretty", "Log format: pretty or json"),
 ];
 
 /// `5s`, or a number of milliseconds.
@@ -425,12 +472,29 @@ pub(super) fn time(text: &str) -> Result<Duration, UnitError> {
     }
 }
 
-/// The setting of this key.
-pub(crate) fn find(key: &str) -> Option<&'static Setting> {
-    SETTINGS.iter().find(|setting| setting.key == key)
+/// The settings of a role, each followed by its alias if it has one.
+pub(super) fn spellings(role: Reader) -> impl Iterator<Item = Setting> {
+    let settings = SETTINGS.iter().filter(move |setting| setting.is_for(role));
+    settings.flat_map(move |setting| [Some(*setting), setting.alias(role)]).flatten()
+}
+
+/// The setting with this key, in either spelling.
+pub(crate) fn find(key: &str) -> Option<Setting> {
+    spellings(All).find(|setting| setting.key == key)
 }
 
 impl Setting {
+    /// The same setting under its released name, if that differs.
+    pub(super) fn alias(&self, role: Reader) -> Option<Self> {
+        let (key, help) = match (self.key, role) {
+            ("grpc.listen", Standalone) => ("listen", "The same as grpc.listen"),
+            ("grpc.listen", _) => ("broker.listen", "The same as grpc.listen"),
+            ("grpc.advertise", _) => ("broker.advertise", "The same as grpc.advertise"),
+            _ => return None,
+        };
+        Some(Self { key, help, ..*self })
+    }
+
     /// `GEMINGA_SECTION_NAME`
     pub(crate) fn variable(&self) -> String {
         format!("GEMINGA_{}", self.key.replace('.', "_").to_uppercase())
@@ -472,11 +536,13 @@ impl Setting {
     /// Whether a role reads it.
     pub(crate) fn is_for(&self, role: Reader) -> bool {
         match self.reader {
+            _ if role == Standalone && self.key == "grpc.listen" => true,
+            _ if role == Standalone && self.key.starts_with("telemetry.") => true,
             reader if role == Standalone => {
                 reader != Both
                     && matches!(
                         self.key.split_once('.'),
-                        Some(("tls" | "auth" | "audit" | "shares" | "kafka", _))
+                        Some(("tls" | "auth" | "audit" | "shares" | "kafka" | "cluster", _))
                     )
             }
             All => true,

@@ -20,9 +20,8 @@ pub(super) fn settle(
         fs::write(&mark, "")
             .map_err(|source| StartError::Directory { directory: directory.to_owned(), source })?;
     }
-    let exposed = [Some(broker.listen), broker.kafka.listen]
-        .into_iter()
-        .flatten()
+    let exposed = (broker.listeners.iter())
+        .map(|listener| listener.listen)
         .find(|listen| !listen.ip().to_canonical().is_loopback());
     let is_exposed = exposed.is_some();
     if let Some(listen) = exposed.filter(|_| !is_chosen) {

@@ -123,6 +123,7 @@ fn helm_lint_finds_nothing_in_any_case() {
 }
 
 const FRONT: &str = "kafka.enabled=true,kafka.addressing=front";
+const LISTENER: &str = "listeners.kafka.enabled=true";
 
 /// Values that are refused, and words of the refusal.
 const REFUSED: &[(&str, &[&str], &str)] = &[
@@ -145,7 +146,18 @@ const REFUSED: &[(&str, &[&str], &str)] = &[
     (CLUSTER, &[FRONT, "kafka.advertise=SSL://a:9092"], "--set kafka.advertise=HOST:PORT"),
     (CLUSTER, &[FRONT, "kafka.advertise=a:65536"], "--set kafka.advertise=HOST:PORT"),
     (CLUSTER, &[FRONT, "kafka.namespace=messaging"], "--set kafka.namespace=TENANT/NAMESPACE"),
+    (
+        CLUSTER,
+        &[LISTENER, "listeners.kafka.advertise=a:1"],
+        "--set listeners.kafka.addressing=front",
+    ),
+    (CLUSTER, &[LISTENER, "listeners.kafka.port=8650"], "--set listeners.kafka.port=9092"),
+    (CLUSTER, &[LISTENER, "kafka.enabled=false"], "kafka.enabled and listeners.kafka.enabled"),
+    (CLUSTER, &[FRONT, "listeners.kafka.addressing=owners"], "two spellings"),
+    (CLUSTER, &["service.type=NodePort,listeners.grpc.service.type=ClusterIP"], "two spellings"),
     // Typing errors at every depth.
+    (CLUSTER, &["listeners.kafak.enabled=true"], "'kafak' not allowed"),
+    (CLUSTER, &["listeners.grpc.port=9000"], "'port' not allowed"),
     (CLUSTER, &["kafka.enable=true"], "'enable' not allowed"),
     (CLUSTER, &["preset=prod"], "'dev', 'production'"),
     (CLUSTER, &["brokres.replicas=3"], "'brokres' not allowed"),

@@ -42,6 +42,9 @@ async fn the_rules_of_the_schemas_hold_in_the_api_server() {
         (json!({"kafka": {"addressing": "front", "advertise": "a"}}), "as HOST:PORT"),
         (json!({"kafka": {"addressing": "front", "advertise": "a:65536"}}), "as HOST:PORT"),
         (json!({"kafka": {"namespace": "public"}}), "namespace"),
+        (json!({"listeners": {"kafka": {"advertise": "a:9092"}}}), "set addressing to front"),
+        (json!({"listeners": {"kafka": {"port": 8651}}}), "choose another port"),
+        (json!({"featureLevelMax": 0}), "featureLevelMax"),
         (json!({"policies": {"ttlMs": -1}}), "ttlMs"),
         (json!({"policies": {"backlogAction": "Ignore"}}), "backlogAction"),
     ] {

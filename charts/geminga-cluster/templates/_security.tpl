@@ -37,7 +37,7 @@ publicSecret: {{ quote . }}
   - {{ $name }}-broker.{{ $ns }}.svc.cluster.local
   - {{ $name }}-broker.{{ $ns }}
   - {{ $name }}-broker
-  {{- range concat (.Values.tls.hosts | default list) (include "cluster.kafka.hosts" . | fromYamlArray) | uniq }}
+  {{- range concat (.Values.tls.hosts | default list) (include "cluster.listeners.hosts" . | fromYamlArray) | uniq }}
   - {{ quote . }}
   {{- end }}
 {{ $name }}-bookie-tls:

@@ -1,6 +1,6 @@
 {{- include "cluster.check" . }}
 {{- include "cluster.checkSecurity" . }}
-{{- include "cluster.checkKafka" . }}
+{{- include "cluster.checkListeners" . }}
 {{- $preset := include "cluster.preset" . | fromYaml }}
 {{- $name := include "cluster.name" . }}
 apiVersion: geminga.io/v1alpha1
@@ -37,11 +37,11 @@ spec:
   {{- with .Values.ledgers }}
   ledgers: {{- toYaml . | nindent 4 }}
   {{- end }}
-  {{- with .Values.service }}
-  service: {{- toYaml . | nindent 4 }}
+  {{- with include "cluster.listeners.spec" . }}
+  {{- nindent 2 . }}
   {{- end }}
-  {{- with include "cluster.kafka" . }}
-  kafka: {{- nindent 4 . }}
+  {{- with .Values.featureLevelMax }}
+  featureLevelMax: {{ int . }}
   {{- end }}
   {{- with .Values.tiering }}
   tiering: {{- toYaml . | nindent 4 }}

@@ -17,8 +17,8 @@ spec:
   ingress:
     - ports:
         - {port: 8650, protocol: TCP}
-        {{- if include "cluster.kafka" . }}
-        - {port: 9092, protocol: TCP} # Kafka clients
+        {{- range include "cluster.listeners" . | fromYaml }}
+        - {port: {{ .port }}, protocol: TCP} # {{ .title }} clients
         {{- end }}
       {{- with .Values.networkPolicy.clients }}
       from:

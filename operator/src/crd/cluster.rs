@@ -6,7 +6,9 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{AuthSpec, Condition, KafkaSpec, PolicySpec, PullPolicy, Resources, TlsSpec};
+use super::{
+    AuthSpec, Condition, ListenerSpec, ListenersSpec, PolicySpec, PullPolicy, Resources, TlsSpec,
+};
 
 /// A cluster: brokers under a Deployment; its bookies are BookiePools that name it.
 #[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
@@ -50,12 +52,19 @@ pub struct GemingaClusterSpec {
     /// How ledgers are spread and copied.
     #[serde(default)]
     pub ledgers: LedgerSpec,
-    /// The Service that clients connect to.
+    /// The brokers' listeners, by protocol.
+    #[serde(default, skip_serializing_if = "ListenersSpec::is_empty")]
+    pub listeners: ListenersSpec,
+    /// Another spelling of listeners.grpc.service.
     #[serde(default)]
     pub service: ServiceSpec,
-    /// The listener for Kafka clients; absent: none.
+    /// Another spelling of listeners.kafka.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub kafka: Option<KafkaSpec>,
+    pub kafka: Option<ListenerSpec>,
+    /// Keeps the cluster's feature level from rising above this number, so that an upgrade can be rolled back; absent: no hold.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 1_000_000))]
+    pub feature_level_max: Option<i32>,
     /// Object storage for cold data; absent: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tiering: Option<TieringSpec>,

@@ -10,7 +10,7 @@ mod access;
 mod cluster;
 mod conditions;
 mod connection;
-mod kafka;
+mod listeners;
 mod namespace;
 mod policies;
 mod pool;
@@ -32,7 +32,7 @@ pub use cluster::{
 };
 pub use conditions::{Condition, ConditionStatus, ConditionType, Reason, StatusReport};
 pub use connection::{GemingaConnection, GemingaConnectionSpec, GemingaConnectionStatus};
-pub use kafka::{Addressing, KafkaSpec};
+pub use listeners::{Addressing, GrpcListenerSpec, ListenerSpec, ListenersSpec};
 pub use namespace::{TopicNamespace, TopicNamespaceSpec};
 pub use policies::{BacklogActionSpec, PolicySpec, PolicyValues};
 pub(crate) use policies::{on_the_wire, own_values};

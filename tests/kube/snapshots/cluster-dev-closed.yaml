@@ -11,7 +11,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -23,7 +23,6 @@ spec:
         - {port: 8650, protocol: TCP}
     - ports:
         - {port: 8651, protocol: TCP}
-
 ---
 # Source: geminga-cluster/templates/networkpolicy.yaml
 # Bookies: brokers, and bookies that copy, on 8660.
@@ -36,7 +35,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -51,7 +50,6 @@ spec:
             matchLabels: {geminga.io/cluster: small}
     - ports:
         - {port: 8651, protocol: TCP}
-
 ---
 # Source: geminga-cluster/templates/networkpolicy.yaml
 # The bundled etcd: brokers and bookies on its client ports, probes on 2381.
@@ -64,7 +62,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -93,7 +91,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
     app.kubernetes.io/component: etcd
 spec:
   clusterIP: None
@@ -103,7 +101,6 @@ spec:
     app.kubernetes.io/component: etcd
   ports:
     - {name: client, port: 2379, targetPort: client, protocol: TCP}
-
 ---
 # Source: geminga-cluster/templates/etcd.yaml
 apiVersion: apps/v1
@@ -115,7 +112,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
     app.kubernetes.io/component: etcd
 spec:
   replicas: 1
@@ -215,7 +212,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 spec:
   cluster: small
   replicas: 3
@@ -237,9 +234,9 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 spec:
-  image: "geminga:0.1.0"
+  image: "geminga:0.3.0"
   imagePullPolicy: IfNotPresent
   imagePullSecrets:
     - registry
@@ -266,7 +263,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
     app.kubernetes.io/component: check
   annotations:
     helm.sh/hook: test
@@ -287,7 +284,7 @@ spec:
     - name: registry
   containers:
     - name: check
-      image: "geminga:0.1.0"
+      image: "geminga:0.3.0"
       imagePullPolicy: IfNotPresent
       args: [cluster, check, --timeout, 2m]
       env:

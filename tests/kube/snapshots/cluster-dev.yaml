@@ -10,7 +10,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
     app.kubernetes.io/component: etcd
 spec:
   clusterIP: None
@@ -20,7 +20,6 @@ spec:
     app.kubernetes.io/component: etcd
   ports:
     - {name: client, port: 2379, targetPort: client, protocol: TCP}
-
 ---
 # Source: geminga-cluster/templates/etcd.yaml
 apiVersion: apps/v1
@@ -32,7 +31,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
     app.kubernetes.io/component: etcd
 spec:
   replicas: 1
@@ -129,7 +128,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 spec:
   cluster: demo
   replicas: 3
@@ -151,9 +150,9 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 spec:
-  image: "geminga:0.1.0"
+  image: "geminga:0.3.0"
   imagePullPolicy: IfNotPresent
   etcd:
     endpoints:
@@ -178,7 +177,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
     app.kubernetes.io/component: check
   annotations:
     helm.sh/hook: test
@@ -197,7 +196,7 @@ spec:
     seccompProfile: {type: RuntimeDefault}
   containers:
     - name: check
-      image: "geminga:0.1.0"
+      image: "geminga:0.3.0"
       imagePullPolicy: IfNotPresent
       args: [cluster, check, --timeout, 2m]
       env:

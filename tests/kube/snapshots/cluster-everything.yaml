@@ -11,7 +11,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -49,7 +49,6 @@ spec:
             - 10.1.2.0/24
     - ports:
         - {port: 8651, protocol: TCP}
-
 ---
 # Source: geminga-cluster/templates/networkpolicy.yaml
 # Bookies: brokers, and bookies that copy, on 8660.
@@ -62,7 +61,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -89,7 +88,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 spec:
   cluster: orders
   nodeSelector:
@@ -105,7 +104,6 @@ spec:
     size: 1Ti
     storageClass: fast
   zone: a
-
 ---
 # Source: geminga-cluster/templates/cluster.yaml
 apiVersion: geminga.io/v1alpha1
@@ -117,7 +115,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 spec:
   cluster: orders
   replicas: 2
@@ -142,7 +140,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 spec:
   image: "registry.example:5000/team/geminga:2.0"
   imagePullPolicy: Always
@@ -183,7 +181,6 @@ spec:
     retentionBytes: 1099511627776
     retentionMs: 604800000
     ttlMs: 0
-
 ---
 # Source: geminga-cluster/templates/monitoring.yaml
 apiVersion: monitoring.coreos.com/v1
@@ -195,7 +192,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
     release: prometheus
 spec:
   selector:
@@ -220,7 +217,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
     app.kubernetes.io/component: check
   annotations:
     helm.sh/hook: test

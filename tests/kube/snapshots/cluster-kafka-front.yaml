@@ -9,8 +9,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
-
+    helm.sh/chart: geminga-cluster-0.3.0
 ---
 # Source: geminga-cluster/templates/certificates.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -22,13 +21,12 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 rules:
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [demo-ca]
     verbs: [get, create, patch]
-
 ---
 # Source: geminga-cluster/templates/certificates.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -40,7 +38,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -49,7 +47,6 @@ subjects:
   - kind: ServiceAccount
     name: demo-certificates
     namespace: messaging
-
 ---
 # Source: geminga-cluster/templates/certificates.yaml
 # No hook: one before the release would wait for the release's Certificates, and one after it, under --wait, for a cluster that
@@ -57,13 +54,13 @@ subjects:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: demo-certificates-dd346f34
+  name: demo-certificates-426c2c62
   namespace: messaging
   labels:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 spec:
   backoffLimit: 20
   template:
@@ -72,7 +69,7 @@ spec:
         app.kubernetes.io/name: geminga-cluster
         app.kubernetes.io/instance: demo
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: geminga-cluster-0.1.0
+        helm.sh/chart: geminga-cluster-0.3.0
         app.kubernetes.io/component: certificates
     spec:
       restartPolicy: Never
@@ -87,7 +84,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: certificates
-          image: "geminga:0.1.0"
+          image: "geminga:0.3.0"
           imagePullPolicy: IfNotPresent
           resources:
             requests: {cpu: 10m, memory: 32Mi}
@@ -109,7 +106,6 @@ spec:
           secret:
             secretName: "demo-broker-tls"
             items: [{key: ca.crt, path: ca.crt}]
-
 ---
 # Source: geminga-cluster/templates/certificates.yaml
 apiVersion: batch/v1
@@ -121,7 +117,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 spec:
   schedule: "@daily"
   concurrencyPolicy: Forbid
@@ -135,7 +131,7 @@ spec:
             app.kubernetes.io/name: geminga-cluster
             app.kubernetes.io/instance: demo
             app.kubernetes.io/managed-by: Helm
-            helm.sh/chart: geminga-cluster-0.1.0
+            helm.sh/chart: geminga-cluster-0.3.0
             app.kubernetes.io/component: certificates
         spec:
           restartPolicy: Never
@@ -150,7 +146,7 @@ spec:
             seccompProfile: {type: RuntimeDefault}
           containers:
             - name: certificates
-              image: "geminga:0.1.0"
+              image: "geminga:0.3.0"
               imagePullPolicy: IfNotPresent
               resources:
                 requests: {cpu: 10m, memory: 32Mi}
@@ -184,7 +180,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 spec:
   cluster: demo
   replicas: 3
@@ -206,7 +202,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 spec:
   secretName: demo-bookie-tls
   commonName: demo-bookie-tls
@@ -219,7 +215,6 @@ spec:
   - demo-bookie.messaging.svc
   uris:
   - geminga://demo.messaging/bookie
-
 ---
 # Source: geminga-cluster/templates/cert-manager.yaml
 apiVersion: cert-manager.io/v1
@@ -231,7 +226,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 spec:
   secretName: demo-broker-tls
   commonName: demo-broker-tls
@@ -265,9 +260,9 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 spec:
-  image: "geminga:0.1.0"
+  image: "geminga:0.3.0"
   imagePullPolicy: IfNotPresent
   etcd:
     endpoints:
@@ -288,9 +283,9 @@ spec:
         cpu: 50m
         memory: 64Mi
   kafka:
-    addressing: "front"
-    advertise: "kafka.example:9092"
-    namespace: "acme/shop"
+    addressing: front
+    advertise: kafka.example:9092
+    namespace: acme/shop
     service:
       annotations:
         example.com/internal: "true"
@@ -307,7 +302,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
     app.kubernetes.io/component: check
   annotations:
     helm.sh/hook: test
@@ -326,7 +321,7 @@ spec:
     seccompProfile: {type: RuntimeDefault}
   containers:
     - name: check
-      image: "geminga:0.1.0"
+      image: "geminga:0.3.0"
       imagePullPolicy: IfNotPresent
       args: [cluster, check, --timeout, 2m]
       env:

@@ -11,7 +11,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -43,7 +43,6 @@ spec:
               app: shop
     - ports:
         - {port: 8651, protocol: TCP}
-
 ---
 # Source: geminga-cluster/templates/networkpolicy.yaml
 # Bookies: brokers, and bookies that copy, on 8660.
@@ -56,7 +55,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -83,8 +82,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
-
+    helm.sh/chart: geminga-cluster-0.3.0
 ---
 # Source: geminga-cluster/templates/certificates.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -96,7 +94,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 rules:
   - apiGroups: [""]
     resources: [configmaps]
@@ -106,7 +104,6 @@ rules:
     resources: [secrets]
     resourceNames: [demo-ca, demo-bookie-tls, demo-broker-tls]
     verbs: [get, create, patch]
-
 ---
 # Source: geminga-cluster/templates/certificates.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -118,7 +115,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -127,7 +124,6 @@ subjects:
   - kind: ServiceAccount
     name: demo-certificates
     namespace: messaging
-
 ---
 # Source: geminga-cluster/templates/certificates.yaml
 # No hook: one before the release would wait for the release's Certificates, and one after it, under --wait, for a cluster that
@@ -135,13 +131,13 @@ subjects:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: demo-certificates-17a5ddd1
+  name: demo-certificates-f850ad00
   namespace: messaging
   labels:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 spec:
   backoffLimit: 20
   template:
@@ -150,7 +146,7 @@ spec:
         app.kubernetes.io/name: geminga-cluster
         app.kubernetes.io/instance: demo
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: geminga-cluster-0.1.0
+        helm.sh/chart: geminga-cluster-0.3.0
         app.kubernetes.io/component: certificates
     spec:
       restartPolicy: Never
@@ -165,7 +161,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: certificates
-          image: "geminga:0.1.0"
+          image: "geminga:0.3.0"
           imagePullPolicy: IfNotPresent
           resources:
             requests: {cpu: 10m, memory: 32Mi}
@@ -180,7 +176,6 @@ spec:
             - --namespace=messaging
             - "--issue=demo-bookie-tls=geminga://demo.messaging/bookie,demo-bookie.messaging.svc"
             - "--issue=demo-broker-tls=geminga://demo.messaging/broker,demo-broker.messaging.svc,demo-broker.messaging.svc.cluster.local,demo-broker.messaging,demo-broker,demo-kafka.messaging.svc,demo-kafka.messaging.svc.cluster.local,demo-kafka.messaging,demo-kafka,*.demo-broker-pods.messaging.svc"
-
 ---
 # Source: geminga-cluster/templates/certificates.yaml
 apiVersion: batch/v1
@@ -192,7 +187,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 spec:
   schedule: "@daily"
   concurrencyPolicy: Forbid
@@ -206,7 +201,7 @@ spec:
             app.kubernetes.io/name: geminga-cluster
             app.kubernetes.io/instance: demo
             app.kubernetes.io/managed-by: Helm
-            helm.sh/chart: geminga-cluster-0.1.0
+            helm.sh/chart: geminga-cluster-0.3.0
             app.kubernetes.io/component: certificates
         spec:
           restartPolicy: Never
@@ -221,7 +216,7 @@ spec:
             seccompProfile: {type: RuntimeDefault}
           containers:
             - name: certificates
-              image: "geminga:0.1.0"
+              image: "geminga:0.3.0"
               imagePullPolicy: IfNotPresent
               resources:
                 requests: {cpu: 10m, memory: 32Mi}
@@ -248,7 +243,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 spec:
   cluster: demo
   replicas: 3
@@ -270,9 +265,9 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 spec:
-  image: "geminga:0.1.0"
+  image: "geminga:0.3.0"
   imagePullPolicy: IfNotPresent
   etcd:
     endpoints:
@@ -295,8 +290,8 @@ spec:
         cpu: 50m
         memory: 64Mi
   kafka:
-    addressing: "owners"
-    namespace: "public/default"
+    addressing: owners
+    namespace: public/default
 ---
 # Source: geminga-cluster/templates/tests/check.yaml
 # `helm test`: publishes, consumes and accepts through the Service, and waits for a cluster that still starts.
@@ -309,7 +304,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
     app.kubernetes.io/component: check
   annotations:
     helm.sh/hook: test
@@ -330,7 +325,7 @@ spec:
     seccompProfile: {type: RuntimeDefault}
   containers:
     - name: check
-      image: "geminga:0.1.0"
+      image: "geminga:0.3.0"
       imagePullPolicy: IfNotPresent
       args: [cluster, check, --timeout, 2m]
       env:

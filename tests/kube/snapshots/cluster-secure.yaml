@@ -11,7 +11,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -23,7 +23,6 @@ spec:
         - {port: 8650, protocol: TCP}
     - ports:
         - {port: 8651, protocol: TCP}
-
 ---
 # Source: geminga-cluster/templates/networkpolicy.yaml
 # Bookies: brokers, and bookies that copy, on 8660.
@@ -36,7 +35,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -51,7 +50,6 @@ spec:
             matchLabels: {geminga.io/cluster: demo}
     - ports:
         - {port: 8651, protocol: TCP}
-
 ---
 # Source: geminga-cluster/templates/networkpolicy.yaml
 # The bundled etcd: brokers and bookies on its client ports, probes on 2381.
@@ -64,7 +62,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -92,8 +90,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
-
+    helm.sh/chart: geminga-cluster-0.3.0
 ---
 # Source: geminga-cluster/templates/certificates.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -105,7 +102,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 rules:
   - apiGroups: [""]
     resources: [configmaps]
@@ -115,7 +112,6 @@ rules:
     resources: [secrets]
     resourceNames: [demo-ca, demo-bookie-tls, demo-broker-tls, demo-etcd-tls]
     verbs: [get, create, patch]
-
 ---
 # Source: geminga-cluster/templates/certificates.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -127,7 +123,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -136,7 +132,6 @@ subjects:
   - kind: ServiceAccount
     name: demo-certificates
     namespace: messaging
-
 ---
 # Source: geminga-cluster/templates/etcd.yaml
 # For development only: one member, no backup.
@@ -149,7 +144,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
     app.kubernetes.io/component: etcd
 spec:
   clusterIP: None
@@ -159,7 +154,6 @@ spec:
     app.kubernetes.io/component: etcd
   ports:
     - {name: client-tls, port: 2378, targetPort: client-tls, protocol: TCP}
-
 ---
 # Source: geminga-cluster/templates/etcd.yaml
 apiVersion: apps/v1
@@ -171,7 +165,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
     app.kubernetes.io/component: etcd
 spec:
   replicas: 1
@@ -275,13 +269,13 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: demo-certificates-8eb8c9ad
+  name: demo-certificates-e06281d3
   namespace: messaging
   labels:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 spec:
   backoffLimit: 20
   template:
@@ -290,7 +284,7 @@ spec:
         app.kubernetes.io/name: geminga-cluster
         app.kubernetes.io/instance: demo
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: geminga-cluster-0.1.0
+        helm.sh/chart: geminga-cluster-0.3.0
         app.kubernetes.io/component: certificates
     spec:
       restartPolicy: Never
@@ -305,7 +299,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: certificates
-          image: "geminga:0.1.0"
+          image: "geminga:0.3.0"
           imagePullPolicy: IfNotPresent
           resources:
             requests: {cpu: 10m, memory: 32Mi}
@@ -321,7 +315,6 @@ spec:
             - "--issue=demo-bookie-tls=geminga://demo.messaging/bookie,demo-bookie.messaging.svc"
             - "--issue=demo-broker-tls=geminga://demo.messaging/broker,demo-broker.messaging.svc,demo-broker.messaging.svc.cluster.local,demo-broker.messaging,demo-broker"
             - "--issue=demo-etcd-tls=demo-etcd.messaging.svc,127.0.0.1"
-
 ---
 # Source: geminga-cluster/templates/certificates.yaml
 apiVersion: batch/v1
@@ -333,7 +326,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 spec:
   schedule: "@daily"
   concurrencyPolicy: Forbid
@@ -347,7 +340,7 @@ spec:
             app.kubernetes.io/name: geminga-cluster
             app.kubernetes.io/instance: demo
             app.kubernetes.io/managed-by: Helm
-            helm.sh/chart: geminga-cluster-0.1.0
+            helm.sh/chart: geminga-cluster-0.3.0
             app.kubernetes.io/component: certificates
         spec:
           restartPolicy: Never
@@ -362,7 +355,7 @@ spec:
             seccompProfile: {type: RuntimeDefault}
           containers:
             - name: certificates
-              image: "geminga:0.1.0"
+              image: "geminga:0.3.0"
               imagePullPolicy: IfNotPresent
               resources:
                 requests: {cpu: 10m, memory: 32Mi}
@@ -390,7 +383,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 spec:
   cluster: demo
   replicas: 3
@@ -412,9 +405,9 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
 spec:
-  image: "geminga:0.1.0"
+  image: "geminga:0.3.0"
   imagePullPolicy: IfNotPresent
   etcd:
     endpoints:
@@ -448,7 +441,7 @@ metadata:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-cluster-0.1.0
+    helm.sh/chart: geminga-cluster-0.3.0
     app.kubernetes.io/component: check
   annotations:
     helm.sh/hook: test
@@ -469,7 +462,7 @@ spec:
     seccompProfile: {type: RuntimeDefault}
   containers:
     - name: check
-      image: "geminga:0.1.0"
+      image: "geminga:0.3.0"
       imagePullPolicy: IfNotPresent
       args: [cluster, check, --timeout, 2m]
       env:

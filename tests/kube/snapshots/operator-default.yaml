@@ -8,9 +8,9 @@ metadata:
   labels:
     app.kubernetes.io/name: geminga-operator
     app.kubernetes.io/instance: geminga-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-operator-0.1.0
+    helm.sh/chart: geminga-operator-0.3.0
 spec:
   maxUnavailable: 1
   selector:
@@ -28,10 +28,9 @@ metadata:
   labels:
     app.kubernetes.io/name: geminga-operator
     app.kubernetes.io/instance: geminga-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-operator-0.1.0
-
+    helm.sh/chart: geminga-operator-0.3.0
 ---
 # Source: geminga-operator/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -42,9 +41,9 @@ metadata:
   labels:
     app.kubernetes.io/name: geminga-operator
     app.kubernetes.io/instance: geminga-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-operator-0.1.0
+    helm.sh/chart: geminga-operator-0.3.0
 rules:
   # What it is told. It never writes a spec; status and, of the last six, finalizers are all it changes.
   - apiGroups: [geminga.io]
@@ -108,7 +107,6 @@ rules:
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create, patch]
-
 ---
 # Source: geminga-operator/templates/rbac.yaml
 # Of several operators the one with the Lease works.
@@ -120,9 +118,9 @@ metadata:
   labels:
     app.kubernetes.io/name: geminga-operator
     app.kubernetes.io/instance: geminga-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-operator-0.1.0
+    helm.sh/chart: geminga-operator-0.3.0
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -131,7 +129,6 @@ rules:
     resources: [leases]
     resourceNames: [geminga-operator]
     verbs: [get, update]
-
 ---
 # Source: geminga-operator/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -142,9 +139,9 @@ metadata:
   labels:
     app.kubernetes.io/name: geminga-operator
     app.kubernetes.io/instance: geminga-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-operator-0.1.0
+    helm.sh/chart: geminga-operator-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -153,7 +150,6 @@ subjects:
   - kind: ServiceAccount
     name: geminga-operator
     namespace: messaging
-
 ---
 # Source: geminga-operator/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -164,9 +160,9 @@ metadata:
   labels:
     app.kubernetes.io/name: geminga-operator
     app.kubernetes.io/instance: geminga-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-operator-0.1.0
+    helm.sh/chart: geminga-operator-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -186,9 +182,9 @@ metadata:
   labels:
     app.kubernetes.io/name: geminga-operator
     app.kubernetes.io/instance: geminga-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-operator-0.1.0
+    helm.sh/chart: geminga-operator-0.3.0
 spec:
   replicas: 2
   selector:
@@ -200,9 +196,9 @@ spec:
       labels:
         app.kubernetes.io/name: geminga-operator
         app.kubernetes.io/instance: geminga-operator
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: geminga-operator-0.1.0
+        helm.sh/chart: geminga-operator-0.3.0
     spec:
       serviceAccountName: geminga-operator
       enableServiceLinks: false
@@ -214,7 +210,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: operator
-          image: "geminga:0.1.0"
+          image: "geminga:0.3.0"
           imagePullPolicy: IfNotPresent
           args: [operator]
           env:

@@ -9,9 +9,9 @@ metadata:
   labels:
     app.kubernetes.io/name: geminga-operator
     app.kubernetes.io/instance: geminga-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-operator-0.1.0
+    helm.sh/chart: geminga-operator-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -32,10 +32,9 @@ metadata:
   labels:
     app.kubernetes.io/name: geminga-operator
     app.kubernetes.io/instance: geminga-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-operator-0.1.0
-
+    helm.sh/chart: geminga-operator-0.3.0
 ---
 # Source: geminga-operator/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -45,9 +44,9 @@ metadata:
   labels:
     app.kubernetes.io/name: geminga-operator
     app.kubernetes.io/instance: geminga-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-operator-0.1.0
+    helm.sh/chart: geminga-operator-0.3.0
 rules:
   # What it is told. It never writes a spec; status and, of the last six, finalizers are all it changes.
   - apiGroups: [geminga.io]
@@ -111,7 +110,6 @@ rules:
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create, patch]
-
 ---
 # Source: geminga-operator/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -121,9 +119,9 @@ metadata:
   labels:
     app.kubernetes.io/name: geminga-operator
     app.kubernetes.io/instance: geminga-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-operator-0.1.0
+    helm.sh/chart: geminga-operator-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -132,7 +130,6 @@ subjects:
   - kind: ServiceAccount
     name: geminga
     namespace: messaging
-
 ---
 # Source: geminga-operator/templates/rbac.yaml
 # Of several operators the one with the Lease works.
@@ -144,9 +141,9 @@ metadata:
   labels:
     app.kubernetes.io/name: geminga-operator
     app.kubernetes.io/instance: geminga-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-operator-0.1.0
+    helm.sh/chart: geminga-operator-0.3.0
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -155,7 +152,6 @@ rules:
     resources: [leases]
     resourceNames: [geminga-operator]
     verbs: [get, update]
-
 ---
 # Source: geminga-operator/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -166,9 +162,9 @@ metadata:
   labels:
     app.kubernetes.io/name: geminga-operator
     app.kubernetes.io/instance: geminga-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-operator-0.1.0
+    helm.sh/chart: geminga-operator-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -188,9 +184,9 @@ metadata:
   labels:
     app.kubernetes.io/name: geminga-operator
     app.kubernetes.io/instance: geminga-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-operator-0.1.0
+    helm.sh/chart: geminga-operator-0.3.0
 spec:
   replicas: 1
   selector:
@@ -202,9 +198,9 @@ spec:
       labels:
         app.kubernetes.io/name: geminga-operator
         app.kubernetes.io/instance: geminga-operator
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: geminga-operator-0.1.0
+        helm.sh/chart: geminga-operator-0.3.0
     spec:
       serviceAccountName: geminga
       enableServiceLinks: false
@@ -288,9 +284,9 @@ metadata:
   labels:
     app.kubernetes.io/name: geminga-operator
     app.kubernetes.io/instance: geminga-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-operator-0.1.0
+    helm.sh/chart: geminga-operator-0.3.0
     release: prometheus
 spec:
   selector:

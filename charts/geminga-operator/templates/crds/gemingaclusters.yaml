@@ -249,6 +249,13 @@ spec:
                 x-kubernetes-validations:
                 - message: the prefix of a cluster's keys cannot be changed
                   rule: self.prefix == oldSelf.prefix
+              featureLevelMax:
+                description: "Keeps the cluster's feature level from rising above this number, so that an upgrade can be rolled back; absent: no hold."
+                format: int32
+                maximum: 1000000.0
+                minimum: 1.0
+                nullable: true
+                type: integer
               image:
                 description: >-
                   The image of brokers and bookies. A change replaces bookies one at a time, then
@@ -271,20 +278,20 @@ spec:
                 maxItems: 10
                 type: array
               kafka:
-                description: "The listener for Kafka clients; absent: none."
+                description: Another spelling of listeners.kafka.
                 nullable: true
                 properties:
                   addressing:
                     default: owners
                     description: >-
-                      owners (each broker by its own address, inside Kubernetes) or front (one
+                      owners (each broker at its own address, inside Kubernetes) or front (one
                       address for all).
                     enum:
                     - owners
                     - front
                     type: string
                   advertise:
-                    description: "With front: HOST:PORT that clients are told; absent: NAME-kafka.NAMESPACE.svc:9092. The brokers' certificate must have the host."
+                    description: "With front: the advertised HOST:PORT; absent: that of the Service NAME-PROTOCOL. The brokers' certificate must have the host."
                     maxLength: 259
                     nullable: true
                     type: string
@@ -295,17 +302,22 @@ spec:
                         int(self.split(':')[1]) <= 65535
                   namespace:
                     default: public/default
-                    description: >-
-                      The namespace on the server of the topics that Kafka clients name,
-                      tenant/namespace.
+                    description: The Geminga namespace, tenant/namespace, of the topics that these clients name.
                     maxLength: 401
                     minLength: 3
                     pattern: ^[A-Za-z0-9._~-]+/[A-Za-z0-9._~-]+$
                     type: string
+                  port:
+                    description: "The port of the pods and of the Service; absent: the protocol's usual port, 9092 for Kafka."
+                    format: int32
+                    maximum: 65535.0
+                    minimum: 1024.0
+                    nullable: true
+                    type: integer
                   service:
                     default:
                       type: ClusterIP
-                    description: The Service NAME-kafka, where clients begin.
+                    description: The Service NAME-PROTOCOL, which is the clients' bootstrap address.
                     properties:
                       annotations:
                         additionalProperties:
@@ -325,6 +337,8 @@ spec:
                 x-kubernetes-validations:
                 - message: "advertise is one address for all brokers: set addressing to front, or leave advertise out"
                   rule: "!has(self.advertise) || self.addressing == 'front'"
+                - message: "brokers use 8650 for gRPC and 8651 for metrics: choose another port"
+                  rule: "!has(self.port) || !(self.port in [8650, 8651])"
               ledgers:
                 default:
                   ackQuorum: 2
@@ -357,6 +371,96 @@ spec:
                 x-kubernetes-validations:
                 - message: ensemble >= writeQuorum >= ackQuorum must hold
                   rule: self.ensemble >= self.writeQuorum && self.writeQuorum >= self.ackQuorum
+              listeners:
+                description: The brokers' listeners, by protocol.
+                properties:
+                  grpc:
+                    description: The listener for gRPC, REST and the console. It is always on, on port 8650.
+                    nullable: true
+                    properties:
+                      service:
+                        default:
+                          type: ClusterIP
+                        description: The Service NAME-broker, which clients connect to.
+                        properties:
+                          annotations:
+                            additionalProperties:
+                              type: string
+                            description: Annotations of the Service, for load balancers.
+                            type: object
+                          type:
+                            default: ClusterIP
+                            description: ClusterIP, NodePort or LoadBalancer.
+                            enum:
+                            - ClusterIP
+                            - NodePort
+                            - LoadBalancer
+                            type: string
+                        type: object
+                    type: object
+                  kafka:
+                    description: "The listener for Kafka clients; absent: none."
+                    nullable: true
+                    properties:
+                      addressing:
+                        default: owners
+                        description: >-
+                          owners (each broker at its own address, inside Kubernetes) or front (one
+                          address for all).
+                        enum:
+                        - owners
+                        - front
+                        type: string
+                      advertise:
+                        description: "With front: the advertised HOST:PORT; absent: that of the Service NAME-PROTOCOL. The brokers' certificate must have the host."
+                        maxLength: 259
+                        nullable: true
+                        type: string
+                        x-kubernetes-validations:
+                        - message: write it as HOST:PORT, such as kafka.example:9092
+                          rule: >-
+                            self.matches('^[A-Za-z0-9][-.A-Za-z0-9]*:[1-9][0-9]{0,4}$') &&
+                            int(self.split(':')[1]) <= 65535
+                      namespace:
+                        default: public/default
+                        description: The Geminga namespace, tenant/namespace, of the topics that these clients name.
+                        maxLength: 401
+                        minLength: 3
+                        pattern: ^[A-Za-z0-9._~-]+/[A-Za-z0-9._~-]+$
+                        type: string
+                      port:
+                        description: "The port of the pods and of the Service; absent: the protocol's usual port, 9092 for Kafka."
+                        format: int32
+                        maximum: 65535.0
+                        minimum: 1024.0
+                        nullable: true
+                        type: integer
+                      service:
+                        default:
+                          type: ClusterIP
+                        description: The Service NAME-PROTOCOL, which is the clients' bootstrap address.
+                        properties:
+                          annotations:
+                            additionalProperties:
+                              type: string
+                            description: Annotations of the Service, for load balancers.
+                            type: object
+                          type:
+                            default: ClusterIP
+                            description: ClusterIP, NodePort or LoadBalancer.
+                            enum:
+                            - ClusterIP
+                            - NodePort
+                            - LoadBalancer
+                            type: string
+                        type: object
+                    type: object
+                    x-kubernetes-validations:
+                    - message: "advertise is one address for all brokers: set addressing to front, or leave advertise out"
+                      rule: "!has(self.advertise) || self.addressing == 'front'"
+                    - message: "brokers use 8650 for gRPC and 8651 for metrics: choose another port"
+                      rule: "!has(self.port) || !(self.port in [8650, 8651])"
+                type: object
               policies:
                 description: "Policies of the cluster's level: what holds where no tenant, namespace or topic says otherwise."
                 nullable: true
@@ -498,7 +602,7 @@ spec:
               service:
                 default:
                   type: ClusterIP
-                description: The Service that clients connect to.
+                description: Another spelling of listeners.grpc.service.
                 properties:
                   annotations:
                     additionalProperties:

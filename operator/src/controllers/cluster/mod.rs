@@ -1,6 +1,6 @@
 //! Clusters.
 
-mod kafka;
+mod listeners;
 mod observe;
 pub mod plan;
 

@@ -18,7 +18,7 @@ use crate::{
     },
     crd::{BookiePool, CLUSTER_ACCOUNT, GemingaCluster},
     kubernetes::Namespace,
-    workloads::{broker_name, broker_selector, kafka_service_names},
+    workloads::{broker_name, broker_selector, listener_service_names},
 };
 
 pub(super) async fn observe(
@@ -38,7 +38,7 @@ pub(super) async fn observe(
     if marks.paused || marks.deleting_since_ms.is_some() {
         return Ok(observed); // only counted
     }
-    for service in kafka_service_names(&name).into_iter().chain([brokers]) {
+    for service in listener_service_names(&name, &cluster.spec).into_iter().chain([brokers]) {
         if let Some(live) = kubernetes.live::<Service>(&service).await? {
             observed.objects.insert(format!("Service/{service}"), live);
         }

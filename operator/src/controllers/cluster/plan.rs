@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, fmt};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::kafka;
+use super::listeners;
 use crate::{
     controllers::{
         marks::Marks,
@@ -153,6 +153,10 @@ pub fn plan(
     if marks.paused {
         return only(status, StatusReport::idle(Reason::Paused, "geminga.io/paused is set"));
     }
+    if let Err(why) = spec.check_listeners() {
+        let serves = status.brokers.ready > 0 && facts.is_ok();
+        return only(status, StatusReport::stalled(serves, Reason::InvalidSpec, why));
+    }
     let (image, waits) = image(spec, observed);
     let manifests = [
         broker_service(owner, spec),
@@ -164,10 +168,10 @@ pub fn plan(
         observed.objects.get(&format!("{}/{}", manifest.kind(), manifest.name()))
     };
     let account = spec.auth.as_ref().map(|_| cluster_account(&owner.namespace));
-    let kafka = kafka::services(owner, spec, &observed.objects);
+    let services = listeners::services(owner, spec, &observed.objects);
     let mut actions: Vec<Action> = account
         .into_iter()
-        .chain(kafka.wanted)
+        .chain(services.wanted)
         .chain(manifests)
         .filter(|manifest| manifest.differs_from(live(manifest)))
         .map(Action::Apply)
@@ -178,8 +182,9 @@ pub fn plan(
     status.tls_throughout = spec.tls.is_some() && (before.tls_throughout || rolled);
     // Until then an old broker may send clients there.
     if rolled {
-        actions
-            .extend(kafka.left.into_iter().map(|(name, uid)| Action::DeleteService { name, uid }));
+        actions.extend(
+            services.left.into_iter().map(|(name, uid)| Action::DeleteService { name, uid }),
+        );
     }
     if facts.is_ok() {
         let wanted = spec.policies.as_ref().map(|policies| policies.values()).unwrap_or_default();
@@ -188,7 +193,7 @@ pub fn plan(
     }
     let mut report = report(spec, observed, facts, waits, applies);
     // Once nothing else is under way, so that it hides no trouble of pods.
-    if let Some(why) = kafka.conflict.filter(|_| report.reason == Reason::AsSpecified) {
+    if let Some(why) = services.conflict.filter(|_| report.reason == Reason::AsSpecified) {
         report = StatusReport::stalled(true, Reason::Conflict, why);
     }
     Plan { actions, status, report }

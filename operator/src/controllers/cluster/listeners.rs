@@ -1,4 +1,4 @@
-//! What becomes of the Services for Kafka clients. Pure.
+//! Decides which Services of the listeners to apply and which to delete. Pure.
 //!
 //! Charts of Kafka itself call their Service NAME-kafka too, and during a migration it stands in the same namespace: one
 //! that is not of this cluster is neither taken over nor deleted.
@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::{
     crd::GemingaClusterSpec,
     manifest::Manifest,
-    workloads::{CLUSTER_LABEL, Owner, kafka_service_names, kafka_services},
+    workloads::{CLUSTER_LABEL, Owner, listener_service_names, listener_services},
 };
 
 #[derive(Debug, Default)]
@@ -29,8 +29,8 @@ pub(super) fn services(
     spec: &GemingaClusterSpec,
     objects: &BTreeMap<String, Value>,
 ) -> Services {
-    let mut services = Services { wanted: kafka_services(owner, spec), ..Services::default() };
-    for name in kafka_service_names(&owner.name) {
+    let mut services = Services { wanted: listener_services(owner, spec), ..Services::default() };
+    for name in listener_service_names(&owner.name, spec) {
         let Some(live) = objects.get(&format!("Service/{name}")) else { continue };
         let metadata = &live["metadata"];
         let is_ours = metadata["labels"][CLUSTER_LABEL] == owner.name.as_str()
@@ -39,7 +39,7 @@ pub(super) fn services(
             Some(at) if !is_ours => {
                 services.wanted.remove(at);
                 services.conflict = Some(format!(
-                    "the Service {name} was made by somebody else, and is left alone: delete it, or leave spec.kafka out"
+                    "the Service {name} was made by somebody else, and is left alone: delete it, or remove its listener from the spec"
                 ));
             }
             None if is_ours && metadata["deletionTimestamp"].is_null() => {

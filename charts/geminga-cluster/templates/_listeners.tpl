@@ -1,0 +1,95 @@
+{{/* The protocols beside gRPC, with their usual ports. A new protocol needs a row here. */}}
+{{- define "cluster.protocols" -}}
+kafka: {title: Kafka, port: 9092}
+{{- end }}
+
+{{/* Merges two spellings of the same values, as YAML, and fails if a field differs. Takes: old name, old values, new name, new values. */}}
+{{- define "cluster.bothSpellings" -}}
+{{- $old := index . 1 | default dict }}
+{{- $new := index . 3 | default dict }}
+{{- range $field, $value := $new }}
+{{- if and (hasKey $old $field) (ne (toJson $value) (toJson (get $old $field))) }}
+{{- fail (printf "%s.%s and %s.%s are two spellings of one value, and they differ: remove one" (index $ 0) $field (index $ 2) $field) }}
+{{- end }}
+{{- end }}
+{{- merge (deepCopy $new) $old | toYaml }}
+{{- end }}
+
+{{/*
+The listeners beside gRPC that are on, by protocol, as YAML. Each has its `title`, its `port`, the `path` of its values, and the `spec`
+for the GemingaCluster.
+*/}}
+{{- define "cluster.listeners" -}}
+{{- $on := dict }}
+{{- range $protocol, $row := include "cluster.protocols" . | fromYaml }}
+{{- $path := printf "listeners.%s" $protocol }}
+{{- $listed := get ($.Values.listeners | default dict) $protocol }}
+{{- $values := include "cluster.bothSpellings" (list $protocol (get $.Values $protocol) $path $listed) | fromYaml }}
+{{- if $values.enabled }}
+{{- $spec := dict "addressing" "owners" "namespace" "public/default" }}
+{{- range $field, $value := omit $values "enabled" }}
+{{- if $value }}{{ $_ := set $spec $field $value }}{{ end }}
+{{- end }}
+{{- $_ := set $on $protocol (dict "title" $row.title "port" ($spec.port | default $row.port) "usualPort" $row.port "path" (ternary $protocol $path (empty $listed)) "spec" $spec) }}
+{{- end }}
+{{- end }}
+{{- toYaml $on }}
+{{- end }}
+
+{{/* The listeners' fields of the GemingaCluster, as YAML. They keep the spelling of the values, so that old values need no new CRDs. */}}
+{{- define "cluster.listeners.spec" -}}
+{{- $fields := dict }}
+{{- $listed := dict }}
+{{- $grpc := ((.Values.listeners).grpc).service }}
+{{- with include "cluster.bothSpellings" (list "service" .Values.service "listeners.grpc.service" $grpc) | fromYaml }}
+{{- if $grpc }}{{ $_ := set $listed "grpc" (dict "service" .) }}{{ else }}{{ $_ := set $fields "service" . }}{{ end }}
+{{- end }}
+{{- range $protocol, $listener := include "cluster.listeners" . | fromYaml }}
+{{- $_ := set (ternary $fields $listed (eq $listener.path $protocol)) $protocol $listener.spec }}
+{{- end }}
+{{- with $listed }}{{ $_ := set $fields "listeners" . }}{{ end }}
+{{- with $fields }}{{ toYaml . }}{{ end }}
+{{- end }}
+
+{{/* The host names that the listeners' clients verify, as a list in YAML: the bootstrap Service and the advertised addresses. */}}
+{{- define "cluster.listeners.hosts" -}}
+{{- $name := include "cluster.name" . }}
+{{- $ns := .Release.Namespace }}
+{{- range $protocol, $listener := include "cluster.listeners" . | fromYaml }}
+- {{ $name }}-{{ $protocol }}.{{ $ns }}.svc
+- {{ $name }}-{{ $protocol }}.{{ $ns }}.svc.cluster.local
+- {{ $name }}-{{ $protocol }}.{{ $ns }}
+- {{ $name }}-{{ $protocol }}
+{{- /* Also with front: while a rolling update changes the addressing, old and new brokers have the same certificate. */}}
+- "*.{{ $name }}-broker-pods.{{ $ns }}.svc"
+{{- with $listener.spec.advertise }}
+- {{ splitList ":" . | first | quote }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Each error ends with the next step. */}}
+{{- define "cluster.checkListeners" -}}
+{{- range $protocol, $listener := include "cluster.listeners" . | fromYaml }}
+{{- $path := $listener.path }}
+{{- if has (int $listener.port) (list 8650 8651) }}
+{{- fail (printf "brokers use 8650 for gRPC and 8651 for metrics: choose another port, such as --set %s.port=%v" $path $listener.usualPort) }}
+{{- end }}
+{{- with $listener.spec }}
+{{- if not (has .addressing (list "owners" "front")) }}
+{{- fail (printf "%q is not an addressing mode: --set %s.addressing=owners for clients inside Kubernetes, or --set %s.addressing=front for one address" .addressing $path $path) }}
+{{- end }}
+{{- if and .advertise (ne .addressing "front") }}
+{{- fail (printf "%s.advertise is one address for all brokers: --set %s.addressing=front, or leave %s.advertise empty" $path $path $path) }}
+{{- end }}
+{{- with .advertise }}
+{{- if not (and (regexMatch "^[A-Za-z0-9][-.A-Za-z0-9]{0,252}:[1-9][0-9]{0,4}$" .) (le (splitList ":" . | last | atoi) 65535)) }}
+{{- fail (printf "%q is not an address for %s clients: --set %s.advertise=HOST:PORT, such as %s.example:%v" . $listener.title $path $protocol $listener.usualPort) }}
+{{- end }}
+{{- end }}
+{{- if not (regexMatch "^[A-Za-z0-9._~-]{1,200}/[A-Za-z0-9._~-]{1,200}$" .namespace) }}
+{{- fail (printf "%q is not a Geminga namespace: --set %s.namespace=TENANT/NAMESPACE, such as public/default" .namespace $path) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,132 @@
+//! The listeners of a `GemingaCluster`. A new protocol needs a field in [`ListenersSpec`] and a row in `protocols`.
+
+use kube::KubeSchema;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{GemingaClusterSpec, ServiceSpec, topic::public_default};
+
+/// The brokers' listeners, by protocol.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ListenersSpec {
+    /// The listener for gRPC, REST and the console. It is always on, on port 8650.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grpc: Option<GrpcListenerSpec>,
+    /// The listener for Kafka clients; absent: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kafka: Option<ListenerSpec>,
+}
+
+impl ListenersSpec {
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// The gRPC listener has only its exposure to choose, because brokers and the operator depend on its port and addresses.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct GrpcListenerSpec {
+    /// The Service NAME-broker, which clients connect to.
+    #[serde(default)]
+    pub service: ServiceSpec,
+}
+
+/// A listener for the clients of one protocol, with the cluster's TLS and grants.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+#[x_kube(
+    validation = Rule::new("!has(self.advertise) || self.addressing == 'front'")
+        .message("advertise is one address for all brokers: set addressing to front, or leave advertise out"),
+    validation = Rule::new("!has(self.port) || !(self.port in [8650, 8651])")
+        .message("brokers use 8650 for gRPC and 8651 for metrics: choose another port")
+)]
+pub struct ListenerSpec {
+    /// The port of the pods and of the Service; absent: the protocol's usual port, 9092 for Kafka.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1_024, max = 65_535))]
+    pub port: Option<i32>,
+    /// owners (each broker at its own address, inside Kubernetes) or front (one address for all).
+    #[serde(default)]
+    pub addressing: Addressing,
+    /// With front: the advertised HOST:PORT; absent: that of the Service NAME-PROTOCOL. The brokers' certificate must have the host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 259))]
+    #[x_kube(
+        validation = Rule::new("self.matches('^[A-Za-z0-9][-.A-Za-z0-9]*:[1-9][0-9]{0,4}$') && int(self.split(':')[1]) <= 65535")
+            .message("write it as HOST:PORT, such as kafka.example:9092")
+    )]
+    pub advertise: Option<String>,
+    /// The Geminga namespace, tenant/namespace, of the topics that these clients name.
+    #[serde(default = "public_default")]
+    #[schemars(
+        length(min = 3, max = 401),
+        regex(pattern = r"^[A-Za-z0-9._~-]+/[A-Za-z0-9._~-]+$")
+    )]
+    pub namespace: String,
+    /// The Service NAME-PROTOCOL, which is the clients' bootstrap address.
+    #[serde(default)]
+    pub service: ServiceSpec,
+}
+
+/// The addresses that brokers advertise to clients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Addressing {
+    /// Each broker's own address.
+    #[default]
+    Owners,
+    /// One address for all brokers. The broker that a client reaches relays its requests.
+    Front,
+}
+
+/// A protocol beside gRPC, and its listener in one cluster.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Protocol<'a> {
+    /// The name of its field, its settings section and its port, and the suffix of its Service's name.
+    pub(crate) name: &'static str,
+    usual_port: i32,
+    /// None if the protocol is off.
+    pub(crate) listener: Option<&'a ListenerSpec>,
+}
+
+impl Protocol<'_> {
+    pub(crate) fn port(&self) -> i32 {
+        self.listener.and_then(|listener| listener.port).unwrap_or(self.usual_port)
+    }
+}
+
+impl GemingaClusterSpec {
+    /// Every protocol beside gRPC, whether it is on or not. Another order would replace the brokers' pods.
+    pub(crate) fn protocols(&self) -> [Protocol<'_>; 1] {
+        let kafka = self.listeners.kafka.as_ref().or(self.kafka.as_ref());
+        [Protocol { name: "kafka", usual_port: 9092, listener: kafka }]
+    }
+
+    /// The Service of the gRPC listener, in either spelling.
+    pub(crate) fn grpc_service(&self) -> &ServiceSpec {
+        self.grpc_services().next().unwrap_or(&self.service)
+    }
+
+    /// The API server fills in both spellings with the default, so only other values count as given.
+    fn grpc_services(&self) -> impl Iterator<Item = &ServiceSpec> {
+        let listed = self.listeners.grpc.as_ref().map(|grpc| &grpc.service);
+        listed.into_iter().chain([&self.service]).filter(|given| **given != ServiceSpec::default())
+    }
+
+    /// Returns an error message if a listener is given in two spellings with different values.
+    pub(crate) fn check_listeners(&self) -> Result<(), String> {
+        let kafka = self.listeners.kafka.as_ref().zip(self.kafka.as_ref());
+        let (old, new) = if kafka.is_some_and(|(new, old)| new != old) {
+            ("kafka", "kafka")
+        } else if self.grpc_services().any(|given| given != self.grpc_service()) {
+            ("service", "grpc.service")
+        } else {
+            return Ok(());
+        };
+        Err(format!(
+            "spec.{old} and spec.listeners.{new} are two spellings of one field, and they differ: remove spec.{old}"
+        ))
+    }
+}

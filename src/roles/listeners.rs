@@ -1,0 +1,110 @@
+//! Reads the listeners of a broker or a standalone from the settings `PROTOCOL.listen`, `.advertise` and `.addressing`.
+
+use std::net::SocketAddr;
+
+use geminga_broker::config::{Addressing, GRPC, KAFKA, ListenerConfig, host_and_port};
+
+use crate::settings::{Effective, SettingsError};
+
+/// The protocols beside gRPC, with their usual ports. A new protocol needs a row here and its three settings in the table.
+const PROTOCOLS: [(&str, u16); 1] = [(KAFKA, 9092)];
+
+/// Returns the listeners that are on, gRPC's first.
+pub(crate) fn listeners(settings: &Effective) -> Result<Vec<ListenerConfig>, SettingsError> {
+    let listen = settings.parse::<SocketAddr>("grpc.listen").map_err(|_| {
+        settings.invalid("grpc.listen", "expected an address such as 127.0.0.1:8650")
+    })?;
+    let advertise = if settings.is_standalone() { None } else { settings.text("grpc.advertise") };
+    let grpc = ListenerConfig {
+        advertise: advertise.map(str::to_owned),
+        ..ListenerConfig::new(GRPC, listen)
+    };
+    let mut listeners = vec![grpc.clone()];
+    for (protocol, port) in PROTOCOLS {
+        listeners.extend(listener(settings, protocol, port, &grpc)?);
+    }
+    Ok(listeners)
+}
+
+/// A standalone listens on a protocol's usual port by default. Only that default is optional: the start fails if an address
+/// from the settings is in use.
+fn listener(
+    settings: &Effective,
+    protocol: &'static str,
+    port: u16,
+    grpc: &ListenerConfig,
+) -> Result<Option<ListenerConfig>, SettingsError> {
+    let [listen_key, advertise_key, addressing_key] =
+        ["listen", "advertise", "addressing"].map(|name| format!("{protocol}.{name}"));
+    let given = settings.text(&listen_key);
+    let listen = match given {
+        None => settings.is_standalone().then(|| SocketAddr::new(grpc.listen.ip(), port)),
+        Some("off") => None,
+        Some(text) => Some(text.parse().map_err(|_| {
+            let why = format!("expected an address such as 127.0.0.1:{port}, or off");
+            settings.invalid(&listen_key, why)
+        })?),
+    };
+    let own = grpc.advertise.as_deref().and_then(host_and_port);
+    let advertise = settings.text(&advertise_key).map(|address| match own {
+        Some((host, _)) => address.replace("{ip}", &host.replace(['.', ':'], "-")),
+        None => address.to_owned(),
+    });
+    let is_invalid = |address: &str| host_and_port(address).is_none() || address.contains('{');
+    if advertise.as_deref().is_some_and(is_invalid) {
+        let why = format!("expected host:port, such as {protocol}.example.com:{port}");
+        return Err(settings.invalid(&advertise_key, why));
+    }
+    let addressing = settings.parse(&addressing_key)?;
+    if addressing == Addressing::Front && advertise.is_none() {
+        let why = format!("it needs {advertise_key}, the one address of all brokers");
+        return Err(settings.invalid(&addressing_key, why));
+    }
+    let is_optional = given.is_none();
+    Ok(listen.map(|listen| ListenerConfig { protocol, listen, is_optional, advertise, addressing }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::settings::{Flags, Reader};
+
+    fn read(role: Reader, variables: &[(&str, &str)]) -> Vec<ListenerConfig> {
+        let environment = |name: &str| {
+            variables.iter().find(|(given, _)| *given == name).map(|(_, text)| (*text).to_owned())
+        };
+        listeners(&Effective::load(role, &Flags::default(), environment).unwrap()).unwrap()
+    }
+
+    fn at(protocol: &'static str, address: &str) -> ListenerConfig {
+        ListenerConfig::new(protocol, address.parse().unwrap())
+    }
+
+    #[test]
+    fn a_broker_listens_only_for_the_protocols_that_its_settings_name() {
+        assert_eq!(read(Reader::Broker, &[]), [at(GRPC, "127.0.0.1:8650")]);
+        let variables = [
+            ("GEMINGA_BROKER_ADVERTISE", "10.0.0.7:8650"),
+            ("GEMINGA_KAFKA_LISTEN", "0.0.0.0:9093"),
+            ("GEMINGA_KAFKA_ADVERTISE", "{ip}.pods:9093"),
+        ];
+        let advertised = |address: &str, listener| ListenerConfig {
+            advertise: Some(address.into()),
+            ..listener
+        };
+        let grpc = advertised("10.0.0.7:8650", at(GRPC, "127.0.0.1:8650"));
+        let kafka = advertised("10-0-0-7.pods:9093", at(KAFKA, "0.0.0.0:9093"));
+        assert_eq!(read(Reader::Broker, &variables), [grpc, kafka]);
+    }
+
+    #[test]
+    fn a_standalone_also_tries_the_usual_port_of_each_protocol_on_its_own_host() {
+        let kafka = ListenerConfig { is_optional: true, ..at(KAFKA, "127.0.0.2:9092") };
+        for variable in ["GEMINGA_LISTEN", "GEMINGA_GRPC_LISTEN"] {
+            let found = read(Reader::Standalone, &[(variable, "127.0.0.2:1")]);
+            assert_eq!(found, [at(GRPC, "127.0.0.2:1"), kafka.clone()]);
+        }
+        let variables = [("GEMINGA_KAFKA_LISTEN", "off"), ("GEMINGA_BROKER_LISTEN", "0.0.0.0:1")];
+        assert_eq!(read(Reader::Standalone, &variables), [at(GRPC, "127.0.0.1:8650")]);
+    }
+}
