@@ -35,7 +35,7 @@ impl Client {
             (DESCRIBE_CONFIGS, Action::Describe),
             (ALTER_CONFIGS, Action::Configure),
         ];
-        bits(is_asked, &operations, |action| self.may(action, &Scope::Topic(topic.clone())))
+        bits(is_asked, &operations, |action| self.session.may(action, &Scope::Topic(topic.clone())))
     }
 
     /// Kafka's cluster is the namespace of the log-in, except for operating the brokers.
@@ -50,9 +50,9 @@ impl Client {
             (IDEMPOTENT_WRITE, Action::Publish),
         ];
         bits(is_asked, &operations, |action| match action {
-            Action::Operate => self.may(action, &Scope::Cluster),
-            Action::Publish => self.may_somewhere(action),
-            _ => self.may(action, &Scope::Namespace(self.namespace.clone())),
+            Action::Operate => self.session.may(action, &Scope::Cluster),
+            Action::Publish => self.session.may_somewhere(action),
+            _ => self.session.may(action, &Scope::Namespace(self.namespace.clone())),
         })
     }
 }

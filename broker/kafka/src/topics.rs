@@ -1,6 +1,6 @@
 //! Topics are made, grown, cut and deleted, as the native calls do it.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 use geminga_kafka_protocol::{
     Code, RequestHeader,
@@ -13,7 +13,8 @@ use geminga_kafka_protocol::{
     },
 };
 use geminga_proto::{
-    admin::v1::{CreateTopicRequest, DeleteTopicRequest, UpdateTopicRequest},
+    access::{Action, Scope},
+    admin::v1::DeleteTopicRequest,
     names::TopicName,
     reason::Reason,
     storage::v1::KafkaTopic,
@@ -27,12 +28,7 @@ use super::{
     failure::Failure,
     list_offsets,
 };
-use geminga_core::{
-    auth::DeleteRecords,
-    catalog::{NewTopic, Topic},
-    errors::Refusal,
-    lifecycle,
-};
+use geminga_core::{NewTopic, Topic};
 
 /// Each answer to Metadata names so many replicas for each partition.
 const REPLICATION_FACTOR_MAX: i16 = 16;
@@ -59,27 +55,18 @@ async fn planned(
     Ok(NewTopic { segments, partitioner: Partitioner::Kafka, policies: Some(policies), kafka })
 }
 
-fn as_request(name: &TopicName, segments: u32) -> CreateTopicRequest {
-    CreateTopicRequest { name: name.to_string(), segments, partitioner: Partitioner::Kafka.into() }
-}
-
 /// None where missing topics are not made.
 pub(super) async fn create_on_first_use(
     client: &Client,
     name: &TopicName,
 ) -> Result<Option<Topic>, Failure> {
-    let (shared, segments) = (client.shared(), client.kafka.config().partitions);
-    if !shared.config.auto_create_topics
-        || !shared.catalog.namespace(name.namespace()).await?.auto_create_topics
-    {
+    if !client.session.may_auto_create(name).await? {
         return Ok(None);
     }
-    let new = planned(client, name, segments, &Changes::new()).await?;
-    let topic = client
-        .change(&as_request(name, segments), lifecycle::create_topic(shared, name, new))
-        .await?;
+    let new = planned(client, name, client.kafka.config().partitions, &Changes::new()).await?;
+    let topic = client.session.create_topic_as(name, new).await?;
     tracing::info!(topic = %name, "topic created on first use");
-    client.until_seen(&topic).await;
+    client.session.until_cached(&topic).await;
     Ok(Some(topic))
 }
 
@@ -101,7 +88,7 @@ fn check_partitions(client: &Client, count: i32) -> Result<u32, Failure> {
     let segments = segments.ok_or_else(|| {
         Failure::new(Code::INVALID_PARTITIONS, "a topic has at least one partition")
     })?;
-    let most = client.shared().config.limits.segments_max;
+    let most = client.session.config().limits.segments_max;
     match segments > most {
         true => Err(Failure::new(
             Code::POLICY_VIOLATION,
@@ -119,14 +106,13 @@ async fn create_one(
     asked: &Asked,
     only_checks: bool,
 ) -> Result<CreatedTopic, Failure> {
-    let (shared, name) = (client.shared(), client.name_of(&asked.name)?);
+    let name = client.name_of(&asked.name)?;
     let segments = match asked.num_partitions {
         -1 if asked.assignments.is_empty() => client.kafka.config().partitions,
         -1 => check_partitions(client, asked.assignments.len() as i32)?,
         count => check_partitions(client, count)?,
     };
-    let request = as_request(&name, segments);
-    client.check(&request)?;
+    client.session.authorize(Action::Create, Scope::Topic(name.clone()))?;
     let replication_factor = match (asked.replication_factor, asked.assignments.first()) {
         (-1, Some(first)) => first.broker_ids.len().try_into().unwrap_or(i16::MAX),
         (-1, None) => 1,
@@ -141,7 +127,7 @@ async fn create_one(
     let exists = || {
         Failure::new(Code::TOPIC_ALREADY_EXISTS, format!("Topic '{}' already exists.", asked.name))
     };
-    match shared.catalog.topic(&name).await {
+    match client.session.stored_topic(&name).await {
         Ok(_) => return Err(exists()),
         Err(missing) if missing.reason == Reason::TopicNotFound => {}
         Err(missing)
@@ -170,11 +156,11 @@ async fn create_one(
         ..Default::default()
     };
     if !only_checks {
-        let topic = client.change(&request, lifecycle::create_topic(shared, &name, new)).await;
+        let topic = client.session.create_topic_as(&name, new).await;
         let topic = topic.map_err(|refusal| {
             if refusal.reason == Reason::AlreadyExists { exists() } else { refusal.into() }
         })?;
-        client.until_seen(&topic).await;
+        client.session.until_cached(&topic).await;
         created.topic_id = client.uuid_of(topic.id);
     }
     Ok(created)
@@ -205,16 +191,11 @@ async fn delete_one(client: &Client, deleted: &mut DeletedTopic) -> Result<(), F
         None => client.topic_of(deleted.topic_id).await?.name,
     };
     deleted.name.get_or_insert_with(|| client.shown(&name));
-    let seen = client.shared().hub.topic_named(&name);
-    client
-        .change(
-            &DeleteTopicRequest { name: name.to_string() },
-            lifecycle::delete_topic(client.shared(), &name),
-        )
-        .await?;
+    let seen = client.session.cached_topic(&name);
+    client.session.delete_topic(DeleteTopicRequest { name: name.to_string() }).await?;
     if let Some(topic) = seen {
         deleted.topic_id = client.uuid_of(topic.id);
-        client.until_seen(&Topic { deleting: true, ..topic }).await;
+        client.session.until_cached(&Topic { deleting: true, ..topic }).await;
     }
     Ok(())
 }
@@ -239,9 +220,8 @@ async fn grow_one(
     only_checks: bool,
 ) -> Result<(), Failure> {
     let (name, segments) = (client.name_of(&asked.name)?, check_partitions(client, asked.count)?);
-    let request = UpdateTopicRequest { name: name.to_string(), segments, ..Default::default() };
-    client.check(&request)?;
-    let topic = client.shared().catalog.topic(&name).await?;
+    client.session.authorize(Action::Configure, Scope::Topic(name.clone()))?;
+    let topic = client.session.stored_topic(&name).await?;
     let has = topic.segments.len();
     if segments as usize <= has {
         return Err(Failure::new(
@@ -260,13 +240,7 @@ async fn grow_one(
         .grow(segments)
         .map_err(|why| Failure::new(Code::POLICY_VIOLATION, why.message))?;
     if !only_checks {
-        client
-            .until_seen(
-                &client
-                    .change(&request, lifecycle::grow_topic(client.shared(), &topic, segments))
-                    .await?,
-            )
-            .await;
+        client.session.until_cached(&client.session.grow_topic(&name, segments).await?).await;
     }
     Ok(())
 }
@@ -311,9 +285,8 @@ async fn cut(
     (index, offset): (i32, i64),
     header: &RequestHeader,
 ) -> Result<i64, Failure> {
-    let (shared, name, segment) = (client.shared(), client.name_of(name)?, index.cast_unsigned());
-    let mut request = DeleteRecords { topic: name.to_string(), segment, below: offset };
-    client.check(&request)?;
+    let (name, segment) = (client.name_of(name)?, index.cast_unsigned());
+    client.session.authorize(Action::Delete, Scope::Topic(name.clone()))?;
     let topic = client.topic(&name, index).await?;
     let kept = configs::Kept::of(&topic);
     if kept.compacts() && !kept.deletes() {
@@ -331,20 +304,12 @@ async fn cut(
     if end.error_code != Code::NONE {
         return Err(Failure::new(end.error_code, "the partition's end is not known"));
     }
-    request.below = if offset == -1 { end.offset } else { offset };
-    let below = u64::try_from(request.below).ok().filter(|_| request.below <= end.offset);
+    let below = if offset == -1 { end.offset } else { offset };
+    let below = u64::try_from(below).ok().filter(|_| below <= end.offset);
     let below = below.ok_or_else(|| {
         Failure::new(Code::OFFSET_OUT_OF_RANGE, format!("the partition ends at {}", end.offset))
     })?;
-    shared.knows_kafka().await?;
-    let edit = |topic: &mut Topic| {
-        if below > topic.kafka.deleted_below.get(&segment).copied().unwrap_or(0) {
-            Arc::make_mut(&mut topic.kafka).deleted_below.insert(segment, below);
-        }
-        Ok::<_, Refusal>(())
-    };
-    let changed = client.change(&request, shared.catalog.change_topic(&topic, edit)).await?;
-    client.until_seen(&changed).await;
+    let changed = client.session.delete_records(&topic, segment, below).await?;
     // The owner learns of the deletion with this question, so readers of every protocol obey it from the answer on.
     let earliest = ListOffsetsPartition { timestamp: list_offsets::EARLIEST, ..latest };
     let start = list_offsets::one(client, &changed, &earliest, header).await;

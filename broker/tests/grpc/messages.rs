@@ -4,12 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use futures::future::join_all;
-use geminga_metadata::{MetadataStore, Op, Txn, keys};
 use geminga_proto::{
     FEATURE_LEVEL,
     admin::v1::{CreateSubscriptionRequest, DescribeSubscriptionRequest},
     reason::Reason,
-    storage::v1::Broker,
     v1::{
         AccessMode, Batch, Codec, DoneRequest, Header, Message, OpenPublish, ReceiveRequest,
         Received, Record, RecordBatch, SendRequest, Sent, SubscriptionStart, SubscriptionType,
@@ -23,7 +21,7 @@ use tonic::Status;
 
 use crate::{
     harness::{Client, Cluster, Pair, batch, eventually, refused},
-    newer::set_level,
+    newer::{kill_and_hold_level, set_level},
     rest::post,
     types::{TOPIC, dead_letters, open, publish_batch, retrying, settings},
 };
@@ -276,11 +274,7 @@ async fn a_call_that_a_later_one_of_its_name_has_overtaken_is_refused_and_never_
 async fn a_producer_name_is_refused_while_an_owner_may_be_older() {
     let mut cluster = Cluster::start().await;
     cluster.client().await.topic(TOPIC, 1).await;
-    cluster.kill().await;
-    set_level(&cluster, 7).await;
-    let older = Broker { format: 1, feature_level: 7, draining: true, ..Broker::default() };
-    let older = Op::put(keys::broker("older"), older.encode_to_vec());
-    cluster.store.txn(Txn::new().then(older)).await.expect("stored");
+    kill_and_hold_level(&mut cluster, 7).await;
     cluster.start_broker(|_| {}).await;
     let client = cluster.client().await;
     eventually("it is served", async || send(&client, sending([message(0, 0)])).await.is_ok())

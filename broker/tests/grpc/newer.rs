@@ -14,7 +14,7 @@ use geminga_proto::{
 };
 use prost::Message;
 
-use crate::harness::{Cluster, batch, open_consume, reason, refused};
+use crate::harness::{Cluster, batch, eventually, open_consume, reason, refused};
 
 const TOPIC: &str = "public/default/t";
 
@@ -126,15 +126,49 @@ pub(crate) async fn set_level(cluster: &Cluster, feature_level: u32) {
     cluster.store.txn(Txn::new().then(Op::put(keys::cluster(), then))).await.expect("stored");
 }
 
+/// Kills the broker, and registers an older one that keeps the cluster at this feature level.
+pub(crate) async fn kill_and_hold_level(cluster: &mut Cluster, feature_level: u32) {
+    cluster.kill().await;
+    set_level(cluster, feature_level).await;
+    let older = Broker { format: 1, feature_level, draining: true, ..Broker::default() };
+    let older = Op::put(keys::broker("older"), older.encode_to_vec());
+    cluster.store.txn(Txn::new().then(older)).await.expect("stored");
+}
+
+/// Lets the feature level rise after [`kill_and_hold_level`].
+pub(crate) async fn remove_older_broker(cluster: &Cluster) {
+    cluster.store.txn(Txn::new().then(Op::Delete(keys::broker("older")))).await.expect("deleted");
+}
+
+#[tokio::test]
+async fn a_held_cluster_keeps_its_feature_level_until_the_hold_is_lifted() {
+    let status = async |cluster: &Cluster| {
+        let request = geminga_proto::admin::v1::DescribeClusterRequest {};
+        cluster.client().await.admin().describe_cluster(request).await.expect("status").into_inner()
+    };
+    let mut cluster = Cluster::start().await;
+    cluster.kill().await;
+    set_level(&cluster, 1).await;
+    cluster.start_broker(|settings| settings.broker.feature_level_max = 9).await;
+    // A raise is one step, so a level that has risen to 9 was not about to rise further.
+    eventually("the level rises", || async { status(&cluster).await.feature_level > 1 }).await;
+    let held = status(&cluster).await;
+    assert_eq!(held.feature_level, 9);
+    let advice = "held at 9 by cluster.feature_level_max on broker-0";
+    assert!(held.advice.concat().contains(advice), "{held:?}");
+
+    cluster.kill().await;
+    cluster.start_broker(|_| {}).await;
+    let is_lifted = || async { status(&cluster).await.feature_level == FEATURE_LEVEL };
+    eventually("the level rises to this version's", is_lifted).await;
+    assert_eq!(status(&cluster).await.advice, [""; 0]);
+}
+
 #[tokio::test]
 async fn what_an_older_broker_would_drop_is_refused_until_the_last_one_is_upgraded() {
     let mut cluster = Cluster::start().await;
     cluster.client().await.topic(TOPIC, 1).await;
-    cluster.kill().await;
-    set_level(&cluster, 1).await;
-    let older = Broker { format: 1, feature_level: 1, draining: true, ..Broker::default() };
-    let older = Op::put(keys::broker("older"), older.encode_to_vec());
-    cluster.store.txn(Txn::new().then(older)).await.expect("stored");
+    kill_and_hold_level(&mut cluster, 1).await;
     cluster.start_broker(|_| {}).await;
     let client = cluster.client().await;
     let header = Header { name: "a".into(), value: vec![0xff].into() };

@@ -1,7 +1,6 @@
 //! Dead letters are listed, replayed and discarded; only the subscription that gave a message up gets it again.
 
 use geminga_client::Start;
-use geminga_metadata::{MetadataStore, Op, Txn, keys};
 use geminga_proto::{
     admin::v1::{
         CompactTopicRequest, CreateSubscriptionRequest, DeadLetter, DeadLetterFilter,
@@ -10,7 +9,6 @@ use geminga_proto::{
     },
     dead_letter,
     reason::Reason,
-    storage::v1::Broker,
     v1::{
         DoneRequest, Message, OpenConsume, PeekRequest, RecordBatch, SeekRequest, SendRequest,
         SubscriptionStart, SubscriptionType, done_request::Reject,
@@ -24,7 +22,7 @@ use crate::{
     console::{console, lag, offset},
     harness::{Client, Cluster, Consumer, PATIENCE, Pair, eventually, open_consume, refused},
     messages::{doing, done, ids, message, receive_all, send, sending, subscribed},
-    newer::set_level,
+    newer::{kill_and_hold_level, remove_older_broker},
     types::{TOPIC, delivery, offsets, settings},
 };
 
@@ -350,11 +348,7 @@ async fn two_replays_at_once_through_two_brokers_deliver_each_letter_once() {
 async fn a_replay_is_refused_until_the_last_member_is_upgraded_and_names_the_other_way() {
     let mut cluster = Cluster::start().await;
     rejected(&subscribed(&cluster, 1, SubscriptionType::Shared).await, 1).await;
-    cluster.kill().await;
-    set_level(&cluster, 9).await;
-    let older = Broker { format: 1, feature_level: 9, draining: true, ..Broker::default() };
-    let older = Op::put(keys::broker("older"), older.encode_to_vec());
-    cluster.store.txn(Txn::new().then(older)).await.expect("stored");
+    kill_and_hold_level(&mut cluster, 9).await;
     cluster.start_broker(|_| {}).await;
     let client = cluster.client().await;
     let refusal = console(&client).replay_dead_letters(replaying()).await.expect_err("refused");
@@ -363,7 +357,7 @@ async fn a_replay_is_refused_until_the_last_member_is_upgraded_and_names_the_oth
         refused(console(&client).list_dead_letters(listing(None)).await),
         Reason::InvalidRequest
     );
-    cluster.store.txn(Txn::new().then(Op::Delete(keys::broker("older")))).await.expect("deleted");
+    remove_older_broker(&cluster).await;
     assert_eq!(replay(&client, replaying()).await, (1, 0));
 }
 

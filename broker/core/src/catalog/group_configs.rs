@@ -34,7 +34,7 @@ impl Catalog {
     ///
     /// # Errors
     /// NAMESPACE_NOT_FOUND; what the store answers.
-    pub async fn group_configs(
+    pub(crate) async fn group_configs(
         &self,
         namespace: &NamespaceName,
         group: &str,
@@ -47,7 +47,7 @@ impl Catalog {
     ///
     /// # Errors
     /// INVALID_REQUEST if the namespace has no room; as [`Self::group_configs`].
-    pub async fn change_group_configs(
+    pub(crate) async fn change_group_configs(
         &self,
         namespace: &NamespaceName,
         group: &str,

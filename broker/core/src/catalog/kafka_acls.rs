@@ -16,7 +16,7 @@ const RECORD_BYTES_MAX: usize = 256 << 10;
 impl Catalog {
     /// # Errors
     /// What the store answers.
-    pub async fn kafka_acls(&self, name: &NamespaceName) -> Result<Vec<KafkaAcl>, Refusal> {
+    pub(crate) async fn kafka_acls(&self, name: &NamespaceName) -> Result<Vec<KafkaAcl>, Refusal> {
         let found = self.get::<NamespaceValue>(&keys::namespace(name)).await?;
         Ok(found.map(|(value, _)| value.kafka_acls).unwrap_or_default())
     }
@@ -25,7 +25,7 @@ impl Catalog {
     ///
     /// # Errors
     /// NAMESPACE_NOT_FOUND; INVALID_REQUEST if the namespace has too many entries.
-    pub async fn set_kafka_acl(
+    pub(crate) async fn set_kafka_acl(
         &self,
         name: &NamespaceName,
         acl: &KafkaAcl,

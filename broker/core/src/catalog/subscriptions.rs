@@ -21,7 +21,7 @@ use super::{
 };
 use crate::errors::{Refusal, newer};
 
-pub use subscription_value::{Start, State};
+pub(crate) use subscription_value::{Start, State};
 
 /// A subscription as stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,9 +36,9 @@ pub struct Subscription {
     pub settings: SubscriptionSettings,
     /// Who named its dead-letter topic: a principal, then its groups.
     pub letters_by: Vec<String>,
-    /// Of one that a Kafka group made and no native consumer has used: about when the group was last there.
+    /// Set if a group made it and no native consumer has used it: roughly when the group was last active.
     pub group_seen_at_ms: Option<u64>,
-    /// Of a native one: a Kafka group has committed to it since a native consumer last used it.
+    /// Set on a native one if an external consumer has committed to it since a native consumer last used it.
     pub used_by_group: bool,
     /// The revision it was read at.
     pub revision: Revision,
@@ -46,11 +46,11 @@ pub struct Subscription {
 
 /// How a subscription begins.
 #[derive(Clone, Copy, Debug)]
-pub struct Beginning {
+pub(crate) struct Beginning {
     pub start: Start,
     /// An existing one will do, whatever its start.
     pub any_start: bool,
-    /// A Kafka group makes it, and it expires with that.
+    /// A group makes it, and it expires with the group.
     pub of_group: bool,
 }
 
@@ -61,8 +61,8 @@ impl From<(Start, bool)> for Beginning {
 }
 
 impl Subscription {
-    /// Whether it holds the offsets of a Kafka consumer group. Kafka's tools list only these.
-    pub fn is_kafka_group(&self) -> bool {
+    /// Whether it holds the offsets of an external consumer. Kafka's tools list only these as groups.
+    pub fn has_external_offsets(&self) -> bool {
         (self.group_seen_at_ms.is_some() || self.used_by_group)
             && matches!(
                 self.settings.r#type(),
@@ -167,7 +167,7 @@ impl Catalog {
     /// # Errors
     /// ALREADY_EXISTS with another start (unless any will do), with other settings (if some are asked for), or while it is
     /// being deleted; TOPIC_NOT_FOUND.
-    pub async fn begin_subscription(
+    pub(crate) async fn begin_subscription(
         &self,
         topic: &Topic,
         name: &SubscriptionName,
@@ -230,7 +230,7 @@ impl Catalog {
     ///
     /// # Errors
     /// What the store answers.
-    pub async fn find_subscription(
+    pub(crate) async fn find_subscription(
         &self,
         topic: TopicId,
         name: &SubscriptionName,
@@ -245,7 +245,7 @@ impl Catalog {
     ///
     /// # Errors
     /// SUBSCRIPTION_NOT_FOUND.
-    pub async fn subscription(
+    pub(crate) async fn subscription(
         &self,
         topic: &Topic,
         name: &SubscriptionName,
@@ -258,7 +258,7 @@ impl Catalog {
     ///
     /// # Errors
     /// What the store answers.
-    pub async fn subscription_of(
+    pub(crate) async fn subscription_of(
         &self,
         topic: TopicId,
         name: &SubscriptionName,
@@ -273,7 +273,7 @@ impl Catalog {
     ///
     /// # Errors
     /// SUBSCRIPTION_NOT_FOUND; INVALID_REQUEST for another type.
-    pub async fn update_subscription(
+    pub(crate) async fn update_subscription(
         &self,
         topic: &Topic,
         name: &SubscriptionName,
@@ -302,11 +302,11 @@ impl Catalog {
         Err(contended("the subscription"))
     }
 
-    /// Notes that a Kafka group uses a subscription at this time. With none a native consumer uses it, and it never expires again.
+    /// Notes that an external consumer uses a subscription at this time. With none a native consumer uses it, and it never expires again.
     ///
     /// # Errors
     /// What the store answers.
-    pub async fn note_group(
+    pub(crate) async fn note_group(
         &self,
         of: &Subscription,
         seen_at_ms: Option<u64>,
@@ -335,7 +335,10 @@ impl Catalog {
     ///
     /// # Errors
     /// What the store answers.
-    pub async fn mark_deleting_if_unchanged(&self, found: &Subscription) -> Result<bool, Refusal> {
+    pub(crate) async fn mark_deleting_if_unchanged(
+        &self,
+        found: &Subscription,
+    ) -> Result<bool, Refusal> {
         let key = keys::subscription(found.topic, &found.name);
         let marked = Subscription { state: State::Deleting, ..found.clone() };
         self.commit(
@@ -350,7 +353,7 @@ impl Catalog {
     ///
     /// # Errors
     /// What the store answers.
-    pub async fn subscription_ready(
+    pub(crate) async fn subscription_ready(
         &self,
         topic: &Topic,
         subscription: &Subscription,
@@ -368,7 +371,7 @@ impl Catalog {
     ///
     /// # Errors
     /// What the store answers.
-    pub async fn mark_subscription_deleting(
+    pub(crate) async fn mark_subscription_deleting(
         &self,
         topic: TopicId,
         name: &SubscriptionName,
@@ -387,7 +390,10 @@ impl Catalog {
     ///
     /// # Errors
     /// What the store answers.
-    pub async fn remove_subscription(&self, subscription: &Subscription) -> Result<(), Refusal> {
+    pub(crate) async fn remove_subscription(
+        &self,
+        subscription: &Subscription,
+    ) -> Result<(), Refusal> {
         let key = keys::subscription(subscription.topic, &subscription.name);
         let txn = Txn::new()
             .when(Compare::ModRevision(key.clone(), subscription.revision))
@@ -400,7 +406,7 @@ impl Catalog {
     ///
     /// # Errors
     /// INVALID_REQUEST for a foreign page token.
-    pub async fn subscriptions(
+    pub(crate) async fn subscriptions(
         &self,
         topic: &Topic,
         page: &PageRequest,
@@ -426,7 +432,7 @@ impl Catalog {
     ///
     /// # Errors
     /// What the store answers.
-    pub async fn subscription_count(&self, topic: TopicId) -> Result<usize, Refusal> {
+    pub(crate) async fn subscription_count(&self, topic: TopicId) -> Result<usize, Refusal> {
         self.count(keys::subscriptions_of(topic)).await
     }
 
@@ -435,7 +441,10 @@ impl Catalog {
     ///
     /// # Errors
     /// What the store answers.
-    pub async fn all_subscriptions_of(&self, topic: TopicId) -> Result<Vec<Subscription>, Refusal> {
+    pub(crate) async fn all_subscriptions_of(
+        &self,
+        topic: TopicId,
+    ) -> Result<Vec<Subscription>, Refusal> {
         let read = |name: &SubscriptionName, found: &KeyValue| match Subscription::found(
             topic, name, found,
         ) {
@@ -452,7 +461,7 @@ impl Catalog {
     ///
     /// # Errors
     /// METADATA_UNAVAILABLE.
-    pub async fn subscription_ids(
+    pub(crate) async fn subscription_ids(
         &self,
         topic: TopicId,
     ) -> Result<Option<Vec<SubscriptionId>>, Refusal> {

@@ -24,7 +24,6 @@ use tokio::{
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;
-use tonic::Status;
 
 use crate::{
     catalog::Subscription,
@@ -32,18 +31,18 @@ use crate::{
     listener::{Life, Outbox},
 };
 use geminga_dispatcher::Redelivery;
-pub use wanted::{SettleWanted, policy, runs};
+pub(crate) use wanted::{SettleWanted, policy, runs};
 
 /// Commands that wait for a dispatcher.
 const COMMANDS_MAX: usize = 64;
 
 /// Frames as they come from the transport.
-pub type Frames = BoxStream<'static, Result<ConsumeFrame, Status>>;
+pub(crate) type Frames = BoxStream<'static, Result<ConsumeFrame, Refusal>>;
 /// Where the answer to a command goes.
-pub type Answer<T> = oneshot::Sender<Result<T, Refusal>>;
+pub(crate) type Answer<T> = oneshot::Sender<Result<T, Refusal>>;
 
 /// A consume stream that a dispatcher takes over whole.
-pub struct Attach {
+pub(crate) struct Attach {
     pub open: OpenConsume,
     pub life: Life,
     pub layout_epoch: u64,
@@ -56,19 +55,19 @@ pub struct Attach {
 
 /// A pull.
 #[derive(Clone, Debug)]
-pub struct PullAsked {
+pub(crate) struct PullAsked {
     pub consumer_name: String,
     pub messages_max: u64,
     pub bytes_max: u64,
     pub wait_ms: u64,
     pub lease_ms: u64,
-    /// False for a member of a Kafka share group.
+    /// False for a leased pull.
     pub is_native: bool,
 }
 
 /// Asks for a page of the messages that wait for a time.
 #[derive(Clone, Debug)]
-pub struct DelayedAsked {
+pub(crate) struct DelayedAsked {
     /// (due, offset) of the last message on the page before.
     pub after: (u64, u64),
     pub most: usize,
@@ -76,14 +75,14 @@ pub struct DelayedAsked {
 
 /// The messages that wait for a time, as a dispatcher knows them.
 #[derive(Clone, Debug)]
-pub struct DelayedFound {
+pub(crate) struct DelayedFound {
     pub known: Vec<Redelivery>,
     /// Runs whose times are in the log alone.
     pub in_log: Vec<(u64, u64)>,
 }
 
 /// A command to a dispatcher.
-pub enum Command {
+pub(crate) enum Command {
     Attach(Box<Attach>),
     Settle(SettleWanted, Answer<u64>),
     Pull(PullAsked, Answer<Vec<Delivery>>),
@@ -91,7 +90,7 @@ pub enum Command {
     Await(bool, Answer<()>),
     /// Everything below this offset is to count as settled, and nothing above.
     Seek(u64, Answer<u64>),
-    /// Of a Kafka group.
+    /// Stores the offset of an external consumer.
     Commit(Commit, Answer<u64>),
     Explain(Answer<SegmentExplained>),
     Delayed(DelayedAsked, Answer<DelayedFound>),
@@ -105,7 +104,7 @@ pub enum Command {
 
 /// What metrics and the admin API show of a dispatcher.
 #[derive(Clone, Debug, Default)]
-pub struct Seen {
+pub(crate) struct Seen {
     /// The consumer that gets the messages.
     pub consumer: Option<String>,
     pub consumers: u32,
@@ -116,7 +115,7 @@ pub struct Seen {
 }
 
 /// Settings, and the revision they were read at.
-pub type SettingsRead = (Revision, SubscriptionSettings);
+pub(crate) type SettingsRead = (Revision, SubscriptionSettings);
 
 /// One dispatcher.
 #[derive(Clone, Debug)]
@@ -130,12 +129,12 @@ struct Entry {
 
 /// The dispatchers of one segment.
 #[derive(Clone, Debug, Default)]
-pub struct Dispatchers {
+pub(crate) struct Dispatchers {
     entries: Arc<Mutex<BTreeMap<SubscriptionId, Entry>>>,
-    kafka_members: Arc<Mutex<BTreeMap<SubscriptionId, Attending>>>,
+    external_consumers: Arc<Mutex<BTreeMap<SubscriptionId, Attending>>>,
 }
 
-/// The member of a Kafka group that reads the segment.
+/// The external consumer that reads the segment.
 #[derive(Debug)]
 struct Attending {
     member: String,
@@ -145,7 +144,7 @@ struct Attending {
 }
 
 /// What a dispatcher is started with.
-pub struct Starting {
+pub(crate) struct Starting {
     pub commands: mpsc::Receiver<Command>,
     pub settings: watch::Receiver<SettingsRead>,
     pub seen: Arc<Mutex<Seen>>,
@@ -158,7 +157,7 @@ impl Dispatchers {
     ///
     /// # Errors
     /// What `start` says; nothing is entered then.
-    pub fn running(
+    pub(crate) fn running(
         &self,
         subscription: &Subscription,
         start: impl FnOnce(Starting) -> Result<(), Refusal>,
@@ -186,7 +185,7 @@ impl Dispatchers {
     }
 
     /// Removes a dispatcher that has nothing to do, unless a command came meanwhile.
-    pub fn leave(&self, id: SubscriptionId, commands: &mut mpsc::Receiver<Command>) -> bool {
+    pub(crate) fn leave(&self, id: SubscriptionId, commands: &mut mpsc::Receiver<Command>) -> bool {
         let mut entries = self.entries.lock();
         if !commands.is_empty() {
             return false;
@@ -197,23 +196,23 @@ impl Dispatchers {
     }
 
     /// Whether none runs.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.entries.lock().is_empty()
     }
 
     /// Removes a dispatcher that has ended.
-    pub fn forget(&self, id: SubscriptionId) {
+    pub(crate) fn forget(&self, id: SubscriptionId) {
         remove_closed(&mut self.entries.lock(), id);
     }
 
     /// The subscriptions whose dispatcher runs, with the revision of its settings.
-    pub fn running_settings(&self) -> Vec<(SubscriptionName, Revision)> {
+    pub(crate) fn running_settings(&self) -> Vec<(SubscriptionName, Revision)> {
         let entries = self.entries.lock();
         entries.values().map(|entry| (entry.name.clone(), entry.settings.borrow().0)).collect()
     }
 
     /// Tells the subscription's dispatcher, if it runs, these settings, unless it has later ones.
-    pub fn tell_settings(&self, subscription: &Subscription) {
+    pub(crate) fn tell_settings(&self, subscription: &Subscription) {
         let Some(entry) = self.entries.lock().get(&subscription.id).cloned() else { return };
         entry.settings.send_if_modified(|told| {
             let later = subscription.revision > told.0;
@@ -225,39 +224,39 @@ impl Dispatchers {
     }
 
     /// Whether the subscription's dispatcher runs.
-    pub fn runs(&self, id: SubscriptionId) -> bool {
+    pub(crate) fn runs(&self, id: SubscriptionId) -> bool {
         self.entries.lock().contains_key(&id)
     }
 
-    /// What can be seen of the subscription's consumers, of either family.
-    pub fn seen(&self, id: SubscriptionId) -> Option<Seen> {
+    /// The state of the subscription's consumers, native or external.
+    pub(crate) fn seen(&self, id: SubscriptionId) -> Option<Seen> {
         let seen = self.entries.lock().get(&id).map(|entry| entry.seen.lock().clone());
-        let Some(member) = self.kafka_member(id) else { return seen };
+        let Some(member) = self.external_consumer(id) else { return seen };
         Some(Seen { consumer: Some(member), consumers: 1, ..seen.unwrap_or_default() })
     }
 
-    /// The member of a Kafka group that reads the segment under this subscription's name.
-    pub fn kafka_member(&self, id: SubscriptionId) -> Option<String> {
+    /// The external consumer that reads the segment under this subscription's name.
+    pub(crate) fn external_consumer(&self, id: SubscriptionId) -> Option<String> {
         self.attending(id, |attending| Some(attending.member.clone()))
     }
 
-    /// The group of that member, as its coordinator last described it.
-    pub fn kafka_group(&self, id: SubscriptionId) -> Option<KafkaGroup> {
+    /// The group of that consumer, as its coordinator last described it.
+    pub(crate) fn external_group(&self, id: SubscriptionId) -> Option<KafkaGroup> {
         self.attending(id, |attending| attending.group.clone())
     }
 
     fn attending<T>(&self, id: SubscriptionId, read: fn(&Attending) -> Option<T>) -> Option<T> {
-        let members = self.kafka_members.lock();
+        let members = self.external_consumers.lock();
         members.get(&id).filter(|one| Instant::now() < one.valid_until).and_then(read)
     }
 
     /// Notes the member that reads the segment; without one nothing changes. False: native consumers are there, and it does not.
-    pub fn attend(&self, asked: &Attend) -> bool {
+    pub(crate) fn attend(&self, asked: &Attend) -> bool {
         let id = SubscriptionId(asked.subscription);
         let is_free =
             self.entries.lock().get(&id).is_none_or(|entry| entry.seen.lock().consumers == 0);
         if !asked.member.is_empty() {
-            let (mut members, now) = (self.kafka_members.lock(), Instant::now());
+            let (mut members, now) = (self.external_consumers.lock(), Instant::now());
             let valid = Duration::from_millis(if is_free { asked.for_ms.into() } else { 0 });
             let (member, group) = (asked.member.clone(), asked.group.clone());
             members.insert(id, Attending { member, group, valid_until: now + valid });
@@ -267,19 +266,19 @@ impl Dispatchers {
     }
 
     /// What can be seen of every dispatcher that runs.
-    pub fn all_seen(&self) -> Vec<Seen> {
+    pub(crate) fn all_seen(&self) -> Vec<Seen> {
         self.entries.lock().values().map(|entry| entry.seen.lock().clone()).collect()
     }
 
     /// Ends the dispatcher of a deleted subscription, with its consumers.
-    pub fn end(&self, id: SubscriptionId) {
+    pub(crate) fn end(&self, id: SubscriptionId) {
         if let Some(entry) = self.entries.lock().remove(&id) {
             entry.deleted.cancel();
         }
     }
 
     /// Every dispatcher writes its exact lease table and delivers nothing more (L4).
-    pub async fn stop(&self) {
+    pub(crate) async fn stop(&self) {
         let all: Vec<Entry> = self.entries.lock().values().cloned().collect();
         let stops = all.into_iter().map(|entry| async move {
             let (done, stopped) = oneshot::channel();
@@ -299,6 +298,6 @@ fn remove_closed(entries: &mut BTreeMap<SubscriptionId, Entry>, id: Subscription
 }
 
 /// The subscription was deleted.
-pub fn deleted() -> Refusal {
+pub(crate) fn deleted() -> Refusal {
     Refusal::new(Reason::SubscriptionNotFound, "the subscription was deleted")
 }

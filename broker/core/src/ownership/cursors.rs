@@ -15,7 +15,7 @@ use crate::{
 ///
 /// # Errors
 /// SEGMENT_FENCED and the like.
-pub async fn make(
+pub(crate) async fn make(
     catalog: &Catalog,
     segment: &Segment,
     subscription: &Subscription,
@@ -42,7 +42,7 @@ pub async fn make(
 ///
 /// # Errors
 /// SUBSCRIPTION_NOT_FOUND when it was deleted meanwhile; SEGMENT_FENCED and the like.
-pub async fn open(
+pub(crate) async fn open(
     catalog: &Catalog,
     segment: &Segment,
     subscription: &Subscription,
@@ -64,9 +64,9 @@ async fn ensure(segment: &Segment, subscription: &Subscription) -> Result<bool, 
     if segment.ledger().mark_delete_next(subscription.id).is_some() {
         return Ok(false);
     }
-    segment.ledger().set_kafka_group(subscription.id, is_kafka_group(subscription));
+    segment.ledger().set_external(subscription.id, is_external(subscription));
     let start = match (subscription.state, subscription.start) {
-        _ if is_kafka_group(subscription) => CursorStart::NoOffset,
+        _ if is_external(subscription) => CursorStart::NoOffset,
         (State::Creating, Start::Latest | Start::Unspecified) => CursorStart::Latest,
         _ => CursorStart::Earliest,
     };
@@ -78,15 +78,15 @@ async fn ensure(segment: &Segment, subscription: &Subscription) -> Result<bool, 
         .map_err(|error| storage_errors::of_settle(&error))
 }
 
-/// Whether a Kafka consumer group made the subscription, and no native consumer has used it.
-fn is_kafka_group(subscription: &Subscription) -> bool {
+/// Whether an external consumer made the subscription, and no native consumer has used it.
+fn is_external(subscription: &Subscription) -> bool {
     subscription.group_seen_at_ms.is_some()
         && subscription.settings.r#type() == SubscriptionType::Failover
 }
 
-/// Tells a loaded segment that a cursor is a Kafka group's. Earlier releases did not note in a cursor that its group has no offset.
-async fn restore_kafka_group(segment: &Segment, id: SubscriptionId) -> Result<(), Refusal> {
-    segment.ledger().set_kafka_group(id, true);
+/// Tells a loaded segment that a cursor is an external consumer's. Earlier releases did not note in a cursor that its group has no offset.
+async fn restore_external(segment: &Segment, id: SubscriptionId) -> Result<(), Refusal> {
+    segment.ledger().set_external(id, true);
     if segment.ledger().committed(id).is_none() {
         let none = Settlement::Commit { commit: NO_OFFSET, back: false };
         segment
@@ -110,8 +110,8 @@ pub(crate) async fn restore(catalog: &Catalog, segment: &Segment) -> Result<(), 
         match subscription.state {
             State::Creating | State::Ready => {
                 ensure(segment, &subscription).await?;
-                if is_kafka_group(&subscription) {
-                    restore_kafka_group(segment, subscription.id).await?;
+                if is_external(&subscription) {
+                    restore_external(segment, subscription.id).await?;
                 }
             }
             State::Deleting | State::Unspecified => {

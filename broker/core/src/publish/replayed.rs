@@ -22,7 +22,7 @@ use crate::{context::SharedContext, errors::Refusal, ownership::Segment};
 ///
 /// # Errors
 /// BUSY if another replay came first; INVALID_REQUEST if Kafka clients consume the addressee; what refuses any batch.
-pub async fn store(
+pub(crate) async fn store(
     shared: &SharedContext,
     segment: &Arc<Segment>,
     asked: StoreReplayed,
@@ -31,7 +31,9 @@ pub async fn store(
     let name = ProducerName::parse(&producer)?;
     let batch = batch.ok_or_else(|| Refusal::request("batch is missing"))?;
     let addressee = (addressee != 0).then_some(SubscriptionId(addressee));
-    if addressee.is_some_and(|id| is_of_kafka_group(segment, id)) {
+    if let Some(id) = addressee
+        && is_consumed_externally(shared, segment, id).await?
+    {
         let words = "a Kafka group consumes the subscription, and Kafka clients get only messages that are for all \
                      subscriptions: replay with --all-subscriptions, or while a native consumer is attached";
         return Err(Refusal::request(words));
@@ -62,11 +64,23 @@ pub async fn store(
     Ok(())
 }
 
-/// Whether Kafka clients consume the subscription, or may come back to it. They would commit past the batch without getting it.
-fn is_of_kafka_group(segment: &Segment, id: SubscriptionId) -> bool {
+/// Whether an external consumer uses the subscription, or may come back to it. It would commit past the batch without getting it.
+async fn is_consumed_externally(
+    shared: &SharedContext,
+    segment: &Segment,
+    id: SubscriptionId,
+) -> Result<bool, Refusal> {
     let dispatchers = segment.dispatchers();
-    let has_consumers = dispatchers.seen(id).is_some_and(|seen| seen.consumers > 0);
-    dispatchers.kafka_member(id).is_some() || !has_consumers && segment.ledger().has_commit(id)
+    if dispatchers.seen(id).is_some_and(|seen| seen.consumers > 0) {
+        return Ok(dispatchers.external_consumer(id).is_some());
+    }
+    if segment.ledger().has_commit(id) {
+        return Ok(true);
+    }
+    // It may have committed on other segments only.
+    let Some(name) = segment.subscription_name(id) else { return Ok(false) };
+    let found = shared.catalog.subscription_of(segment.id().topic, &name).await?;
+    Ok(found.is_some_and(|found| found.has_external_offsets()))
 }
 
 /// Keeps the batch out of the backlog of the other subscriptions, also of those without consumers. If this fails, a subscription's

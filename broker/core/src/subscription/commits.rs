@@ -1,4 +1,4 @@
-//! What the owner of a segment does for the coordinator of a Kafka group.
+//! Stores and reads the committed offsets of external consumers, at the segment's owner.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The fact by which the refusal of an outdated commit names the cursor's fence.
-pub const FENCE: &str = "fence";
+pub(crate) const FENCE: &str = "fence";
 
 /// By the mirror where that has it: groups commit all the time.
 pub(super) async fn find(
@@ -39,7 +39,7 @@ pub(super) async fn find(
 ///
 /// # Errors
 /// CONSUMER_EXISTS beside native consumers; what kept it.
-pub async fn commit_here(
+pub(crate) async fn commit_here(
     shared: &SharedContext,
     segment: &Arc<Segment>,
     asked: &CommitOffset,
@@ -53,7 +53,7 @@ pub async fn commit_here(
 ///
 /// # Errors
 /// What kept it.
-pub async fn read_commit_here(
+pub(crate) async fn read_commit_here(
     shared: &SharedContext,
     segment: &Arc<Segment>,
     asked: &ReadCommit,

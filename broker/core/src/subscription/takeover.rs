@@ -1,4 +1,4 @@
-//! A native consumer takes over from a Kafka group that has no offset on a segment. As in Kafka, the newcomer's own rule says where
+//! A native consumer takes over from an external consumer that has no offset on a segment. As in Kafka, the newcomer's own rule says where
 //! it begins there, and the default is not to read the history.
 
 use std::sync::Arc;

@@ -13,15 +13,14 @@ use geminga_kafka_protocol::{
     },
 };
 use geminga_proto::{
-    KAFKA_APPLICATIONS_SINCE,
     access::{Action, Scope},
-    admin::v1::{self as pb, AddGrantRequest, ListGrantsRequest, RemoveGrantRequest},
+    admin::v1::{self as pb, AddGrantRequest, RemoveGrantRequest},
     reason::Reason,
 };
 
 use self::mapping::Stored;
 use super::{client::Client, failure::Failure};
-use geminga_core::{auth::SetKafkaAcl, config::Mode, errors::Refusal, limits::Pool, rights};
+use geminga_core::{Refusal, config::Mode};
 
 /// Each filter is compared with every entry.
 const FILTERS_MAX: usize = 1_000;
@@ -118,71 +117,45 @@ pub(super) async fn delete(client: &Client, request: DeleteAclsRequest) -> Delet
 
 /// Refuses a client that is an admin nowhere, and every client while access control is off.
 fn check_admin(client: &Client) -> Result<(), Failure> {
-    if client.shared().gate.mode() == Mode::Open {
+    if client.session.config().auth.mode == Mode::Open {
         let message = "access control is off: start the brokers with auth.mode = on";
         return Err(Failure::new(Code::SECURITY_DISABLED, message));
     }
-    if client.may_somewhere(Action::Grant) {
+    if client.session.may_somewhere(Action::Grant) {
         return Ok(());
     }
-    let request = ListGrantsRequest { scope: client.namespace.to_string(), ..Default::default() };
-    client.check(&request).map_err(failure)
+    client
+        .session
+        .authorize(Action::Grant, Scope::Namespace(client.namespace.clone()))
+        .map_err(failure)
 }
 
 /// All entries that the client may administer.
 async fn entries(client: &Client) -> Result<Vec<(AclCreation, Stored)>, Failure> {
     check_admin(client)?;
-    let (shared, namespace) = (client.shared(), &client.namespace);
-    let _turn = client.connection.tenant().take(Pool::Calls, 1).await;
-    rights::current(shared).await.map_err(failure)?;
-    let inert = match client.may(Action::Grant, &Scope::Namespace(namespace.clone())) {
-        true => shared.catalog.kafka_acls(namespace).await.map_err(failure)?,
-        false => Vec::new(),
-    };
-    let own = shared.gate.scopes(&client.connection.pass().caller, Action::Grant);
-    let rights = shared.gate.rights();
-    let grants =
-        rights.grants.iter().filter(|grant| own.iter().any(|own| own.contains(&grant.scope)));
-    let all = grants.cloned().map(Stored::Grant).chain(inert.into_iter().map(Stored::Inert));
+    let namespace = &client.namespace;
+    let (grants, inert) = client.session.administered_acls(namespace).await.map_err(failure)?;
+    let all = grants.into_iter().map(Stored::Grant).chain(inert.into_iter().map(Stored::Inert));
     Ok(all.filter_map(|stored| Some((mapping::to_acl(&stored, namespace)?, stored))).collect())
 }
 
 /// Adds or removes an entry, with the checks and the audit of the native calls.
 async fn set(client: &Client, stored: &Stored, is_wanted: bool) -> Result<(), Refusal> {
-    let shared = client.shared();
+    let session = &client.session;
     match stored {
         Stored::Grant(grant) => {
             let pb::Grant { principal, role, scope } = grant.into();
-            if !is_wanted {
-                let request = RemoveGrantRequest { principal, role, scope };
-                return client
-                    .change(&request, rights::remove_grant(shared, grant))
+            match is_wanted {
+                true => {
+                    session.add_grant(AddGrantRequest { principal, role, scope }).await.map(drop)
+                }
+                false => session
+                    .remove_grant(RemoveGrantRequest { principal, role, scope })
                     .await
-                    .map(drop);
+                    .map(drop),
             }
-            let (request, pass) =
-                (AddGrantRequest { principal, role, scope }, client.connection.pass());
-            // Notes the needed rights in the pass: `add_grant` checks them again at the version that it changes.
-            shared.gate.admit(pass, &request)?;
-            client.change(&request, rights::add_grant(shared, pass, grant)).await.map(drop)
         }
-        Stored::Inert(acl) => {
-            let request = SetKafkaAcl {
-                namespace: client.namespace.to_string(),
-                acl: acl.clone(),
-                is_wanted,
-            };
-            let change = async {
-                let words = "ACLs of groups and transactional ids can be stored once every member is upgraded";
-                let store = shared.catalog.store();
-                shared.feature_level.check(KAFKA_APPLICATIONS_SINCE, words, store).await?;
-                shared
-                    .catalog
-                    .set_kafka_acl(&client.namespace, &request.acl, request.is_wanted)
-                    .await
-            };
-            client.change(&request, change).await
-        }
+        Stored::Inert(acl) => session.set_inert_acl(&client.namespace, acl, is_wanted).await,
     }
 }
 

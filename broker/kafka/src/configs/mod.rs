@@ -5,8 +5,6 @@ mod kept;
 mod policies;
 mod table;
 
-use std::sync::Arc;
-
 use geminga_kafka_protocol::{
     Code,
     messages::{
@@ -17,14 +15,15 @@ use geminga_kafka_protocol::{
 };
 use geminga_proto::{
     KAFKA_APPLICATIONS_SINCE,
-    admin::v1::{GetPoliciesRequest, SetPoliciesRequest},
+    access::{Action, Scope},
     names::TopicName,
-    v1::Partitioner,
+    storage::v1::KafkaTopic,
+    v1::{Partitioner, Policies},
 };
 
 pub(super) use self::{
-    intake::{admit, append_time_ms},
-    kept::{Kept, StartRule},
+    intake::{TimeBounds, stored_form},
+    kept::Kept,
     policies::{Changes, Made, Surroundings, apply, shown},
 };
 use self::{
@@ -33,7 +32,7 @@ use self::{
     table::{default_list, invalid, items},
 };
 use super::{client::Client, distinct, failure::Failure, share};
-use geminga_core::{catalog::Topic, errors::Refusal};
+use geminga_core::{Refusal, Topic};
 
 /// Kinds of resources.
 const TOPIC: i8 = 2;
@@ -43,23 +42,6 @@ const SET: i8 = 0;
 const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
-
-/// For the audit: the call that needs the same, and what the client asked for.
-#[derive(Debug)]
-struct Altered<'a>(
-    SetPoliciesRequest,
-    #[expect(dead_code, reason = "the audit has it")] &'a Changes,
-);
-
-impl geminga_core::auth::Authorized for Altered<'_> {
-    const IS_CHANGE: bool = true;
-
-    fn needs(
-        &self,
-    ) -> Result<Vec<(geminga_proto::access::Action, geminga_proto::access::Scope)>, Refusal> {
-        self.0.needs()
-    }
-}
 
 pub(super) async fn describe(
     client: &Client,
@@ -101,12 +83,11 @@ async fn configs_of(
     client: &Client,
     asked: &ConfigResource,
 ) -> Result<Vec<DescribedConfig>, Failure> {
-    let shared = client.shared();
     match asked.resource_type {
         TOPIC => {
             let name = client.name_of(&asked.resource_name)?;
-            client.check(&GetPoliciesRequest { scope: name.to_string() })?;
-            let topic = shared.catalog.topic(&name).await?;
+            client.session.authorize(Action::Describe, Scope::Topic(name.clone()))?;
+            let topic = client.session.stored_topic(&name).await?;
             let around = surroundings(client, &name, made(&topic)).await?;
             Ok(shown(&topic.kafka.configs, &topic.policies.unwrap_or_default(), &around))
         }
@@ -132,9 +113,8 @@ pub(super) async fn surroundings(
     name: &TopicName,
     made: Made,
 ) -> Result<Surroundings, Refusal> {
-    let shared = client.shared();
-    let above = shared.catalog.set_policies_in(name.namespace()).await?.policies;
-    let message_bytes = shared.config.kafka.message_bytes;
+    let above = client.session.inherited_policies(name).await?;
+    let message_bytes = client.kafka.config().message_bytes;
     Ok(Surroundings { above, message_bytes, made, has_native_backlog: false })
 }
 
@@ -144,15 +124,14 @@ pub(super) async fn check_level(
     before: &Said,
     after: &Said,
 ) -> Result<(), Failure> {
-    let shared = client.shared();
     let needed = if needs_upgrade(before, after) { KAFKA_APPLICATIONS_SINCE } else { 0 };
     let words = "this topic configuration can be set once every broker and bookie is upgraded";
-    Ok(shared.feature_level.check(needed, words, shared.catalog.store()).await?)
+    Ok(client.kafka.core.require_feature_level(needed, words).await?)
 }
 
 /// The values that tools and frameworks ask a broker for.
 fn of_broker(client: &Client) -> Vec<DescribedConfig> {
-    let (config, kafka) = (&client.shared().config, client.kafka.config());
+    let (config, kafka) = (client.session.config(), client.kafka.config());
     let all = [
         ("auto.create.topics.enable", config.auto_create_topics.to_string()),
         ("broker.id", client.kafka.own_node_id().to_string()),
@@ -287,34 +266,28 @@ async fn altered(
                 "only topics and groups are configured here; brokers have their settings",
             ));
         }
-        let (shared, name) = (client.shared(), client.name_of(name)?);
-        let request =
-            SetPoliciesRequest { scope: name.to_string(), ..SetPoliciesRequest::default() };
-        client.check(&request)?;
-        shared.knows_kafka().await?;
-        let topic = shared.catalog.topic(&name).await?;
+        let (session, name) = (&client.session, client.name_of(name)?);
+        session.authorize(Action::Configure, Scope::Topic(name.clone()))?;
+        let topic = session.stored_topic(&name).await?;
         let changes = changes(&topic)?;
-        let subscriptions = shared.catalog.all_subscriptions_of(topic.id).await?;
         let around = Surroundings {
-            has_native_backlog: subscriptions.iter().any(|one| one.group_seen_at_ms.is_none()),
+            has_native_backlog: session.has_native_subscriptions(&topic).await?,
             ..surroundings(client, &name, made(&topic)).await?
         };
-        let edit = |topic: &mut Topic| {
-            let did_compact = Kept::of(topic).compacts();
-            let (kafka, own) =
-                (Arc::make_mut(&mut topic.kafka), topic.policies.get_or_insert_default());
+        let edit = |kafka: &mut KafkaTopic, own: &mut Policies| {
+            let did_compact = Kept::by(&kafka.configs).compacts();
             apply(&changes, (&mut kafka.configs, own), &around)?;
             kafka.was_compacted |= did_compact && !Kept::by(&kafka.configs).compacts();
             Ok::<_, Failure>(())
         };
-        let mut tried = topic.clone();
-        edit(&mut tried)?;
-        check_level(client, &topic.kafka.configs, &tried.kafka.configs).await?;
+        let mut tried = KafkaTopic::clone(&topic.kafka);
+        edit(&mut tried, &mut topic.policies.unwrap_or_default())?;
+        check_level(client, &topic.kafka.configs, &tried.configs).await?;
         if !only_checks {
-            let change = shared.catalog.change_topic(&topic, |topic| {
-                edit(topic).map_err(|why| Refusal::request(why.message))
-            });
-            client.until_seen(&client.change(&Altered(request, &changes), change).await?).await;
+            let edit = |kafka: &mut KafkaTopic, own: &mut Policies| {
+                edit(kafka, own).map_err(|why| Refusal::request(why.message))
+            };
+            session.configure_topic(&topic, &changes, edit).await?;
         }
         Ok(())
     };

@@ -10,10 +10,7 @@ use geminga_kafka_protocol::{
         DescribedConsumerGroup, DescribedGroup, ListGroupsRequest, ListGroupsResponse, ListedGroup,
     },
 };
-use geminga_proto::{
-    access::{Action, Scope},
-    admin::v1::DeleteSubscriptionRequest,
-};
+use geminga_proto::access::Action;
 
 use super::{
     Coordinated, Turn, names,
@@ -22,7 +19,7 @@ use super::{
     turn,
 };
 use crate::{client::Client, distinct, failure::Failure, in_turns, operations, relay};
-use geminga_core::catalog::Subscription;
+use geminga_core::Subscription;
 
 const EMPTY: &str = "Empty";
 const CONSUMER: &str = "consumer";
@@ -61,7 +58,7 @@ impl Coordinated<'_> {
         self.allows(action)?;
         let is_known = self.client.kafka.groups.look(&self.key, |entry| is_known(entry));
         Ok(is_known == Some(true)
-            || !subscribed(self.client, &self.subscription, Subscription::is_kafka_group)
+            || !subscribed(self.client, &self.subscription, Subscription::has_external_offsets)
                 .is_empty())
     }
 
@@ -76,7 +73,7 @@ impl Coordinated<'_> {
     }
 
     async fn delete(&self) -> Result<(), Failure> {
-        let (client, shared) = (self.client, self.client.shared());
+        let client = self.client;
         if !self.exists(Action::Delete)? {
             if Box::pin(crate::share::delete(client, &self.key.1)).await? {
                 return Ok(());
@@ -89,13 +86,9 @@ impl Coordinated<'_> {
                 "the group has members, or its subscription has consumers",
             )
         };
-        let topics = subscribed(client, &self.subscription, Subscription::is_kafka_group);
-        let request = |topic: &geminga_core::catalog::Topic| DeleteSubscriptionRequest {
-            topic: topic.name.to_string(),
-            name: self.subscription.to_string(),
-        };
+        let topics = subscribed(client, &self.subscription, Subscription::has_external_offsets);
         for (topic, subscription) in &topics {
-            client.check(&request(topic))?;
+            client.session.check_subscription(Action::Delete, &topic.name, &self.subscription)?;
             if !is_own(subscription) {
                 return Err(native(Code::NON_EMPTY_GROUP, topic, subscription));
             }
@@ -110,13 +103,6 @@ impl Coordinated<'_> {
         for (topic, _) in &topics {
             Box::pin(self.delete_subscription(topic)).await?;
         }
-        client
-            .until_subscriptions(|| {
-                topics.iter().all(|(topic, _)| {
-                    shared.hub.subscription(topic.id, &self.subscription).is_none()
-                })
-            })
-            .await;
         Ok(())
     }
 }
@@ -140,13 +126,13 @@ pub(crate) async fn list(
     });
     let mut error_code = Code::NONE;
     if client.is_behind_front() {
-        let view = client.shared().ownership.members().view();
-        let others = view.brokers.iter().filter(|(id, member)| {
-            **id != client.shared().config.id && member.kafka_address.is_some()
-        });
+        let brokers = &client.kafka.brokers;
+        let all = brokers.list();
+        let others =
+            all.iter().filter(|other| other.id != brokers.own_id() && other.endpoint.is_some());
         for answer in in_turns(
             others
-                .map(|(_, other)| Box::pin(relay::call(client, &other.address, &request, header)))
+                .map(|other| Box::pin(relay::call(client, &other.address, &request, header)))
                 .collect(),
         )
         .await
@@ -164,15 +150,11 @@ pub(crate) async fn list(
 fn own_groups(client: &Client) -> BTreeMap<String, ListedGroup> {
     let mut groups = BTreeMap::new();
     for topic in client.topics() {
-        for name in client.shared().hub.subscription_names(topic.id) {
-            let Some(group) = names::group_of(&name).filter(|group| !groups.contains_key(group))
-            else {
-                continue;
-            };
-            let found = client.shared().hub.subscription(topic.id, &name);
-            if found.is_some_and(|found| found.is_kafka_group())
+        for found in client.session.cached_subscriptions(&topic) {
+            if found.has_external_offsets()
+                && let Some(group) = names::group_of(&found.name)
+                && !groups.contains_key(&group)
                 && client.kafka.other_coordinator((&client.namespace, &group)).is_none()
-                && client.may(Action::Describe, &Scope::Subscription(topic.name.clone(), name))
             {
                 groups.insert(group.clone(), without_members(group));
             }

@@ -7,21 +7,16 @@ use geminga_kafka_protocol::Code;
 use geminga_proto::{
     admin::v1::{KafkaGroup, KafkaMember},
     ids::{SegmentId, SubscriptionId},
-    internal::v1::segment_request::{Attend, Verb},
-    names::{SubscriptionName, TopicName},
+    names::SubscriptionName,
 };
 use tokio::{sync::OwnedMutexGuard, time::timeout};
 
 use super::{
-    Coordinated, check_ordered, expiry, names,
+    Coordinated, check_ordered, names,
     table::{Key, Members},
 };
-use crate::{Kafka, failure::Failure, in_turns};
-use geminga_core::{
-    catalog::{State, Subscription, Topic},
-    context::SharedContext,
-    relay,
-};
+use crate::{Kafka, client::full_name, failure::Failure, in_turns};
+use geminga_core::{CoreHandle, Presence, Subscription, Topic};
 
 const AGAIN_AFTER_MS: u64 = 5_000;
 const VALID_MS: u32 = 20_000;
@@ -44,18 +39,12 @@ impl Attended {
 
 /// A topic that members name, and the group's subscription there, as last seen.
 fn seen(
-    shared: &SharedContext,
+    core: &CoreHandle,
     (namespace, _): &Key,
     topic: &str,
     name: &SubscriptionName,
 ) -> Option<(Topic, Subscription)> {
-    let full = TopicName::parse(topic)
-        .or_else(|_| TopicName::parse(&format!("{namespace}/{topic}")))
-        .ok()?;
-    let topic = shared.hub.topic_named(&full)?;
-    let subscription =
-        shared.hub.subscription(topic.id, name).filter(|found| found.state == State::Ready)?;
-    Some((topic, subscription))
+    core.ready_subscription(&full_name(namespace, topic).ok()?, name)
 }
 
 /// A text that a client has chosen, cut to a length that can be shown.
@@ -92,7 +81,7 @@ fn shown(group: &Members, topic: &str, readers: &BTreeMap<(String, i32), String>
 
 /// Tells the segments who reads them now, and those that nobody reads any more.
 pub(super) async fn tell(kafka: Arc<Kafka>, key: Key, mut attended: OwnedMutexGuard<Attended>) {
-    let shared = &kafka.shared;
+    let core = &kafka.core;
     let now = kafka
         .groups
         .look(&key, |entry| (entry.group.revision(), entry.topics(), entry.group.readers()));
@@ -102,37 +91,31 @@ pub(super) async fn tell(kafka: Arc<Kafka>, key: Key, mut attended: OwnedMutexGu
     };
     let (mut members, mut groups) = (BTreeMap::new(), BTreeMap::new());
     for named in topics.iter() {
-        let Some((topic, subscription)) = seen(shared, &key, named, &name) else { continue };
+        let Some((topic, subscription)) = seen(core, &key, named, &name) else { continue };
         for id in topic.segment_ids() {
             let member = readers.get(&(named.clone(), id.segment.cast_signed())).unwrap_or(&key.1);
             members.insert((id, subscription.id), cut(member));
         }
         let group = kafka.groups.look(&key, |entry| shown(&entry.group, named, &readers));
         groups.extend(group.map(|group| (SegmentId { topic: topic.id, segment: 0 }, group)));
-        if subscription.is_kafka_group() {
-            expiry::note_seen(shared, &subscription).await;
+        if subscription.has_external_offsets() {
+            core.note_activity(&subscription).await;
         }
     }
     let before = std::mem::replace(&mut attended.members, members);
     let left =
         before.iter().filter(|(at, _)| !attended.members.contains_key(at)).map(|told| (told, 0));
     let told = left.chain(attended.members.iter().map(|told| (told, VALID_MS))).map(
-        |(((id, subscription), member), for_ms)| {
-            let verb = Verb::Attend(Attend {
-                subscription: subscription.0,
-                member: member.clone(),
-                for_ms,
-                group: groups.get(id).cloned(),
-            });
-            Box::pin(timeout(TELL_MAX, relay::ask(shared, *id, verb)))
+        |(((id, subscription), member), valid_ms)| {
+            let presence =
+                Presence { consumer: member.clone(), valid_ms, group: groups.get(id).cloned() };
+            Box::pin(timeout(TELL_MAX, core.announce_presence((*id, *subscription), presence)))
         },
     );
-    let is_taken = in_turns(told.collect())
-        .await
-        .into_iter()
-        .any(|reply| matches!(reply, Ok(Ok(reply)) if !reply.stands));
+    let is_taken =
+        in_turns(told.collect()).await.into_iter().any(|reply| matches!(reply, Ok(Ok(false))));
     kafka.groups.look(&key, |entry| entry.is_taken = is_taken);
-    let again_ms = AGAIN_AFTER_MS.min(expiry::note_every_ms(shared));
+    let again_ms = AGAIN_AFTER_MS.min(core.activity_interval_ms());
     (attended.revision, attended.next_ms) = (revision, kafka.groups.now_ms() + again_ms);
 }
 
@@ -150,22 +133,11 @@ impl Coordinated<'_> {
 
     /// Whether native consumers have the group's subscription on this topic.
     pub(super) async fn is_taken(&self, topic: &str) -> bool {
-        let shared = self.client.shared();
-        let Some((topic, subscription)) = seen(shared, &self.key, topic, &self.subscription) else {
+        let core = &self.client.kafka.core;
+        let Some((topic, subscription)) = seen(core, &self.key, topic, &self.subscription) else {
             return false;
         };
-        let ask = |id| {
-            Box::pin(relay::ask_if_claimed(
-                shared,
-                id,
-                Verb::Attend(Attend { subscription: subscription.id.0, ..Attend::default() }),
-            ))
-        };
-        in_turns(topic.segment_ids().map(ask).collect())
-            .await
-            .into_iter()
-            .flatten()
-            .any(|reply| !reply.stands)
+        core.has_native_consumers(&topic, &subscription).await
     }
 
     /// Refuses a member beside native consumers. Topics that the group has already are not asked for again.
@@ -179,7 +151,7 @@ impl Coordinated<'_> {
             .unwrap_or_default();
         for topic in topics {
             if let Some((_, found)) =
-                seen(self.client.shared(), &self.key, &topic, &self.subscription)
+                seen(&self.client.kafka.core, &self.key, &topic, &self.subscription)
             {
                 check_ordered(&found)?;
             }

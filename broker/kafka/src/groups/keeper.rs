@@ -19,8 +19,16 @@ pub(crate) async fn keep(kafka: Arc<Kafka>) {
     futures::future::join(keep_time(&kafka), stored::load_all(&kafka)).await;
 }
 
+/// Deletes the subscriptions of idle groups. Runs until it is dropped.
+pub(crate) async fn expire(kafka: Arc<Kafka>) {
+    let count = || {
+        kafka.metrics.expired.inc();
+    };
+    kafka.core.expire_offsets(count).await;
+}
+
 async fn keep_time(kafka: &Arc<Kafka>) {
-    let mut members = kafka.shared.ownership.members().version();
+    let mut members = kafka.brokers.changes();
     loop {
         let have_changed = members.has_changed().unwrap_or(false);
         members.mark_unchanged();
@@ -34,9 +42,9 @@ async fn keep_time(kafka: &Arc<Kafka>) {
 
 /// Whether there are groups.
 fn tick(kafka: &Arc<Kafka>, have_brokers_changed: bool) -> bool {
-    let (shared, metrics) = (&kafka.shared, &kafka.shared.metrics.kafka);
+    let (core, metrics) = (&kafka.core, &kafka.metrics);
     let table = &mut *kafka.groups.table.lock();
-    let (now_ms, stops) = (kafka.groups.now_ms(), shared.draining.begun());
+    let (now_ms, stops) = (kafka.groups.now_ms(), core.is_draining());
     let (mut groups, mut members, mut held) = (0, 0, Held::default());
     let fence_floor = &mut table.fence_floor;
     table.entries.retain(|key, entry| {
@@ -58,7 +66,7 @@ fn tick(kafka: &Arc<Kafka>, have_brokers_changed: bool) -> bool {
         if let Ok(attended) = Arc::clone(&entry.attended).try_lock_owned()
             && attended.is_due(entry.group.revision(), count > 0, now_ms)
         {
-            shared.streams.spawn("kafka attendance", attend::tell(Arc::clone(kafka), key.clone(), attended));
+            core.spawn_stream("kafka attendance", attend::tell(Arc::clone(kafka), key.clone(), attended));
         }
         let kept_ms = if generation > 0 { EMPTY_KEPT_MS } else { UNJOINED_KEPT_MS };
         let is_in_use = !entry.group.is_idle() || entry.group.next_due().is_some() || entry.stored.is_busy;

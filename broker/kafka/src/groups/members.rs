@@ -21,7 +21,7 @@ use crate::{
     distinct,
     failure::Failure,
 };
-use geminga_core::catalog::Topic;
+use geminga_core::Topic;
 
 /// What a member takes beside what it says of itself, bytes.
 const MEMBER_BYTES: usize = 1_024;
@@ -42,10 +42,10 @@ impl Coordinated<'_> {
     /// Who asks, and an id in case he needs one.
     fn member(&self, header: &RequestHeader) -> (group::Client, String) {
         let id = &header.client_id[..header.client_id.floor_char_boundary(200)];
-        let host = format!("/{}", self.client.connection.pass().address.ip().to_canonical());
+        let host = format!("/{}", self.client.session.client_address());
         (
             group::Client { id: id.to_owned(), host },
-            format!("{id}-{:032x}", u128::from_be_bytes(self.client.shared().random.uuid())),
+            format!("{id}-{:032x}", u128::from_be_bytes(self.client.kafka.core.random().uuid())),
         )
     }
 
@@ -53,7 +53,7 @@ impl Coordinated<'_> {
         let answer = tokio::select! {
             biased;
             answer = answered => answer.map_err(|_| not_coordinator())?,
-            () = self.client.shared().draining.started() => return Err(not_coordinator()),
+            () = self.client.kafka.core.drain_started() => return Err(not_coordinator()),
         };
         self.flush().await?;
         Ok(answer)
@@ -78,7 +78,10 @@ pub(crate) async fn join(
                 group.check_free(topics.into_iter().collect()).await?;
             }
             // Workers of Connect and the like: nothing says whose they are.
-            None if !client.may(Action::Consume, &Scope::Namespace(client.namespace.clone())) => {
+            None if !client
+                .session
+                .may(Action::Consume, &Scope::Namespace(client.namespace.clone())) =>
+            {
                 return Err(group.denied());
             }
             None => group.check([].iter())?,
@@ -223,13 +226,13 @@ fn resolve(
         name: client.shown(&topic.name),
         partitions: topic.segments.len() as i32,
     };
-    let named = names.iter().filter_map(|name| {
-        Some(of(&client.shared().hub.topic_named(&client.name_of(name).ok()?)?))
-    });
+    let named = names
+        .iter()
+        .filter_map(|name| Some(of(&client.session.cached_topic(&client.name_of(name).ok()?)?)));
     let mut topics: Vec<_> = named.collect();
     if let Some(pattern) = pattern.filter(|pattern| !pattern.is_empty()) {
         let may_read = |topic: &&Topic| {
-            client.may(
+            client.session.may(
                 Action::Consume,
                 &Scope::Subscription(topic.name.clone(), group.subscription.clone()),
             )
@@ -243,7 +246,7 @@ fn resolve(
 fn matching(client: &Client, pattern: &str) -> Result<Arc<[Topic]>, Code> {
     let (cache, key) =
         (&client.kafka.groups.patterns, (client.namespace.clone(), pattern.to_owned()));
-    let version = client.shared().hub.namespace_version(&client.namespace);
+    let version = client.kafka.core.namespace_version(&client.namespace);
     if let Some((_, topics)) = cache.get(&key).filter(|(of, _)| *of == version) {
         return Ok(topics);
     }
@@ -257,8 +260,11 @@ fn matching(client: &Client, pattern: &str) -> Result<Arc<[Topic]>, Code> {
     let whole = build(pattern).and_then(|_| build(&format!("^(?:{pattern})$")))?;
     // As for native consumers, only a pattern with a tilde matches dead-letter topics.
     let is_meant = |topic: &Topic| pattern.contains('~') || !holds_dead_letters(topic);
+    // All clients share the result, so it is not filtered by the grants of this one.
     let topics: Arc<[Topic]> = client
-        .topics()
+        .kafka
+        .core
+        .namespace_topics(&client.namespace)
         .filter(|topic| is_meant(topic) && whole.is_match(topic.name.topic()))
         .collect();
     cache.insert(key, (version, Arc::clone(&topics)));

@@ -2,13 +2,12 @@
 //! store; the group's offsets are the cursors of the subscriptions that have its name. Two coordinators at once cause repeats, never loss.
 //!
 //! - `stored`: loads and writes the members, within the tenant's `budget`;
-//! - `table`: the groups of this broker; `keeper`: their timers; `attend`: tells segments who reads them; `expiry`: of idle ones;
+//! - `table`: the groups of this broker; `keeper`: their timers; `attend`: tells segments who reads them;
 //! - `names`: a group's subscription; `members`, `offsets`, `admin`: the requests.
 
 mod admin;
 mod attend;
 mod budget;
-mod expiry;
 mod keeper;
 mod members;
 mod names;
@@ -20,21 +19,20 @@ use geminga_kafka_protocol::{Code, Request, RequestHeader};
 use geminga_proto::{
     access::{Action, Scope},
     names::SubscriptionName,
-    v1::{PullRequest, SubscriptionType},
+    v1::SubscriptionType,
 };
 
 use self::table::Key;
 pub(super) use self::{
     admin::{delete, describe, describe_consumers, list},
-    expiry::expire,
-    keeper::keep,
+    keeper::{expire, keep},
     members::{consumer_heartbeat, heartbeat, join, leave, sync},
     names::{group_of, subscription_of},
     offsets::{commit, delete_offsets, fetch_offsets},
     table::Groups,
 };
 use super::{client::Client, failure::Failure, relay};
-use geminga_core::{catalog::Subscription, limits::Pool};
+use geminga_core::Subscription;
 
 /// A group that this broker coordinates, for a client.
 struct Coordinated<'a> {
@@ -82,7 +80,7 @@ pub(super) async fn elsewhere<R: Request + Sync>(
     header: &RequestHeader,
 ) -> Result<Option<R::Response>, Failure> {
     match client.kafka.other_coordinator((&client.namespace, group)) {
-        _ if client.shared().draining.begun() => Err(not_coordinator()),
+        _ if client.kafka.core.is_draining() => Err(not_coordinator()),
         None => Ok(None),
         Some((_, other)) if client.is_behind_front() => {
             let answer = Box::pin(relay::call(client, &other.address, request, header)).await;
@@ -111,8 +109,7 @@ async fn turn<'a, R: Request + Sync>(
     // A client without any grant causes no read. Its request is refused by the checks that follow.
     let is_allowed = |action| group.check_name(action).is_ok();
     if !is_loaded && (is_allowed(Action::Consume) || is_allowed(Action::Describe)) {
-        let _turn = client.connection.tenant().take(Pool::Lookups, 1).await;
-        Box::pin(stored::load(&client.kafka, &group.key)).await?;
+        client.session.in_lookup_turn(Box::pin(stored::load(&client.kafka, &group.key))).await?;
     }
     Ok(Turn::Here(group))
 }
@@ -132,11 +129,7 @@ impl Coordinated<'_> {
             .chain(topics.iter().map(|topic| client.name_of(topic)))
             .flatten()
         {
-            client.check(&PullRequest {
-                topic: topic.to_string(),
-                subscription: self.subscription.to_string(),
-                ..PullRequest::default()
-            })?;
+            client.session.check_subscription(Action::Consume, &topic, &self.subscription)?;
         }
         self.check_name(Action::Consume)
     }
@@ -152,7 +145,7 @@ impl Coordinated<'_> {
             Scope::Subscription(_, name) if *name != self.subscription => false,
             _ => consumes && namespace.contains(scope),
         };
-        let scopes = client.shared().gate.scopes(&client.connection.pass().caller, action);
+        let scopes = client.session.scopes(action);
         if scopes.iter().any(is_enough) { Ok(()) } else { Err(self.denied()) }
     }
 

@@ -10,32 +10,20 @@ use geminga_kafka_protocol::{
 };
 use geminga_proto::{
     access::{Action, Scope},
-    admin::v1::{
-        CreateSubscriptionRequest, DeleteSubscriptionRequest, DescribeSubscriptionRequest,
-    },
-    ids::SegmentId,
-    internal::v1::segment_request::{CommitOffset, ReadCommit, Verb},
     names::SubscriptionName,
     reason::Reason,
     storage::v1::Commit,
-    v1::{PullRequest, SubscriptionSettings, SubscriptionStart, SubscriptionType},
+    v1::{SubscriptionSettings, SubscriptionType},
 };
 
-use super::{Coordinated, Turn, check_ordered, expiry, members::here, names, turn};
+use super::{Coordinated, Turn, check_ordered, members::here, names, turn};
 use crate::{
     client::{Client, partition},
     distinct,
     failure::Failure,
     in_turns,
 };
-use geminga_core::{
-    catalog::{self, Beginning, Start, State, Subscription, Topic},
-    errors::Refusal,
-    lifecycle,
-    limits::Pool,
-    relay,
-    subscription::FENCE,
-};
+use geminga_core::{GroupStart, Refusal, State, Subscription, Topic};
 
 /// As Kafka's `offset.metadata.max.bytes`.
 const METADATA_BYTES_MAX: usize = 4_096;
@@ -86,60 +74,25 @@ pub(crate) async fn commit(
     })
 }
 
-/// None where the group has none, and starts by its own rule. Any other subscription has a place everywhere. Other offsets
-/// below 0 come back as they were given: kafkajs commits -2 for "earliest".
-async fn read(
-    client: &Client,
-    (id, subscription): (SegmentId, &Subscription),
-) -> Result<Option<Commit>, Failure> {
-    let asked = ReadCommit { name: subscription.name.to_string(), subscription: subscription.id.0 };
-    let reply = Box::pin(relay::ask(client.shared(), id, Verb::ReadCommit(asked))).await?;
-    let place = Commit {
-        offset: reply.mark_delete_next.cast_signed(),
-        leader_epoch: -1,
-        ..Commit::default()
-    };
-    let is_native = subscription.group_seen_at_ms.is_none();
-    let has_moved = |commit: &Commit| is_native && commit.left_at != reply.mark_delete_next;
-    let commit = reply.commit.filter(|commit| !has_moved(commit));
-    Ok(commit.or(is_native.then_some(place)).filter(|commit| commit.offset != -1))
-}
-
 impl Coordinated<'_> {
     /// Whether the client may do this with the group's subscription of a topic.
     pub(super) fn may(&self, action: Action, topic: &str) -> bool {
         self.client.name_of(topic).is_ok_and(|topic| {
-            self.client.may(action, &Scope::Subscription(topic, self.subscription.clone()))
+            self.client.session.may(action, &Scope::Subscription(topic, self.subscription.clone()))
         })
     }
 
-    async fn write(
-        &self,
-        (id, subscription): (SegmentId, &Subscription),
-        commit: Commit,
-    ) -> Result<(), Failure> {
-        let asked = CommitOffset {
-            name: subscription.name.to_string(),
-            subscription: subscription.id.0,
-            commit: Some(commit),
-        };
-        let asked = Box::pin(relay::ask(self.client.shared(), id, Verb::CommitOffset(asked)));
-        let Err(refusal) = asked.await else { return Ok(()) };
-        let fence = refusal.facts.iter().find(|(name, _)| name == FENCE);
-        if let Some(fence) = fence.and_then(|(_, fence)| fence.parse().ok()) {
+    /// A refusal that names a higher fence shows that another coordinator is at work.
+    fn refused(&self, refusal: Refusal) -> Failure {
+        if let Some(fence) = refusal.fence() {
             self.client.kafka.groups.fenced(&self.key, fence);
         }
-        Err(refusal.into())
+        refusal.into()
     }
 
     async fn commit(&self, asked: &CommitTopic, fence: u64) -> Result<TopicCodes, Failure> {
         let (client, name) = (self.client, self.client.name_of(&asked.name)?);
-        client.check(&PullRequest {
-            topic: name.to_string(),
-            subscription: self.subscription.to_string(),
-            ..PullRequest::default()
-        })?;
-        client.shared().knows_kafka().await?;
+        client.session.check_subscription(Action::Consume, &name, &self.subscription)?;
         let topic = &client
             .topic(&name, asked.partitions.iter().map(|one| one.partition_index).max().unwrap_or(0))
             .await?;
@@ -178,7 +131,10 @@ impl Coordinated<'_> {
                         fence,
                         ..Commit::default()
                     };
-                    self.write((partition(topic, *partition_index)?, subscription), commit).await
+                    let segment = partition_index.cast_unsigned();
+                    let stored =
+                        client.session.commit_offset((topic, subscription), segment, commit);
+                    stored.await.map_err(|refusal| self.refused(refusal))
                 };
                 PartitionCode {
                     partition_index: *partition_index,
@@ -188,77 +144,47 @@ impl Coordinated<'_> {
         );
         let partitions = in_turns(all.collect()).await;
         if partitions.iter().any(|one| one.error_code == Code::NONE) {
-            expiry::note_seen(client.shared(), subscription).await;
+            client.kafka.core.note_activity(subscription).await;
         }
         Ok(TopicCodes { name: asked.name.clone(), partitions })
     }
 
     /// The first commit makes it.
     async fn subscription_of(&self, topic: &Topic) -> Result<Subscription, Refusal> {
-        let (client, shared, name) = (self.client, self.client.shared(), &self.subscription);
-        let seen =
-            || shared.hub.subscription(topic.id, name).filter(|seen| seen.state == State::Ready);
-        if let Some(seen) = seen() {
-            return Ok(seen);
+        let (session, name) = (&self.client.session, &self.subscription);
+        if let Some(cached) =
+            session.cached_subscription(topic, name).filter(|cached| cached.state == State::Ready)
+        {
+            return Ok(cached);
         }
-        let settings = catalog::settings(&SubscriptionSettings {
+        let settings = SubscriptionSettings {
             r#type: SubscriptionType::Failover.into(),
             ..Default::default()
-        })?;
-        let request = CreateSubscriptionRequest {
-            topic: topic.name.to_string(),
-            name: name.to_string(),
-            start: SubscriptionStart::Earliest.into(),
-            settings: Some(settings),
         };
-        let beginning = Beginning { start: Start::Earliest, any_start: true, of_group: true };
-        let made = client
-            .change(
-                &request,
-                lifecycle::create_subscription(
-                    shared,
-                    topic,
-                    name,
-                    beginning,
-                    request.settings.as_ref(),
-                    &[],
-                ),
-            )
+        let made = session
+            .create_group_subscription(topic, name, GroupStart::Earliest, Some(&settings))
             .await?;
-        client.until_subscriptions(|| seen().is_some()).await;
         self.attend().await;
         Ok(made)
     }
 
     /// Deletes the group's subscription of a topic. The store decides whether it is the group's own, since the mirror may be late.
     pub(super) async fn delete_subscription(&self, topic: &Topic) -> Result<(), Failure> {
-        let (shared, name) = (self.client.shared(), &self.subscription);
-        let request =
-            DeleteSubscriptionRequest { topic: topic.name.to_string(), name: name.to_string() };
-        let Some(found) = shared.catalog.find_subscription(topic.id, name).await? else {
+        let session = &self.client.session;
+        let Some(found) = session.stored_subscription(topic, &self.subscription).await? else {
             return Ok(());
         };
         if !is_own(&found) {
             return Err(native(Code::NON_EMPTY_GROUP, topic, &found));
         }
-        let delete = async {
-            if !shared.catalog.mark_deleting_if_unchanged(&found).await? {
-                return Err(Refusal::new(Reason::Busy, "the subscription has just changed"));
-            }
-            lifecycle::delete_subscription(shared, topic, name).await
-        };
-        Ok(self.client.change(&request, delete).await?)
+        Ok(session.delete_group_subscription(topic, &found).await?)
     }
 
     /// Forgets offsets of a topic; with the last one its subscription goes.
     async fn delete_offsets(&self, asked: &TopicIndexes) -> Result<(), Failure> {
-        let (client, shared, name) =
-            (self.client, self.client.shared(), self.client.name_of(&asked.name)?);
-        let request = DeleteSubscriptionRequest {
-            topic: name.to_string(),
-            name: self.subscription.to_string(),
-        };
-        client.check(&request)?;
+        let (client, name) = (self.client, self.client.name_of(&asked.name)?);
+        let session = &client.session;
+        session.check_subscription(Action::Delete, &name, &self.subscription)?;
         if client.kafka.groups.topics(&self.key).contains(&asked.name)
             || self.is_taken(&asked.name).await
         {
@@ -267,39 +193,35 @@ impl Coordinated<'_> {
                 "the topic is being read under the group's name",
             ));
         }
-        shared.knows_kafka().await?;
-        let topic = shared.catalog.topic(&name).await?;
+        let topic = session.stored_topic(&name).await?;
         let gone: Vec<_> = asked
             .partition_indexes
             .iter()
             .map(|index| partition(&topic, *index))
             .collect::<Result<_, _>>()?;
-        let Some(subscription) =
-            shared.catalog.subscription_of(topic.id, &self.subscription).await?
+        let Some(subscription) = session.stored_subscription(&topic, &self.subscription).await?
         else {
             return Ok(());
         };
         if !is_own(&subscription) {
             return Err(native(Code::GROUP_SUBSCRIBED_TO_TOPIC, &topic, &subscription));
         }
+        let of = (&topic, &subscription);
         let others = topic
             .segment_ids()
             .filter(|id| !gone.contains(id))
-            .map(|id| read(client, (id, &subscription)));
-        if in_turns(others.collect()).await.into_iter().all(|other| other == Ok(None)) {
+            .map(|id| session.committed_offset(of, id.segment));
+        if in_turns(others.collect()).await.into_iter().all(|other| matches!(other, Ok(None))) {
             return self.delete_subscription(&topic).await;
         }
         let ((), fence) = client.kafka.groups.with_fence(&self.key, 0, |_, _| ())?;
-        let none = Commit { offset: -1, leader_epoch: -1, fence, ..Commit::default() };
-        in_turns(
-            distinct(gone, |id| *id)
-                .into_iter()
-                .map(|id| self.write((id, &subscription), none.clone()))
-                .collect(),
-        )
-        .await
-        .into_iter()
-        .collect()
+        let cleared = distinct(gone, |id| *id).into_iter().map(|id| async move {
+            session
+                .clear_offset(of, id.segment, fence)
+                .await
+                .map_err(|refusal| self.refused(refusal))
+        });
+        in_turns(cleared.collect()).await.into_iter().collect()
     }
 }
 
@@ -358,8 +280,9 @@ async fn of_group(
 ) -> CommittedGroup {
     let (name, lists_all) = (names::subscription_of(&group_id), asked.is_none());
     let asked = asked.unwrap_or_else(|| {
-        let topics =
-            name.iter().flat_map(|name| subscribed(client, name, Subscription::is_kafka_group));
+        let topics = name
+            .iter()
+            .flat_map(|name| subscribed(client, name, Subscription::has_external_offsets));
         topics
             .map(|(topic, _)| TopicIndexes {
                 name: client.shown(&topic.name),
@@ -416,17 +339,15 @@ pub(super) fn subscribed(
     is_wanted: fn(&Subscription) -> bool,
 ) -> Vec<(Topic, Subscription)> {
     let with_subscription = |topic: Topic| {
-        let found = client.shared().hub.subscription(topic.id, name).filter(is_wanted)?;
-        let scope = Scope::Subscription(topic.name.clone(), name.clone());
-        (found.state != State::Deleting && client.may(Action::Describe, &scope))
-            .then_some((topic, found))
+        let found = client.session.cached_subscription(&topic, name).filter(is_wanted)?;
+        (found.state != State::Deleting).then_some((topic, found))
     };
     client.topics().filter_map(with_subscription).collect()
 }
 
 /// Whether a consumer group made the subscription and no native consumer has used it. Kafka's tools may delete only these.
 pub(super) fn is_own(subscription: &Subscription) -> bool {
-    subscription.is_kafka_group() && subscription.group_seen_at_ms.is_some()
+    subscription.has_external_offsets() && subscription.group_seen_at_ms.is_some()
 }
 
 pub(super) fn native(code: Code, topic: &Topic, subscription: &Subscription) -> Failure {
@@ -443,12 +364,10 @@ async fn of_topic(
     (topic, name): (&str, &SubscriptionName),
     indexes: &[i32],
 ) -> Result<Vec<Option<Commit>>, Failure> {
-    let (catalog, none) = (&client.shared().catalog, vec![None; indexes.len()]);
+    let (session, none) = (&client.session, vec![None; indexes.len()]);
     let Ok(topic) = client.name_of(topic) else { return Ok(none) };
-    client
-        .check(&DescribeSubscriptionRequest { topic: topic.to_string(), name: name.to_string() })?;
-    let turn = client.connection.tenant().take(Pool::Lookups, 1).await;
-    let topic = match catalog.topic(&topic).await {
+    session.check_subscription(Action::Describe, &topic, name)?;
+    let topic = &match session.stored_topic(&topic).await {
         Err(missing)
             if matches!(
                 missing.reason,
@@ -459,13 +378,12 @@ async fn of_topic(
         }
         topic => topic?,
     };
-    let Some(subscription) = &catalog.subscription_of(topic.id, name).await? else {
+    let Some(subscription) = &session.stored_subscription(topic, name).await? else {
         return Ok(none);
     };
-    drop(turn);
-    let all = indexes.iter().map(|index| partition(&topic, *index).ok()).map(|id| async move {
+    let all = indexes.iter().map(|index| partition(topic, *index).ok()).map(|id| async move {
         match id {
-            Some(id) => read(client, (id, subscription)).await,
+            Some(id) => Ok(session.committed_offset((topic, subscription), id.segment).await?),
             None => Ok(None),
         }
     });

@@ -1,21 +1,17 @@
 //! A group's members in the metadata store, so that its next coordinator continues with the same generation and assignment.
 //!
-//! The key exists while the group has members. It is written when members or assignments change, never for a heartbeat or a commit
-//! that changes neither. Every write is a compare-and-swap, and a coordinator begins by writing the key again: from then on the
-//! writes of its predecessor fail. Members get a new assignment once it is stored, or once the store has been silent for a while.
+//! The state exists while the group has members. It is written when members or assignments change, never for a heartbeat or a commit
+//! that changes neither. A coordinator begins by writing it again: from then on the writes of its predecessor fail. Members get a new
+//! assignment once it is stored, or once the store has been silent for a while.
 //!
-//! The revision of the last write is also the *fence* that commits carry to their cursors.
+//! Commits carry the *fence* of the last write to their cursors.
 
 use std::{io::Read as _, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use geminga_core::{STATE_BYTES_MAX, StateKind, StateRead, StateStore, StateVersion};
 use geminga_kafka_protocol::Code;
-use geminga_metadata::{
-    Committed, Compare, KeyValue, Op, RangeRequest, Revision, Txn, commit,
-    keys::{self, ParsedKey},
-};
-use geminga_proto::{KAFKA_APPLICATIONS_SINCE, storage::v1::KafkaGroupValue};
-use prost::Message;
+use geminga_proto::{KAFKA_APPLICATIONS_SINCE, reason::Reason};
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
@@ -28,10 +24,8 @@ use super::{
 };
 use crate::{AT_ONCE, Kafka, failure::Failure, in_turns};
 
-const FORMAT: u32 = 1;
-/// The largest group that is stored with its members: in memory, and compressed.
+/// The largest group that is stored with its members, by its size in memory.
 const GROUP_BYTES_MAX: usize = 64 << 20;
-const VALUE_BYTES_MAX: usize = 1 << 20;
 /// A group of at most this size in memory is stored whatever its tenant has written lately.
 const SMALL_GROUP_BYTES: usize = 16 << 10;
 /// Changes that come within this time after a write share the next one.
@@ -40,8 +34,6 @@ const WRITE_GAP: Duration = Duration::from_millis(100);
 const STORE_WAIT_MS: u64 = 3_000;
 const LOAD_WAIT: Duration = Duration::from_secs(10);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// The low bits of a fence count the changes that are not stored yet.
-const UNSTORED_BITS: u32 = 16;
 
 /// The relation between a group in memory and its key.
 #[derive(Default)]
@@ -49,7 +41,7 @@ pub(super) struct Stored {
     /// The group's count of changes when it was last written; none until it is loaded.
     changes: watch::Sender<Option<u64>>,
     /// Of the key; none if there is none.
-    revision: Option<Revision>,
+    version: Option<StateVersion>,
     /// The fence at `changes`.
     fence: u64,
     /// The members were left out for now, and are written as soon as that is allowed.
@@ -92,7 +84,7 @@ impl Entry {
         self.stored.is_busy = true;
         let dropped = self.stored.dropped.clone();
         let task = Task { kafka: Arc::clone(kafka), key: key.clone(), dropped };
-        kafka.shared.streams.spawn("kafka group store", async move {
+        kafka.core.spawn_stream("kafka group store", async move {
             task.dropped.run_until_cancelled(task.run()).await;
         });
     }
@@ -103,8 +95,7 @@ impl Entry {
     }
 
     fn may_write(&self, kafka: &Kafka) -> bool {
-        self.stored.revision.is_some()
-            || kafka.shared.feature_level.get() >= KAFKA_APPLICATIONS_SINCE
+        self.stored.version.is_some() || kafka.core.feature_level() >= KAFKA_APPLICATIONS_SINCE
     }
 
     fn has_budget(&self, kafka: &Kafka, key: &Key) -> bool {
@@ -113,9 +104,8 @@ impl Entry {
     }
 }
 
-fn fence_at(kafka: &Kafka, revision: Revision) -> u64 {
-    kafka.shared.catalog.cluster().generation_base_64()
-        + (revision.0.cast_unsigned() << UNSTORED_BITS)
+fn store_of(kafka: &Kafka) -> StateStore<'_> {
+    kafka.core.state_store(StateKind::ConsumerGroup)
 }
 
 /// Puts a group into the table, as it is stored, unless it is there.
@@ -155,13 +145,13 @@ pub(super) async fn flush(kafka: &Arc<Kafka>, key: &Key) -> Result<(), Failure> 
 /// Loads this broker's groups at its start, whenever brokers change, and after one was dropped. So they are listed, and members that
 /// never return expire. Runs until it is dropped.
 pub(super) async fn load_all(kafka: &Arc<Kafka>) {
-    let mut brokers = kafka.shared.ownership.members().version();
+    let mut brokers = kafka.brokers.changes();
     loop {
         let version = *brokers.borrow_and_update();
         let scanned = scan(kafka).await;
-        if let Some(revision) = scanned {
+        if let Some(began) = scanned {
             let table = &mut *kafka.groups.table.lock();
-            table.fence_floor = table.fence_floor.max(fence_at(kafka, revision));
+            table.fence_floor = table.fence_floor.max(began.fence);
             table.complete_for = Some(version);
         }
         sleep(RETRY_AFTER).await;
@@ -175,33 +165,30 @@ pub(super) async fn load_all(kafka: &Arc<Kafka>) {
     }
 }
 
-/// The revision at which the scan began, if every group of this broker is loaded now.
-async fn scan(kafka: &Arc<Kafka>) -> Option<Revision> {
+/// The version at which the scan began, if every group of this broker is loaded now.
+async fn scan(kafka: &Arc<Kafka>) -> Option<StateVersion> {
     let (mut after, mut began, mut is_complete) = (None, None, true);
-    while !kafka.shared.draining.begun() {
-        let request =
-            RangeRequest { prefix: keys::kafka_groups(), after, limit: AT_ONCE, at: None };
-        let page = kafka.shared.catalog.store().range(request).await.ok()?;
-        began = began.or(Some(page.revision));
-        let loaded = in_turns(page.items.iter().map(|found| adopt(kafka, found)).collect()).await;
+    while !kafka.core.is_draining() {
+        let page = store_of(kafka).list(after, AT_ONCE).await.ok()?;
+        began = began.or(Some(page.read_at));
+        let loaded =
+            in_turns(page.keys.into_iter().map(|found| adopt(kafka, found)).collect()).await;
         is_complete &= loaded.into_iter().all(|is_loaded| is_loaded);
-        if !page.more {
+        after = page.next;
+        if after.is_none() {
             return began.filter(|_| is_complete);
         }
-        after = page.items.last().map(|last| last.key.clone());
     }
     None
 }
 
 /// False if the group is this broker's and could not be loaded.
-async fn adopt(kafka: &Arc<Kafka>, found: &KeyValue) -> bool {
-    let Some(ParsedKey::KafkaGroup(namespace, id)) = keys::parse(&found.key) else { return true };
-    if kafka.other_coordinator((&namespace, &id)).is_some() {
+async fn adopt(kafka: &Arc<Kafka>, (key, written): (Key, StateVersion)) -> bool {
+    if kafka.other_coordinator((&key.0, &key.1)).is_some() {
         return true;
     }
     // Another broker had the group while this one was cut off.
-    let (key, written) = ((namespace, id), fence_at(kafka, found.mod_revision));
-    kafka.groups.drop_if(&key, |entry| !entry.stored.is_busy && entry.stored.fence < written);
+    kafka.groups.drop_if(&key, |entry| !entry.stored.is_busy && entry.stored.fence < written.fence);
     load(kafka, &key).await.is_ok()
 }
 
@@ -215,7 +202,7 @@ struct Task {
 /// A group as it is to be written.
 struct Snapshot {
     changes: u64,
-    revision: Option<Revision>,
+    version: Option<StateVersion>,
     may_write: bool,
     members: Saved,
 }
@@ -255,60 +242,51 @@ impl Task {
 
     async fn load(&self) -> Option<()> {
         let (kafka, (namespace, id)) = (&*self.kafka, &self.key);
-        let key = keys::kafka_group(namespace, id);
-        let read = kafka.shared.catalog.store().get(&key);
-        let Ok(Ok((read_at, found))) = timeout(Duration::from_millis(STORE_WAIT_MS), read).await
-        else {
-            // The last scan would have loaded the group, so it is a new or an empty one.
-            let version = *kafka.shared.ownership.members().version().borrow();
-            let is_complete = kafka.groups.table.lock().complete_for == Some(version);
-            return is_complete.then(|| self.install(Members::default(), None, 0)).flatten();
+        let read = timeout(Duration::from_millis(STORE_WAIT_MS), store_of(kafka).read(&self.key));
+        let StateRead { version, state } = match read.await {
+            Ok(Ok(read)) => read,
+            Ok(Err(refusal)) if refusal.reason == Reason::NewerVersion => {
+                tracing::error!(%namespace, group = id, "a newer version has stored this Kafka group: upgrade this broker");
+                return None;
+            }
+            _ => {
+                // The last scan would have loaded the group, so it is a new or an empty one.
+                let version = *kafka.brokers.changes().borrow();
+                let is_complete = kafka.groups.table.lock().complete_for == Some(version);
+                return is_complete.then(|| self.install(Members::default(), None, 0)).flatten();
+            }
         };
-        let Some(found) = found else {
-            return self.install(Members::default(), None, fence_at(kafka, read_at));
+        let Some(packed) = state else {
+            return self.install(Members::default(), None, version.fence);
         };
-        let value = KafkaGroupValue::decode(found.value).unwrap_or_default();
-        if value.format > FORMAT {
-            tracing::error!(%namespace, group = id, "a newer version has stored this Kafka group: upgrade this broker");
-            return None;
-        }
-        let plain = self.unpack(&value);
+        let plain = unpack(&packed);
         let group = plain.and_then(|plain| Members::load(plain, kafka.groups.now_ms()).ok());
         if !kafka.groups.has_room(&self.key, group.as_ref().map_or(0, Members::bytes)) {
             return None;
         }
-        let members = group.is_some().then_some(value.members);
-        let written = self.replace(Some(found.mod_revision), members).await?;
-        let revision = group.is_some().then_some(written);
+        let members = group.is_some().then_some(packed);
+        let written = self.replace(Some(version), members).await?;
+        let version = group.is_some().then_some(written);
         match &group {
             Some(group) => {
-                kafka.shared.metrics.kafka.groups_loaded.inc();
+                kafka.metrics.groups_loaded.inc();
                 tracing::info!(%namespace, group = id, generation = group.generation(), members = group.members(), "a Kafka group continues on this broker");
             }
             None => {
                 tracing::warn!(%namespace, group = id, "the members of a Kafka group were not stored, or predate a restore: they join again");
             }
         }
-        self.install(group.unwrap_or_default(), revision, fence_at(kafka, written))
+        self.install(group.unwrap_or_default(), version, written.fence)
     }
 
-    fn unpack(&self, value: &KafkaGroupValue) -> Option<Bytes> {
-        if value.cluster_generation != u32::from(self.kafka.shared.catalog.cluster().generation) {
-            return None;
-        }
-        let (decoder, mut plain) = (zstd::Decoder::with_buffer(&value.members[..]).ok()?, vec![]);
-        decoder.take(GROUP_BYTES_MAX as u64).read_to_end(&mut plain).ok()?;
-        Some(plain.into())
-    }
-
-    fn install(&self, group: Members, revision: Option<Revision>, fence: u64) -> Option<()> {
+    fn install(&self, group: Members, version: Option<StateVersion>, fence: u64) -> Option<()> {
         // The keeper drops the group after any later change of brokers.
         if self.kafka.other_coordinator((&self.key.0, &self.key.1)).is_some() {
             return None;
         }
         let floor = self.kafka.groups.table.lock().fence_floor;
         self.own(|entry| {
-            (entry.stored.revision, entry.stored.fence) = (revision, fence.max(floor));
+            (entry.stored.version, entry.stored.fence) = (version, fence.max(floor));
             entry.stored.changes.send_replace(Some(group.changes()));
             (entry.counted, entry.group) = (group.generation(), group);
         })?;
@@ -329,13 +307,13 @@ impl Task {
             () if !may_write || !entry.has_budget(&self.kafka, &self.key) => Saved::Postponed,
             () => entry.group.save().map_or(Saved::Nobody, Saved::Members),
         };
-        let (changes, revision) = (entry.group.changes(), entry.stored.revision);
-        Some(Snapshot { changes, revision, may_write, members })
+        let (changes, version) = (entry.group.changes(), entry.stored.version);
+        Some(Snapshot { changes, version, may_write, members })
     }
 
     /// Whether the store was asked.
     async fn write(&self, snapshot: Snapshot) -> Option<bool> {
-        let Snapshot { changes, revision, may_write, members } = snapshot;
+        let Snapshot { changes, version, may_write, members } = snapshot;
         let is_postponed = matches!(members, Saved::Postponed);
         let packed = match members {
             Saved::Nobody => None,
@@ -344,19 +322,19 @@ impl Task {
         };
         let has_key = may_write && packed.is_some();
         if has_key && packed.as_ref().is_some_and(Bytes::is_empty) {
-            self.kafka.shared.metrics.kafka.groups_stored_without_members.inc();
+            self.kafka.metrics.groups_stored_without_members.inc();
         }
-        let written = match has_key || revision.is_some() {
-            true => Some(self.replace(revision, packed).await?),
+        let written = match has_key || version.is_some() {
+            true => Some(self.replace(version, packed).await?),
             false => None,
         };
         self.own(|entry| {
             let is_behind = entry.group.changes() > changes;
             let stored = &mut entry.stored;
             let before = stored.changes.send_replace(Some(changes)).unwrap_or(changes);
-            let fence = written.map_or(0, |written| fence_at(&self.kafka, written));
+            let fence = written.map_or(0, |written| written.fence);
             stored.fence = fence.max(stored.fence + (changes - before));
-            (stored.revision, stored.is_postponed) = (written.filter(|_| has_key), is_postponed);
+            (stored.version, stored.is_postponed) = (written.filter(|_| has_key), is_postponed);
             stored.behind_since_ms = is_behind.then(|| self.kafka.groups.now_ms());
         })?;
         Some(written.is_some())
@@ -366,48 +344,26 @@ impl Task {
     fn pack(&self, plain: &[u8]) -> Bytes {
         let groups = &self.kafka.groups;
         let packed = zstd::bulk::compress(plain, 1).unwrap_or_default();
-        let bytes = packed.len().min(VALUE_BYTES_MAX);
+        let bytes = packed.len().min(STATE_BYTES_MAX);
         groups.budget.lock().spend(self.key.0.tenant(), bytes, groups.now_ms());
-        if packed.len() > VALUE_BYTES_MAX { Bytes::new() } else { packed.into() }
+        if packed.len() > STATE_BYTES_MAX { Bytes::new() } else { packed.into() }
     }
 
-    /// Writes the key, or deletes it without `members`, and returns the revision of that. None if another broker has changed it.
-    async fn replace(&self, known: Option<Revision>, members: Option<Bytes>) -> Option<Revision> {
-        let (shared, (namespace, id)) = (&self.kafka.shared, &self.key);
-        let key = keys::kafka_group(namespace, id);
-        let value = members.map(|members| {
-            let (nonce, cluster_generation) =
-                (shared.random.u64(), shared.catalog.cluster().generation.into());
-            let value = KafkaGroupValue { format: FORMAT, nonce, cluster_generation, members };
-            Bytes::from(value.encode_to_vec())
-        });
-        let unchanged = match known {
-            Some(revision) => Compare::ModRevision(key.clone(), revision),
-            None => Compare::Absent(key.clone()),
-        };
-        let change = value.clone().map_or(Op::Delete(key.clone()), |value| Op::put(key, value));
-        let txn = Txn::new().when(unchanged).then(change);
-        shared.metrics.kafka.group_writes.inc();
-        loop {
-            match commit(shared.catalog.store(), &txn, &self.dropped).await {
-                Committed::Done(revision) => return Some(revision),
-                Committed::Conflict { revision, found } => {
-                    // An earlier try of this write may be the reason (MD3).
-                    let found = found.into_iter().next().flatten();
-                    if found.as_ref().map(|found| &found.value) == value.as_ref() {
-                        return Some(found.map_or(revision, |found| found.mod_revision));
-                    }
-                    tracing::info!(%namespace, group = id, "another broker has taken over a Kafka group");
-                    return None;
-                }
-                Committed::Undecided => return None,
-                Committed::Doubtful(error) | Committed::Refused(error) => {
-                    tracing::debug!(%namespace, group = id, %error, "a Kafka group is stored later");
-                    sleep(RETRY_AFTER).await;
-                }
-            }
-        }
+    /// Writes the state, or deletes it without `members`, and returns the new version. None if another broker has changed it.
+    async fn replace(
+        &self,
+        known: Option<StateVersion>,
+        members: Option<Bytes>,
+    ) -> Option<StateVersion> {
+        self.kafka.metrics.group_writes.inc();
+        store_of(&self.kafka).replace(&self.key, known, members, &self.dropped).await.ok()?
     }
+}
+
+fn unpack(packed: &[u8]) -> Option<Bytes> {
+    let (decoder, mut plain) = (zstd::Decoder::with_buffer(packed).ok()?, vec![]);
+    decoder.take(GROUP_BYTES_MAX as u64).read_to_end(&mut plain).ok()?;
+    Some(plain.into())
 }
 
 #[cfg(test)]
@@ -449,7 +405,7 @@ mod tests {
         group.sync(sync, (), 1_000);
         let saved = group.save().expect("it has members");
         let packed = zstd::bulk::compress(&saved, 1).expect("compressed");
-        assert!(packed.len() < VALUE_BYTES_MAX / 4, "{} bytes", packed.len());
+        assert!(packed.len() < STATE_BYTES_MAX / 4, "{} bytes", packed.len());
         let loaded = Members::load(saved, 0).expect("it was saved").described("g");
         assert_eq!((&*loaded.group_state, &loaded), ("Stable", &group.described("g")));
     }

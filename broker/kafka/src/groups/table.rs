@@ -18,7 +18,7 @@ use tokio::{
 
 use super::{attend::Attended, budget::Budget, not_coordinator, stored::Stored};
 use crate::failure::Failure;
-use geminga_core::catalog::Topic;
+use geminga_core::Topic;
 
 const PATTERNS_KEPT: usize = 256;
 /// What a group takes beside its members, bytes.

@@ -1,8 +1,6 @@
 //! The configuration of a group. It is stored with the namespace, since it is set before the group has a subscription. From then on
 //! the lease and the limit of attempts are those of the subscriptions.
 
-use std::collections::BTreeMap;
-
 use geminga_kafka_protocol::{
     Code,
     messages::{AlteredConfigs, ChangedConfig, DescribedConfig},
@@ -10,7 +8,7 @@ use geminga_kafka_protocol::{
 };
 use geminga_proto::{
     access::{Action, Scope},
-    admin::v1::{GetPoliciesRequest, SetPoliciesRequest},
+    admin::v1::UpdateSubscriptionRequest,
 };
 
 use super::{
@@ -18,7 +16,7 @@ use super::{
     queues::{Queue, check_not_native},
 };
 use crate::{client::Client, failure::Failure};
-use geminga_core::{auth::Authorized, errors::Refusal, lifecycle};
+use geminga_core::GroupConfig;
 
 /// Kafka's number for a group as a resource.
 pub(crate) const GROUP: i8 = 32;
@@ -29,39 +27,19 @@ const DELETE: i8 = 1;
 const OF_DEFAULT: i8 = 5;
 const OF_GROUP: i8 = 8;
 
-type Configs = BTreeMap<String, String>;
-
-/// For the audit: the call that needs the same grant, the group, and its new configuration.
-#[derive(Debug)]
-struct Configured<'a>(
-    SetPoliciesRequest,
-    #[expect(dead_code, reason = "the audit prints it")] (&'a str, &'a Configs),
-);
-
-impl Authorized for Configured<'_> {
-    const IS_CHANGE: bool = true;
-
-    fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
-        self.0.needs()
-    }
-}
-
 fn invalid(message: String) -> Failure {
     Failure::new(Code::INVALID_CONFIG, message)
 }
 
 impl Group<'_> {
-    async fn stored(&self) -> Result<Configs, Refusal> {
-        Box::pin(self.client.shared().catalog.group_configs(&self.key.0, self.id())).await
-    }
-
     pub(super) async fn settings(&self) -> Result<Settings, Failure> {
-        Settings::of(&self.stored().await?).map_err(invalid)
+        let stored = self.client.kafka.core.group_config(&self.key.0, self.id()).await?;
+        Settings::of(&stored).map_err(invalid)
     }
 
     /// As stored, with the values that its first subscription has now.
-    async fn configs(&self, queues: &[Queue]) -> Result<Configs, Failure> {
-        let mut configs = self.stored().await?;
+    async fn configs(&self, queues: &[Queue]) -> Result<GroupConfig, Failure> {
+        let mut configs = self.client.session.group_config(&self.key.0, self.id()).await?;
         let stored = Settings::of(&configs).map_err(invalid)?;
         if let Some((_, first)) = queues.first() {
             let attempts_max = first.settings.retry.as_ref().map_or(0, |retry| retry.attempts_max);
@@ -78,7 +56,6 @@ impl Group<'_> {
 
 pub(crate) async fn configs_of(client: &Client, id: &str) -> Result<Vec<DescribedConfig>, Failure> {
     let group = Group::of(client, id)?;
-    client.check(&GetPoliciesRequest { scope: client.namespace.to_string() })?;
     let configs = group.configs(&group.queues(Action::Describe)).await?;
     let described = |(name, default): (&str, &str)| DescribedConfig {
         name: name.to_owned(),
@@ -107,9 +84,8 @@ async fn change(
     changes: &[ChangedConfig],
     (replaces, only_checks): (bool, bool),
 ) -> Result<(), Failure> {
-    let (group, shared) = (Group::of(client, id)?, client.shared());
-    let request = SetPoliciesRequest { scope: client.namespace.to_string(), ..Default::default() };
-    client.check(&request)?;
+    let (group, session) = (Group::of(client, id)?, &client.session);
+    session.authorize(Action::Configure, Scope::Namespace(client.namespace.clone()))?;
     group.check_upgraded().await?;
     let names = CONFIGS.map(|(name, _)| name);
     for ChangedConfig { name, config_operation, .. } in changes {
@@ -122,7 +98,7 @@ async fn change(
             _ => return Err(invalid(format!("{name} is no list: set or delete it"))),
         }
     }
-    let edit = |configs: &mut Configs| {
+    let edit = |configs: &mut GroupConfig| {
         configs.retain(|_, _| !replaces);
         for ChangedConfig { name, config_operation, value } in changes {
             match value.as_ref().filter(|_| *config_operation == SET) {
@@ -156,20 +132,17 @@ async fn change(
     if only_checks {
         return Ok(());
     }
-    let store = async {
-        // A subscription that is made from now on has the new values.
-        shared.catalog.change_group_configs(&client.namespace, id, edit).await?;
-        for ((topic, found), settings) in &updates {
-            lifecycle::update_subscription(shared, topic, &found.name, settings, &found.letters_by)
-                .await?;
-        }
-        Ok(())
-    };
-    Box::pin(client.change(&Configured(request, (id, &configs)), store)).await?;
+    // A subscription that is made from now on has the new values.
+    session.change_group_config((&client.namespace, id), &configs, edit).await?;
+    for ((topic, found), settings) in &updates {
+        let (topic, name) = (topic.name.to_string(), found.name.to_string());
+        let request = UpdateSubscriptionRequest { topic, name, settings: Some(settings.clone()) };
+        session.update_subscription(request).await?;
+    }
     let is_seen = || {
         let mut all = updates.iter();
         all.all(|(queue, to)| group.seen(&queue.0).is_none_or(|seen| seen.settings == *to))
     };
-    client.until_subscriptions(is_seen).await;
+    session.until_subscriptions(is_seen).await;
     Ok(())
 }

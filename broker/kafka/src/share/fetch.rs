@@ -12,13 +12,7 @@ use geminga_kafka_protocol::{
     share::{CLOSING_EPOCH, Lease, Partition, Settle},
     wire::{Records, Uuid},
 };
-use geminga_proto::{
-    ids::SegmentId,
-    internal::v1::{
-        SegmentReply,
-        segment_request::{AwaitMessages, PullForKafka, Verb},
-    },
-};
+use geminga_proto::ids::SegmentId;
 use geminga_runtime::budget::Permit;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
@@ -33,7 +27,7 @@ use crate::{
     failure::Failure,
     in_turns,
 };
-use geminga_core::{relay, subscription};
+use geminga_core::Leased;
 
 /// Time for segments to be loaded. Those that are late do not hold up the others: the client asks again.
 const PLACING_MAX: Duration = Duration::from_secs(3);
@@ -69,9 +63,7 @@ pub(crate) async fn fetch(
         Ok(response) => {
             let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
             let bytes: u64 = partitions.map(|one| one.records.bytes() as u64).sum();
-            let budget = &client.shared().dispatch_bytes;
-            let held = budget.try_acquire(bytes.min(budget.total() - budget.in_use()));
-            (response, held.into_iter().collect())
+            (response, client.session.hold_delivery_bytes(bytes).into_iter().collect())
         }
         Err(failure) => {
             sleep(AFTER_ERROR).await;
@@ -193,7 +185,7 @@ impl Fetch<'_> {
             placed.push(async move {
                 let queue: Arc<Queue> = queue?;
                 let id = partition(&queue.0, index)?;
-                timeout_at(deadline, Box::pin(group.client.place(id)))
+                timeout_at(deadline, Box::pin(group.client.relay_target(id)))
                     .await
                     .map_err(|_| late())??;
                 Ok::<_, Failure>(Source { partition: (uuid, index), id, queue })
@@ -211,7 +203,7 @@ impl Fetch<'_> {
 
     /// Pulls from one partition after the other until one has records, and waits on all of them in between.
     async fn acquire(&mut self, request: &ShareFetchRequest) {
-        let (began, shared) = (Instant::now(), self.group.client.shared());
+        let (began, group) = (Instant::now(), self.group);
         let wait = Duration::from_millis(request.max_wait_ms.max(0) as u64).min(WAIT_MAX);
         let messages_max = self.open.session.room().min(request.max_records as u64) as u32;
         let mut sources = if messages_max > 0 { self.sources().await } else { Vec::new() };
@@ -220,7 +212,7 @@ impl Fetch<'_> {
             for source in std::mem::take(&mut sources) {
                 let pull = self.pull(&source, messages_max, request.max_bytes as u64);
                 match timeout_at(pulls_end, Box::pin(pull)).await {
-                    Ok(Ok(reply)) if reply.leased.is_empty() => sources.push(source),
+                    Ok(Ok(reply)) if reply.deliveries.is_empty() => sources.push(source),
                     Ok(Ok(reply)) => return self.hand_out(source, reply),
                     Ok(Err(failure)) => self.fail(source.partition, failure),
                     Err(_) => {
@@ -234,16 +226,14 @@ impl Fetch<'_> {
             if left.is_zero() || sources.is_empty() {
                 return sleep_until(deadline).await;
             }
-            let ids: Vec<SegmentId> = sources.iter().map(|source| source.id).collect();
-            let asked = AwaitMessages {
-                name: self.group.subscription.to_string(),
-                wait_ms: left.min(TURN).as_millis() as u64 + 1,
-                named: true,
-            };
+            let segments: Vec<_> =
+                sources.iter().map(|source| (&source.queue.0, source.id)).collect();
+            let woken =
+                group.client.session.await_leasable(&segments, &group.subscription, left.min(TURN));
             let woken = tokio::select! {
                 biased;
-                () = shared.draining.started() => return,
-                woken = Box::pin(subscription::await_any(shared, &ids, asked)) => woken,
+                () = group.client.kafka.core.drain_started() => return,
+                woken = Box::pin(woken) => woken,
             };
             match woken {
                 Some(first) => sources.rotate_left(first),
@@ -258,23 +248,14 @@ impl Fetch<'_> {
         Source { id, queue, .. }: &Source,
         messages_max: u32,
         bytes_max: u64,
-    ) -> Result<SegmentReply, Failure> {
-        // A grant may have been taken away during the wait.
-        self.group.check_consumer(&queue.0.name)?;
-        let (shared, budget) =
-            (self.group.client.shared(), &self.group.client.shared().dispatch_bytes);
-        let asked = PullForKafka {
-            name: queue.1.name.to_string(),
-            subscription: queue.1.id.0,
-            // No native consumer can have a name with a colon.
-            consumer: format!("kafka:{}", self.open.member),
-            messages_max,
-            bytes_max: (budget.total() - budget.in_use()).clamp(1, bytes_max),
-        };
-        Ok(relay::ask(shared, *id, Verb::PullForKafka(asked)).await?)
+    ) -> Result<Leased, Failure> {
+        // No native consumer can have a name with a colon.
+        let (session, consumer) =
+            (&self.group.client.session, format!("kafka:{}", self.open.member));
+        Ok(session.pull_leased(queue, id.segment, consumer, (messages_max, bytes_max)).await?)
     }
 
-    fn hand_out(&mut self, Source { partition, queue, .. }: Source, reply: SegmentReply) {
+    fn hand_out(&mut self, Source { partition, queue, .. }: Source, reply: Leased) {
         let (open, now_ms) = (&mut *self.open, self.group.client.kafka.share_groups.now_ms());
         if open.session.is_empty() {
             open.queues.clear();
@@ -282,7 +263,7 @@ impl Fetch<'_> {
         open.queues.insert(partition.0, queue);
         open.session.had_turn(partition);
         let mut acquired = Vec::new();
-        for delivery in reply.leased {
+        for delivery in reply.deliveries {
             acquired.extend(delivery.deliver.iter().map(|range| AcquiredRecords {
                 first_offset: range.first.cast_signed(),
                 last_offset: range.last.cast_signed(),
@@ -296,6 +277,6 @@ impl Fetch<'_> {
         }
         acquired.sort_unstable_by_key(|range| range.first_offset);
         let answer = self.answer(partition);
-        (answer.records, answer.acquired_records) = (Records(reply.kafka_batches), acquired);
+        (answer.records, answer.acquired_records) = (Records(reply.batches), acquired);
     }
 }

@@ -89,7 +89,7 @@ impl Group<'_> {
         };
         let mut topics = Vec::new();
         for name in &names {
-            let Some(topic) = client.shared().hub.topic_named(&client.name_of(name)?) else {
+            let Some(topic) = client.session.cached_topic(&client.name_of(name)?) else {
                 continue;
             };
             Box::pin(self.subscribe(&topic, true)).await?;
@@ -102,7 +102,7 @@ impl Group<'_> {
         let who = group::Client {
             id: header.client_id[..header.client_id.floor_char_boundary(CLIENT_ID_BYTES_MAX)]
                 .into(),
-            host: format!("/{}", client.connection.pass().address.ip().to_canonical()),
+            host: format!("/{}", client.session.client_address()),
         };
         let topics = distinct(topics, |topic| topic.id);
         table.heartbeat(&self.key, request, Member { client: who, rack, names, topics, settings })
@@ -173,17 +173,10 @@ pub(crate) async fn describe(
 
 /// The share groups that this broker coordinates. A native queue is one only while Kafka clients are its members.
 pub(crate) fn listed(client: &Client) -> Vec<ListedGroup> {
-    let (hub, mut states) = (&client.shared().hub, BTreeMap::new());
+    let mut states = BTreeMap::new();
     for topic in client.topics() {
-        for name in hub.subscription_names(topic.id) {
-            let group = hub
-                .subscription(topic.id, &name)
-                .filter(is_of_share_group)
-                .and_then(|_| Group::of(client, &groups::group_of(&name)?).ok());
-            if let Some(group) = group.filter(|group| group.may(Action::Describe, &topic.name)) {
-                states.insert(group.key.1, "Empty");
-            }
-        }
+        let queues = client.session.cached_subscriptions(&topic).filter(is_of_share_group);
+        states.extend(queues.filter_map(|queue| Some((groups::group_of(&queue.name)?, "Empty"))));
     }
     for id in client.kafka.share_groups.ids_in(&client.namespace) {
         if Group::of(client, &id).and_then(|group| group.has_members(Action::Describe)) == Ok(true)

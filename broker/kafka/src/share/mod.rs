@@ -18,7 +18,6 @@ use geminga_proto::{
     KAFKA_APPLICATIONS_SINCE,
     access::{Action, Scope},
     names::{SubscriptionName, TopicName},
-    v1::PullRequest,
 };
 
 pub(super) use self::{
@@ -30,7 +29,7 @@ pub(super) use self::{
     table::ShareGroups,
 };
 use super::{client::Client, failure::Failure, groups};
-use geminga_core::errors::Refusal;
+use geminga_core::Refusal;
 
 /// A share group, as a client names it.
 struct Group<'a> {
@@ -50,28 +49,20 @@ impl<'a> Group<'a> {
     }
 
     fn may(&self, action: Action, topic: &TopicName) -> bool {
-        self.client.may(action, &Scope::Subscription(topic.clone(), self.subscription.clone()))
+        self.client
+            .session
+            .may(action, &Scope::Subscription(topic.clone(), self.subscription.clone()))
     }
 
     /// Refuses a client that may not consume the group's subscription of this topic.
     fn check_consumer(&self, topic: &TopicName) -> Result<(), Refusal> {
-        self.client.check(&PullRequest {
-            topic: topic.to_string(),
-            subscription: self.subscription.to_string(),
-            ..PullRequest::default()
-        })
+        self.client.session.check_subscription(Action::Consume, topic, &self.subscription)
     }
 
     /// An earlier release would expire the group's subscriptions, and drop its configuration.
     async fn check_upgraded(&self) -> Result<(), Refusal> {
-        let shared = self.client.shared();
         let words = "share groups are served once every member is upgraded";
-        Box::pin(shared.feature_level.check(
-            KAFKA_APPLICATIONS_SINCE,
-            words,
-            shared.catalog.store(),
-        ))
-        .await
+        self.client.kafka.core.require_feature_level(KAFKA_APPLICATIONS_SINCE, words).await
     }
 }
 

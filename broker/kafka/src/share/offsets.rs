@@ -12,8 +12,6 @@ use geminga_kafka_protocol::{
 };
 use geminga_proto::{
     access::Action,
-    admin::v1::{DeleteSubscriptionRequest, DescribeSubscriptionRequest},
-    internal::v1::segment_request::{DescribeCursor, Verb},
     v1::{ReadFrom, SeekRequest, read_from::From},
 };
 
@@ -27,14 +25,7 @@ use crate::{
     failure::Failure,
     groups, in_turns,
 };
-use geminga_core::{
-    catalog::{Subscription, Topic},
-    lifecycle, relay,
-};
-
-fn cursor_of(subscription: &Subscription) -> Verb {
-    Verb::DescribeCursor(DescribeCursor { subscription: subscription.id.0 })
-}
+use geminga_core::Topic;
 
 pub(crate) async fn describe_offsets(
     client: &Client,
@@ -135,7 +126,7 @@ pub(crate) async fn delete(client: &Client, id: &str) -> Result<bool, Failure> {
     let mut queues = group.queues(Action::Describe);
     queues.retain(|queue| is_of_share_group(&queue.1));
     for (topic, _) in &queues {
-        client.check(&group.deletion(topic.name.to_string()))?;
+        client.session.check_subscription(Action::Delete, &topic.name, &group.subscription)?;
     }
     for (topic, _) in &queues {
         group.unsubscribe(&topic.name.to_string()).await?;
@@ -147,22 +138,17 @@ impl Group<'_> {
     /// -1 where the group has no subscription, as for a partition that does not exist.
     async fn offsets(&self, asked: ShareTopicIndexes) -> Result<ShareOffsetsOfTopic, Failure> {
         let (client, name) = (self.client, self.client.name_of(&asked.topic_name)?);
-        client.check(&DescribeSubscriptionRequest {
-            topic: name.to_string(),
-            name: self.subscription.to_string(),
-        })?;
-        let topic = client.shared().hub.topic_named(&name);
+        client.session.check_subscription(Action::Describe, &name, &self.subscription)?;
+        let topic = client.session.cached_topic(&name);
         let queue = topic.as_ref().and_then(|topic| Some((topic, self.seen(topic)?)));
         let mut reads = Vec::new();
         for partition_index in distinct(asked.partitions, |index| *index) {
             let asked = queue.as_ref().and_then(|(topic, subscription)| {
-                Some((partition(topic, partition_index).ok()?, cursor_of(subscription)))
+                Some(((*topic, subscription), partition(topic, partition_index).ok()?))
             });
             reads.push(async move {
                 let cursor = match asked {
-                    Some((id, verb)) => {
-                        Box::pin(relay::ask(client.shared(), id, verb)).await?.cursor
-                    }
+                    Some((of, id)) => client.session.cursor_state(of, id.segment).await?,
                     None => None,
                 };
                 let (start_offset, lag) = cursor.map_or((-1, -1), |cursor| {
@@ -184,13 +170,9 @@ impl Group<'_> {
             return Err(Failure::new(Code::NON_EMPTY_GROUP, "the share group has members"));
         }
         for (topic, subscription) in self.queues(action) {
-            let ask = |id| {
-                Box::pin(relay::ask_if_claimed(self.client.shared(), id, cursor_of(&subscription)))
-            };
-            let ids = topic.segment_ids().filter(|_| is_of_share_group(&subscription));
-            let asked: Vec<_> = ids.map(ask).collect();
-            let replies = in_turns(asked).await.into_iter().flatten();
-            if replies.filter_map(|reply| reply.cursor).any(|cursor| cursor.consumers > 0) {
+            if is_of_share_group(&subscription)
+                && self.client.session.has_consumers((&topic, &subscription)).await?
+            {
                 let words = "a member fetched a moment ago, or still holds records; try again";
                 return Err(Failure::new(Code::COORDINATOR_LOAD_IN_PROGRESS, words));
             }
@@ -203,7 +185,7 @@ impl Group<'_> {
         let found = async {
             let name = client.name_of(&asked.topic_name)?;
             self.check_consumer(&name)?;
-            let topic = client.shared().catalog.topic(&name).await?;
+            let topic = client.session.stored_topic(&name).await?;
             let subscription = self.subscribe(&topic, false).await?;
             let queue = (topic, subscription);
             check_not_native(&queue, "seek").map(|()| queue.0)
@@ -234,30 +216,24 @@ impl Group<'_> {
             subscription: self.subscription.to_string(),
             to: Some(ReadFrom { from: Some(to) }),
         };
-        Ok(self.client.change(&request, self.seek(id, to)).await?)
-    }
-
-    fn deletion(&self, topic: String) -> DeleteSubscriptionRequest {
-        DeleteSubscriptionRequest { topic, name: self.subscription.to_string() }
+        self.client.session.seek(request).await?;
+        Ok(())
     }
 
     /// Deletes the group's subscription of a topic.
     async fn unsubscribe(&self, topic: &str) -> Result<Topic, Failure> {
-        let (client, shared, name) =
-            (self.client, self.client.shared(), self.client.name_of(topic)?);
-        let request = self.deletion(name.to_string());
-        client.check(&request)?;
-        let topic = Box::pin(shared.catalog.topic(&name)).await?;
+        let (session, name) = (&self.client.session, self.client.name_of(topic)?);
+        session.check_subscription(Action::Delete, &name, &self.subscription)?;
+        let topic = session.stored_topic(&name).await?;
         // From the store: a native worker may have come a moment ago.
-        let found = Box::pin(shared.catalog.subscription_of(topic.id, &self.subscription)).await?;
+        let found = session.stored_subscription(&topic, &self.subscription).await?;
         let Some(subscription) = found.filter(super::queues::is_shared) else {
             let words = format!("the share group has no offsets for {name}");
             return Err(Failure::new(Code::UNKNOWN_TOPIC_OR_PARTITION, words));
         };
-        check_not_native(&(topic.clone(), subscription), "delete")?;
-        let delete = lifecycle::delete_subscription(shared, &topic, &self.subscription);
-        Box::pin(client.change(&request, delete)).await?;
-        client.until_subscriptions(|| self.seen(&topic).is_none()).await;
-        Ok(topic)
+        let queue = (topic, subscription);
+        check_not_native(&queue, "delete")?;
+        Box::pin(session.delete_group_subscription(&queue.0, &queue.1)).await?;
+        Ok(queue.0)
     }
 }

@@ -3,27 +3,17 @@
 
 use geminga_kafka_protocol::{
     Code,
-    share::{Settings, Start as GroupStart},
+    share::{Settings, Start},
 };
 use geminga_proto::{
     access::Action,
-    admin::v1::CreateSubscriptionRequest,
     ids::SegmentId,
-    internal::v1::segment_request::{PreviewSeek, SeekSegment, Verb},
-    reason::Reason,
-    v1::{
-        ReadFrom, RetryPolicy, SubscriptionSettings, SubscriptionStart, SubscriptionType,
-        read_from::From,
-    },
+    v1::{RetryPolicy, SubscriptionSettings, SubscriptionType, read_from::From},
 };
 
 use super::Group;
 use crate::{configs::Kept, failure::Failure, groups, in_turns};
-use geminga_core::{
-    catalog::{self, Beginning, Start, State, Subscription, Topic},
-    errors::Refusal,
-    lifecycle, relay,
-};
+use geminga_core::{GroupStart, Refusal, State, Subscription, Topic};
 
 pub(super) type Queue = (Topic, Subscription);
 
@@ -51,7 +41,7 @@ pub(super) fn check_not_native(queue: &Queue, command: &str) -> Result<(), Failu
 impl Group<'_> {
     /// The group's subscription of a topic, as last seen.
     pub(super) fn seen(&self, topic: &Topic) -> Option<Subscription> {
-        self.client.shared().hub.subscription(topic.id, &self.subscription).filter(is_shared)
+        self.client.session.cached_subscription(topic, &self.subscription).filter(is_shared)
     }
 
     /// Those in the client's namespace with which it may do this.
@@ -82,18 +72,19 @@ impl Group<'_> {
         if let Some(seen) = self.seen(topic) {
             return Ok(seen);
         }
-        let (client, shared, name) = (self.client, self.client.shared(), &self.subscription);
+        let (client, name) = (self.client, &self.subscription);
         self.check_upgraded().await?;
         let Settings { start, attempts_max, lease_ms, .. } = self.settings().await?;
-        let (from, _alone) = match start {
-            GroupStart::Latest => (None, None),
-            GroupStart::Earliest => (Some(From::Offset(0)), None),
-            GroupStart::Ago(ms) => (
-                Some(From::TimeMs(shared.catalog.now_ms().saturating_sub(ms))),
-                Some(client.kafka.share_groups.seeking.lock().await),
-            ),
+        let (start, from, _alone) = match start {
+            Start::Latest => (GroupStart::Latest, None, None),
+            Start::Earliest => (GroupStart::Earliest, Some(From::Offset(0)), None),
+            Start::Ago(ms) => {
+                let at = client.kafka.core.now_ms().saturating_sub(ms);
+                let alone = client.kafka.share_groups.seeking.lock().await;
+                (GroupStart::TimeMs(at), Some(From::TimeMs(at)), Some(alone))
+            }
         };
-        let found = shared.catalog.subscription_of(topic.id, name).await?;
+        let found = client.session.stored_subscription(topic, name).await?;
         if found.as_ref().is_some_and(|found| found.settings.r#type() != SubscriptionType::Shared) {
             let words = format!(
                 "subscription {name} of {} is not of the type shared: give the share group another id",
@@ -105,52 +96,13 @@ impl Group<'_> {
             let checks = topic.segment_ids().map(|id| self.check_in_log(topic, id, from)).collect();
             in_turns(checks).await.into_iter().collect::<Result<(), _>>()?;
         }
-        let settings = catalog::settings(&SubscriptionSettings {
+        let settings = SubscriptionSettings {
             r#type: SubscriptionType::Shared.into(),
             retry: Some(RetryPolicy { attempts_max, ..RetryPolicy::default() }),
             lease_ms: lease_ms.into(),
-        })?;
-        let (at, asked_at) = match start {
-            GroupStart::Latest => (Start::Latest, SubscriptionStart::Latest),
-            _ => (Start::Earliest, SubscriptionStart::Earliest),
         };
-        let request = CreateSubscriptionRequest {
-            topic: topic.name.to_string(),
-            name: name.to_string(),
-            start: asked_at.into(),
-            settings: found.is_none().then_some(settings),
-        };
-        let (beginning, settings) =
-            (Beginning { start: at, any_start: true, of_group: true }, request.settings.as_ref());
-        let create = async {
-            let Some(time @ From::TimeMs(_)) = from else {
-                return lifecycle::create_subscription(
-                    shared,
-                    topic,
-                    name,
-                    beginning,
-                    settings,
-                    &[],
-                )
-                .await;
-            };
-            // No member fetches before it is Ready, and a failure leaves it Creating: so the next heartbeat seeks again.
-            let begun =
-                lifecycle::begin_subscription(shared, topic, name, beginning, settings, &[])
-                    .await?;
-            if begun.awaits_share_start() {
-                let seeks = topic.segment_ids().map(|id| self.seek(id, time)).collect();
-                in_turns(seeks).await.into_iter().collect::<Result<(), _>>()?;
-            }
-            if begun.state == State::Creating {
-                lifecycle::finish_subscription(shared, topic, &begun).await?;
-            }
-            let made = shared.catalog.subscription_of(topic.id, name).await?.filter(is_shared);
-            made.ok_or_else(|| Refusal::new(Reason::Busy, "the subscription has just changed"))
-        };
-        let made = Box::pin(client.change(&request, Box::pin(create))).await?;
-        client.until_subscriptions(|| self.seen(topic).is_some()).await;
-        Ok(made)
+        let settings = found.is_none().then_some(&settings);
+        Ok(Box::pin(client.session.create_group_subscription(topic, name, start, settings)).await?)
     }
 
     /// Refuses a start from which a Kafka consumer would get records that the group cannot get.
@@ -163,21 +115,12 @@ impl Group<'_> {
         if !Kept::of(topic).reads_view() {
             return Ok(());
         }
-        let asked = PreviewSeek { subscription: 0, to: Some(ReadFrom { from: Some(from) }) };
-        let reply =
-            Box::pin(relay::ask(self.client.shared(), id, Verb::PreviewSeek(asked))).await?;
-        if !reply.stands {
-            return Ok(());
-        }
+        let missed =
+            self.client.session.compacted_only_below((topic, &self.subscription), id.segment, from);
+        let Some(log_start) = missed.await? else { return Ok(()) };
         Err(Refusal::request(format!(
             "the share group would miss keys of {}: partition {} has the records below offset {} only in compacted form, which share groups cannot read. Use a consumer group, or begin later with share.auto.offset.reset or kafka-share-groups.sh --reset-offsets",
-            topic.name, id.segment, reply.mark_delete_next
+            topic.name, id.segment, log_start
         )))
-    }
-
-    pub(super) async fn seek(&self, id: SegmentId, to: From) -> Result<(), Refusal> {
-        let to = Some(ReadFrom { from: Some(to) });
-        let verb = Verb::Seek(SeekSegment { name: self.subscription.to_string(), to });
-        Box::pin(relay::ask(self.client.shared(), id, verb)).await.map(drop)
     }
 }

@@ -22,8 +22,8 @@ use tokio::{
 };
 
 use super::{Group, queues::Queue};
-use crate::{client::Client, failure::Failure, in_turns};
-use geminga_core::{context::SharedContext, errors::Refusal, listener::Connection, subscription};
+use crate::{Kafka, client::Client, failure::Failure, in_turns};
+use geminga_core::{Departure, Refusal};
 
 /// Time for giving back the records of a session that has ended. After it they wait for the end of their leases.
 const GIVE_BACK_MAX: Duration = Duration::from_secs(3);
@@ -39,8 +39,8 @@ impl Slot {
 }
 
 pub(super) struct Open {
-    shared: SharedContext,
-    connection: Connection,
+    kafka: Arc<Kafka>,
+    caller: geminga_core::Session,
     pub(super) group: String,
     pub(super) member: String,
     pub(super) session: Session,
@@ -50,21 +50,12 @@ pub(super) struct Open {
     pub(super) lease_ms: i32,
 }
 
-/// How the records of a session that ends come again.
-#[derive(Clone, Copy)]
-enum Ending {
-    /// No attempt has failed.
-    GivenBack,
-    /// Their leases end now. One of them may have ended the member, which the dispatcher finds out as for any lost worker.
-    Lost,
-}
-
 impl Open {
     pub(super) fn new(client: &Client, group: &str, member: &str) -> Self {
-        client.shared().metrics.kafka.share_sessions.inc();
+        client.kafka.metrics.share_sessions.inc();
         Self {
-            shared: Arc::clone(client.shared()),
-            connection: client.connection.clone(),
+            kafka: Arc::clone(&client.kafka),
+            caller: client.session.clone(),
             group: group.to_owned(),
             member: member.to_owned(),
             session: Session::default(),
@@ -92,7 +83,7 @@ impl Open {
         open.session.advance(epoch).map_err(wrong)?;
         open.session.expire(client.kafka.share_groups.now_ms());
         // The client may have logged in again.
-        open.connection = client.connection.clone();
+        open.caller = client.session.clone();
         Ok(open)
     }
 
@@ -164,32 +155,28 @@ impl Open {
         (topic, index): Partition,
         verb: Verb,
     ) -> impl Future<Output = Result<(), Refusal>> + use<> {
-        let (shared, connection) = (Arc::clone(&self.shared), self.connection.clone());
-        let queue = self.queues.get(&topic).cloned();
+        let (caller, queue) = (self.caller.clone(), self.queues.get(&topic).cloned());
         Box::pin(async move {
-            let queue = queue.ok_or_else(geminga_core::dispatchers::deleted)?;
-            let request = SettleRequest {
-                topic: queue.0.name.to_string(),
-                segment: index.cast_unsigned(),
-                subscription: queue.1.name.to_string(),
-                settle: Some(v1::Settle { token: 0, verb: Some(verb) }),
-            };
-            subscription::settle_admitted(&shared, &connection, &queue, request).await.map(drop)
+            let deleted =
+                || Refusal::new(Reason::SubscriptionNotFound, "the subscription was deleted");
+            let queue = queue.ok_or_else(deleted)?;
+            let settle = Some(v1::Settle { token: 0, verb: Some(verb) });
+            let request =
+                SettleRequest { segment: index.cast_unsigned(), settle, ..Default::default() };
+            caller.settle_in(&queue, request).await.map(drop)
         })
     }
 
     /// Frees all that it holds. None if that is nothing.
-    fn end(&mut self, ending: Ending) -> Option<impl Future<Output = ()> + use<>> {
+    fn end(&mut self, departure: Departure) -> Option<impl Future<Output = ()> + use<>> {
         let mut work = Vec::new();
-        for (partition, settle) in self.session.close() {
-            let (ranges, handle) = (ranges(&settle), settle.lease.handle);
-            let verb = match ending {
-                Ending::GivenBack => {
-                    Verb::Release(Release { ranges, handle, ..Release::default() })
-                }
-                Ending::Lost => Verb::Extend(Extend { ranges, handle, lease_ms: 1 }),
-            };
-            work.push(self.settle(partition, verb));
+        for ((topic, index), settle) in self.session.close() {
+            let Some(queue) = self.queues.get(&topic).cloned() else { continue };
+            let (caller, ranges) = (self.caller.clone(), ranges(&settle));
+            let held = (settle.lease.handle, ranges);
+            work.push(Box::pin(async move {
+                caller.return_leased(&queue, index.cast_unsigned(), held, departure).await
+            }));
         }
         (!work.is_empty()).then_some(async move {
             let _or_when_their_leases_end = timeout(GIVE_BACK_MAX, in_turns(work)).await;
@@ -198,7 +185,7 @@ impl Open {
 
     /// Ends a session at its client's wish.
     pub(super) async fn close(slot: &mut Option<Self>) {
-        if let Some(freed) = slot.take().and_then(|mut open| open.end(Ending::GivenBack)) {
+        if let Some(freed) = slot.take().and_then(|mut open| open.end(Departure::Orderly)) {
             freed.await;
         }
     }
@@ -206,15 +193,16 @@ impl Open {
 
 impl Drop for Open {
     fn drop(&mut self) {
-        self.shared.metrics.kafka.share_sessions.dec();
-        let ending = if self.shared.draining.begun() { Ending::GivenBack } else { Ending::Lost };
-        if let Some(freed) = self.end(ending) {
+        self.kafka.metrics.share_sessions.dec();
+        let departure =
+            if self.kafka.core.is_draining() { Departure::Orderly } else { Departure::Lost };
+        if let Some(freed) = self.end(departure) {
             tracing::info!(
                 group = self.group,
                 member = self.member,
                 "a share session has ended while it held records"
             );
-            self.shared.streams.spawn("share session's end", freed);
+            self.kafka.core.spawn_stream("share session's end", freed);
         }
     }
 }

@@ -1,18 +1,15 @@
 //! The headers of a relay count only from a broker (S2).
 
-use geminga_metadata::{MetadataStore, Op, Txn, keys};
 use geminga_proto::{
     internal::v1::{PresenceRequest, segments_client::SegmentsClient},
     reason::Reason,
-    storage::v1::Broker,
     v1::{OpenPublish, PublishRequest, Route},
 };
-use prost::Message;
 
 use super::{Headers, TOPIC, on};
 use crate::{
     harness::{Cluster, Pair, batch, eventually, reason, refused},
-    newer::set_level,
+    newer::{kill_and_hold_level, remove_older_broker},
 };
 
 async fn publish(cluster: &Cluster, headers: Headers, segment: u32) -> Option<Reason> {
@@ -60,17 +57,10 @@ async fn even_in_an_open_cluster_no_client_passes_for_a_broker() {
 #[tokio::test]
 async fn headers_without_proof_count_until_the_last_older_broker_has_left() {
     let mut cluster = Cluster::start().await;
-    cluster.kill().await;
-    set_level(&cluster, 6).await;
-    let older = Broker { format: 1, feature_level: 6, draining: true, ..Broker::default() };
-    cluster
-        .store
-        .txn(Txn::new().then(Op::put(keys::broker("older"), older.encode_to_vec())))
-        .await
-        .expect("stored");
+    kill_and_hold_level(&mut cluster, 6).await;
     cluster.start_broker(|_| {}).await;
     assert_eq!(publish(&cluster, unproven(), 0).await, None);
-    cluster.store.txn(Txn::new().then(Op::Delete(keys::broker("older")))).await.expect("stored");
+    remove_older_broker(&cluster).await;
     eventually("they count no longer", async || {
         publish(&cluster, unproven(), 0).await == Some(Reason::PermissionDenied)
     })

@@ -1,18 +1,18 @@
 //! Topic configuration and limits, as both protocols see them.
 
-use geminga_managed_ledger::{ColdStorage, kafka::Batch};
+use geminga_managed_ledger::ColdStorage;
 use geminga_metadata::{MetadataStore, Op, RangeRequest, Txn, keys};
 use geminga_proto::{
     admin::v1::{GetPoliciesRequest, SetPoliciesRequest, TierStatusRequest},
-    records, storage,
+    records,
     v1::{self as native, Policies, SubscriptionType, settle::Verb},
 };
-use prost::Message;
+use geminga_records::kafka::Batch;
 
 use super::*;
 use crate::{
     harness::{Client, Cluster, Pair, eventually, open_consume},
-    newer::set_level,
+    newer::kill_and_hold_level,
     tier::{self, TOPIC},
     types,
 };
@@ -272,12 +272,7 @@ async fn no_edit_gives_a_native_backlog_a_ttl_or_a_quota() {
 #[tokio::test]
 async fn append_times_and_large_entries_wait_for_the_last_upgrade() {
     let mut cluster = Cluster::start().await;
-    cluster.kill().await;
-    set_level(&cluster, 10).await;
-    let older =
-        storage::v1::Broker { format: 1, feature_level: 10, draining: true, ..Default::default() };
-    let older = Op::put(keys::broker("older"), older.encode_to_vec());
-    cluster.store.txn(Txn::new().then(older)).await.expect("stored");
+    kill_and_hold_level(&mut cluster, 10).await;
     cluster.start_broker(|settings| listens(&mut settings.broker)).await;
     let mut wire = Wire::to(cluster.broker()).await;
     assert_ne!(wire.create("t", 1, &[APPEND_TIME]).await, Code::NONE);

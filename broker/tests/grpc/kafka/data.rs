@@ -1,17 +1,14 @@
 //! Batches, offsets and commits on one broker.
 
-use geminga_metadata::{MetadataStore, Op, Txn, keys};
 use geminga_proto::{
     admin::v1::{CreateSubscriptionRequest, SetPoliciesRequest, admin_client::AdminClient},
-    storage,
     v1::{Policies, SubscriptionSettings, SubscriptionType},
 };
-use prost::Message;
 
 use super::*;
 use crate::{
     harness::{Cluster, eventually},
-    newer::set_level,
+    newer::kill_and_hold_level,
 };
 
 async fn with_topic(configs: &[(&str, &str)]) -> (Cluster, Wire) {
@@ -198,15 +195,7 @@ async fn the_rates_of_a_topic_hold_for_kafka_clients() {
 async fn nothing_of_kafka_is_stored_beside_an_older_broker() {
     let mut cluster = Cluster::start().await;
     cluster.client().await.topic("public/default/t", 1).await;
-    cluster.kill().await;
-    set_level(&cluster, 8).await;
-    let older =
-        storage::v1::Broker { format: 1, feature_level: 8, draining: true, ..Default::default() };
-    cluster
-        .store
-        .txn(Txn::new().then(Op::put(keys::broker("older"), older.encode_to_vec())))
-        .await
-        .expect("stored");
+    kill_and_hold_level(&mut cluster, 8).await;
     cluster.start_broker(|settings| listens(&mut settings.broker)).await;
     let mut wire = Wire::to(cluster.broker()).await;
     assert_eq!(wire.produce("t", 0, plain(&["x"])).await.0, Code::NOT_ENOUGH_REPLICAS);

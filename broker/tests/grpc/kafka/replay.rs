@@ -29,3 +29,18 @@ async fn kafka_clients_pass_a_replayed_letter_and_their_own_group_must_be_replay
     let fetched = Wire::to(cluster.broker()).await.fetch("t", 0, 2).await;
     assert_eq!(values(&fetched), [(3, "1".to_owned())]);
 }
+
+#[tokio::test]
+async fn a_replay_for_a_group_is_refused_on_partitions_that_it_has_not_committed() {
+    let cluster = Cluster::start_with(listens).await;
+    let client = subscribed(&cluster, 2, SubscriptionType::Failover).await;
+    rejected(&client, 8).await;
+    let commits = async || Wire::to(cluster.broker()).await.commit("s", "t", 0, 0).await;
+    eventually("the native consumer has left", async || commits().await == Code::NONE).await;
+    assert_eq!(
+        refused(console(&client).replay_dead_letters(replaying()).await),
+        Reason::InvalidRequest
+    );
+    let for_all = ReplayDeadLettersRequest { all_subscriptions: true, ..replaying() };
+    assert_eq!(replay(&client, for_all).await, (8, 0));
+}

@@ -19,7 +19,7 @@ use crate::{
     access::on,
     harness::{Cluster, Pair, Settings, eventually},
     messages::{done, ids, message, receive_all, send, sending, subscribed},
-    newer::set_level,
+    newer::{kill_and_hold_level, remove_older_broker},
     replay::{replay, replaying},
     types::TOPIC,
 };
@@ -681,18 +681,13 @@ async fn a_grant_on_the_subscription_is_needed_and_is_enough_to_be_a_member() {
 async fn members_wait_until_the_last_broker_is_upgraded() {
     let mut cluster = Cluster::start().await;
     cluster.client().await.topic(TOPIC, 1).await;
-    cluster.kill().await;
-    set_level(&cluster, 10).await;
-    let older =
-        storage::v1::Broker { format: 1, feature_level: 10, draining: true, ..Default::default() };
-    let older = Op::put(keys::broker("older"), older.encode_to_vec());
-    cluster.store.txn(Txn::new().then(older)).await.expect("stored");
+    kill_and_hold_level(&mut cluster, 10).await;
     cluster.start_broker(|settings| listens(&mut settings.broker)).await;
     let joins = async || Wire::to(cluster.broker()).await.ask(beat("m", 0)).await.error_code;
     eventually("it is told to wait", async || joins().await == Code::COORDINATOR_LOAD_IN_PROGRESS)
         .await;
     let mut wire = Wire::to(cluster.broker()).await;
     assert_eq!(wire.configure_share_group(&[EARLIEST]).await, Code::REQUEST_TIMED_OUT);
-    cluster.store.txn(Txn::new().then(Op::Delete(keys::broker("older")))).await.expect("deleted");
+    remove_older_broker(&cluster).await;
     eventually("it joins", async || joins().await == Code::NONE).await;
 }

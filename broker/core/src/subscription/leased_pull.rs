@@ -1,17 +1,18 @@
-//! A pull for a member of a Kafka share group, at the segment's owner. The dispatcher leases messages as it does for any pull. It has
+//! A leased pull at the segment's owner, for a Kafka share group's member. The dispatcher leases messages as it does for any pull. It has
 //! them in the native format only, so the records are read again as they are stored: a Kafka producer's arrive unchanged.
 
 use std::{collections::VecDeque, sync::Arc};
 
 use bytes::Bytes;
 use geminga_dispatcher::Verb;
-use geminga_managed_ledger::{CompactedReadError, TimestampSought, kafka::leased_as_kafka};
+use geminga_managed_ledger::{CompactedReadError, TimestampSought};
 use geminga_proto::{
     ids::Offset,
     internal::v1::segment_request::PullForKafka,
     reason::Reason,
     v1::{Delivery, ReadFrom, read_from::From},
 };
+use geminga_records::kafka::as_kafka;
 
 use super::{calls::ask, commits::find};
 use crate::{
@@ -36,7 +37,7 @@ struct Pulled {
 ///
 /// # Errors
 /// Any reason why the subscription is not served, or its messages cannot be read. Nothing stays leased then.
-pub async fn pull_for_kafka_here(
+pub(crate) async fn pull_leased_here(
     shared: &SharedContext,
     segment: &Arc<Segment>,
     asked: &PullForKafka,
@@ -76,7 +77,10 @@ pub async fn pull_for_kafka_here(
 ///
 /// # Errors
 /// Any reason why the view cannot be read.
-pub async fn misses_view(segment: &Segment, from: Option<ReadFrom>) -> Result<bool, Refusal> {
+pub(crate) async fn misses_view(
+    segment: &Segment,
+    from: Option<ReadFrom>,
+) -> Result<bool, Refusal> {
     let ledger = segment.ledger();
     let (start, first) = (ledger.log_start(), ledger.first_offset());
     let found = match from.and_then(|from| from.from) {
@@ -129,7 +133,7 @@ async fn read(
             if own.is_empty() {
                 continue;
             }
-            match leased_as_kafka(&stored, own.iter().flat_map(runs)) {
+            match as_kafka(&stored.only(own.iter().flat_map(runs))) {
                 Ok(served) => {
                     pulled.batches.extend(served.at(stored.base_offset));
                     pulled.leased.extend(own);

@@ -1,4 +1,5 @@
-//! A Kafka group on the subscription: its members read by themselves, and only their commits come here. One family at a time attends.
+//! An external consumer on the subscription: it reads by itself, and only its commits come here. It and native consumers exclude each
+//! other.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -28,7 +29,7 @@ pub(super) struct Commits {
     /// The highest fence among them.
     fence: u64,
     subscription: Subscription,
-    /// The store may say that a Kafka group uses the subscription.
+    /// The store may say that an external consumer uses the subscription.
     is_of_group: bool,
 }
 
@@ -91,22 +92,22 @@ impl Dispatcher {
         );
     }
 
-    pub(super) fn kafka_member(&self) -> Option<String> {
-        self.segment.dispatchers().kafka_member(self.id)
+    pub(super) fn external_consumer(&self) -> Option<String> {
+        self.segment.dispatchers().external_consumer(self.id)
     }
 
     /// Members keep their own place: they would undo a seek, and repeat the work of a native consumer.
-    pub(super) fn refuse_beside_kafka(&self) -> Result<(), Refusal> {
-        let Some(member) = self.kafka_member() else { return Ok(()) };
+    pub(super) fn refuse_beside_external(&self) -> Result<(), Refusal> {
+        let Some(member) = self.external_consumer() else { return Ok(()) };
         let words = format!(
             "the subscription is consumed by the Kafka client {member:?}; stop the members of its group first"
         );
         Err(Refusal::new(Reason::ConsumerExists, words).with("consumer", member))
     }
 
-    /// A native consumer uses the subscription: from now on that does not expire, and Kafka's tools cannot delete it.
+    /// A native consumer uses the subscription: from now on that does not expire, and a group's tools cannot delete it.
     pub(super) fn adopt(&mut self) {
-        self.segment.ledger().set_kafka_group(self.id, false);
+        self.segment.ledger().set_external(self.id, false);
         if !std::mem::take(&mut self.commits.is_of_group) {
             return;
         }
@@ -120,9 +121,12 @@ impl Dispatcher {
         });
     }
 
-    /// What the core takes to have no consumer is with the group.
-    pub(super) fn with_kafka_member(&self, mut explained: SegmentExplained) -> SegmentExplained {
-        let Some(name) = self.kafka_member() else { return explained };
+    /// Shows the messages that have no native consumer as held by the external one.
+    pub(super) fn with_external_consumer(
+        &self,
+        mut explained: SegmentExplained,
+    ) -> SegmentExplained {
+        let Some(name) = self.external_consumer() else { return explained };
         let mut held_messages = 0;
         for held in explained.held.iter_mut().filter(|held| held.by() == HeldBy::NoConsumer) {
             (held.by, held.consumer) = (HeldBy::Lease.into(), name.clone());

@@ -1,0 +1,57 @@
+//! Access control lists: the grants that a caller administers, and entries that are stored but have no effect.
+
+use geminga_proto::{
+    KAFKA_APPLICATIONS_SINCE,
+    access::{Action, Grant, Scope},
+    names::NamespaceName,
+    storage::v1::KafkaAcl,
+};
+
+use super::Session;
+use crate::{auth::SetKafkaAcl, errors::Refusal, limits::Pool, rights};
+
+impl Session {
+    /// The grants within all scopes that the caller administers, and the inert entries of `namespace` if the caller administers that.
+    ///
+    /// # Errors
+    /// An error of the metadata store.
+    pub async fn administered_acls(
+        &self,
+        namespace: &NamespaceName,
+    ) -> Result<(Vec<Grant>, Vec<KafkaAcl>), Refusal> {
+        let (shared, pass) = (&self.shared, self.connection.pass());
+        let _turn = self.connection.tenant().take(Pool::Calls, 1).await;
+        rights::current(shared).await?;
+        let inert = match shared.gate.may(pass, Action::Grant, &Scope::Namespace(namespace.clone()))
+        {
+            true => shared.catalog.kafka_acls(namespace).await?,
+            false => Vec::new(),
+        };
+        let own = shared.gate.scopes(&pass.caller, Action::Grant);
+        let is_own = |grant: &&Grant| own.iter().any(|own| own.contains(&grant.scope));
+        let grants = shared.gate.rights().grants.iter().filter(is_own).cloned().collect();
+        Ok((grants, inert))
+    }
+
+    /// Adds or removes an entry that has no equivalent grant.
+    ///
+    /// # Errors
+    /// PERMISSION_DENIED; NAMESPACE_NOT_FOUND; INVALID_REQUEST if the namespace has too many entries.
+    pub async fn set_inert_acl(
+        &self,
+        namespace: &NamespaceName,
+        acl: &KafkaAcl,
+        is_wanted: bool,
+    ) -> Result<(), Refusal> {
+        let shared = &self.shared;
+        let request = SetKafkaAcl { namespace: namespace.to_string(), acl: acl.clone(), is_wanted };
+        let change = async {
+            let words =
+                "ACLs of groups and transactional ids can be stored once every member is upgraded";
+            let store = shared.catalog.store();
+            shared.feature_level.check(KAFKA_APPLICATIONS_SINCE, words, store).await?;
+            shared.catalog.set_kafka_acl(namespace, acl, is_wanted).await
+        };
+        self.administer(&request, change).await
+    }
+}

@@ -1,0 +1,97 @@
+//! Deletes the subscriptions of external consumers that have been away for long: otherwise every console consumer would leave one
+//! for ever. The metadata store knows only roughly when a consumer was last active, and a subscription goes late rather than early.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use geminga_proto::ids::{SegmentId, SubscriptionId};
+use tokio::time::{sleep, timeout};
+
+use super::CoreHandle;
+use crate::{catalog::Subscription, context::SharedContext, errors::Refusal, lifecycle};
+
+/// The time of the last activity is stored this many times within the retention.
+const NOTES_PER_RETENTION: u32 = 8;
+/// The longest time between two scans. A subscription must look expired in two of them, so that its consumers have time to come back
+/// after an outage or a change of the clock.
+const SCAN_INTERVAL_MAX: Duration = Duration::from_secs(600);
+const ROWS_AT_ONCE: usize = 1_000;
+/// A commit waits no longer than this for an unavailable metadata store.
+const NOTE_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl CoreHandle {
+    /// An active external consumer needs [`Self::note_activity`] at least this often.
+    #[must_use]
+    pub fn activity_interval_ms(&self) -> u64 {
+        (self.shared.config.kafka.expires / NOTES_PER_RETENTION).as_millis() as u64
+    }
+
+    /// Stores that an external consumer uses the subscription, unless the stored time is recent enough.
+    pub async fn note_activity(&self, subscription: &Subscription) {
+        let (shared, now_ms) = (&self.shared, self.shared.catalog.now_ms());
+        let is_due = match subscription.group_seen_at_ms {
+            Some(at) => now_ms.abs_diff(at) >= self.activity_interval_ms(),
+            None => !subscription.used_by_group,
+        };
+        if is_due && shared.standing.confirmed() {
+            let noted = Box::pin(shared.catalog.note_group(subscription, Some(now_ms)));
+            if let Ok(Err(refusal)) = timeout(NOTE_TIMEOUT, noted).await {
+                tracing::debug!(subscription = %subscription.name, %refusal, "the activity of its external consumer is stored later");
+            }
+        }
+    }
+
+    /// Deletes expired subscriptions of this broker's share of the topics, and calls `on_expired` for each. Runs until it is dropped.
+    pub async fn expire_offsets(&self, on_expired: impl Fn()) {
+        let (shared, expires) = (&self.shared, self.shared.config.kafka.expires);
+        let pause = (expires / NOTES_PER_RETENTION * 2).min(SCAN_INTERVAL_MAX);
+        let idle_ms = expires.as_millis() as u64 + 2 * self.activity_interval_ms();
+        let mut suspects = BTreeMap::<SubscriptionId, Option<u64>>::new();
+        loop {
+            sleep(pause).await;
+            let (before, mut last) = (std::mem::take(&mut suspects), None);
+            while shared.standing.confirmed() {
+                let topics = shared.hub.listed_after(last.as_deref(), ROWS_AT_ONCE);
+                let Some(end) = topics.last() else { break };
+                last = Some(end.name.clone());
+                for found in topics.into_iter().flat_map(|topic| topic.subscriptions) {
+                    let is_idle = found
+                        .group_seen_at_ms
+                        .is_some_and(|at| shared.catalog.now_ms().saturating_sub(at) > idle_ms);
+                    if !is_idle || !found.has_external_offsets() || !is_mine(shared, &found) {
+                        continue;
+                    }
+                    if before.get(&found.id) != Some(&found.group_seen_at_ms) {
+                        suspects.insert(found.id, found.group_seen_at_ms);
+                    } else if let Err(refusal) = Box::pin(delete(shared, &found, &on_expired)).await
+                    {
+                        tracing::warn!(topic = %found.topic, subscription = %found.name, %refusal, "an idle group's subscription stays for now");
+                    }
+                }
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+}
+
+fn is_mine(shared: &SharedContext, subscription: &Subscription) -> bool {
+    let bundle =
+        SegmentId { topic: subscription.topic, segment: 0 }.bundle(shared.catalog.bundles());
+    shared.ownership.members().with(|view| {
+        view.preferred_for(crate::config::KAFKA, bundle)
+            .is_some_and(|(id, _)| *id == shared.config.id)
+    })
+}
+
+async fn delete(
+    shared: &SharedContext,
+    subscription: &Subscription,
+    on_expired: impl Fn(),
+) -> Result<(), Refusal> {
+    let Some(topic) = shared.catalog.topic_by_id(subscription.topic).await? else { return Ok(()) };
+    if shared.catalog.mark_deleting_if_unchanged(subscription).await? {
+        tracing::info!(topic = %topic.name, subscription = %subscription.name, "the subscription of an idle consumer group has expired");
+        on_expired();
+        lifecycle::delete_subscription(shared, &topic, &subscription.name).await?;
+    }
+    Ok(())
+}

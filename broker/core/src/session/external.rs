@@ -1,0 +1,275 @@
+//! The subscriptions and the configuration of groups that a protocol coordinates itself.
+
+use std::{collections::BTreeMap, net::IpAddr, time::Duration};
+
+use futures::{StreamExt, stream};
+use geminga_proto::{
+    KAFKA_APPLICATIONS_SINCE,
+    access::{Action, Scope},
+    admin::v1::{CreateSubscriptionRequest, DeleteSubscriptionRequest, SetPoliciesRequest},
+    internal::v1::segment_request::{SeekSegment, Verb},
+    names::{NamespaceName, SubscriptionName, TopicName},
+    reason::Reason,
+    v1::{ReadFrom, SubscriptionSettings, SubscriptionStart, read_from::From},
+};
+use tokio::time::timeout;
+
+use super::{CoreHandle, Session, topics::WithDetail};
+use crate::{
+    auth::Authorized,
+    catalog::{self, Beginning, Start, State, Subscription, Topic},
+    errors::Refusal,
+    lifecycle,
+    limits::Pool,
+    relay,
+};
+
+pub(super) const SEGMENTS_AT_ONCE: usize = 32;
+/// The longest wait for the metadata cache to show a change that this broker has made.
+pub(super) const CACHE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The names that were set for a group, with their values.
+pub type GroupConfig = BTreeMap<String, String>;
+
+/// The position at which a group's new subscription begins.
+#[derive(Clone, Copy, Debug)]
+pub enum GroupStart {
+    Earliest,
+    Latest,
+    /// Only for the type shared.
+    TimeMs(u64),
+}
+
+#[derive(Debug)]
+struct Need(Action, Scope);
+
+impl Authorized for Need {
+    fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
+        Ok(vec![(self.0, self.1.clone())])
+    }
+}
+
+fn has_changed() -> Refusal {
+    Refusal::new(Reason::Busy, "the subscription has just changed")
+}
+
+impl Session {
+    #[must_use]
+    pub fn client_address(&self) -> IpAddr {
+        self.connection.pass().address.ip().to_canonical()
+    }
+
+    /// Lets a protocol refuse a request before it looks at anything else. Each operation still checks for itself.
+    ///
+    /// # Errors
+    /// PERMISSION_DENIED, which is counted and audited.
+    pub fn authorize(&self, action: Action, scope: Scope) -> Result<(), Refusal> {
+        self.shared.gate.check(self.connection.pass(), &Need(action, scope))
+    }
+
+    /// [`Self::authorize`] for a subscription.
+    ///
+    /// # Errors
+    /// PERMISSION_DENIED, which is counted and audited.
+    pub fn check_subscription(
+        &self,
+        action: Action,
+        topic: &TopicName,
+        name: &SubscriptionName,
+    ) -> Result<(), Refusal> {
+        self.authorize(action, Scope::Subscription(topic.clone(), name.clone()))
+    }
+
+    /// Runs a read of the metadata store that a coordinator makes for the caller within the tenant's limit for lookups.
+    pub async fn in_lookup_turn<T>(&self, read: impl Future<Output = T>) -> T {
+        let _turn = self.connection.tenant().take(Pool::Lookups, 1).await;
+        read.await
+    }
+
+    /// A subscription from the metadata cache, in any state. None if the caller may not describe it.
+    #[must_use]
+    pub fn cached_subscription(
+        &self,
+        topic: &Topic,
+        name: &SubscriptionName,
+    ) -> Option<Subscription> {
+        let found = self.shared.hub.subscription(topic.id, name)?;
+        let scope = Scope::Subscription(topic.name.clone(), name.clone());
+        self.shared.gate.may(self.connection.pass(), Action::Describe, &scope).then_some(found)
+    }
+
+    /// As [`Self::cached_subscription`], for all subscriptions of a topic.
+    pub fn cached_subscriptions(&self, topic: &Topic) -> impl Iterator<Item = Subscription> {
+        let names = self.shared.hub.subscription_names(topic.id);
+        names.into_iter().filter_map(|name| self.cached_subscription(topic, &name))
+    }
+
+    /// A subscription from the metadata store. None if it is missing or being deleted.
+    ///
+    /// # Errors
+    /// PERMISSION_DENIED; an error of the metadata store.
+    pub async fn stored_subscription(
+        &self,
+        topic: &Topic,
+        name: &SubscriptionName,
+    ) -> Result<Option<Subscription>, Refusal> {
+        self.check_subscription(Action::Describe, &topic.name, name)?;
+        let _turn = self.connection.tenant().take(Pool::Lookups, 1).await;
+        Box::pin(self.shared.catalog.subscription_of(topic.id, name)).await
+    }
+
+    /// Waits briefly for the metadata cache to show a change of subscriptions, so that the caller's next request sees it.
+    pub async fn until_subscriptions(&self, are_cached: impl Fn() -> bool) {
+        let mut version = self.shared.hub.subscriptions_version();
+        let _or_later = timeout(CACHE_TIMEOUT, version.wait_for(|_| are_cached())).await.map(drop);
+    }
+
+    /// Creates a subscription that belongs to a group until a native consumer uses it. An existing one is returned whatever its start
+    /// and, without `settings`, whatever its settings.
+    ///
+    /// # Errors
+    /// As `create_subscription`.
+    pub async fn create_group_subscription(
+        &self,
+        topic: &Topic,
+        name: &SubscriptionName,
+        start: GroupStart,
+        settings: Option<&SubscriptionSettings>,
+    ) -> Result<Subscription, Refusal> {
+        let (shared, settings) = (&self.shared, settings.map(catalog::settings).transpose()?);
+        let (stored_start, asked_start) = match start {
+            GroupStart::Latest => (Start::Latest, SubscriptionStart::Latest),
+            _ => (Start::Earliest, SubscriptionStart::Earliest),
+        };
+        let request = CreateSubscriptionRequest {
+            topic: topic.name.to_string(),
+            name: name.to_string(),
+            start: asked_start.into(),
+            settings,
+        };
+        let beginning = Beginning { start: stored_start, any_start: true, of_group: true };
+        let settings = request.settings.as_ref();
+        let create = async {
+            shared.knows_kafka().await?;
+            let GroupStart::TimeMs(ms) = start else {
+                return lifecycle::create_subscription(
+                    shared,
+                    topic,
+                    name,
+                    beginning,
+                    settings,
+                    &[],
+                )
+                .await;
+            };
+            // No member fetches before it is Ready, and a failure leaves it Creating: so the next call seeks again.
+            let begun =
+                lifecycle::begin_subscription(shared, topic, name, beginning, settings, &[])
+                    .await?;
+            if begun.awaits_share_start() {
+                let to = Some(ReadFrom { from: Some(From::TimeMs(ms)) });
+                let verb = Verb::Seek(SeekSegment { name: name.to_string(), to });
+                let seek = |id| Box::pin(relay::ask(shared, id, verb.clone()));
+                let seeks: Vec<_> = topic.segment_ids().map(seek).collect();
+                // Every seek ends before a failure is returned: a late one would undo the work of a member.
+                let sought: Vec<_> = stream::iter(seeks).buffered(SEGMENTS_AT_ONCE).collect().await;
+                sought.into_iter().try_for_each(|reply| reply.map(drop))?;
+            }
+            if begun.state == State::Creating {
+                lifecycle::finish_subscription(shared, topic, &begun).await?;
+            }
+            let made = shared.catalog.subscription_of(topic.id, name).await?;
+            let is_made = |made: &Subscription| {
+                made.state == State::Ready && made.settings.r#type == begun.settings.r#type
+            };
+            made.filter(is_made).ok_or_else(has_changed)
+        };
+        let made = self.administer(&request, create).await?;
+        let cached = || shared.hub.subscription(topic.id, name);
+        self.until_subscriptions(|| cached().is_some_and(|found| found.state == State::Ready))
+            .await;
+        Ok(made)
+    }
+
+    /// Deletes a subscription unless it has changed since it was read: a native consumer may have adopted it.
+    ///
+    /// # Errors
+    /// BUSY if it has changed; as `delete_subscription`.
+    pub async fn delete_group_subscription(
+        &self,
+        topic: &Topic,
+        found: &Subscription,
+    ) -> Result<(), Refusal> {
+        let (shared, name) = (&self.shared, &found.name);
+        let request =
+            DeleteSubscriptionRequest { topic: topic.name.to_string(), name: name.to_string() };
+        let delete = async {
+            if !shared.catalog.mark_deleting_if_unchanged(found).await? {
+                return Err(has_changed());
+            }
+            lifecycle::delete_subscription(shared, topic, name).await
+        };
+        self.administer(&request, delete).await?;
+        self.until_subscriptions(|| shared.hub.subscription(topic.id, name).is_none()).await;
+        Ok(())
+    }
+
+    /// # Errors
+    /// PERMISSION_DENIED unless the caller may describe the namespace; NAMESPACE_NOT_FOUND.
+    pub async fn group_config(
+        &self,
+        namespace: &NamespaceName,
+        group: &str,
+    ) -> Result<GroupConfig, Refusal> {
+        self.authorize(Action::Describe, Scope::Namespace(namespace.clone()))?;
+        Box::pin(self.shared.catalog.group_configs(namespace, group)).await
+    }
+
+    /// Edits a group's configuration. `edit` may run more than once. The audit log gets `detail`.
+    ///
+    /// # Errors
+    /// PERMISSION_DENIED unless the caller may configure the namespace; INVALID_REQUEST if the namespace's record is full.
+    pub async fn change_group_config(
+        &self,
+        (namespace, group): (&NamespaceName, &str),
+        detail: &GroupConfig,
+        edit: impl Fn(&mut GroupConfig) + Send + Sync,
+    ) -> Result<(), Refusal> {
+        let (shared, scope) = (&self.shared, namespace.to_string());
+        let request =
+            WithDetail(SetPoliciesRequest { scope, ..Default::default() }, (group, detail));
+        let change = async {
+            let words = "groups can be configured once every member is upgraded";
+            let store = shared.catalog.store();
+            shared.feature_level.check(KAFKA_APPLICATIONS_SINCE, words, store).await?;
+            shared.catalog.change_group_configs(namespace, group, edit).await
+        };
+        self.administer(&request, change).await
+    }
+}
+
+impl CoreHandle {
+    /// A topic and its ready subscription from the metadata cache, for a group's coordinator.
+    #[must_use]
+    pub fn ready_subscription(
+        &self,
+        topic: &TopicName,
+        name: &SubscriptionName,
+    ) -> Option<(Topic, Subscription)> {
+        let topic = self.shared.hub.topic_named(topic)?;
+        let found = self.shared.hub.subscription(topic.id, name)?;
+        (found.state == State::Ready).then_some((topic, found))
+    }
+
+    /// The configuration that a coordinator applies to its group.
+    ///
+    /// # Errors
+    /// NAMESPACE_NOT_FOUND; an error of the metadata store.
+    pub async fn group_config(
+        &self,
+        namespace: &NamespaceName,
+        group: &str,
+    ) -> Result<GroupConfig, Refusal> {
+        Box::pin(self.shared.catalog.group_configs(namespace, group)).await
+    }
+}

@@ -1,0 +1,178 @@
+//! Leased pulls: a consumer leases messages of a shared subscription, gets them as stored batches, and settles them by their handles.
+//! Each call goes to the segment's owner, so a consumer is not affected when a segment moves.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+use geminga_proto::{
+    access::Action,
+    admin::v1::CursorState,
+    ids::SegmentId,
+    internal::v1::segment_request::{
+        AwaitMessages, DescribeCursor, PreviewSeek, PullForKafka, Verb,
+    },
+    names::SubscriptionName,
+    v1::{
+        Delivery, Extend, OffsetRange, ReadFrom, Release, Settle, SettleRequest, read_from::From,
+        settle,
+    },
+};
+use geminga_runtime::budget::Permit;
+
+use super::{Session, external::SEGMENTS_AT_ONCE};
+use crate::{
+    catalog::{Subscription, Topic},
+    errors::Refusal,
+    relay, subscription,
+};
+
+/// The result of a leased pull.
+#[derive(Debug)]
+pub struct Leased {
+    /// Offsets, attempts and handles, without payloads.
+    pub deliveries: Vec<Delivery>,
+    /// Batches in Kafka's format that hold exactly these messages.
+    pub batches: Vec<Bytes>,
+}
+
+/// The reason why a consumer ends without having settled its messages.
+#[derive(Clone, Copy, Debug)]
+pub enum Departure {
+    /// No attempt has failed.
+    Orderly,
+    /// The leases end now. One of the messages may have crashed the consumer, which the dispatcher finds out as for any lost worker.
+    Lost,
+}
+
+fn describe_cursor(subscription: &Subscription) -> Verb {
+    Verb::DescribeCursor(DescribeCursor { subscription: subscription.id.0 })
+}
+
+impl Session {
+    /// Leases messages without waiting for any. The bytes are also limited by the broker's free delivery budget.
+    ///
+    /// # Errors
+    /// PERMISSION_DENIED; an error of the segment's owner. Nothing stays leased then.
+    pub async fn pull_leased(
+        &self,
+        (topic, subscription): &(Topic, Subscription),
+        segment: u32,
+        consumer: String,
+        (messages_max, bytes_max): (u32, u64),
+    ) -> Result<Leased, Refusal> {
+        self.check_subscription(Action::Consume, &topic.name, &subscription.name)?;
+        let budget = &self.shared.dispatch_bytes;
+        let verb = Verb::PullForKafka(PullForKafka {
+            name: subscription.name.to_string(),
+            subscription: subscription.id.0,
+            consumer,
+            messages_max,
+            bytes_max: (budget.total() - budget.in_use()).min(bytes_max).max(1),
+        });
+        let reply = relay::ask(&self.shared, topic.segment(segment)?, verb).await?;
+        Ok(Leased { deliveries: reply.leased, batches: reply.kafka_batches })
+    }
+
+    /// Counts bytes that are on their way to the caller against the broker's delivery budget, as far as that is free.
+    #[must_use]
+    pub fn hold_delivery_bytes(&self, bytes: u64) -> Option<Permit> {
+        let budget = &self.shared.dispatch_bytes;
+        budget.try_acquire(bytes.min(budget.total() - budget.in_use()))
+    }
+
+    /// Waits on the subscriptions of this name on several segments at once, and returns the index of one that may have messages.
+    /// The index of a segment that the caller may not consume is returned at once, and its pull is refused.
+    pub async fn await_leasable(
+        &self,
+        segments: &[(&Topic, SegmentId)],
+        name: &SubscriptionName,
+        wait: Duration,
+    ) -> Option<usize> {
+        let mut first = 0;
+        for run in segments.chunk_by(|a, b| a.0.id == b.0.id) {
+            if self.check_subscription(Action::Consume, &run[0].0.name, name).is_err() {
+                return Some(first);
+            }
+            first += run.len();
+        }
+        let ids: Vec<_> = segments.iter().map(|(_, id)| *id).collect();
+        let wait_ms = wait.as_millis() as u64 + 1;
+        let asked = AwaitMessages { name: name.to_string(), wait_ms, named: true };
+        subscription::await_any(&self.shared, &ids, asked).await
+    }
+
+    /// Frees the messages of a consumer that ends. The signed handle authorizes this, since the caller's token may have expired.
+    ///
+    /// # Errors
+    /// INVALID_HANDLE; an error of the segment's owner. The messages then come again when their leases end.
+    pub async fn return_leased(
+        &self,
+        of: &(Topic, Subscription),
+        segment: u32,
+        (handle, ranges): (Bytes, Vec<OffsetRange>),
+        departure: Departure,
+    ) -> Result<(), Refusal> {
+        let verb = match departure {
+            Departure::Orderly => {
+                settle::Verb::Release(Release { ranges, handle, ..Release::default() })
+            }
+            Departure::Lost => settle::Verb::Extend(Extend { ranges, handle, lease_ms: 1 }),
+        };
+        let request = SettleRequest {
+            topic: of.0.name.to_string(),
+            segment,
+            subscription: of.1.name.to_string(),
+            settle: Some(Settle { token: 0, verb: Some(verb) }),
+        };
+        subscription::settle_admitted(&self.shared, &self.connection, of, request).await.map(drop)
+    }
+
+    /// The position and the backlog of a subscription on a segment.
+    ///
+    /// # Errors
+    /// PERMISSION_DENIED; an error of the segment's owner.
+    pub async fn cursor_state(
+        &self,
+        (topic, subscription): (&Topic, &Subscription),
+        segment: u32,
+    ) -> Result<Option<CursorState>, Refusal> {
+        self.check_subscription(Action::Describe, &topic.name, &subscription.name)?;
+        let (id, verb) = (topic.segment(segment)?, describe_cursor(subscription));
+        Ok(Box::pin(relay::ask(&self.shared, id, verb)).await?.cursor)
+    }
+
+    /// Whether a consumer is attached, or has pulled a moment ago, on any segment. Loads no segment.
+    ///
+    /// # Errors
+    /// PERMISSION_DENIED.
+    pub async fn has_consumers(
+        &self,
+        (topic, subscription): (&Topic, &Subscription),
+    ) -> Result<bool, Refusal> {
+        self.check_subscription(Action::Describe, &topic.name, &subscription.name)?;
+        let ask =
+            |id| Box::pin(relay::ask_if_claimed(&self.shared, id, describe_cursor(subscription)));
+        let asked: Vec<_> = topic.segment_ids().map(ask).collect();
+        let replies: Vec<_> = stream::iter(asked).buffered(SEGMENTS_AT_ONCE).collect().await;
+        let mut cursors = replies.into_iter().flatten().filter_map(|reply| reply.cursor);
+        Ok(cursors.any(|cursor| cursor.consumers > 0))
+    }
+
+    /// The first offset of the log, if a subscription that began at `from` would miss records that only the compacted view has.
+    ///
+    /// # Errors
+    /// PERMISSION_DENIED; an error of the segment's owner.
+    pub async fn compacted_only_below(
+        &self,
+        (topic, name): (&Topic, &SubscriptionName),
+        segment: u32,
+        from: From,
+    ) -> Result<Option<u64>, Refusal> {
+        self.check_subscription(Action::Consume, &topic.name, name)?;
+        let to = Some(ReadFrom { from: Some(from) });
+        let verb = Verb::PreviewSeek(PreviewSeek { subscription: 0, to });
+        let reply = Box::pin(relay::ask(&self.shared, topic.segment(segment)?, verb)).await?;
+        Ok(reply.stands.then_some(reply.mark_delete_next))
+    }
+}
