@@ -6,7 +6,7 @@ use futures::future::join_all;
 use serde_json::{Value, json};
 
 use crate::{
-    harness::{Standalone, eventually},
+    harness::{PATIENCE, Standalone, within},
     language::Language,
     sdk::{Sdk, with},
 };
@@ -42,9 +42,10 @@ impl Backlog {
     }
 
     async fn is_worked_off(&self, subscription: &str) {
-        eventually("nothing is left", async || {
+        // The pauses of a poison message grow with the time that a loaded machine takes to kill its worker.
+        within(5 * PATIENCE, Duration::from_millis(100), async || {
             let backlog = self.admin.ask("backlog", of(subscription, json!({}))).ok().await;
-            (backlog["messages"] == 0).then_some(())
+            (backlog["messages"] == 0).then_some(()).ok_or_else(|| "nothing is left".to_owned())
         })
         .await;
     }
@@ -99,6 +100,58 @@ pub(super) async fn a_message_that_kills_its_worker_is_the_only_dead_letter(lang
 
 pub(super) async fn a_message_that_kills_its_worker_harms_no_other_segment(language: Language) {
     one_poison_message(language, 4).await;
+}
+
+/// The worker takes one message of each of two brokers, and is killed by the first while the second is in work.
+pub(super) async fn a_message_that_kills_its_worker_harms_no_other_topic(language: Language) {
+    let start = || Backlog::start(1, &["shared"], 1);
+    let (poisoned, good) = tokio::join!(start(), start());
+    for _ in 0..STARTS_MAX {
+        // Two drivers that end together are one process to the brokers.
+        let connect = async |it: &Backlog| Sdk::at(language, &it.server.address).await;
+        let (first, second) = tokio::join!(connect(&poisoned), connect(&good));
+        let receive = async |worker: &Sdk| {
+            let consumer = worker.open("consumer", of("shared", json!({"name": "worker"}))).await;
+            worker.receive(consumer).await
+        };
+        let long_job = async {
+            receive(&second).await;
+            std::future::pending().await
+        };
+        let crash = async {
+            receive(&first).await;
+            tokio::time::sleep(Duration::from_millis(50)).await; // the work before the crash
+        };
+        tokio::select! {
+            () = long_job => {}
+            () = crash => {}
+            () = poisoned.is_worked_off("shared") => {
+                let letters = tokio::join!(poisoned.dead_letters("shared"), good.dead_letters("shared"));
+                return assert_eq!(letters, (json!(1), json!(0)));
+            }
+        }
+    }
+    panic!("the message has ended {STARTS_MAX} workers");
+}
+
+/// SDKs of 0.1.0 and 0.2.0 always have such a window.
+pub(super) async fn a_worker_with_a_large_window_returns_its_prefetch_for_an_idle_one(
+    language: Language,
+) {
+    let count = 100;
+    let it = Backlog::start(1, &["shared"], count).await;
+    let workers = Sdk::at(language, &it.server.address).await;
+    let first = workers.open("consumer", of("shared", json!({"window_messages": 20_000}))).await;
+    let in_work = workers.receive(first).await;
+    tokio::time::sleep(Duration::from_secs(4)).await; // the job, during which the window doubles
+    let second = workers.open("consumer", of("shared", json!({}))).await;
+    // The first worker fetches again after each return, and keeps up to 32 messages.
+    for _ in 0..count / 4 {
+        let message = workers.receive(second).await;
+        assert_eq!(message.number("attempt"), 1);
+        workers.accept(&message).ok().await;
+    }
+    workers.accept(&in_work).ok().await;
 }
 
 pub(super) async fn a_second_worker_gets_work_behind_a_backlog(language: Language) {

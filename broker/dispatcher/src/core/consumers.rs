@@ -19,6 +19,14 @@ impl<B: Batch> Core<B> {
         self.members.set_windows(windows && self.terms.is_shared());
     }
 
+    /// A consumer that holds far more than it settles while another one is idle; each stream is named once. Ask it to resume: it
+    /// then claims the messages that its application has taken, and the others are free (L8). Call it after [`Self::step`].
+    pub fn next_hoarder(&mut self) -> Option<u64> {
+        let hoarder = self.members.hoarder().filter(|_| !self.expects_more())?;
+        self.change_consumer(hoarder, Consumer::asked_to_resume);
+        Some(hoarder)
+    }
+
     /// Tells a consumer's window the backlog.
     pub(super) fn size_window(&mut self, consumer: u64) {
         if self.members.get(consumer).is_some_and(Consumer::has_window) {

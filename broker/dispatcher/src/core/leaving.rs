@@ -12,6 +12,7 @@ impl<B: Batch> Core<B> {
             return self.let_go(consumer, false);
         }
         let now = self.terms.now();
+        self.members.suspects.cancel_pauses(consumer);
         let holds = self.change_consumer(consumer, |known| {
             known.stream_broke(now);
             !known.held().is_empty()
@@ -29,16 +30,18 @@ impl<B: Batch> Core<B> {
 
     /// A consumer loses its place, and what it holds is delivered again; `counts`: the consumer is lost, and may have failed on it.
     pub(super) fn let_go(&mut self, consumer: u64, counts: bool) {
-        let Some(known) = self.members.get(consumer) else { return };
-        let (link, had_more) = (known.link(), known.has_expired_messages());
+        if self.members.get(consumer).is_none() {
+            return;
+        }
+        let loss = if counts { self.note_loss(consumer) } else { None };
         let held = self.leave_consumer(consumer).unwrap_or_default();
         let (held, settling): (Vec<_>, Vec<_>) =
             self.states_of(held.iter()).into_iter().partition(|run| run.2.is_held());
         for (start, end, state) in settling {
             self.put(start, end, Some(state)); // orphaned now: what comes after waits for its record
         }
-        if counts {
-            self.consumer_lost(link, &held, had_more);
+        if let Some(loss) = loss {
+            self.consumer_lost(loss, &held);
         } else {
             self.give_back(&held);
         }

@@ -9,9 +9,8 @@
 //! ```
 //! Handlers work from the front, so the first ones come alone. The next loss leaves a single lot, and its messages come alone too.
 //!
-//! A consumer of several segments may hold a lone suspect of each, and no dispatcher knows of the others. There a message must be
-//! lost alone three times before that counts, and segments take turns, in rising and then in falling order: so a good message
-//! comes before the poison message at least once.
+//! A worker may also die of a message of another segment or topic. So a message that was lost alone is put on *trial*
+//! (`parts/members/trial.rs`), and its losses count only when the trial has proven that it causes them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,11 +26,33 @@ const LOTS_OF_A_SIZE: u64 = 4;
 const LOT_TIMEOUT_MS: u64 = 3_000;
 /// The timeout grows so many times, to nine days: longer than the longest lease.
 const LOT_TIMEOUT_STEPS: u32 = 6;
-/// Losses alone that prove a failure, for a consumer that may hold messages of other segments.
-const LOSSES_ACROSS_SEGMENTS: u32 = 3;
-/// The first round of turns of all segments takes so long, unless a turn would be shorter than the minimum.
-const ROUND_MS: u64 = 2_000;
-const TURN_MS_MIN: u64 = 250;
+/// It grows beyond this only as far as crashes came later than it. An application that waits for a full batch crashes soon after
+/// the timeout, however long that is.
+const LOT_TIMEOUT_MS_MAX: u64 = 192_000;
+/// So many losses alone count without enough evidence: the crashes come too late for a trial, or each new owner has begun it anew.
+const LOSSES_ALONE_MAX: u32 = 12;
+/// Leases that must end for a message alone, if its consumer's handler may hang on a message of another segment.
+const LEASES_ACROSS_SEGMENTS: u32 = 3;
+
+/// The circumstances in which a consumer was lost.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Loss {
+    link: Link,
+    at_ms: u64,
+    /// Its buffer may also have had messages whose leases had ended.
+    had_more: bool,
+}
+
+/// The evidence against the messages of a loss.
+#[derive(Clone, Copy, Debug)]
+enum Evidence {
+    /// The consumer held several, or the loss does not count.
+    None,
+    /// A stream was lost with this message alone.
+    Trial { is_proven: bool },
+    /// The lease of this message alone ended, or its caller was replaced.
+    Lease(Link),
+}
 
 /// The end of the attempts of a held run.
 #[derive(Clone, Copy, Debug)]
@@ -49,12 +70,44 @@ impl Ended {
 }
 
 impl<B: Batch> Core<B> {
-    /// A consumer that was connected in this way is lost, and these runs are all that it held. `had_more`: its buffer may also have
-    /// had messages whose leases had ended.
-    pub(super) fn consumer_lost(&mut self, link: Link, runs: &[StateRun], had_more: bool) {
-        let alone = !had_more && matches!(runs, [(start, end, _)] if end - start == 1);
-        let ended = self.judge(link, runs, alone);
+    /// A consumer is lost, and is about to leave its place.
+    pub(super) fn note_loss(&mut self, consumer: u64) -> Option<Loss> {
+        self.members.suspects.cancel_pauses(consumer);
+        self.note_late_crash(consumer);
+        let known = self.members.get(consumer)?;
+        let at_ms = known.lost_at(self.terms.now());
+        Some(Loss { link: known.link(), at_ms, had_more: known.has_expired_messages() })
+    }
+
+    fn note_late_crash(&mut self, consumer: u64) {
+        let now = self.terms.now();
+        let timeout_ms = self.members.get(consumer).and_then(|known| known.timeout_to_outlast(now));
+        if let Some(timeout_ms) = timeout_ms {
+            self.members.suspects.crashed_late(timeout_ms, now);
+        }
+    }
+
+    /// These runs are all that a lost consumer held.
+    pub(super) fn consumer_lost(&mut self, loss: Loss, runs: &[StateRun]) {
+        let may_count = !loss.had_more && self.terms.policy().attempts_max > 0;
+        let evidence = match *runs {
+            [(start, end, _)] if may_count && end - start == 1 => self.lost_alone(loss, start),
+            _ => Evidence::None,
+        };
+        let ended = self.judge(runs, evidence);
         self.end_attempts(&ended, "its consumer was lost");
+    }
+
+    fn lost_alone(&mut self, loss: Loss, offset: u64) -> Evidence {
+        if matches!(loss.link, Link::Pull { .. }) {
+            return Evidence::Lease(loss.link);
+        }
+        let trial = self.members.suspects.open_trial(offset, self.terms.now());
+        if trial.lost_alone(loss.at_ms) {
+            Evidence::Trial { is_proven: trial.is_proven() }
+        } else {
+            Evidence::None
+        }
     }
 
     /// The leases of these held runs are over.
@@ -65,6 +118,7 @@ impl<B: Batch> Core<B> {
         }
         let mut ended = Vec::new();
         for (consumer, runs) in of_consumer {
+            self.note_late_crash(consumer);
             let stuck_on = self.change_consumer(consumer, |known| known.lease_ended(runs[0].0));
             let known = self.members.get(consumer);
             let Some(known) = known.filter(|_| self.terms.policy().attempts_max > 0) else {
@@ -75,7 +129,8 @@ impl<B: Batch> Core<B> {
             ended.extend(overtaken.into_iter().map(Ended::failed));
             // Behind a handler that hangs on another message, a lone one waits in the buffer too.
             let alone = known.held().len() == 1 && stuck_on == Some(runs[0].0);
-            ended.extend(self.judge(known.link(), &rest, alone));
+            let evidence = if alone { Evidence::Lease(known.link()) } else { Evidence::None };
+            ended.extend(self.judge(&rest, evidence));
         }
         ended.sort_unstable_by_key(|ended| ended.run.0);
         self.end_attempts(&ended, "its lease ran out");
@@ -107,11 +162,12 @@ impl<B: Batch> Core<B> {
     }
 
     /// The result of a loss for the runs of one consumer, which are in order.
-    fn judge(&self, link: Link, runs: &[StateRun], alone: bool) -> Vec<Ended> {
+    fn judge(&self, runs: &[StateRun], evidence: Evidence) -> Vec<Ended> {
         if self.terms.policy().attempts_max == 0 {
             // No attempt can be used up, and the number tells the application that it may have seen the message.
             return runs.iter().copied().map(Ended::failed).collect();
         }
+        let alone = !matches!(evidence, Evidence::None);
         let (mut ended, mut rank) = (Vec::new(), 0);
         for &(mut start, end, state) in runs {
             while start < end {
@@ -123,7 +179,7 @@ impl<B: Batch> Core<B> {
                 let lot = if losses_alone > 0 { 1 } else { lot };
                 ended.push(Ended {
                     run: (start, until, state),
-                    failed: if alone { self.failed_alone(link, state, losses_alone) } else { 0 },
+                    failed: self.failed(evidence, state, losses_alone),
                     suspect: Some(Suspect { losses, losses_alone, lot }),
                 });
                 (rank, start) = (rank + until - start, until);
@@ -132,19 +188,21 @@ impl<B: Batch> Core<B> {
         ended
     }
 
-    /// The attempts that have failed when a message is lost alone for this time.
-    fn failed_alone(&self, link: Link, state: State, losses_alone: u32) -> u32 {
-        if self.spans_segments(link) {
-            return match losses_alone {
-                ..LOSSES_ACROSS_SEGMENTS => 0,
-                LOSSES_ACROSS_SEGMENTS => LOSSES_ACROSS_SEGMENTS,
-                _ => 1,
-            };
-        }
-        // A deploy may have ended the worker: one loss makes no dead letter.
+    /// The attempts that have failed by a loss, after which a message was lost alone so often.
+    fn failed(&self, evidence: Evidence, state: State, losses_alone: u32) -> u32 {
+        let State::Held { attempt, .. } = state else { return 0 };
         let max = self.terms.policy().attempts_max;
-        let is_last = matches!(state, State::Held { attempt, .. } if attempt >= max);
-        u32::from(losses_alone > 1 || !is_last)
+        // The earlier losses count together with the one that completes the evidence.
+        let all = losses_alone.min(max).saturating_sub(attempt).saturating_add(1);
+        match evidence {
+            Evidence::Trial { is_proven } if is_proven || losses_alone >= LOSSES_ALONE_MAX => all,
+            Evidence::None | Evidence::Trial { .. } => 0,
+            Evidence::Lease(link) if self.spans_segments(link) => {
+                if losses_alone >= LEASES_ACROSS_SEGMENTS { all } else { 0 }
+            }
+            // A deploy may have ended the worker: one loss makes no dead letter.
+            Evidence::Lease(_) => u32::from(losses_alone > 1 || attempt < max),
+        }
     }
 
     /// Whether a consumer may hold messages of other segments too. The answer to a pull has those of one.
@@ -155,17 +213,18 @@ impl<B: Batch> Core<B> {
     /// The ready message `first` is to go to a consumer, with others below `end`. Limits the consumer's room if it is a suspect,
     /// and returns the offset where the delivery ends at the latest. None: the consumer or the message waits now; choose again.
     pub(super) fn admit(&mut self, consumer: u64, first: u64, end: u64) -> Option<u64> {
-        let known = self.members.get(consumer).filter(|known| !known.lot_is_waived());
-        let Some(known) = known.filter(|_| self.terms.policy().attempts_max > 0) else {
+        let has_limit = self.members.get(consumer).is_some_and(|known| !known.lot_is_waived());
+        if !has_limit || self.terms.policy().attempts_max == 0 {
             return Some(end);
-        };
-        let takes_turns = known.held().is_empty() && self.spans_segments(known.link());
+        }
         let suspect = self.members.suspects.at(first);
-        if let Some(suspect) = suspect
-            && ((takes_turns && self.waits_for_turn(first, suspect))
-                || !self.open_lot(consumer, suspect))
-        {
-            return None;
+        if let Some(suspect) = suspect {
+            if self.pause_for_trial(consumer, first, suspect) || !self.open_lot(consumer, suspect) {
+                return None;
+            }
+            if let Some(trial) = self.members.suspects.trial(first) {
+                trial.delivered();
+            }
         }
         let lot = suspect.map_or(u32::MAX, |suspect| suspect.lot);
         let smaller = self.members.suspects.within(first, end).find(|run| run.2.lot < lot);
@@ -177,7 +236,9 @@ impl<B: Batch> Core<B> {
         let steps = suspect.losses.saturating_sub(1).min(LOT_TIMEOUT_STEPS);
         let more = if suspect.lot > 1 { 0 } else { steps };
         let (lot, now) = (u64::from(suspect.lot.max(1)), self.terms.now());
-        let limit = |known: &mut Consumer| known.limit_to(lot, LOT_TIMEOUT_MS << (3 * more), now);
+        let timeout_ms_max = self.members.suspects.late_crash_ms().max(LOT_TIMEOUT_MS_MAX);
+        let timeout_ms = (LOT_TIMEOUT_MS << (3 * more)).min(timeout_ms_max);
+        let limit = |known: &mut Consumer| known.limit_to(lot, timeout_ms, now);
         let opened = self.change_consumer(consumer, limit).unwrap_or(false);
         if self.terms.kind() == Kind::Shared {
             self.members.suspects.set_draining(consumer, !opened);
@@ -189,24 +250,18 @@ impl<B: Batch> Core<B> {
         opened
     }
 
-    /// A suspect that was lost alone waits for the turn of its segment, counted from when a consumer could take it. False: it has
-    /// waited, or need not.
-    fn waits_for_turn(&mut self, offset: u64, suspect: Suspect) -> bool {
-        let (segment, segments) = self.assignment.place();
-        let (segment, segments) = (u64::from(segment), u64::from(segments));
-        let turn_ms = (ROUND_MS / segments).max(TURN_MS_MIN);
-        let pause_ms = match suspect.losses_alone {
-            0 => 0,
-            1 => segment * turn_ms,
-            _ => (segments + 1 + 3 * (segments - 1 - segment)) * turn_ms,
-        };
+    /// A message on trial waits for a random time, counted from when a consumer could take it. False: it has waited, or need not.
+    fn pause_for_trial(&mut self, consumer: u64, offset: u64, suspect: Suspect) -> bool {
         let Some(State::Ready { attempt }) = self.offsets.state(offset) else { return false };
-        let waits = pause_ms > 0 && self.members.suspects.stagger(offset);
-        if waits {
-            let paused = self.terms.after_pause(attempt, self.terms.delayed_by(pause_ms));
-            self.put(offset, offset + 1, Some(paused));
-        }
-        waits
+        let trial = self.members.suspects.trial(offset);
+        let pause_ms =
+            trial.filter(|_| suspect.losses_alone < LOSSES_ALONE_MAX).and_then(|trial| {
+                trial.pause_ms(consumer, offset, suspect.losses_alone, self.terms.now())
+            });
+        let Some(pause_ms) = pause_ms else { return false };
+        let paused = self.terms.after_pause(attempt, self.terms.delayed_by(pause_ms));
+        self.put(offset, offset + 1, Some(paused));
+        true
     }
 }
 

@@ -87,6 +87,7 @@ impl<B: Batch> Core<B> {
             && self.dead_letters.is_empty()
             && self.out.is_empty()
             && !self.members.in_grace(self.terms.now())
+            && !self.members.suspects.are_kept(self.terms.now())
             && self.rate.owes_nothing()
     }
 

@@ -12,6 +12,7 @@ mod order;
 mod rate;
 mod records;
 mod timers;
+mod trials;
 mod windows;
 
 use super::*;

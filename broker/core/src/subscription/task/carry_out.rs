@@ -145,10 +145,11 @@ impl Dispatcher {
         if look {
             self.looked = Some(Instant::now());
         }
-        let has_kafka_member = look && self.kafka_member().is_some();
+        let has_external_consumer = look && self.external_consumer().is_some();
         let mut seen = self.seen.lock();
         if look {
-            let next = (self.core.has_next() && !has_kafka_member).then(|| self.core.why_not());
+            let next =
+                (self.core.has_next() && !has_external_consumer).then(|| self.core.why_not());
             seen.blocked =
                 next.filter(|by| *by != HeldBy::Nothing).map(|by| held_by(by).as_str_name());
         }
@@ -180,7 +181,7 @@ impl Dispatcher {
             credit_bytes: consumer.credit_bytes,
             held_messages: consumer.held,
         });
-        self.with_kafka_member(SegmentExplained {
+        self.with_external_consumer(SegmentExplained {
             segment: self.segment.id().segment,
             broker: self.shared.config.id.clone(),
             first_offset: self.segment.ledger().first_offset().0,

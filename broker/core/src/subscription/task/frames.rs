@@ -5,25 +5,24 @@ use geminga_proto::{
     v1::{ConsumeFrame, Credit, Settle, consume_frame::Frame, consume_reply::Reply},
 };
 use tokio::time::Instant;
-use tonic::Status;
 
 use super::{super::handle::invalid, Dispatcher, Done, carry_out::AnswerTo, lives::Ending};
 use crate::{
     dispatchers::{Command, DelayedFound, SettleWanted},
-    errors::{Refusal, unreadable},
+    errors::Refusal,
 };
 use geminga_dispatcher::{Decision, Redelivery, SettleRefused};
 
 impl Dispatcher {
-    pub(super) fn frame(&mut self, consumer: u64, frame: Option<Result<ConsumeFrame, Status>>) {
+    pub(super) fn frame(&mut self, consumer: u64, frame: Option<Result<ConsumeFrame, Refusal>>) {
         let Some(member) = self.members.get_mut(&consumer) else { return };
         member.life.heard();
         let frame = match frame {
             None => return self.ends(consumer, Ending::HalfClosed),
-            Some(Err(status)) => {
+            Some(Err(refusal)) => {
                 let gone = member.outbox.is_gone();
                 self.lose(consumer);
-                self.finish(consumer, if gone { Ok(()) } else { Err(unreadable(&status)) });
+                self.finish(consumer, if gone { Ok(()) } else { Err(refusal) });
                 return;
             }
             Some(Ok(frame)) => frame,
@@ -92,7 +91,7 @@ impl Dispatcher {
             Command::Await(named, answer) => self.watchers.add(named, answer),
             Command::Commit(commit, answer) => self.commit(commit, answer),
             Command::Seek(to, answer) => {
-                if let Err(refusal) = self.refuse_beside_kafka() {
+                if let Err(refusal) = self.refuse_beside_external() {
                     return drop(answer.send(Err(refusal)));
                 }
                 let id = self.core.reset(to);

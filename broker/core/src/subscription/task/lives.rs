@@ -44,6 +44,19 @@ impl Dispatcher {
         }
     }
 
+    /// Ends the streams of consumers that hoard messages while others are idle. Each resumes with the messages that its application
+    /// has taken (L8).
+    pub(super) fn ask_hoarders_to_resume(&mut self) {
+        while let Some(consumer) = self.core.next_hoarder() {
+            let Some(Member { life, .. }) = self.members.get_mut(&consumer) else { continue };
+            if let Some(at) = life.next() {
+                self.lives.remove(&(at, consumer));
+            }
+            life.go_early(Instant::now());
+            self.lives.extend(life.next().map(|at| (at, consumer)));
+        }
+    }
+
     fn look_at_life(&mut self, consumer: u64, now: Instant) {
         let settles_max = self.shared.config.limits.settles_in_flight_max;
         while let Some(member) = self.members.get_mut(&consumer) {

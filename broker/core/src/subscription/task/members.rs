@@ -87,7 +87,7 @@ impl Dispatcher {
             name => name.to_owned(),
         };
         let attached = self
-            .refuse_beside_kafka()
+            .refuse_beside_external()
             .and_then(|()| self.claims(&open.claims))
             .and_then(|claims| {
                 self.core.on_segments(segments);

@@ -5,13 +5,13 @@
 //!   wait for messages; `watchers`: callers that wait on all segments at once;
 //! - `carry_out`: the core's actions; `reads`: batches into memory, within the broker's budget; `again`: pauses after failures;
 //! - `delays`: memory for messages that are due soon, and delays that are ignored;
-//! - `kafka`: the commits of a Kafka group, and that one family at a time attends.
+//! - `external`: the commits of an external consumer, which excludes native ones.
 
 mod again;
 mod carry_out;
 mod delays;
+mod external;
 mod frames;
-mod kafka;
 mod lives;
 mod members;
 mod pulls;
@@ -127,7 +127,7 @@ pub(super) struct Dispatcher {
     watchers: Watchers,
     /// Where to send answers, by the record that they wait for.
     answers: BTreeMap<u64, AnswerTo>,
-    commits: kafka::Commits,
+    commits: external::Commits,
     inbound: SelectAll<Gated>,
     records: FuturesOrdered<BoxFuture<'static, Done>>,
     reads: FuturesUnordered<BoxFuture<'static, ReadDone>>,
@@ -214,7 +214,7 @@ impl Dispatcher {
             pulls: BTreeMap::new(),
             watchers: Watchers::default(),
             answers: BTreeMap::new(),
-            commits: kafka::Commits::new(subscription),
+            commits: external::Commits::new(subscription),
             inbound: SelectAll::new(),
             records: FuturesOrdered::new(),
             reads: FuturesUnordered::new(),
@@ -401,6 +401,7 @@ impl Dispatcher {
         self.answer_pulls();
         self.let_leavers_go();
         self.send_roamers();
+        self.ask_hoarders_to_resume();
         self.count();
         if self.records.is_empty()
             && let Some(done) = self.stopping.take()

@@ -35,7 +35,7 @@ impl Pull {
 
 impl Dispatcher {
     pub(super) fn pull(&mut self, asked: PullAsked, answer: Answer<Vec<Delivery>>) {
-        if let Err(refusal) = self.refuse_beside_kafka() {
+        if let Err(refusal) = self.refuse_beside_external() {
             return drop(answer.send(Err(refusal)));
         }
         if asked.is_native {

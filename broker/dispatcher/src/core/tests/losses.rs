@@ -2,11 +2,10 @@
 
 use std::collections::VecDeque;
 
-use proptest::prelude::*;
-
 use super::*;
 
-const KINDS: [Kind; 4] = [Kind::Exclusive, Kind::Failover, Kind::Shared, Kind::KeyShared];
+pub(super) const KINDS: [Kind; 4] =
+    [Kind::Exclusive, Kind::Failover, Kind::Shared, Kind::KeyShared];
 const LEASE_MS: u64 = 1_000_000;
 
 /// A segment's core, whose reads, records and copies succeed at once.
@@ -28,7 +27,12 @@ impl Segment {
         Self::load(policy, (0, 1), Vec::new(), messages)
     }
 
-    fn load(policy: Policy, place: (u32, u32), pending: Vec<Redelivery>, end: u64) -> Self {
+    pub(super) fn load(
+        policy: Policy,
+        place: (u32, u32),
+        pending: Vec<Redelivery>,
+        end: u64,
+    ) -> Self {
         let limits = CoreLimits {
             unacked_messages_max: 1 << 20,
             unacked_per_consumer_max: 1 << 20,
@@ -89,95 +93,13 @@ impl Segment {
         given
     }
 
-    fn dead(&self) -> Vec<u64> {
+    pub(super) fn dead(&self) -> Vec<u64> {
         self.copied.iter().flatten().map(|letter| letter.offset).collect()
     }
 }
 
 fn seen(given: &[Given]) -> Vec<(u64, u32)> {
     given.iter().map(|(offset, who)| (*offset, who.attempt)).collect()
-}
-
-/// A worker with one handler and one buffer for all segments. It is started again after each crash.
-#[derive(Clone, Copy, Debug)]
-struct Worker {
-    /// The segment and the offset of the message that ends it.
-    poison: (usize, u64),
-    /// The time that the poison message takes to do so.
-    crash_ms: u64,
-    /// Accepts leave the process when it has so many, or is idle. A crash loses the others.
-    accepts_buffered: usize,
-    keeps_name: bool,
-}
-
-impl Worker {
-    /// One process. False: it crashed.
-    fn works_off(self, segments: &mut [Segment], id: u64) -> Result<bool, TestCaseError> {
-        let name = if self.keeps_name { "worker".to_owned() } else { format!("worker-{id}") };
-        let (mut buffer, mut done) = (VecDeque::new(), Vec::new());
-        for (n, segment) in segments.iter_mut().enumerate() {
-            buffer.extend(segment.attach(id, &name).into_iter().map(|given| (n, given)));
-        }
-        for _ in 0..100_000 {
-            match buffer.pop_front() {
-                Some((n, (offset, _))) if (n, offset) == self.poison => {
-                    for segment in segments.iter_mut() {
-                        segment.pass(self.crash_ms);
-                        segment.core.detach(id, false);
-                    }
-                    return Ok(false);
-                }
-                Some((n, (offset, who))) => {
-                    prop_assert_eq!(who.attempt, 1, "{} of segment {} never failed", offset, n);
-                    done.push((n, (offset, who)));
-                }
-                None if segments.iter().all(|segment| segment.core.backlog() == 0) => {
-                    return Ok(true);
-                }
-                None if done.is_empty() => {
-                    for (n, segment) in segments.iter_mut().enumerate() {
-                        buffer.extend(segment.pass(100).into_iter().map(|given| (n, given)));
-                    }
-                }
-                None => {}
-            }
-            if done.len() >= self.accepts_buffered || buffer.is_empty() {
-                for (n, given) in done.drain(..) {
-                    buffer.extend(segments[n].accept(given).into_iter().map(|given| (n, given)));
-                }
-            }
-        }
-        Err(TestCaseError::fail("the subscription is stuck"))
-    }
-}
-
-proptest! {
-    #![proptest_config(ProptestConfig::with_cases(128))]
-
-    #[test]
-    fn a_poison_message_is_the_only_dead_letter_after_few_crashes(
-        kind in prop::sample::select(&KINDS[..]),
-        (count, attempts_max) in (1u32..5, 1u32..5),
-        (segment, offset) in (0usize..4, 0u64..150),
-        crash_ms in prop::sample::select(&[0, 300, 2_500][..]),
-        accepts_buffered in prop::sample::select(&[1, 5, 1_000][..]),
-        (keeps_name, windows) in any::<(bool, bool)>(),
-    ) {
-        let policy = Segment::new(kind, attempts_max, 0).core.policy();
-        let mut segments: Vec<Segment> =
-            (0..count).map(|n| Segment::load(policy, (n, count), Vec::new(), 150)).collect();
-        segments.iter_mut().for_each(|segment| segment.core.on_window(windows));
-        let poison = (segment % segments.len(), offset);
-        let worker = Worker { poison, crash_ms, accepts_buffered, keeps_name };
-        let mut crashes = 0;
-        while !worker.works_off(&mut segments, u64::from(crashes) + 1)? {
-            crashes += 1;
-            prop_assert!(crashes <= attempts_max.max(3) + 2, "{} crashes", crashes);
-        }
-        for (n, segment) in segments.iter().enumerate() {
-            prop_assert_eq!(segment.dead(), if n == poison.0 { vec![offset] } else { vec![] });
-        }
-    }
 }
 
 #[test]
@@ -187,6 +109,9 @@ fn deploys_that_end_workers_during_a_backlog_make_no_dead_letter() {
         for id in 1..=5 {
             let mut buffer = VecDeque::from(segment.attach(id, "worker"));
             for _ in 0..3 {
+                if buffer.is_empty() {
+                    buffer.extend(segment.pass(2_500)); // the pause of a message that was lost alone
+                }
                 let given = buffer.pop_front().expect("it has work");
                 assert_eq!(given.1.attempt, 1);
                 buffer.extend(segment.accept(given));
@@ -226,31 +151,48 @@ fn a_consumer_that_collects_before_it_settles_gets_the_suspects_after_a_timeout(
     }
 }
 
-#[test]
-fn a_message_that_takes_minutes_to_end_its_worker_is_found_too() {
-    let mut segment = Segment::new(Kind::Shared, 2, 100);
-    for id in 1..=6 {
-        segment.attach(id, "a");
-        if segment.core.dead_letters() > 0 {
-            break;
+/// A consumer collects 50 messages, or until its flush timeout, and crashes on the batch that has offset 0. Returns how long it has
+/// collected that batch.
+fn crash_on_batch(segment: &mut Segment, id: u64, flush_ms: u64) -> u64 {
+    let mut batch = segment.attach(id, "a");
+    loop {
+        let mut waited_ms = 0;
+        while batch.len() < 50 && waited_ms < flush_ms {
+            assert!(waited_ms < 240_000, "process {id} still waits for its batch");
+            waited_ms += if batch.is_empty() { 0 } else { 100 };
+            batch.extend(segment.pass(100));
         }
-        segment.pass(120_000);
+        if batch.iter().any(|(offset, _)| *offset == 0) {
+            segment.core.detach(id, false);
+            segment.pass(100);
+            return waited_ms;
+        }
+        batch = batch.into_iter().flat_map(|given| segment.accept(given)).collect();
     }
-    assert_eq!(segment.dead(), [0]);
 }
 
 #[test]
-fn a_message_that_takes_an_hour_to_end_its_worker_is_found_too() {
-    let policy = Policy { lease_ms: 1 << 40, ..Segment::new(Kind::Shared, 2, 0).core.policy() };
-    let mut segment = Segment::load(policy, (0, 1), Vec::new(), 100);
-    for id in 1..=8 {
-        segment.attach(id, "a");
-        if segment.core.dead_letters() > 0 {
-            break;
-        }
-        segment.pass(3_600_000);
+fn a_consumer_that_settles_only_full_batches_waits_minutes_and_uses_up_no_attempts() {
+    for kind in KINDS {
+        let mut segment = Segment::new(kind, 1, 100);
+        let waits: Vec<u64> =
+            (1..20).map(|id| crash_on_batch(&mut segment, id, u64::MAX)).collect();
+        assert_eq!(waits[..4], [0, 3_000, 24_000, 192_000], "{kind:?}");
+        assert!(segment.dead().is_empty(), "{kind:?}");
     }
-    assert_eq!(segment.dead(), [0]);
+}
+
+#[test]
+fn a_consumer_that_settles_a_partial_batch_after_a_minute_loses_only_its_poison_message() {
+    for kind in KINDS {
+        let mut segment = Segment::new(kind, 1, 100);
+        for id in 1..25 {
+            if segment.dead().is_empty() {
+                crash_on_batch(&mut segment, id, 60_000);
+            }
+        }
+        assert_eq!(segment.dead(), [0], "{kind:?}");
+    }
 }
 
 #[test]
@@ -271,7 +213,7 @@ fn a_busy_worker_gets_a_suspect_only_when_it_holds_nothing_and_drains_only_for_t
 fn suspects_are_still_isolated_by_the_next_owner() {
     for kind in KINDS {
         let mut segment = Segment::new(kind, 1, 50);
-        for _ in 0..3 {
+        for _ in 0..13 {
             segment = Segment::load(segment.core.policy(), (0, 1), segment.pending, 50);
             segment.attach(1, "a");
             segment.core.detach(1, false);

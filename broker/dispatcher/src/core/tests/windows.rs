@@ -57,6 +57,35 @@ fn a_consumer_that_collects_before_it_settles_waits_seconds_and_only_once() {
 }
 
 #[test]
+fn a_worker_that_hoards_behind_a_long_job_is_asked_to_resume_once_another_is_idle() {
+    for kind in [Kind::Shared, Kind::KeyShared] {
+        let mut segment = with_windows(kind, 2_000);
+        let mut held = segment.attach(1, "first");
+        (0..10).for_each(|_| held.extend(segment.pass(1_000)));
+        assert_eq!((held.len(), segment.core.next_hoarder()), (2_000, None), "{kind:?}");
+        assert_eq!(segment.attach(2, "second"), []);
+        assert_eq!([segment.core.next_hoarder(), segment.core.next_hoarder()], [Some(1), None]);
+        let in_work = Claimed { presented: held[0].1, runs: vec![(0, 1)] };
+        segment.core.resume(3, "first", &[in_work]).expect("it is the same");
+        let given = segment.run();
+        assert!(!given.is_empty(), "{kind:?}");
+        assert!(given.iter().all(|(offset, who)| *offset > 0 && who.attempt == 1));
+    }
+}
+
+#[test]
+fn a_consumer_that_has_claimed_all_that_it_holds_is_not_asked_to_resume_again() {
+    let mut segment = with_windows(Kind::Shared, 500);
+    let mut held = segment.attach(1, "collects");
+    (0..10).for_each(|_| held.extend(segment.pass(1_000)));
+    let batch = Claimed { presented: held[0].1, runs: vec![(0, 500)] };
+    segment.core.resume(2, "collects", &[batch]).expect("it is the same");
+    segment.core.on_credit(2, 1 << 30, u64::MAX);
+    assert_eq!(segment.attach(3, "idle"), []);
+    assert_eq!((segment.pass(60_000), segment.core.next_hoarder()), (Vec::new(), None));
+}
+
+#[test]
 fn a_fast_consumer_has_its_whole_credit_after_a_few_round_trips() {
     let mut segment = with_windows(Kind::Shared, 100_000);
     let (mut held, mut round_trips) = (segment.attach(1, "a"), 0);

@@ -194,7 +194,7 @@ impl DispatchChecks {
         );
         must!(
             "I14",
-            attempt == 1 || self.deliveries.contains_key(&(offset, attempt - 1)),
+            attempt == 1 || self.has_had(offset, attempt - 1),
             "{offset} is delivered as attempt {attempt}, and never was as the one before"
         );
         self.keys.insert(offset, key);
@@ -215,6 +215,13 @@ impl DispatchChecks {
             "{offset} is delivered as attempt {attempt} of {max}"
         );
         Ok(())
+    }
+
+    /// Whether a message was delivered as this attempt. Losses that did not count at first may count together later (L7).
+    fn has_had(&self, offset: u64, attempt: u32) -> bool {
+        let lost = self.given_back.get(&offset).is_some_and(|times| *times > 0);
+        let total = self.totals.get(&offset).copied().unwrap_or(0);
+        self.deliveries.contains_key(&(offset, attempt)) || (lost && total >= u64::from(attempt))
     }
 
     fn accepted(&mut self, owner: u32, offset: u64) -> Verdict {
@@ -258,7 +265,7 @@ impl DispatchChecks {
         for before in 1..=attempt {
             must!(
                 "I14",
-                self.deliveries.contains_key(&(offset, before)),
+                self.has_had(offset, before),
                 "{offset} is a dead letter after {attempt} attempts, and {before} never was"
             );
         }

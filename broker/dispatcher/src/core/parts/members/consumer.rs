@@ -47,6 +47,8 @@ pub(crate) struct Consumer {
     pub(super) due: Option<u64>,
     /// The messages and bytes that it has in the sum of what is wanted; no messages: it is not free.
     pub(super) wants: (u64, u64),
+    /// Whether it is counted as idle: free, and holding nothing.
+    pub(super) idle: bool,
     /// Whether it was a candidate when it was last looked at.
     pub(super) candidate: bool,
     /// The number in its name, if it is a caller that gave none.
@@ -72,6 +74,7 @@ impl Consumer {
             accepted: Accepted::default(),
             due: None,
             wants: (0, 0),
+            idle: false,
             candidate: false,
             number: None,
         }
@@ -127,7 +130,27 @@ impl Consumer {
 
     /// Whether it gets suspects as any other messages, because it may wait for more before it settles.
     pub(crate) fn lot_is_waived(&self) -> bool {
-        matches!(self.lot, Lot::Waived)
+        matches!(self.lot, Lot::Waived(_))
+    }
+
+    /// The time at which its stream broke; else the present one.
+    pub(crate) fn lost_at(&self, now_ms: u64) -> u64 {
+        if let Link::Broken { since } = self.link { since } else { now_ms }
+    }
+
+    /// If its lot was waived: a timeout that would have outlasted the consumer.
+    pub(crate) fn timeout_to_outlast(&self, now_ms: u64) -> Option<u64> {
+        self.lot.timeout_to_reach(self.lost_at(now_ms))
+    }
+
+    pub(super) fn hoards(&self) -> bool {
+        self.link == Link::Stream && self.window.as_ref().is_some_and(Window::hoards)
+    }
+
+    pub(crate) fn asked_to_resume(&mut self) {
+        if let Some(window) = &mut self.window {
+            window.asked_to_resume();
+        }
     }
 
     /// A suspect is next, whose holder holds at most `lot` messages. False: the consumer holds too many.
@@ -198,6 +221,7 @@ impl Consumer {
     pub(super) fn follow_window(&mut self, now_ms: u64) {
         if let Some(window) = &mut self.window {
             window.follow(self.held.len(), now_ms);
+            window.follow_hoarding(self.held.len().min(self.used_messages), now_ms);
         }
     }
 

@@ -12,6 +12,10 @@ pub(super) struct Indexes {
     pub(super) free: BTreeSet<u64>,
     /// The messages and bytes that they would take together.
     pub(super) wanted: (u128, u128),
+    /// The number of free consumers that hold nothing.
+    pub(super) idle: usize,
+    /// Those that hold far more than they settle (L8).
+    pub(super) hoarders: BTreeSet<u64>,
     /// Those whose connection or room changes by time alone, as (when, who).
     pub(super) timed: BTreeSet<(u64, u64)>,
     /// Names that may have become candidates, or ceased to be.
@@ -26,6 +30,8 @@ impl Indexes {
         known.follow_window(terms.now());
         let room = known.room(terms.limits().unacked_per_consumer_max);
         self.set_wants(id, known, (room, if room > 0 { known.credit_bytes() } else { 0 }));
+        self.set_idle(known, room > 0 && known.held().is_empty());
+        self.set_hoards(id, known.hoards());
         self.set_due(id, known, known.next_due(terms.now(), terms.limits().grace_ms));
         self.set_candidate(known, known.is_candidate(terms.kind(), terms.now()));
         self.set_at_work(known, known.is_at_work(terms.now()));
@@ -34,6 +40,8 @@ impl Indexes {
     /// A consumer leaves.
     pub(super) fn forget(&mut self, id: u64, known: &mut Consumer) {
         self.set_wants(id, known, (0, 0));
+        self.set_idle(known, false);
+        self.set_hoards(id, false);
         self.set_due(id, known, None);
         self.set_candidate(known, false);
         self.set_at_work(known, false);
@@ -47,6 +55,19 @@ impl Indexes {
             self.free.insert(id);
         } else if before.0 > 0 && wants.0 == 0 {
             self.free.remove(&id);
+        }
+    }
+
+    fn set_idle(&mut self, known: &mut Consumer, idle: bool) {
+        let before = std::mem::replace(&mut known.idle, idle);
+        self.idle = self.idle + usize::from(idle) - usize::from(before);
+    }
+
+    fn set_hoards(&mut self, id: u64, hoards: bool) {
+        if hoards {
+            self.hoarders.insert(id);
+        } else {
+            self.hoarders.remove(&id);
         }
     }
 

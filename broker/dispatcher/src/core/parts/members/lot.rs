@@ -10,7 +10,7 @@ pub(super) enum Lot {
     /// The consumer has a suspect, and may get so many further messages.
     Open { left: u64, timeout: Timeout },
     /// The consumer settled nothing in time. It may collect messages before it settles any, so it has no limit until it does.
-    Waived,
+    Waived(Timeout),
 }
 
 /// The limit ends when the consumer settles nothing for this long.
@@ -23,7 +23,7 @@ pub(super) struct Timeout {
 impl Lot {
     pub(super) fn room(self) -> u64 {
         match self {
-            Self::Unlimited | Self::Waived => u64::MAX,
+            Self::Unlimited | Self::Waived(_) => u64::MAX,
             Self::Draining(_) => 0,
             Self::Open { left, .. } => left,
         }
@@ -48,7 +48,7 @@ impl Lot {
 
     pub(super) fn settled(&mut self, now_ms: u64) {
         match self {
-            Self::Waived => *self = Self::Unlimited,
+            Self::Waived(_) => *self = Self::Unlimited,
             _ => self.move_time(|_| now_ms),
         }
     }
@@ -58,18 +58,27 @@ impl Lot {
             Self::Draining(timeout) | Self::Open { timeout, .. } => {
                 Some(timeout.since.saturating_add(timeout.length_ms))
             }
-            Self::Unlimited | Self::Waived => None,
+            Self::Unlimited | Self::Waived(_) => None,
         }
     }
 
     pub(super) fn on_time(&mut self, now_ms: u64) {
-        if self.next_time().is_some_and(|at| at <= now_ms) {
-            *self = Self::Waived;
+        if let Self::Draining(timeout) | Self::Open { timeout, .. } = *self
+            && self.next_time().is_some_and(|at| at <= now_ms)
+        {
+            *self = Self::Waived(timeout);
         }
     }
 
+    /// If the lot was waived: a timeout that would have lasted until this time, with as much to spare as it has fallen short.
+    pub(super) fn timeout_to_reach(self, time_ms: u64) -> Option<u64> {
+        let Self::Waived(Timeout { since, length_ms }) = self else { return None };
+        let short_ms = time_ms.saturating_sub(since).saturating_sub(length_ms);
+        Some(length_ms.saturating_add(short_ms.saturating_mul(2)))
+    }
+
     pub(super) fn move_time(&mut self, moved: impl Fn(u64) -> u64) {
-        if let Self::Draining(timeout) | Self::Open { timeout, .. } = self {
+        if let Self::Draining(timeout) | Self::Open { timeout, .. } | Self::Waived(timeout) = self {
             timeout.since = moved(timeout.since);
         }
     }

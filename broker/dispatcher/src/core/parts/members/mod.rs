@@ -5,6 +5,7 @@ mod consumer;
 mod indexes;
 mod lot;
 mod suspects;
+mod trial;
 mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -130,6 +131,11 @@ impl Members {
         format!("{NAMELESS}{}", self.indexes.numbers.next_outside(1))
     }
 
+    /// A consumer that hoards while another one is idle.
+    pub(crate) fn hoarder(&self) -> Option<u64> {
+        self.indexes.hoarders.first().copied().filter(|_| self.indexes.idle > 0)
+    }
+
     pub(crate) fn is_free(&self, id: u64) -> bool {
         self.indexes.free.contains(&id)
     }
@@ -190,6 +196,7 @@ impl Members {
 
     pub(crate) fn clock_is_set(&mut self, moved: impl Fn(u64) -> u64) {
         self.grace_until = moved(self.grace_until);
+        self.suspects.move_time(moved);
     }
 
     pub(crate) fn may_come_back(&mut self, earlier: u64, name: String, runs: Vec<(u64, u64)>) {

@@ -1,15 +1,21 @@
 //! Messages that were held when a consumer was lost or a lease ended (L7).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{RangeSet, Run, RunMap, Suspect};
+use super::trial::Trial;
+use crate::{Run, RunMap, Suspect};
+
+/// Trials and the time to a crash are in memory only. They are kept so long after a loss, for a worker that is slow to start again.
+const KEPT_MS: u64 = 3_600_000;
 
 /// The suspects that are not settled, as their last durable records say.
 #[derive(Debug, Default)]
 pub(crate) struct Suspects {
     known: RunMap<Suspect>,
-    /// Suspects that have waited for their segment's turn since their last loss.
-    staggered: RangeSet,
+    trials: BTreeMap<u64, Trial>,
+    /// The longest timeout of a lot that a late crash has asked for.
+    late_crash_ms: u64,
+    kept_until: u64,
     /// Consumers that get nothing, so that one of them can take the next suspect.
     draining: BTreeSet<u64>,
 }
@@ -32,17 +38,51 @@ impl Suspects {
     }
 
     pub(crate) fn set(&mut self, start: u64, end: u64, suspect: Option<Suspect>) {
-        if suspect.is_some() || !self.known.is_empty() {
+        if suspect.is_some() {
             self.known.put(start, end, suspect);
-            self.staggered.remove(start, end);
+            self.trials.range_mut(start..end).for_each(|(_, trial)| trial.delivery_ended());
+        } else if !self.known.is_empty() || !self.trials.is_empty() {
+            self.known.put(start, end, None);
+            while let Some((&offset, _)) = self.trials.range(start..end).next() {
+                self.trials.remove(&offset);
+            }
+            if self.known.is_empty() {
+                (self.late_crash_ms, self.kept_until) = (0, 0);
+            }
         }
     }
 
-    /// True once after each loss of this message.
-    pub(crate) fn stagger(&mut self, offset: u64) -> bool {
-        let first = !self.staggered.contains(offset);
-        self.staggered.insert(offset, offset + 1);
-        first
+    pub(crate) fn trial(&mut self, offset: u64) -> Option<&mut Trial> {
+        self.trials.get_mut(&offset)
+    }
+
+    /// The trial of a message that is lost alone now; it begins with the first such loss.
+    pub(crate) fn open_trial(&mut self, offset: u64, now_ms: u64) -> &mut Trial {
+        self.kept_until = now_ms.saturating_add(KEPT_MS);
+        self.trials.entry(offset).or_default()
+    }
+
+    pub(crate) fn cancel_pauses(&mut self, consumer: u64) {
+        self.trials.values_mut().for_each(|trial| trial.cancel_pause(consumer));
+    }
+
+    pub(crate) fn late_crash_ms(&self) -> u64 {
+        self.late_crash_ms
+    }
+
+    /// A consumer was lost after its lot had timed out; this timeout would have been long enough.
+    pub(crate) fn crashed_late(&mut self, timeout_ms: u64, now_ms: u64) {
+        self.late_crash_ms = self.late_crash_ms.max(timeout_ms);
+        self.kept_until = now_ms.saturating_add(KEPT_MS);
+    }
+
+    /// Whether the end of the dispatcher would lose evidence.
+    pub(crate) fn are_kept(&self, now_ms: u64) -> bool {
+        now_ms < self.kept_until
+    }
+
+    pub(super) fn move_time(&mut self, moved: impl Fn(u64) -> u64) {
+        self.trials.values_mut().for_each(|trial| trial.move_time(&moved));
     }
 
     pub(crate) fn set_draining(&mut self, consumer: u64, draining: bool) {

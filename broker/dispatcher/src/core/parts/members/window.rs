@@ -2,7 +2,8 @@
 //! that the rest of a backlog is left for other workers (L8).
 //!
 //! A consumer that works slowly looks like one that waits for more messages before it settles any. The second must not be stalled,
-//! so a full window doubles for each second without a settle.
+//! so a full window doubles for each second without a settle. A slow consumer then *hoards*: it holds far more than it settles.
+//! Only the consumer knows which of these messages its application has taken, so it is asked to resume when another one is idle.
 
 /// The window of a consumer that has settled nothing.
 const SIZE_MIN: u64 = 16;
@@ -15,6 +16,18 @@ const BACKLOG_PARTS: u64 = 32;
 const PERIOD_MS: (u64, u64) = (1_000, 60_000);
 /// A full window first doubles after twice the consumer's latency, within these bounds; then after the shorter one.
 const DOUBLING_MS: (u64, u64) = (1_000, 10_000);
+/// A consumer hoards once it has held more than twice the size by its rate of settles for this long.
+const HOARDS_AFTER_MS: u64 = 3_000;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Hoarding {
+    #[default]
+    No,
+    From(u64),
+    Yes,
+    /// The consumer was asked to resume, which ends its stream.
+    Asked,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Window {
@@ -22,6 +35,9 @@ pub(super) struct Window {
     credit_max: u64,
     /// The size by the rate of settles, or by doubling.
     size: u64,
+    /// The size by the rate of settles alone.
+    earned: u64,
+    hoarding: Hoarding,
     /// The size by the backlog.
     share: u64,
     /// While the window is full: when it doubles.
@@ -69,6 +85,24 @@ impl Window {
         }
     }
 
+    /// The consumer holds so many messages that this stream has delivered. Those that it has claimed are with its application.
+    pub(super) fn follow_hoarding(&mut self, held: u64, now_ms: u64) {
+        let too_many = self.credit_max > CHOSEN_CREDIT_MAX && held > 2 * self.earned.max(SIZE_MIN);
+        self.hoarding = match self.hoarding {
+            Hoarding::No if too_many => Hoarding::From(now_ms.saturating_add(HOARDS_AFTER_MS)),
+            Hoarding::From(_) | Hoarding::Yes if !too_many => Hoarding::No,
+            unchanged => unchanged,
+        };
+    }
+
+    pub(super) fn hoards(&self) -> bool {
+        self.hoarding == Hoarding::Yes
+    }
+
+    pub(super) fn asked_to_resume(&mut self) {
+        self.hoarding = Hoarding::Asked;
+    }
+
     fn next_doubling(&self, now_ms: u64) -> u64 {
         let pause = if self.doubled { 0 } else { self.latency_ms * 2 };
         now_ms.saturating_add(pause.clamp(DOUBLING_MS.0, DOUBLING_MS.1))
@@ -87,19 +121,24 @@ impl Window {
         let elapsed = now_ms.saturating_sub(self.period_began);
         if elapsed >= period {
             self.size = SIZE_MIN + self.settled_in_period.saturating_mul(2 * period) / elapsed;
-            (self.period_began, self.settled_in_period) = (now_ms, 0);
+            (self.earned, self.period_began, self.settled_in_period) = (self.size, now_ms, 0);
         }
         self.settled_in_period += messages;
-        self.size = self.size.max(SIZE_MIN + 2 * self.settled_in_period);
+        self.earned = self.earned.max(SIZE_MIN + 2 * self.settled_in_period);
+        self.size = self.size.max(self.earned);
         self.doubled = false;
         self.doubles_at = self.doubles_at.map(|_| self.next_doubling(now_ms));
     }
 
     pub(super) fn next_time(&self) -> Option<u64> {
-        self.doubles_at
+        let hoards_at = if let Hoarding::From(at) = self.hoarding { Some(at) } else { None };
+        self.doubles_at.into_iter().chain(hoards_at).min()
     }
 
     pub(super) fn on_time(&mut self, now_ms: u64) {
+        if matches!(self.hoarding, Hoarding::From(at) if at <= now_ms) {
+            self.hoarding = Hoarding::Yes;
+        }
         if self.doubles_at.is_some_and(|at| at <= now_ms) {
             (self.size, self.doubled) = (self.size.max(SIZE_MIN).saturating_mul(2), true);
             self.doubles_at = Some(self.next_doubling(now_ms));
@@ -109,6 +148,9 @@ impl Window {
     pub(super) fn move_time(&mut self, moved: impl Fn(u64) -> u64) {
         self.doubles_at = self.doubles_at.map(&moved);
         self.busy_since = self.busy_since.map(&moved);
+        if let Hoarding::From(at) = &mut self.hoarding {
+            *at = moved(*at);
+        }
         self.period_began = moved(self.period_began);
     }
 }
