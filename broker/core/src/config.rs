@@ -2,6 +2,7 @@
 
 mod auth;
 mod kafka;
+mod listener;
 
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
@@ -9,8 +10,9 @@ use geminga_managed_ledger::backups::BackupStorage;
 use geminga_runtime::tls::Links;
 
 pub use self::{
-    auth::{AuthConfig, IssuerConfig, IssuerKind, Mode, check_keys_url},
-    kafka::{Addressing, KafkaConfig, host_and_port},
+    auth::{AuthConfig, IssuerConfig, IssuerKind, Login, Mode, check_keys_url},
+    kafka::KafkaConfig,
+    listener::{Addressing, GRPC, KAFKA, ListenerConfig, host_and_port},
 };
 
 const MIB: u64 = 1024 * 1024;
@@ -37,10 +39,10 @@ pub const HTTP_BODY_BYTES_MAX: usize = 32 << 20;
 pub struct BrokerConfig {
     /// Name of this broker in the cluster, for instance `broker-0`.
     pub id: String,
-    /// Where the gRPC listener binds; port 0 takes any free one.
-    pub listen: SocketAddr,
-    /// `host:port` that clients are told; none means the bound address.
-    pub advertise: Option<String>,
+    /// One listener for each protocol that is on. gRPC's is always the first.
+    pub listeners: Vec<ListenerConfig>,
+    /// The cluster's feature level does not rise above this while the broker runs, so that a rollback stays possible (U4).
+    pub feature_level_max: u32,
     /// Further host names under which pages in a browser may reach this broker.
     pub http_hosts: Vec<String>,
     /// Length of the ownership lease (O1).
@@ -178,8 +180,8 @@ impl BrokerConfig {
     pub fn new(id: impl Into<String>, listen: SocketAddr) -> Self {
         Self {
             id: id.into(),
-            listen,
-            advertise: None,
+            listeners: vec![ListenerConfig::new(GRPC, listen)],
+            feature_level_max: geminga_proto::FEATURE_LEVEL,
             http_hosts: Vec::new(),
             lease_ttl: Duration::from_secs(5),
             move_drain: Duration::from_secs(2),
@@ -194,6 +196,32 @@ impl BrokerConfig {
             kafka: KafkaConfig::default(),
             links: Links::default(),
             limits: Limits::default(),
+        }
+    }
+
+    /// The gRPC listener.
+    #[must_use]
+    pub fn grpc(&self) -> &ListenerConfig {
+        &self.listeners[0]
+    }
+
+    /// The listener of a protocol, if the protocol is on.
+    #[must_use]
+    pub fn listener(&self, protocol: &str) -> Option<&ListenerConfig> {
+        self.listeners.iter().find(|listener| listener.protocol == protocol)
+    }
+
+    /// The addressing of a protocol's listener; [`Addressing::Owners`] without one.
+    #[must_use]
+    pub fn addressing(&self, protocol: &str) -> Addressing {
+        self.listener(protocol).map_or(Addressing::Owners, |listener| listener.addressing)
+    }
+
+    /// Adds a listener, or replaces that of the same protocol.
+    pub fn set_listener(&mut self, listener: ListenerConfig) {
+        match self.listeners.iter_mut().find(|other| other.protocol == listener.protocol) {
+            Some(other) => *other = listener,
+            None => self.listeners.push(listener),
         }
     }
 }

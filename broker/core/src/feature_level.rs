@@ -1,5 +1,6 @@
 //! Raises the cluster's feature level once every member can read what it allows (U2). Any broker does it, by a CAS; until then
-//! nobody stores anything that an older member would misread.
+//! nobody stores anything that an older member would misread. An operator can hold the level to keep a rollback possible (U4): the
+//! broker then registers with that level, as an older version would.
 
 use std::{
     sync::{
@@ -10,7 +11,8 @@ use std::{
 };
 
 use geminga_metadata::{
-    Cluster, Compare, KeyValue, Op, SharedStore, StoreError, Txn, TxnOutcome, keys,
+    Cluster, Compare, KeyValue, Op, SharedStore, StoreError, Txn, TxnOutcome,
+    keys::{self, ParsedKey},
 };
 use geminga_proto::{
     FEATURE_LEVEL,
@@ -22,22 +24,28 @@ use tokio::time::sleep;
 
 use crate::{errors::Refusal, mirror::read_all};
 
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
 /// Pause between two looks while the level is lower than this version's.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 /// The cluster's feature level as this broker knows it: it says what may be stored. It never falls.
 #[derive(Clone, Debug)]
-pub struct FeatureLevel(Arc<AtomicU32>);
+pub(crate) struct FeatureLevel {
+    level: Arc<AtomicU32>,
+    /// This broker raises the level no further. Its registration holds back the other brokers, but lapses with its lease.
+    max: u32,
+}
 
 impl FeatureLevel {
-    /// What is shared with whoever stores things at a lower floor.
-    pub fn new(shared: Arc<AtomicU32>, level: u32) -> Self {
+    /// Stores `level` in `shared`, which the lower layers read.
+    pub(crate) fn new(shared: Arc<AtomicU32>, level: u32, max: u32) -> Self {
         shared.store(level, Ordering::Relaxed);
-        Self(shared)
+        Self { level: shared, max }
     }
 
-    pub fn get(&self) -> u32 {
-        self.0.load(Ordering::Relaxed)
+    pub(crate) fn get(&self) -> u32 {
+        self.level.load(Ordering::Relaxed)
     }
 
     /// Whether what needs this level may be stored. A broker hears of a raise some seconds late: where the level seems too low, the
@@ -45,7 +53,7 @@ impl FeatureLevel {
     ///
     /// # Errors
     /// INVALID_REQUEST in these words, with the level that stands; what the store answers.
-    pub async fn check(
+    pub(crate) async fn check(
         &self,
         needed: u32,
         words: &str,
@@ -54,7 +62,7 @@ impl FeatureLevel {
         if needed > self.get() {
             let stored = store.get(&keys::cluster()).await?.1;
             let now = stored.and_then(|found| Cluster::decode(&found.value).ok());
-            self.0.fetch_max(now.map_or(0, |cluster| cluster.feature_level), Ordering::Relaxed);
+            self.level.fetch_max(now.map_or(0, |cluster| cluster.feature_level), Ordering::Relaxed);
         }
         match self.get() {
             level if needed > level => Err(Refusal::request(words).with("feature_level", level)),
@@ -67,25 +75,25 @@ impl FeatureLevel {
     ///
     /// # Errors
     /// The same.
-    pub async fn raise_and_check(
+    pub(crate) async fn raise_and_check(
         &self,
         needed: u32,
         words: &str,
         store: &SharedStore,
     ) -> Result<(), Refusal> {
         if needed > self.get() {
-            self.0.fetch_max(look(store).await?, Ordering::Relaxed);
+            self.level.fetch_max(look(store, self.max).await?, Ordering::Relaxed);
         }
         self.check(needed, words, store).await
     }
 
     /// Looks until the level is this version's.
-    pub async fn keep_raised(self, store: SharedStore) {
+    pub(crate) async fn keep_raised(self, store: SharedStore) {
         while self.get() < FEATURE_LEVEL {
-            match look(&store).await {
+            match look(&store, self.max).await {
                 Ok(level) if level > self.get() => {
                     tracing::info!(level, "feature level raised");
-                    self.0.store(level, Ordering::Relaxed);
+                    self.level.store(level, Ordering::Relaxed);
                 }
                 Ok(_) => sleep(LOOK_EVERY).await,
                 Err(error) => {
@@ -97,18 +105,39 @@ impl FeatureLevel {
     }
 }
 
+/// Describes the hold, if there is one, for the cluster's status. A broker of this version that registered a lower level has one.
+pub(crate) fn hold_advice(level: u32, brokers: &[KeyValue]) -> Option<String> {
+    let hold = |item: &KeyValue| {
+        let Some(ParsedKey::Broker(id)) = keys::parse(&item.key) else { return None };
+        let broker = Broker::decode(&item.value[..]).ok()?;
+        (broker.version == VERSION && broker.feature_level < FEATURE_LEVEL)
+            .then_some((broker.feature_level, id))
+    };
+    let (holds, ids): (Vec<u32>, Vec<String>) = brokers.iter().filter_map(hold).unzip();
+    let (max, ids) = (holds.into_iter().min()?, ids.join(", "));
+    Some(if level > max {
+        format!(
+            "the feature level is already {level}, above cluster.feature_level_max = {max} on {ids}: the level never falls, so a version that knows only level {max} cannot start again"
+        )
+    } else {
+        format!(
+            "the feature level is held at {max} by cluster.feature_level_max on {ids}: remove that setting once you no longer need a rollback, and the level rises to {FEATURE_LEVEL}"
+        )
+    })
+}
+
 /// The cluster's level, raised if it can be.
-async fn look(store: &SharedStore) -> Result<u32, StoreError> {
+async fn look(store: &SharedStore, max: u32) -> Result<u32, StoreError> {
     let Some(stored) = store.get(&keys::cluster()).await?.1 else { return Ok(0) };
     let Ok(cluster) = Cluster::decode(&stored.value) else { return Ok(0) };
-    if cluster.feature_level >= FEATURE_LEVEL {
+    if cluster.feature_level >= max {
         return Ok(cluster.feature_level);
     }
     let (_, brokers) = read_all(store, &keys::brokers()).await?;
     let (_, bookies) = read_all(store, &keys::availables()).await?;
     let (_, cookies) = read_all(store, &keys::cookies()).await?;
     let (_, lost) = read_all(store, &keys::losts()).await?;
-    let level = common_level(&brokers, &bookies, &cookies, &lost);
+    let level = common_level(&brokers, &bookies, &cookies, &lost).min(max);
     if level <= cluster.feature_level {
         return Ok(cluster.feature_level);
     }
@@ -165,8 +194,8 @@ mod tests {
         store.txn(txn).await.expect("the store answers");
     }
 
-    async fn level(store: &SharedStore) -> u32 {
-        look(store).await.expect("the store answers");
+    async fn level(store: &SharedStore, max: u32) -> u32 {
+        look(store, max).await.expect("the store answers");
         let (_, found) = store.get(&keys::cluster()).await.expect("the store answers");
         Cluster::decode(&found.expect("made").value).expect("sound").feature_level
     }
@@ -191,10 +220,36 @@ mod tests {
             put(&store, keys::cookie(&format!("{incarnation}")), cookie).await;
         }
         put(&store, keys::available("1"), bookie(1, FEATURE_LEVEL)).await;
-        assert_eq!(level(&store).await, released, "an older broker, and a bookie that is away");
+        assert_eq!(
+            level(&store, FEATURE_LEVEL).await,
+            released,
+            "an older broker, and a bookie that is away"
+        );
         put(&store, keys::broker("b"), broker(FEATURE_LEVEL)).await;
-        assert_eq!(level(&store).await, released, "the bookie may come back as an older one");
+        assert_eq!(
+            level(&store, FEATURE_LEVEL).await,
+            released,
+            "the bookie may come back as an older one"
+        );
         put(&store, keys::lost(Incarnation(2)), Lost::default()).await;
-        assert_eq!(level(&store).await, FEATURE_LEVEL, "the other bookie is lost");
+        assert_eq!(level(&store, 2).await, 2, "a hold needs no registration of its broker");
+        assert_eq!(level(&store, FEATURE_LEVEL).await, FEATURE_LEVEL, "the other bookie is lost");
+        assert_eq!(level(&store, 2).await, FEATURE_LEVEL, "a hold never lowers the level");
+    }
+
+    #[tokio::test]
+    async fn advice_names_the_brokers_with_a_hold_but_not_those_of_an_older_version() {
+        let store: SharedStore = Arc::new(MemoryStore::new());
+        let advice_after = async |id: &str, version: &str, feature_level, level| {
+            let broker = Broker { version: version.into(), feature_level, ..Broker::default() };
+            put(&store, keys::broker(id), broker).await;
+            hold_advice(level, &read_all(&store, &keys::brokers()).await.expect("read").1)
+        };
+        assert_eq!(advice_after("older", "0.1.0", 9, 9).await, None);
+        assert_eq!(advice_after("free", VERSION, FEATURE_LEVEL, 9).await, None);
+        let held = advice_after("held", VERSION, 9, 9).await.expect("advice");
+        assert!(held.contains("held at 9 by cluster.feature_level_max on held:"), "{held}");
+        let late = advice_after("held", VERSION, 9, 10).await.expect("advice");
+        assert!(late.contains("is already 10"), "{late}");
     }
 }

@@ -2,9 +2,24 @@
 
 use std::{fmt, path::PathBuf, str::FromStr};
 
-use geminga_gateway::Login;
 use geminga_proto::access::Principal;
 use reqwest::Url;
+use serde::Serialize;
+
+/// An issuer at which the console logs people in.
+#[derive(Clone, Debug, Serialize)]
+pub struct Login {
+    pub name: String,
+    pub url: String,
+    pub client_id: String,
+    /// Asked for beside `openid`. Empty: the page chooses.
+    pub scopes: Vec<String>,
+    /// More parameters of the authorization request.
+    pub params: Vec<(String, String)>,
+    /// The origins that the page may connect to for the login.
+    #[serde(skip)]
+    pub origins: Vec<String>,
+}
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mode {

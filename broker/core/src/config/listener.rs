@@ -1,0 +1,66 @@
+//! One description of a listener, for every protocol.
+
+use std::{net::SocketAddr, str::FromStr};
+
+/// The name of the gRPC listener, which also serves REST, the console and other brokers.
+pub const GRPC: &str = "grpc";
+/// The name of the listener for Kafka clients.
+pub const KAFKA: &str = "kafka";
+
+/// A port on which the broker accepts clients of one protocol.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListenerConfig {
+    /// The protocol's name. It is also the section of its settings and the name of its port in Kubernetes.
+    pub protocol: &'static str,
+    /// The address to bind; port 0 takes any free port.
+    pub listen: SocketAddr,
+    /// If the address is in use, the broker starts without this listener and retries for a while.
+    pub is_optional: bool,
+    /// The advertised `host:port`. Without one, the broker derives it from the bound address and from gRPC's advertised host.
+    pub advertise: Option<String>,
+    pub addressing: Addressing,
+}
+
+impl ListenerConfig {
+    /// A required listener that clients reach at this broker's own address.
+    #[must_use]
+    pub fn new(protocol: &'static str, listen: SocketAddr) -> Self {
+        Self {
+            protocol,
+            listen,
+            is_optional: false,
+            advertise: None,
+            addressing: Addressing::Owners,
+        }
+    }
+}
+
+/// The way that clients reach the brokers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Addressing {
+    /// Clients connect to each broker at its own address.
+    Owners,
+    /// Clients use one address for all brokers, and the broker that they reach relays requests to the owner.
+    Front,
+}
+
+impl FromStr for Addressing {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "owners" => Ok(Self::Owners),
+            "front" => Ok(Self::Front),
+            _ => Err("expected owners or front"),
+        }
+    }
+}
+
+/// Splits `host:port`. An IPv6 address loses its brackets.
+#[must_use]
+pub fn host_and_port(address: &str) -> Option<(&str, u16)> {
+    let (host, port) = address.rsplit_once(':')?;
+    let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+    let is_host = bare.is_some() || !(host.is_empty() || host.contains([':', '/', ' ']));
+    Some((bare.unwrap_or(host), port.parse().ok().filter(|port| is_host && *port > 0)?))
+}
