@@ -1,39 +1,35 @@
-//! One batch of a Kafka producer goes into a segment that is here, as it came.
+//! One batch of a Kafka producer goes into a segment of this broker, as it came.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
-use geminga_kafka_protocol::Code;
-use geminga_managed_ledger::{KafkaSequence, PublishBatch, PublishError, kafka::Batch};
-use geminga_proto::{
-    internal::v1::KafkaAppended,
-    v1::{Codec, PayloadFormat, RecordIndex},
+use geminga_core::{
+    Appended, EncodedBatch, KeyCheck, Producer, Refusal, RelayedReceipt, STALE_EPOCH, Topic,
 };
-use tokio::time::timeout;
+use geminga_kafka_protocol::Code;
+use geminga_proto::{reason::Reason, v1::PayloadFormat};
+use geminga_records::kafka::Batch;
 
 use super::{
     client::Client,
     configs::{self, Kept},
     failure::Failure,
-    keys,
-    records::{self, Checked},
-};
-use geminga_core::{
-    catalog::Topic,
-    errors::Refusal,
-    limits::Pool,
-    ownership::Segment,
-    publish::{Admission, Overload},
-    storage_errors,
+    records::{self, Checked, Rules},
 };
 
-/// The outcome of a batch that was handed over.
-pub(super) type Appending = BoxFuture<'static, Result<KafkaAppended, Failure>>;
+/// librdkafka shows only the code of a refusal, so the log explains misplaced keys, at most this often.
+const LOG_EVERY_MS: u64 = 10_000;
 
-/// Refuses a batch for its size, before it is passed on or looked into.
-pub(super) fn check_size(client: &Client, topic: &Topic, batch: &Bytes) -> Result<(), Failure> {
-    let most = Kept::of(topic).batch_bytes_max(&client.shared().config);
+/// The outcome of a batch that has its place in the order.
+pub(super) type Appending = BoxFuture<'static, Result<RelayedReceipt, Failure>>;
+
+/// Refuses a batch for its size, before it is relayed or decoded.
+pub(super) fn check_size(client: &Client, kept: Kept<'_>, batch: &Bytes) -> Result<(), Failure> {
+    let most = kept.batch_bytes_max(client.session.config());
     match batch.len() as u64 > most {
         true => Err(Failure::new(
             Code::MESSAGE_TOO_LARGE,
@@ -45,96 +41,71 @@ pub(super) fn check_size(client: &Client, topic: &Topic, batch: &Bytes) -> Resul
 
 /// Returns once the batch has its place in the order, with the pause that the topic's rate asks of its producer. `follows`: an
 /// earlier batch of that producer has no receipt.
-pub(super) async fn hand_over(
+pub(super) async fn send(
     client: &Client,
-    (topic, segment): (&Topic, Arc<Segment>),
+    (topic, producer): (&Topic, Producer<'_>),
     payload: Bytes,
     follows: bool,
 ) -> Result<(Appending, Duration), Failure> {
-    let shared = Arc::clone(client.shared());
-    shared.knows_kafka().await?;
-    let configure = |payload, records| configs::admit(client, topic, payload, records);
-    let Checked { payload, traceparent, has_key_out_of_range } =
-        records::check(topic, segment.id().segment, payload, configure).await?;
-    if has_key_out_of_range {
-        Box::pin(keys::switch_or_refuse(client, topic)).await?;
-    }
+    let (kept, now_ms) = (Kept::of(topic), client.kafka.core.now_ms());
+    let rules = Rules::new(kept, now_ms, producer.key_check());
+    let Checked { keys, traceparent } = records::check(rules, &payload).await?;
+    let payload = configs::stored_form(client, kept, payload).await?;
     let batch = Batch::of(&payload).map_err(Refusal::internal)?;
-    let (count, bytes) = (batch.count(), payload.len() as u64);
-    let KafkaSequence { producer, prev, lo, hi } =
-        KafkaSequence::new(batch.producer(), count, follows);
-    let slot = segment.producer_slot(Some(producer.clone()))?;
-    // The request holds its connection's and its tenant's bytes on the broker that read it. A relayed batch counts here too, but
-    // must not wait for the share: the requests that hold it may be waiting for that broker's.
-    let relayed = Some(&client.connection).filter(|connection| connection.is_relayed());
-    let share = relayed.and_then(|sender| sender.tenant().try_take(Pool::PublishBytes, bytes));
-    let admission = Admission::new(count, bytes, 0);
-    let reserved = admission.admit(&shared, &segment, None, Overload::Throttle).await?;
-    let throttle = reserved.throttle;
-    let (permit, publishing) = reserved.begin(&segment, &traceparent);
-    let stored = segment.ledger().publish(PublishBatch {
-        producer,
-        stream_number: 0,
-        prev,
-        lo,
-        hi,
-        count,
-        format: PayloadFormat::KafkaV2.into(),
-        codec: Codec::Unspecified.into(),
-        uncompressed_size: bytes as u32,
-        index: RecordIndex::default(),
-        payload,
-        expected_offset: None,
-        addressee: None,
-        checkpoint: Bytes::new(),
-        traceparent,
-        trace: publishing.trace(),
-        permit,
-    });
-    let (kept, deadline) =
-        (Kept::of(topic).start_rule(segment.id().segment), shared.config.limits.unary_deadline);
-    let has_append_time = Kept::of(topic).has_append_time();
+    let (format, count, numbers) = (PayloadFormat::KafkaV2, batch.count(), batch.producer());
+    let batch =
+        EncodedBatch { format, payload, count, producer: numbers, follows, keys, traceparent };
+    let sending = producer.send(batch).await.map_err(|refusal| not_sent(refusal, now_ms))?;
+    let (throttle, view, has_append_time) = (sending.throttle, kept.view(), kept.has_append_time());
     let outcome = async move {
-        let late = |_| {
-            Failure::new(
-                Code::REQUEST_TIMED_OUT,
-                "the batch was not stored in time; it may still be",
-            )
-        };
-        let stored = timeout(deadline, stored).await.map_err(late);
-        let stored = stored.and_then(|stored| stored.map_err(|error| refusal(&error)));
-        drop((slot, share));
-        publishing.finish(&shared.metrics, stored.as_ref().map_err(|failure| &failure.message));
-        let stored = stored?;
-        let append_time_ms = match has_append_time {
-            true => configs::append_time_ms(&segment, &stored).await,
-            false => None,
-        };
-        let at = stored.base_offset.ok_or_else(|| refusal(&PublishError::SequenceConflict))?;
-        Ok(KafkaAppended {
-            base_offset: at.0.cast_signed(),
-            log_start: kept.start(&segment).cast_signed(),
+        let appended = sending.receipt().await.map_err(not_stored)?;
+        Ok(RelayedReceipt {
+            base_offset: appended.offset.0.cast_signed(),
+            append_time_ms: if has_append_time { append_time_ms(&appended).await } else { None },
+            log_start: appended.log_start(view).cast_signed(),
             throttle_ms: throttle.as_millis() as u32,
-            append_time_ms,
-            ..KafkaAppended::default()
+            ..RelayedReceipt::default()
         })
     };
     Ok((outcome.boxed(), throttle))
 }
 
-fn refusal(error: &PublishError) -> Failure {
-    match error {
-        PublishError::OutOfSequence { .. } | PublishError::SequenceConflict => Failure::new(
+/// A batch that is sent again is answered with the timestamp of its first copy, as long as that can be read.
+async fn append_time_ms(appended: &Appended) -> Option<i64> {
+    match appended.publish_time_ms {
+        Some(time_ms) => Some(time_ms.cast_signed()),
+        None => Batch::of(&appended.first_copy().await?).ok()?.append_time_ms(),
+    }
+}
+
+fn has_fact(refusal: &Refusal, fact: &str) -> bool {
+    refusal.facts.iter().any(|(name, _)| name == fact)
+}
+
+fn not_sent(refusal: Refusal, now_ms: u64) -> Failure {
+    static LOGGED_PERIOD: AtomicU64 = AtomicU64::new(0);
+    if !has_fact(&refusal, KeyCheck::MISPLACED) {
+        return refusal.into();
+    }
+    if LOGGED_PERIOD.swap(now_ms / LOG_EVERY_MS, Relaxed) != now_ms / LOG_EVERY_MS {
+        tracing::warn!(why = refusal.message, "a Kafka producer's keys are refused");
+    }
+    Failure::new(Code::INVALID_RECORD, refusal.message)
+}
+
+fn not_stored(refusal: Refusal) -> Failure {
+    match refusal.reason {
+        Reason::OutOfSequence | Reason::SequenceConflict => Failure::new(
             Code::OUT_OF_ORDER_SEQUENCE_NUMBER,
             "the batch does not follow the last one of its producer",
         ),
-        PublishError::StaleStream => {
+        Reason::ProducerFenced if has_fact(&refusal, STALE_EPOCH) => {
             Failure::new(Code::INVALID_PRODUCER_EPOCH, "the producer has a later epoch")
         }
-        PublishError::UnknownProducer => Failure::new(
+        Reason::ProducerExpired => Failure::new(
             Code::NOT_ENOUGH_REPLICAS,
             "the partition remembers as many producers as it may",
         ),
-        other => storage_errors::of_publish(other).into(),
+        _ => refusal.into(),
     }
 }

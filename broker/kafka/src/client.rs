@@ -1,32 +1,27 @@
 //! An authenticated Kafka client and its default namespace.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use geminga_kafka_protocol::{Code, wire::Uuid};
 use geminga_proto::{
-    access::{Action, Scope},
     ids::{SegmentId, TopicId},
     key_hash::key_hash,
     names::{NamespaceName, TopicName},
 };
-use tokio::time::timeout;
 
 use super::{Kafka, failure::Failure};
-use geminga_core::{
-    auth::Authorized, catalog::Topic, context::SharedContext, errors::Refusal, lifecycle,
-    limits::Pool, listener::Connection,
-};
+use geminga_core::{ReadableTopic, Refusal, Session, Topic};
 
-/// Topics that are taken from the mirror at a time.
-const PAGE: usize = 1_000;
-/// Time for the mirror to show what this broker has just changed.
-const MIRROR_MAX: Duration = Duration::from_secs(2);
+/// Some clients reject `~` in names, so `__dlq.orders..billing` is an alias of the dead-letter topic `orders~billing~dlq`. Kafka
+/// reserves names that begin with two underscores; a topic that has such a name is reached by its full name.
+const ALIAS_PREFIX: &str = "__dlq.";
+const ALIAS_TILDE: &str = "..";
 
 /// A client that has logged in, or for whom another broker asks.
 #[derive(Clone)]
 pub(super) struct Client {
     pub(super) kafka: Arc<Kafka>,
-    pub(super) connection: Connection,
+    pub(super) session: Session,
     /// Where its short names lie.
     pub(super) namespace: NamespaceName,
     /// The share session of its connection.
@@ -34,13 +29,13 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub(super) fn shared(&self) -> &SharedContext {
-        &self.kafka.shared
+    pub(super) fn new(kafka: Arc<Kafka>, session: Session, namespace: NamespaceName) -> Self {
+        Self { kafka, session, namespace, share: super::share::Slot::default() }
     }
 
     /// Counts a failure on its way out.
     pub(super) fn tell(&self, failure: Failure) -> (Code, Option<String>) {
-        self.shared().metrics.kafka.error(failure.code);
+        self.kafka.metrics.error(failure.code);
         tracing::debug!(
             code = failure.code.name(),
             message = failure.message,
@@ -54,81 +49,34 @@ impl Client {
         result.map_or_else(|failure| self.tell(failure), |()| (Code::NONE, None))
     }
 
-    /// Whether he may do what this call of the native API does (S1).
-    pub(super) fn check(&self, request: &impl Authorized) -> Result<(), Refusal> {
-        self.shared().gate.check(self.connection.pass(), request)
-    }
-
-    pub(super) fn may(&self, action: Action, scope: &Scope) -> bool {
-        self.shared().gate.may(self.connection.pass(), action, scope)
-    }
-
-    pub(super) fn may_somewhere(&self, action: Action) -> bool {
-        !self.shared().gate.scopes(&self.connection.pass().caller, action).is_empty()
-    }
-
-    /// Carries out a change as that call would: checked, in its tenant's turn, within a deadline, and written down.
-    pub(super) async fn change<T>(
-        &self,
-        request: &impl Authorized,
-        work: impl Future<Output = Result<T, Refusal>>,
-    ) -> Result<T, Refusal> {
-        let shared = self.shared();
-        self.check(request)?;
-        let change = shared.gate.change(self.connection.pass(), request);
-        let in_turn = Box::pin(async {
-            let _turn = self.connection.tenant().take(Pool::Changes, 1).await;
-            work.await
-        });
-        let late = |_| {
-            Err(Refusal::new(
-                geminga_proto::reason::Reason::DeadlineExceeded,
-                "not done in time; it may be repeated",
-            ))
-        };
-        change
-            .ended(timeout(shared.config.limits.unary_deadline, in_turn).await.unwrap_or_else(late))
-            .await
-    }
-
-    /// `orders` lies in his namespace; a full name is taken as it is.
+    /// A short name such as `orders` lies in the client's namespace; a full name is taken as it is.
     pub(super) fn name_of(&self, topic: &str) -> Result<TopicName, Refusal> {
-        let full = if topic.contains('/') {
-            topic.to_owned()
-        } else {
-            format!("{}/{topic}", self.namespace)
-        };
-        Ok(TopicName::parse(&full)?)
+        full_name(&self.namespace, topic)
     }
 
-    /// The other way round.
+    /// The shortest name by which the client reaches a topic.
     pub(super) fn shown(&self, name: &TopicName) -> String {
-        if *name.namespace() == self.namespace { name.topic().to_owned() } else { name.to_string() }
+        let is_short = *name.namespace() == self.namespace && aliased(name.topic()).is_none();
+        if is_short { name.topic().to_owned() } else { name.to_string() }
     }
 
-    /// From the mirror, unless that lacks it or its partition `highest`: it may be late.
+    /// The topic, with the partition `highest` if that exists by now.
     pub(super) async fn topic(&self, name: &TopicName, highest: i32) -> Result<Topic, Refusal> {
-        match self
-            .shared()
-            .hub
-            .topic_named(name)
-            .filter(|seen| i64::from(highest) < seen.segments.len() as i64)
-        {
-            Some(seen) => Ok(seen),
-            None => {
-                Box::pin(lifecycle::topic_for(self.shared(), &self.connection, name, false)).await
-            }
-        }
+        self.session.lookup(name, highest.max(0).cast_unsigned()).await
     }
 
-    /// The topics of his namespace, as last seen.
+    /// The topic of this name, for reading its partitions up to `highest`.
+    pub(super) async fn readable(
+        &self,
+        name: &str,
+        highest: i32,
+    ) -> Result<ReadableTopic<'_>, Failure> {
+        Ok(self.session.readable(&self.name_of(name)?, highest.max(0).cast_unsigned()).await?)
+    }
+
+    /// The cached topics of the client's namespace that it may look up.
     pub(super) fn topics(&self) -> impl Iterator<Item = Topic> {
-        let page =
-            |after: Option<&TopicName>| self.shared().hub.topics_of(&self.namespace, after, PAGE);
-        std::iter::successors(Some(page(None)), move |before| {
-            before.get(PAGE - 1).map(|last| page(Some(&last.name)))
-        })
-        .flatten()
+        self.session.visible_topics(&self.namespace)
     }
 
     /// The topics that clients match their patterns against.
@@ -136,50 +84,36 @@ impl Client {
         self.topics().filter(|topic| !holds_dead_letters(topic))
     }
 
-    /// Waits until the mirror has a topic as it is now, or has lost it: who has changed one reads that at once.
-    pub(super) async fn until_seen(&self, topic: &Topic) {
-        let hub = &self.shared().hub;
-        let is_seen = |_: &u64| {
-            if topic.deleting {
-                hub.revision(topic.id).is_none()
-            } else {
-                hub.has_seen(topic.revision)
-            }
-        };
-        let _or_later = timeout(MIRROR_MAX, hub.version().wait_for(is_seen)).await.map(drop);
-    }
-
-    /// The same for subscriptions.
-    pub(super) async fn until_subscriptions(&self, are_seen: impl Fn() -> bool) {
-        let _or_later =
-            timeout(MIRROR_MAX, self.shared().hub.subscriptions_version().wait_for(|_| are_seen()))
-                .await
-                .map(drop);
-    }
-
     /// Kafka's id of a topic: one of another cluster is another one.
     pub(super) fn uuid_of(&self, topic: TopicId) -> Uuid {
-        let cluster = key_hash(self.shared().catalog.cluster().id.as_bytes());
+        let cluster = key_hash(self.kafka.core.cluster_id().as_bytes());
         // Its text must not begin with a dash, and ids that begin with 0 are Kafka's own.
         (Uuid::from(cluster >> 2 | 1 << 30) << 96) | Uuid::from(topic.0)
     }
 
     pub(super) async fn topic_of(&self, uuid: Uuid) -> Result<Topic, Failure> {
-        let (shared, id) = (self.shared(), TopicId(uuid as u64));
-        let found = match shared.hub.topic(id) {
-            _ if self.uuid_of(id) != uuid => None,
-            None => {
-                let _turn = self.connection.tenant().take(Pool::Lookups, 1).await;
-                shared.catalog.topic_by_id(id).await?
-            }
-            seen => seen,
+        let id = TopicId(uuid as u64);
+        let found = match self.uuid_of(id) == uuid {
+            true => self.session.lookup_by_id(id).await?,
+            false => None,
         };
-        // Who may not look it up does not learn its name.
-        let found = found.filter(|topic| {
-            !topic.deleting && self.may(Action::Lookup, &Scope::Topic(topic.name.clone()))
-        });
         found.ok_or_else(|| Failure::new(Code::UNKNOWN_TOPIC_ID, "no topic has this id"))
     }
+}
+
+/// The topic that a client in this namespace means by a name.
+pub(super) fn full_name(namespace: &NamespaceName, topic: &str) -> Result<TopicName, Refusal> {
+    let full = match aliased(topic) {
+        _ if topic.contains('/') => topic.to_owned(),
+        Some(parts) => format!("{namespace}/{}~dlq", parts.replace(ALIAS_TILDE, "~")),
+        None => format!("{namespace}/{topic}"),
+    };
+    Ok(TopicName::parse(&full)?)
+}
+
+/// The part of a dead-letter topic's alias behind the prefix.
+fn aliased(topic: &str) -> Option<&str> {
+    topic.strip_prefix(ALIAS_PREFIX).filter(|parts| parts.contains(ALIAS_TILDE))
 }
 
 /// A pattern such as `orders.*` must not match such a topic: it would deliver a message twice, and some clients reject the `~`.

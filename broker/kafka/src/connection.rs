@@ -27,7 +27,7 @@ use super::{
     produce::Producing,
     requests::{self, Answer},
 };
-use geminga_core::listener::Connection;
+use geminga_core::Accepted;
 
 /// Requests of a connection that wait for their answer.
 const IN_FLIGHT_MAX: usize = 128;
@@ -46,16 +46,16 @@ struct Waiting {
 pub(super) async fn serve(
     kafka: Arc<Kafka>,
     stream: impl AsyncRead + AsyncWrite,
-    connection: Connection,
+    accepted: Accepted,
 ) {
-    let shared = Arc::clone(&kafka.shared);
-    let span = tracing::info_span!("kafka", peer = %connection.peer());
+    let Kafka { core, metrics, .. } = &*kafka;
+    let span = tracing::info_span!("kafka", peer = %accepted.peer());
     let (from, to) = tokio::io::split(stream);
     let (queue, waiting) = mpsc::channel(IN_FLIGHT_MAX);
     let reading = Reading {
-        login: Login::new(Arc::clone(&kafka), connection),
+        login: Login::new(Arc::clone(&kafka), accepted),
         producing: Producing::default(),
-        kafka,
+        kafka: Arc::clone(&kafka),
     };
     let both = async {
         let mut writing = pin!(write(to, waiting));
@@ -63,19 +63,19 @@ pub(super) async fn serve(
             biased;
             ended = &mut writing => return log(ended),
             ended = Box::pin(reading.run(BufReader::new(from), queue)) => ended,
-            () = shared.draining.started() => Ok(()),
+            () = core.drain_started() => Ok(()),
         };
         let has_left = ended.is_err();
         log(ended);
         tokio::select! {
             ended = writing => log(ended),
             () = sleep(LINGER_MAX), if has_left => {}
-            () = shared.draining.over() => {}
+            () = core.drain_deadline() => {}
         }
     };
-    shared.metrics.kafka.connections.inc();
+    metrics.connections.inc();
     both.instrument(span).await;
-    shared.metrics.kafka.connections.dec();
+    metrics.connections.dec();
 }
 
 /// Kafka's clients say no more than "disconnected", so the reason is here.
@@ -166,7 +166,7 @@ impl Reading {
                 ))),
             };
         };
-        self.kafka.shared.metrics.kafka.request(kind);
+        self.kafka.metrics.request(kind);
         let malformed = move |why| {
             unreadable(format!("version {version} of {} cannot be read: {why}", kind.name()))
         };
@@ -180,11 +180,11 @@ impl Reading {
                 return now(kind.encode(&response, version), response.error_code);
             }
             Kind::SaslAuthenticate => {
-                self.producing.close_lines();
+                self.producing.close_relay();
                 let response = Box::pin(
                     self.login.authenticate(&kind.decode(body, version).map_err(malformed)?),
                 )
-                .await;
+                .await?;
                 return now(kind.encode(&response, version), response.error_code);
             }
             Kind::Produce => {

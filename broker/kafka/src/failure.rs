@@ -4,7 +4,7 @@
 use geminga_kafka_protocol::Code;
 use geminga_proto::reason::{Reason, Retry};
 
-use geminga_core::errors::Refusal;
+use geminga_core::{ReadFailure, Refusal};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Failure {
@@ -54,6 +54,15 @@ impl Failure {
     /// For the requests of admin clients.
     pub(super) fn of_admin(self) -> Self {
         if self.passes() { self.with(Code::REQUEST_TIMED_OUT) } else { self }
+    }
+}
+
+impl From<ReadFailure> for Failure {
+    fn from(failure: ReadFailure) -> Self {
+        match failure {
+            ReadFailure::OutOfRange(message) => Self::new(Code::OFFSET_OUT_OF_RANGE, message),
+            ReadFailure::Refused(refusal) => refusal.into(),
+        }
     }
 }
 

@@ -13,10 +13,7 @@ use tokio::{
 };
 
 use super::client::Client;
-use geminga_core::{
-    config::REQUEST_BYTES_MAX,
-    limits::{Pool, Share},
-};
+use geminga_core::{RequestBytes, config::REQUEST_BYTES_MAX};
 
 /// As Kafka's `socket.request.max.bytes`: clients reckon with that.
 pub(super) const PRODUCE_BYTES_MAX: usize = 100 << 20;
@@ -37,8 +34,7 @@ pub(super) struct Beginning {
 
 /// What a request holds of the budgets until it is answered.
 pub(super) struct Room {
-    _of_connection: Permit,
-    _of_tenant: Share,
+    _of_caller: RequestBytes,
     _of_all: Option<Permit>,
 }
 
@@ -91,21 +87,19 @@ impl Beginning {
     /// largest have a budget of their own: it is taken before their bytes come.
     pub(super) async fn room(self, client: &Client) -> io::Result<Room> {
         self.check()?;
-        let (bytes, connection) = (self.bytes as u64, &client.connection);
-        let pool = if self.is_produce() { Pool::PublishBytes } else { Pool::BodyBytes };
+        let (bytes, session) = (self.bytes as u64, &client.session);
         let (budget, needs) = match self.bytes {
             ..=REQUEST_BYTES_MAX => (None, Action::Lookup),
             bytes if bytes <= CALL_BYTES_MAX => (Some(&client.kafka.frames), Action::Lookup),
             _ => (Some(&client.kafka.largest_frames), Action::Publish),
         };
-        if budget.is_some() && !client.may_somewhere(needs) {
+        if budget.is_some() && !session.may_somewhere(needs) {
             let why = format!("no grant allows a request of {bytes} bytes");
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
         }
         let take = async {
             Room {
-                _of_connection: connection.bytes().acquire(bytes).await,
-                _of_tenant: connection.tenant().take(pool, bytes).await,
+                _of_caller: session.reserve_request(bytes, self.is_produce()).await,
                 _of_all: OptionFuture::from(budget.map(|budget| budget.acquire(bytes))).await,
             }
         };

@@ -7,20 +7,10 @@ use geminga_kafka_protocol::{
         ListedOffset, ListedOffsetsTopic,
     },
 };
-use geminga_managed_ledger::TimestampSought;
-use geminga_proto::admin::v1::LocateTopicRequest;
 use tokio::time::{Instant, timeout_at};
 
-use super::{
-    client::{Client, partition},
-    distinct,
-    failure::Failure,
-    in_turns,
-    log::{self, Log},
-    nodes::Place,
-    relay,
-};
-use geminga_core::catalog::Topic;
+use super::{client::Client, configs::Kept, distinct, failure::Failure, in_turns, relay};
+use geminga_core::{Routed, TimestampSought, Topic, config::KAFKA};
 
 /// Timestamps that stand for something else.
 pub(super) const LATEST: i64 = -1;
@@ -32,7 +22,7 @@ pub(super) async fn list_offsets(
     request: ListOffsetsRequest,
     header: &RequestHeader,
 ) -> ListOffsetsResponse {
-    let deadline = Instant::now() + client.shared().config.limits.load_deadline;
+    let deadline = Instant::now() + client.session.config().limits.load_deadline;
     let mut response = ListOffsetsResponse::default();
     for ListOffsetsTopic { name, partitions } in
         distinct(request.topics, |topic| topic.name.clone())
@@ -59,7 +49,7 @@ pub(super) async fn list_offsets(
     response
 }
 
-/// Who may look a topic up sees its ends; a time is looked for among its messages.
+/// The right to look a topic up is enough for its first and next offset. A search by time needs the right to read.
 async fn visible(
     client: &Client,
     name: &str,
@@ -67,12 +57,9 @@ async fn visible(
 ) -> Result<Topic, Failure> {
     let highest = partitions.iter().map(|wanted| wanted.partition_index).max().unwrap_or(0);
     if partitions.iter().any(|wanted| !matches!(wanted.timestamp, LATEST | EARLIEST)) {
-        return log::readable(client, name, highest).await;
+        return Ok(client.readable(name, highest).await?.topic().clone());
     }
-    let name = client.name_of(name)?;
-    // A producer learns the end from every receipt.
-    client.check(&LocateTopicRequest { name: name.to_string() })?;
-    Ok(client.topic(&name, highest).await?)
+    Ok(client.topic(&client.name_of(name)?, highest).await?)
 }
 
 /// From the partition's owner.
@@ -82,46 +69,42 @@ pub(super) async fn one(
     wanted: &ListOffsetsPartition,
     header: &RequestHeader,
 ) -> Result<ListedOffset, Failure> {
-    let log = match client.place(partition(topic, wanted.partition_index)?).await? {
-        Place::Here(segment) => Log::of(topic, segment),
-        Place::Behind(owner) => {
-            let topics = vec![ListOffsetsTopic {
-                name: topic.name.to_string(),
-                partitions: vec![wanted.clone()],
-            }];
-            let response = relay::call(
-                client,
-                &owner,
-                &ListOffsetsRequest { replica_id: -1, isolation_level: 0, topics },
-                header,
-            )
-            .await?;
-            let listed = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
-            return listed.ok_or_else(|| {
-                Failure::new(
-                    Code::UNKNOWN_SERVER_ERROR,
-                    "the owner did not answer for the partition",
-                )
-            });
+    let owner = match find(client, topic, wanted).await? {
+        Routed::Local(found) => {
+            let (offset, timestamp) = found.map_or((-1, -1), |(at, time)| (at.cast_signed(), time));
+            let partition_index = wanted.partition_index;
+            return Ok(ListedOffset { partition_index, offset, timestamp, ..Default::default() });
         }
+        Routed::Remote(owner) => owner,
     };
-    let found = match wanted.timestamp {
-        LATEST => Some((log.end(), -1)),
-        EARLIEST => Some((log.start(), -1)),
-        MAX_TIMESTAMP => log.find(TimestampSought::Largest).await?,
-        time @ 0.. => log.find(TimestampSought::AtLeast(time)).await?,
-        other => {
-            return Err(Failure::new(
-                Code::UNSUPPORTED_VERSION,
-                format!("timestamp {other} stands for nothing"),
-            ));
-        }
-    };
-    let (offset, timestamp) = found.map_or((-1, -1), |(offset, time)| (offset.cast_signed(), time));
-    Ok(ListedOffset {
-        partition_index: wanted.partition_index,
-        offset,
-        timestamp,
-        ..ListedOffset::default()
+    let topics =
+        vec![ListOffsetsTopic { name: topic.name.to_string(), partitions: vec![wanted.clone()] }];
+    let request = ListOffsetsRequest { replica_id: -1, isolation_level: 0, topics };
+    let response = relay::call(client, &owner.address, &request, header).await?;
+    response.topics.into_iter().flat_map(|topic| topic.partitions).next().ok_or_else(|| {
+        Failure::new(Code::UNKNOWN_SERVER_ERROR, "the owner did not answer for the partition")
     })
+}
+
+/// The offset and its timestamp, if this broker owns the partition.
+async fn find(
+    client: &Client,
+    topic: &Topic,
+    wanted: &ListOffsetsPartition,
+) -> Result<Routed<Option<(u64, i64)>>, Failure> {
+    let (segment, view) = (wanted.partition_index.cast_unsigned(), Kept::of(topic).view());
+    let sought = match wanted.timestamp {
+        LATEST | EARLIEST => {
+            let range = client.session.offset_range(KAFKA, (topic, segment), view).await?;
+            let is_latest = wanted.timestamp == LATEST;
+            return Ok(range.map(|(start, end)| Some((if is_latest { end } else { start }, -1))));
+        }
+        MAX_TIMESTAMP => TimestampSought::Largest,
+        time @ 0.. => TimestampSought::AtLeast(time),
+        other => {
+            let message = format!("timestamp {other} stands for nothing");
+            return Err(Failure::new(Code::UNSUPPORTED_VERSION, message));
+        }
+    };
+    Ok(client.session.find_by_time(KAFKA, (topic, segment), view, sought).await?)
 }

@@ -5,21 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use geminga_kafka_protocol::messages::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, LogDir, LogDirPartition, LogDirTopic,
 };
-use geminga_metadata::keys;
-use geminga_proto::{
-    access::{Action, Scope},
-    ids::SegmentId,
-    internal::v1::segment_request::{Describe, Verb},
-    storage::v1::ListValue,
-};
 
 use super::{client::Client, failure::Failure, in_turns};
-use geminga_core::{
-    catalog::{Record, Topic},
-    errors::Refusal,
-    limits::Pool,
-    relay,
-};
+use geminga_core::Topic;
 
 const DIRECTORY: &str = "/geminga";
 
@@ -28,14 +16,22 @@ pub(super) async fn describe(
     client: &Client,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
-    let _turn = client.connection.tenant().take(Pool::Calls, 1).await;
     let mut dir = LogDir { log_dir: DIRECTORY.to_owned(), ..LogDir::default() };
-    let partitions = led_here(client, request);
-    let sizes = in_turns(partitions.iter().map(|(_, id)| Box::pin(size(client, *id))).collect());
-    for ((name, id), size) in partitions.iter().zip(sizes.await) {
+    let topics = led_here(client, request);
+    let partitions: Vec<_> = topics
+        .iter()
+        .flat_map(|(name, topic, indexes)| indexes.iter().map(move |index| (name, topic, *index)))
+        .collect();
+    let mut sizes = Vec::with_capacity(partitions.len());
+    for (_, topic, index) in &partitions {
+        sizes.push(Box::pin(client.session.segment_bytes(topic, *index)));
+    }
+    let sizes = in_turns(sizes).await;
+    for ((name, _, index), size) in partitions.into_iter().zip(sizes) {
         let partition = match size {
-            Ok(bytes) => LogDirPartition {
-                partition_index: id.segment.cast_signed(),
+            Ok(None) => continue,
+            Ok(Some(bytes)) => LogDirPartition {
+                partition_index: index.cast_signed(),
                 partition_size: bytes.cast_signed(),
                 ..LogDirPartition::default()
             },
@@ -54,41 +50,27 @@ pub(super) async fn describe(
     DescribeLogDirsResponse { results: vec![dir], ..DescribeLogDirsResponse::default() }
 }
 
-/// The requested partitions that this node leads, each with its topic's name as the client knows it.
-fn led_here(client: &Client, request: DescribeLogDirsRequest) -> Vec<(String, SegmentId)> {
-    let view = client.shared().ownership.members().view();
+/// The requested topics, each with its name as the client knows it and the partitions that this node leads.
+fn led_here(client: &Client, request: DescribeLogDirsRequest) -> Vec<(String, Topic, Vec<u32>)> {
     let of_topic = |name: String, topic: Topic, wanted: Option<BTreeSet<i32>>| {
-        let may_describe = client.may(Action::Describe, &Scope::Topic(topic.name.clone()));
         let ids = topic.segment_ids().filter(|id| {
-            may_describe
-                && wanted.as_ref().is_none_or(|wanted| wanted.contains(&id.segment.cast_signed()))
-                && client.kafka.leader(&view, *id) == Some(client.kafka.own_node_id())
+            wanted.as_ref().is_none_or(|wanted| wanted.contains(&id.segment.cast_signed()))
+                && client.kafka.leader(*id) == Some(client.kafka.own_node_id())
         });
-        ids.map(|id| (name.clone(), id)).collect::<Vec<_>>()
+        let indexes = ids.map(|id| id.segment).collect();
+        (name, topic, indexes)
     };
     let Some(named) = request.topics else {
         let all = client.listed_topics();
-        return all.flat_map(|topic| of_topic(client.shown(&topic.name), topic, None)).collect();
+        return all.map(|topic| of_topic(client.shown(&topic.name), topic, None)).collect();
     };
     let mut wanted = BTreeMap::<String, BTreeSet<i32>>::new();
     for one in named {
         wanted.entry(one.topic).or_default().extend(one.partitions);
     }
     let found = wanted.into_iter().filter_map(|(name, partitions)| {
-        let topic = client.shared().hub.topic_named(&client.name_of(&name).ok()?)?;
+        let topic = client.session.cached_topic(&client.name_of(&name).ok()?)?;
         Some(of_topic(name, topic, Some(partitions)))
     });
-    found.flatten().collect()
-}
-
-/// The bytes of one copy. A segment is not loaded for this: its ledger list has the sizes of its closed ledgers.
-async fn size(client: &Client, id: SegmentId) -> Result<u64, Refusal> {
-    let shared = client.shared();
-    let described = relay::ask_if_claimed(shared, id, Verb::Describe(Describe {})).await;
-    if let Some(state) = described.and_then(|reply| reply.state).filter(|state| state.loaded) {
-        return Ok(state.stored_bytes);
-    }
-    let (_, list) = shared.catalog.store().get(&keys::segment_list(id)).await?;
-    let list = list.map(|list| ListValue::decode_value(&list)).transpose()?;
-    Ok(list.map_or(0, |list| list.data.iter().map(|ledger| ledger.bytes).sum()))
+    found.collect()
 }

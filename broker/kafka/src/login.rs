@@ -1,4 +1,4 @@
-//! Who is at the other end of a connection: by SASL, else by its certificate, else nobody.
+//! The SASL requests of a connection. A client that sends none is authenticated by its certificate, or is anonymous.
 
 use std::{io, sync::Arc};
 
@@ -9,21 +9,16 @@ use geminga_kafka_protocol::{
         SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
         SaslHandshakeResponse,
     },
-    sasl::{Exchange, MECHANISMS, Proof, Step},
 };
-use geminga_proto::{
-    access::{Action, Scope},
-    names::NamespaceName,
-};
-use geminga_runtime::{secret::unguessable, tls::Peer};
+use geminga_proto::{names::NamespaceName, reason::Reason};
 
 use super::{Kafka, client::Client};
-use geminga_core::{auth::unproven, errors::Refusal, listener::Connection};
+use geminga_core::{Accepted, Credentials, Refusal, Sasl, SaslStep};
 
 pub(super) struct Login {
     kafka: Arc<Kafka>,
-    connection: Connection,
-    exchange: Option<Exchange>,
+    accepted: Accepted,
+    exchange: Option<Sasl>,
     client: Option<Client>,
 }
 
@@ -31,64 +26,45 @@ fn refused(refusal: &Refusal) -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, refusal.message.clone())
 }
 
+fn unauthenticated(why: &str) -> Refusal {
+    Refusal::new(Reason::Unauthenticated, why)
+}
+
 impl Login {
-    pub(super) fn new(kafka: Arc<Kafka>, connection: Connection) -> Self {
-        Self { kafka, connection, exchange: None, client: None }
+    pub(super) fn new(kafka: Arc<Kafka>, accepted: Accepted) -> Self {
+        Self { kafka, accepted, exchange: None, client: None }
     }
 
     /// Before anything is answered, so that no client goes on to send its token in plain text.
     pub(super) fn check_tls(&self) -> io::Result<()> {
-        let shared = &self.kafka.shared;
-        if shared.config.links.clients_need_tls
-            && *self.connection.handshake().peer() == Peer::Plain
-        {
-            let why =
-                unproven("this server takes TLS only: set security.protocol to SSL or SASL_SSL");
-            return Err(refused(&shared.gate.failed_proof(self.connection.peer(), why, true)));
-        }
-        Ok(())
+        let advice = "set security.protocol to SSL or SASL_SSL";
+        self.accepted.check_tls(advice).map_err(|why| refused(&why))
     }
 
-    /// Whom the next request is from. Kafka has no answer for one without a proof: the connection ends.
+    /// The client of the next request. Kafka has no answer for invalid credentials: the connection ends.
     pub(super) async fn client(&mut self) -> io::Result<&Client> {
         if self.exchange.is_some() {
-            return Err(refused(&unproven("a request came in the middle of SASL")));
+            return Err(refused(&unauthenticated("a request came in the middle of SASL")));
         }
         let client = match self.client.take() {
             Some(client) => client,
-            None => Box::pin(self.identify(None, None)).await.map_err(|why| refused(&why))?,
+            None => Box::pin(self.log_in(Credentials::Certificate, None))
+                .await
+                .map_err(|why| refused(&why))?,
         };
-        self.kafka
-            .shared
-            .gate
-            .still_stands(client.connection.pass())
-            .map_err(|why| refused(&why))?;
+        client.session.check_credentials().map_err(|why| refused(&why))?;
         Ok(self.client.insert(client))
     }
 
-    async fn identify(
+    async fn log_in(
         &self,
-        proof: Option<Proof>,
-        namespace: Option<String>,
+        credentials: Credentials<'_>,
+        namespace: Option<NamespaceName>,
     ) -> Result<Client, Refusal> {
-        let shared = &self.kafka.shared;
-        let namespace = namespace.as_deref().map(NamespaceName::parse).transpose()?;
         let namespace = namespace.unwrap_or_else(|| self.kafka.config().namespace.clone());
-        let pass = shared
-            .gate
-            .identify_by(proof, self.connection.handshake().peer(), self.connection.peer())
-            .await?;
-        // A tenant's share is for those who have a grant there.
-        let granted = shared.gate.scopes(&pass.caller, Action::Lookup);
-        let belongs = granted
-            .iter()
-            .any(|scope| scope.tenant().is_none_or(|tenant| tenant == namespace.tenant()));
-        let tenant =
-            shared.tenant(&pass, belongs.then(|| Scope::Namespace(namespace.clone())).as_ref());
-        let connection = self.connection.with(pass, tenant.clone());
-        connection.count_for(tenant)?;
+        let session = self.accepted.log_in(credentials, &namespace).await?;
         let share = self.client.as_ref().map(|before| before.share.clone()).unwrap_or_default();
-        Ok(Client { kafka: Arc::clone(&self.kafka), connection, namespace, share })
+        Ok(Client { share, ..Client::new(Arc::clone(&self.kafka), session, namespace) })
     }
 
     /// Begins SASL, also anew on a connection whose token is about to end (KIP-368).
@@ -97,21 +73,21 @@ impl Login {
         request: &SaslHandshakeRequest,
         version: i16,
     ) -> SaslHandshakeResponse {
-        let nonce = unguessable()[..16].iter().map(|byte| format!("{byte:02x}")).collect();
-        self.exchange = Exchange::new(&request.mechanism, nonce).filter(|_| version > 0);
+        self.exchange = self.accepted.sasl(&request.mechanism).filter(|_| version > 0);
         let error_code = match self.exchange {
             Some(_) => Code::NONE,
             None if version == 0 => Code::UNSUPPORTED_VERSION,
             None => Code::UNSUPPORTED_SASL_MECHANISM,
         };
-        SaslHandshakeResponse { error_code, mechanisms: MECHANISMS.map(str::to_owned).into() }
+        SaslHandshakeResponse { error_code, mechanisms: Sasl::MECHANISMS.map(str::to_owned).into() }
     }
 
-    /// After an answer with an error the connection ends.
+    /// After an answer with an error the connection ends. Clients treat such an answer as final, so a refusal that may be retried
+    /// ends the connection without one.
     pub(super) async fn authenticate(
         &mut self,
         request: &SaslAuthenticateRequest,
-    ) -> SaslAuthenticateResponse {
+    ) -> io::Result<SaslAuthenticateResponse> {
         let error_code = if self.exchange.is_some() {
             Code::SASL_AUTHENTICATION_FAILED
         } else {
@@ -119,44 +95,45 @@ impl Login {
         };
         match self.step(&request.auth_bytes).await {
             Ok(auth_bytes) => {
-                let left = self
-                    .client
-                    .as_ref()
-                    .and_then(|client| self.kafka.shared.gate.time_left(client.connection.pass()));
+                let left =
+                    self.client.as_ref().and_then(|client| client.session.credentials_expire_in());
                 let session_lifetime_ms = left
                     .map_or(0, |left| i64::try_from(left.as_millis()).unwrap_or(i64::MAX).max(1));
-                SaslAuthenticateResponse { auth_bytes, session_lifetime_ms, ..Default::default() }
+                Ok(SaslAuthenticateResponse {
+                    auth_bytes,
+                    session_lifetime_ms,
+                    ..Default::default()
+                })
             }
+            Err(refusal) if refusal.retry_safe() => Err(refused(&refusal)),
             Err(refusal) => {
-                self.kafka.shared.metrics.kafka.error(error_code);
-                SaslAuthenticateResponse {
+                self.kafka.metrics.error(error_code);
+                Ok(SaslAuthenticateResponse {
                     error_code,
                     error_message: Some(refusal.message),
                     ..Default::default()
-                }
+                })
             }
         }
     }
 
     async fn step(&mut self, bytes: &[u8]) -> Result<Bytes, Refusal> {
-        let gate = &self.kafka.shared.gate;
         let mut exchange =
-            self.exchange.take().ok_or_else(|| unproven("SaslHandshake comes first"))?;
-        let step = exchange.step(bytes, |user| gate.scram_keys_of(user));
-        match step.map_err(|why| {
-            gate.failed_proof(self.connection.peer(), unproven(why.to_string()), true)
-        })? {
-            Step::Challenge(challenge) => {
+            self.exchange.take().ok_or_else(|| unauthenticated("SaslHandshake comes first"))?;
+        match exchange.step(bytes)? {
+            SaslStep::Challenge(challenge) => {
                 self.exchange = Some(exchange);
                 Ok(challenge)
             }
-            Step::Done { proof, namespace, answer } => {
-                let client = Box::pin(self.identify(Some(proof), namespace)).await?;
+            SaslStep::Done { credentials, namespace, answer } => {
+                let client = Box::pin(self.log_in(credentials, namespace)).await?;
                 let who = |client: &Client| {
-                    (client.connection.pass().caller.principal.clone(), client.namespace.clone())
+                    (client.session.principal().clone(), client.namespace.clone())
                 };
                 if self.client.as_ref().is_some_and(|before| who(before) != who(&client)) {
-                    return Err(unproven("a connection keeps its principal and its namespace"));
+                    return Err(unauthenticated(
+                        "a connection keeps its principal and its namespace",
+                    ));
                 }
                 self.client = Some(client);
                 Ok(answer)

@@ -8,16 +8,12 @@ use geminga_kafka_protocol::{
         MetadataTopic, Node, PartitionMetadata, TopicMetadata,
     },
 };
-use geminga_proto::{
-    access::{Action, Scope},
-    admin::v1::LocateTopicRequest,
-    reason::Reason,
-};
+use geminga_proto::reason::Reason;
 
 use super::{
     client::Client, distinct, failure::Failure, in_turns, produce::no_transactions, topics,
 };
-use geminga_core::{catalog::Topic, ownership::View};
+use geminga_core::Topic;
 
 /// Kinds of coordinators.
 const OF_GROUP: i8 = 0;
@@ -35,9 +31,7 @@ pub(super) async fn metadata(
     // Version 0 has no null.
     match request.topics.filter(|named| version > 0 || !named.is_empty()) {
         None => {
-            let visible = client
-                .listed_topics()
-                .filter(|topic| client.may(Action::Lookup, &Scope::Topic(topic.name.clone())));
+            let visible = client.listed_topics();
             found.extend(visible.map(|topic| (MetadataTopic::default(), Ok(topic))));
         }
         Some(named) => {
@@ -48,12 +42,12 @@ pub(super) async fn metadata(
             found.extend(named.into_iter().zip(topics));
         }
     }
-    let view = client.shared().ownership.members().view();
+    let nodes = client.kafka.nodes();
     let topics = found.into_iter().map(|(asked, topic)| match topic {
         Ok(topic) => TopicMetadata {
             topic_authorized_operations: client
                 .topic_operations(request.include_topic_authorized_operations, &topic.name),
-            ..described(client, &view, &topic, asked.name.filter(|name| !name.is_empty()))
+            ..described(client, &nodes, &topic, asked.name.filter(|name| !name.is_empty()))
         },
         Err(failure) => TopicMetadata {
             error_code: if failure.passes() { Code::LEADER_NOT_AVAILABLE } else { failure.code },
@@ -64,9 +58,9 @@ pub(super) async fn metadata(
         },
     });
     MetadataResponse {
-        brokers: client.kafka.nodes(&view),
-        cluster_id: Some(client.shared().catalog.cluster().id.clone()),
-        controller_id: controller(client, &view),
+        brokers: nodes.clone(),
+        cluster_id: Some(client.kafka.core.cluster_id().to_owned()),
+        controller_id: controller(&nodes),
         topics: topics.collect(),
         cluster_authorized_operations: client
             .cluster_operations(request.include_cluster_authorized_operations),
@@ -75,8 +69,8 @@ pub(super) async fn metadata(
 }
 
 /// Any broker makes topics, but all name the same one.
-fn controller(client: &Client, view: &View) -> i32 {
-    client.kafka.nodes(view).iter().map(|node| node.node_id).min().unwrap_or(-1)
+fn controller(nodes: &[Node]) -> i32 {
+    nodes.iter().map(|node| node.node_id).min().unwrap_or(-1)
 }
 
 async fn find(client: &Client, asked: &MetadataTopic, creates: bool) -> Result<Topic, Failure> {
@@ -84,7 +78,6 @@ async fn find(client: &Client, asked: &MetadataTopic, creates: bool) -> Result<T
         return client.topic_of(asked.topic_id).await;
     };
     let name = client.name_of(name)?;
-    client.check(&LocateTopicRequest { name: name.to_string() })?;
     match client.topic(&name, 0).await {
         Err(missing) if creates && missing.reason == Reason::TopicNotFound => {
             Ok(topics::create_on_first_use(client, &name).await?.ok_or(missing)?)
@@ -93,11 +86,15 @@ async fn find(client: &Client, asked: &MetadataTopic, creates: bool) -> Result<T
     }
 }
 
-fn described(client: &Client, view: &View, topic: &Topic, name: Option<String>) -> TopicMetadata {
-    let nodes = client.kafka.nodes(view);
+fn described(
+    client: &Client,
+    nodes: &[Node],
+    topic: &Topic,
+    name: Option<String>,
+) -> TopicMetadata {
     let partitions = topic.segment_ids().map(|id| {
-        let leader = client.kafka.leader(view, id);
-        let replicas = topics::replicas(topic, leader, &nodes);
+        let leader = client.kafka.leader(id);
+        let replicas = topics::replicas(topic, leader, nodes);
         PartitionMetadata {
             error_code: leader.map_or(Code::LEADER_NOT_AVAILABLE, |_| Code::NONE),
             partition_index: id.segment.cast_signed(),
@@ -130,7 +127,7 @@ pub(super) async fn describe_cluster(
             ..DescribeClusterResponse::default()
         };
     }
-    let view = client.shared().ownership.members().view();
+    let nodes = client.kafka.nodes();
     let broker = |Node { node_id, host, port, rack }| DescribedBroker {
         broker_id: node_id,
         host,
@@ -138,9 +135,9 @@ pub(super) async fn describe_cluster(
         rack,
     };
     DescribeClusterResponse {
-        cluster_id: client.shared().catalog.cluster().id.clone(),
-        controller_id: controller(client, &view),
-        brokers: client.kafka.nodes(&view).into_iter().map(broker).collect(),
+        cluster_id: client.kafka.core.cluster_id().to_owned(),
+        controller_id: controller(&nodes),
+        brokers: nodes.into_iter().map(broker).collect(),
         cluster_authorized_operations: client
             .cluster_operations(request.include_cluster_authorized_operations),
         ..DescribeClusterResponse::default()

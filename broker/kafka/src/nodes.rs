@@ -1,41 +1,22 @@
-//! The brokers as Kafka clients see them, and which of them answers for a partition or a group.
+//! The brokers as Kafka clients see them, and the one that answers for a partition or a group.
 
-use std::sync::Arc;
-
-use geminga_kafka_protocol::{Code, messages::Node};
-use geminga_proto::{
-    ids::{Bundle, SegmentId},
-    key_hash::key_hash,
-    names::NamespaceName,
+use geminga_core::{
+    BrokerInfo, Routed,
+    config::{Addressing, KAFKA, host_and_port},
 };
+use geminga_kafka_protocol::{Code, messages::Node};
+use geminga_proto::{ids::SegmentId, key_hash::key_hash, names::NamespaceName};
 
 use super::{Kafka, client::Client, failure::Failure};
-use geminga_core::{
-    config::{Addressing, host_and_port},
-    errors::not_owner,
-    ownership::{Found, Member, Segment, View},
-};
 
 /// The one node that there is behind a front.
 const FRONT: i32 = 1;
 /// Java's consumer takes the numbers above for connections to coordinators.
 const NODE_IDS: u32 = 1_000_000_000;
 
-/// Where a partition is served.
-pub(super) enum Place {
-    Here(Arc<Segment>),
-    /// By the broker at this address, to which the client cannot be sent.
-    Behind(String),
-}
-
-fn node(node_id: i32, member: &Member) -> Option<Node> {
-    let (host, port) = host_and_port(member.kafka_address.as_ref()?)?;
-    Some(Node { node_id, host: host.to_owned(), port: port.into(), rack: None })
-}
-
 impl Kafka {
     fn is_front(&self) -> bool {
-        self.config().addressing == Addressing::Front
+        self.core.config().addressing(KAFKA) == Addressing::Front
     }
 
     /// It follows from the broker's name, so that it stays over a restart.
@@ -44,101 +25,67 @@ impl Kafka {
     }
 
     pub(super) fn own_node_id(&self) -> i32 {
-        self.node_id(&self.shared.config.id)
+        self.node_id(self.brokers.own_id())
     }
 
-    pub(super) fn nodes(&self, view: &View) -> Vec<Node> {
-        let shown =
-            view.brokers.iter().filter(|(id, _)| !self.is_front() || **id == self.shared.config.id);
-        shown.filter_map(|(id, member)| node(self.node_id(id), member)).collect()
+    fn node(&self, broker: &BrokerInfo) -> Option<Node> {
+        let (host, port) = host_and_port(broker.endpoint.as_ref()?)?;
+        let node_id = self.node_id(&broker.id);
+        Some(Node { node_id, host: host.to_owned(), port: port.into(), rack: None })
     }
 
-    /// The node that clients send a partition's requests to: its owner, or one that passes them on to an owner without a listener.
-    pub(super) fn leader(&self, view: &View, id: SegmentId) -> Option<i32> {
-        if self.is_front() {
-            return Some(FRONT);
+    pub(super) fn nodes(&self) -> Vec<Node> {
+        let is_shown = |broker: &BrokerInfo| !self.is_front() || broker.id == self.brokers.own_id();
+        let shown = self.brokers.list().into_iter().filter(is_shown);
+        shown.filter_map(|broker| self.node(&broker)).collect()
+    }
+
+    /// The node that clients send a partition's requests to.
+    pub(super) fn leader(&self, id: SegmentId) -> Option<i32> {
+        match self.is_front() {
+            true => Some(FRONT),
+            false => self.brokers.leader(id).map(|broker| self.node_id(&broker)),
         }
-        let address = self.shared.ownership.hint(id, 0).address;
-        let owner = view.brokers.iter().find(|(_, member)| member.address == address)?;
-        let stand_in = || view.preferred_for_kafka(id.bundle(self.shared.catalog.bundles()));
-        Some(owner)
-            .filter(|(_, member)| member.kafka_address.is_some())
-            .or_else(stand_in)
-            .map(|(id, _)| self.node_id(id))
     }
 
-    fn bundle_of(&self, (namespace, group): (&NamespaceName, &str)) -> Bundle {
-        Bundle(
-            key_hash(format!("{namespace}/{group}").as_bytes())
-                % self.shared.catalog.bundles().max(1),
-        )
-    }
-
-    /// The broker that coordinates a group, by its name and address; none if that is this one.
+    /// The broker that coordinates a group, with its id; none if that is this one.
     pub(super) fn other_coordinator(
         &self,
-        group: (&NamespaceName, &str),
-    ) -> Option<(String, Member)> {
-        let bundle = self.bundle_of(group);
-        self.shared.ownership.members().with(|view| {
-            let other =
-                view.preferred_for_kafka(bundle).filter(|(id, _)| **id != self.shared.config.id);
-            other.map(|(id, member)| (id.clone(), member.clone()))
-        })
+        (namespace, group): (&NamespaceName, &str),
+    ) -> Option<(String, BrokerInfo)> {
+        let broker = self.brokers.coordinator(&format!("{namespace}/{group}"))?;
+        (broker.id != self.brokers.own_id()).then(|| (broker.id.clone(), broker))
     }
 
     /// The node that clients send a group's requests to.
     pub(super) fn coordinator(&self, group: (&NamespaceName, &str)) -> Option<Node> {
-        match self.other_coordinator(group).filter(|_| !self.is_front()) {
-            Some((id, member)) => node(self.node_id(&id), &member),
-            None => {
-                self.shared.ownership.members().with(|view| {
-                    node(self.own_node_id(), view.brokers.get(&self.shared.config.id)?)
-                })
-            }
-        }
+        let other = self.other_coordinator(group).filter(|_| !self.is_front());
+        let own = || self.brokers.list().into_iter().find(|one| one.id == self.brokers.own_id());
+        self.node(&other.map(|(_, broker)| broker).or_else(own)?)
     }
 }
 
 impl Client {
-    /// Whether a request for another coordinator is passed on.
+    /// Whether a request for another coordinator is relayed.
     pub(super) fn is_behind_front(&self) -> bool {
-        self.kafka.is_front() && !self.connection.is_relayed()
+        self.kafka.is_front() && !self.session.is_relayed()
     }
 
-    /// Whether a request for this broker, or with none for any, is passed on; otherwise the client goes there itself.
-    pub(super) fn is_relayed_to(&self, address: Option<&str>) -> bool {
-        let is_unreachable = |member: &Member| {
-            member.kafka_address.is_none()
-                && address.is_none_or(|address| member.address == address)
-        };
-        !self.connection.is_relayed()
-            && (self.kafka.is_front()
-                || self
-                    .shared()
-                    .ownership
-                    .members()
-                    .with(|view| view.brokers.values().any(is_unreachable)))
+    /// The address of the owner to which a partition's requests are relayed; none if this broker owns the partition.
+    pub(super) async fn relay_target(&self, id: SegmentId) -> Result<Option<String>, Failure> {
+        Ok(match self.session.locate(KAFKA, id).await? {
+            Routed::Local(()) => None,
+            Routed::Remote(owner) => Some(owner.address),
+        })
     }
+}
 
-    /// Loads the segment if it is this broker's.
-    pub(super) async fn place(&self, id: SegmentId) -> Result<Place, Failure> {
-        match self.shared().ownership.find(id).await? {
-            Found::Here(segment) => Ok(Place::Here(segment)),
-            Found::Elsewhere(owner) if self.is_relayed_to(Some(&owner.address)) => {
-                Ok(Place::Behind(owner.address))
-            }
-            Found::Elsewhere(owner) => Err(not_owner(id, &owner).into()),
-        }
-    }
-
-    /// For a request that is not passed on.
-    pub(super) async fn here(&self, id: SegmentId) -> Result<Arc<Segment>, Failure> {
-        match self.place(id).await? {
-            Place::Here(segment) => Ok(segment),
-            Place::Behind(_) => {
-                Err(Failure::new(Code::NOT_LEADER_OR_FOLLOWER, "the partition has just moved"))
-            }
+/// For a request that is not relayed.
+pub(super) fn local<T>(routed: Routed<T>) -> Result<T, Failure> {
+    match routed {
+        Routed::Local(found) => Ok(found),
+        Routed::Remote(_) => {
+            Err(Failure::new(Code::NOT_LEADER_OR_FOLLOWER, "the partition has just moved"))
         }
     }
 }

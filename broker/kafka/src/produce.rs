@@ -14,22 +14,20 @@ use geminga_kafka_protocol::{
         ProduceResponse, ProducedPartition, ProducedTopic, RecordError,
     },
 };
-use geminga_managed_ledger::kafka::Batch;
-use geminga_proto::{
-    KAFKA_APPLICATIONS_SINCE, access::Action, internal::v1::KafkaBatch, v1::PublishRequest,
-};
+use geminga_proto::reason::Reason;
+use geminga_records::kafka::Batch;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 use super::{
     append::{self, Appending},
-    client::{Client, partition},
+    client::Client,
+    configs::Kept,
     failure::Failure,
-    nodes::Place,
-    records,
-    relay::Lines,
+    records::{self, Rules},
+    relay,
 };
-use geminga_core::{catalog::Topic, errors::Refusal};
+use geminga_core::{BatchRelay, KeyCheck, Publisher, RelayedBatch, Routed, config::KAFKA};
 
 /// Older versions carry older formats of batches.
 const VERSION_MIN: i16 = 3;
@@ -55,7 +53,7 @@ pub(super) struct Producing {
     unanswered: Arc<Mutex<Unanswered>>,
     /// The end of the latest throttle.
     throttled_until: Arc<Mutex<Option<Instant>>>,
-    lines: Lines,
+    relay: BatchRelay,
 }
 
 impl Producing {
@@ -71,7 +69,7 @@ impl Producing {
         for data in request.topic_data {
             let highest = data.partition_data.iter().map(|data| data.index).max().unwrap_or(0);
             let topic = match &refused {
-                Ok(()) => topic(client, &data.name, highest).await,
+                Ok(()) => publisher(client, &data.name, highest).await,
                 Err(failure) => Err(failure.clone()),
             };
             let mut partitions = Vec::with_capacity(data.partition_data.len());
@@ -84,7 +82,7 @@ impl Producing {
                 };
                 let follows = topic.as_ref().is_ok_and(|_| self.note(&data.name, index, &batch));
                 let appending = match &topic {
-                    Ok(topic) => self.hand_over(client, (topic, index), batch, follows).await,
+                    Ok(topic) => self.send(client, (topic, index), batch, follows).await,
                     Err(failure) => Err(failure.clone()),
                 };
                 partitions
@@ -93,7 +91,7 @@ impl Producing {
             topics.push((data.name, partitions));
         }
         let (client, unanswered) = (client.clone(), Arc::clone(&self.unanswered));
-        let relayed_throttle = (!self.lines.is_empty()).then(|| Arc::clone(&self.throttled_until));
+        let relayed_throttle = (!self.relay.is_empty()).then(|| Arc::clone(&self.throttled_until));
         let answer = async move {
             let (mut response, mut has_failed) = (ProduceResponse::default(), false);
             for (name, partitions) in topics {
@@ -146,21 +144,19 @@ impl Producing {
     /// the tenant has more in the bookies' queues than its fair share (S8).
     pub(super) async fn pause(&self, client: &Client, is_produce: bool) {
         let until = || *self.throttled_until.lock();
-        let is_throttled_elsewhere = !self.lines.is_empty()
+        let is_throttled_elsewhere = !self.relay.is_empty()
             && until().is_some_and(|until| Instant::now() < until + THROTTLE_REMEMBERED);
-        if is_produce && (is_throttled_elsewhere || client.connection.tenant().is_ahead()) {
-            // Each request holds some of these bytes until it is answered.
-            let bytes = client.connection.bytes();
-            drop(bytes.acquire(bytes.total()).await);
+        if is_produce && (is_throttled_elsewhere || client.session.exceeds_fair_share()) {
+            client.session.until_idle().await;
         }
         if let Some(until) = until().filter(|until| *until > Instant::now()) {
             sleep_until(until).await;
         }
     }
 
-    /// Batches that are passed on from now on go under the client's new proof.
-    pub(super) fn close_lines(&mut self) {
-        self.lines = Lines::default();
+    /// Batches that are relayed from now on go under the client's new credentials.
+    pub(super) fn close_relay(&mut self) {
+        self.relay = BatchRelay::default();
     }
 
     /// Notes a batch as without a receipt, and says whether an earlier one of its producer is.
@@ -180,35 +176,31 @@ impl Producing {
         *oldest != numbers
     }
 
-    async fn hand_over(
+    async fn send(
         &mut self,
         client: &Client,
-        (topic, index): (&Topic, i32),
+        (publisher, index): (&Publisher<'_>, i32),
         batch: Bytes,
         follows: bool,
     ) -> Result<Appending, Failure> {
-        append::check_size(client, topic, &batch)?;
-        let id = partition(topic, index)?;
-        match client.place(id).await? {
-            Place::Here(segment) => {
+        let (topic, segment) = (publisher.topic(), index.cast_unsigned());
+        let kept = Kept::of(topic);
+        append::check_size(client, kept, &batch)?;
+        match publisher.producer(KAFKA, segment).await? {
+            Routed::Local(producer) => {
                 let (appending, pause) =
-                    append::hand_over(client, (topic, segment), batch, follows).await?;
+                    append::send(client, (topic, producer), batch, follows).await?;
                 throttle(&self.throttled_until, pause);
                 Ok(appending)
             }
-            Place::Behind(address) => {
-                // An older owner relies on this broker to check the records.
-                if client.shared().feature_level.get() < KAFKA_APPLICATIONS_SINCE {
-                    let unchanged = |batch, _| ready(Ok(batch));
-                    Box::pin(records::check(topic, id.segment, batch.clone(), unchanged)).await?;
+            Routed::Remote(owner) => {
+                if !client.session.owners_check_records() {
+                    let rules = Rules::new(kept, client.kafka.core.now_ms(), KeyCheck::default());
+                    Box::pin(records::check(rules, &batch)).await?;
                 }
-                let batch = KafkaBatch {
-                    topic: topic.name.to_string(),
-                    segment: id.segment,
-                    batch,
-                    follows,
-                };
-                Box::pin(self.lines.send(client, (id, address), batch)).await
+                let batch = RelayedBatch { topic: topic.name.to_string(), segment, batch, follows };
+                let relaying = Box::pin(self.relay.send(&client.session, owner, batch)).await?;
+                Ok(async move { relay::outcome(relaying.receipt().await?) }.boxed())
             }
         }
     }
@@ -233,11 +225,12 @@ fn check(request: &ProduceRequest, version: i16) -> Result<(), Failure> {
     }
 }
 
-/// The topic of this name, if the client may publish there.
-pub(super) async fn topic(client: &Client, name: &str, highest: i32) -> Result<Topic, Failure> {
-    let name = client.name_of(name)?;
-    client.check(&PublishRequest { topic: name.to_string(), ..PublishRequest::default() })?;
-    Ok(client.topic(&name, highest).await?)
+async fn publisher<'a>(
+    client: &'a Client,
+    name: &str,
+    highest: i32,
+) -> Result<Publisher<'a>, Failure> {
+    Ok(client.session.publisher(&client.name_of(name)?, highest.max(0).cast_unsigned()).await?)
 }
 
 /// With any other code librdkafka tries until its timeout.
@@ -257,15 +250,12 @@ pub(super) async fn init_producer_id(
         if request.transactional_id.is_some() {
             return Err(no_transactions());
         }
-        if !client.may_somewhere(Action::Publish) {
-            return Err(Failure::new(
-                Code::CLUSTER_AUTHORIZATION_FAILED,
-                "no grant lets this client publish",
-            ));
-        }
-        let id = client.kafka.producer_ids.next().await;
-        id.map_err(|error| {
-            Failure::new(Code::COORDINATOR_LOAD_IN_PROGRESS, Refusal::from(error).message)
+        let id = client.session.new_producer_id(&client.kafka.producer_ids).await;
+        id.map_err(|refusal| match refusal.reason {
+            Reason::PermissionDenied => {
+                Failure::new(Code::CLUSTER_AUTHORIZATION_FAILED, refusal.message)
+            }
+            _ => Failure::new(Code::COORDINATOR_LOAD_IN_PROGRESS, refusal.message),
         })
     };
     match draw.await {

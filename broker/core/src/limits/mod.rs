@@ -1,16 +1,18 @@
 //! What policies limit on a segment: rates and counts.
 //!
 //! - `segment`: the limits of one segment, as the policy keeper sets them; `publish`: producers wait for their turn;
-//! - `producers`: how many producers a segment has.
+//! - `producers`: how many producers a segment has; `readers`: the delivery rate of readers without a stream.
 //!
 //! A stream over its rate waits and is not refused. The core of the dispatcher limits deliveries.
 
 mod producers;
 mod publish;
+mod readers;
 mod segment;
 mod shares;
 
-pub use producers::{ProducerSlot, Producers};
-pub use publish::PublishRate;
-pub use segment::{SegmentLimits, limits_of};
-pub use shares::{Pool, Share, Shares, Tenant};
+pub(crate) use producers::{ProducerSlot, Producers};
+pub(crate) use publish::PublishRate;
+pub(crate) use readers::ReaderRates;
+pub(crate) use segment::{SegmentLimits, limits_of};
+pub(crate) use shares::{Pool, Share, Shares, Tenant};

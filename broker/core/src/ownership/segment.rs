@@ -1,6 +1,10 @@
 //! A segment in service: its log, its topic, its producers and its consumers.
 
-use std::{collections::BTreeMap, fmt, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    sync::{Arc, atomic::AtomicBool},
+};
 
 use bytes::Bytes;
 use geminga_managed_ledger::{Backlog, ManagedLedger, Status};
@@ -18,12 +22,12 @@ use crate::{
     catalog::Subscription,
     dispatchers::Dispatchers,
     errors::Refusal,
-    limits::{ProducerSlot, Producers, PublishRate, SegmentLimits},
+    limits::{ProducerSlot, Producers, PublishRate, ReaderRates, SegmentLimits},
     metrics::{BacklogOf, Metrics},
 };
 
 /// A loaded segment. It serves until it is fenced or ended; streams on it end then.
-pub struct Segment {
+pub(crate) struct Segment {
     id: SegmentId,
     topic: TopicName,
     ledger: ManagedLedger,
@@ -32,7 +36,9 @@ pub struct Segment {
     anonymous: Anonymous,
     limits: watch::Sender<SegmentLimits>,
     publish_rate: PublishRate,
+    reader_rates: ReaderRates,
     producers: Producers,
+    defers_key_mark: AtomicBool,
     ended: watch::Sender<Option<Refusal>>,
     /// Number of publish streams on the segment.
     streams: watch::Sender<usize>,
@@ -41,7 +47,7 @@ pub struct Segment {
 
 /// A segment on its way to another broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Moving {
+pub(crate) struct Moving {
     pub to: OwnerHint,
     /// When the segment's producers must have left.
     pub until: Instant,
@@ -49,7 +55,7 @@ pub struct Moving {
 
 /// Counts a publish stream on a segment until dropped.
 #[derive(Debug)]
-pub struct Attending(Arc<Segment>);
+pub(crate) struct Attending(Arc<Segment>);
 
 impl Drop for Attending {
     fn drop(&mut self) {
@@ -74,7 +80,9 @@ impl Segment {
             anonymous: Anonymous::default(),
             limits: watch::Sender::default(),
             publish_rate: PublishRate::default(),
+            reader_rates: ReaderRates::default(),
             producers: Producers::default(),
+            defers_key_mark: AtomicBool::new(false),
             ended: watch::Sender::new(None),
             streams: watch::Sender::new(0),
             moving: watch::Sender::new(None),
@@ -83,45 +91,45 @@ impl Segment {
 
     /// Its id.
     #[must_use]
-    pub fn id(&self) -> SegmentId {
+    pub(crate) fn id(&self) -> SegmentId {
         self.id
     }
 
     /// Its topic's name.
     #[must_use]
-    pub fn topic(&self) -> &TopicName {
+    pub(crate) fn topic(&self) -> &TopicName {
         &self.topic
     }
 
     /// The ownership epoch it is served under.
     #[must_use]
-    pub fn epoch(&self) -> Epoch {
+    pub(crate) fn epoch(&self) -> Epoch {
         self.ledger.epoch()
     }
 
     /// Its log.
     #[must_use]
-    pub fn ledger(&self) -> &ManagedLedger {
+    pub(crate) fn ledger(&self) -> &ManagedLedger {
         &self.ledger
     }
 
     /// The dispatchers of its subscriptions.
-    pub fn dispatchers(&self) -> &Dispatchers {
+    pub(crate) fn dispatchers(&self) -> &Dispatchers {
         &self.dispatchers
     }
 
     /// The producer behind unary calls that name none.
-    pub fn anonymous(&self) -> &Anonymous {
+    pub(crate) fn anonymous(&self) -> &Anonymous {
         &self.anonymous
     }
 
     /// What policies limit on the segment, and each change of it.
-    pub fn limits(&self) -> watch::Receiver<SegmentLimits> {
+    pub(crate) fn limits(&self) -> watch::Receiver<SegmentLimits> {
         self.limits.subscribe()
     }
 
     /// Sets what policies limit here. Producers and consumers beyond a lowered count stay.
-    pub fn set_limits(&self, limits: SegmentLimits) {
+    pub(crate) fn set_limits(&self, limits: SegmentLimits) {
         self.publish_rate.set(limits.publish);
         self.limits.send_if_modified(|now| {
             let changed = *now != limits;
@@ -131,37 +139,47 @@ impl Segment {
     }
 
     /// The rate that producers wait for.
-    pub fn publish_rate(&self) -> &PublishRate {
+    pub(crate) fn publish_rate(&self) -> &PublishRate {
         &self.publish_rate
+    }
+
+    /// The delivery rate of each reader without a stream.
+    pub(crate) fn reader_rates(&self) -> &ReaderRates {
+        &self.reader_rates
+    }
+
+    /// Set while a background task waits for the metadata store, to mark the topic as one with native keys.
+    pub(crate) fn defers_key_mark(&self) -> &AtomicBool {
+        &self.defers_key_mark
     }
 
     /// A place among the producers; see [`Producers::slot`].
     ///
     /// # Errors
     /// TOO_MANY_PRODUCERS.
-    pub fn producer_slot(&self, of: Option<Bytes>) -> Result<ProducerSlot, Refusal> {
+    pub(crate) fn producer_slot(&self, of: Option<Bytes>) -> Result<ProducerSlot, Refusal> {
         self.producers.slot(of, self.limits.borrow().producers_max)
     }
 
     /// Remembers the name and the type of a subscription with a cursor here, for the backlog metrics.
-    pub fn name_subscription(&self, subscription: &Subscription) {
+    pub(crate) fn name_subscription(&self, subscription: &Subscription) {
         let known = (subscription.name.clone(), subscription.settings.r#type());
         self.subscriptions.lock().insert(subscription.id, known);
     }
 
     /// The name of a subscription with a cursor here.
-    pub fn subscription_name(&self, id: SubscriptionId) -> Option<SubscriptionName> {
+    pub(crate) fn subscription_name(&self, id: SubscriptionId) -> Option<SubscriptionName> {
         self.subscriptions.lock().get(&id).map(|(name, _)| name.clone())
     }
 
     /// Forgets a subscription and ends its consumers.
-    pub fn forget_subscription(&self, id: SubscriptionId) {
+    pub(crate) fn forget_subscription(&self, id: SubscriptionId) {
         self.subscriptions.lock().remove(&id);
         self.dispatchers.end(id);
     }
 
     /// Ends the segment's streams. Only the first reason counts.
-    pub fn end(&self, why: Refusal) {
+    pub(crate) fn end(&self, why: Refusal) {
         self.ended.send_if_modified(|ended| {
             let first = ended.is_none();
             ended.get_or_insert(why);
@@ -170,7 +188,7 @@ impl Segment {
     }
 
     /// Counts a publish stream on the segment.
-    pub fn attend(self: &Arc<Self>) -> Attending {
+    pub(crate) fn attend(self: &Arc<Self>) -> Attending {
         self.streams.send_modify(|streams| *streams += 1);
         Attending(Arc::clone(self))
     }
@@ -193,18 +211,18 @@ impl Segment {
 
     /// The last frame for consumers and readers, if the segment moves. They have nothing to finish here: what they hold they claim at the
     /// next owner (L4).
-    pub fn moved(&self) -> Option<GoAway> {
+    pub(crate) fn moved(&self) -> Option<GoAway> {
         let owner = self.moving.borrow().as_ref()?.to.clone();
         Some(GoAway { drain_by_ms: 0, owner: Some(owner) })
     }
 
     /// Whether the segment is on its way to another broker.
-    pub fn is_moving(&self) -> bool {
+    pub(crate) fn is_moving(&self) -> bool {
         self.moving.borrow().is_some()
     }
 
     /// Resolves when the segment is on its way to another broker. Cancel-safe.
-    pub async fn moving(&self) -> Moving {
+    pub(crate) async fn moving(&self) -> Moving {
         let mut moving = self.moving.subscribe();
         let found = match moving.wait_for(Option::is_some).await {
             Ok(moving) => moving.clone(),
@@ -217,7 +235,7 @@ impl Segment {
     }
 
     /// Resolves when the segment's streams must end, with the reason. Cancel-safe.
-    pub async fn ended(&self) -> Refusal {
+    pub(crate) async fn ended(&self) -> Refusal {
         let mut ended = self.ended.subscribe();
         match ended.wait_for(Option::is_some).await {
             Ok(why) => why.clone().expect("waited for it"),
@@ -226,7 +244,7 @@ impl Segment {
     }
 
     /// Resolves when the segment's log is fenced, or the segment was ended otherwise. Cancel-safe.
-    pub async fn fenced(&self) -> Refusal {
+    pub(crate) async fn fenced(&self) -> Refusal {
         let mut status = self.ledger.status();
         tokio::select! {
             biased;
@@ -239,17 +257,17 @@ impl Segment {
     }
 
     /// Whether the segment's log serves, and nobody has ended the segment.
-    pub fn serves(&self) -> bool {
+    pub(crate) fn serves(&self) -> bool {
         self.ended.borrow().is_none() && matches!(*self.ledger.status().borrow(), Status::Serving)
     }
 
     /// The subscriptions that have a cursor here.
-    pub fn subscriptions(&self) -> Vec<(SubscriptionId, SubscriptionName)> {
+    pub(crate) fn subscriptions(&self) -> Vec<(SubscriptionId, SubscriptionName)> {
         self.subscriptions.lock().iter().map(|(id, (name, _))| (*id, name.clone())).collect()
     }
 
     /// The backlog of a subscription, with the age of its oldest message that is due; and how many of its messages are not due.
-    pub fn backlog(&self, id: SubscriptionId) -> Option<(Backlog, u64)> {
+    pub(crate) fn backlog(&self, id: SubscriptionId) -> Option<(Backlog, u64)> {
         let kind = self.subscriptions.lock().get(&id).map(|(_, kind)| *kind);
         match kind {
             Some(SubscriptionType::Shared | SubscriptionType::KeyShared) => {

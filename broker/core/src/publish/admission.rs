@@ -4,7 +4,7 @@
 
 use std::{fmt::Display, pin::pin, time::Duration};
 
-use geminga_managed_ledger::Stored;
+use geminga_managed_ledger::{Outcome, PublishBatch, PublishError, Stored};
 use geminga_proto::reason::Reason;
 use geminga_runtime::{
     budget::Permit,
@@ -29,29 +29,31 @@ const RATE_DELAY: Duration = Duration::from_secs(5);
 
 /// The treatment of a batch that the rate or a budget does not allow at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Overload {
+pub(crate) enum Overload {
     /// Streams: wait without a limit. The stream reads nothing meanwhile.
     Wait,
     /// Single calls: wait for `busy_after`, then refuse.
     Refuse,
-    /// Kafka: store the batch over the rate, and tell its producer to pause. Budgets are as in [`Self::Refuse`].
+    /// Requests with a throttle in their answer: store the batch over the rate, and tell its producer to pause. Budgets are as in [`Self::Refuse`].
     Throttle,
 }
 
 /// A batch that asks to be stored.
 #[derive(Debug)]
-pub struct Admission {
+pub(crate) struct Admission {
     messages: u32,
     payload_bytes: u64,
     held_bytes: u64,
     has_passed_rate: bool,
+    of_relayed: Option<Share>,
 }
 
 /// The bytes of an admitted batch.
 #[derive(Debug)]
-pub struct Reserved {
+pub(crate) struct Reserved {
     of_broker: Permit,
     of_sender: Option<(Permit, Share)>,
+    of_relayed: Option<Share>,
     messages: u32,
     payload_bytes: u64,
     /// The pause that [`Overload::Throttle`] asks of the producer.
@@ -59,18 +61,33 @@ pub struct Reserved {
 }
 
 /// A batch between its admission and its outcome.
-pub struct Publishing {
+pub(crate) struct Publishing {
     _of_sender: Option<(Permit, Share)>,
+    _of_relayed: Option<Share>,
     payload_bytes: u64,
     began: Instant,
     span: Option<MessageSpan>,
 }
 
+/// A batch that the segment has put in order.
+pub(crate) struct Appending {
+    pub(crate) stored: Outcome<Stored, PublishError>,
+    pub(crate) publishing: Publishing,
+}
+
 impl Admission {
     /// The index counts against the budgets, since it may be far larger than the payload (S7).
-    pub fn new(messages: u32, payload_bytes: u64, index_bytes: u64) -> Self {
+    pub(crate) fn new(messages: u32, payload_bytes: u64, index_bytes: u64) -> Self {
         let held_bytes = payload_bytes + index_bytes + BATCH_OVERHEAD_BYTES;
-        Self { messages, payload_bytes, held_bytes, has_passed_rate: false }
+        Self { messages, payload_bytes, held_bytes, has_passed_rate: false, of_relayed: None }
+    }
+
+    /// For a batch whose request holds its connection's and its tenant's bytes on the broker that read it. A relayed batch counts for
+    /// its tenant here too, but does not wait for that share: the requests that hold it may be waiting for the other broker's.
+    pub(crate) fn of_request(messages: u32, payload_bytes: u64, sender: &Connection) -> Self {
+        let share = || sender.tenant().try_take(Pool::PublishBytes, payload_bytes);
+        let of_relayed = sender.is_relayed().then(share).flatten();
+        Self { of_relayed, ..Self::new(messages, payload_bytes, 0) }
     }
 
     pub(super) fn held_bytes(&self) -> u64 {
@@ -98,8 +115,8 @@ impl Admission {
     ///
     /// # Errors
     /// RATE_LIMITED or BUSY. Nothing was stored.
-    pub async fn admit(
-        self,
+    pub(crate) async fn admit(
+        mut self,
         shared: &Context,
         segment: &Segment,
         sender: Option<&Connection>,
@@ -161,21 +178,23 @@ impl Admission {
     }
 
     fn reserved(
-        &self,
+        &mut self,
         of_broker: Permit,
         of_sender: Option<(Permit, Share)>,
         throttle: Duration,
     ) -> Reserved {
         let Self { messages, payload_bytes, .. } = *self;
-        Reserved { of_broker, of_sender, messages, payload_bytes, throttle }
+        let of_relayed = self.of_relayed.take();
+        Reserved { of_broker, of_sender, of_relayed, messages, payload_bytes, throttle }
     }
 }
 
 impl Reserved {
     /// Starts the clock and the span. The permit goes into the log with the batch.
-    pub fn begin(self, segment: &Segment, traceparent: &str) -> (Permit, Publishing) {
+    pub(crate) fn begin(self, segment: &Segment, traceparent: &str) -> (Permit, Publishing) {
         let publishing = Publishing {
             _of_sender: self.of_sender,
+            _of_relayed: self.of_relayed,
             payload_bytes: self.payload_bytes,
             began: Instant::now(),
             span: spans::publish(traceparent, segment, self.messages),
@@ -186,12 +205,17 @@ impl Reserved {
 
 impl Publishing {
     /// The parent of the spans of the batch's writes.
-    pub fn trace(&self) -> Option<TraceContext> {
+    pub(crate) fn trace(&self) -> Option<TraceContext> {
         self.span.as_ref().map(MessageSpan::context)
     }
 
+    /// Hands the batch to the segment, which stores batches in the order of these calls.
+    pub(crate) fn append(self, segment: &Segment, batch: PublishBatch) -> Appending {
+        Appending { stored: segment.ledger().publish(batch), publishing: self }
+    }
+
     /// Counts the outcome, ends the span, and frees the sender's bytes.
-    pub fn finish(mut self, metrics: &Metrics, outcome: Result<&Stored, &impl Display>) {
+    pub(crate) fn finish(mut self, metrics: &Metrics, outcome: Result<&Stored, &impl Display>) {
         match outcome {
             Ok(stored) => {
                 metrics.publish_duration.observe(self.began.elapsed().as_secs_f64());
@@ -209,6 +233,10 @@ impl Publishing {
             }
         }
     }
+}
+
+pub(crate) fn not_stored_in_time() -> Refusal {
+    Refusal::new(Reason::DeadlineExceeded, "the batch was not stored in time; it may still be")
 }
 
 /// Refuses a batch that the rate holds back for this long; none: until the rate is changed.

@@ -2,6 +2,7 @@
 
 mod admission;
 mod batch;
+mod inflate;
 mod keys;
 mod order;
 mod replayed;
@@ -22,15 +23,18 @@ use crate::{
     listener::Connection,
 };
 
-pub use admission::{Admission, Overload};
-pub use keys::holds_native_keys;
-pub use replayed::store as store_replayed;
-pub use service::PublisherService;
-pub use unary::admitted as publish_admitted;
+pub(crate) use admission::{Admission, Overload};
+pub(crate) use admission::{Appending, not_stored_in_time};
+pub use inflate::{INFLATE_INLINE_BYTES_MAX, inflate_elsewhere};
+pub(crate) use keys::admit_misplaced;
+pub(crate) use keys::{KeyCheck, holds_native_keys};
+pub(crate) use replayed::store as store_replayed;
+pub(crate) use service::serve as serve_stream;
+pub(crate) use unary::admitted as publish_admitted;
 
 /// Whether a stream for another broker's segment is relayed: only if the client asks for it, and never twice (O6). Otherwise the
 /// client is sent to the owner; if it cannot reach the owner it comes back and asks for a relay.
-pub fn relays(connection: &Connection, route: i32) -> bool {
+pub(crate) fn relays(connection: &Connection, route: i32) -> bool {
     route == i32::from(Route::Relay) && !connection.is_relayed()
 }
 
@@ -38,7 +42,7 @@ pub fn relays(connection: &Connection, route: i32) -> bool {
 ///
 /// # Errors
 /// INVALID_REQUEST.
-pub fn check_route(route: i32) -> Result<(), Refusal> {
+pub(crate) fn check_route(route: i32) -> Result<(), Refusal> {
     match Route::try_from(route) {
         Ok(_) => Ok(()),
         Err(_) => Err(Refusal::request(format!("route {route} is unknown"))),
@@ -46,7 +50,7 @@ pub fn check_route(route: i32) -> Result<(), Refusal> {
 }
 
 /// The refusal that sends a stream to the segment's owner.
-pub fn elsewhere(topic: &Topic, id: SegmentId, mut owner: OwnerHint) -> Refusal {
+pub(crate) fn elsewhere(topic: &Topic, id: SegmentId, mut owner: OwnerHint) -> Refusal {
     owner.layout_epoch = topic.layout_epoch;
     not_owner(id, &owner)
 }
@@ -55,7 +59,7 @@ pub fn elsewhere(topic: &Topic, id: SegmentId, mut owner: OwnerHint) -> Refusal 
 ///
 /// # Errors
 /// LAYOUT_CHANGED with the epoch that stands.
-pub fn check_layout(topic: &Topic, layout_epoch: u64) -> Result<(), Refusal> {
+pub(crate) fn check_layout(topic: &Topic, layout_epoch: u64) -> Result<(), Refusal> {
     if layout_epoch == 0 || layout_epoch == topic.layout_epoch {
         return Ok(());
     }

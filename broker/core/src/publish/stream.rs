@@ -14,17 +14,17 @@ use geminga_proto::{
 };
 use geminga_runtime::waits::{Alarm, Seldom};
 use tokio::time::Instant;
-use tonic::Status;
 
 use super::{
-    admission::{Overload, Reserved},
-    batch,
+    admission::{Appending, Overload, Reserved},
+    batch, keys,
     order::{InFlight, Outcome, Window},
     stored::{receipt, to_publish},
 };
 use crate::{
+    catalog::Topic,
     context::SharedContext,
-    errors::{Refusal, unreadable},
+    errors::Refusal,
     limits::{ProducerSlot, Tenant},
     listener::{Connection, Due, Hearing, Life, Outbox, silent, unknown_frame},
     ownership::Segment,
@@ -73,10 +73,10 @@ enum Event {
     Answer(Outcome),
     Reserved(Result<Reserved, Refusal>),
     Due,
-    Frame(Option<Result<PublishFrame, Status>>),
+    Frame(Option<Result<PublishFrame, Refusal>>),
 }
 
-impl<I: Stream<Item = Result<PublishFrame, Status>> + Unpin> PublishStream<I> {
+impl<I: Stream<Item = Result<PublishFrame, Refusal>> + Unpin> PublishStream<I> {
     /// Runs until the client is done and everything is answered, the segment is fenced, or the broker stops.
     pub(super) async fn run(
         mut self: Box<Self>,
@@ -142,11 +142,11 @@ impl<I: Stream<Item = Result<PublishFrame, Status>> + Unpin> PublishStream<I> {
                     }
                 }
                 Event::Frame(None) => half_closed = true,
-                Event::Frame(Some(Err(status))) => {
+                Event::Frame(Some(Err(refusal))) => {
                     if outbox.is_gone() {
                         return Ok(());
                     }
-                    return Err(unreadable(&status));
+                    return Err(refusal);
                 }
                 Event::Frame(Some(Ok(frame))) => {
                     self.life.heard();
@@ -226,7 +226,11 @@ impl<I: Stream<Item = Result<PublishFrame, Status>> + Unpin> PublishStream<I> {
         }
         let (mut admission, level) = (batch::admission(&batch), self.shared.feature_level.get());
         let needs = batch::feature_level(&batch, level);
+        let is_large = batch::is_checked_elsewhere(&batch, &self.shared.config);
+        let has_new_keys = keys::needs_admission(&self.shared, &self.segment, &batch);
         if needs <= level
+            && !is_large
+            && !has_new_keys
             && let Some(reserved) =
                 admission.try_admit(&self.shared, &self.segment, &self.connection)
         {
@@ -235,7 +239,16 @@ impl<I: Stream<Item = Result<PublishFrame, Status>> + Unpin> PublishStream<I> {
         }
         let (shared, segment) = (Arc::clone(&self.shared), Arc::clone(&self.segment));
         let connection = self.connection.clone();
+        let unchecked = (is_large || has_new_keys).then(|| batch.clone());
         let reserving = async move {
+            if let Some(batch) = unchecked {
+                if is_large {
+                    batch::check_elsewhere(batch.clone()).await?;
+                }
+                if has_new_keys {
+                    Box::pin(keys::admit_native(&shared, &segment, &batch)).await?;
+                }
+            }
             shared.feature_level.check(needs, NEEDS_UPGRADE, shared.catalog.store()).await?;
             admission.admit(&shared, &segment, Some(&connection), Overload::Wait).await
         };
@@ -245,8 +258,8 @@ impl<I: Stream<Item = Result<PublishFrame, Status>> + Unpin> PublishStream<I> {
     fn misplaces_keys(&self, batch: &Batch) -> bool {
         let has_keys = || batch.index.as_ref().is_some_and(|index| index.has_key.contains(&true));
         let has_switched = || {
-            let topic = self.shared.hub.topic(self.segment.id().topic);
-            topic.is_some_and(|topic| !topic.is_placed_by_ranges())
+            let hub = &self.shared.hub;
+            hub.with_topic(self.segment.id().topic, Topic::is_placed_by_ranges) == Some(false)
         };
         match self.keys {
             KeyPlacement::Right => false,
@@ -260,7 +273,8 @@ impl<I: Stream<Item = Result<PublishFrame, Status>> + Unpin> PublishStream<I> {
         let (permit, publishing) = reserved.begin(&self.segment, &batch.traceparent);
         let batch =
             to_publish(batch, &self.producer, self.stream_number, (permit, publishing.trace()));
-        let (stored, shared) = (self.segment.ledger().publish(batch), Arc::clone(&self.shared));
+        let Appending { stored, publishing } = publishing.append(&self.segment, batch);
+        let shared = Arc::clone(&self.shared);
         in_flight.push(async move {
             let result = stored.await;
             publishing.finish(&shared.metrics, result.as_ref());

@@ -20,15 +20,16 @@ use geminga_proto::{
     names::{ProducerName, TopicName},
     payload::NEEDS_UPGRADE,
     reason::Reason,
-    records::Records,
     v1::{Batch, PublishRequest, PublishResponse},
 };
+use geminga_records::{Payload, native};
 use geminga_runtime::{budget::Permit, telemetry::TraceContext};
 use tokio::time::{sleep, timeout};
 
 use super::{
     Overload,
     batch::{self, Of},
+    keys, not_stored_in_time,
     stored::{receipt, to_publish},
 };
 use crate::{
@@ -54,20 +55,11 @@ const OVERTAKEN_BY: &str = "overtaken_by";
 /// Turns of the round robin.
 static TURN: AtomicU64 = AtomicU64::new(0);
 
-pub(super) async fn publish(
-    shared: &SharedContext,
-    connection: &Connection,
-    request: PublishRequest,
-) -> Result<PublishResponse, Refusal> {
-    shared.admit(connection, &request)?;
-    admitted(shared, connection, request).await
-}
-
 /// Publishes a batch that passed the permission check, or one of the broker itself.
 ///
 /// # Errors
 /// What kept it from being stored.
-pub async fn admitted(
+pub(crate) async fn admitted(
     shared: &SharedContext,
     connection: &Connection,
     mut request: PublishRequest,
@@ -86,6 +78,9 @@ pub async fn admitted(
         batch::check(&batch, Of::Broker, &shared.config.limits)?;
     } else {
         batch::check_of_client(&batch, &shared.config)?;
+        if batch::is_checked_elsewhere(&batch, &shared.config) {
+            Box::pin(batch::check_elsewhere(batch.clone())).await?;
+        }
         let needed = batch::feature_level(&batch, shared.feature_level.get());
         shared.feature_level.check(needed, NEEDS_UPGRADE, shared.catalog.store()).await?;
     }
@@ -128,6 +123,9 @@ async fn store(
         // All calls without a name count as one producer.
         false => Some(segment.producer_slot(Some(id.unwrap_or_default()))?),
     };
+    if !connection.is_internal() && keys::needs_admission(shared, segment, &batch) {
+        Box::pin(keys::admit_native(shared, segment, &batch)).await?;
+    }
     let admission = batch::admission(&batch);
     let reserved = admission.admit(shared, segment, Some(connection), Overload::Refuse).await?;
     let (permit, publishing) = reserved.begin(segment, &batch.traceparent);
@@ -138,10 +136,7 @@ async fn store(
             None => anonymous(shared, segment, batch, admitted).await,
         }
     });
-    let stored = stored.await.unwrap_or_else(|_| {
-        let message = "the batch was not stored in time; it may still be";
-        Err(Refusal::new(Reason::DeadlineExceeded, message))
-    });
+    let stored = stored.await.unwrap_or_else(|_| Err(not_stored_in_time()));
     publishing.finish(&shared.metrics, stored.as_ref().map(|(_, stored)| stored));
     let (hi_sequence, stored) = stored?;
     Ok(PublishResponse {
@@ -282,22 +277,17 @@ fn route(topic: &Topic, batch: &Batch, name: Option<&ProducerName>) -> Result<u3
 }
 
 /// The segment of each record with a key. Kafka's partitioner needs the keys themselves.
-fn segments_of_keys(topic: &Topic, batch: &Batch) -> Result<Vec<u32>, Refusal> {
+pub(super) fn segments_of_keys(topic: &Topic, batch: &Batch) -> Result<Vec<u32>, Refusal> {
     let index = batch.index.as_ref().expect("checked before");
     if topic.is_placed_by_ranges() {
         let keyed = index.key_hash.iter().zip(&index.has_key).filter(|(_, has_key)| **has_key);
         return Ok(keyed.map(|(hash, _)| topic.segment_of(*hash)).collect());
     }
     let read = || {
-        let mut records = Records::open(
-            batch.codec(),
-            batch.uncompressed_size,
-            batch.count,
-            batch.payload.clone(),
-        )?;
+        let mut records = Payload::Native(native::Batch::sent(batch)?).records()?;
         let mut segments = Vec::new();
-        while let Some(record) = records.read()? {
-            segments.extend(record.key.map(|key| topic.segment_of_key(&key)));
+        while let Some(record) = records.read() {
+            segments.extend(record?.key.map(|key| topic.segment_of_key(key)));
         }
         Ok(segments)
     };

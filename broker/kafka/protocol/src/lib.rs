@@ -1,10 +1,10 @@
-//! Kafka's protocol, as far as it needs no I/O: requests and answers, the membership of groups, SASL.
+//! Kafka's protocol, as far as it needs no I/O: requests and answers, and the membership of groups.
 //!
 //! Promise: nothing that comes from the network allocates before it is checked against the bytes that are there (S4), and nothing of it
 //! panics.
 //!
-//! It knows no topics, segments or principals: what a request does is in the broker's `kafka/`, the format of a batch in the managed
-//! ledger's.
+//! It knows no topics, segments or principals: the crate `geminga-kafka` serves the requests, and `geminga-records` has the format
+//! of a batch.
 
 #[macro_use]
 pub mod wire;
@@ -13,7 +13,6 @@ mod code;
 pub mod group;
 mod kinds;
 pub mod messages;
-pub mod sasl;
 pub mod share;
 
 pub use code::Code;

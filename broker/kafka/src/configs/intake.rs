@@ -4,10 +4,7 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use geminga_kafka_protocol::Code;
-use geminga_managed_ledger::{
-    Stored,
-    kafka::{Batch, Records},
-};
+use geminga_records::kafka::Batch;
 use geminga_runtime::io::Io;
 
 use super::{
@@ -15,10 +12,7 @@ use super::{
     table::{COMPRESSION, COMPRESSIONS, GZIP_LEVEL, TIME_AFTER_MS, TIME_BEFORE_MS, ZSTD_LEVEL},
 };
 use crate::{append::check_size, client::Client, failure::Failure};
-use geminga_core::{catalog::Topic, ownership::Segment};
 
-/// Of a refused batch, so many records are named.
-const NAMED_RECORDS_MAX: usize = 1000;
 /// A record without a timestamp.
 const NO_TIME: i64 = -1;
 
@@ -28,25 +22,18 @@ static COMPRESSORS: LazyLock<Io> = LazyLock::new(|| {
     Io::threads("compress", cores.div_ceil(2))
 });
 
-/// The batch to publish, for a valid one and its records.
-pub(crate) async fn admit(
+/// The form in which a valid batch is stored.
+pub(crate) async fn stored_form(
     client: &Client,
-    topic: &Topic,
+    kept: Kept<'_>,
     mut payload: Bytes,
-    records: Records,
 ) -> Result<Bytes, Failure> {
-    let kept = Kept::of(topic);
     let invalid = |why: geminga_proto::records::Damaged| Failure::new(Code::INVALID_RECORD, why.0);
-    if !kept.has_append_time() {
-        check_times(kept, &records, client.shared().catalog.now_ms().cast_signed())?;
-    }
-    // Batches that wait for a compressor must not hold their inflated records.
-    drop(records);
     let sent_codec = Batch::of(&payload).map_err(invalid)?.codec();
     if let Some((codec, level)) = compression(kept).filter(|(codec, _)| *codec != sent_codec) {
         let work = move || Batch::of(&payload)?.recompressed(codec, level);
         payload = COMPRESSORS.run(work).await.map_err(invalid)?;
-        check_size(client, topic, &payload)?;
+        check_size(client, kept, &payload)?;
     }
     if kept.has_append_time() {
         payload = Batch::of(&payload).map_err(invalid)?.for_append_time();
@@ -66,31 +53,35 @@ fn compression(kept: Kept<'_>) -> Option<(u16, Option<i32>)> {
     Some((codec as u16, level.map(|level| level as i32)))
 }
 
-fn check_times(kept: Kept<'_>, records: &Records, now_ms: i64) -> Result<(), Failure> {
-    let bound = |name| kept.number(name).filter(|ms| *ms < i64::MAX);
-    let earliest = bound(TIME_BEFORE_MS).map_or(i64::MIN, |ms| now_ms.saturating_sub(ms));
-    let latest = bound(TIME_AFTER_MS).map_or(i64::MAX, |ms| now_ms.saturating_add(ms));
-    if (earliest, latest) == (i64::MIN, i64::MAX) {
-        return Ok(());
-    }
-    let times = records.iter().flatten().map(|record| record.time_ms);
-    let outside =
-        (0..).zip(times).filter(|(_, ms)| *ms != NO_TIME && !(earliest..=latest).contains(ms));
-    let (records, times): (Vec<i32>, Vec<i64>) = outside.take(NAMED_RECORDS_MAX).unzip();
-    let Some(&first) = times.first() else { return Ok(()) };
-    let name = if first < earliest { TIME_BEFORE_MS } else { TIME_AFTER_MS };
-    let message = format!(
-        "timestamp {first} is further from the broker's time {now_ms} than {name} allows; correct the timestamp, or raise that bound"
-    );
-    Err(Failure { records, ..Failure::new(Code::INVALID_TIMESTAMP, message) })
+/// The timestamps that a topic takes at one moment.
+#[derive(Clone, Copy)]
+pub(crate) struct TimeBounds {
+    now_ms: i64,
+    earliest: i64,
+    latest: i64,
 }
 
-/// The timestamp of a stored batch on a topic with `LogAppendTime`. A batch that is sent again is answered with that of its first copy,
-/// as long as that can be read.
-pub(crate) async fn append_time_ms(segment: &Segment, stored: &Stored) -> Option<i64> {
-    if let Some(time_ms) = stored.publish_time_ms {
-        return Some(time_ms.cast_signed());
+impl TimeBounds {
+    /// None if it takes every timestamp.
+    pub(crate) fn of(kept: Kept<'_>, now_ms: u64) -> Option<Self> {
+        let now_ms = now_ms.cast_signed();
+        let bound = |name| kept.number(name).filter(|ms| *ms < i64::MAX);
+        let earliest = bound(TIME_BEFORE_MS).map_or(i64::MIN, |ms| now_ms.saturating_sub(ms));
+        let latest = bound(TIME_AFTER_MS).map_or(i64::MAX, |ms| now_ms.saturating_add(ms));
+        let is_bounded = (earliest, latest) != (i64::MIN, i64::MAX) && !kept.has_append_time();
+        is_bounded.then_some(Self { now_ms, earliest, latest })
     }
-    let first = segment.ledger().read_as_stored(stored.base_offset?, 1, 1).await.ok()?;
-    Batch::of(&first.first()?.payload).ok()?.append_time_ms()
+
+    pub(crate) fn allow(self, time_ms: i64) -> bool {
+        time_ms == NO_TIME || (self.earliest..=self.latest).contains(&time_ms)
+    }
+
+    pub(crate) fn refusal(self, time_ms: i64) -> Failure {
+        let name = if time_ms < self.earliest { TIME_BEFORE_MS } else { TIME_AFTER_MS };
+        let message = format!(
+            "timestamp {time_ms} is further from the broker's time {} than {name} allows; correct the timestamp, or raise that bound",
+            self.now_ms
+        );
+        Failure::new(Code::INVALID_TIMESTAMP, message)
+    }
 }

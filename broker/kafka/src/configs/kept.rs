@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use geminga_managed_ledger::kafka::BYTES_MAX;
+use geminga_records::kafka::BYTES_MAX;
 
 use super::table::{CLEANUP, MESSAGE_BYTES, TIME_TYPE, items};
-use geminga_core::{catalog::Topic, config::BrokerConfig, ownership::Segment};
+use geminga_core::{LogView, Topic, config::BrokerConfig};
 
 /// The names that Kafka's clients have set, with their values.
 pub(super) type Said = BTreeMap<String, String>;
@@ -13,19 +13,16 @@ pub(super) type Said = BTreeMap<String, String>;
 #[derive(Clone, Copy)]
 pub(crate) struct Kept<'a> {
     said: &'a Said,
-    deleted_below: Option<&'a BTreeMap<u32, u64>>,
     was_compacted: bool,
 }
 
 impl<'a> Kept<'a> {
     pub(crate) fn of(topic: &'a Topic) -> Self {
-        let (deleted_below, was_compacted) =
-            (Some(&topic.kafka.deleted_below), topic.kafka.was_compacted);
-        Self { said: &topic.kafka.configs, deleted_below, was_compacted }
+        Self { said: &topic.kafka.configs, was_compacted: topic.kafka.was_compacted }
     }
 
     pub(super) fn by(said: &'a Said) -> Self {
-        Self { said, deleted_below: None, was_compacted: false }
+        Self { said, was_compacted: false }
     }
 
     pub(super) fn text(self, name: &str) -> Option<&'a str> {
@@ -59,26 +56,7 @@ impl<'a> Kept<'a> {
         most.unwrap_or(config.kafka.message_bytes).min(BYTES_MAX as u64)
     }
 
-    pub(crate) fn start_rule(self, segment: u32) -> StartRule {
-        let deleted_below =
-            self.deleted_below.and_then(|all| all.get(&segment)).copied().unwrap_or(0);
-        StartRule { deleted_below, follows_log: !self.reads_view() }
-    }
-}
-
-/// The offset at which a partition begins for Kafka clients.
-#[derive(Clone, Copy)]
-pub(crate) struct StartRule {
-    deleted_below: u64,
-    /// Otherwise the compacted view goes on where the log was trimmed.
-    follows_log: bool,
-}
-
-impl StartRule {
-    pub(crate) fn start(self, segment: &Segment) -> u64 {
-        let ledger = segment.ledger();
-        // The segment's policy follows the topic's record only a moment later.
-        ledger.delete_below(self.deleted_below.into());
-        if self.follows_log { ledger.kept_from() } else { ledger.log_start() }.0
+    pub(crate) fn view(self) -> LogView {
+        if self.reads_view() { LogView::Compacted } else { LogView::Full }
     }
 }

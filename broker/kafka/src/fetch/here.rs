@@ -10,31 +10,29 @@ use geminga_kafka_protocol::{
     Code,
     messages::{FetchRequest, FetchResponse, FetchedPartition},
 };
-use geminga_proto::v1::PeekRequest;
+use geminga_records::kafka::Served;
 use geminga_runtime::budget::Permit;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
-use super::{Fetched, answered_with};
-use crate::{
-    client::Client,
-    failure::Failure,
-    in_turns,
-    log::{self, Log, Read},
-};
+use super::{Fetched, answered_with, format::KafkaFormat};
+use crate::{client::Client, configs::Kept, failure::Failure, in_turns, nodes::local};
+use geminga_core::{ReadBatch, Reader, config::KAFKA};
 
 /// Time for segments to be loaded. Those that are late do not hold up the others: the client asks again.
 pub(super) const PLACING_MAX: Duration = Duration::from_secs(3);
 /// Time for one read, also from object storage; clients give up after 30 s.
 const READ_MAX: Duration = Duration::from_secs(15);
 const WAIT_MAX: Duration = Duration::from_secs(30);
+/// A longer pause would hold up the client's other requests. The delivery rate holds without it.
+const THROTTLE_MAX: Duration = Duration::from_secs(5);
 /// Partitions that are read at the same time. Each may bring one batch more than it should.
 const READS_AT_ONCE: usize = 16;
 
 /// A partition that is read.
-struct Part {
+struct Part<'a> {
     /// Its topic and its place in that, in the answer.
     at: (usize, usize),
-    log: Log,
+    reader: Reader<'a>,
     next: u64,
     bytes_left: usize,
 }
@@ -43,7 +41,7 @@ struct Part {
 struct Fetch<'a> {
     client: &'a Client,
     response: FetchResponse,
-    parts: Vec<Part>,
+    parts: Vec<Part<'a>>,
     bytes: usize,
     bytes_max: usize,
     /// Nothing is gained by waiting: something has failed, or did not fit.
@@ -76,30 +74,31 @@ pub(super) async fn fetch(client: &Client, request: FetchRequest) -> Fetched {
         }
         has_waited = true;
     }
-    let segments = fetch.parts.iter().map(|part| (&*part.log.segment, part.next < part.log.end()));
-    fetch.response.throttle_time_ms =
-        client.kafka.paces.throttle(client, segments).as_millis() as i32;
+    fetch.response.throttle_time_ms = throttle(&fetch.parts).as_millis() as i32;
     for part in std::mem::take(&mut fetch.parts) {
         // A grant may have been taken away meanwhile.
-        let allowed = || {
-            client.check(&PeekRequest {
-                topic: part.log.segment.topic().to_string(),
-                ..PeekRequest::default()
-            })
-        };
         if has_waited
             && fetch.answer(part.at).records.bytes() > 0
-            && let Err(refusal) = allowed()
+            && let Err(refusal) = part.reader.check_access()
         {
             fetch.answer(part.at).records.0.clear();
             fetch.fail(part.at, refusal.into());
         }
         let (start, end, answer) =
-            (part.log.start(), part.log.end().cast_signed(), fetch.answer(part.at));
+            (part.reader.start(), part.reader.end().cast_signed(), fetch.answer(part.at));
         (answer.log_start_offset, answer.high_watermark, answer.last_stable_offset) =
             (start.cast_signed(), end, end);
     }
     (fetch.response, fetch.held)
+}
+
+/// The pause to ask of the client. It holds up all partitions of the connection, so it ends when the first of them may deliver.
+fn throttle(parts: &[Part<'_>]) -> Duration {
+    let pauses = parts.iter().filter_map(|Part { reader, next, .. }| {
+        Some(reader.pause())
+            .filter(|pause| !pause.is_zero() || *next < reader.end() || !reader.has_rate())
+    });
+    pauses.min().unwrap_or_default().min(THROTTLE_MAX)
 }
 
 fn late() -> Failure {
@@ -124,27 +123,27 @@ impl Fetch<'_> {
         for (t, wanted) in request.topics.iter().enumerate() {
             let highest =
                 wanted.partitions.iter().map(|wanted| wanted.partition).max().unwrap_or(0);
-            let topic = &timeout_at(deadline, log::readable(client, &wanted.topic, highest))
+            let topic = &timeout_at(deadline, client.readable(&wanted.topic, highest))
                 .await
                 .unwrap_or_else(|_| Err(late()));
-            let logs = wanted.partitions.iter().map(|wanted| {
+            let readers = wanted.partitions.iter().map(|wanted| {
                 timeout_at(deadline, async move {
-                    let log =
-                        Log::open(client, topic.as_ref().map_err(Clone::clone)?, wanted.partition)
-                            .await?;
-                    let next = log.within(client, wanted.fetch_offset).await;
-                    Ok((log, next, wanted.partition_max_bytes.max(1) as usize))
+                    let topic = topic.as_ref().map_err(Clone::clone)?;
+                    let (segment, view) =
+                        (wanted.partition.cast_unsigned(), Kept::of(topic.topic()).view());
+                    let reader = local(topic.reader(KAFKA, segment, view).await?)?;
+                    let next = reader.begin_at(wanted.fetch_offset).await;
+                    Ok((reader, next, wanted.partition_max_bytes.max(1) as usize))
                 })
             });
-            for (p, opened) in in_turns(logs.collect()).await.into_iter().enumerate() {
+            for (p, opened) in in_turns(readers.collect()).await.into_iter().enumerate() {
                 match opened.unwrap_or_else(|_| Err(late())) {
-                    Ok((log, Ok(next), bytes_left)) => {
-                        log.segment.ledger().follow();
-                        self.parts.push(Part { at: (t, p), log, next, bytes_left });
+                    Ok((reader, Ok(next), bytes_left)) => {
+                        self.parts.push(Part { at: (t, p), reader, next, bytes_left });
                     }
-                    Ok((log, Err(failure), _)) => {
-                        self.fail((t, p), failure);
-                        self.parts.push(Part { at: (t, p), log, next: 0, bytes_left: 0 });
+                    Ok((reader, Err(failure), _)) => {
+                        self.fail((t, p), failure.into());
+                        self.parts.push(Part { at: (t, p), reader, next: 0, bytes_left: 0 });
                     }
                     Err(failure) => self.fail((t, p), failure),
                 }
@@ -154,18 +153,16 @@ impl Fetch<'_> {
 
     /// Reads what there is, in the order of the request, until the answer is full.
     async fn read(&mut self) {
-        let (client, paces) = (self.client, &self.client.kafka.paces);
-        let has_more = |part: &Part| {
-            part.bytes_left > 0
-                && part.next < part.log.end()
-                && paces.wait(client, &part.log.segment).is_zero()
+        let (session, format) = (&self.client.session, KafkaFormat(&self.client.kafka.metrics));
+        let has_more = |part: &Part<'_>| {
+            part.bytes_left > 0 && part.next < part.reader.end() && part.reader.pause().is_zero()
         };
         let mut due = (0..self.parts.len())
             .filter(|n| has_more(&self.parts[*n]))
             .collect::<Vec<_>>()
             .into_iter()
             .peekable();
-        let (budget, began) = (&client.shared().dispatch_bytes, Instant::now());
+        let began = Instant::now();
         while due.peek().is_some() && self.bytes < self.bytes_max && began.elapsed() < PLACING_MAX {
             let (mut room, mut wave) = (self.bytes_max - self.bytes, Vec::new());
             while room > 0
@@ -173,7 +170,7 @@ impl Fetch<'_> {
                 && let Some(n) = due.next()
             {
                 let bytes = self.parts[n].bytes_left.min(room);
-                let held = budget.try_acquire(bytes as u64);
+                let held = session.try_reserve_delivery(bytes as u64);
                 // Beyond the budget an answer has one batch.
                 if held.is_none() {
                     self.is_due = true;
@@ -185,11 +182,11 @@ impl Fetch<'_> {
                 room -= bytes;
             }
             let reads = wave.iter().map(|(n, bytes, _)| {
-                timeout(READ_MAX, self.parts[*n].log.read(client, self.parts[*n].next, *bytes))
+                timeout(READ_MAX, self.parts[*n].reader.read(&format, self.parts[*n].next, *bytes))
             });
             let reads = join_all(reads.collect::<Vec<_>>()).await;
             for ((n, _, held), read) in wave.into_iter().zip(reads) {
-                match read.unwrap_or_else(|_| Err(late())) {
+                match read.map_or_else(|_| Err(late()), |read| read.map_err(Failure::from)) {
                     Ok(batches) => self.take(n, batches, held),
                     Err(failure) => {
                         self.parts[n].bytes_left = 0;
@@ -202,11 +199,11 @@ impl Fetch<'_> {
     }
 
     /// The first batch of an answer is given whatever its size, and that of a partition if the answer has room: nobody is stuck before one.
-    fn take(&mut self, n: usize, batches: Vec<Read>, held: Option<Permit>) {
+    fn take(&mut self, n: usize, batches: Vec<ReadBatch<Served>>, held: Option<Permit>) {
         let (before, part) = (self.bytes, &mut self.parts[n]);
         let records = &mut self.response.responses[part.at.0].partitions[part.at.1].records.0;
         let mut messages = 0;
-        for Read { base, end, served } in batches {
+        for ReadBatch { base, end, batch: served } in batches {
             let bytes = served.bytes();
             if self.bytes > 0
                 && (self.bytes + bytes > self.bytes_max
@@ -221,43 +218,23 @@ impl Fetch<'_> {
             records.extend(served.at(base));
         }
         self.is_due |= part.bytes_left == 0;
-        let (metrics, bytes) = (&self.client.shared().metrics, (self.bytes - before) as u64);
-        metrics.dispatch_messages.inc_by(messages);
-        metrics.dispatch_bytes.inc_by(bytes);
-        self.client.kafka.paces.took(self.client, &part.log.segment, messages, bytes);
+        let bytes = (self.bytes - before) as u64;
+        part.reader.delivered(messages, bytes);
         self.held.extend(held.map(|mut held| held.split(bytes)));
     }
 
     /// Waits until there may be more. False: the answer is due.
     async fn wait(&mut self, deadline: Instant) -> bool {
-        let (client, paces) = (self.client, &self.client.kafka.paces);
         if Instant::now() >= deadline {
             return false;
         }
         let news = self.parts.iter().map(|part| {
-            let (segment, mut end) = (&part.log.segment, part.log.segment.ledger().end());
-            let more = async move {
-                let _or_ended = end.wait_for(|end| end.0 > part.next).await.map(drop);
-                // Also lets others run where a read finds nothing again and again.
-                tokio::task::yield_now().await;
-                let pause = paces.wait(client, segment);
-                if !pause.is_zero() {
-                    tokio::time::sleep(pause).await;
-                }
-            };
-            async move {
-                tokio::select! {
-                    biased;
-                    why = segment.ended() => Some((part.at, why)),
-                    () = more => None,
-                }
-            }
-            .boxed()
+            part.reader.wait(part.next).map(|more| more.err().map(|why| (part.at, why))).boxed()
         });
         let news: Vec<_> = news.chain([std::future::pending().boxed()]).collect();
         let ended = tokio::select! {
             biased;
-            () = client.shared().draining.started() => return false,
+            () = self.client.kafka.core.drain_started() => return false,
             () = sleep_until(deadline) => return false,
             ended = select_all(news).map(|(ended, ..)| ended) => ended,
         };

@@ -1,7 +1,7 @@
 //! Fetch: stored batches as they are, as soon as there are enough. There are no sessions: every request names its partitions.
 
+mod format;
 mod here;
-mod paces;
 
 use std::collections::BTreeMap;
 
@@ -13,13 +13,8 @@ use geminga_kafka_protocol::{
 use geminga_runtime::budget::Permit;
 use tokio::time::{Instant, timeout_at};
 
-pub(super) use self::paces::Paces;
-use super::{
-    client::{Client, partition},
-    in_turns, log,
-    nodes::Place,
-    relay,
-};
+use super::{client::Client, configs::Kept, in_turns, relay};
+use geminga_core::{Routed, config::KAFKA};
 
 /// Records of one answer, beside a first batch that is larger.
 const BYTES_MAX: i32 = 16 << 20;
@@ -42,7 +37,7 @@ pub(super) async fn fetch(
         );
     }
     request.max_bytes = request.max_bytes.clamp(1, BYTES_MAX);
-    if !client.is_relayed_to(None) {
+    if !client.session.may_need_relay(KAFKA) {
         return here::fetch(client, request).await;
     }
     let parts = by_owner(client, request).await;
@@ -85,16 +80,19 @@ async fn by_owner(
     let mut parts: BTreeMap<Option<String>, Vec<FetchTopic>> = BTreeMap::new();
     for FetchTopic { topic: name, partitions } in std::mem::take(&mut request.topics) {
         let highest = partitions.iter().map(|wanted| wanted.partition).max().unwrap_or(0);
-        let topic = timeout_at(deadline, log::readable(client, &name, highest))
-            .await
-            .ok()
-            .and_then(Result::ok);
+        let topic =
+            timeout_at(deadline, client.readable(&name, highest)).await.ok().and_then(Result::ok);
         let owners = partitions.iter().map(|wanted| {
-            let id = topic.as_ref().and_then(|topic| partition(topic, wanted.partition).ok());
-            async move { timeout_at(deadline, client.place(id?)).await.ok()?.ok() }
+            let (topic, segment) = (topic.as_ref(), wanted.partition.cast_unsigned());
+            async move {
+                let reader = topic?.reader(KAFKA, segment, Kept::of(topic?.topic()).view());
+                match timeout_at(deadline, reader).await.ok()?.ok()? {
+                    Routed::Local(_) => None,
+                    Routed::Remote(owner) => Some(owner.address),
+                }
+            }
         });
-        for (place, wanted) in in_turns(owners.collect()).await.into_iter().zip(partitions) {
-            let owner = if let Some(Place::Behind(address)) = place { Some(address) } else { None };
+        for (owner, wanted) in in_turns(owners.collect()).await.into_iter().zip(partitions) {
             let topics = parts.entry(owner).or_default();
             match topics.last_mut().filter(|last| last.topic == name) {
                 Some(last) => last.partitions.push(wanted),
@@ -117,8 +115,7 @@ async fn ask(
 ) -> Fetched {
     let Some(owner) = owner else { return Box::pin(here::fetch(client, part)).await };
     // An answer counts once it is there: thousands of clients that wait for nothing must not use the budget up.
-    let budget = &client.shared().dispatch_bytes;
-    part.max_bytes = (budget.total() - budget.in_use()).clamp(1, part.max_bytes as u64) as i32;
+    part.max_bytes = client.session.delivery_bytes_free().clamp(1, part.max_bytes as u64) as i32;
     match relay::call(client, owner, &part, header).await {
         Ok(response) => {
             let bytes = response
@@ -126,7 +123,7 @@ async fn ask(
                 .iter()
                 .flat_map(|topic| &topic.partitions)
                 .map(|partition| partition.records.bytes() as u64);
-            let held = budget.try_acquire(bytes.sum::<u64>().min(budget.total() - budget.in_use()));
+            let held = client.session.hold_delivery_bytes(bytes.sum());
             (response, held.into_iter().collect())
         }
         Err(failure) => (answered_with(&part, client.tell(failure.of_read()).0), Vec::new()),

@@ -4,7 +4,7 @@ use geminga_proto::{
     ids::Offset,
     reason::Reason,
     records::BATCH_BYTES_MAX,
-    v1::{self, Codec, PublishRequest},
+    v1::{self, Codec, PublishRequest, publish_frame::Frame, publish_reply::Reply},
 };
 use prost::Message;
 
@@ -177,4 +177,43 @@ async fn each_node_tells_the_sizes_of_the_partitions_that_it_leads() {
     let one = || Some(vec![named("t"), named("t"), named("missing")]);
     assert_eq!(sizes(pair.cluster.broker(), one()).await, []);
     assert!(matches!(sizes(&pair.other, one()).await[..], [(_, 5_000..6_000)]));
+}
+
+#[tokio::test]
+async fn a_dead_letter_topic_has_an_alias_without_a_tilde_that_hides_no_topic() {
+    let cluster = Cluster::start_with(listens).await;
+    let mut wire = Wire::to(cluster.broker()).await;
+    let (alias, namesake) = ("__dlq.t..s", "public/default/__dlq.t..s");
+    for topic in ["t~s~dlq", namesake] {
+        wire.create(topic, 1, &[]).await;
+        assert_eq!(wire.produce(topic, 0, plain(&[topic])).await, (Code::NONE, 0));
+    }
+    assert_eq!(values(&wire.fetch(alias, 0, 0).await), [(0, "t~s~dlq".to_owned())]);
+    assert_eq!(wire.commit("g", alias, 0, 1).await, Code::NONE);
+    assert_eq!(wire.committed("g", "t~s~dlq", 0).await, (Code::NONE, 1));
+    let listed = wire.ask(MetadataRequest::default()).await.topics;
+    assert_eq!(listed.iter().map(|one| one.name.as_deref()).collect::<Vec<_>>(), [Some(namesake)]);
+}
+
+#[tokio::test]
+async fn a_large_compressed_native_batch_is_checked_too() {
+    let cluster = Cluster::start_with(listens).await;
+    let mut producer = cluster.client().await.producer(TOPIC).await;
+    let records = vec![v1::Record { value: Some(vec![0; 2 << 20].into()), ..Default::default() }];
+    let plain = v1::RecordBatch { records }.encode_to_vec();
+    let (codec, uncompressed_size) = (Codec::Zstd.into(), plain.len() as u32);
+    let payload: Bytes = zstd::encode_all(&plain[..], 1).expect("compressed").into();
+    let batch = |count| v1::Batch {
+        codec,
+        uncompressed_size,
+        payload: payload.clone(),
+        ..harness::batch(0, count, "")
+    };
+    let call = PublishRequest { topic: TOPIC.into(), batch: Some(batch(2)), ..Default::default() };
+    let called = cluster.client().await.publisher().publish(call).await;
+    assert_eq!(refused(called), Reason::InvalidRequest);
+    producer.raw.send(Frame::Batch(batch(2))).await;
+    assert!(matches!(producer.raw.reply().await, Ok(Some(Reply::Refused(_)))));
+    producer.raw.send(Frame::Batch(batch(1))).await;
+    assert_eq!(producer.receipt().await.base_offset, 0);
 }

@@ -3,12 +3,14 @@
 use geminga_broker::config::Addressing;
 
 use super::*;
-use crate::harness::{Client, Cluster, Pair, eventually};
+use crate::{
+    harness::{Client, Cluster, Pair, Settings, eventually},
+    newer::set_level,
+};
 
 pub(super) fn front(config: &mut BrokerConfig) {
-    listens(config);
-    (config.kafka.addressing, config.kafka.advertise) =
-        (Addressing::Front, Some("front.example:9092".into()));
+    let (addressing, advertise) = (Addressing::Front, Some("front.example:9092".into()));
+    config.set_listener(ListenerConfig { addressing, advertise, ..listener() });
 }
 
 async fn metadata(wire: &mut Wire) -> MetadataResponse {
@@ -115,4 +117,28 @@ async fn while_the_listener_is_rolled_out_a_broker_stands_in_for_one_without_it(
     );
     assert_eq!(wire.produce("t", index as i32, plain(&["x"])).await, (Code::NONE, 0));
     assert_eq!(values(&wire.fetch("t", index as i32, 0).await), [(0, "x".to_owned())]);
+}
+
+#[tokio::test]
+async fn a_batch_that_an_older_owner_could_not_decode_is_refused_for_good() {
+    let held = |settings: &mut Settings| {
+        let config = &mut settings.broker;
+        front(config);
+        (config.feature_level_max, config.kafka.message_bytes) = (10, 10 << 20);
+    };
+    let mut cluster = Cluster::start_as(held).await;
+    cluster.kill().await;
+    set_level(&cluster, 10).await;
+    cluster.start_broker(held).await;
+    let (other, other_segments) = cluster.another_broker("broker-1", held).await;
+    let pair = Pair { cluster, other, other_segments };
+    pair.both_see_both().await;
+    let mut wire = Wire::to(pair.cluster.broker()).await;
+    wire.create("t", 16, &[]).await;
+    let index = pair.segment_of_other("public/default/t").await.cast_signed();
+    let mut answer = wire.ask(produce("t", index, plain(&[&*"x".repeat(3 << 20); 3]))).await;
+    let answer = answer.responses.remove(0).partition_responses.remove(0);
+    assert_eq!(answer.error_code, Code::MESSAGE_TOO_LARGE);
+    assert!(answer.error_message.is_some_and(|why| why.contains("brokers relay at most")));
+    assert_eq!(wire.produce("t", index, plain(&["small"])).await, (Code::NONE, 0));
 }

@@ -1,9 +1,11 @@
 //! A key has one partition, whichever protocol writes it.
 
+use geminga_metadata::MetadataStore;
 use geminga_proto::{
     admin::v1::{CreateTopicRequest, UpdateTopicRequest},
     key_hash::{equal_ranges, kafka_segment, key_hash},
     reason::Reason,
+    storage::v1 as storage,
     v1::{
         self, OpenPublish, PublishRequest, SendRequest, messages_client::MessagesClient,
         publish_frame::Frame, publish_reply::Reply,
@@ -12,7 +14,7 @@ use geminga_proto::{
 use prost::Message;
 
 use super::{across::edited, *};
-use crate::harness::{self, Client, Cluster, Pair, refused};
+use crate::harness::{self, Client, Cluster, Pair, eventually, refused};
 
 const TOPIC: &str = "public/default/t";
 
@@ -184,4 +186,116 @@ async fn a_topic_with_native_keys_refuses_only_misplaced_keys_until_it_is_switch
     client.admin().update_topic(switch).await.expect("switched");
     let mut wire = Wire::to(&pair.other).await;
     assert_eq!(wire.produce("t", by_kafka, kafka_keyed(&key)).await.0, Code::NONE);
+}
+
+/// A key, and a partition among 16 in which Kafka's partitioner does not place it.
+fn misplaced_key() -> (&'static str, i32) {
+    ("a", (kafka_segment(b"a", 16).cast_signed() + 1) % 16)
+}
+
+async fn publish_keyed(client: &Client, key: &str) -> Result<(), tonic::Status> {
+    let batch = Some(keyed(key));
+    let request = PublishRequest { topic: TOPIC.into(), batch, ..PublishRequest::default() };
+    client.publisher().publish(request).await.map(drop)
+}
+
+#[tokio::test]
+async fn keys_of_another_partitioner_are_stored_and_keep_native_keys_out_until_a_switch() {
+    let pair = Pair::start(front::front).await;
+    let (client, mut wire) = (pair.cluster.client().await, Wire::to(&pair.other).await);
+    wire.create("t", 16, &[]).await;
+    for index in 0..16 {
+        assert_eq!(wire.produce("t", index, kafka_keyed("a")).await.0, Code::NONE);
+    }
+    let status = publish_keyed(&client, "a").await.expect_err("it would split the key");
+    assert_eq!(harness::reason(&status), Reason::InvalidRequest);
+    assert!(status.message().contains("murmur2_random"), "{status}");
+    let (segment, route) = (kafka_segment(b"a", 16), v1::Route::Relay.into());
+    let open = OpenPublish {
+        topic: TOPIC.into(),
+        segment,
+        route,
+        feature_level: 11,
+        ..Default::default()
+    };
+    let mut stream = client.raw_publish().await.expect("a stream");
+    stream.send(Frame::Open(open)).await;
+    assert!(matches!(stream.reply().await, Ok(Some(Reply::Opened(_)))));
+    stream.send(Frame::Batch(keyed("a"))).await;
+    assert!(matches!(stream.reply().await, Ok(Some(Reply::Refused(_)))));
+    send_natively(&client, None).await;
+    let partitioner = v1::Partitioner::Kafka.into();
+    let switch = UpdateTopicRequest { name: TOPIC.into(), segments: 0, partitioner };
+    client.admin().update_topic(switch).await.expect("switched");
+    publish_keyed(&client, "a").await.expect("stored");
+}
+
+#[tokio::test]
+async fn native_keys_keep_another_partitioner_out_but_not_a_producer_that_missed_a_growth() {
+    let mut cluster = Cluster::start_with(listens).await;
+    Wire::to(cluster.broker()).await.create("t", 16, &[]).await;
+    let (key, elsewhere) = misplaced_key();
+    let by_kafka = send_natively(&cluster.client().await, Some(key)).await;
+    cluster.kill().await;
+    cluster.start_broker(|settings| listens(&mut settings.broker)).await;
+    let mut wire = Wire::to(cluster.broker()).await;
+    for index in [by_kafka, elsewhere] {
+        eventually("the partition is served again", async || {
+            Wire::to(cluster.broker()).await.fetch("t", index, 0).await.error_code == Code::NONE
+        })
+        .await;
+    }
+    let mut answer = wire.ask(produce("t", elsewhere, kafka_keyed(key))).await;
+    let answer = answer.responses.remove(0).partition_responses.remove(0);
+    assert_eq!(answer.error_code, Code::INVALID_RECORD);
+    assert!(answer.error_message.is_some_and(|why| why.contains("murmur2_random")));
+    let count = (17..).find(|count| kafka_segment(b"a", *count).cast_signed() != by_kafka);
+    let count = count.expect("most counts").cast_signed();
+    let topics = vec![MorePartitions { name: "t".into(), count, assignments: None }];
+    let grown = wire.ask(CreatePartitionsRequest { topics, ..Default::default() }).await;
+    assert_eq!(grown.results[0].error_code, Code::NONE);
+    assert_eq!(wire.produce("t", by_kafka, kafka_keyed(key)).await.0, Code::NONE);
+}
+
+#[tokio::test]
+async fn a_key_placed_by_ranges_is_refused_after_a_kafka_producer_has_switched_the_topic() {
+    let cluster = Cluster::start_with(listens).await;
+    let (client, mut wire) = (cluster.client().await, Wire::to(cluster.broker()).await);
+    client.topic(TOPIC, 16).await;
+    let (key, by_ranges, by_kafka) = contested_key();
+    let segment = by_ranges.cast_unsigned();
+    let open =
+        OpenPublish { topic: TOPIC.into(), segment, feature_level: 11, ..Default::default() };
+    let mut stream = client.raw_publish().await.expect("a stream");
+    stream.send(Frame::Open(open)).await;
+    assert!(matches!(stream.reply().await, Ok(Some(Reply::Opened(_)))));
+    // The stream's client has placed its key by ranges when the Kafka producer switches the topic.
+    assert_eq!(wire.produce("t", by_kafka, kafka_keyed(&key)).await.0, Code::NONE);
+    stream.send(Frame::Batch(keyed(&key))).await;
+    assert!(matches!(stream.reply().await, Ok(Some(Reply::Refused(_)))));
+    assert_eq!(send_natively(&client, Some(&key)).await, by_kafka);
+}
+
+#[tokio::test]
+async fn a_first_native_key_is_stored_while_the_store_is_away_and_protected_afterwards() {
+    let cluster = Cluster::start_with(listens).await;
+    let (client, mut wire) = (cluster.client().await, Wire::to(cluster.broker()).await);
+    wire.create("t", 16, &[]).await;
+    let segment = Some(kafka_segment(b"a", 16));
+    let batch = Some(harness::batch(0, 1, "opens the ledger"));
+    let request = PublishRequest { topic: TOPIC.into(), segment, batch, ..Default::default() };
+    client.publisher().publish(request).await.expect("stored");
+    cluster.store.set_partitioned(true);
+    publish_keyed(&client, "a").await.expect("stored");
+    cluster.store.set_partitioned(false);
+    let record = geminga_metadata::keys::topic(cluster.topic_id(TOPIC).await);
+    eventually("the topic is marked", async || {
+        let stored = cluster.store.get(&record).await.expect("read").1.expect("there");
+        let topic = storage::TopicValue::decode(stored.value).expect("a topic");
+        topic.kafka.unwrap_or_default().key_placement()
+            == storage::kafka_topic::KeyPlacement::Native
+    })
+    .await;
+    let (key, elsewhere) = misplaced_key();
+    assert_eq!(wire.produce("t", elsewhere, kafka_keyed(key)).await.0, Code::INVALID_RECORD);
 }

@@ -8,7 +8,6 @@ use bytes::{BufMut, Bytes};
 use geminga_kafka_protocol::{
     Kind, RequestHeader,
     messages::{DescribeGroupsRequest, MetadataRequest},
-    sasl::{Exchange, MECHANISMS, Proof, Step, scram_keys},
     wire::{ITEMS_MAX, Malformed},
 };
 
@@ -19,7 +18,7 @@ const BYTES_A_BYTE: u64 = 72;
 /// The first places of lists within lists.
 const BYTES_ANYWAY: u64 = 4_096;
 
-/// Lengths and counts, plain and as varints; and what SASL parts its messages by.
+/// Lengths and counts, plain and as varints.
 const HARMFUL: &[&[u8]] = &[
     b"\x7f\xff\xff\xff",
     b"\xff\xff\xff\xff",
@@ -33,12 +32,6 @@ const HARMFUL: &[&[u8]] = &[
     b"\x80\x80\x04",
     b"\0",
     b"\x01",
-    b",",
-    b"=",
-    b"=2C",
-    b"@a/b",
-    b",p=",
-    "ü".as_bytes(),
 ];
 
 fn number(name: &str, default: u64) -> u64 {
@@ -136,33 +129,5 @@ fn no_header_does_harm() {
                 drop(header.answer(body.into()));
             }
         });
-    });
-}
-
-#[test]
-fn no_sasl_message_does_harm_or_passes_scram_without_the_password() {
-    let keys = [Bytes::new(), scram_keys("user", "secret").into()];
-    let last = |proof: String| format!("c=biws,r=theirsours,p={proof}");
-    let first = || "n,a=user,n=user@shop/eu,r=theirs,tokenauth=true".to_owned();
-    let talks = [
-        vec!["user\0user@shop/eu\0secret".to_owned()],
-        vec!["n,a=user,\x01auth=Bearer secret\x01namespace=shop/eu\x01\x01".to_owned()],
-        vec![first(), last("A".repeat(43) + "=")],
-        vec![first(), last("A".repeat(86) + "==")],
-    ];
-    for_each_seed(|chance| {
-        let which = chance.below(MECHANISMS.len());
-        let mut exchange = Exchange::new(MECHANISMS[which], "ours".into()).expect("it is offered");
-        let mut sent_bytes = 0;
-        for valid in &talks[which] {
-            let bytes = if chance.below(3) == 0 {
-                valid.clone().into()
-            } else {
-                mutated(valid.as_bytes(), chance)
-            };
-            sent_bytes += bytes.len();
-            let step = bounded(sent_bytes, || exchange.step(&bytes, |_| keys.to_vec()));
-            assert!(!matches!(step, Ok(Step::Done { proof: Proof::Scram { .. }, .. })));
-        }
     });
 }

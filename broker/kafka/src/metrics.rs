@@ -21,20 +21,20 @@ struct OfCode {
 pub struct KafkaMetrics {
     requests: Family<OfKind, Counter>,
     errors: Family<OfCode, Counter>,
-    pub connections: Gauge,
-    pub groups: Gauge,
-    pub members: Gauge,
-    pub share_sessions: Gauge,
-    pub rebalances: Counter,
-    pub groups_loaded: Counter,
-    pub group_writes: Counter,
-    pub groups_stored_without_members: Counter,
-    pub expired: Counter,
-    pub conversions: Counter,
+    pub(crate) connections: Gauge,
+    pub(crate) groups: Gauge,
+    pub(crate) members: Gauge,
+    pub(crate) share_sessions: Gauge,
+    pub(crate) rebalances: Counter,
+    pub(crate) groups_loaded: Counter,
+    pub(crate) group_writes: Counter,
+    pub(crate) groups_stored_without_members: Counter,
+    pub(crate) expired: Counter,
+    pub(crate) conversions: Counter,
 }
 
 impl KafkaMetrics {
-    pub(super) fn register(&self, registry: &mut Registry) {
+    pub fn register(&self, registry: &mut Registry) {
         let name = |name: &str| format!("geminga_broker_kafka_{name}");
         registry.register(
             name("requests"),
@@ -81,11 +81,11 @@ impl KafkaMetrics {
         }
     }
 
-    pub fn request(&self, kind: Kind) {
+    pub(crate) fn request(&self, kind: Kind) {
         self.requests.get_or_create(&OfKind { kind: kind.name() }).inc();
     }
 
-    pub fn error(&self, code: Code) {
+    pub(crate) fn error(&self, code: Code) {
         self.errors.get_or_create(&OfCode { code: code.name() }).inc();
     }
 }

@@ -1,0 +1,262 @@
+//! Finds topics, the brokers that serve a protocol, and the broker that owns a segment.
+
+use std::sync::Arc;
+
+use geminga_proto::{
+    access::{Action, Scope},
+    admin::v1::LocateTopicRequest,
+    ids::{Bundle, SegmentId, TopicId},
+    key_hash::key_hash,
+    names::{NamespaceName, TopicName},
+    reason::Reason,
+};
+use tokio::sync::watch;
+
+use super::{CoreHandle, Session};
+use crate::{
+    catalog::Topic,
+    config::Addressing,
+    context::{Context, SharedContext},
+    errors::{Refusal, not_owner},
+    lifecycle,
+    limits::Pool,
+    ownership::{Found, Member, Segment, View},
+};
+
+/// Topics that are copied from the metadata cache at a time.
+const PAGE: usize = 1_000;
+
+/// The way to a segment. A client that can reach the owner itself gets NOT_OWNER instead.
+#[derive(Debug)]
+pub enum Routed<T> {
+    /// This broker owns the segment.
+    Local(T),
+    /// The request must be relayed to the owner.
+    Remote(Owner),
+}
+
+/// The broker that owns a segment.
+#[derive(Clone, Debug)]
+pub struct Owner {
+    pub(super) segment: SegmentId,
+    /// The address for other brokers.
+    pub address: String,
+}
+
+impl<T> Routed<T> {
+    pub fn map<U>(self, local: impl FnOnce(T) -> U) -> Routed<U> {
+        match self {
+            Self::Local(found) => Routed::Local(local(found)),
+            Self::Remote(owner) => Routed::Remote(owner),
+        }
+    }
+}
+
+/// A registered broker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BrokerInfo {
+    pub id: String,
+    /// The address for other brokers.
+    pub address: String,
+    /// The advertised `host:port` for the protocol's clients, if it has a listener for them.
+    pub endpoint: Option<String>,
+}
+
+/// The registered brokers, as the clients of one protocol see them. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Brokers {
+    shared: SharedContext,
+    protocol: &'static str,
+}
+
+impl Brokers {
+    #[must_use]
+    pub fn own_id(&self) -> &str {
+        &self.shared.config.id
+    }
+
+    #[must_use]
+    pub fn list(&self) -> Vec<BrokerInfo> {
+        self.with(|view| view.brokers.iter().map(|found| self.info(found)).collect())
+    }
+
+    /// Changes whenever a broker comes, drains or goes.
+    #[must_use]
+    pub fn changes(&self) -> watch::Receiver<u64> {
+        self.shared.ownership.members().version()
+    }
+
+    /// The id of the broker that clients send a segment's requests to: its owner, or one that relays to an owner without a listener.
+    #[must_use]
+    pub fn leader(&self, id: SegmentId) -> Option<String> {
+        let address = self.shared.ownership.hint(id, 0).address;
+        let bundle = id.bundle(self.shared.catalog.bundles());
+        self.with(|view| {
+            let owner = view.brokers.iter().find(|(_, member)| member.address == address)?;
+            Some(owner)
+                .filter(|(_, member)| member.addresses.contains_key(self.protocol))
+                .or_else(|| view.preferred_for(self.protocol, bundle))
+                .map(|(id, _)| id.clone())
+        })
+    }
+
+    /// The broker that coordinates this key, among those with a listener.
+    #[must_use]
+    pub fn coordinator(&self, key: &str) -> Option<BrokerInfo> {
+        let bundle = Bundle(key_hash(key.as_bytes()) % self.shared.catalog.bundles().max(1));
+        self.with(|view| view.preferred_for(self.protocol, bundle).map(|found| self.info(found)))
+    }
+
+    fn with<T>(&self, look: impl FnOnce(&View) -> T) -> T {
+        self.shared.ownership.members().with(look)
+    }
+
+    fn info(&self, (id, member): (&String, &Member)) -> BrokerInfo {
+        let endpoint = member.addresses.get(self.protocol).cloned();
+        BrokerInfo { id: id.clone(), address: member.address.clone(), endpoint }
+    }
+}
+
+impl CoreHandle {
+    #[must_use]
+    pub fn cluster_id(&self) -> &str {
+        &self.shared.catalog.cluster().id
+    }
+
+    #[must_use]
+    pub fn brokers(&self, protocol: &'static str) -> Brokers {
+        Brokers { shared: Arc::clone(&self.shared), protocol }
+    }
+}
+
+impl Session {
+    /// Whether the caller may do this. Nothing is counted or audited.
+    #[must_use]
+    pub fn may(&self, action: Action, scope: &Scope) -> bool {
+        self.shared.gate.may(self.connection.pass(), action, scope)
+    }
+
+    /// The scopes within which the caller may do this.
+    #[must_use]
+    pub fn scopes(&self, action: Action) -> Vec<Scope> {
+        self.shared.gate.scopes(&self.connection.pass().caller, action)
+    }
+
+    /// Whether the caller may do this in any scope.
+    #[must_use]
+    pub fn may_somewhere(&self, action: Action) -> bool {
+        !self.scopes(action).is_empty()
+    }
+
+    /// Whether another broker asks in the caller's name. Such a request is never relayed again.
+    #[must_use]
+    pub fn is_relayed(&self) -> bool {
+        self.connection.is_relayed()
+    }
+
+    /// The topic, with a layout that has the segment `highest` if that exists by now.
+    ///
+    /// # Errors
+    /// PERMISSION_DENIED, TOPIC_NOT_FOUND, NAMESPACE_NOT_FOUND, TENANT_NOT_FOUND.
+    pub async fn lookup(&self, name: &TopicName, highest: u32) -> Result<Topic, Refusal> {
+        self.check_lookup(name)?;
+        self.find_topic(name, highest).await
+    }
+
+    pub(super) fn check_lookup(&self, name: &TopicName) -> Result<(), Refusal> {
+        let request = LocateTopicRequest { name: name.to_string() };
+        self.shared.gate.check(self.connection.pass(), &request)
+    }
+
+    /// Reads the store only if the cache lacks the topic or that segment. The caller has authorized the request.
+    pub(super) async fn find_topic(
+        &self,
+        name: &TopicName,
+        highest: u32,
+    ) -> Result<Topic, Refusal> {
+        let cached = self.shared.hub.topic_named(name);
+        match cached.filter(|topic| (highest as usize) < topic.segments.len()) {
+            Some(topic) => Ok(topic),
+            None => {
+                Box::pin(lifecycle::topic_for(&self.shared, &self.connection, name, false)).await
+            }
+        }
+    }
+
+    /// The topic with this id. None also if the caller may not look it up, so that its name stays hidden.
+    ///
+    /// # Errors
+    /// METADATA_UNAVAILABLE.
+    pub async fn lookup_by_id(&self, id: TopicId) -> Result<Option<Topic>, Refusal> {
+        let found = match self.shared.hub.topic(id) {
+            None => {
+                let _turn = self.connection.tenant().take(Pool::Lookups, 1).await;
+                self.shared.catalog.topic_by_id(id).await?
+            }
+            cached => cached,
+        };
+        Ok(found.filter(|topic| !topic.deleting && self.is_visible(topic)))
+    }
+
+    /// The cached topics of a namespace that the caller may look up.
+    pub fn visible_topics(&self, namespace: &NamespaceName) -> impl Iterator<Item = Topic> {
+        let page = |after: Option<&TopicName>| self.shared.hub.topics_of(namespace, after, PAGE);
+        let pages = std::iter::successors(Some(page(None)), move |before| {
+            before.get(PAGE - 1).map(|last| page(Some(&last.name)))
+        });
+        pages.flatten().filter(|topic| self.is_visible(topic))
+    }
+
+    fn is_visible(&self, topic: &Topic) -> bool {
+        self.may(Action::Lookup, &Scope::Topic(topic.name.clone()))
+    }
+
+    /// Whether any request of this caller may have to be relayed, because its client cannot reach every broker.
+    #[must_use]
+    pub fn may_need_relay(&self, protocol: &'static str) -> bool {
+        !self.is_relayed() && is_any_unreachable(&self.shared, protocol, |_| true)
+    }
+
+    /// The way to a segment. Loads the segment if this broker owns it.
+    ///
+    /// # Errors
+    /// TOPIC_NOT_FOUND, also if the caller may not look the topic up; NOT_OWNER, SEGMENT_LOADING.
+    pub async fn locate(
+        &self,
+        protocol: &'static str,
+        id: SegmentId,
+    ) -> Result<Routed<()>, Refusal> {
+        if self.lookup_by_id(id.topic).await?.is_none() {
+            return Err(Refusal::new(Reason::TopicNotFound, "no topic has this id"));
+        }
+        Ok(self.route(protocol, id).await?.map(drop))
+    }
+
+    pub(super) async fn route(
+        &self,
+        protocol: &'static str,
+        id: SegmentId,
+    ) -> Result<Routed<Arc<Segment>>, Refusal> {
+        let owner = match self.shared.ownership.find(id).await? {
+            Found::Here(segment) => return Ok(Routed::Local(segment)),
+            Found::Elsewhere(owner) => owner,
+        };
+        let is_owner = |member: &Member| member.address == owner.address;
+        match !self.is_relayed() && is_any_unreachable(&self.shared, protocol, is_owner) {
+            true => Ok(Routed::Remote(Owner { segment: id, address: owner.address })),
+            false => Err(not_owner(id, &owner)),
+        }
+    }
+}
+
+/// Whether the protocol's clients cannot connect to one of the selected brokers.
+fn is_any_unreachable(
+    shared: &Context,
+    protocol: &'static str,
+    is_selected: impl Fn(&Member) -> bool,
+) -> bool {
+    let lacks_listener =
+        |member: &Member| is_selected(member) && !member.addresses.contains_key(protocol);
+    shared.config.addressing(protocol) == Addressing::Front
+        || shared.ownership.members().with(|view| view.brokers.values().any(lacks_listener))
+}

@@ -1,0 +1,294 @@
+//! Publishes batches that a client has encoded and numbered itself. They are stored as they came.
+//!
+//! ```text
+//! Session::publisher ─► Publisher::producer ─► Producer::send ─► Sending::receipt
+//!   authorize             route, load            keys, slot, admission, span, append
+//! ```
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use geminga_managed_ledger::{PublishBatch, PublishError};
+use geminga_metadata::{IdBlocks, keys};
+use geminga_proto::{
+    access::Action,
+    ids::Offset,
+    names::TopicName,
+    reason::Reason,
+    v1::{Codec, PayloadFormat, PublishRequest, RecordIndex},
+};
+use geminga_records::WrappingSequence;
+use geminga_runtime::budget::Permit;
+use tokio::time::timeout;
+
+use super::{CoreHandle, LogView, Routed, Session, reader::log_start};
+pub use crate::publish::{INFLATE_INLINE_BYTES_MAX, KeyCheck, inflate_elsewhere};
+use crate::{
+    catalog::Topic,
+    context::SharedContext,
+    errors::Refusal,
+    limits::{Pool, ProducerSlot, Share},
+    ownership::Segment,
+    publish::{self, Admission, Appending, Overload},
+    storage_errors,
+};
+
+/// The fact in a PRODUCER_FENCED refusal that says that the producer itself has a later epoch.
+pub const STALE_EPOCH: &str = "stale_epoch";
+/// Producer ids that a broker takes from the metadata store at a time.
+const PRODUCER_IDS_AT_ONCE: u64 = 10_000;
+
+/// A topic to which the caller may publish.
+#[derive(Debug)]
+pub struct Publisher<'a> {
+    session: &'a Session,
+    topic: Topic,
+}
+
+/// A segment of such a topic that this broker owns.
+#[derive(Debug)]
+pub struct Producer<'a> {
+    publisher: &'a Publisher<'a>,
+    segment: Arc<Segment>,
+}
+
+/// A batch whose records the protocol has checked.
+#[derive(Debug)]
+pub struct EncodedBatch {
+    pub format: PayloadFormat,
+    pub payload: Bytes,
+    pub count: u32,
+    /// The id, the epoch and the first sequence number of an idempotent producer.
+    pub producer: Option<(u64, u16, u32)>,
+    /// An earlier batch of that producer has no receipt yet, so its sequence must not begin with this one.
+    pub follows: bool,
+    /// From [`Producer::key_check`], after it has seen every key of the batch.
+    pub keys: KeyCheck,
+    /// The trace context of a sampled record, or empty.
+    pub traceparent: String,
+}
+
+/// A batch that has its place in the segment's order.
+pub struct Sending {
+    /// The pause that the topic's publish rate asks of the producer.
+    pub throttle: Duration,
+    shared: SharedContext,
+    segment: Arc<Segment>,
+    deleted_below: Offset,
+    appending: Appending,
+    slot: ProducerSlot,
+}
+
+/// A stored batch.
+#[derive(Debug)]
+pub struct Appended {
+    pub offset: Offset,
+    /// None for a duplicate: see [`Self::first_copy`].
+    pub publish_time_ms: Option<u64>,
+    segment: Arc<Segment>,
+    deleted_below: Offset,
+}
+
+/// The bytes of a request, held against its connection and its tenant until dropped.
+#[derive(Debug)]
+pub struct RequestBytes {
+    _of_connection: Permit,
+    _of_tenant: Share,
+}
+
+/// The source of one protocol's producer ids, which are unique in the cluster.
+pub struct ProducerIds(IdBlocks);
+
+impl std::fmt::Debug for ProducerIds {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("ProducerIds")
+    }
+}
+
+impl CoreHandle {
+    #[must_use]
+    pub fn producer_ids(&self, protocol: &'static str) -> ProducerIds {
+        let catalog = &self.shared.catalog;
+        let counter = keys::counter(&format!("{protocol}-producers"));
+        let generation = catalog.cluster().generation_base_64();
+        let store = catalog.store().clone();
+        ProducerIds(IdBlocks::new(store, counter, PRODUCER_IDS_AT_ONCE, generation))
+    }
+}
+
+impl Session {
+    /// # Errors
+    /// PERMISSION_DENIED if the caller may publish nowhere; METADATA_UNAVAILABLE.
+    pub async fn new_producer_id(&self, ids: &ProducerIds) -> Result<u64, Refusal> {
+        if !self.may_somewhere(Action::Publish) {
+            return Err(Refusal::new(
+                Reason::PermissionDenied,
+                "no grant lets this client publish",
+            ));
+        }
+        Ok(ids.0.next().await?)
+    }
+
+    /// Waits until a request of this size fits the budgets. A protocol calls this before it reads the request's body.
+    pub async fn reserve_request(&self, bytes: u64, is_publish: bool) -> RequestBytes {
+        let pool = if is_publish { Pool::PublishBytes } else { Pool::BodyBytes };
+        RequestBytes {
+            _of_connection: self.connection.bytes().acquire(bytes).await,
+            _of_tenant: self.connection.tenant().take(pool, bytes).await,
+        }
+    }
+
+    /// Whether the tenant has more than its fair share in the bookies' queues (S8). Its next publish request waits for [`Self::until_idle`].
+    #[must_use]
+    pub fn exceeds_fair_share(&self) -> bool {
+        self.connection.tenant().is_ahead()
+    }
+
+    /// Waits until no request of the connection holds [`RequestBytes`].
+    pub async fn until_idle(&self) {
+        let bytes = self.connection.bytes();
+        drop(bytes.acquire(bytes.total()).await);
+    }
+
+    /// The topic, for publishing to its segments up to `highest`.
+    ///
+    /// # Errors
+    /// As [`Self::lookup`].
+    pub async fn publisher(
+        &self,
+        name: &TopicName,
+        highest: u32,
+    ) -> Result<Publisher<'_>, Refusal> {
+        let request = PublishRequest { topic: name.to_string(), ..PublishRequest::default() };
+        self.counted(self.shared.gate.check(self.connection.pass(), &request))?;
+        Ok(Publisher { session: self, topic: self.counted(self.find_topic(name, highest).await)? })
+    }
+}
+
+impl Publisher<'_> {
+    #[must_use]
+    pub fn topic(&self) -> &Topic {
+        &self.topic
+    }
+
+    /// # Errors
+    /// SEGMENT_NOT_FOUND, NOT_OWNER, SEGMENT_LOADING.
+    pub async fn producer(
+        &self,
+        protocol: &'static str,
+        segment: u32,
+    ) -> Result<Routed<Producer<'_>>, Refusal> {
+        let routed = self.session.route(protocol, self.topic.segment(segment)?).await?;
+        Ok(routed.map(|segment| Producer { publisher: self, segment }))
+    }
+}
+
+impl Producer<'_> {
+    #[must_use]
+    pub fn key_check(&self) -> KeyCheck {
+        let Publisher { session, topic } = self.publisher;
+        KeyCheck::new(&session.shared, topic, self.segment.id().segment)
+    }
+
+    /// Returns once the batch has its place in the order. The caller holds its [`RequestBytes`] until the receipt.
+    ///
+    /// # Errors
+    /// INVALID_REQUEST, with the fact [`KeyCheck::MISPLACED`] for a key that would get a second segment; TOO_MANY_PRODUCERS,
+    /// RATE_LIMITED, BUSY. Nothing was stored.
+    pub async fn send(self, batch: EncodedBatch) -> Result<Sending, Refusal> {
+        let session = self.publisher.session;
+        session.counted(self.append(batch).await)
+    }
+
+    async fn append(self, batch: EncodedBatch) -> Result<Sending, Refusal> {
+        let Self { publisher: Publisher { session, topic }, segment } = self;
+        let EncodedBatch { format, payload, count, producer, follows, keys, traceparent } = batch;
+        let shared = &session.shared;
+        shared.knows_kafka().await?;
+        if keys.has_misplaced()
+            && let Some(changed) = Box::pin(publish::admit_misplaced(shared, topic, keys)).await?
+        {
+            Box::pin(session.until_cached(&changed)).await;
+        }
+        let WrappingSequence { producer, prev, lo, hi } =
+            WrappingSequence::new(producer, count, follows);
+        let slot = segment.producer_slot(Some(producer.clone()))?;
+        let admission = Admission::of_request(count, payload.len() as u64, &session.connection);
+        let reserved = admission.admit(shared, &segment, None, Overload::Throttle).await?;
+        let throttle = reserved.throttle;
+        let (permit, publishing) = reserved.begin(&segment, &traceparent);
+        let batch = PublishBatch {
+            producer,
+            stream_number: 0,
+            prev,
+            lo,
+            hi,
+            count,
+            format: format.into(),
+            codec: Codec::Unspecified.into(),
+            uncompressed_size: payload.len() as u32,
+            index: RecordIndex::default(),
+            payload,
+            expected_offset: None,
+            addressee: None,
+            checkpoint: Bytes::new(),
+            traceparent,
+            trace: publishing.trace(),
+            permit,
+        };
+        let appending = publishing.append(&segment, batch);
+        let deleted_below = topic.deleted_below(segment.id().segment);
+        let shared = Arc::clone(shared);
+        Ok(Sending { throttle, shared, segment, deleted_below, appending, slot })
+    }
+}
+
+impl Sending {
+    /// Waits until the batch is stored.
+    ///
+    /// # Errors
+    /// DEADLINE_EXCEEDED or SEGMENT_FENCED if it may be stored; otherwise the reason why it is not.
+    pub async fn receipt(self) -> Result<Appended, Refusal> {
+        let Self { shared, segment, deleted_below, appending, slot, .. } = self;
+        let Appending { stored, publishing } = appending;
+        let stored = match timeout(shared.config.limits.unary_deadline, stored).await {
+            Ok(stored) => stored.map_err(|error| refusal(&error)),
+            Err(_) => Err(publish::not_stored_in_time()),
+        };
+        drop(slot);
+        publishing.finish(&shared.metrics, stored.as_ref().map_err(|refusal| &refusal.message));
+        let appended = stored.and_then(|stored| {
+            let offset =
+                stored.base_offset.ok_or_else(|| refusal(&PublishError::SequenceConflict))?;
+            Ok(Appended { offset, publish_time_ms: stored.publish_time_ms, segment, deleted_below })
+        });
+        appended.inspect_err(|refusal| shared.count_refusal(refusal))
+    }
+}
+
+impl std::fmt::Debug for Sending {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Sending").field("segment", &self.segment).finish_non_exhaustive()
+    }
+}
+
+impl Appended {
+    /// The first offset that a reader of this view can read.
+    #[must_use]
+    pub fn log_start(&self, view: LogView) -> u64 {
+        log_start(&self.segment, self.deleted_below, view)
+    }
+
+    /// The payload that is stored at the batch's offset, as long as it can be read.
+    pub async fn first_copy(&self) -> Option<Bytes> {
+        let read = self.segment.ledger().read_as_stored(self.offset, 1, 1).await.ok()?;
+        read.into_iter().next().map(|batch| batch.payload)
+    }
+}
+
+fn refusal(error: &PublishError) -> Refusal {
+    match error {
+        PublishError::StaleStream => storage_errors::of_publish(error).with(STALE_EPOCH, true),
+        _ => storage_errors::of_publish(error),
+    }
+}

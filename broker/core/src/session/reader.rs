@@ -1,0 +1,394 @@
+//! Reads a segment without a cursor: from any offset, in the client's format, within the topic's delivery rate.
+
+use std::{sync::Arc, time::Duration};
+
+use geminga_dispatcher::Rates;
+pub use geminga_managed_ledger::TimestampSought;
+use geminga_managed_ledger::{CompactedRead, CompactedReadError, ReadError, StoredBatch};
+use geminga_metadata::keys;
+use geminga_proto::{
+    access::{Action, Scope},
+    ids::{Offset, SegmentId},
+    internal::v1::segment_request::{Describe, Verb},
+    names::TopicName,
+    reason::Reason,
+    records::Damaged,
+    storage::v1::ListValue,
+    v1::PeekRequest,
+};
+use geminga_runtime::budget::Permit;
+use tokio::time::sleep;
+
+use super::{Routed, Session};
+use crate::{
+    catalog::{Record, Topic},
+    errors::Refusal,
+    limits::Pool,
+    ownership::Segment,
+    relay, spans, storage_errors,
+};
+
+/// The messages that a reader gets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogView {
+    /// Every message that is retained.
+    Full,
+    /// The compacted view, then the messages behind it. It goes on where the log was trimmed.
+    Compacted,
+}
+
+/// The format in which a protocol's clients get batches.
+pub trait Format {
+    type Batch;
+
+    /// # Errors
+    /// The stored batch cannot be decoded.
+    fn encode(&self, stored: &StoredBatch) -> Result<Self::Batch, Damaged>;
+
+    /// A batch without messages that moves a client past at most `offsets` offsets, and the number that it spans.
+    fn gap(&self, offsets: u64) -> (Self::Batch, u64);
+
+    /// The messages and the bytes of a batch.
+    fn size(&self, batch: &Self::Batch) -> (u32, usize);
+}
+
+/// A batch that was read, with the offsets from `base` up to `end`.
+#[derive(Debug)]
+pub struct ReadBatch<B> {
+    pub base: Offset,
+    pub end: Offset,
+    pub batch: B,
+}
+
+#[derive(Debug)]
+pub enum ReadFailure {
+    /// The offset is not in the log; the text names the offsets that are.
+    OutOfRange(String),
+    Refused(Refusal),
+}
+
+impl From<Refusal> for ReadFailure {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal)
+    }
+}
+
+/// A topic whose messages the caller may read.
+#[derive(Debug)]
+pub struct ReadableTopic<'a> {
+    session: &'a Session,
+    topic: Topic,
+}
+
+/// Reads one segment of such a topic that this broker owns.
+#[derive(Debug)]
+pub struct Reader<'a> {
+    session: &'a Session,
+    segment: Arc<Segment>,
+    deleted_below: Offset,
+    view: LogView,
+}
+
+impl Session {
+    /// The topic, for reading its segments up to `highest`.
+    ///
+    /// # Errors
+    /// As [`Self::lookup`].
+    pub async fn readable(
+        &self,
+        name: &TopicName,
+        highest: u32,
+    ) -> Result<ReadableTopic<'_>, Refusal> {
+        self.counted(self.check_read(name))?;
+        let topic = self.counted(self.find_topic(name, highest).await)?;
+        Ok(ReadableTopic { session: self, topic })
+    }
+
+    fn check_read(&self, name: &TopicName) -> Result<(), Refusal> {
+        let request = PeekRequest { topic: name.to_string(), ..PeekRequest::default() };
+        self.shared.gate.check(self.connection.pass(), &request)
+    }
+
+    /// A segment's first and next offset. The right to look the topic up is enough: a producer learns both from its receipts.
+    ///
+    /// # Errors
+    /// PERMISSION_DENIED, SEGMENT_NOT_FOUND, NOT_OWNER, SEGMENT_LOADING.
+    pub async fn offset_range(
+        &self,
+        protocol: &'static str,
+        (topic, segment): (&Topic, u32),
+        view: LogView,
+    ) -> Result<Routed<(u64, u64)>, Refusal> {
+        self.check_lookup(&topic.name)?;
+        let routed = self.open_reader(protocol, (topic, segment), view).await?;
+        Ok(routed.map(|reader| (reader.start(), reader.end())))
+    }
+
+    /// The offset and the timestamp of the first message with such a timestamp.
+    ///
+    /// # Errors
+    /// As [`Self::offset_range`], where the caller needs the right to read.
+    pub async fn find_by_time(
+        &self,
+        protocol: &'static str,
+        (topic, segment): (&Topic, u32),
+        view: LogView,
+        sought: TimestampSought,
+    ) -> Result<Routed<Option<(u64, i64)>>, Refusal> {
+        self.check_read(&topic.name)?;
+        let segment = match self.route(protocol, topic.segment(segment)?).await? {
+            Routed::Local(segment) => segment,
+            Routed::Remote(owner) => return Ok(Routed::Remote(owner)),
+        };
+        let found = segment.ledger().offset_of_timestamp(sought, view == LogView::Compacted).await;
+        let found = found.map_err(|error| storage_errors::of_read(&error))?;
+        Ok(Routed::Local(found.map(|(offset, time_ms)| (offset.0, time_ms))))
+    }
+
+    async fn open_reader(
+        &self,
+        protocol: &'static str,
+        (topic, segment): (&Topic, u32),
+        view: LogView,
+    ) -> Result<Routed<Reader<'_>>, Refusal> {
+        let deleted_below = topic.deleted_below(segment);
+        let routed = self.route(protocol, topic.segment(segment)?).await?;
+        Ok(routed.map(|segment| Reader { session: self, segment, deleted_below, view }))
+    }
+
+    /// The stored bytes of one copy of a segment; none if the caller may not describe the topic. The segment is not loaded for this.
+    ///
+    /// # Errors
+    /// SEGMENT_NOT_FOUND, METADATA_UNAVAILABLE.
+    pub async fn segment_bytes(&self, topic: &Topic, segment: u32) -> Result<Option<u64>, Refusal> {
+        if !self.may(Action::Describe, &Scope::Topic(topic.name.clone())) {
+            return Ok(None);
+        }
+        let _turn = self.connection.tenant().take(Pool::Calls, 1).await;
+        let id = topic.segment(segment)?;
+        let described = relay::ask_if_claimed(&self.shared, id, Verb::Describe(Describe {})).await;
+        if let Some(state) = described.and_then(|reply| reply.state).filter(|state| state.loaded) {
+            return Ok(Some(state.stored_bytes));
+        }
+        let list = self.ledger_list(id).await?;
+        Ok(Some(list.map_or(0, |list| list.data.iter().map(|ledger| ledger.bytes).sum())))
+    }
+
+    async fn ledger_list(&self, id: SegmentId) -> Result<Option<ListValue>, Refusal> {
+        let (_, list) = self.shared.catalog.store().get(&keys::segment_list(id)).await?;
+        list.map(|list| ListValue::decode_value(&list)).transpose()
+    }
+
+    /// Takes bytes from the broker's budget for messages on their way to clients, if they are free.
+    #[must_use]
+    pub fn try_reserve_delivery(&self, bytes: u64) -> Option<Permit> {
+        self.shared.dispatch_bytes.try_acquire(bytes)
+    }
+
+    /// The free bytes of that budget.
+    #[must_use]
+    pub fn delivery_bytes_free(&self) -> u64 {
+        let budget = &self.shared.dispatch_bytes;
+        budget.total() - budget.in_use()
+    }
+}
+
+impl<'a> ReadableTopic<'a> {
+    #[must_use]
+    pub fn topic(&self) -> &Topic {
+        &self.topic
+    }
+
+    /// # Errors
+    /// SEGMENT_NOT_FOUND, NOT_OWNER, SEGMENT_LOADING.
+    pub async fn reader(
+        &self,
+        protocol: &'static str,
+        segment: u32,
+        view: LogView,
+    ) -> Result<Routed<Reader<'a>>, Refusal> {
+        self.session.open_reader(protocol, (&self.topic, segment), view).await
+    }
+}
+
+pub(super) fn log_start(segment: &Segment, deleted_below: Offset, view: LogView) -> u64 {
+    let ledger = segment.ledger();
+    // The segment's policy follows the topic's record only a moment later.
+    ledger.delete_below(deleted_below);
+    match view {
+        LogView::Full => ledger.kept_from().0,
+        LogView::Compacted => ledger.log_start().0,
+    }
+}
+
+impl Reader<'_> {
+    /// The first offset that can be read.
+    #[must_use]
+    pub fn start(&self) -> u64 {
+        log_start(&self.segment, self.deleted_below, self.view)
+    }
+
+    /// The offset of the next message to be stored.
+    #[must_use]
+    pub fn end(&self) -> u64 {
+        self.segment.ledger().end().borrow().0
+    }
+
+    /// Checks the caller's right again, after a wait in which it may have lost its grant.
+    ///
+    /// # Errors
+    /// PERMISSION_DENIED, UNAUTHENTICATED.
+    pub fn check_access(&self) -> Result<(), Refusal> {
+        self.session.check_read(self.segment.topic())
+    }
+
+    /// Checks an offset from which the client will read, and keeps new batches in the cache for it.
+    ///
+    /// # Errors
+    /// [`ReadFailure::OutOfRange`] resets a client's position, so ownership is confirmed before an offset is called too high: the
+    /// client may have read further at the next owner.
+    pub async fn begin_at(&self, offset: i64) -> Result<u64, ReadFailure> {
+        let (start, end) = (self.start(), self.end());
+        if let Some(offset) = u64::try_from(offset).ok().filter(|at| (start..=end).contains(at)) {
+            self.segment.ledger().follow();
+            return Ok(offset);
+        }
+        if offset > end.cast_signed() {
+            let list = self.session.ledger_list(self.segment.id()).await?;
+            if list.is_none_or(|list| list.epoch != self.segment.epoch().0) {
+                return Err(Refusal::new(Reason::NotOwner, "the segment has another owner").into());
+            }
+        }
+        Err(ReadFailure::OutOfRange(format!("offset {offset} is not within {start} to {end}")))
+    }
+
+    /// Batches from the one that contains `from` on, which lies before the end: at least one, and about `bytes_max` bytes.
+    ///
+    /// # Errors
+    /// The first batch cannot be read. READ_DAMAGED if it never can.
+    pub async fn read<F: Format>(
+        &self,
+        format: &F,
+        from: u64,
+        bytes_max: usize,
+    ) -> Result<Vec<ReadBatch<F::Batch>>, ReadFailure> {
+        let from = Offset(from);
+        let CompactedRead { batches, next } = self.read_stored(from, bytes_max).await?;
+        if batches.is_empty() && next > from {
+            let (batch, offsets) = format.gap(next.0 - from.0);
+            return Ok(vec![ReadBatch { base: from, end: from.advance(offsets), batch }]);
+        }
+        let (mut all, mut bytes) = (Vec::with_capacity(batches.len()), 0);
+        // A batch may be larger in the client's format.
+        for stored in &batches {
+            if !all.is_empty() && bytes >= bytes_max {
+                break;
+            }
+            match self.encode(format, stored) {
+                Ok(read) => {
+                    bytes += format.size(&read.batch).1;
+                    all.push(read);
+                }
+                Err(refusal) if all.is_empty() => return Err(refusal.into()),
+                Err(_) => break,
+            }
+        }
+        Ok(all)
+    }
+
+    async fn read_stored(
+        &self,
+        from: Offset,
+        bytes_max: usize,
+    ) -> Result<CompactedRead, ReadFailure> {
+        let ledger = self.segment.ledger();
+        let read = match self.view {
+            LogView::Compacted => {
+                ledger.read_compacted_as_stored(from, None, bytes_max, usize::MAX).await
+            }
+            LogView::Full => ledger
+                .read_as_stored(from, bytes_max, usize::MAX)
+                .await
+                .map(|batches| CompactedRead { batches, next: from })
+                .map_err(Into::into),
+        };
+        read.or_else(|error| match error {
+            CompactedReadError::Read(ReadError::Lost { next }) => {
+                Ok(CompactedRead { batches: Vec::new(), next })
+            }
+            CompactedReadError::Read(ReadError::Trimmed { first }) => {
+                Err(ReadFailure::OutOfRange(format!("the log begins at {first}")))
+            }
+            CompactedReadError::Read(error) => Err(storage_errors::of_read(&error).into()),
+            CompactedReadError::Superseded => {
+                Err(Refusal::new(Reason::SegmentLoading, error.to_string()).into())
+            }
+        })
+    }
+
+    fn encode<F: Format>(
+        &self,
+        format: &F,
+        stored: &StoredBatch,
+    ) -> Result<ReadBatch<F::Batch>, Refusal> {
+        let (base, end) = (stored.base_offset, stored.end());
+        let (topic, segment) = (self.segment.topic(), self.segment.id().segment);
+        let batch = format.encode(stored).map_err(|why| {
+            tracing::warn!(%topic, segment, %base, next = %end, %why, "a client cannot read a batch: seek behind it");
+            let message = format!("the batch from {base} to {end} cannot be read: {why}");
+            Refusal::new(Reason::ReadDamaged, message)
+        })?;
+        let (count, _) = format.size(&batch);
+        if stored.is_for(None) && u64::from(count) < stored.messages() {
+            tracing::warn!(%topic, segment, %base, next = %end, "a client skips messages that cannot be decoded");
+        }
+        drop(spans::deliver(&stored.header.traceparent, &self.segment, count));
+        Ok(ReadBatch { base, end, batch })
+    }
+
+    /// Counts the part of a read that goes to the client, and charges it to the delivery rate.
+    pub fn delivered(&self, messages: u64, bytes: u64) {
+        let metrics = &self.session.shared.metrics;
+        metrics.dispatch_messages.inc_by(messages);
+        metrics.dispatch_bytes.inc_by(bytes);
+        let client = self.session.connection.pass().address;
+        self.segment.reader_rates().take((client, self.rates()), messages, bytes);
+    }
+
+    /// The time until the delivery rate lets the client have its next batch.
+    #[must_use]
+    pub fn pause(&self) -> Duration {
+        self.segment.reader_rates().wait((self.session.connection.pass().address, self.rates()))
+    }
+
+    #[must_use]
+    pub fn has_rate(&self) -> bool {
+        self.rates() != Rates::default()
+    }
+
+    fn rates(&self) -> Rates {
+        self.segment.limits().borrow().deliver
+    }
+
+    /// Resolves when there may be a message at `next` that the rate allows. Cancel-safe.
+    ///
+    /// # Errors
+    /// The segment is no longer served here.
+    pub async fn wait(&self, next: u64) -> Result<(), Refusal> {
+        let mut end = self.segment.ledger().end();
+        let more = async {
+            let _or_ended = end.wait_for(|end| end.0 > next).await.map(drop);
+            // Also lets other tasks run when a read finds nothing again and again.
+            tokio::task::yield_now().await;
+            let pause = self.pause();
+            if !pause.is_zero() {
+                sleep(pause).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            why = self.segment.ended() => Err(why),
+            () = more => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,30 @@
+//! Stored batches in Kafka's format.
+
+use geminga_core::Format;
+use geminga_proto::{records::Damaged, v1::PayloadFormat};
+use geminga_records::{
+    StoredBatch,
+    kafka::{Served, as_kafka, gap},
+};
+
+use crate::metrics::KafkaMetrics;
+
+pub(super) struct KafkaFormat<'a>(pub(super) &'a KafkaMetrics);
+
+impl Format for KafkaFormat<'_> {
+    type Batch = Served;
+
+    fn encode(&self, stored: &StoredBatch) -> Result<Served, Damaged> {
+        self.0.conversions.inc_by((stored.header.format() == PayloadFormat::Native).into());
+        as_kafka(stored)
+    }
+
+    fn gap(&self, offsets: u64) -> (Served, u64) {
+        let offsets = offsets.min(i32::MAX as u64);
+        (gap(offsets), offsets)
+    }
+
+    fn size(&self, batch: &Served) -> (u32, usize) {
+        (batch.batch().count(), batch.bytes())
+    }
+}
