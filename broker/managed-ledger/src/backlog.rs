@@ -30,6 +30,16 @@ pub(crate) fn share(of: u64, part: u64, whole: u64) -> u64 {
 
 /// The backlog from `from` to the end; `open` counts what is confirmed in the open ledger.
 pub(crate) fn estimate(list: &List, open: &Counts, from: Offset) -> Backlog {
+    estimate_without(list, open, from, |_, _| (0, 0))
+}
+
+/// As [`estimate`]. `left_out` gives the messages and the bytes of a half-open run of offsets that do not count.
+pub(crate) fn estimate_without(
+    list: &List,
+    open: &Counts,
+    from: Offset,
+    left_out: impl Fn(u64, u64) -> (u64, u64),
+) -> Backlog {
     let mut backlog = Backlog::default();
     for listed in &list.data {
         let counts = if listed.is_open() { open } else { &listed.counts };
@@ -38,8 +48,11 @@ pub(crate) fn estimate(list: &List, open: &Counts, from: Offset) -> Backlog {
             continue;
         }
         let left = end.0 - from.0.max(listed.base_offset.0);
-        backlog.messages += left;
-        backlog.bytes += share(counts.bytes, left, counts.records);
+        let (messages, bytes) = left_out(listed.base_offset.0, end.0);
+        let counted = left - left_out(end.0 - left, end.0).0;
+        backlog.messages += counted;
+        backlog.bytes +=
+            share(counts.bytes.saturating_sub(bytes), counted, counts.records - messages);
         let spread = counts.last_publish_ms.saturating_sub(counts.first_publish_ms);
         let began = counts.first_publish_ms + share(spread, counts.records - left, counts.records);
         backlog.oldest_publish_ms.get_or_insert(began);

@@ -48,6 +48,16 @@ impl Family {
         Self { segment, epoch, origin, quorum }
     }
 
+    /// Whether `origin` is that of a later layout with another partitioner.
+    pub(crate) fn is_outdated_by(&self, origin: &Origin) -> bool {
+        origin.layout_epoch > self.origin.layout_epoch
+            && origin.partitioner != self.origin.partitioner
+    }
+
+    pub(crate) fn set_origin(&mut self, origin: Origin) {
+        self.origin = origin;
+    }
+
     fn birth(&self, log: Log, base_offset: Offset) -> Birth {
         let Origin { topic_name, layout_epoch, first_hash, last_hash, partitioner } =
             self.origin.clone();

@@ -4,6 +4,11 @@ use std::time::Duration;
 
 use geminga_ledger::Quorum;
 
+/// The feature level since which the log start is stored and follows the retention (M7).
+pub(crate) const LOG_START_SINCE: u32 = geminga_proto::KAFKA_APPLICATIONS_SINCE;
+/// The feature level since which every bookie reads entries of the largest size.
+pub(crate) const LARGE_ENTRIES_SINCE: u32 = LOG_START_SINCE;
+
 /// Settings shared by all segments of a broker.
 #[derive(Clone, Debug)]
 pub struct ManagedLedgerConfig {
@@ -35,8 +40,8 @@ pub struct ManagedLedgerConfig {
     pub producers_max: usize,
     /// A session producer not seen for so long is forgotten (DD4).
     pub session_idle: Duration,
-    /// A Kafka producer not seen for so long is forgotten (DD4).
-    pub kafka_producer_idle: Duration,
+    /// A producer under the wrapping sequence rule that is not seen for so long is forgotten (DD4).
+    pub wrapping_producer_idle: Duration,
     /// A named producer not seen for so long is forgotten, unless its name belongs to a subscription (DD4): what it sends again
     /// after that is stored again.
     pub name_idle: Duration,
@@ -94,7 +99,7 @@ impl Default for ManagedLedgerConfig {
             cursor_record_bytes_max: 4 << 20,
             producers_max: 100_000,
             session_idle: Duration::from_secs(900),
-            kafka_producer_idle: Duration::from_secs(24 * 3600),
+            wrapping_producer_idle: Duration::from_secs(24 * 3600),
             name_idle: Duration::from_secs(7 * 24 * 3600),
             name_idle_min: Duration::from_secs(3600),
             commands_max: 16_384,

@@ -29,7 +29,7 @@ use crate::{
 /// The largest key table, encoded.
 const KEY_TABLE_BYTES_MAX: usize = 256 << 10;
 
-/// The commit of a Kafka group that has no offset.
+/// The commit of an external consumer that has no offset.
 pub const NO_OFFSET: Commit =
     Commit { offset: -1, metadata: String::new(), leader_epoch: -1, left_at: 0, fence: 0 };
 
@@ -100,7 +100,7 @@ impl Cursor {
         Self { marks: MarkDelete::new(next.0), redelivery, ..Self::default() }
     }
 
-    /// The same cursor for a Kafka group that has committed no offset.
+    /// The same cursor for an external consumer that has committed no offset.
     #[must_use]
     pub fn without_offset(mut self) -> Self {
         self.note_commit(Some(&NO_OFFSET));
@@ -397,18 +397,18 @@ impl Cursor {
         self.commit.as_ref().map_or(0, |commit| commit.fence)
     }
 
-    /// The offset that a Kafka group is still to read after expiry, eviction or a trim has moved the cursor.
+    /// The offset that an external consumer is still to read after expiry, eviction or a trim has moved the cursor.
     fn commit_to_keep(&self) -> Option<Commit> {
         self.committed().filter(|_| self.has_commit() || self.is_at_commit())
     }
 
-    /// Whether no consumer has moved the cursor since a Kafka group's commit, or since a seek.
+    /// Whether no consumer has moved the cursor since an external consumer's commit, or since a seek.
     pub(crate) fn is_at_commit(&self) -> bool {
         let stands = |commit: &Commit| [self.marks.next(), u64::MAX].contains(&commit.left_at);
         self.commit.as_ref().is_some_and(stands)
     }
 
-    /// Whether a Kafka group has no offset here, and nobody else has placed or moved the cursor.
+    /// Whether an external consumer has no offset here, and nobody else has placed or moved the cursor.
     pub(crate) fn has_no_offset(&self) -> bool {
         self.is_at_commit()
             && self.commit.as_ref().is_some_and(|one| one.offset == NO_OFFSET.offset)
@@ -420,7 +420,7 @@ impl Cursor {
         u64::try_from(commit.offset).ok().filter(|offset| *offset > commit.left_at).map(Offset)
     }
 
-    /// What a Kafka group reads as its committed offset: what it committed, until a native consumer or a seek moves the cursor.
+    /// The committed offset that an external consumer reads: its last commit, until a native consumer or a seek moves the cursor.
     /// Policies do not change it. None if nothing was ever committed or sought.
     #[must_use]
     pub fn committed(&self) -> Option<Commit> {
@@ -437,7 +437,7 @@ impl Cursor {
         }
     }
 
-    /// Whether a Kafka group has committed an offset, whatever moved the cursor since.
+    /// Whether an external consumer has committed an offset, whatever moved the cursor since.
     pub(crate) fn has_commit(&self) -> bool {
         self.commit.as_ref().is_some_and(|commit| commit.offset >= 0)
     }

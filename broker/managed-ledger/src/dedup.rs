@@ -18,10 +18,10 @@ use geminga_proto::{
 };
 
 pub use access::{Access, Open, OpenRefused, Opened};
-pub use kafka::{KafkaSequence, is_kafka};
+pub(crate) use wrapping::wraps;
 
 mod access;
-mod kafka;
+mod wrapping;
 
 /// A producer's name in the window; cheap to clone.
 pub type ProducerId = Bytes;
@@ -65,7 +65,7 @@ struct Producer {
     stream: u64,
     /// How many streams of this number are open.
     streams: u32,
-    /// Where a Kafka producer began here.
+    /// The first sequence here of a producer under the wrapping rule.
     first: u64,
     pushed: u64,
     persisted: u64,
@@ -196,11 +196,10 @@ impl Window {
         }
     }
 
-    /// The absence of every session begins anew, for none had time to come back while the segment was loaded. Kafka's producers keep
+    /// The absence of every session begins anew, for none had time to come back while the segment was loaded. Wrapping producers keep
     /// their age: they stay for a day, and would never leave a segment that is loaded every day.
     pub fn begin_absences(&mut self, now_ms: u64) {
-        for (_, producer) in
-            self.producers.iter_mut().filter(|(id, one)| one.session && !is_kafka(id))
+        for (_, producer) in self.producers.iter_mut().filter(|(id, one)| one.session && !wraps(id))
         {
             producer.last_seen_ms = producer.last_seen_ms.max(now_ms);
         }
@@ -266,9 +265,9 @@ impl Window {
         self.producers.get(id).is_some_and(|producer| producer.leaving)
     }
 
-    /// Sessions without a stream, not seen since `before_ms`, leave (DD4). Kafka's producers leave by [`Self::expire_kafka`].
+    /// Sessions without a stream, not seen since `before_ms`, leave (DD4). Wrapping producers leave by [`Self::expire_wrapping`].
     pub fn expire_sessions(&mut self, before_ms: u64) {
-        self.producers.retain(|id, producer| is_kafka(id) || !producer.is_idle_since(before_ms));
+        self.producers.retain(|id, producer| wraps(id) || !producer.is_idle_since(before_ms));
     }
 
     fn evict_oldest_session(&mut self) -> bool {
@@ -372,7 +371,7 @@ impl Producer {
     }
 
     fn remember(&mut self, id: &ProducerId, hi: u64, offset: Offset) {
-        let most = if is_kafka(id) { kafka::RECENT_MAX } else { RECENT_MAX };
+        let most = if wraps(id) { wrapping::RECENT_MAX } else { RECENT_MAX };
         if self.recent.len() >= most {
             self.recent.pop_front();
         }

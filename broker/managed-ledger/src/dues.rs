@@ -3,12 +3,22 @@
 //!
 //! Their offsets are exact. Their times are kept by spans of neighbours, and a span is due when the last of its messages is: late
 //! rather than early.
+//!
+//! The same look at a batch finds whether it is addressed to one subscription ([`Addressed`]).
 
 use std::collections::BTreeMap;
 
-use geminga_proto::{ids::Offset, offset_set::OffsetSet, storage::v1::EntryHeader};
+use geminga_proto::{
+    ids::{Offset, SubscriptionId},
+    offset_set::OffsetSet,
+    storage::v1::EntryHeader,
+};
+use prost::Message as _;
 
-use crate::run_map::RunMap;
+use crate::{
+    addressed::{Addressed, Run},
+    run_map::RunMap,
+};
 
 /// Beyond half of this number a whole batch is one span; beyond all of it neighbouring spans are merged.
 const SPANS_MAX: usize = 100_000;
@@ -25,21 +35,30 @@ pub(crate) struct Dues {
     spans: BTreeMap<u64, (u64, u64)>,
     /// Offsets of batches that nobody has looked at since the segment was loaded.
     unseen: RunMap<()>,
+    pub(crate) addressed: Addressed,
 }
 
-/// The times of a batch that has delayed messages.
+/// The times of a batch that has delayed messages or an addressee.
 #[derive(Clone, Debug)]
 pub(crate) struct Due {
     first: u64,
     published_ms: u64,
     times_ms: Vec<u64>,
+    addressed: Option<Run>,
 }
 
-/// The times of a batch, if it has delayed messages.
-pub(crate) fn of(header: &EntryHeader) -> Option<Due> {
-    let (times_ms, published_ms) = (&header.index.as_ref()?.deliver_at_ms, header.publish_time_ms);
-    let delayed = times_ms.iter().any(|time| *time > published_ms);
-    delayed.then(|| Due { first: header.base_offset, published_ms, times_ms: times_ms.clone() })
+/// The times of a batch, if it has delayed messages or an addressee.
+pub(crate) fn of(header: &EntryHeader, payload_bytes: usize) -> Option<Due> {
+    let (first, published_ms) = (header.base_offset, header.publish_time_ms);
+    let times_ms = header.index.as_ref().map_or(&[][..], |index| &index.deliver_at_ms[..]);
+    let addressed = (header.addressee != 0 && header.count > 0).then(|| Run {
+        first,
+        end: first + u64::from(header.count),
+        addressee: SubscriptionId(header.addressee),
+        bytes: (payload_bytes + header.encoded_len()) as u64,
+    });
+    let matters = addressed.is_some() || times_ms.iter().any(|time| *time > published_ms);
+    matters.then(|| Due { first, published_ms, times_ms: times_ms.to_vec(), addressed })
 }
 
 impl Dues {
@@ -55,7 +74,8 @@ impl Dues {
         self.spans.is_empty() && self.unseen.len() == 0
     }
 
-    pub(crate) fn note(&mut self, Due { first, published_ms, times_ms }: Due) {
+    pub(crate) fn note(&mut self, Due { first, published_ms, times_ms, addressed }: Due) {
+        addressed.into_iter().for_each(|run| self.addressed.note(run));
         let width_ms = if self.spans.len() < SPANS_MAX / 2 { SPAN_MS } else { u64::MAX };
         let mut runs: Vec<(u64, u64)> = Vec::new();
         // First offset, end, earliest and latest time.
@@ -103,6 +123,7 @@ impl Dues {
     pub(crate) fn forget_below(&mut self, first: Offset) {
         self.unseen.remove(0, first.0);
         self.delayed.remove(0, first.0);
+        self.addressed.forget_below(first.0);
         while let Some(entry) = self.spans.first_entry()
             && entry.get().0 <= first.0
         {
@@ -115,6 +136,12 @@ impl Dues {
         runs.iter().find_map(|(first, end)| {
             self.unseen.within(*first, *end).next().map(|(first, end, ())| (first, end))
         })
+    }
+
+    /// The number of messages in these runs that nobody has looked at.
+    pub(crate) fn unseen_in(&self, runs: impl Iterator<Item = (u64, u64)>) -> u64 {
+        let runs = runs.take_while(|_| self.unseen.len() > 0);
+        runs.flat_map(|(first, end)| self.unseen.within(first, end)).map(|run| run.1 - run.0).sum()
     }
 
     /// Splits ascending runs into parts as (first, end, due time); a part without a time is not known to be delayed.
@@ -205,13 +232,16 @@ mod tests {
     use super::*;
 
     fn batch(first: u64, published_ms: u64, times_ms: &[u64]) -> Option<Due> {
-        of(&EntryHeader {
-            base_offset: first,
-            count: times_ms.len() as u32,
-            publish_time_ms: published_ms,
-            index: Some(RecordIndex { deliver_at_ms: times_ms.to_vec(), ..Default::default() }),
-            ..EntryHeader::default()
-        })
+        of(
+            &EntryHeader {
+                base_offset: first,
+                count: times_ms.len() as u32,
+                publish_time_ms: published_ms,
+                index: Some(RecordIndex { deliver_at_ms: times_ms.to_vec(), ..Default::default() }),
+                ..EntryHeader::default()
+            },
+            0,
+        )
     }
 
     #[test]

@@ -7,18 +7,21 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use geminga_ledger::entry::{ENTRY_PAYLOAD_BYTES_MAX, Payload};
-use geminga_proto::{KAFKA_APPLICATIONS_SINCE, storage::v1::EntryHeader};
+use geminga_proto::storage::v1::EntryHeader;
 use geminga_runtime::telemetry::TraceContext;
 use prost::Message;
 
-use crate::newer::{self, Newer};
+use crate::{
+    config::LARGE_ENTRIES_SINCE,
+    newer::{self, Newer},
+};
 
 const VERSION: u8 = 1;
 /// Bytes in front of the header.
 pub const PREFIX_BYTES: usize = 5;
 /// The largest header that is written, bytes. The first release wrote larger ones: they are read.
 pub const HEADER_BYTES_MAX: usize = 1024 * 1024;
-/// The largest entry below [`KAFKA_APPLICATIONS_SINCE`], bytes: earlier bookies take a larger one for damage.
+/// The largest entry below [`LARGE_ENTRIES_SINCE`], bytes: earlier bookies take a larger one for damage.
 pub const BYTES_MAX_BEFORE: usize = 6 * 1024 * 1024;
 /// A `traceparent` of the version known here, bytes.
 const TRACEPARENT_BYTES: usize = 55;
@@ -59,7 +62,7 @@ pub fn check(header: &EntryHeader, payload_bytes: usize, level: u32) -> Result<(
     let header_bytes = written.max(rewritten);
     let bytes = PREFIX_BYTES + header_bytes + payload_bytes;
     let most =
-        if level >= KAFKA_APPLICATIONS_SINCE { ENTRY_PAYLOAD_BYTES_MAX } else { BYTES_MAX_BEFORE };
+        if level >= LARGE_ENTRIES_SINCE { ENTRY_PAYLOAD_BYTES_MAX } else { BYTES_MAX_BEFORE };
     let fits = header_bytes <= HEADER_BYTES_MAX && bytes <= most;
     if fits { Ok(()) } else { Err(TooLarge { bytes }) }
 }

@@ -6,7 +6,7 @@ use std::{
 };
 
 /// The source files at or below a path.
-fn sources(path: PathBuf) -> Vec<PathBuf> {
+pub(crate) fn sources(path: PathBuf) -> Vec<PathBuf> {
     match fs::read_dir(&path) {
         Ok(entries) => entries.flat_map(|entry| sources(entry.expect("an entry").path())).collect(),
         Err(_) => vec![path],

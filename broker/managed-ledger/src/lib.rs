@@ -9,14 +9,15 @@
 //! that ledger by a change of the list ([`change`]). Readers are served beside the owner ([`read`]). Old ledgers move to cold
 //! storage ([`offload`]) or are trimmed, and [`compaction`] keeps the latest message of each key beside the log.
 //! The decisions are plain synchronous code: [`dedup`], [`cursor`], [`list`], `cursor_log.rs`, `limits.rs`, `offload/plan.rs`.
-//! What it deliberately does not know: what a topic's name means, subscriptions' names, consumers, gRPC.
+//! What it deliberately does not know: what a topic's name means, subscriptions' names, consumers, protocols, and the formats
+//! of payloads (`geminga-records`).
 
 // The floors, from the ground up: a module knows those of the floors below its own alone, which `floors.rs` checks.
 
 // Values, settings, figures.
+mod addressed;
 mod config;
 pub mod dedup;
-mod kept_runs;
 mod metrics;
 mod moment;
 mod newer;
@@ -34,7 +35,6 @@ mod types;
 mod backlog;
 pub mod cursor;
 mod error;
-pub mod kafka;
 
 // Cold storage, the state in the cursor log, judgements about a backlog.
 mod cold;
@@ -74,12 +74,14 @@ mod factory;
 #[cfg(test)]
 mod floors;
 #[cfg(test)]
+mod neutral_words;
+#[cfg(test)]
 mod tests;
 
 pub use backlog::Backlog;
 pub use config::ManagedLedgerConfig;
 pub use cursor::{CONSUMER_BYTES_MAX, REASON_BYTES_MAX};
-pub use dedup::{Access, KafkaSequence};
+pub use dedup::Access;
 pub use error::{
     CompactedReadError, DeleteError, LoadError, ProducerError, PublishError, ReadError,
     SettleError, TierError,

@@ -4,7 +4,7 @@
 use geminga_proto::ids::{Offset, SegmentId};
 
 use crate::{
-    backlog::Backlog,
+    backlog::{Backlog, share},
     list::{Counts, List},
     moment::Moment,
     policy::{BacklogAction, TierPolicy},
@@ -23,7 +23,7 @@ pub(crate) struct StartRule {
     pub(crate) bytes: Option<u64>,
 }
 
-/// A message is gone once it is past the retention and also counts as settled for everybody, which is Kafka's retention. A compacted
+/// A message is gone once it is past the retention and also counts as settled for everybody. A compacted
 /// view keeps its keys whatever the log loses, unless the policy says otherwise.
 pub(crate) fn start_rule(policy: &TierPolicy, has_view: bool) -> StartRule {
     let with_view = policy.compaction.expires;
@@ -80,19 +80,35 @@ pub(crate) fn may_have_expired(
 }
 
 /// Where the last `bytes_max` bytes begin: what lies before is evicted. Inside a ledger as if its messages were of equal size.
-pub(crate) fn evict_below(list: &List, open: &Counts, bytes_max: u64) -> Offset {
+/// `left_out` gives the messages and the bytes of a half-open run of offsets that do not count.
+pub(crate) fn evict_below(
+    list: &List,
+    open: &Counts,
+    bytes_max: u64,
+    left_out: impl Fn(u64, u64) -> (u64, u64),
+) -> Offset {
     let mut left = bytes_max;
     let mut below = list.first_offset;
     for listed in list.data.iter().rev() {
         let counts = if listed.is_open() { open } else { &listed.counts };
         below = listed.base_offset;
-        if counts.bytes > left {
-            // As many messages as fit, rounded down.
-            let kept = u128::from(counts.records) * u128::from(left) / u128::from(counts.bytes);
-            let kept = u64::try_from(kept).unwrap_or(0);
-            return listed.base_offset.advance(counts.records - kept.min(counts.records));
+        let end = below.0 + counts.records;
+        let out = left_out(below.0, end);
+        let (messages, bytes) = (counts.records - out.0, counts.bytes.saturating_sub(out.1));
+        if bytes > left {
+            // The lowest offset above which as many messages count as fit, rounded down.
+            let kept = share(messages, left, bytes);
+            let (mut low, mut high) = (below.0, end);
+            while low < high {
+                let middle = low + (high - low) / 2;
+                match end - middle - left_out(middle, end).0 <= kept {
+                    true => high = middle,
+                    false => low = middle + 1,
+                }
+            }
+            return Offset(low);
         }
-        left -= counts.bytes;
+        left -= bytes;
     }
     below
 }
@@ -143,7 +159,7 @@ mod tests {
             most in 0u64..400,
         ) {
             let (list, open) = list(&ledgers, open);
-            let below = evict_below(&list, &open, most);
+            let below = evict_below(&list, &open, most, |_, _| (0, 0));
             let kept = |from: Offset| backlog::estimate(&list, &open, from).bytes;
             prop_assert!(kept(below) <= most, "{below:?}");
             if below > list.first_offset {

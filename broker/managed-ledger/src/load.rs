@@ -15,7 +15,7 @@ use crate::{
     birth::Family,
     change::Current,
     cursor_log::{Fold, LogState},
-    dedup::{ProducerId, Window, is_kafka},
+    dedup::{ProducerId, Window, wraps},
     dues::{self, Dues},
     error::LoadError,
     list::{List, Listed},
@@ -135,7 +135,7 @@ async fn replay(view: &View, list: &List, state: &LogState) -> Result<Replayed, 
         }
         view.replay(listed, from.max(listed.base_offset), |batch| {
             bytes += batch.payload.len() as u64;
-            dues::of(&batch.header).into_iter().for_each(|due| dues.note(due));
+            dues::of(&batch.header, batch.payload.len()).into_iter().for_each(|due| dues.note(due));
             let control = batch.header.control.as_ref().and_then(|control| control.kind.as_ref());
             if let Some(Kind::Grant(grant)) = control {
                 window.replay_grant(grant, batch.header.publish_time_ms);
@@ -143,7 +143,7 @@ async fn replay(view: &View, list: &List, state: &LogState) -> Result<Replayed, 
             if let Some(producer) = &batch.header.producer {
                 let id = ProducerId::from(producer.name.clone());
                 let at = batch.header.publish_time_ms;
-                if producer.prev_sequence == 0 && is_kafka(&id) {
+                if producer.prev_sequence == 0 && wraps(&id) {
                     window.replay_beginning(&id, producer.lo_sequence, at);
                 }
                 window.replay(&id, producer.session, producer.hi_sequence, batch.base_offset, at);

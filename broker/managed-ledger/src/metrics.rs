@@ -54,7 +54,7 @@ pub struct ManagedLedgerMetrics {
     pub damaged_cursor_entries: Counter,
     /// Times that an entry of messages was skipped because nobody can read it: a human looks.
     pub unreadable_entries: Counter,
-    /// Batches of Kafka producers that were converted for native readers.
+    /// Batches of other formats that were converted for native readers.
     pub conversions: Counter,
     /// Names of producers that were forgotten: idle for long, or given up by a full window.
     pub names_forgotten: Counter,
@@ -196,7 +196,7 @@ impl ManagedLedgerMetrics {
         );
         counter(
             "conversions",
-            "Batches of Kafka producers converted for native readers",
+            "Batches of other formats converted for native readers",
             &metrics.conversions,
         );
         counter("names_forgotten", "Producer names forgotten", &metrics.names_forgotten);

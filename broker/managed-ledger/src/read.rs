@@ -295,7 +295,13 @@ impl View {
         };
         let next = batches.last().map(StoredBatch::end).filter(|next| *next > from);
         let next = next.ok_or_else(|| ReadError::Unavailable("an empty answer".to_owned()))?;
-        Ok((next, batches.iter().filter_map(|batch| dues::of(&batch.header)).collect()))
+        Ok((
+            next,
+            batches
+                .iter()
+                .filter_map(|batch| dues::of(&batch.header, batch.payload.len()))
+                .collect(),
+        ))
     }
 
     /// Where the next batch begins that can be read, behind an offset of which no copy is left.

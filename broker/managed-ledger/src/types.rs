@@ -11,16 +11,14 @@ use geminga_metadata::{Key, Revision};
 use geminga_proto::{
     ids::{LedgerId, Offset, SubscriptionId},
     names::ProducerName,
-    storage::v1::{Commit, EntryHeader},
+    storage::v1::Commit,
     v1::RecordIndex,
 };
+pub use geminga_records::StoredBatch;
 use geminga_runtime::{budget::Permit, telemetry::TraceContext};
 use tokio::sync::oneshot;
 
-use crate::{
-    dedup::{Access, ProducerId},
-    kept_runs,
-};
+use crate::dedup::{Access, ProducerId};
 
 /// The bundle's claim under which a segment is loaded. A hint (O1): it is compared for an early refusal.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -147,7 +145,7 @@ pub enum Start {
     Earliest,
     /// After the newest message.
     Latest,
-    /// The oldest message kept, for a Kafka group that has committed no offset yet.
+    /// The oldest message kept, for an external consumer that has committed no offset yet.
     NoOffset,
 }
 
@@ -179,7 +177,7 @@ pub enum Settlement {
     /// nothing above; no redelivery state is left but the key table and the count of decisions. Begins a new reset epoch
     /// (C2): settlements called before it count for nothing after it.
     Reset(Offset),
-    /// A Kafka group's commit, kept with the cursor. It settles what lies below its offset; `back`: it is a [`Self::Reset`] to there.
+    /// An external consumer's commit, kept with the cursor. It settles what lies below its offset; `back`: it is a [`Self::Reset`] to there.
     /// Without an offset it moves nothing.
     Commit { commit: Commit, back: bool },
 }
@@ -268,49 +266,6 @@ pub struct CursorView {
     pub holes: Vec<(Offset, Offset)>,
     /// Messages not settled.
     pub backlog: u64,
-}
-
-/// A stored batch.
-#[derive(Clone, Debug, PartialEq)]
-pub struct StoredBatch {
-    pub base_offset: Offset,
-    pub header: EntryHeader,
-    pub payload: Bytes,
-}
-
-impl StoredBatch {
-    /// The offset after its last message.
-    #[must_use]
-    pub fn end(&self) -> Offset {
-        self.base_offset.advance(u64::from(self.header.count))
-    }
-
-    /// Whether a subscription gets this batch; none stands for all that read without one: readers, tables, Kafka clients and
-    /// compaction. A batch with an addressee does not exist for the others: they pass its offsets.
-    #[must_use]
-    pub fn is_for(&self, subscription: Option<SubscriptionId>) -> bool {
-        self.header.addressee == 0 || subscription == Some(SubscriptionId(self.header.addressee))
-    }
-
-    /// The messages in it that are meant, as inclusive runs, ascending: all of them, or in a compacted view what is kept.
-    #[must_use]
-    pub fn kept(&self) -> Vec<(Offset, Offset)> {
-        let (runs, count) = (&self.header.kept_runs, self.header.count);
-        let at = |n: u32| self.base_offset.advance(u64::from(n));
-        match (runs.is_empty(), count.checked_sub(1)) {
-            (_, None) => Vec::new(),
-            (true, Some(last)) => vec![(at(0), at(last))],
-            (false, Some(_)) => {
-                kept_runs::ranges(runs, count).into_iter().map(|(f, l)| (at(f), at(l))).collect()
-            }
-        }
-    }
-
-    /// How many those are.
-    #[must_use]
-    pub fn messages(&self) -> u64 {
-        self.kept().iter().map(|(first, last)| last.0 + 1 - first.0).sum()
-    }
 }
 
 /// What a compacted read found.

@@ -1,1 +1,35 @@
 //! One reader and one writer for each stored format of a batch, without I/O.
+//!
+//! A batch is stored in the format in which its producer sent it: [`native`] or [`kafka`]. Code that looks into a batch uses
+//! [`Payload`] and does not know the format:
+//!
+//! | operation | used by |
+//! |---|---|
+//! | [`Payload::records`] reads borrowed [`Record`]s | conversion, compaction, search by timestamp, placement of keys |
+//! | [`Payload::retain`] leaves records out and keeps format, codec and offsets | compaction, reads of a compacted view |
+//! | `Writer::write` takes a record of any format | conversion: [`as_native`], [`kafka::as_kafka`] |
+//!
+//! A new format needs a variant of [`Payload`] and a `Writer`; it then converts from and to every other format.
+//! This crate does not know ledgers, topics or connections.
+
+mod convert;
+pub mod kafka;
+pub mod kept_runs;
+pub mod native;
+mod payload;
+mod sequence;
+mod stored;
+
+use geminga_proto::records::Damaged;
+
+pub use self::{
+    convert::as_native,
+    payload::{Payload, Record, Records, Retained, with_append_time},
+    sequence::{SequenceRule, WrappingSequence},
+    stored::StoredBatch,
+};
+
+#[cold]
+fn damaged(why: impl std::fmt::Display) -> Damaged {
+    Damaged(why.to_string())
+}

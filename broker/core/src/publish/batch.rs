@@ -4,8 +4,9 @@ use geminga_proto::{
     payload,
     reason::Reason,
     records::{BATCH_BYTES_MAX, Damaged},
-    v1::{Batch, Codec, PayloadFormat},
+    v1::{Batch, Codec},
 };
+use geminga_records::native;
 
 use super::Admission;
 use crate::{
@@ -76,20 +77,7 @@ pub(super) fn check(batch: &Batch, of: Of, limits: &Limits) -> Result<(), Refusa
         );
         return Err(Refusal::request(message).with("deliver_at_ms_max", DELIVER_AT_MS_MAX));
     }
-    if PayloadFormat::try_from(batch.format) != Ok(PayloadFormat::Native) {
-        return Err(Refusal::request(format!("format {} is unknown", batch.format)));
-    }
-    let Ok(codec) = Codec::try_from(batch.codec) else {
-        return Err(Refusal::request(format!("codec {} is unknown", batch.codec)));
-    };
-    if codec == Codec::Unspecified && batch.uncompressed_size as usize != batch.payload.len() {
-        let message = format!(
-            "uncompressed_size is {} for {} bytes without compression",
-            batch.uncompressed_size,
-            batch.payload.len()
-        );
-        return Err(Refusal::request(message));
-    }
+    let payload = native::Batch::sent(batch).map_err(|why| Refusal::request(why.0))?;
     if batch.lo_sequence == 0 || batch.hi_sequence < batch.lo_sequence {
         let message = format!(
             "sequences {}..={} are not a range from 1 on",
@@ -97,7 +85,7 @@ pub(super) fn check(batch: &Batch, of: Of, limits: &Limits) -> Result<(), Refusa
         );
         return Err(Refusal::request(message));
     }
-    payload::check(codec, batch.uncompressed_size, batch.count, &batch.payload).map_err(unreadable)
+    payload.check().map_err(unreadable)
 }
 
 /// Checks a client's batch. A broker that serves Kafka clients also inflates it: they have no dead letters, so a message that
@@ -107,11 +95,27 @@ pub(super) fn check(batch: &Batch, of: Of, limits: &Limits) -> Result<(), Refusa
 /// As [`check`].
 pub(super) fn check_of_client(batch: &Batch, config: &BrokerConfig) -> Result<(), Refusal> {
     check(batch, Of::Client, &config.limits)?;
-    if config.kafka.listen.is_none() || batch.codec() == Codec::Unspecified {
+    if !is_inflated(batch, config) || is_checked_elsewhere(batch, config) {
         return Ok(());
     }
-    payload::check_inflated(batch.codec(), batch.uncompressed_size, batch.count, &batch.payload)
-        .map_err(unreadable)
+    check_inflated(batch)
+}
+
+fn is_inflated(batch: &Batch, config: &BrokerConfig) -> bool {
+    batch.codec() != Codec::Unspecified && config.listener(crate::config::KAFKA).is_some()
+}
+
+/// Whether [`check_of_client`] leaves the inflating of this batch to [`check_elsewhere`].
+pub(super) fn is_checked_elsewhere(batch: &Batch, config: &BrokerConfig) -> bool {
+    batch.uncompressed_size as usize > super::INFLATE_INLINE_BYTES_MAX && is_inflated(batch, config)
+}
+
+pub(super) async fn check_elsewhere(batch: Batch) -> Result<(), Refusal> {
+    super::inflate_elsewhere(move || check_inflated(&batch)).await
+}
+
+fn check_inflated(batch: &Batch) -> Result<(), Refusal> {
+    native::Batch::sent(batch).and_then(native::Batch::check_inflated).map_err(unreadable)
 }
 
 pub(super) fn unreadable(damaged: Damaged) -> Refusal {
@@ -154,7 +158,7 @@ fn check_size(batch: &Batch, limits: &Limits) -> Result<(), Refusal> {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use geminga_proto::v1::{Header, Record, RecordBatch, RecordIndex};
+    use geminga_proto::v1::{Header, PayloadFormat, Record, RecordBatch, RecordIndex};
     use prost::Message;
 
     use super::*;

@@ -1,15 +1,14 @@
 //! The copy of a dead letter: the message with headers that say where it is from. The headers never make a copy impossible, and a
 //! message that cannot be decoded is copied as it is stored.
 
-use geminga_managed_ledger::StoredBatch;
 use geminga_proto::{
     dead_letter,
     ids::Offset,
     key_hash::key_hash,
     names::{SubscriptionName, TopicName},
-    records::Records,
-    v1::{Codec, Record},
+    v1::Record,
 };
+use geminga_records::{Payload, StoredBatch};
 
 use crate::errors::Refusal;
 use geminga_dispatcher::DeadLetter;
@@ -66,14 +65,13 @@ pub(super) struct Source {
 
 impl Source {
     pub(super) fn new(stored: StoredBatch) -> Self {
-        let header = &stored.header;
-        let open = |codec| {
-            Records::open(codec, header.uncompressed_size, header.count, stored.payload.clone())
-                .ok()
+        // A batch that is still in another format could not be converted.
+        let mut opened = match Payload::of(&stored.header, &stored.payload) {
+            Ok(Payload::Native(batch)) => batch.encoded_records().ok(),
+            _ => None,
         };
-        let mut opened = Codec::try_from(header.codec).ok().and_then(open);
         let records = std::iter::from_fn(|| opened.as_mut()?.read_bytes().ok()?);
-        Self { records: records.take(header.count as usize).collect(), stored }
+        Self { records: records.collect(), stored }
     }
 
     pub(super) fn base_offset(&self) -> Offset {
@@ -174,7 +172,7 @@ mod tests {
     use bytes::Bytes;
     use geminga_proto::{
         storage::v1::EntryHeader,
-        v1::{RecordBatch, RecordIndex},
+        v1::{Codec, PayloadFormat, RecordBatch, RecordIndex},
     };
     use prost::Message;
 
@@ -186,6 +184,7 @@ mod tests {
             base_offset: 10,
             count,
             publish_time_ms: 77,
+            format: PayloadFormat::Native.into(),
             codec: codec.into(),
             uncompressed_size: payload.len() as u32,
             index: Some(RecordIndex { key_hash: vec![5; count as usize], ..Default::default() }),

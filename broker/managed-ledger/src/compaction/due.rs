@@ -49,7 +49,7 @@ pub(crate) fn is_purge_due(
 }
 
 /// The highest start of a ledger from which on the view and the dirty messages still have `bytes`; 0 if nothing can go. The log below
-/// the horizon does not count: Kafka measures a partition after compaction.
+/// the horizon does not count: a size limit applies to the segment after compaction.
 pub(crate) fn start_by_size(list: &List, open: &Counts, bytes: u64) -> Offset {
     let horizon = list.compacted_to;
     let mut kept = 0;

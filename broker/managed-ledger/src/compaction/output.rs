@@ -48,7 +48,11 @@ impl<'a> Output<'a> {
             return Ok(());
         };
         let roll_bytes = self.run.resources.config.roll_bytes;
-        if self.open.as_ref().is_some_and(|open| open.counts.bytes >= roll_bytes) {
+        // As in the log, publish times do not fall within a ledger.
+        let ends = |counts: Counts| {
+            counts.bytes >= roll_bytes || batch.header.publish_time_ms < counts.last_publish_ms
+        };
+        if self.open.as_ref().is_some_and(|open| ends(open.counts)) {
             self.close().await?;
         }
         let writing = match &mut self.open {

@@ -1,67 +1,30 @@
 //! One batch of a view: which of its records stay, and its bytes without the others. Pure.
 
-use bytes::{BufMut, Bytes, BytesMut};
-use geminga_proto::{
-    ids::Offset,
-    records::Records,
-    storage::v1::EntryHeader,
-    v1::{Codec, PayloadFormat, Record},
-};
-use prost::{
-    Message,
-    encoding::{encode_varint, encoded_len_varint},
-};
+use geminga_proto::{ids::Offset, storage::v1::EntryHeader};
+use geminga_records::{Payload, Retained, kept_runs};
+use prost::Message;
 
 use super::keys::{KeyHash, KeyTable};
 use crate::{
     entry_header::{BYTES_MAX_BEFORE, HEADER_BYTES_MAX, PREFIX_BYTES},
-    kafka, kept_runs,
     types::StoredBatch,
 };
 
-/// Fast, and far from the window that readers allow.
-const ZSTD_LEVEL: i32 = 1;
-
 /// A record, as far as compaction looks into it.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Seen {
     key: Option<KeyHash>,
-    is_empty: bool,
-    bytes: Bytes,
+    is_tombstone: bool,
 }
 
-/// The records of a batch, or none if it cannot be understood: such a batch stays as it is, for it may hold anything.
+/// One item for each offset of a batch, or none if it cannot be understood: such a batch stays as it is, for it may hold anything.
 fn records(batch: &StoredBatch) -> Option<Vec<Seen>> {
-    match batch.header.format() {
-        PayloadFormat::Native => native_records(batch),
-        PayloadFormat::KafkaV2 => kafka_records(batch),
-        PayloadFormat::Unspecified => None,
-    }
-}
-
-/// For Kafka only null deletes a key, so its batches keep their format in a view.
-fn kafka_records(batch: &StoredBatch) -> Option<Vec<Seen>> {
-    let absent = || Seen { key: None, is_empty: true, bytes: Bytes::new() };
-    let mut all: Vec<Seen> =
-        std::iter::repeat_with(absent).take(batch.header.count as usize).collect();
-    for record in kafka::Batch::of(&batch.payload).ok()?.inflate().ok()?.iter() {
+    let mut records = batch.records().ok()?;
+    let mut all = vec![Seen::default(); batch.header.count as usize];
+    while let Some(record) = records.read() {
         let record = record.ok()?;
-        let seen = all.get_mut(record.place as usize)?;
-        (seen.key, seen.is_empty) = (record.key.map(KeyHash::of), record.value.is_none());
-    }
-    Some(all)
-}
-
-fn native_records(batch: &StoredBatch) -> Option<Vec<Seen>> {
-    let header = &batch.header;
-    let codec = Codec::try_from(header.codec).ok()?;
-    let payload = batch.payload.clone();
-    let mut records = Records::open(codec, header.uncompressed_size, header.count, payload).ok()?;
-    let mut all = Vec::with_capacity(header.count as usize);
-    while let Some(bytes) = records.read_bytes().ok()? {
-        let record = Record::decode(bytes.clone()).ok()?;
-        let key = record.key.as_deref().map(KeyHash::of);
-        all.push(Seen { key, is_empty: record.value.is_none_or(|value| value.is_empty()), bytes });
+        let (key, is_tombstone) = (record.key.map(KeyHash::of), record.is_tombstone());
+        *all.get_mut(record.place as usize)? = Seen { key, is_tombstone };
     }
     Some(all)
 }
@@ -124,10 +87,10 @@ pub(crate) fn rewrite(
     for (n, (seen, was_kept)) in seen.iter().zip(&before).enumerate() {
         let offset = batch.base_offset.advance(n as u64);
         let latest = seen.key.is_some_and(|key| table.is_latest(key, offset, of_view));
-        let is_over = offset < from.messages || (seen.is_empty && offset < from.tombstones);
+        let is_over = offset < from.messages || (seen.is_tombstone && offset < from.tombstones);
         let keep = *was_kept && latest && !is_over;
         kept.push(keep);
-        tombstones.push(keep && seen.is_empty);
+        tombstones.push(keep && seen.is_tombstone);
     }
     let of = |flags: &[bool]| flags.iter().filter(|flag| **flag).count() as u64;
     let (all, deleted) = (of(&kept), of(&tombstones));
@@ -139,57 +102,23 @@ pub(crate) fn rewrite(
     let header =
         EntryHeader { kept_runs, tombstone_runs: kept_runs::encode(&tombstones), ..batch.header };
     let batch = StoredBatch { header, ..batch };
-    let batch = match changed {
-        true if batch.header.format() == PayloadFormat::KafkaV2 => {
-            kafka_without_the_others(batch, &kept)
-        }
-        true => without_the_others(batch, &seen, &kept),
-        false => batch,
-    };
+    let batch = if changed { retained(batch, &kept) } else { batch };
     Some(Rewritten { batch: fitting(batch), messages: all - deleted })
 }
 
-/// The batch with an empty record in place of each that is not kept, in its producer's codec.
-fn without_the_others(batch: StoredBatch, seen: &[Seen], kept: &[bool]) -> StoredBatch {
-    let mut plain = BytesMut::new();
-    for (seen, kept) in seen.iter().zip(kept) {
-        let bytes: &[u8] = if *kept { &seen.bytes } else { &[] };
-        plain.reserve(bytes.len() + 1 + encoded_len_varint(bytes.len() as u64));
-        plain.put_u8(RECORD_TAG);
-        encode_varint(bytes.len() as u64, &mut plain);
-        plain.put_slice(bytes);
-    }
-    let payload = match batch.header.codec() {
-        Codec::Unspecified => Ok(plain.to_vec()),
-        Codec::Lz4 => kafka::lz4_frame(&plain),
-        Codec::Zstd => zstd::bulk::compress(&plain, ZSTD_LEVEL),
-    };
-    match payload {
-        Ok(payload) => with_payload(batch, payload.into(), plain.len()),
-        Err(_) => batch,
+/// The batch with only the kept records in its payload. The new payload may be larger, since the producer may have compressed
+/// harder. It is taken anyway, so that deleted values leave the view, unless it would not fit into an entry: then `kept_runs` alone
+/// hides them.
+fn retained(batch: StoredBatch, kept: &[bool]) -> StoredBatch {
+    let bytes_max = batch.payload.len().max(BYTES_MAX_BEFORE - PREFIX_BYTES - HEADER_BYTES_MAX);
+    match Payload::of(&batch.header, &batch.payload).and_then(|whole| whole.retain(kept)) {
+        Ok(Retained { payload, uncompressed_size }) if payload.len() <= bytes_max => {
+            let header = EntryHeader { uncompressed_size, ..batch.header };
+            StoredBatch { header, payload, ..batch }
+        }
+        _ => batch,
     }
 }
-
-fn kafka_without_the_others(batch: StoredBatch, kept: &[bool]) -> StoredBatch {
-    match kafka::Batch::of(&batch.payload).and_then(|whole| whole.retain(kept)) {
-        Ok(payload) => with_payload(batch, payload.clone(), payload.len()),
-        Err(_) => batch,
-    }
-}
-
-/// The new payload may be larger, since the producer may have compressed harder. It is taken anyway, so that deleted values leave the
-/// view, unless it would not fit into an entry: then `kept_runs` alone hides them.
-fn with_payload(batch: StoredBatch, payload: Bytes, uncompressed_size: usize) -> StoredBatch {
-    let room = BYTES_MAX_BEFORE - PREFIX_BYTES - HEADER_BYTES_MAX;
-    if payload.len() > batch.payload.len().max(room) {
-        return batch;
-    }
-    let header = EntryHeader { uncompressed_size: uncompressed_size as u32, ..batch.header };
-    StoredBatch { header, payload, ..batch }
-}
-
-/// `records` of `RecordBatch`, length-delimited.
-const RECORD_TAG: u8 = 0x0A;
 
 /// A batch that would not fit into an entry loses its index, which nobody asks for in a view.
 fn fitting(mut batch: StoredBatch) -> StoredBatch {

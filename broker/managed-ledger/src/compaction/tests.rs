@@ -39,7 +39,11 @@ fn batch(base: u64, says: &[Say], codec: Codec) -> StoredBatch {
     let plain = RecordBatch { records }.encode_to_vec();
     let payload = match codec {
         Codec::Zstd => zstd::bulk::compress(&plain, 1).expect("memory"),
-        Codec::Lz4 => crate::kafka::lz4_frame(&plain).expect("memory"),
+        Codec::Lz4 => {
+            let mut encoder = lz4_flex::frame::FrameEncoder::new(Vec::new());
+            std::io::Write::write_all(&mut encoder, &plain).expect("memory");
+            encoder.finish().expect("memory")
+        }
         Codec::Unspecified => plain.clone(),
     };
     let header = EntryHeader {

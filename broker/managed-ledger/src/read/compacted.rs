@@ -2,12 +2,12 @@
 
 use geminga_ledger::bookie_rpc::EntryRange;
 use geminga_proto::ids::{EntryId, Offset};
+use geminga_records::kept_runs;
 
 use super::{SCAN_BYTES, View, batch, damaged};
 use crate::{
     entry_header::{self, HeaderError},
     error::{CompactedReadError, ReadError},
-    kept_runs,
     list::{Counts, List, Listed},
     types::{CompactedRead, StoredBatch},
 };
@@ -81,7 +81,8 @@ impl View {
             return Ok(found);
         }
         let older = list.compacted.iter().take_while(|row| row.counts.first_publish_ms < time_ms);
-        let Some(listed) = older.last() else { return Ok(Offset(0)) };
+        let has_young = older.clone().find(|row| row.counts.last_publish_ms >= time_ms);
+        let Some(listed) = has_young.or(older.last()) else { return Ok(Offset(0)) };
         let place = self.place_of(listed).await?;
         let (mut low, mut high) = (EntryId(0), place.last().map_or(EntryId(0), EntryId::next));
         let mut behind_older = listed.base_offset;

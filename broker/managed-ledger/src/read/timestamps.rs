@@ -190,7 +190,7 @@ impl View {
                 if time_index::of_batch(&batch) <= least.cast_unsigned() {
                     continue;
                 }
-                for (offset, time_ms) in time_index::timestamps(&batch) {
+                for (offset, time_ms) in batch.timestamps() {
                     if offset >= part.from && time_ms >= least {
                         found = Some((offset, time_ms));
                         if time_ms >= enough {

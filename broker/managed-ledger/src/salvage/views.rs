@@ -10,6 +10,7 @@ use geminga_proto::{
     ids::{EntryId, Epoch, LedgerId, Offset},
     storage::v1::birth::Log,
 };
+use geminga_records::kept_runs;
 
 use super::{
     SalvageError, Unlisted,
@@ -17,7 +18,7 @@ use super::{
     segment::{Change, TAILS_MAX},
 };
 use crate::{
-    birth, entry_header, kept_runs,
+    birth, entry_header,
     list::{Counts, LEDGERS_PER_CHANGE, Listed, ListedState, Stage, Tombstones},
 };
 

@@ -177,7 +177,7 @@ impl Owner {
             progress: Arc::clone(&self.compaction.progress),
             end,
             open: *self.shared.open_counts.lock(),
-            family: self.shared.family().cloned(),
+            family: self.shared.family(),
         };
         let tasks = &self.shared.resources.tasks;
         let task = tasks.spawn_returning("compaction", compaction.run());

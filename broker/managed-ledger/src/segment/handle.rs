@@ -18,7 +18,7 @@ use crate::{
     error::{ProducerError, PublishError, SettleError},
     list::Listed,
     types::{
-        CursorView, DeadLetterCounts, LeaseRecord, Outcome, ProducerOpen, ProducerOpened,
+        CursorView, DeadLetterCounts, LeaseRecord, Origin, Outcome, ProducerOpen, ProducerOpened,
         PublishBatch, RedeliveryView, Settlement, Start, Stats, Status, Stored, Waiting,
     },
 };
@@ -151,19 +151,19 @@ impl ManagedLedger {
         self.shared.cursors.lock().get(&subscription).map(Cursor::mark_delete_next)
     }
 
-    /// What a Kafka group reads as its committed offset, as it is durable now; none if nothing was committed or sought.
+    /// The committed offset that an external consumer reads, as it is durable now; none if nothing was committed or sought.
     #[must_use]
     pub fn committed(&self, subscription: SubscriptionId) -> Option<Commit> {
         self.shared.cursors.lock().get(&subscription)?.committed()
     }
 
-    /// The highest fence of a commit of the subscription's Kafka group; 0 without one.
+    /// The highest fence of a commit of the subscription's external consumers; 0 without one.
     #[must_use]
     pub fn commit_fence(&self, subscription: SubscriptionId) -> u64 {
         self.shared.cursors.lock().get(&subscription).map_or(0, Cursor::commit_fence)
     }
 
-    /// Whether a Kafka group has committed an offset, whatever moved the cursor since.
+    /// Whether an external consumer has committed an offset, whatever moved the cursor since.
     #[must_use]
     pub fn has_commit(&self, subscription: SubscriptionId) -> bool {
         self.shared.cursors.lock().get(&subscription).is_some_and(Cursor::has_commit)
@@ -207,7 +207,7 @@ impl ManagedLedger {
     /// # Errors
     /// [`SettleError`].
     pub async fn remove_cursor(&self, subscription: SubscriptionId) -> Result<(), SettleError> {
-        self.set_kafka_group(subscription, false);
+        self.set_external(subscription, false);
         self.change_cursor(CursorChange::Remove(subscription)).await.map(drop)
     }
 
@@ -284,6 +284,14 @@ impl ManagedLedger {
     /// then (A3). Asks only; whoever needs it asks again.
     pub fn roll(&self, ledger: LedgerId) {
         let _asked_again_later = self.commands.try_send(Command::Roll(ledger));
+    }
+
+    /// Reports the topic's present layout. After a switch of the partitioner the log goes on in a new ledger whose first entry
+    /// records it, so that a restore from an older backup finds the switch (M5). The caller repeats the call from time to time.
+    pub fn set_origin(&self, origin: Origin) {
+        if self.shared.family.lock().is_outdated_by(&origin) {
+            let _asked_again_later = self.commands.try_send(Command::SetOrigin(Box::new(origin)));
+        }
     }
 
     /// Clean end: what is pending is finished, the ledgers are closed. Idempotent.

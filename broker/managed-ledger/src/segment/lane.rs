@@ -223,14 +223,20 @@ impl<T> Lane<T> {
     }
 
     /// Sends what waits, in order, as far as there is room (W5). `birth` is the first entry of a ledger, in front of what comes next.
+    /// An entry for which `needs_next_ledger` holds starts a roll and waits for it.
     pub(super) fn send(
         &mut self,
         birth: impl Fn(&T) -> Option<Payload>,
+        needs_next_ledger: impl Fn(&T) -> bool,
         mut encode: impl FnMut(&mut T) -> Payload,
     ) {
         let Phase::Open(writer) = &self.phase else { return };
         while self.blocked.is_none() && self.sent < self.pending.len() {
             let next = &mut self.pending[self.sent];
+            if needs_next_ledger(next) {
+                self.roll = true;
+                return;
+            }
             let first = if self.birth == Birth::Due { birth(next) } else { None };
             let begins = first.is_some();
             let payload = first.unwrap_or_else(|| encode(next));

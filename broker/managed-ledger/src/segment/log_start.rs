@@ -9,10 +9,7 @@ use std::{
 };
 
 use futures::{FutureExt, future::BoxFuture};
-use geminga_proto::{
-    KAFKA_APPLICATIONS_SINCE,
-    ids::{Offset, SubscriptionId},
-};
+use geminga_proto::ids::{Offset, SubscriptionId};
 
 use super::{
     ManagedLedger,
@@ -25,6 +22,7 @@ use super::{
 use crate::{
     backlog,
     compaction::due,
+    config::LOG_START_SINCE,
     error::ReadError,
     limits::{self, StartRule},
     policy::TierPolicy,
@@ -59,7 +57,7 @@ impl Owner {
     pub(super) fn start_rule(&self, policy: &TierPolicy) -> StartRule {
         let level = self.shared.resources.feature_level.load(Ordering::Relaxed);
         let has_view = self.changes.list().compacted_to > Offset(0) || self.compaction.is_running();
-        match level >= KAFKA_APPLICATIONS_SINCE {
+        match level >= LOG_START_SINCE {
             true => limits::start_rule(policy, has_view),
             false => StartRule::default(),
         }
@@ -137,7 +135,7 @@ impl Owner {
             if rule.unwrap_or_default() == StartRule::default() { Offset(0) } else { found };
         let start = {
             let cursors = self.shared.cursors.lock();
-            let native = cursors.iter().filter(|(id, one)| !self.shared.is_kafka_group(**id, one));
+            let native = cursors.iter().filter(|(id, one)| !self.shared.is_external(**id, one));
             native.map(|(_, cursor)| cursor.mark_delete_next()).fold(found, Offset::min)
         };
         let bounds = self.shared.view.found_bounds(self.changes.list());

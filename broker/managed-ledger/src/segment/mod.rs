@@ -11,9 +11,9 @@ mod changes;
 mod compaction;
 mod done;
 mod expiry;
+mod external;
 mod handle;
 mod jobs;
-mod kafka_groups;
 mod lane;
 mod life;
 mod log_start;
@@ -58,8 +58,8 @@ use crate::{
     read::View,
     resources::Resources,
     types::{
-        LeaseRecord, ProducerOpen, ProducerOpened, PublishBatch, Settlement, Start, Status, Stored,
-        TierProgress,
+        LeaseRecord, Origin, ProducerOpen, ProducerOpened, PublishBatch, Settlement, Start, Status,
+        Stored, TierProgress,
     },
 };
 
@@ -92,13 +92,13 @@ pub(crate) struct Shared {
     dues: Mutex<Dues>,
     /// How many messages of each cursor the policy settled.
     evicted: Mutex<BTreeMap<SubscriptionId, u64>>,
-    /// Subscriptions that a Kafka group made, and until when each has a member. It is locked after `cursors` where both are.
-    kafka_groups: Mutex<BTreeMap<SubscriptionId, tokio::time::Instant>>,
+    /// Subscriptions of external consumers, and until when each has one connected. It is locked after `cursors` where both are.
+    external: Mutex<BTreeMap<SubscriptionId, tokio::time::Instant>>,
     /// Until when somebody without a cursor reads at the end.
     followed_until: Mutex<Option<tokio::time::Instant>>,
     /// Streams of producers that ended, until the owner takes note: no more than there were streams.
     ended_streams: Mutex<Vec<(ProducerId, u64)>>,
-    family: Family,
+    family: Mutex<Family>,
     cursor_copies: tokio::sync::Mutex<cursor_copies::Copies>,
 }
 
@@ -116,9 +116,9 @@ impl Shared {
     }
 
     /// Whose a new ledger is, for its first entry: once every version in the cluster reads that (U2).
-    fn family(&self) -> Option<&Family> {
+    fn family(&self) -> Option<Family> {
         let level = self.resources.feature_level.load(Ordering::Relaxed);
-        (level >= BIRTHS_SINCE).then_some(&self.family)
+        (level >= BIRTHS_SINCE).then(|| self.family.lock().clone())
     }
 
     /// How many rows a chapter of the list gets, once every version in the cluster finds them there (U2).
@@ -148,6 +148,8 @@ enum Command {
     LookForDelays(SubscriptionId),
     /// Close this ledger and go on in the next, if it is open.
     Roll(LedgerId),
+    /// The topic has switched its partitioner.
+    SetOrigin(Box<Origin>),
     Close(oneshot::Sender<()>),
 }
 
@@ -199,10 +201,10 @@ pub(crate) fn start(
         cursors: Mutex::new(cursors),
         dues: Mutex::default(),
         evicted: Mutex::default(),
-        kafka_groups: Mutex::default(),
+        external: Mutex::default(),
         followed_until: Mutex::default(),
         ended_streams: Mutex::default(),
-        family,
+        family: Mutex::new(family),
         cursor_copies: tokio::sync::Mutex::default(),
     });
     let owner = owner::Owner::new(Arc::clone(&shared), loaded);

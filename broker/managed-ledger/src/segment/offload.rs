@@ -8,10 +8,7 @@ use std::{
 
 use futures::FutureExt;
 use geminga_ledger::LedgerWriter;
-use geminga_proto::{
-    KAFKA_APPLICATIONS_SINCE,
-    ids::{LedgerId, Offset},
-};
+use geminga_proto::ids::{LedgerId, Offset};
 use geminga_runtime::clock::Timestamp;
 use tokio::sync::mpsc;
 
@@ -24,6 +21,7 @@ use super::{
 };
 use crate::{
     change::{Bound, ChangeError, Current},
+    config::LOG_START_SINCE,
     list::Listed,
     offload::{
         check::{CHECK_MEMORY_BYTES, Verdict, check},
@@ -120,7 +118,7 @@ impl Owner {
 
     /// These rows go into a chapter.
     fn bind(&self, rows: Range<usize>) -> Option<Job> {
-        let family = self.shared.family()?.clone();
+        let family = self.shared.family()?;
         let (changer, current) = (self.changer(), self.changes.current());
         Some(async move { Done::Bound(changer.bind(current, rows, &family).await) }.boxed())
     }
@@ -172,7 +170,7 @@ impl Owner {
             policy.deleted_below = self.shared.view.log_start();
             // Under `compact,delete` an older broker hides the keys below the first offset of the log.
             let level = self.shared.resources.feature_level.load(Ordering::Relaxed);
-            policy.compaction.lag_max_ms.take_if(|_| level < KAFKA_APPLICATIONS_SINCE);
+            policy.compaction.lag_max_ms.take_if(|_| level < LOG_START_SINCE);
         }
         plan::plan(&Situation {
             list: self.changes.list(),

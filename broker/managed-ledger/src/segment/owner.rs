@@ -188,6 +188,7 @@ impl Owner {
                 roll(&mut self.publishing.lane, ledger);
                 roll(&mut self.settling.lane, ledger);
             }
+            Command::SetOrigin(origin) => self.set_origin(*origin),
             Command::Close(answer) => self.begin_close(Some(answer)),
         }
     }
@@ -317,6 +318,7 @@ impl Owner {
                 Command::Cursor(_, answer) => drop(answer.send(Err(SettleError::Fenced))),
                 Command::Offload(_, watcher) | Command::Compact(watcher) => drop(watcher),
                 Command::Roll(_)
+                | Command::SetOrigin(_)
                 | Command::Leases(..)
                 | Command::State(_)
                 | Command::LookForDelays(_)

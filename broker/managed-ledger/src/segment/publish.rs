@@ -1,6 +1,8 @@
 //! The owner's part in publishing: it lets a batch in or refuses it, and sees to what durable batches bring about. How a batch
 //! gets its offset and its answer stands in `publishing.rs`.
 
+use geminga_proto::storage::v1::entry_header::{Probe, control::Kind};
+
 use super::{
     lane::Appended,
     owner::Owner,
@@ -8,7 +10,7 @@ use super::{
 };
 use crate::{
     error::{ProducerError, PublishError},
-    types::{ProducerOpen, ProducerOpened, PublishBatch, Stored},
+    types::{Origin, ProducerOpen, ProducerOpened, PublishBatch, Stored},
 };
 
 /// For each so many producers the state of deduplication waits for as much data again: it stays a small part of what is written.
@@ -74,6 +76,17 @@ impl Owner {
         } else {
             self.quota.refusal()
         }
+    }
+
+    /// Records a switch of the partitioner in the first entry of a new ledger. A ledger gets that entry only with its next one, so a
+    /// probe follows.
+    pub(super) fn set_origin(&mut self, origin: Origin) {
+        if self.life.is_closing() || !self.shared.family.lock().is_outdated_by(&origin) {
+            return;
+        }
+        self.shared.family.lock().set_origin(origin);
+        self.publishing.end_ledger();
+        self.publishing.push_control(Kind::Probe(Probe {}), None);
     }
 
     pub(super) fn data_appended(&mut self, outcome: Appended) {

@@ -4,7 +4,7 @@ mod names;
 mod outcomes;
 mod streams;
 
-use std::{sync::Arc, time::Duration};
+use std::{cell::Cell, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use geminga_ledger::{LedgerWriter, entry::Payload};
@@ -26,7 +26,7 @@ use self::{
 };
 use super::{Shared, lane::Lane};
 use crate::{
-    dedup::{Chain, ProducerId, Verdict, Window, is_kafka},
+    dedup::{Chain, ProducerId, Verdict, Window, wraps},
     entry_header::{self, TooLarge},
     error::PublishError,
     list::{Counts, List},
@@ -60,6 +60,9 @@ pub(super) struct Publishing {
     counts: Counts,
     /// The time bound of the last entry that was sent to it.
     time_bound_ms: u64,
+    /// The earliest publish time that it still takes. Times do not fall within a ledger, or a search by time would pass young
+    /// messages and expiry would delete them.
+    earliest_ms: u64,
 }
 
 /// What goes into the data log.
@@ -67,6 +70,15 @@ pub(super) enum Item {
     Batch(Box<Batch>),
     /// An entry without messages, at the offset of the next batch: a probe (O3) or a grant (DD4); and who waits for it.
     Control(Box<EntryHeader>, Option<Opening>),
+}
+
+impl Item {
+    fn header(&self) -> &EntryHeader {
+        match self {
+            Self::Batch(batch) => &batch.header,
+            Self::Control(header, _) => header,
+        }
+    }
 }
 
 /// A batch taken up: it has its offset and waits for its acknowledgement.
@@ -99,6 +111,7 @@ impl Publishing {
             opened_at: None,
             counts: Counts::default(),
             time_bound_ms: time_index::LOWEST,
+            earliest_ms: 0,
         }
     }
 
@@ -108,7 +121,7 @@ impl Publishing {
     pub(super) fn open(&mut self, writer: LedgerWriter) {
         (self.opened_at, self.counts) = (Some(Instant::now()), Counts::default());
         *self.shared.open_counts.lock() = Counts::default();
-        self.time_bound_ms = time_index::LOWEST;
+        (self.time_bound_ms, self.earliest_ms) = (time_index::LOWEST, 0);
         self.lane.open(writer);
     }
 
@@ -122,27 +135,36 @@ impl Publishing {
         self.opened_at.is_some_and(|at| at.elapsed() >= age) && self.counts.entries > 0
     }
 
+    /// Entries that are not sent yet go into the next ledger.
+    pub(super) fn end_ledger(&mut self) {
+        self.earliest_ms = u64::MAX;
+        self.lane.want_roll();
+    }
+
     /// Sends what waits.
     pub(super) fn send(&mut self) {
         let shared = &self.shared;
-        let birth = |item: &Item| {
-            let header = match item {
-                Item::Batch(batch) => &batch.header,
-                Item::Control(header, _) => header,
-            };
-            Some(shared.family()?.first_entry(Log::Messages, header))
+        let birth = |item: &Item| Some(shared.family()?.first_entry(Log::Messages, item.header()));
+        let earliest_ms = Cell::from_mut(&mut self.earliest_ms);
+        // No ledger opens while the metadata store does not answer, and publishing goes on then (O3).
+        let needs_next_ledger = |item: &Item| {
+            item.header().publish_time_ms < earliest_ms.get()
+                && shared.resources.client.standing().confirmed()
         };
         let bound = &mut self.time_bound_ms;
-        self.lane.send(birth, |item| match item {
-            Item::Batch(batch) => {
-                *bound = time_index::joined(*bound, batch.time_bound_ms);
-                batch.header.time_bound_ms = *bound;
-                let entry = entry_header::encode(&batch.header, batch.payload.clone());
-                Payload { trace: batch.trace, ..entry }
-            }
-            Item::Control(header, _) => {
-                header.time_bound_ms = *bound;
-                entry_header::encode(header, Bytes::new())
+        self.lane.send(birth, needs_next_ledger, |item| {
+            earliest_ms.set(item.header().publish_time_ms);
+            match item {
+                Item::Batch(batch) => {
+                    *bound = time_index::joined(*bound, batch.time_bound_ms);
+                    batch.header.time_bound_ms = *bound;
+                    let entry = entry_header::encode(&batch.header, batch.payload.clone());
+                    Payload { trace: batch.trace, ..entry }
+                }
+                Item::Control(header, _) => {
+                    header.time_bound_ms = *bound;
+                    entry_header::encode(header, Bytes::new())
+                }
             }
         });
     }
@@ -184,9 +206,9 @@ impl Publishing {
         now_ms: u64,
     ) -> Option<(PublishBatch, Answer<Stored, PublishError>)> {
         let mut chain = chain(&batch);
-        let verdict = if is_kafka(&batch.producer) {
+        let verdict = if wraps(&batch.producer) {
             let most = self.shared.config().producers_max;
-            self.window.check_kafka(&batch.producer, &mut chain, most, now_ms)
+            self.window.check_wrapping(&batch.producer, &mut chain, most, now_ms)
         } else {
             self.window.check(&batch.producer, batch.stream_number, chain, now_ms)
         };
@@ -238,7 +260,7 @@ impl Publishing {
     ) -> bool {
         let publish_time_ms = self.stamp(now_ms);
         batch.payload =
-            crate::kafka::with_append_time(batch.format, batch.payload, publish_time_ms);
+            geminga_records::with_append_time(batch.format, batch.payload, publish_time_ms);
         let chain = chain(&batch);
         let name = String::from_utf8_lossy(&batch.producer).into_owned();
         let session = name.starts_with(SESSION_PREFIX);

@@ -120,37 +120,47 @@ impl Owner {
         let from = |at| backlog::estimate(list, &open, at);
         let (mut over, mut unseen) = (Vec::new(), None);
         for (id, cursor) in self.shared.cursors.lock().iter() {
-            // Producers wait neither for a Kafka group that has left, nor for messages that are no part of a group's lag.
+            // Producers wait neither for an external consumer that has left, nor for messages that are no part of its lag.
             if policy.backlog_action != BacklogAction::EvictOldest
                 && (self.shared.has_departed(*id, cursor)
                     || self.shared.backlog_of(*id, cursor, end).1 == 0)
             {
                 continue;
             }
-            let all = from(cursor.mark_delete_next());
+            let mark = cursor.mark_delete_next();
+            let for_others = |first, end| dues.addressed.size_for_others(*id, first, end);
+            let all = backlog::estimate_without(list, &open, mark, for_others);
             if !limits::is_over(policy, &all, now) {
                 continue;
             }
-            // After a load, messages that nobody has looked at may not be due: nothing is evicted because of them.
-            if policy.backlog_action == BacklogAction::EvictOldest
-                && let Some(run) = dues.first_unseen(&[(cursor.mark_delete_next().0, end.0)])
-            {
-                unseen = Some(run);
+            // After a load, messages that nobody has looked at may not be due, or be for another subscription. Nothing is evicted
+            // until all are looked at, and producers are stopped only by those that are.
+            let first_unseen = dues.first_unseen(&[(mark.0, end.0)]);
+            if policy.backlog_action == BacklogAction::EvictOldest && first_unseen.is_some() {
+                unseen = first_unseen;
                 continue;
             }
             // Some messages above the mark are settled, and some may be for later.
-            let oldest = match dues.is_empty() {
+            let own = || dues.addressed.without_others(*id, cursor.open_below(end));
+            let oldest = match dues.is_empty() && dues.addressed.is_empty() {
                 true => Ok(all.oldest_publish_ms),
-                false => dues
-                    .oldest_ms(cursor.open_below(end), now.now_ms, |at| from(at).oldest_publish_ms),
+                false => dues.oldest_ms(own(), now.now_ms, |at| from(at).oldest_publish_ms),
             };
             let oldest_publish_ms = oldest.unwrap_or_else(|run| {
                 unseen = Some(run);
                 None
             });
-            let left =
-                all.part(cursor.backlog(end) - dues.not_due(cursor.open_below(end), now.now_ms));
-            let left = Backlog { oldest_publish_ms, ..left };
+            let messages = match dues.addressed.is_empty() {
+                true => cursor.backlog(end),
+                false => own().map(|(first, end)| end - first).sum(),
+            };
+            let at_most = messages - dues.not_due(own(), now.now_ms);
+            let at_least = at_most.saturating_sub(dues.unseen_in(own()));
+            let is_too_much = |most: u64| all.part(at_most).bytes > most;
+            if at_least < at_most && policy.backlog_quota_bytes.is_some_and(is_too_much) {
+                unseen = unseen.or(first_unseen);
+            }
+            let left = Backlog { oldest_publish_ms, ..all.part(at_least) };
             if limits::is_over(policy, &left, now) {
                 over.push((*id, left));
                 if policy.backlog_action != BacklogAction::EvictOldest {
@@ -185,10 +195,14 @@ impl Owner {
         for (id, backlog) in over {
             // The log holds more than the subscription has left, where some of it is settled.
             let mark = self.shared.cursors.lock().get(id).map(Cursor::mark_delete_next);
-            let list = self.changes.list();
-            let all = backlog::estimate(list, &open, mark.unwrap_or(Offset(0)));
-            let most = share(bytes_max, all.bytes, backlog.bytes);
-            let below = limits::evict_below(list, &open, most);
+            let below = {
+                let (list, dues) = (self.changes.list(), self.shared.dues.lock());
+                let for_others = |first, end| dues.addressed.size_for_others(*id, first, end);
+                let all =
+                    backlog::estimate_without(list, &open, mark.unwrap_or(Offset(0)), for_others);
+                let most = share(bytes_max, all.bytes, backlog.bytes);
+                limits::evict_below(list, &open, most, for_others)
+            };
             let evicted = self.settle_below(*id, below, now_ms);
             self.shared.metrics().evicted_messages.inc_by(evicted);
         }

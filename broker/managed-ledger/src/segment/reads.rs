@@ -9,7 +9,6 @@ use tokio::time::Instant;
 use super::{ManagedLedger, Shared};
 use crate::{
     error::{CompactedReadError, ReadError},
-    kafka,
     read::Wanted,
     types::{CompactedRead, Status, StoredBatch, TimestampSought},
 };
@@ -30,7 +29,7 @@ impl ManagedLedger {
     }
 
     /// Confirmed batches from the one that contains `from` on: at least one if there is any, about `bytes_max` payload bytes
-    /// or `messages_max` messages. Those of Kafka producers come in the native form. Cancel-safe.
+    /// or `messages_max` messages. Batches of other formats are converted to the native one. Cancel-safe.
     ///
     /// # Errors
     /// [`ReadError`].
@@ -51,7 +50,9 @@ impl ManagedLedger {
         from: Offset,
         bytes_max: usize,
     ) -> (Vec<StoredBatch>, bool) {
-        kafka::as_native(batches, from, bytes_max, &self.shared.metrics().conversions)
+        geminga_records::as_native(batches, from, bytes_max, || {
+            self.shared.metrics().conversions.inc();
+        })
     }
 
     /// As [`Self::read`], each batch in the format of its producer.
@@ -76,11 +77,6 @@ impl ManagedLedger {
         }
     }
 
-    #[cfg(test)]
-    pub(crate) async fn read_below(&self, end: Offset) -> Result<Vec<StoredBatch>, ReadError> {
-        self.shared.view.read(Offset(0), end, usize::MAX, usize::MAX).await
-    }
-
     fn note_read(&self, batches: &[StoredBatch]) {
         let bytes = batches.iter().map(|batch| batch.payload.len() as u64).sum();
         self.shared.resources.note_traffic(bytes);
@@ -90,8 +86,8 @@ impl ManagedLedger {
     /// are younger, the confirmed end if all are older. Reads about log2 of one ledger's entries. Cancel-safe.
     ///
     /// Publish times of a segment do not fall, also from owner to owner: a clock that is behind by less than an hour stamps the
-    /// time stamped last. So the answer is exact. Where a clock was set back further, times fall once; then the answer is a
-    /// message published at or after the time whose predecessor was not, in the oldest ledger that ends at or after it.
+    /// time stamped last. Where a clock was set back further, times fall once, and a new ledger begins there. So every message
+    /// before the answer was published before the time.
     ///
     /// # Errors
     /// [`ReadError`]; call again after [`ReadError::Unavailable`].

@@ -2,12 +2,10 @@
 
 use bytes::Bytes;
 use geminga_proto::ids::{Offset, SubscriptionId};
+use geminga_records::kafka::as_kafka;
 
-use super::{compaction::keyed, harness::*};
-use crate::{
-    PublishBatch,
-    kafka::{as_kafka, other_side::fetched},
-};
+use super::{compaction::keyed, harness::*, other_side::fetched};
+use crate::PublishBatch;
 
 #[tokio::test(start_paused = true)]
 async fn a_batch_with_an_addressee_is_for_nobody_else_and_a_gap_for_kafka_clients() {

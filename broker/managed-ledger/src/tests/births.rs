@@ -98,3 +98,25 @@ async fn nothing_is_said_before_every_version_reads_it() {
     let _log = node.load().await;
     assert!(births(&world, &node).await.is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_switch_of_the_partitioner_is_recorded_in_a_ledger_though_nothing_is_published_after_it()
+{
+    let world = World::new().await;
+    let node = world.node();
+    node.ledgers.feature_level().store(4, Ordering::Relaxed);
+    let log = node.load().await;
+    Producer::named(&log, "p", 1).await.store(&log, 3).await;
+    let switched = Origin { layout_epoch: 2, partitioner: 1, ..Origin::default() };
+    log.set_origin(switched.clone());
+    log.set_origin(switched);
+    pass(1.0).await;
+    node.kill();
+    let node = world.node();
+    let log = node.load().await;
+    let births = births(&world, &node).await;
+    let of_messages = births.iter().filter(|birth| birth.log() == Log::Messages);
+    let said: Vec<_> = of_messages.map(|birth| (birth.base_offset, birth.partitioner)).collect();
+    assert_eq!(said, [(0, 0), (6, 1)]);
+    assert_eq!(read_all(&log).await.len(), 3);
+}

@@ -85,12 +85,17 @@ async fn a_read_that_others_wait_for_and_that_is_given_up_holds_nobody() {
 #[tokio::test(start_paused = true)]
 async fn a_read_gives_no_cached_batch_beyond_the_end_that_its_reader_has_seen() {
     let world = World::new().await;
-    let log = world.node().load().await;
+    let node = world.node();
+    let log = node.load().await;
     log.create_cursor(SUB, Start::Earliest).await.expect("made");
     let mut producer = Producer::named(&log, "p", 1).await;
     producer.store(&log, 2).await;
     let end = *log.end().borrow();
+    // A second view of the segment, whose cache is ahead of the end that the reader has seen.
     producer.store(&log, 2).await;
-    let read = log.read_below(end).await.expect("readable");
+    let view = crate::read::View::new(node.ledgers.0.clone(), SEGMENT, world.list().await);
+    let all = log.read(Offset(0), usize::MAX, usize::MAX).await.expect("readable");
+    all.into_iter().for_each(|batch| view.keep_at_tail(batch));
+    let read = view.read(Offset(0), end, usize::MAX, usize::MAX).await.expect("readable");
     assert_eq!(read.last().map(|batch| batch.end()), Some(end));
 }

@@ -1,5 +1,5 @@
 //! Ten years of a topic: what the metadata store has of it, and what a takeover costs, stay small. Every time span is a 2,400th of the real
-//! one. Ledgers roll once a day here; `ROLLS_A_DAY=6` is as every 4 hours. `SEED` chooses the faults. docs/operate/operations.md has the bounds.
+//! one. Ledgers roll once a day here; `ROLLS_A_DAY=6` is as every 4 hours. `SEED` chooses the faults. docs/reference/limits.md has the bounds.
 
 mod counted;
 

@@ -2,16 +2,19 @@
 
 use geminga_proto::{
     ids::Offset,
-    storage::v1::Commit,
+    storage::v1::{Commit, EntryHeader},
     v1::{PayloadFormat, RecordIndex},
+};
+use geminga_records::{
+    WrappingSequence,
+    kafka::{BYTES_MAX, Batch, RECORDS_MAX, as_kafka},
 };
 use geminga_runtime::budget::ByteBudget;
 
-use super::harness::*;
+use super::{harness::*, other_side::*};
 use crate::{
-    KafkaSequence, ManagedLedger, Outcome, PublishBatch, PublishError, ReadError, SettleError,
-    Settlement, Start, Stored, TierPolicy,
-    kafka::{Batch, as_kafka, other_side::*},
+    ManagedLedger, Outcome, PublishBatch, PublishError, ReadError, SettleError, Settlement, Start,
+    Stored, TierPolicy,
 };
 
 /// `producer` is an id, an epoch and the first sequence.
@@ -22,9 +25,9 @@ pub(super) fn produce(
     producer: Option<(i64, i16, i32)>,
 ) -> Outcome<Stored, PublishError> {
     let payload = produced(all, compression, producer);
-    let batch = Batch::checked(&payload).expect("fit");
-    let KafkaSequence { producer, prev, lo, hi } =
-        KafkaSequence::new(batch.producer(), batch.count(), false);
+    let batch = Batch::of(&payload).expect("fit");
+    let WrappingSequence { producer, prev, lo, hi } =
+        WrappingSequence::new(batch.producer(), batch.count(), false);
     log.publish(PublishBatch {
         producer,
         stream_number: 0,
@@ -340,4 +343,14 @@ async fn the_tail_stays_in_memory_while_somebody_follows_it_without_a_cursor() {
     assert!(is_next_from_memory().await);
     pass(61.0).await;
     assert!(!is_next_from_memory().await, "the follower is gone");
+}
+
+#[test]
+fn the_largest_batch_fits_an_entry_once_every_bookie_can_read_that() {
+    use crate::entry_header::{BYTES_MAX_BEFORE, check};
+    let level = geminga_proto::KAFKA_APPLICATIONS_SINCE;
+    let (count, uncompressed_size) = (RECORDS_MAX, BYTES_MAX as u32);
+    let header = EntryHeader { count, uncompressed_size, ..EntryHeader::default() };
+    assert_eq!(check(&header, BYTES_MAX, level), Ok(()));
+    assert!(check(&header, BYTES_MAX_BEFORE, level - 1).is_err());
 }

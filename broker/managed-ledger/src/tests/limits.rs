@@ -473,3 +473,99 @@ async fn a_new_owner_evicts_nothing_because_of_messages_that_are_not_due() {
     pass(30.0).await;
     assert_eq!((mark(&log), log.evicted(SUB)), (0, 0));
 }
+
+/// One message of 1,000 bytes.
+fn large(producer: &mut Producer) -> PublishBatch {
+    producer.last += 1;
+    let batch = producer.batch(producer.last - 1, producer.last, producer.last);
+    PublishBatch { payload: vec![0; 1_000].into(), uncompressed_size: 1_000, ..batch }
+}
+
+/// Replays 20 large messages to `OTHER_SUB`, which settles all that it has.
+async fn replay_to_the_other(log: &ManagedLedger, producer: &mut Producer) {
+    for _ in 0..20 {
+        let batch = PublishBatch { addressee: Some(OTHER_SUB), ..large(producer) };
+        log.publish(batch).await.expect("stored");
+        let last = Offset(log.end().borrow().0 - 1);
+        log.settle(OTHER_SUB, Settlement::UpTo(last)).await.expect("settled");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn messages_replayed_to_one_subscription_count_toward_its_quota_and_no_other() {
+    for action in [BacklogAction::Reject, BacklogAction::EvictOldest] {
+        let world = World::new().await;
+        let node = world.node_with(|config| config.dedup_snapshot_bytes = 1);
+        let (log, mut producer) = serving(&node, quota(5_000, action)).await;
+        log.create_cursor(OTHER_SUB, Start::Earliest).await.expect("made");
+        producer.send(&log, 3).await.expect("stored");
+        replay_to_the_other(&log, &mut producer).await;
+        pass(30.0).await;
+        log.close().await;
+        let log = node.load().await;
+        log.set_policy(quota(5_000, action));
+        let mut producer = Producer::named(&log, "p", 2).await;
+        pass(30.0).await;
+        producer.send(&log, 1).await.expect("no subscription is over its quota");
+        assert_eq!(mark(&log), 0, "{action:?}");
+
+        let mut refused = false;
+        for _ in 0..10 {
+            let batch = PublishBatch { addressee: Some(OTHER_SUB), ..large(&mut producer) };
+            refused |= log.publish(batch).await.is_err();
+        }
+        pass(30.0).await;
+        assert!(refused || log.evicted(OTHER_SUB) > 0, "they are the backlog of their addressee");
+        assert_eq!(mark(&log), 0, "{action:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn messages_replayed_to_another_subscription_neither_age_a_backlog_nor_deepen_an_eviction() {
+    let world = World::new().await;
+    let node = world.node();
+    let by_age =
+        TierPolicy { backlog_quota_ms: Some(5_000), ..quota(1 << 30, BacklogAction::Reject) };
+    let (log, mut producer) = serving(&node, by_age).await;
+    log.create_cursor(OTHER_SUB, Start::Earliest).await.expect("made");
+    replay_to_the_other(&log, &mut producer).await;
+    pass(30.0).await;
+    log.publish(large(&mut producer)).await.expect("no subscription has an old message");
+
+    log.set_policy(TierPolicy::default());
+    for _ in 0..9 {
+        log.publish(large(&mut producer)).await.expect("stored");
+    }
+    replay_to_the_other(&log, &mut producer).await;
+    log.set_policy(quota(5_900, BacklogAction::EvictOldest));
+    pass(30.0).await;
+    assert_eq!(mark(&log), 25, "five of its ten messages fit");
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_load_producers_are_stopped_only_by_messages_that_are_due() {
+    for action in [BacklogAction::Reject, BacklogAction::Hold] {
+        let world = World::new().await;
+        let node = world.node_with(|config| config.dedup_snapshot_bytes = 1);
+        let (log, mut producer) = serving(&node, quota(1 << 20, action)).await;
+        producer.send(&log, 1).await.expect("stored");
+        // Far more than one look at the log covers.
+        for _ in 0..80 {
+            let (payload, batch) =
+                (vec![0; 128 << 10].into(), later(&world, &mut producer, HOUR_MS));
+            let large = PublishBatch { payload, uncompressed_size: 128 << 10, ..batch };
+            log.publish(large).await.expect("one is due");
+        }
+        let mut log = log;
+        for (stream, are_due) in [(2, false), (3, true)] {
+            pass(30.0).await;
+            log.close().await;
+            world.clock.jump(if are_due { 2 * HOUR_MS as i64 } else { 0 });
+            log = node.load().await;
+            log.set_policy(quota(1 << 20, action));
+            let mut producer = Producer::named(&log, "p", stream).await;
+            pass(1.0).await;
+            assert_eq!(producer.send(&log, 1).await.is_err(), are_due, "{action:?}");
+        }
+    }
+}

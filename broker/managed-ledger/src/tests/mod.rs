@@ -27,3 +27,8 @@ mod takeover;
 mod time;
 mod timestamps;
 mod trim;
+
+// The independent Kafka codec that the tests of geminga-records use.
+#[path = "../../../records/src/kafka/other_side.rs"]
+mod other_side;
+use geminga_records::{StoredBatch, kafka::Served};

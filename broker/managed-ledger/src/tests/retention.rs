@@ -47,7 +47,7 @@ async fn old_and_new(world: &World, node: &Node) -> ManagedLedger {
 }
 
 async fn make_group(log: &ManagedLedger) {
-    log.set_kafka_group(GROUP, true);
+    log.set_external(GROUP, true);
     log.create_cursor(GROUP, Start::NoOffset).await.expect("made");
 }
 
@@ -212,11 +212,49 @@ async fn a_group_holds_producers_back_only_while_it_has_a_member_and_an_offset()
         producer.last -= u64::from(refused.is_some());
         matches!(refused, Some(PublishError::BacklogQuota { .. }))
     };
-    log.attend_kafka_group(GROUP, Duration::from_secs(25));
+    log.attend_external(GROUP, Duration::from_secs(25));
     assert!(!is_refused().await, "the history is no part of its lag");
     commit(&log, 1, false).await;
     assert!(is_refused().await, "a member lags");
     assert!(!is_refused().await, "the member is gone");
-    log.set_kafka_group(GROUP, false);
+    log.set_external(GROUP, false);
     assert!(is_refused().await, "a native consumer has taken over");
+}
+
+#[tokio::test(start_paused = true)]
+async fn messages_stamped_by_a_clock_that_was_set_back_do_not_make_earlier_ones_expire() {
+    for compacts in [false, true] {
+        let world = World::new().await;
+        world.clock.jump(100 * HOUR_MS as i64);
+        let node = node(&world);
+        let log = node.load().await;
+        let mut producer = Producer::named(&log, "p", 1).await;
+        let mut keys = 0..;
+        for (jump_hours, messages) in [(0, 1), (20, 3), (-50, 10), (50, 2)] {
+            world.clock.jump(jump_hours * HOUR_MS as i64);
+            for key in keys.by_ref().take(messages) {
+                let batch = super::compaction::keyed(&mut producer, &[(&key.to_string(), "v")]);
+                log.publish(batch).await.expect("stored");
+            }
+        }
+        let compaction = CompactionPolicy { expires: compacts, ..CompactionPolicy::default() };
+        if compacts {
+            // Only the compacted view keeps the messages.
+            let trims = TierPolicy { retention_bytes: Some(0), ..TierPolicy::default() };
+            log.set_policy(TierPolicy { compact_after_bytes: Some(1), ..trims });
+            pass(30.0).await;
+            for row in world.list().await.data {
+                log.roll(row.id);
+            }
+            pass(60.0).await;
+            assert_eq!((log.compaction().messages, log.first_offset()), (16, Offset(16)));
+        }
+        log.set_policy(TierPolicy { compaction, ..kept_for(10 * HOUR_MS) });
+        pass(60.0).await;
+        assert_eq!(log.log_start(), Offset(1), "compacts: {compacts}");
+        assert!(compacts || log.first_offset() <= Offset(1));
+        world.clock.jump(11 * HOUR_MS as i64);
+        pass(60.0).await;
+        assert_eq!(log.log_start(), Offset(16), "compacts: {compacts}");
+    }
 }

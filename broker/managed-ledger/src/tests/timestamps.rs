@@ -14,12 +14,9 @@ use super::{
     harness::*,
     kafka::produce,
     offload::{all_steps, cold_world, eager},
+    other_side::{Compression, Said},
 };
-use crate::{
-    ManagedLedger, PublishBatch, TierPolicy, TimestampSought,
-    kafka::other_side::{Compression, Said},
-    list::Stage,
-};
+use crate::{ManagedLedger, PublishBatch, TierPolicy, TimestampSought, list::Stage};
 
 /// The key and the timestamp of each record, by offset.
 type Model = Vec<(u64, i64)>;

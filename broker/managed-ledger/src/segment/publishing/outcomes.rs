@@ -95,7 +95,7 @@ impl Publishing {
         if counts.first_publish_ms == 0 {
             counts.first_publish_ms = batch.header.publish_time_ms;
         }
-        confirmed.news.dues.extend(dues::of(&batch.header));
+        confirmed.news.dues.extend(dues::of(&batch.header, batch.payload.len()));
         confirmed.news.bytes += batch.payload.len() as u64;
         let metrics = self.shared.metrics();
         metrics.appends.inc();

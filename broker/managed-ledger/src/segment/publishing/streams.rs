@@ -5,7 +5,7 @@ use geminga_proto::storage::v1::entry_header::control::Kind;
 
 use super::{Answer, Publishing};
 use crate::{
-    dedup::{Open, OpenRefused, Opened, ProducerId, is_kafka},
+    dedup::{Open, OpenRefused, Opened, ProducerId, wraps},
     error::ProducerError,
     types::{ProducerIdentity, ProducerOpen, ProducerOpened},
 };
@@ -34,7 +34,7 @@ impl Publishing {
                 (ProducerId::from(name.as_str().to_owned()), false, true)
             }
             ProducerIdentity::Resume(token)
-                if token.starts_with(SESSION_PREFIX.as_bytes()) && !is_kafka(token) =>
+                if token.starts_with(SESSION_PREFIX.as_bytes()) && !wraps(token) =>
             {
                 (token.clone(), true, false)
             }
@@ -186,9 +186,9 @@ impl Publishing {
     /// Sessions that ended long ago are forgotten.
     pub(in crate::segment) fn expire_sessions(&mut self) {
         let (config, now) = (self.shared.config(), self.shared.resources.moment());
-        let [idle_ms, expired_ms] = [config.session_idle, config.kafka_producer_idle]
+        let [idle_ms, expired_ms] = [config.session_idle, config.wrapping_producer_idle]
             .map(|idle| now.before(idle.as_millis() as u64).unwrap_or(0));
         self.window.expire_sessions(idle_ms);
-        self.window.expire_kafka(expired_ms, idle_ms);
+        self.window.expire_wrapping(expired_ms, idle_ms);
     }
 }

@@ -68,7 +68,7 @@ impl Settling {
     pub(in crate::segment) fn send(&mut self) {
         let shared = &self.shared;
         let birth = |_: &Group| Some(shared.family()?.first_log_entry(*shared.end.borrow()));
-        self.lane.send(birth, |group| group.payload());
+        self.lane.send(birth, |_| false, |group| group.payload());
     }
 
     /// An entry that says nothing shows whether the open ledger still takes any.

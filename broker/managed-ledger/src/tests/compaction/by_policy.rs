@@ -150,7 +150,7 @@ async fn young_keys_of_the_view_do_not_expire_because_the_log_has_lost_them() {
     })
     .await;
     let (_node, log) = load(&world, policy).await;
-    log.set_kafka_group(SUB, true);
+    log.set_external(SUB, true);
     pass(60.0).await;
     assert_eq!(offsets(&log).await, Vec::from_iter(0..40));
     pass(1_300.0).await;

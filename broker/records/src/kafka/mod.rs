@@ -5,28 +5,37 @@
 //! | baseOffset | length | leader epoch | magic | crc32c | attributes .. producer .. count ..  | records
 //!   ^ written anew for each reader ^                      the checksum covers only this
 //! ```
-//! It is checked once and stored as it came. A fetch does not inflate it; a native reader (`convert`), compaction and a search by time do.
+//! It is checked once and stored as it came. A fetch does not inflate it; a native reader, compaction and a search by time do.
 
 mod append_time;
-mod convert;
 mod deflate;
 mod inflate;
 #[cfg(test)]
-pub(crate) mod other_side;
-mod records;
+mod other_side;
+mod reader;
 #[cfg(test)]
 mod tests;
+mod writer;
 
 use bytes::{Bytes, BytesMut};
 use crc_fast::CrcAlgorithm;
 use geminga_proto::records::{BATCH_BYTES_MAX, Damaged};
 
-pub(crate) use self::{append_time::with_append_time, convert::as_native, deflate::lz4_frame};
-pub use self::{
-    convert::{Served, as_kafka, gap, leased_as_kafka},
-    inflate::INFLATED_BYTES_MAX,
-    records::{Record, Records},
+pub(crate) use self::{
+    append_time::with_append_time,
+    deflate::lz4_frame,
+    reader::{Position, header},
+    writer::BatchWriter,
 };
+pub use self::{
+    inflate::INFLATED_BYTES_MAX,
+    reader::Records,
+    writer::{Served, gap},
+};
+#[cfg(test)]
+use crate::StoredBatch;
+pub use crate::{Record, convert::as_kafka};
+use crate::{damaged, native};
 
 const MAGIC: u8 = 2;
 /// Where fields begin.
@@ -95,13 +104,26 @@ impl<'a> Batch<'a> {
     ///
     /// # Errors
     /// [`Unfit`].
-    pub fn inspect(bytes: &'a Bytes, mut each: impl FnMut(&Record<'_>)) -> Result<Records, Unfit> {
+    pub fn inspect(bytes: &'a Bytes, each: impl FnMut(&Record<'_>)) -> Result<Records, Unfit> {
+        Self::inspect_within(bytes, INFLATED_BYTES_MAX, each)
+    }
+
+    /// As [`Self::inspect`], with a lower bound on the inflated size.
+    ///
+    /// # Errors
+    /// [`Unfit`]; [`Unfit::InflatesTooFar`] beyond `bytes_max`.
+    pub fn inspect_within(
+        bytes: &'a Bytes,
+        bytes_max: usize,
+        mut each: impl FnMut(&Record<'_>),
+    ) -> Result<Records, Unfit> {
         let invalid = |why: Damaged| Unfit::Invalid(why.0);
-        let records = Self::with_valid_head(bytes)?.inflate_if_bounded().map_err(invalid)?;
+        let records =
+            Self::with_valid_head(bytes)?.inflate_if_bounded(bytes_max).map_err(invalid)?;
         let records = records.ok_or(Unfit::InflatesTooFar)?;
         for record in records.iter() {
             let record = record.map_err(invalid)?;
-            if !convert::fits_native_batch(&record) {
+            if !native::fits_batch(&record) {
                 return Err(Unfit::RecordTooLarge(record.place));
             }
             each(&record);
@@ -195,11 +217,11 @@ impl<'a> Batch<'a> {
     /// # Errors
     /// [`Damaged`].
     pub fn inflate(self) -> Result<Records, Damaged> {
-        self.inflate_if_bounded()?.ok_or_else(inflate::too_large)
+        self.inflate_if_bounded(INFLATED_BYTES_MAX)?.ok_or_else(inflate::too_large)
     }
 
-    fn inflate_if_bounded(self) -> Result<Option<Records>, Damaged> {
-        let plain = inflate::inflate(self.codec(), self.0.slice(RECORDS_AT..))?;
+    fn inflate_if_bounded(self, bytes_max: usize) -> Result<Option<Records>, Damaged> {
+        let plain = inflate::inflate_within(self.codec(), self.0.slice(RECORDS_AT..), bytes_max)?;
         let first_time_ms = i64::from_be_bytes(self.field(FIRST_TIME_AT));
         let times = (first_time_ms, self.append_time_ms());
         Ok(plain.map(|plain| Records::new(plain, (self.count(), self.span()), times)))
@@ -220,9 +242,4 @@ fn sealed(mut batch: BytesMut) -> Bytes {
     set(&mut batch, LENGTH_AT, length.to_be_bytes());
     set(&mut batch, CRC_AT, crc.to_be_bytes());
     batch.freeze()
-}
-
-#[cold]
-fn damaged(why: impl std::fmt::Display) -> Damaged {
-    Damaged(why.to_string())
 }

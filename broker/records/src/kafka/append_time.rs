@@ -4,7 +4,6 @@
 //! from one offset to the next, and equal the publish times.
 
 use bytes::{Bytes, BytesMut};
-use geminga_proto::v1::PayloadFormat;
 
 use super::{ATTRIBUTES_AT, Batch, LOG_APPEND_TIME, MAX_TIME_AT, sealed, set};
 
@@ -25,10 +24,8 @@ impl Batch<'_> {
 }
 
 /// Writes the publish time into a batch of [`Batch::for_append_time`]. Any other payload is returned as it is.
-pub(crate) fn with_append_time(format: i32, payload: Bytes, publish_time_ms: u64) -> Bytes {
-    let is_flagged = format == PayloadFormat::KafkaV2 as i32
-        && Batch::of(&payload).is_ok_and(|batch| batch.append_time_ms().is_some());
-    if !is_flagged {
+pub(crate) fn with_append_time(payload: Bytes, publish_time_ms: u64) -> Bytes {
+    if !Batch::of(&payload).is_ok_and(|batch| batch.append_time_ms().is_some()) {
         return payload;
     }
     let mut batch = BytesMut::from(payload);

@@ -18,16 +18,25 @@ const SNAPPY_RATIO_MAX: usize = 22;
 
 /// None if it is more than [`INFLATED_BYTES_MAX`].
 pub(super) fn inflate(codec: u16, packed: Bytes) -> Result<Option<Bytes>, Damaged> {
+    inflate_within(codec, packed, INFLATED_BYTES_MAX)
+}
+
+/// None if compressed bytes inflate to more than `max`.
+pub(super) fn inflate_within(
+    codec: u16,
+    packed: Bytes,
+    max: usize,
+) -> Result<Option<Bytes>, Damaged> {
     match codec {
         0 => Ok(Some(packed)),
-        1 => read_all(flate2::bufread::MultiGzDecoder::new(&packed[..])),
-        2 => snappy(&packed),
-        3 => read_all(lz4_flex::frame::FrameDecoder::new(&packed[..])),
+        1 => read_all(flate2::bufread::MultiGzDecoder::new(&packed[..]), max),
+        2 => snappy(&packed, max),
+        3 => read_all(lz4_flex::frame::FrameDecoder::new(&packed[..]), max),
         4 => {
             let mut decoder =
                 zstd::stream::read::Decoder::with_buffer(&packed[..]).map_err(damaged)?;
             decoder.window_log_max(ZSTD_WINDOW_LOG_MAX).map_err(damaged)?;
-            read_all(decoder)
+            read_all(decoder, max)
         }
         _ => Err(damaged("its compression is unknown")),
     }
@@ -37,18 +46,18 @@ pub(super) fn too_large() -> Damaged {
     damaged(format_args!("it inflates to more than {INFLATED_BYTES_MAX} bytes"))
 }
 
-fn read_all(from: impl Read) -> Result<Option<Bytes>, Damaged> {
+fn read_all(from: impl Read, max: usize) -> Result<Option<Bytes>, Damaged> {
     let mut plain = Vec::new();
-    let mut from = from.take(INFLATED_BYTES_MAX as u64);
+    let mut from = from.take(max as u64);
     from.read_to_end(&mut plain).map_err(damaged)?;
     let is_more = from.limit() == 0 && from.into_inner().read(&mut [0]).map_err(damaged)? > 0;
     Ok((!is_more).then(|| plain.into()))
 }
 
-fn snappy(packed: &[u8]) -> Result<Option<Bytes>, Damaged> {
+fn snappy(packed: &[u8], max: usize) -> Result<Option<Bytes>, Damaged> {
     let mut plain = Vec::new();
     let Some(framed) = packed.strip_prefix(XERIAL) else {
-        return Ok(snappy_block(packed, &mut plain)?.then(|| plain.into()));
+        return Ok(snappy_block(packed, &mut plain, max)?.then(|| plain.into()));
     };
     let cut = || damaged("its snappy frame ends in the middle");
     let mut rest = framed.get(8..).ok_or_else(cut)?;
@@ -56,7 +65,7 @@ fn snappy(packed: &[u8]) -> Result<Option<Bytes>, Damaged> {
         let (length, after) = rest.split_first_chunk().ok_or_else(cut)?;
         let (block, after) =
             after.split_at_checked(u32::from_be_bytes(*length) as usize).ok_or_else(cut)?;
-        if !snappy_block(block, &mut plain)? {
+        if !snappy_block(block, &mut plain, max)? {
             return Ok(None);
         }
         rest = after;
@@ -65,12 +74,12 @@ fn snappy(packed: &[u8]) -> Result<Option<Bytes>, Damaged> {
 }
 
 /// False if the block exceeds the bound.
-fn snappy_block(block: &[u8], plain: &mut Vec<u8>) -> Result<bool, Damaged> {
+fn snappy_block(block: &[u8], plain: &mut Vec<u8>, max: usize) -> Result<bool, Damaged> {
     let (before, declared) = (plain.len(), snap::raw::decompress_len(block).map_err(damaged)?);
     if declared > block.len() * SNAPPY_RATIO_MAX {
         return Err(damaged("a snappy block declares more than it can hold"));
     }
-    if before + declared > INFLATED_BYTES_MAX {
+    if before + declared > max {
         return Ok(false);
     }
     plain.resize(before + declared, 0);

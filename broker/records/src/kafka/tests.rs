@@ -6,12 +6,11 @@ use geminga_proto::{
     storage::v1::EntryHeader,
     v1::{self, PayloadFormat},
 };
-use prometheus_client::metrics::counter::Counter;
 use proptest::{collection, option, prelude::*, sample};
 use prost::Message;
 
 use super::{inflate::INFLATED_BYTES_MAX, other_side::*, *};
-use crate::{StoredBatch, kept_runs};
+use crate::{StoredBatch, as_native, kept_runs};
 
 const BASE: Offset = Offset(1_000);
 const PUBLISHED_MS: u64 = 777;
@@ -73,8 +72,8 @@ fn entry(all: &[Said], packing: Packing) -> StoredBatch {
     stored(packed(all, packing), all.len(), PayloadFormat::KafkaV2)
 }
 
-fn native(batch: &StoredBatch) -> Vec<StoredBatch> {
-    as_native(vec![batch.clone()], BASE, usize::MAX, &Counter::default()).0
+fn in_native_form(batch: &StoredBatch) -> Vec<StoredBatch> {
+    as_native(vec![batch.clone()], BASE, usize::MAX, || ()).0
 }
 
 fn fetch(batch: &StoredBatch) -> Vec<(u64, Said)> {
@@ -128,7 +127,7 @@ proptest! {
         let [_, rest] = as_kafka(&batch).expect("sound").at(BASE);
         prop_assert_eq!(rest.as_ptr(), batch.payload[MAGIC_AT..].as_ptr(), "it is served without a copy");
 
-        let [part] = &native(&batch)[..] else { panic!("one is enough") };
+        let [part] = &in_native_form(&batch)[..] else { panic!("one is enough") };
         let index = part.header.index.clone().expect("has one");
         for (n, ((_, record), said)) in consumed(part).iter().zip(&all).enumerate() {
             prop_assert_eq!((&record.key, &record.value, record.event_time_ms), (&said.key, &said.value, said.time_ms.try_into().ok()));
@@ -156,7 +155,7 @@ proptest! {
         for mut batch in [StoredBatch { payload, ..whole.clone() }, whole] {
             batch.header.kept_runs = kept_runs::encode(&kept);
             prop_assert_eq!(&fetch(&batch), &wanted);
-            let [part] = &native(&batch)[..] else { panic!("one is enough") };
+            let [part] = &in_native_form(&batch)[..] else { panic!("one is enough") };
             prop_assert_eq!(consumed(part).len(), wanted.len());
             prop_assert_eq!(levelled(fetch(part)), levelled(wanted.clone()));
         }
@@ -181,7 +180,7 @@ proptest! {
         bytes.truncate(cut.map_or(usize::MAX, |cut| cut.index(bytes.len())));
         let bytes = if bytes.len() < RECORDS_AT { bytes.freeze() } else { sealed(bytes) };
         let mut batch = stored(bytes.clone(), all.len(), PayloadFormat::KafkaV2);
-        let parts = native(&batch);
+        let parts = in_native_form(&batch);
         prop_assert_eq!(parts.iter().map(StoredBatch::messages).sum::<u64>(), all.len() as u64);
         if parts[0] != batch {
             prop_assert_eq!(consumed(&parts[0]).len(), all.len());
@@ -189,7 +188,7 @@ proptest! {
             prop_assert!(Batch::checked(&bytes).is_err(), "what is acknowledged can be read");
         }
         batch.header.kept_runs = vec![0, 1];
-        let _either = (as_kafka(&batch), native(&batch));
+        let _either = (as_kafka(&batch), in_native_form(&batch));
     }
 }
 
@@ -261,7 +260,7 @@ fn headers_of_one_name_keep_their_order_in_both_directions() {
     let served = as_kafka(&stored(payload.into(), 1, PayloadFormat::Native)).expect("sound");
     let batch = stored(served.at(BASE).concat().into(), 1, PayloadFormat::KafkaV2);
     assert!(Batch::checked(&batch.payload).is_ok());
-    assert_eq!(consumed(&native(&batch)[0]), [(BASE.0, record)]);
+    assert_eq!(consumed(&in_native_form(&batch)[0]), [(BASE.0, record)]);
 }
 
 #[test]
@@ -276,36 +275,26 @@ fn a_batch_of_20_mib_becomes_several_with_the_same_bounds_from_any_offset() {
     let one = |n: u8| Said { value: Some(vec![n; 1 << 20].into()), ..Said::default() };
     let all: Vec<_> = (0..20).map(one).collect();
     let batch = entry(&all, ZSTD);
-    let parts = native(&batch);
+    let parts = in_native_form(&batch);
     assert!(parts.len() == 4 && parts.iter().all(|part| part.payload.len() <= 6 << 20));
     assert!(parts.iter().flat_map(fetch).eq(numbered(&all)));
     for from in [0, 4, 5, 12, 19].map(|place| BASE.advance(place)) {
         let holder = parts.iter().position(|part| from < part.end()).expect("one holds it");
-        let (read, is_all) = as_native(vec![batch.clone()], from, 1, &Counter::default());
+        let (read, is_all) = as_native(vec![batch.clone()], from, 1, || ());
         assert!(read == parts[holder..=holder] && is_all == (holder == 3), "from {from}");
     }
 }
 
 #[test]
 fn many_small_records_are_parted_by_their_number() {
-    let parts = native(&entry(&vec![Said::default(); 70_000], ZSTD));
+    let parts = in_native_form(&entry(&vec![Said::default(); 70_000], ZSTD));
     assert_eq!(parts.iter().map(|part| consumed(part).len()).collect::<Vec<_>>(), [65_536, 4_464]);
-}
-
-#[test]
-fn the_largest_batch_fits_an_entry_once_every_bookie_can_read_that() {
-    use crate::entry_header::{BYTES_MAX_BEFORE, check};
-    let level = geminga_proto::KAFKA_APPLICATIONS_SINCE;
-    let (count, uncompressed_size) = (RECORDS_MAX, BYTES_MAX as u32);
-    let header = EntryHeader { count, uncompressed_size, ..EntryHeader::default() };
-    assert_eq!(check(&header, BYTES_MAX, level), Ok(()));
-    assert!(check(&header, BYTES_MAX_BEFORE, level - 1).is_err());
 }
 
 #[test]
 fn a_record_too_large_for_a_native_batch_takes_no_other_with_it() {
     let large = Said { value: Some(vec![0; BATCH_BYTES_MAX].into()), ..Said::default() };
-    let parts = native(&entry(&[said("a", None), large, said("b", None)], ZSTD));
+    let parts = in_native_form(&entry(&[said("a", None), large, said("b", None)], ZSTD));
     let shapes: Vec<_> = parts
         .iter()
         .map(|part| (part.base_offset.0 - BASE.0, part.header.count, part.header.format()))
@@ -330,7 +319,7 @@ fn a_bomb_is_refused_and_one_that_is_stored_is_handed_on_as_it_is() {
             Some(Unfit::InflatesTooFar),
             "{packing:?}"
         );
-        assert!(native(&batch) == [batch]);
+        assert!(in_native_form(&batch) == [batch]);
     }
 }
 
@@ -355,7 +344,7 @@ fn sizes_that_a_compression_declares_are_not_believed() {
 fn a_compacted_batch_keeps_its_append_time() {
     let sent = packed(&[said("a", Some("1")), said("a", Some("2"))], ZSTD);
     let (format, flagged) = (PayloadFormat::KafkaV2.into(), Batch(&sent).for_append_time());
-    let stamped = append_time::with_append_time(format, flagged, PUBLISHED_MS);
+    let stamped = crate::with_append_time(format, flagged, PUBLISHED_MS);
     let kept = Batch(&stamped).retain(&[false, true]).expect("sound");
     assert_eq!((Batch(&kept).count(), Batch(&kept).append_time_ms()), (1, Some(777)));
 }

@@ -1,19 +1,12 @@
-//! Kafka's producers in the window. They open nothing, count from 0 in each epoch, wrap at 2³¹, and may begin anywhere: their numbers
-//! become sequences that only rise, so that the chain (DD5) judges them like all others, and an older epoch lies below a later one.
-//!
-//! ```text
-//! sequence = | epoch: 15 bits | wraps: 17 bits | number: 31 bits | + 1
-//! ```
+//! Producers under [`SequenceRule::Wrapping`] in the window. Their numbers become a chain (DD5), which is checked like any other.
+//! They are sessions, but are remembered longer after their last batch (DD4).
 
 use geminga_proto::storage::v1::dedup_snapshot::producer_state::Stored;
+use geminga_records::{SequenceRule, WrappingSequence};
 
 use super::{Chain, Producer, ProducerId, Verdict, Window};
 
-/// They are sessions, but are remembered longer after their last batch (DD4).
-const PREFIX: &str = "session:kafka:";
-/// All producers without an id together. Their batches follow each other as they come.
-const NAMELESS: &str = "session:kafka:-";
-const EPOCH_SHIFT: u32 = 48;
+const EPOCH_SHIFT: u32 = WrappingSequence::EPOCH_SHIFT;
 const NUMBERS: u64 = 1 << 31;
 /// Batches that a producer has on their way at most, and may send again.
 const IN_FLIGHT_MAX: usize = 5;
@@ -22,35 +15,8 @@ pub(super) const RECENT_MAX: usize = IN_FLIGHT_MAX + 1;
 /// Producers that are remembered longer than a session is. Each takes about 400 bytes of memory and 150 of a snapshot.
 const IDLE_MAX: usize = 10_000;
 
-/// Whether this is a producer of [`KafkaSequence`].
-#[must_use]
-pub fn is_kafka(id: &[u8]) -> bool {
-    id.starts_with(PREFIX.as_bytes())
-}
-
-/// What a Kafka batch is published with.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KafkaSequence {
-    pub producer: ProducerId,
-    pub prev: u64,
-    pub lo: u64,
-    pub hi: u64,
-}
-
-impl KafkaSequence {
-    /// Of `count` records; `place` is the producer's id, epoch and first number, if it is idempotent. `follows`: an earlier batch of the
-    /// producer has no receipt, so it must not begin with this one.
-    #[must_use]
-    pub fn new(place: Option<(u64, u16, u32)>, count: u32, follows: bool) -> Self {
-        let (producer, lo) = match place {
-            Some((id, epoch, number)) => (
-                format!("{PREFIX}{id}").into(),
-                (u64::from(epoch) << EPOCH_SHIFT) + u64::from(number) + 1,
-            ),
-            None => (ProducerId::from_static(NAMELESS.as_bytes()), 1),
-        };
-        Self { producer, prev: u64::from(follows), lo, hi: lo + u64::from(count.max(1)) - 1 }
-    }
+pub(crate) fn wraps(id: &[u8]) -> bool {
+    SequenceRule::of(id) == SequenceRule::Wrapping
 }
 
 fn epoch_of(sequence: u64) -> u64 {
@@ -77,9 +43,9 @@ impl Producer {
 }
 
 impl Window {
-    /// As [`Self::check`], for a chain of [`KafkaSequence`], which becomes the one to store. `OldStream` is an older epoch; `Unknown`: the
+    /// As [`Self::check`], for a chain of [`WrappingSequence`], which becomes the one to store. `OldStream` is an older epoch; `Unknown`: the
     /// window has no room.
-    pub fn check_kafka(
+    pub fn check_wrapping(
         &mut self,
         id: &ProducerId,
         chain: &mut Chain,
@@ -99,7 +65,7 @@ impl Window {
         let (pushed, last) = (producer.pushed, chain.hi - chain.lo);
         let out_of_sequence = Verdict::OutOfSequence { pushed };
         let begins_epoch = (chain.lo - 1).is_multiple_of(NUMBERS);
-        let (prev, lo) = if id == NAMELESS {
+        let (prev, lo) = if id == WrappingSequence::ANONYMOUS {
             (pushed, pushed + 1)
         } else if pushed == 0 {
             if chain.prev != 0 && !begins_epoch {
@@ -129,15 +95,15 @@ impl Window {
         self.check(id, 0, *chain, now_ms)
     }
 
-    /// Kafka's producers that were not seen since `expired_ms` leave. Of those not seen since `idle_ms`, the [`IDLE_MAX`] that were seen
+    /// Producers of this rule that were not seen since `expired_ms` leave. Of those not seen since `idle_ms`, the [`IDLE_MAX`] that were seen
     /// last stay: programs that make a producer for each message must not fill the window for a day.
-    pub fn expire_kafka(&mut self, expired_ms: u64, idle_ms: u64) {
-        self.producers.retain(|id, producer| !(is_kafka(id) && producer.is_idle_since(expired_ms)));
+    pub fn expire_wrapping(&mut self, expired_ms: u64, idle_ms: u64) {
+        self.producers.retain(|id, producer| !(wraps(id) && producer.is_idle_since(expired_ms)));
         if self.producers.len() <= IDLE_MAX {
             return;
         }
         let idle =
-            self.producers.iter().filter(|(id, one)| is_kafka(id) && one.is_idle_since(idle_ms));
+            self.producers.iter().filter(|(id, one)| wraps(id) && one.is_idle_since(idle_ms));
         let mut idle: Vec<_> = idle.map(|(id, one)| (one.last_seen_ms, id.clone())).collect();
         if let Some(too_many) = idle.len().checked_sub(IDLE_MAX) {
             for (_, id) in idle.select_nth_unstable(too_many).0 {
@@ -146,7 +112,7 @@ impl Window {
         }
     }
 
-    /// Replays the batch with which a Kafka producer began: what the window has of it was forgotten by then (DD2).
+    /// Replays the batch with which a producer of this rule began: what the window has of it was forgotten by then (DD2).
     pub fn replay_beginning(&mut self, id: &ProducerId, lo: u64, at_ms: u64) {
         self.producers
             .insert(id.clone(), Producer { first: lo, ..Producer::new(true, 0, 0, at_ms) });
@@ -166,10 +132,10 @@ mod tests {
         follows: bool,
         offset: u64,
     ) -> Verdict {
-        let KafkaSequence { producer, prev, lo, hi } =
-            KafkaSequence::new(Some((7, epoch, number)), 10, follows);
+        let WrappingSequence { producer, prev, lo, hi } =
+            WrappingSequence::new(Some((7, epoch, number)), 10, follows);
         let mut chain = Chain { prev, lo, hi };
-        let verdict = window.check_kafka(&producer, &mut chain, 10, 0);
+        let verdict = window.check_wrapping(&producer, &mut chain, 10, 0);
         if verdict == Verdict::Accept {
             window.on_stored(&producer, chain.hi, Offset(offset));
         }
@@ -211,9 +177,9 @@ mod tests {
             for number in [0, 40, 55] {
                 assert!(is_out_of_sequence(send(&mut window, (0, number), false, 0)), "{number}");
             }
-            let KafkaSequence { producer, prev, lo, hi } =
-                KafkaSequence::new(Some((7, 0, 97)), 3, false);
-            let ends_alike = window.check_kafka(&producer, &mut Chain { prev, lo, hi }, 10, 0);
+            let WrappingSequence { producer, prev, lo, hi } =
+                WrappingSequence::new(Some((7, 0, 97)), 3, false);
+            let ends_alike = window.check_wrapping(&producer, &mut Chain { prev, lo, hi }, 10, 0);
             assert!(is_out_of_sequence(ends_alike));
             for number in [50, 90] {
                 let stored = Verdict::Stored(Some(Offset(number.into())));
@@ -242,19 +208,19 @@ mod tests {
         let mut window = Window::restore(&window.snapshot(Offset(10)));
         window.begin_absences(5_000);
         window.expire_sessions(9_000);
-        window.expire_kafka(0, 9_000);
+        window.expire_wrapping(0, 9_000);
         assert_eq!(send(&mut window, (0, 0), false, 0), Verdict::Stored(Some(Offset(0))));
         window.begin_absences(5_000);
-        window.expire_kafka(1, 9_000);
+        window.expire_wrapping(1, 9_000);
         assert!(window.is_empty());
     }
 
     #[test]
     fn of_too_many_idle_producers_the_oldest_leave_and_no_active_one() {
         let (mut window, count) = (Window::default(), IDLE_MAX as u64 + 30);
-        let id = |n: u64| KafkaSequence::new(Some((n, 0, 0)), 1, false).producer;
+        let id = |n: u64| WrappingSequence::new(Some((n, 0, 0)), 1, false).producer;
         (0..count).for_each(|n| window.replay(&id(n), true, 1, Offset(n), n));
-        window.expire_kafka(0, count - 20);
+        window.expire_wrapping(0, count - 20);
         assert_eq!(window.len(), IDLE_MAX + 20);
         assert_eq!([9, 10].map(|n| window.stored(&id(n)).0), [0, 1]);
     }
@@ -263,9 +229,9 @@ mod tests {
     fn batches_without_a_producer_are_all_stored() {
         let mut window = Window::default();
         for _ in 0..3 {
-            let KafkaSequence { producer, prev, lo, hi } = KafkaSequence::new(None, 5, false);
+            let WrappingSequence { producer, prev, lo, hi } = WrappingSequence::new(None, 5, false);
             assert_eq!(
-                window.check_kafka(&producer, &mut Chain { prev, lo, hi }, 1, 0),
+                window.check_wrapping(&producer, &mut Chain { prev, lo, hi }, 1, 0),
                 Verdict::Accept
             );
         }

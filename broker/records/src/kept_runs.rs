@@ -1,7 +1,8 @@
 //! Which records of a batch are meant, as run lengths: left out, kept, left out ... Pure.
 
 /// The run lengths of `flags`; trailing records that are left out need none.
-pub(crate) fn encode(flags: &[bool]) -> Vec<u32> {
+#[must_use]
+pub fn encode(flags: &[bool]) -> Vec<u32> {
     let mut runs = Vec::new();
     let (mut kept, mut length) = (false, 0u32);
     for flag in flags {
@@ -18,7 +19,8 @@ pub(crate) fn encode(flags: &[bool]) -> Vec<u32> {
 }
 
 /// The kept ones among `count` records, as runs (first, last) within the batch, ascending. Runs that do not fit are cut.
-pub(crate) fn ranges(runs: &[u32], count: u32) -> Vec<(u32, u32)> {
+#[must_use]
+pub fn ranges(runs: &[u32], count: u32) -> Vec<(u32, u32)> {
     let (mut ranges, mut at) = (Vec::new(), 0u32);
     for (n, length) in runs.iter().enumerate() {
         let end = at.saturating_add(*length).min(count);
@@ -31,7 +33,8 @@ pub(crate) fn ranges(runs: &[u32], count: u32) -> Vec<(u32, u32)> {
 }
 
 /// A flag for each of `count` records.
-pub(crate) fn flags(runs: &[u32], count: u32) -> Vec<bool> {
+#[must_use]
+pub fn flags(runs: &[u32], count: u32) -> Vec<bool> {
     let mut flags = vec![false; count as usize];
     for (first, last) in ranges(runs, count) {
         flags[first as usize..=last as usize].fill(true);

@@ -7,8 +7,7 @@ use kafka_protocol::records::{
     Record, RecordBatchDecoder, RecordBatchEncoder, RecordEncodeOptions, TimestampType,
 };
 
-use super::Served;
-use crate::StoredBatch;
+use super::{Served, StoredBatch};
 
 /// A record as an application sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

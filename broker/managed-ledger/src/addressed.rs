@@ -1,0 +1,82 @@
+//! The offsets and sizes of batches that are addressed to one subscription, such as replayed dead letters. They are no part of
+//! another subscription's backlog quota. Pure.
+
+use std::collections::BTreeMap;
+
+use geminga_proto::ids::SubscriptionId;
+
+/// Runs beyond this number are not kept, and count for every subscription.
+const RUNS_MAX: usize = 100_000;
+
+/// Neighbouring messages for one subscription.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Run {
+    pub(crate) first: u64,
+    /// Exclusive.
+    pub(crate) end: u64,
+    pub(crate) addressee: SubscriptionId,
+    /// The size of their entries.
+    pub(crate) bytes: u64,
+}
+
+/// Disjoint runs by their first offset.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Addressed(BTreeMap<u64, Run>);
+
+impl Addressed {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Adds one batch, unless it is known.
+    pub(crate) fn note(&mut self, run: Run) {
+        let is_full = self.0.len() >= RUNS_MAX;
+        match self.0.range_mut(..=run.first).next_back() {
+            Some((_, before)) if before.end > run.first => {}
+            Some((_, before)) if (before.end, before.addressee) == (run.first, run.addressee) => {
+                (before.end, before.bytes) = (run.end, before.bytes + run.bytes);
+            }
+            _ if is_full => {}
+            _ => drop(self.0.insert(run.first, run)),
+        }
+    }
+
+    pub(crate) fn forget_below(&mut self, first: u64) {
+        while let Some(entry) = self.0.first_entry()
+            && entry.get().end <= first
+        {
+            entry.remove();
+        }
+    }
+
+    /// The runs that overlap `first..end` and are not for this subscription.
+    fn for_others(&self, id: SubscriptionId, first: u64, end: u64) -> impl Iterator<Item = &Run> {
+        let from = self.0.range(..=first).next_back().map_or(first, |(from, _)| *from);
+        let runs = self.0.range(from..).map(|(_, run)| run).take_while(move |run| run.first < end);
+        runs.filter(move |run| run.addressee != id && run.end > first)
+    }
+
+    /// The messages and the bytes in `first..end` that are for other subscriptions.
+    pub(crate) fn size_for_others(&self, id: SubscriptionId, first: u64, end: u64) -> (u64, u64) {
+        self.for_others(id, first, end).fold((0, 0), |(messages, bytes), run| {
+            let inside = run.end.min(end) - run.first.max(first);
+            let part = u128::from(run.bytes) * u128::from(inside) / u128::from(run.end - run.first);
+            (messages + inside, bytes + part as u64)
+        })
+    }
+
+    /// These half-open runs without the messages for other subscriptions.
+    pub(crate) fn without_others(
+        &self,
+        id: SubscriptionId,
+        runs: impl Iterator<Item = (u64, u64)>,
+    ) -> impl Iterator<Item = (u64, u64)> {
+        runs.flat_map(move |(first, end)| {
+            let gaps = self.for_others(id, first, end).map(|run| (run.first, run.end));
+            let between = gaps.chain([(end, end)]).scan(first, |at, (gap_first, gap_end)| {
+                Some((std::mem::replace(at, gap_end), gap_first))
+            });
+            between.filter(|(first, end)| first < end)
+        })
+    }
+}

@@ -1,0 +1,89 @@
+//! A stored batch for a reader of another format. Offsets do not change.
+//!
+//! | Kafka | native |
+//! |---|---|
+//! | timestamp | event time; without one a Kafka client sees the publish time |
+//! | headers | the map takes text under a new name, `more_headers` the rest; a null value is an empty one |
+//! | a batch of up to 64 MiB, inflated | as many batches as that takes |
+
+use geminga_proto::{ids::Offset, records::Damaged, v1::PayloadFormat};
+
+use crate::{
+    Payload, StoredBatch, damaged,
+    kafka::{self, Served, gap},
+    native,
+    payload::Writer,
+};
+
+/// Reads the batch in its own format and writes it in that of `W`.
+fn convert<'a, W: Writer<'a>>(stored: &'a StoredBatch) -> Result<W::Output, Damaged> {
+    let mut records = stored.records()?;
+    let mut writer = W::new(stored, records.bytes() + 8 * stored.header.count as usize);
+    while let Some(record) = records.read() {
+        match record {
+            Ok(record) if record.place < stored.header.count => writer.write(&record),
+            _ if W::SKIPS_DAMAGED => {}
+            Ok(_) => return Err(damaged("it has more offsets than its entry")),
+            Err(why) => return Err(why),
+        }
+    }
+    Ok(writer.finish())
+}
+
+/// The batches from `from` on in the native form, and whether that is all of them: no more are converted once they have `bytes_max`.
+/// A batch that cannot be converted stays as it is, and its reader treats it as any batch that it cannot decode.
+pub fn as_native(
+    batches: Vec<StoredBatch>,
+    from: Offset,
+    bytes_max: usize,
+    mut on_conversion: impl FnMut(),
+) -> (Vec<StoredBatch>, bool) {
+    let is_foreign = |batch: &StoredBatch| {
+        !matches!(batch.header.format(), PayloadFormat::Native | PayloadFormat::Unspecified)
+    };
+    if !batches.iter().any(is_foreign) {
+        return (batches, true);
+    }
+    let (mut all, mut bytes) = (Vec::new(), 0);
+    for batch in batches {
+        if !all.is_empty() && bytes >= bytes_max {
+            return (all, false);
+        }
+        if is_foreign(&batch) {
+            on_conversion();
+        }
+        let parts = is_foreign(&batch)
+            .then(|| convert::<native::Parts<'_>>(&batch).ok())
+            .flatten()
+            .unwrap_or_else(|| vec![batch]);
+        for part in parts.into_iter().filter(|part| part.end() > from) {
+            if !all.is_empty() && bytes >= bytes_max {
+                return (all, false);
+            }
+            bytes += part.payload.len();
+            all.push(part);
+        }
+    }
+    (all, true)
+}
+
+/// The batch as a Kafka client reads it. One of a Kafka producer is not touched, unless a compacted view keeps less than it holds.
+/// A batch for one subscription is a [`gap`]. Native messages that nobody can decode are left out, so that the reader goes on.
+///
+/// # Errors
+/// [`Damaged`].
+pub fn as_kafka(stored: &StoredBatch) -> Result<Served, Damaged> {
+    let header = &stored.header;
+    if !stored.is_for(None) {
+        return Ok(gap(header.count.into()));
+    }
+    let Payload::Kafka(batch) = Payload::of(header, &stored.payload)? else {
+        let converted = convert::<kafka::BatchWriter>(stored);
+        return Ok(converted.unwrap_or_else(|_| gap(header.count.into())));
+    };
+    let is_whole = header.kept_runs.is_empty() || stored.messages() == u64::from(batch.count());
+    match (!is_whole).then(|| stored.kept_flags()).flatten() {
+        Some(kept) => batch.retain(&kept).map(Served),
+        None => Ok(Served(stored.payload.clone())),
+    }
+}

@@ -1,0 +1,94 @@
+//! A batch as an entry of the log holds it.
+
+use bytes::Bytes;
+use geminga_proto::{
+    ids::{Offset, SubscriptionId},
+    records::Damaged,
+    storage::v1::EntryHeader,
+};
+
+use crate::{Payload, Records, kept_runs};
+
+/// A stored batch.
+#[derive(Clone, Debug, PartialEq)]
+pub struct StoredBatch {
+    pub base_offset: Offset,
+    pub header: EntryHeader,
+    pub payload: Bytes,
+}
+
+impl StoredBatch {
+    /// The offset after its last message.
+    #[must_use]
+    pub fn end(&self) -> Offset {
+        self.base_offset.advance(u64::from(self.header.count))
+    }
+
+    /// Whether a subscription gets this batch; none stands for all that read without one: readers, tables, external consumers and
+    /// compaction. A batch with an addressee does not exist for the others: they pass its offsets.
+    #[must_use]
+    pub fn is_for(&self, subscription: Option<SubscriptionId>) -> bool {
+        self.header.addressee == 0 || subscription == Some(SubscriptionId(self.header.addressee))
+    }
+
+    /// The messages in it that are meant, as inclusive runs, ascending: all of them, or in a compacted view what is kept.
+    #[must_use]
+    pub fn kept(&self) -> Vec<(Offset, Offset)> {
+        let (runs, count) = (&self.header.kept_runs, self.header.count);
+        let at = |n: u32| self.base_offset.advance(u64::from(n));
+        match (runs.is_empty(), count.checked_sub(1)) {
+            (_, None) => Vec::new(),
+            (true, Some(last)) => vec![(at(0), at(last))],
+            (false, Some(_)) => {
+                kept_runs::ranges(runs, count).into_iter().map(|(f, l)| (at(f), at(l))).collect()
+            }
+        }
+    }
+
+    /// For a batch of a compacted view, whether each of its messages is kept. `None`: all are.
+    pub(crate) fn kept_flags(&self) -> Option<Vec<bool>> {
+        let runs = &self.header.kept_runs;
+        (!runs.is_empty()).then(|| kept_runs::flags(runs, self.header.count))
+    }
+
+    /// The batch for a reader that has leased the messages in these half-open runs of offsets. The payload is shared.
+    #[must_use]
+    pub fn only(&self, runs: impl Iterator<Item = (u64, u64)>) -> Self {
+        let (base, count) = (self.base_offset.0, self.header.count as usize);
+        let place = |offset: u64| (offset.saturating_sub(base) as usize).min(count);
+        let mut flags = vec![false; count];
+        runs.for_each(|(start, end)| flags[place(start)..place(end)].fill(true));
+        let mut leased = self.clone();
+        (leased.header.addressee, leased.header.kept_runs) = (0, kept_runs::encode(&flags));
+        leased
+    }
+
+    /// The records in the payload, also those that [`Self::kept`] leaves out.
+    ///
+    /// # Errors
+    /// [`Damaged`].
+    pub fn records(&self) -> Result<Records, Damaged> {
+        Payload::of(&self.header, &self.payload)?.records()
+    }
+
+    /// The offset and the timestamp of each record that a reader without a subscription gets and can decode.
+    #[must_use]
+    pub fn timestamps(&self) -> Vec<(Offset, i64)> {
+        let (kept, mut all) = (self.kept_flags(), Vec::new());
+        let Some(Ok(mut records)) = self.is_for(None).then(|| self.records()) else { return all };
+        while let Some(record) = records.read() {
+            if let Ok(record) = record
+                && kept.as_ref().is_none_or(|kept| kept.get(record.place as usize) == Some(&true))
+            {
+                all.push((self.base_offset.advance(record.place.into()), record.time_ms));
+            }
+        }
+        all
+    }
+
+    /// The number of messages in [`Self::kept`].
+    #[must_use]
+    pub fn messages(&self) -> u64 {
+        self.kept().iter().map(|(first, last)| last.0 + 1 - first.0).sum()
+    }
+}
