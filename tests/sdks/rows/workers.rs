@@ -115,7 +115,7 @@ pub(super) async fn a_message_that_kills_its_worker_harms_no_other_topic(languag
             worker.receive(consumer).await
         };
         let long_job = async {
-            receive(&second).await;
+            assert_eq!(receive(&second).await.number("attempt"), 1);
             std::future::pending().await
         };
         let crash = async {
@@ -126,8 +126,9 @@ pub(super) async fn a_message_that_kills_its_worker_harms_no_other_topic(languag
             () = long_job => {}
             () = crash => {}
             () = poisoned.is_worked_off("shared") => {
-                let letters = tokio::join!(poisoned.dead_letters("shared"), good.dead_letters("shared"));
-                return assert_eq!(letters, (json!(1), json!(0)));
+                let left = good.admin.ask("backlog", of("shared", json!({}))).ok().await;
+                assert_eq!(left["messages"], 1, "the good message is no dead letter");
+                return assert_eq!(poisoned.dead_letters("shared").await, 1);
             }
         }
     }
