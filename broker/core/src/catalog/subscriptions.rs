@@ -21,7 +21,8 @@ use super::{
 };
 use crate::errors::{Refusal, newer};
 
-pub(crate) use subscription_value::{Start, State};
+pub(crate) use subscription_value::Start;
+pub use subscription_value::State;
 
 /// A subscription as stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
