@@ -1,14 +1,14 @@
-# dev: one broker, three small bookies, topics made on first use.
-# production: three brokers, three bookies with room, resources set aside, no bundled etcd.
-# Both: every message on three bookies, a receipt after two synced. What is set below or on the command line wins over the preset.
+# dev: one broker, three small bookies, topics created on first use.
+# production: three brokers, three bookies with large volumes, reserved resources, no bundled etcd.
+# Both store every message on three bookies and acknowledge after two have synced. Values below or on the command line override the preset.
 preset: dev
 
-# TLS on every link, and nobody is let in without a grant. A cluster that runs gets there in steps, by `tls` and `auth`.
+# Enables TLS on every connection and requires a grant for every client. Migrate a running cluster in steps, with `tls` and `auth`.
 secure: false
 
-# Certificates: by cert-manager (issuerRef), your own (brokerSecret and bookieSecret), or with neither from a CA that a Job makes once.
+# Certificates come from cert-manager (issuerRef), your own Secrets (brokerSecret, bookieSecret), or else a CA that a Job creates once.
 tls:
-  # Between members: prefer (plain text is taken too) or require. Empty: require if `secure`, else no TLS.
+  # TLS between nodes: prefer (plain text is also accepted) or require. Empty: require if `secure`, else no TLS.
   internal: ""
   # The same for clients and metrics. Empty: as `internal`.
   clients: ""
@@ -18,9 +18,9 @@ tls:
   brokerSecret: ""
   # The same with the URI geminga://NAME.NAMESPACE/bookie and the name NAME-bookie.NAMESPACE.svc.
   bookieSecret: ""
-  # Secret with ca.crt, by which clients are known as cert:NAME.
+  # Secret with ca.crt, the CA that authenticates clients as cert:NAME.
   clientCaSecret: ""
-  # Secret with tls.crt and tls.key from any CA. Brokers show it to clients that connect to one of its DNS names.
+  # Secret with tls.crt and tls.key from any CA. Brokers present it to clients that connect to one of its DNS names.
   publicSecret: ""
   # More names and addresses for the brokers' certificate, such as that of a load balancer.
   hosts: []
@@ -28,7 +28,7 @@ tls:
 # Fields of GemingaCluster's spec.auth: mode (open, observe, on; absent: on if `secure`), admins, audience, issuers, weights.
 auth: {}
 
-# Name of the GemingaCluster, and the first part of every other name; empty: that of the release. At most 40 characters.
+# Name of the GemingaCluster, and the first part of every other name; empty: the release's. At most 40 characters.
 fullnameOverride: ""
 
 # Image of brokers, bookies and the pod of `helm test`.
@@ -54,13 +54,13 @@ etcd:
   tlsSecret: ""
   # For development only: one member, no backup. When its volume is lost, so is every message. preset=production refuses it.
   bundled:
-    # Whether the chart brings an etcd.
+    # Whether the chart installs etcd.
     enabled: false
     # An image with etcd on its PATH, of version 3.6 or later.
     image:
       # Registry and name.
       repository: quay.io/coreos/etcd
-      # A version.
+      # Image tag.
       tag: v3.7.2
       # Always, IfNotPresent or Never.
       pullPolicy: IfNotPresent
@@ -70,7 +70,7 @@ etcd:
       size: 4Gi
       # Empty: the default storage class.
       storageClass: ""
-    # Most bytes of its database; beyond it etcd refuses writes. At most a quarter of the volume.
+    # Maximum size of its database in bytes; beyond it etcd refuses writes. At most a quarter of the volume.
     quotaBytes: 1073741824
     # Requests and limits of its container.
     resources:
@@ -78,15 +78,15 @@ etcd:
         cpu: 50m
         memory: 128Mi
 
-# Fields of GemingaCluster's spec.brokers, over the preset's: replicas, resources, autoCreateTopics, drainGraceMs,
+# Fields of GemingaCluster's spec.brokers, overriding the preset: replicas, resources, autoCreateTopics, drainGraceMs,
 # httpHosts, nodeSelector.
 brokers: {}
 
-# Pools of bookies by name, each with fields of BookiePool's spec over the preset's: replicas, zone, storage, resources,
+# Pools of bookies by name, each with fields of BookiePool's spec that override the preset: replicas, zone, storage, resources,
 # nodeSelector. The pool NAME becomes RELEASE-NAME.
 pools:
-  # One pool is enough; one for each zone lets copies be spread over zones. `main: null` leaves this one out. A pool
-  # that leaves the values leaves the cluster, with its bookies: scale it to 0 first, which drains it.
+  # One pool is enough; one for each zone lets copies be spread over zones. `main: null` leaves this one out. Removing
+  # a pool from the values removes its bookies from the cluster: scale it to 0 first, which drains it.
   main: {}
 
 # Fields of GemingaCluster's spec.ledgers: ensemble, writeQuorum, ackQuorum. Absent: 3, 3 and 2.
@@ -99,10 +99,10 @@ ledgers: {}
 # `port` defaults to the protocol's usual port, `namespace` (of short topic names) to public/default, `service.type` to ClusterIP.
 listeners: {}
 
-# Another spelling of listeners.grpc.service.
+# Alias of listeners.grpc.service.
 service: {}
 
-# Another spelling of listeners.kafka.
+# Alias of listeners.kafka.
 kafka: {}
 
 # Keeps the cluster's feature level from rising above this number, so that an upgrade can be rolled back
@@ -115,28 +115,28 @@ tiering: {}
 # Backups of etcd: url, intervalMs, credentialsSecret. Empty: every 5 minutes to the object storage of `tiering`, if there is one.
 backup: {}
 
-# Policies of the cluster's level, such as retentionMs.
+# Cluster-level policies, such as retentionMs.
 policies: {}
 
-# A PodMonitor of the Prometheus operator for brokers and bookies. With `auth`, brokers are read with the key token of the Secret NAME-metrics.
+# A PodMonitor of the Prometheus operator for brokers and bookies. With `auth`, brokers are scraped with the key `token` of the Secret NAME-metrics.
 podMonitor:
-  # Needs the Prometheus operator's definitions.
+  # Needs the Prometheus operator's CRDs.
   enabled: false
-  # Time between two reads.
+  # Scrape interval.
   interval: 30s
-  # More labels of the PodMonitor, where your Prometheus selects by them.
+  # More labels of the PodMonitor, if your Prometheus selects by them.
   labels: {}
 
 # Alerts as a PrometheusRule; docs/operate/alerts.md says what to do on each. They read what `podMonitor` collects.
 prometheusRule:
-  # Needs the Prometheus operator's definitions.
+  # Needs the Prometheus operator's CRDs.
   enabled: false
-  # More labels of the PrometheusRule, where your Prometheus selects by them.
+  # More labels of the PrometheusRule, if your Prometheus selects by them.
   labels: {}
 
 # Grafana dashboards in a ConfigMap.
 dashboards:
-  # Needs a Grafana that reads them, as by its sidecar.
+  # Needs a Grafana that loads them, for example with its sidecar.
   enabled: false
   # Labels by which Grafana's sidecar finds the ConfigMap.
   labels:
@@ -145,11 +145,11 @@ dashboards:
   # Its annotations, such as the folder.
   annotations: {}
 
-# Who may reach the pods.
+# A NetworkPolicy that restricts access to the pods.
 networkPolicy:
   # Needs a network that enforces NetworkPolicies.
   enabled: false
-  # Who may reach brokers on port 8650 beside the cluster itself, the operator and `helm test`, as NetworkPolicy peers; empty: everybody.
+  # NetworkPolicy peers that may reach brokers on port 8650, besides the cluster itself, the operator and `helm test`; empty: all.
   clients: []
-  # The operator's namespace; empty: that of the release.
+  # The operator's namespace; empty: the release's.
   operatorNamespace: ""

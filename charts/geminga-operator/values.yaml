@@ -1,10 +1,10 @@
-# Two replicas: one works, the other takes over.
+# Two replicas: one is the leader, the other a standby.
 replicas: 2
 
-# Name of the Deployment, its account and its roles; empty: that of the release.
+# Name of the Deployment, its account and its roles; empty: the release's.
 fullnameOverride: ""
 
-# The operator's image: that of Geminga.
+# The operator runs from the Geminga image.
 image:
   # Registry and name.
   repository: geminga
@@ -15,11 +15,11 @@ image:
   # Names of Secrets with the registry's credentials, in the release's namespace.
   pullSecrets: []
 
-# The namespace whose objects the operator works on; empty: that of the release. "*": all, by a ClusterRole. Only one operator
-# may work on a namespace: of several that are installed for the same one, one works.
+# The namespace that the operator watches; empty: the release's. "*": all, by a ClusterRole. Only one operator
+# is active in a namespace, even if several are installed for it.
 watchNamespace: ""
 
-# How often every object is compared with what it describes, without any event, in milliseconds.
+# Resync interval in milliseconds: every object is reconciled this often, even without an event.
 resyncMs: 60000
 
 # Service accounts that a GemingaConnection may name: the operator may ask Kubernetes for tokens of these, and of no others.
@@ -28,12 +28,12 @@ connectionAccounts: []
 # Secret with ca.crt, tls.crt and tls.key, for the name NAME.NAMESPACE.svc: the operator's metrics are served with TLS.
 tlsSecret: ""
 
-# A level, or target=level pairs.
+# Log level, or target=level pairs.
 logLevel: info
 
-# The definitions of the custom resources.
+# The custom resource definitions (CRDs).
 crds:
-  # They are upgraded with the release and stay when it is uninstalled. false: where another release brings them.
+  # They are upgraded with the release and stay when it is uninstalled. Set to false if another release installs them.
   install: true
 
 # Requests and limits of each replica.
@@ -52,14 +52,14 @@ tolerations: []
 
 # A PodMonitor of the Prometheus operator.
 podMonitor:
-  # Needs the Prometheus operator's definitions.
+  # Needs the Prometheus operator's CRDs.
   enabled: false
-  # Time between two reads.
+  # Scrape interval.
   interval: 30s
-  # More labels of the PodMonitor, where your Prometheus selects by them.
+  # More labels of the PodMonitor, if your Prometheus selects by them.
   labels: {}
 
-# Nobody but probes and who reads metrics may reach the operator.
+# A NetworkPolicy that lets only probes and metrics scrapers reach the operator.
 networkPolicy:
   # Needs a network that enforces NetworkPolicies.
   enabled: false

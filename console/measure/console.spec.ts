@@ -1,4 +1,4 @@
-// Prints figures and asserts none. CPU is read from /proc, so it needs Linux.
+// Prints measurements and asserts none. CPU is read from /proc, so it needs Linux.
 import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { setTimeout as pass } from 'node:timers/promises';
@@ -14,12 +14,12 @@ function print(what: string, samples: number[]) {
   console.log(`${what}: median ${sorted[sorted.length >> 1]} ms (${sorted[0]} to ${sorted.at(-1)}, ${sorted.length} runs)`);
 }
 
-test('the first page after a start', async ({ browser, yard }) => {
+test('the first page after a start', async ({ browser, sandbox }) => {
   const [whole, ofPage] = [[], []] as [number[], number[]];
   for (let n = 0; n < 7; n++) {
     const page = await browser.newPage();
     const started = performance.now();
-    const server = await standalone(yard);
+    const server = await standalone(sandbox);
     const ready = performance.now();
     await page.goto(server.url, { waitUntil: 'commit' });
     await page.waitForFunction(() => document.querySelector('.health'));
@@ -32,7 +32,7 @@ test('the first page after a start', async ({ browser, yard }) => {
   print('of that, from its being ready, with an empty cache', ofPage);
 });
 
-/** From a poll's call to the frame after its answer. Polls come at their own pace, so they meet the server's caches as a user's do. */
+/** From a poll's call to the frame after its answer. Polls run at their normal interval, so they meet the server's caches as a user's do. */
 const update = (page: Page) =>
   page.evaluate(
     () =>
@@ -78,8 +78,8 @@ async function tenConsoles(browser: Browser, server: Server) {
 
 for (const count of [100, 100_000]) {
   const topics = `${count.toLocaleString('en-US')} topics`;
-  test(`an update of the list, and the broker’s CPU, at ${topics}`, async ({ browser, page, yard }) => {
-    const server = await standalone(yard);
+  test(`an update of the list, and the broker’s CPU, at ${topics}`, async ({ browser, page, sandbox }) => {
+    const server = await standalone(sandbox);
     await manyTopics(server, count);
     await page.goto(server.page('/topics'));
     await expect(page.getByText(topics)).toBeVisible();

@@ -1,17 +1,17 @@
 import { render } from 'preact';
-import { Gate } from './session/Gate';
+import { RequireLogin } from './session/RequireLogin';
 import { Shell } from './shell/Shell';
 import './styles/base.css';
 import './styles/shell.css';
 import './styles/controls.css';
 import './styles/tables.css';
-import './styles/figures.css';
-import './styles/course.css';
+import './styles/stats.css';
+import './styles/chart.css';
 import './styles/messages.css';
 
 render(
-  <Gate>
+  <RequireLogin>
     <Shell />
-  </Gate>,
+  </RequireLogin>,
   document.getElementById('console')!,
 );

@@ -20,8 +20,8 @@ async function snippets(page: Page): Promise<string[]> {
   return all;
 }
 
-test('every command that a page offers runs in a shell', async ({ page, yard }) => {
-  const server = await standalone(yard);
+test('every command that a page offers runs in a shell', async ({ page, sandbox }) => {
+  const server = await standalone(sandbox);
   await shop(server);
   const commands = new Set<string>();
   for (const [path, text] of Object.entries(PAGES)) {
@@ -31,10 +31,15 @@ test('every command that a page offers runs in a shell', async ({ page, yard }) 
   }
   expect(commands.size).toBeGreaterThan(20);
   // A reader would follow its topic for ever.
-  for (const line of commands) await yard.shell(line.includes('--reader') ? `${line} --exit-when-empty` : line);
+  for (const line of commands) await sandbox.shell(line.includes('--reader') ? `${line} --exit-when-empty` : line);
 });
 
-test('a copied command carries quotes, line ends and names that begin with a dash', async ({ page, server, yard, context }) => {
+test('a copied command carries quotes, line ends and names that begin with a dash', async ({
+  page,
+  server,
+  sandbox,
+  context,
+}) => {
   await context.grantPermissions(['clipboard-read', 'clipboard-write']);
   const topic = await server.topic('-odd/~/-n');
   const [value, key] = [`it's "$(echo no)" \`no\` \\n %s\n!second line`, "-k 'x'"];
@@ -44,7 +49,7 @@ test('a copied command carries quotes, line ends and names that begin with a das
   await button(page.locator('form'), 'Copy as…').click();
   await button(page, 'Copy').click();
   await expect(button(page, 'Copied')).toBeVisible();
-  await yard.shell(await page.evaluate(() => navigator.clipboard.readText()));
+  await sandbox.shell(await page.evaluate(() => navigator.clipboard.readText()));
   expect(await server.peek(topic, 0)).toMatchObject({ value, key });
 });
 

@@ -1,6 +1,6 @@
 import type { Locator, Page } from '@playwright/test';
 import { numbered } from './support/data';
-import { button, expect, field, figure, link, messages, test } from './support/test';
+import { button, expect, field, stat, link, messages, test } from './support/test';
 
 /** Presses Tab until the focus is there, and can be seen. */
 async function tabTo(page: Page, target: Locator) {
@@ -43,7 +43,7 @@ test('a message is found, published and read, and a subscription moved, by the k
   await tabTo(page, field(page, 'Move to'));
   await page.keyboard.press('ArrowUp');
   await press(button(page, 'Preview'));
-  await expect(figure(page, 'Skipped')).toHaveText('3');
+  await expect(stat(page, 'Skipped')).toHaveText('3');
   await press(button(page, 'Move the subscription'));
   await expect(button(page, 'Cancel')).toBeFocused();
   await page.keyboard.press('Escape');

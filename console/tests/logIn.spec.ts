@@ -5,8 +5,11 @@ import { button, expect, field, link, logIn, row, test } from './support/test';
 
 test.beforeEach(({ expected }) => void expected.push(/^401 .*whoami$/));
 
-test('a pasted token opens the link that was asked for, stays out of addresses, and goes at log-out', async ({ page, yard }) => {
-  const server = await standalone(yard, ['--auth', 'on']);
+test('a pasted token opens the link that was asked for, stays out of addresses, and goes at log-out', async ({
+  page,
+  sandbox,
+}) => {
+  const server = await standalone(sandbox, ['--auth', 'on']);
   await server.topic('public/default/orders');
   const urls: string[] = [];
   page.on('request', (request) => urls.push(request.url()));
@@ -25,34 +28,34 @@ test('a pasted token opens the link that was asked for, stays out of addresses, 
   expect(await page.evaluate(() => sessionStorage.length)).toBe(0);
 });
 
-test('a token that ends is said to have ended, and its data leaves the page', async ({ page, yard, expected }) => {
+test('a token that ends is said to have ended, and its data leaves the page', async ({ page, sandbox, expected }) => {
   expected.push(/^401 /);
-  const server = await standalone(yard, ['--auth', 'on']);
+  const server = await standalone(sandbox, ['--auth', 'on']);
   await server.topic('public/default/orders');
   await logIn(page, server.page('/topics'), await server.user('ann', 'view /'));
   await expect(row(page, 'Topics', 'orders')).toBeVisible();
   await server.call('DELETE', '/principals?name=user:ann');
-  await expect(page.getByRole('heading')).toHaveText('Your log-in has ended');
+  await expect(page.getByRole('heading')).toHaveText('Your session has ended');
   await expect(page.getByRole('alert')).toContainText('UNAUTHENTICATED');
   await expect(page.getByText('orders')).toHaveCount(0);
 });
 
-test('anonymous with a grant is asked for no log-in', async ({ page, yard }) => {
-  const server = await standalone(yard, ['--auth', 'on']);
+test('anonymous with a grant is asked for no log-in', async ({ page, sandbox }) => {
+  const server = await standalone(sandbox, ['--auth', 'on']);
   await server.topic('public/default/orders');
   await server.post('/grants', { principal: 'anonymous', role: 'view', scope: 'public' });
   await page.goto(server.page('/topics'));
   await expect(row(page, 'Topics', 'orders')).toBeVisible();
   await button(page, 'Log in').click();
-  await button(page, 'Go on without a log-in').click();
+  await button(page, 'Continue without logging in').click();
   await expect(row(page, 'Topics', 'orders')).toBeVisible();
 });
 
-test('in the mode observe a log-in is offered, and ends being read-only', async ({ page, yard }) => {
-  const server = await standalone(yard, ['--auth', 'observe', '--http-hosts', 'console.test']);
+test('in the mode observe a log-in is offered, and ends being read-only', async ({ page, sandbox }) => {
+  const server = await standalone(sandbox, ['--auth', 'observe', '--http-hosts', 'console.test']);
   const token = await server.user('ann', 'admin /');
   await page.goto(server.page('/topics').replace('127.0.0.1', 'console.test'));
-  await expect(page.getByRole('banner')).toContainText('Log in to change things.');
+  await expect(page.getByRole('banner')).toContainText('Log in to make changes.');
   await button(page, 'Log in').click();
   await field(page, 'Token').fill('not-a-token');
   await button(page, 'Log in with the token').click();
@@ -69,13 +72,13 @@ for (const [accessTokens, audience, used] of [
 ] as const) {
   test(`a log-in at an issuer with ${accessTokens} access tokens uses the ${used}, and leads back to the link`, async ({
     page,
-    yard,
+    sandbox,
   }) => {
     const port = await freePort();
     const corp = await issuer(`http://127.0.0.1:${port}`, accessTokens);
     try {
       const server = await standalone(
-        yard,
+        sandbox,
         ['--auth', 'on', '--auth-issuers', `name=corp url=${corp.url} client_id=console audience=${audience}`],
         port,
       );
@@ -94,7 +97,7 @@ for (const [accessTokens, audience, used] of [
 
       await button(page, 'Log out').click();
       await page.goto(server.page('/callback?code=made-up&state=made-up'));
-      await expect(page.getByRole('alert')).toContainText('this tab began no log-in');
+      await expect(page.getByRole('alert')).toContainText('no login was started in this tab');
     } finally {
       corp.close();
     }

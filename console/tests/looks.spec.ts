@@ -7,7 +7,7 @@ for (const colorScheme of ['light', 'dark'] as const) {
   test(`in ${colorScheme} axe finds nothing serious, and no page scrolls sideways at three widths`, async ({
     page,
     shop,
-    yard,
+    sandbox,
     expected,
   }) => {
     await page.emulateMedia({ colorScheme });
@@ -28,7 +28,7 @@ for (const colorScheme of ['light', 'dark'] as const) {
     await look(page, '/confirm', colorScheme);
 
     expected.push(/^401 .*whoami$/);
-    await page.goto((await standalone(yard, ['--auth', 'on'])).page('/'));
+    await page.goto((await standalone(sandbox, ['--auth', 'on'])).page('/'));
     await page.getByLabel('Token').fill('wrong');
     await page.keyboard.press('Enter');
     await expect(page.getByRole('alert')).toBeVisible();

@@ -5,9 +5,9 @@ import { expect, link, rows, test } from './support/test';
 // Making them takes minutes, so CI asks for 10,000, which is the least.
 const count = Number(process.env.GEMINGA_TOPICS ?? 100_000);
 
-test('of very many topics only a window is asked for and rendered, and each can be reached', async ({ page, yard }) => {
+test('of very many topics only a window is asked for and rendered, and each can be reached', async ({ page, sandbox }) => {
   test.setTimeout(1_800_000);
-  const server = await standalone(yard);
+  const server = await standalone(sandbox);
   await manyTopics(server, count);
   await server.publish(nth(7_777), [{ value: 'the only message' }]);
   const sizes = new Set<string | null>();

@@ -41,7 +41,7 @@ test('messages are read from an offset, or from a local time that the link has i
   await expect(messages(page)).toHaveText([/later/]);
   expect(page.url()).toContain(`from=${new Date(second).toISOString().replace('.000', '')}`);
   await server.publish(topic, [{ value: 'newer' }]);
-  await button(page, 'Look for new ones').click();
+  await button(page, 'Check for new messages').click();
   await expect(messages(page)).toHaveText([/later/, /newer/]);
 });
 
@@ -74,7 +74,7 @@ test('a search stops at its budget, says how far it is, and goes on from there',
   await page.goto(server.page(`/topics/${topic}/messages?text=needle&budget=1`));
   await expect(page.getByText('Nothing so far.')).toBeVisible();
   await expect(page.getByText(/^\d to go$/)).toBeVisible();
-  await button(page, 'Go on').click();
+  await button(page, 'Continue').click();
   await expect(messages(page)).toHaveText([/a needle/]);
   await expect(page.getByText(/^looked at 7 /)).toBeVisible();
 });
@@ -90,7 +90,7 @@ test('a message of 5 MiB is published from a file, shown cut, and downloaded and
   await field(page, 'Or a file').setInputFiles({ name: 'large.bin', mimeType: 'application/octet-stream', buffer });
   await button(page, 'Publish').click();
   await link(page, '0:0').click();
-  await expect(page.getByText('Cut: the first 64 KiB of 5 MiB.')).toBeVisible();
+  await expect(page.getByText('Truncated: showing the first 64 KiB of 5 MiB.')).toBeVisible();
   expect(digest(await download(page, 'Download value'))).toBe(digest(buffer));
   await change(page, /^Publish again/);
   await expect(page.getByRole('status')).toHaveText('Published as 0:1.');
@@ -124,7 +124,7 @@ test('what is published is stored as it was typed, and shown without rounding', 
   await field(page, 'Key').fill('käse');
   await field(page, 'Headers').fill('no header');
   await button(page, 'Publish').click();
-  await expect(page.getByRole('alert')).toContainText('is no header');
+  await expect(page.getByRole('alert')).toContainText('is not a header');
   await field(page, 'Headers').fill('hop: 1\nhop: a:b');
   await button(page, 'Publish').click();
   await link(page, '0:0').click();
@@ -138,7 +138,7 @@ test('what is published is stored as it was typed, and shown without rounding', 
   expect(await server.peek(topic, 1)).toMatchObject(stored);
 });
 
-test('null, empty and binary values are told apart, and a message that is not there is said to be missing', async ({
+test('null, empty and binary values are distinguished, and a message that is not there is said to be missing', async ({
   page,
   server,
 }) => {
@@ -155,7 +155,7 @@ test('JSON that is longer than a list shows is indented there all the same', asy
   await server.publish(topic, [{ value: JSON.stringify({ items: numbered(1000, (n) => ({ n })) }) }]);
   await page.goto(server.page(`/topics/${topic}/messages`));
   await messages(page).click();
-  await expect(page.getByText(/^Cut: the first 4 KiB/)).toBeVisible();
+  await expect(page.getByText(/^Truncated: showing the first 4 KiB/)).toBeVisible();
   expect(await page.getByRole('group', { name: 'Value', exact: true }).textContent()).toMatch(/^\{\n {2}"items": \[\n {4}\{\n/);
 });
 

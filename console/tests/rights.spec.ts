@@ -1,20 +1,20 @@
 import type { Page, Request } from '@playwright/test';
 import { BILLING, ORDERS, PAGES, shop } from './support/data';
-import { Yard } from './support/processes';
+import { Sandbox } from './support/processes';
 import { type Server, standalone } from './support/server';
 import { button, change, expect, field, link, loaded, logIn, row, rows, test } from './support/test';
 
-let yard: Yard, server: Server;
+let sandbox: Sandbox, server: Server;
 test.beforeAll(async () => {
-  server = await standalone((yard = new Yard()), ['--auth', 'on']);
+  server = await standalone((sandbox = new Sandbox()), ['--auth', 'on']);
   await shop(server);
   await server.subscribe(await server.topic('other/place/secret'), 'hidden');
 });
-test.afterAll(() => yard.clear());
+test.afterAll(() => sandbox.clear());
 // Any refusal after the log-in fails the test.
 test.beforeEach(({ expected }) => void expected.push(/^401 .*whoami$/));
 
-const CHANGES = /^(Create|Delete|Publish|Set|Replay|Discard|Cancel|Move|Drain|Add|Remove|Make|Revoke|Disable)/;
+const CHANGES = /^(Create|Delete|Publish|Set|Replay|Discard|Cancel|Move|Drain|Add|Remove|Revoke|Disable)/;
 
 /** Goes to every page, also those that no link offers, and gives the changes that are offered there. */
 async function offered(page: Page): Promise<string[]> {
@@ -59,7 +59,7 @@ const PEOPLE: Record<string, string[]> = {
     'Create a topic',
     'Delete',
     'Discard',
-    'Make a token',
+    'Create a token',
     'Move',
     'Publish',
     'Publish again',
@@ -80,7 +80,7 @@ Object.entries(PEOPLE).forEach(([grant, changes], n) =>
 
 test('who has one subscription finds it from the overview, and its page works', async ({ page }) => {
   await logIn(page, server.page('/'), await server.user('narrow', `consume ${ORDERS}:billing`));
-  await expect(rows(page, 'Furthest behind')).toHaveText([/billing/]);
+  await expect(rows(page, 'Highest consumer lag')).toHaveText([/billing/]);
   await rows(page, 'Your grants').getByRole('link').click();
   await expect(page).toHaveURL(server.page(BILLING));
   await loaded(page, 'no consumer');
@@ -88,7 +88,9 @@ test('who has one subscription finds it from the overview, and its page works', 
   await expect(page.getByText(`the role consume on ${ORDERS}~billing~dlq`)).toBeVisible();
 });
 
-test('a tenant’s admin cannot lift his limits, and a name outside his tenant is stopped before the call', async ({ page }) => {
+test('a tenant’s admin cannot raise the tenant’s limits, and a name outside the tenant is stopped before the call', async ({
+  page,
+}) => {
   await logIn(page, server.page(`/topics/${ORDERS}/policies`), await server.user('boss', 'admin acme'));
   await expect(button(page, 'Set ttl_ms')).toBeVisible();
   await expect(button(page, /^Set .*_(per_s|max)$/)).toHaveCount(0);
@@ -99,7 +101,7 @@ test('a tenant’s admin cannot lift his limits, and a name outside his tenant i
 
 test('a tenant’s admin makes a token for a user of that tenant', async ({ page }) => {
   await logIn(page, server.page('/access'), await server.user('owner', 'admin other'));
-  await change(page, 'Make a token', { Principal: 'user:other/shop' });
+  await change(page, 'Create a token', { Principal: 'user:other/shop' });
   await expect(row(page, 'Principals', 'user:other/shop')).toBeVisible();
   await expect(rows(page, 'Principals')).toHaveCount(1);
 });
@@ -109,14 +111,14 @@ test('an admin gives and takes grants and tokens, locks out, and checks a right'
   await field(page, 'Who').fill('user:new');
   await field(page, 'On').fill('other/place/secret');
   await button(page, 'Check').click();
-  const answer = page.getByRole('region', { name: 'Check a right' }).locator('.badge');
+  const answer = page.getByRole('region', { name: 'Check a permission' }).locator('.badge');
   await expect(answer).toHaveText('no');
   await change(page, 'Add a grant', { Principal: 'user:new', Role: 'consume', Scope: 'other' });
   await expect(answer).toHaveText('yes');
 
-  await change(page, 'Make a token', { Principal: 'user:new' });
+  await change(page, 'Create a token', { Principal: 'user:new' });
   const token = await page
-    .getByRole('group', { name: /told this once/ })
+    .getByRole('group', { name: /shown only once/ })
     .locator('pre')
     .innerText();
   const status = async () =>

@@ -3,14 +3,14 @@ import { join } from 'node:path';
 import { ORDERS } from './support/data';
 import { ROOT } from './support/processes';
 import { standalone } from './support/server';
-import { button, expect, figure, link, loaded, row, test } from './support/test';
+import { button, expect, stat, link, loaded, row, test } from './support/test';
 
-test('a new standalone opens without a log-in, and says how to begin', async ({ page, yard }) => {
-  const server = await standalone(yard);
+test('a new standalone opens without a log-in, and says how to begin', async ({ page, sandbox }) => {
+  const server = await standalone(sandbox);
   await page.goto(server.url);
   await expect(page).toHaveURL(server.page('/'));
   await expect(page.getByLabel('Health')).toHaveText('All is well: 1 broker and 1 bookie serve 0 topics.');
-  await yard.shell(await page.locator('pre').innerText());
+  await sandbox.shell(await page.locator('pre').innerText());
   await expect(row(page, 'Busiest topics', 'public/default/orders')).toBeVisible();
 });
 
@@ -45,7 +45,7 @@ test('the browser refuses markup from a text, and inline styles', async ({ page,
 
 test('the overview names what needs a human, and leads there', async ({ page, shop }) => {
   await page.goto(shop.page('/'));
-  await expect(figure(page, 'Backlog')).toContainText('223');
+  await expect(stat(page, 'Backlog')).toContainText('223');
   await link(page, new RegExp(`^Subscription ${ORDERS}:billing has 3 dead letters`)).click();
   await expect(page).toHaveTitle('Dead letters (3) · billing · Geminga');
 });
@@ -94,15 +94,15 @@ test('under a name that is not loopback nothing can be changed without an identi
     [`/topics/${ORDERS}/messages/0/0`]: ['unit price', /^Publish/],
     [`/topics/${ORDERS}/subscriptions/billing/dead-letters`]: ['declined', /^(Replay|Discard|Delete)/],
     [`/topics/${ORDERS}/subscriptions/billing/delayed`]: ['23 h', /^Cancel/],
-    [`/topics/${ORDERS}/subscriptions/billing/seek?to=latest`]: ['settled before', /^Move/],
-    '/access': ['never ends', /^(Add|Remove|Make|Revoke|Disable)/],
+    [`/topics/${ORDERS}/subscriptions/billing/seek?to=latest`]: ['already acknowledged', /^Move/],
+    '/access': ['never expires', /^(Add|Remove|Create|Revoke|Disable)/],
   };
   for (const [path, [text, name]] of Object.entries(offers)) {
     await page.goto(shop.page(path));
     await expect(button(page, name).first()).toBeVisible();
     await page.goto(shop.page(path).replace('127.0.0.1', 'console.test'));
     await loaded(page, text);
-    await expect(page.getByRole('banner')).toContainText('Read-only: you have no identity');
+    await expect(page.getByRole('banner')).toContainText('Read-only: you are not authenticated');
     await expect(button(page, name)).toHaveCount(0);
   }
 });

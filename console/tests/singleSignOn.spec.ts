@@ -1,5 +1,5 @@
 import type { Page } from '@playwright/test';
-import type { Yard } from './support/processes';
+import type { Sandbox } from './support/processes';
 import { auth0, entra, keycloak, LIFETIME_S, mockIssuer, type Product } from './support/products';
 import { standalone } from './support/server';
 import { button, expect, field, row, test } from './support/test';
@@ -21,9 +21,9 @@ let corp: Awaited<ReturnType<typeof mockIssuer>>;
 test.beforeEach(({ expected }) => void expected.push(/^401 .*whoami$/));
 test.afterEach(() => corp.close());
 
-async function logIn(page: Page, yard: Yard, product: Product, fields: string, granted: string) {
+async function logIn(page: Page, sandbox: Sandbox, product: Product, fields: string, granted: string) {
   corp = await mockIssuer(product);
-  const server = await standalone(yard, [
+  const server = await standalone(sandbox, [
     '--auth',
     'on',
     '--auth-issuers',
@@ -46,8 +46,8 @@ async function age(page: Page, part: number) {
 }
 
 for (const [title, product, fields, granted] of SETUPS) {
-  test(`console and services share an issuer, and a renewal leaves a form as it is: ${title}`, async ({ page, yard }) => {
-    const server = await logIn(page, yard, product, fields, granted);
+  test(`console and services share an issuer, and a renewal leaves a form as it is: ${title}`, async ({ page, sandbox }) => {
+    const server = await logIn(page, sandbox, product, fields, granted);
     const service = await fetch(`${server.url}/v1/auth/whoami`, { headers: { authorization: `Bearer ${corp.serviceToken()}` } });
     expect(await service.text()).toContain('oidc:corp:shop');
 
@@ -69,9 +69,9 @@ for (const [title, product, fields, granted] of SETUPS) {
   });
 }
 
-test('a renewal is tried again while the issuer is down, and given up when it refuses', async ({ page, yard, expected }) => {
+test('a renewal is tried again while the issuer is down, and given up when it refuses', async ({ page, sandbox, expected }) => {
   expected.push(/^(400|503) .*\/token$/);
-  await logIn(page, yard, keycloak, KEYCLOAK, 'oidc:corp:ann-id');
+  await logIn(page, sandbox, keycloak, KEYCLOAK, 'oidc:corp:ann-id');
   corp.state.isDown = true;
   await age(page, 1.001);
   await expect(page.getByText('the issuer corp does not answer').first()).toBeVisible();

@@ -3,7 +3,7 @@ import { KafkaClient } from './support/kafka';
 import { look } from './support/look';
 import { freePort } from './support/processes';
 import { standalone } from './support/server';
-import { button, change, expect, field, figure, link, messages, row, rows, test } from './support/test';
+import { button, change, expect, field, stat, link, messages, row, rows, test } from './support/test';
 
 test('subscriptions are sorted by their lag in messages, bytes and age', async ({ page, server }) => {
   const backlogs = { old: numbered(1), many: numbered(30), large: [{ value: 'x'.repeat(100_000) }] };
@@ -27,7 +27,7 @@ test('subscriptions are sorted by their lag in messages, bytes and age', async (
 
 test('a subscription says what holds its messages up in the words of explain', async ({ page, shop }) => {
   await page.goto(shop.page(BILLING));
-  await expect(figure(page, 'Lag')).toHaveText('100');
+  await expect(stat(page, 'Lag')).toHaveText('100');
   await expect(page.getByText('and 1 not due yet')).toBeVisible();
   await expect(page.getByText('5, then a dead letter')).toBeVisible();
   const { segments } = await shop.get(`${BILLING}/explain`);
@@ -39,9 +39,9 @@ test('a subscription says what holds its messages up in the words of explain', a
   await expect(page.getByRole('region', { name: /^Message 1:\d+$/ })).toContainText('unit price');
 });
 
-test('a Kafka group is shown as one, with its state, members and hosts', async ({ page, yard }) => {
+test('a Kafka group is shown as one, with its state, members and hosts', async ({ page, sandbox }) => {
   const port = await freePort();
-  const server = await standalone(yard, ['--kafka-listen', `127.0.0.1:${port}`]);
+  const server = await standalone(sandbox, ['--kafka-listen', `127.0.0.1:${port}`]);
   const topic = await server.topic('public/default/orders');
   const client = new KafkaClient(port, 'invoicer');
   await client.commit('billing', 'orders');
@@ -54,13 +54,13 @@ test('a Kafka group is shown as one, with its state, members and hosts', async (
   await expect(row(page, 'Subscriptions', 'billing')).toContainText('Kafka group');
 });
 
-test('a consumer appears with what it holds', async ({ page, server, yard }) => {
+test('a consumer appears with what it holds', async ({ page, server, sandbox }) => {
   const topic = await server.topic('public/default/held');
   await server.subscribe(topic, 'work');
   await server.publish(topic, numbered(4));
   await page.goto(server.page(`/topics/${topic}/subscriptions/work`));
-  await expect(page.getByText('No consumer is attached.', { exact: true })).toBeVisible();
-  yard.spawn(['consume', topic, '-s', 'work', '--name', 'worker-7', '--then', 'leave', '--server', server.url]);
+  await expect(page.getByText('No consumers are connected.', { exact: true })).toBeVisible();
+  sandbox.spawn(['consume', topic, '-s', 'work', '--name', 'worker-7', '--then', 'leave', '--server', server.url]);
   await expect(rows(page, 'Consumers')).toHaveText([/^worker-7connected.*4$/]);
   await expect(row(page, 'Causes', 'lease')).toContainText('worker-7');
 });
@@ -75,7 +75,7 @@ test('a delayed message is listed with its attempt, and cancelled after a questi
   await page.goto(server.page(`/topics/${topic}/subscriptions/work/delayed`));
   await expect(rows(page, 'Delayed messages')).toHaveText([/^0:0.*1 h 59 min\d/]);
   await change(page, 'Cancel message 0:0');
-  await expect(page.getByText('No message waits')).toBeVisible();
+  await expect(page.getByText('No messages are delayed')).toBeVisible();
   expect(await server.backlog(topic, 'work')).toBe(0);
 });
 
@@ -83,7 +83,7 @@ test('dead letters show why they died, are replayed each once, and are then list
   const topic = await server.topic('public/default/dying');
   await server.subscribe(topic, 'work');
   await page.goto(server.page(`/topics/${topic}/subscriptions/work/dead-letters`));
-  await expect(page.getByText('No message was rejected')).toBeVisible();
+  await expect(page.getByText('The dead-letter queue is empty')).toBeVisible();
   await server.publish(topic, numbered(3));
   await server.settle(topic, 'work', 3, 'out of stock');
   await expect(link(page, 'Dead letters (3)')).toBeVisible();
@@ -128,7 +128,7 @@ test('a seek changes nothing before it is confirmed, and then what its preview s
   await page.goto(server.page(`/topics/${topic}/subscriptions/work/seek`));
   await field(page, 'Move to').selectOption('latest');
   await button(page, 'Preview').click();
-  await expect(figure(page, 'Skipped')).toHaveText('12');
+  await expect(stat(page, 'Skipped')).toHaveText('12');
   await button(page, 'Move the subscription').click();
   await expect(page.getByRole('dialog')).toContainText('12 messages are never delivered');
   await button(page, 'Cancel').click();
@@ -136,42 +136,43 @@ test('a seek changes nothing before it is confirmed, and then what its preview s
   await field(page, 'Move to').selectOption('offset');
   await field(page, 'Offset').fill('5');
   await button(page, 'Preview').click();
-  await expect(figure(page, 'Delivered again')).toHaveText('3');
-  await expect(figure(page, 'Backlog afterwards')).toHaveText('15');
+  await expect(stat(page, 'Delivered again')).toHaveText('3');
+  await expect(stat(page, 'Backlog afterwards')).toHaveText('15');
   expect(await server.backlog(topic, 'work')).toBe(12);
   await change(page, 'Move the subscription');
   await expect(page.getByRole('status')).toHaveText('Moved work to 5.');
   expect(await server.backlog(topic, 'work')).toBe(15);
 });
 
-test('while the broker is gone the figures stay and are called stale; after its restart the course has a gap', async ({
+test('while the broker is gone the statistics stay and are called stale; after its restart the chart has a gap', async ({
   page,
-  yard,
+  sandbox,
   expected,
 }) => {
   expected.push(/ERR_(CONNECTION|EMPTY_RESPONSE)/, /^503 /);
-  const server = await standalone(yard);
+  const server = await standalone(sandbox);
   const topic = await server.topic('public/default/orders');
   await server.subscribe(topic, 'work');
   await server.publish(topic, numbered(7));
   await page.goto(server.page(`/topics/${topic}/subscriptions/work?span=15m`));
   const chart = page.getByRole('slider', { name: /^Messages/ });
   // Until the 7 is a point of the past.
-  const course = async () => (await server.get('/console/lag?course_ms=900000')).subscriptions[0]?.course.at(-2).lag?.messages;
-  await expect.poll(course, { timeout: 60_000 }).toBe(7);
+  const lagInChart = async () =>
+    (await server.get('/console/lag?course_ms=900000')).subscriptions[0]?.course.at(-2).lag?.messages;
+  await expect.poll(lagInChart, { timeout: 60_000 }).toBe(7);
   await server.settle(topic, 'work', 5);
   await expect(chart).toHaveAccessibleName(/last 2, at most 7; gap/);
-  await expect(figure(page, 'Lag')).toHaveText('2');
+  await expect(stat(page, 'Lag')).toHaveText('2');
 
   await server.kill();
   await expect(page.getByRole('alert')).toContainText(/^Stale since \d\d:\d\d:\d\d\. NO_ANSWER/);
-  await expect(figure(page, 'Lag')).toHaveText('2');
+  await expect(stat(page, 'Lag')).toHaveText('2');
   await look(page, '/stale');
   await server.start();
   await server.publish(topic, numbered(1));
-  await expect(figure(page, 'Lag')).toHaveText('3');
+  await expect(stat(page, 'Lag')).toHaveText('3');
   await expect(page.getByRole('alert')).toHaveCount(0);
-  // Where the 7 was, there is a gap.
+  // A gap has replaced the 7.
   await expect(chart).toHaveAccessibleName(/last 3, at most 3; gap/);
   await chart.press('Home');
   await expect(chart).toHaveAttribute('aria-valuetext', /gap$/);

@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { numbered, ORDERS } from './support/data';
 import { standalone } from './support/server';
-import { button, change, expect, field, figure, link, row, rows, test } from './support/test';
+import { button, change, expect, field, stat, link, row, rows, test } from './support/test';
 
 test('topics are filtered and sorted by rate, backlog and size, and the address has all of it', async ({ page, server }) => {
   await server.publish(await server.topic('sorted/a/large'), [{ value: 'x'.repeat(200_000) }]);
@@ -30,11 +30,11 @@ test('topics are filtered and sorted by rate, backlog and size, and the address 
   await expect(rows(page, 'Topics').first()).toContainText('waiting');
 });
 
-test('figures of segments that are not loaded are unknown, not 0', async ({ page, shop }) => {
+test('statistics of segments that are not loaded are unknown, not 0', async ({ page, shop }) => {
   await page.goto(shop.page('/topics?q=unused'));
   await expect(row(page, 'Topics', '0 of 1 loaded').getByText('unknown')).toHaveCount(5);
   await link(page, /unused/).click();
-  await expect(figure(page, 'Stored')).toContainText('unknown');
+  await expect(stat(page, 'Stored')).toContainText('unknown');
   await expect(row(page, 'Segments', 'not loaded')).toContainText('unknown');
 });
 
@@ -43,18 +43,18 @@ test('a topic shows its segments with their owners, and its policies with their 
   await expect(rows(page, 'Segments')).toHaveText([/^0standaloneloaded/, /^1standaloneloaded/]);
   await expect(rows(page, 'Subscriptions')).toHaveText([/^auditfailover.*121/, /^billingshared.*100/]);
   await link(page, 'Policies').click();
-  await expect(row(page, 'Keeping', 'retention_ms')).toContainText('7 dtenant');
-  await expect(row(page, 'Keeping', 'backlog_quota_bytes')).toContainText('1 GiBtopic');
-  await expect(row(page, 'Keeping', 'delete_lag_ms')).toContainText('4 hdefault');
+  await expect(row(page, 'Retention', 'retention_ms')).toContainText('7 dtenant');
+  await expect(row(page, 'Retention', 'backlog_quota_bytes')).toContainText('1 GiBtopic');
+  await expect(row(page, 'Retention', 'delete_lag_ms')).toContainText('4 hdefault');
 });
 
-test('storage shows what an offload moved to objects', async ({ page, yard }) => {
-  const server = await standalone(yard, ['--tier-url', `file://${yard.dir}/cold`]);
+test('storage shows what an offload moved to objects', async ({ page, sandbox }) => {
+  const server = await standalone(sandbox, ['--tier-url', `file://${sandbox.dir}/cold`]);
   await server.publish(await server.topic('public/default/cold'), [{ value_base64: randomBytes(100_000).toString('base64') }]);
   await page.goto(server.page('/topics/public/default/cold/storage'));
-  await expect(figure(page, 'In object storage')).toHaveText('0 B');
-  await yard.shell(`geminga tier offload cold --roll --server ${server.url}`);
-  await expect(figure(page, 'In object storage')).toHaveText(/^9\d(\.\d)? KiB$/);
+  await expect(stat(page, 'In object storage')).toHaveText('0 B');
+  await sandbox.shell(`geminga tier offload cold --roll --server ${server.url}`);
+  await expect(stat(page, 'In object storage')).toHaveText(/^9\d(\.\d)? KiB$/);
   await link(page, /^Ledger \d+/)
     .first()
     .click();
@@ -72,14 +72,14 @@ test('a topic is created, given a policy and a subscription, and deleted only on
   await expect(rows(page, 'Segments')).toHaveCount(3);
   await link(page, 'Policies').click();
   await change(page, 'Set ttl_ms', { Value: '36h' });
-  await expect(row(page, 'Keeping', 'ttl_ms')).toContainText('1 d 12 htopic');
+  await expect(row(page, 'Retention', 'ttl_ms')).toContainText('1 d 12 htopic');
   await change(page, 'Set ttl_ms', { Value: '' });
-  await expect(row(page, 'Keeping', 'ttl_ms')).toContainText('nonedefault');
+  await expect(row(page, 'Retention', 'ttl_ms')).toContainText('nonedefault');
   await link(page, 'Summary').click();
   await change(page, 'Create a subscription', { Name: 'work', Type: 'KEY_SHARED', Attempts: '4' });
   await expect(page.getByText('4, then a dead letter')).toBeVisible();
   await change(page, 'Delete the subscription', { 'Type work to confirm': 'work' });
-  await expect(page.getByText('It has no subscription.')).toBeVisible();
+  await expect(page.getByText('This topic has no subscriptions.')).toBeVisible();
 
   await button(page, 'Delete the topic').click();
   await expect(button(page.getByRole('dialog'), 'Delete')).toBeDisabled();

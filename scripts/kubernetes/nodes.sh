@@ -1,7 +1,7 @@
 # Sourced by cluster: the bridge, and nodes, each a network, mount, pid, uts and ipc namespace of its own.
 # shellcheck shell=bash
 
-# What a kubelet sets for the whole machine: put back at the end.
+# Machine-wide settings that a kubelet changes; restored at the end.
 SYSCTLS='vm.overcommit_memory vm.panic_on_oom kernel.panic kernel.panic_on_oops kernel.keys.root_maxkeys kernel.keys.root_maxbytes'
 
 cgroup_trees() {

@@ -12,7 +12,7 @@ const defaultPort = "8650"
 
 // parseAddress takes host, host:port, and URLs of http and https, and returns host:port.
 func parseAddress(text string) (address string, https bool, err *Error) {
-	wrong := failure(ErrUnavailable, "%.200q is no server address: expected http://host:port", text)
+	wrong := failure(ErrUnavailable, "%.200q is not a server address: expected http://host:port", text)
 	wrong.Retry = RetryNever
 	authority, port := text, defaultPort
 	if scheme, rest, isURL := strings.Cut(text, "://"); isURL {

@@ -127,7 +127,7 @@ func (a Admin) CreateTopicAs(ctx context.Context, topic string, segments uint32,
 	request := &adminv1.CreateTopicRequest{Name: topic, Segments: segments, Partitioner: partitioner}
 	created, err := administer[adminv1.Topic](ctx, a, adminv1.Admin_CreateTopic_FullMethodName, request)
 	if layout := created.GetLayout(); layout != nil && layout.Partitioner != partitioner {
-		return nil, refusal(ReasonInvalidRequest, "the server knows no partitioners: it made %s with key ranges", topic)
+		return nil, refusal(ReasonInvalidRequest, "the server does not support partitioners: it created %s with key ranges", topic)
 	}
 	return created, err
 }

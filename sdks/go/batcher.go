@@ -68,9 +68,9 @@ type batcher struct {
 	full []*batch
 	// begun counts batches.
 	begun uint64
-	// serverLevel is the feature level as told last. A message that needs more goes alone, since it may be refused.
+	// serverLevel is the feature level as last reported. A message that needs more goes alone, since it may be refused.
 	serverLevel uint32
-	// The next batch is expected to be like the last, so that small ones do not each hold the room of a full one.
+	// The next batch is expected to be like the last, so that small ones do not each reserve the memory of a full one.
 	lastBytes, lastCount int
 }
 

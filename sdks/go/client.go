@@ -57,8 +57,8 @@ type Client struct {
 	lives  map[*life]struct{}
 }
 
-// NewClient makes a client of these servers: host:port, http://host:port, or https://host:port for TLS; several, separated by commas,
-// are tried in turn. Connections are made when they are first needed.
+// NewClient returns a client for the servers: host:port, http://host:port, or https://host:port for TLS; several, separated by commas,
+// are tried in order. Connections are opened when they are first needed.
 func NewClient(servers string, options *Options) (*Client, error) {
 	o := orZero(options)
 	dialer, err := newDialer(servers, &o)
@@ -87,7 +87,7 @@ func NewClient(servers string, options *Options) (*Client, error) {
 }
 
 // Close closes all producers, consumers and readers as their own Close does, and then the connections. If ctx ends first they are cut
-// off: what has no answer fails with [ErrClosed] or [ErrIndeterminate]. Either way no goroutine of the client is left.
+// off: unanswered requests fail with [ErrClosed] or [ErrIndeterminate]. Either way no goroutine of the client is left.
 func (c *Client) Close(ctx context.Context) error {
 	c.mu.Lock()
 	c.closed = true

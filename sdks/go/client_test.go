@@ -107,7 +107,7 @@ func TestAContextEndsTheWaitAndNotTheWork(t *testing.T) {
 	wantError(t, err, geminga.ErrIndeterminate, context.Canceled)
 	short, cancel := context.WithTimeout(ctx, 20*time.Millisecond)
 	defer cancel()
-	_, err = producer.Send(short, geminga.Message{Value: []byte("no room")})
+	_, err = producer.Send(short, geminga.Message{Value: []byte("no space")})
 	wantError(t, err, geminga.ErrNotSent, context.DeadlineExceeded)
 	_, err = client.Producer(short, "t", nil)
 	wantError(t, err, geminga.ErrUnavailable, context.DeadlineExceeded)

@@ -80,7 +80,7 @@ func decompress(codec pb.Codec, declared uint32, payload []byte) (plain []byte, 
 			plain, err = decoder.DecodeAll(payload, make([]byte, 0, declared))
 		}
 	default:
-		err = fmt.Errorf("codec %d is not known here", codec)
+		err = fmt.Errorf("codec %d is not supported by this client", codec)
 	}
 	if err == nil && len(plain) != int(declared) {
 		err = fmt.Errorf("the batch does not have the %d bytes it declares", declared)

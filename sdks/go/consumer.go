@@ -82,14 +82,14 @@ type ConsumerOptions struct {
 	ProcessingTimeMax time.Duration
 }
 
-// Consumer works off a subscription.
+// Consumer consumes a subscription.
 type Consumer struct {
 	feed              *feed
 	processingTimeMax time.Duration
 	running           atomic.Bool
 }
 
-// Consumer makes a consumer, and opens the streams of its segments. ctx bounds the opening alone.
+// Consumer opens a consumer and the streams of its segments. ctx limits only the opening.
 func (c *Client) Consumer(ctx context.Context, topic, subscription string, options *ConsumerOptions) (*Consumer, error) {
 	o := orZero(options)
 	topic, err := subscriptionOf(topic, subscription)
@@ -112,13 +112,13 @@ func (c *Client) Consumer(ctx context.Context, topic, subscription string, optio
 	return &Consumer{feed: f, processingTimeMax: durationOr(o.ProcessingTimeMax, 5*time.Minute)}, nil
 }
 
-// Receive waits for the next message. If ctx ends first it returns ctx.Err(), and no message is lost. What no retry helps against is
-// told once for each segment, behind what that has delivered; after the last segment, and after Close, the error is [ErrClosed].
+// Receive waits for the next message. If ctx ends first it returns ctx.Err(), and no message is lost. A permanent error is
+// returned once per segment, after that segment's messages; after the last segment, and after Close, the error is [ErrClosed].
 func (c *Consumer) Receive(ctx context.Context) (*Received, error) {
 	return c.feed.await(ctx, func() (*Received, *Error) { return c.feed.take(c.processingTimeMax, nil) })
 }
 
-// Messages yields what Receive returns. It ends behind the error of ctx, and without an error when the consumer has ended.
+// Messages yields what Receive returns. It ends after the error of ctx, and without an error when the consumer has ended.
 func (c *Consumer) Messages(ctx context.Context) iter.Seq2[*Received, error] {
 	return all(ctx, c.Receive)
 }
@@ -126,7 +126,7 @@ func (c *Consumer) Messages(ctx context.Context) iter.Seq2[*Received, error] {
 // Topic is the full name of its topic.
 func (c *Consumer) Topic() string { return c.feed.topic }
 
-// Settings are those of the subscription when a stream was opened last.
+// Settings returns the subscription's settings as of the last time that a stream was opened.
 func (c *Consumer) Settings() Settings {
 	var frame *pb.SubscriptionSettings
 	if sources := c.feed.sourcesNow(); len(sources) > 0 {
@@ -142,7 +142,7 @@ func (c *Consumer) Settings() Settings {
 	}
 }
 
-// ActiveSegments are those whose messages this consumer gets now. On a failover subscription they change as consumers come and go.
+// ActiveSegments returns the segments that deliver to this consumer now. On a failover subscription they change as consumers come and go.
 func (c *Consumer) ActiveSegments() (segments []uint32) {
 	for _, s := range c.feed.sourcesNow() {
 		s.mu.Lock()
@@ -154,6 +154,6 @@ func (c *Consumer) ActiveSegments() (segments []uint32) {
 	return segments
 }
 
-// Close hands out nothing more, waits up to 30 s until every settle is answered, and leaves for good: what is not settled goes back at
-// once, and its attempt does not count. If ctx ends first that goes on, and Close may be called again.
+// Close stops delivery, waits up to 30 s until every settle is answered, and disconnects. Unsettled messages return to the broker at
+// once, without using an attempt. If ctx ends first, closing continues, and Close may be called again.
 func (c *Consumer) Close(ctx context.Context) error { return c.feed.life.close(ctx) }

@@ -72,7 +72,7 @@ func (s *consuming) run() {
 		if s.over {
 			return
 		}
-		replies, room := s.channels()
+		replies, space := s.channels()
 		var givenUp <-chan struct{}
 		if s.ready != nil {
 			givenUp = s.opening.Done()
@@ -89,7 +89,7 @@ func (s *consuming) run() {
 			if s.layoutChanged(monotonic()) {
 				s.askForLife(monotonic())
 			}
-		case <-room:
+		case <-space:
 		case <-s.source.wake:
 		case <-alarm.by(due, now):
 		case <-givenUp:
@@ -178,13 +178,13 @@ func (s *consuming) sendSettles(now instant) (due instant) {
 	if s.settleAt = min(s.settleAt, now.add(settleLinger)); now < s.settleAt && settles.anyInFlight() {
 		return s.settleAt
 	}
-	if room := s.line.free() - framesKeptFree; room > 0 {
-		s.sendAll(settles.frames(room), now)
+	if space := s.line.free() - framesKeptFree; space > 0 {
+		s.sendAll(settles.frames(space), now)
 	}
 	if len(settles.waiting) == 0 {
 		s.settleAt = never
 	}
-	return never // what is left waits for room in the line
+	return never // the rest waits for space in the stream's queue
 }
 
 func (s *consuming) keepLeases(now instant) (due instant) {

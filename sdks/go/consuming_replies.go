@@ -34,7 +34,7 @@ func (s *consuming) receive(reply *pb.ConsumeReply, more bool, now instant) {
 		if s.isOpen {
 			s.onDelivery(r.Delivery, now)
 		} else {
-			s.onBroken(refusal(ReasonUnexpectedFrame, "the server answered the open with something else"), now)
+			s.onBroken(refusal(ReasonUnexpectedFrame, "unexpected response to the request to open a stream"), now)
 		}
 	default:
 		if s.isOpen {

@@ -183,13 +183,13 @@ func TestTheChainStoresOnceAndInOrderAndCallsNothingUnsentThatIsStored(t *testin
 			refused, forGood bool
 		}
 		var (
-			c            chain
-			frames       []frame
-			replies      []reply
-			pushed       uint64
-			log          []uint64
-			all          []*batch
-			told, unsure = map[*batch]bool{}, map[*batch]bool{}
+			c                chain
+			frames           []frame
+			replies          []reply
+			pushed           uint64
+			log              []uint64
+			all              []*batch
+			reported, unsure = map[*batch]bool{}, map[*batch]bool{}
 		)
 		for now := instant(0); now < 400 || len(c.batches) > 0; now++ {
 			if now > 100_000 {
@@ -218,13 +218,13 @@ func TestTheChainStoresOnceAndInOrderAndCallsNothingUnsentThatIsStored(t *testin
 				if a := replies[0]; a.refused {
 					c.refuse(a.hi, a.pushed, a.forGood)
 				} else {
-					told[c.stored(a.hi)] = true
+					reported[c.stored(a.hi)] = true
 				}
 				replies = replies[1:]
 			case step == 18 && !calm:
 				frames, replies = nil, nil
 				for _, b := range c.opened(pushed) {
-					told[b] = true
+					reported[b] = true
 				}
 			case !calm:
 				for _, b := range c.expire(now) {
@@ -236,8 +236,8 @@ func TestTheChainStoresOnceAndInOrderAndCallsNothingUnsentThatIsStored(t *testin
 			return fmt.Errorf("the log is %v", log)
 		}
 		for _, b := range all {
-			if slices.Contains(log, b.hi) != told[b] && !unsure[b] {
-				return fmt.Errorf("batch %d: told stored is %v, the log is %v", b.hi, told[b], log)
+			if slices.Contains(log, b.hi) != reported[b] && !unsure[b] {
+				return fmt.Errorf("batch %d: reported as stored is %v, the log is %v", b.hi, reported[b], log)
 			}
 		}
 		return nil

@@ -198,7 +198,7 @@ func (w *wire) Read(p []byte) (int, error) {
 		w.heard.Store(true)
 		w.dialer.judge(w.server, nil)
 	case n > 0:
-		what := "does not speak gRPC; servers listen on port " + defaultPort + " unless they are told otherwise"
+		what := "does not speak gRPC; servers listen on port " + defaultPort + " by default"
 		if p[0] == 0x15 || p[0] == 0x16 {
 			what = "answers with TLS, so its address begins with https://"
 		}
@@ -207,7 +207,7 @@ func (w *wire) Read(p []byte) (int, error) {
 		w.dialer.judge(w.server, mistake)
 		return 0, errors.New(mistake.Message)
 	case isDistrust(err): // TLS 1.3 tells only after the handshake
-		w.dialer.judge(w.server, refusal(ReasonUnauthenticated, "%s does not take this client's certificate: %v", w.server, err))
+		w.dialer.judge(w.server, refusal(ReasonUnauthenticated, "%s rejected this client's certificate: %v", w.server, err))
 	}
 	return n, err
 }

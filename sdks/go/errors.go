@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Kind says what became of a request. Each is a target for errors.Is.
+// Kind is the outcome of a failed request. Each is a target for errors.Is.
 type Kind string
 
 const (
@@ -34,7 +34,7 @@ const (
 
 func (k Kind) Error() string { return string(k) }
 
-// Retry says what may be done with a request that failed.
+// Retry says whether a failed request can be retried.
 type Retry string
 
 const (
@@ -57,7 +57,7 @@ type reasonFacts struct {
 
 func (r Reason) Error() string { return string(r) }
 
-// Retry is what may be done after it; empty for a reason that this version does not know. [Error.Retry] is always set.
+// Retry says whether the request can be retried; empty for a reason that this version does not know. [Error.Retry] is always set.
 func (r Reason) Retry() Retry { return reasons[r].retry }
 
 // Meaning explains it in a sentence; empty for a reason that this version does not know.
@@ -66,7 +66,7 @@ func (r Reason) Meaning() string { return reasons[r].meaning }
 // Advice says what to do about it; empty for a reason that this version does not know.
 func (r Reason) Advice() string { return reasons[r].advice }
 
-// Error is what went wrong. One value may be given to many callers: do not change it.
+// Error describes a failure. One value may be shared by many callers: do not change it.
 type Error struct {
 	Kind Kind
 	// Reason is set for [ErrRefused] and [ErrNotHeld].
@@ -107,7 +107,7 @@ func (e *Error) Is(target error) bool {
 	return target == e.Kind || (e.Reason != "" && target == e.Reason)
 }
 
-// Unwrap gives the context's error where that ended the wait.
+// Unwrap returns the context's error if that ended the wait.
 func (e *Error) Unwrap() error { return e.cause }
 
 func (e *Error) owner() string { return e.Details["owner_address"] }

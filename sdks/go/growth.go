@@ -2,21 +2,21 @@ package geminga
 
 import "slices"
 
-// followGrowth takes up the segments that the topic gains behind this layout, for the rest of the life.
+// followGrowth opens the segments that the topic gains after this layout, until it is closed.
 func (f *feed) followGrowth(watch *layoutWatch, seen *layout) {
 	for {
 		select {
 		case <-seen.replaced:
 			seen = watch.get()
-			f.takeUp(watch, seen.segments)
+			f.openMissing(watch, seen.segments)
 		case <-f.life.ctx.Done():
 			return
 		}
 	}
 }
 
-// takeUp opens the streams that are missing. Nobody waits for them: their errors come with the messages.
-func (f *feed) takeUp(watch *layoutWatch, segments []uint32) {
+// openMissing opens the streams that are missing. Nobody waits for them: their errors come with the messages.
+func (f *feed) openMissing(watch *layoutWatch, segments []uint32) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	// One that has ended stays so: it would replace the consumer that has replaced it.

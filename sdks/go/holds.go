@@ -34,7 +34,7 @@ const (
 )
 
 // hold is one delivery of one message. It stays the same over breaks, while its handle changes; a message that is delivered again is
-// another hold, so that a settle meant for the delivery before is told from one for this.
+// another hold, so that a settle meant for the delivery before can be distinguished from one for this.
 type hold struct {
 	offset uint64
 	handle string
@@ -55,8 +55,8 @@ func (h *hold) isHeld() bool { return h.state < holdAccepted }
 // holds is what a consumer holds of one segment: delivered or granted, and not settled.
 type holds struct {
 	byOffset map[uint64]*hold
-	// Nothing is held below floor.
-	floor uint64
+	// Nothing is held below lowest.
+	lowest uint64
 	// era rises when something is lost that will come again: what was known before may not be true any more.
 	era uint32
 	// shortestLease is of all since nothing was held; 0: none has a lease.
@@ -69,12 +69,12 @@ func (s *holds) put(h *hold, now instant) (before *hold) {
 		s.byOffset = map[uint64]*hold{}
 	}
 	if len(s.byOffset) == 0 {
-		s.floor, s.shortestLease = h.offset, 0
+		s.lowest, s.shortestLease = h.offset, 0
 	}
 	if before = s.byOffset[h.offset]; before != nil {
 		before.state = holdLost
 	}
-	s.byOffset[h.offset], s.floor = h, min(s.floor, h.offset)
+	s.byOffset[h.offset], s.lowest = h, min(s.lowest, h.offset)
 	h.era, h.renewAt, h.keepUntil = s.era, now.add(h.lease/2), never
 	if h.lease > 0 {
 		s.shortestLease = min(cmp.Or(s.shortestLease, h.lease), h.lease)
@@ -91,7 +91,7 @@ func (s *holds) drop(h *hold, state holdState) {
 
 // each visits what is held from first to last, in no order; visit may drop it.
 func (s *holds) each(first, last uint64, visit func(*hold)) {
-	switch first = max(first, s.floor); {
+	switch first = max(first, s.lowest); {
 	case first > last:
 	case last-first < uint64(len(s.byOffset)):
 		for n := range last - first + 1 {
@@ -110,9 +110,9 @@ func (s *holds) each(first, last uint64, visit func(*hold)) {
 
 // settledBelow drops what the server's mark has passed.
 func (s *holds) settledBelow(mark uint64) {
-	if mark > s.floor {
+	if mark > s.lowest {
 		s.each(0, mark-1, func(h *hold) { s.drop(h, holdAccepted) })
-		s.floor = mark
+		s.lowest = mark
 	}
 }
 

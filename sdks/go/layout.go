@@ -87,7 +87,7 @@ func watchLayout(ctx context.Context, l *life, topic, action, subscription strin
 	return w, nil
 }
 
-// open returns a watch that has told a layout.
+// open returns a watch that has delivered a layout.
 func (w *layoutWatch) open(ctx context.Context, l *life, create bool) (*watchLine, *Error) {
 	request := &pb.WatchRequest{Topic: w.topic, CreateIfMissing: create, Action: w.action, Subscription: w.subscription}
 	n := startLine[pb.WatchRequest, pb.WatchReply](l, target{watch: true}, pb.Discovery_Watch_FullMethodName, request, 0)
@@ -108,7 +108,7 @@ func (w *layoutWatch) open(ctx context.Context, l *life, create bool) (*watchLin
 			} else {
 				n.abandon()
 			}
-			return nil, failure(ErrUnavailable, "the server did not say the topic's layout in time")
+			return nil, failure(ErrUnavailable, "the server did not send the topic's layout in time")
 		}
 	}
 }

@@ -19,8 +19,8 @@ var errSilent = errors.New("the server is silent")
 type line[Out, In any] struct {
 	// out takes frames; closing it ends our side in good order.
 	out chan *Out
-	// room is notified when a frame has left out.
-	room signal
+	// space is notified when a frame has been taken from out.
+	space signal
 	// in is closed at the end; err says why, and is nil if the server ended the stream in good order.
 	in  chan *In
 	err *Error
@@ -31,7 +31,7 @@ type line[Out, In any] struct {
 // startLine opens a stream with its first frame. Its goroutines end with the stream or with the life.
 func startLine[Out, In any](l *life, to target, method string, first *Out, framesMax int) *line[Out, In] {
 	ctx, cut := context.WithCancelCause(l.ctx)
-	n := &line[Out, In]{out: make(chan *Out, framesMax), room: newSignal(), in: make(chan *In, 16), cut: cut}
+	n := &line[Out, In]{out: make(chan *Out, framesMax), space: newSignal(), in: make(chan *In, 16), cut: cut}
 	l.helpers.Go(func() {
 		defer close(n.in)
 		defer cut(nil)
@@ -65,7 +65,7 @@ func (n *line[Out, In]) run(ctx context.Context, p *pool, to target, method stri
 		return true, nil
 	}
 	if err == nil {
-		_ = stream.SendMsg(first) // what went wrong is told to the reader
+		_ = stream.SendMsg(first) // the reading side reports any error
 		if to.watch {             // it has no more to say
 			writer.Go(func() { c.probe(attempt) })
 		} else {
@@ -78,7 +78,7 @@ func (n *line[Out, In]) run(ctx context.Context, p *pool, to target, method stri
 		if context.Cause(ctx) == errSilent {
 			p.retire(c)
 		}
-		return false, failure(ErrUnavailable, "the stream was left")
+		return false, failure(ErrUnavailable, "the stream was abandoned")
 	case err == io.EOF:
 		return false, nil
 	}
@@ -108,7 +108,7 @@ func (n *line[Out, In]) write(ctx context.Context, stream grpc.ClientStream) {
 				return
 			}
 			if len(n.out) >= cap(n.out)/2 {
-				n.room.notify()
+				n.space.notify()
 			}
 			if stream.SendMsg(frame) != nil {
 				return // the reader hears why

@@ -42,11 +42,11 @@ func newLink[Out, In any](l *life, watch *layoutWatch, segment uint32) link[Out,
 }
 
 // channels are those of the line; nil, which is never ready, without one.
-func (k *link[Out, In]) channels() (replies <-chan *In, room signal) {
+func (k *link[Out, In]) channels() (replies <-chan *In, space signal) {
 	if k.line == nil {
 		return nil, nil
 	}
-	return k.line.in, k.line.room
+	return k.line.in, k.line.space
 }
 
 // dial opens the next stream with the frame that first makes.
@@ -69,7 +69,7 @@ func (k *link[Out, In]) heard(now instant) {
 	k.heartbeat.heard(now)
 }
 
-// send reports whether the line had room.
+// send reports whether the stream's queue had space.
 func (k *link[Out, In]) send(frame *Out, now instant) bool {
 	select {
 	case k.line.out <- frame:

@@ -8,7 +8,7 @@ import (
 // MessageBytesMax is the size of the largest message: key, value, headers and the few bytes that frame them.
 const MessageBytesMax = 5 << 20
 
-// Message is what is published. A nil Key or Value is none (null), which differs from an empty one.
+// Message is a message to publish. A nil Key or Value is none (null), which differs from an empty one.
 type Message struct {
 	// Key chooses the segment: messages of one key stay in order.
 	Key   []byte
@@ -17,7 +17,7 @@ type Message struct {
 	Headers []Header
 	// EventTime is the application's own, kept to the millisecond. Zero: none.
 	EventTime time.Time
-	// DeliverAt keeps the message from shared and key-shared subscriptions until then. It is not told to consumers.
+	// DeliverAt keeps the message from shared and key-shared subscriptions until then. Consumers do not receive it.
 	DeliverAt time.Time
 }
 
@@ -37,7 +37,7 @@ func (m *Message) Header(name string) (value []byte, ok bool) {
 	return nil, false
 }
 
-// ID is the place of a message in its topic.
+// ID is the position of a message in its topic.
 type ID struct {
 	Segment uint32
 	Offset  uint64
@@ -45,8 +45,8 @@ type ID struct {
 
 func (id ID) String() string { return fmt.Sprintf("%d:%d", id.Segment, id.Offset) }
 
-// Stored is a message as it was read. Its bytes are the caller's, but share their memory with the rest of their batch: copy what is
-// kept for long.
+// Stored is a message as it was read. Its bytes are the caller's, but share their memory with the rest of their batch: copy any that
+// you keep for long.
 type Stored struct {
 	Message
 	ID ID
@@ -59,7 +59,7 @@ type Stored struct {
 	traceparent string
 }
 
-// Level is what a receipt promises about the stored copies.
+// Level is the durability that a receipt guarantees.
 type Level int
 
 const (
@@ -74,11 +74,11 @@ const (
 // Receipt says that a message is stored.
 type Receipt struct {
 	Segment uint32
-	// Offset is told if HasOffset is set. It is not where the first receipt got lost with a connection.
+	// Offset is valid if HasOffset is set, which it is not if the first receipt was lost with a connection.
 	Offset    uint64
 	HasOffset bool
 	Level     Level
-	// Epoch is the ownership epoch under which it was written; 0: not told.
+	// Epoch is the ownership epoch under which it was written; 0: not reported.
 	Epoch uint64
 	// Duplicate: the server had it from an earlier attempt. It is stored once all the same.
 	Duplicate bool

@@ -13,7 +13,7 @@ func checkName(kind, name string) error {
 		return !(c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || strings.ContainsRune("._~-", c))
 	}
 	if name == "" || name == "." || name == ".." || len(name) > nameBytesMax || strings.ContainsFunc(name, forbidden) {
-		return refusal(ReasonInvalidName, "%.80q is no %s name: use 1 to %d characters of A-Z a-z 0-9 . _ ~ -", name, kind, nameBytesMax)
+		return refusal(ReasonInvalidName, "%.80q is not a valid %s name: use 1 to %d characters of A-Z a-z 0-9 . _ ~ -", name, kind, nameBytesMax)
 	}
 	return nil
 }

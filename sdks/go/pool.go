@@ -65,7 +65,7 @@ func newPool(dialer *dialer, token tokenSource) *pool {
 	return &pool{dialer: dialer, token: token, streamsMax: streamsMax}
 }
 
-// acquire returns a connection with room for one more stream, which release gives back.
+// acquire returns a connection with capacity for one more stream, which release gives back.
 func (p *pool) acquire(to target) (*conn, *Error) {
 	if to.owner != "" {
 		to.owner, _, _ = parseAddress(to.owner) // what is no address leads to a configured server
@@ -189,7 +189,7 @@ func (p *pool) explain(c *conn, failed error) *Error {
 	err := fromStatus(failed)
 	stranger := err.Details == nil && strings.Contains(err.Message, "unexpected HTTP status code")
 	if stranger {
-		err = failure(ErrUnavailable, "something answers HTTP and no gRPC: %s", err.Message)
+		err = failure(ErrUnavailable, "the peer speaks HTTP but not gRPC: %s", err.Message)
 	}
 	if err.Kind == ErrUnavailable || err.Reason == ReasonShuttingDown {
 		p.retire(c)

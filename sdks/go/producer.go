@@ -13,7 +13,7 @@ import (
 // messageOverhead is what a message costs the producer's memory beyond its own bytes.
 const messageOverhead = 256
 
-// Access says who may publish to a segment beside a producer, from its first message there on.
+// Access says whether other producers may publish to a segment once this producer has sent to it.
 type Access int
 
 const (
@@ -48,7 +48,7 @@ type ProducerOptions struct {
 	Route func(m Message, segments []uint32) uint32
 }
 
-// Producer publishes to one topic. Messages of one key are stored once, in the order in which they were taken.
+// Producer publishes to one topic. Messages with the same key are stored once, in the order in which they were queued.
 type Producer struct {
 	life     *life
 	options  ProducerOptions
@@ -83,8 +83,8 @@ type flush struct {
 	done  chan struct{}
 }
 
-// Producer makes a producer of tenant/namespace/topic, or of a bare topic in public/default. It reads the topic's layout; a segment's
-// stream is opened with its first message. ctx bounds the opening alone.
+// Producer opens a producer on tenant/namespace/topic, or of a bare topic in public/default. It reads the topic's layout; a segment's
+// stream is opened with its first message. ctx limits only the opening.
 func (c *Client) Producer(ctx context.Context, topic string, options *ProducerOptions) (*Producer, error) {
 	o := orZero(options)
 	topic, err := fullTopic(topic)
@@ -122,9 +122,9 @@ func (c *Client) Producer(ctx context.Context, topic string, options *ProducerOp
 func (o *ProducerOptions) check() error {
 	switch {
 	case o.Compression < Uncompressed || o.Compression > Zstd:
-		return refusal(ReasonInvalidRequest, "%d is no compression", o.Compression)
+		return refusal(ReasonInvalidRequest, "%d is not a valid compression", o.Compression)
 	case o.Access < AccessShared || o.Access > AccessExclusiveWithFencing:
-		return refusal(ReasonInvalidRequest, "%d is no access mode", o.Access)
+		return refusal(ReasonInvalidRequest, "%d is not a valid access mode", o.Access)
 	case o.Name != "":
 		return checkName("producer", o.Name)
 	case o.Access == AccessExclusiveWithFencing:
@@ -136,8 +136,8 @@ func (o *ProducerOptions) check() error {
 // Topic is the full name of its topic.
 func (p *Producer) Topic() string { return p.watch.topic }
 
-// Send publishes a message and waits for its receipt. If ctx ends first the error is [ErrNotSent] where the message was not taken, and
-// else [ErrIndeterminate]: it is sent all the same.
+// Send publishes a message and waits for its receipt. If ctx ends first the error is [ErrNotSent] if the message was not queued, and
+// otherwise [ErrIndeterminate]: the message is still sent.
 func (p *Producer) Send(ctx context.Context, m Message) (Receipt, error) {
 	pending, err := p.take(ctx, &m, nil)
 	if err != nil {
@@ -146,8 +146,8 @@ func (p *Producer) Send(ctx context.Context, m Message) (Receipt, error) {
 	return pending.Wait(ctx)
 }
 
-// SendAsync takes a message, and waits only while the producer's memory is full. The message is copied: its bytes may be used again at
-// once. After an error it was not taken.
+// SendAsync queues a message, and waits only while the producer's memory is full. The message is copied: its bytes may be reused at
+// once. After an error the message is not queued.
 func (p *Producer) SendAsync(ctx context.Context, m Message) (Pending, error) {
 	return p.take(ctx, &m, nil)
 }
@@ -223,7 +223,7 @@ func (p *Producer) add(m *Message, e entry, layout *layout, place int, now insta
 		place = p.router.sticky(layout, e.size, now)
 	}
 	if place < 0 {
-		return Pending{}, refusal(ReasonSegmentNotFound, "no segment of the topic takes this message")
+		return Pending{}, refusal(ReasonSegmentNotFound, "no segment of the topic accepts this message")
 	}
 	if m.Key == nil {
 		e.hash = layout.keys[place].GetFirst()
@@ -245,7 +245,7 @@ func (p *Producer) add(m *Message, e entry, layout *layout, place int, now insta
 	return pending, nil
 }
 
-// Flush sends what lingers, and waits until every message taken so far is answered. Their receipts tell how.
+// Flush sends open batches, and waits until every message queued so far has succeeded or failed. Each receipt has the outcome.
 func (p *Producer) Flush(ctx context.Context) error {
 	var waits []chan struct{}
 	p.mu.Lock()
@@ -267,8 +267,8 @@ func (p *Producer) Flush(ctx context.Context) error {
 	return nil
 }
 
-// Close takes no more messages, waits until all are answered, which the message timeout bounds, and ends the streams. If ctx ends first
-// that goes on, and Close may be called again.
+// Close stops accepting messages, waits until all are answered (at most the message timeout), and ends the streams. If ctx ends first
+// closing continues, and Close may be called again.
 func (p *Producer) Close(ctx context.Context) error { return p.life.close(ctx) }
 
 func (p *Producer) stop() {

@@ -53,7 +53,7 @@ func (s *publishing) run() {
 		if finished {
 			return
 		}
-		replies, room := s.channels()
+		replies, space := s.channels()
 		select {
 		case reply, more := <-replies:
 			now = monotonic()
@@ -66,7 +66,7 @@ func (s *publishing) run() {
 			if s.layoutChanged(monotonic()) {
 				s.askForLife(monotonic())
 			}
-		case <-room:
+		case <-space:
 		case <-s.lane.wake:
 		case <-alarm.by(due, now):
 		case <-s.life.ctx.Done():
@@ -148,7 +148,7 @@ func (s *publishing) pump(now instant) {
 				return
 			}
 			if b.needsLevel2 && !s.judges {
-				s.fail(refusal(ReasonInvalidRequest, "headers whose names repeat or whose values are no text can be stored once "+
+				s.fail(refusal(ReasonInvalidRequest, "headers whose names repeat or whose values are not text can be stored once "+
 					"every broker and bookie of the cluster is upgraded"), b)
 				continue
 			}
@@ -180,7 +180,7 @@ func (s *publishing) lookAlive(now instant) {
 	case !s.isOpen:
 	case now >= s.owedUntil():
 		s.line.abandon()
-		s.onBroken(failure(ErrUnavailable, "the server owes answers and gives none"), now)
+		s.onBroken(failure(ErrUnavailable, "the server has stopped answering pending requests"), now)
 	case s.isLeaving() && (s.chain.inFlight == 0 || now >= s.leaveBy):
 		s.chain.broken()
 		s.moveOn(now)

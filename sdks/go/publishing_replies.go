@@ -39,7 +39,7 @@ func (s *publishing) receive(reply *pb.PublishReply, more bool, now instant) {
 		if s.isOpen {
 			s.onAnswer(reply, now)
 		} else {
-			s.onBroken(refusal(ReasonUnexpectedFrame, "the server answered the open with something else"), now)
+			s.onBroken(refusal(ReasonUnexpectedFrame, "unexpected response to the request to open a stream"), now)
 		}
 	}
 	s.owedSince = never
@@ -106,7 +106,7 @@ func (s *publishing) onRefused(refused *pb.BatchRefused, now instant) {
 	case err.Reason == ReasonProducerFenced || err.Reason == ReasonProducerExpired:
 		s.onBroken(err, now)
 	case err.Retry != RetryNever && s.holdUntil <= now:
-		// What is out of sequence behind a refused batch needs no pause of its own, and is not the cause.
+		// A batch that is out of sequence after a refused one needs no backoff of its own, and is not the cause.
 		s.holdUntil = now.add(s.backoff.pause(0))
 		if s.trouble == nil || err.Reason != ReasonOutOfSequence {
 			s.trouble = err

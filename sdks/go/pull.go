@@ -107,7 +107,7 @@ func (m *Pulled) ask(ctx context.Context, a ask) error {
 	return m.from.settle(ctx, a, m.offset, m.offset)
 }
 
-// Accept says that the message is processed.
+// Accept acknowledges the message.
 func (m *Pulled) Accept(ctx context.Context) error { return m.ask(ctx, ask{verb: verbAccept}) }
 
 // Release says that the attempt has failed.
@@ -133,7 +133,7 @@ func (m *Pulled) Reject(ctx context.Context, reason string) error {
 	return m.ask(ctx, ask{verb: verbReject, reason: reason})
 }
 
-// Extend asks for so much time from now on; zero is the subscription's lease.
+// Extend renews the lease for this duration from now; zero is the subscription's lease.
 func (m *Pulled) Extend(ctx context.Context, lease time.Duration) error {
 	return m.ask(ctx, ask{verb: verbExtend, time: lease})
 }

@@ -29,7 +29,7 @@ func Earliest() Position { return Position{} }
 // Latest is the first message published from now on.
 func Latest() Position { return Position{kind: atLatest} }
 
-// AtOffset is this offset, or the oldest kept behind it.
+// AtOffset is this offset, or the oldest retained offset after it.
 func AtOffset(offset uint64) Position { return Position{atOffset, offset} }
 
 // AtTime is the first message published at or after this time.
@@ -59,10 +59,10 @@ type ReaderOptions struct {
 	WindowMessages, WindowBytes int
 }
 
-// Reader reads a topic without a subscription: each message once and in the order of its segment, over breaks too.
+// Reader reads a topic without a subscription: each message once and in the order of its segment, also across reconnects.
 type Reader struct{ feed *feed }
 
-// Reader makes a reader, and opens the streams of its segments. ctx bounds the opening alone.
+// Reader opens a reader and the streams of its segments. ctx limits only the opening.
 func (c *Client) Reader(ctx context.Context, topic string, options *ReaderOptions) (*Reader, error) {
 	o := orZero(options)
 	topic, err := fullTopic(topic)
@@ -79,7 +79,7 @@ func (c *Client) Reader(ctx context.Context, topic string, options *ReaderOption
 }
 
 // Receive waits for the next message, as [Consumer.Receive] does. Messages that cannot be decoded come as an [ErrDamaged] with
-// [Error.Damage], and reading goes on behind them.
+// [Error.Damage], and reading continues after them.
 func (r *Reader) Receive(ctx context.Context) (*Stored, error) {
 	m, err := r.feed.await(ctx, func() (*Received, *Error) { return r.feed.take(0, nil) })
 	if err != nil {
@@ -88,7 +88,7 @@ func (r *Reader) Receive(ctx context.Context) (*Stored, error) {
 	return &m.Stored, nil
 }
 
-// Messages yields what Receive returns. It ends behind the error of ctx, and without an error when the reader has ended.
+// Messages yields what Receive returns. It ends after the error of ctx, and without an error when the reader has ended.
 func (r *Reader) Messages(ctx context.Context) iter.Seq2[*Stored, error] { return all(ctx, r.Receive) }
 
 // Topic is the full name of its topic.

@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// Received is a message that belongs to its consumer until it is settled, its lease is over, or the server takes it back; what is asked
-// for it then fails with [ErrNotHeld].
+// Received is a message that belongs to its consumer until it is settled, its lease expires, or the server revokes it; its methods
+// then fail with [ErrNotHeld].
 //
-// Each verb waits for the durable answer, and has a form with Async that does not. Both ask at once, whatever becomes of ctx.
+// Each method waits until its effect is durable, and has an Async form that does not. Both send at once, regardless of ctx.
 type Received struct {
 	Stored
 	// Attempt is the number of this delivery, from 1.
@@ -25,19 +25,19 @@ func (m *Received) ask(a ask) Settling {
 	return m.source.ask(m.hold, a)
 }
 
-// Accept says that the message is processed.
+// Accept acknowledges the message.
 func (m *Received) Accept(ctx context.Context) error { return m.AcceptAsync().Wait(ctx) }
 
 // AcceptAsync is Accept without the wait.
 func (m *Received) AcceptAsync() Settling { return m.ask(ask{verb: verbAccept}) }
 
-// AcceptUpTo says that the message and all before it in its segment are processed (exclusive and failover subscriptions).
+// AcceptUpTo acknowledges the message and all before it in its segment (exclusive and failover subscriptions).
 func (m *Received) AcceptUpTo(ctx context.Context) error { return m.AcceptUpToAsync().Wait(ctx) }
 
 // AcceptUpToAsync is AcceptUpTo without the wait.
 func (m *Received) AcceptUpToAsync() Settling { return m.ask(ask{verb: verbAcceptUpTo}) }
 
-// Release says that the attempt has failed: the message comes again after the subscription's backoff, or is a dead letter.
+// Release nacks the message, which uses an attempt: it is redelivered after the subscription's backoff, or dead-lettered.
 func (m *Received) Release(ctx context.Context) error { return m.ReleaseAsync().Wait(ctx) }
 
 // ReleaseAsync is Release without the wait.
@@ -64,7 +64,7 @@ func (m *Received) ReleaseWithAsync(reason string, delay time.Duration) Settling
 	return m.ask(askReleaseWith(reason, delay))
 }
 
-// GiveBack says "not now": the message comes again after the delay, to anybody, and the attempt does not count.
+// GiveBack returns the message without using an attempt: it is redelivered to any consumer after the delay.
 func (m *Received) GiveBack(ctx context.Context, delay time.Duration) error {
 	return m.GiveBackAsync(delay).Wait(ctx)
 }
@@ -72,7 +72,7 @@ func (m *Received) GiveBack(ctx context.Context, delay time.Duration) error {
 // GiveBackAsync is GiveBack without the wait.
 func (m *Received) GiveBackAsync(delay time.Duration) Settling { return m.ask(askGiveBack(delay)) }
 
-// Reject says "never": the message goes to the dead-letter topic now, with a reason of at most 256 bytes.
+// Reject sends the message to the dead-letter topic now, with a reason of at most 256 bytes.
 func (m *Received) Reject(ctx context.Context, reason string) error {
 	return m.RejectAsync(reason).Wait(ctx)
 }
@@ -82,7 +82,7 @@ func (m *Received) RejectAsync(reason string) Settling {
 	return m.ask(ask{verb: verbReject, reason: reason})
 }
 
-// Extend asks for so much time from now on (shared and key-shared subscriptions); zero is the subscription's lease.
+// Extend renews the lease for this duration from now (shared and key-shared subscriptions); zero is the subscription's lease.
 func (m *Received) Extend(ctx context.Context, lease time.Duration) error {
 	return m.ExtendAsync(lease).Wait(ctx)
 }

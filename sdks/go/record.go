@@ -183,7 +183,7 @@ func readRecord(b []byte, m *Message) (err error) {
 				return err
 			}
 			if !utf8.ValidString(h.Name) || (f.number == fieldHeader && !utf8.Valid(h.Value)) {
-				return errors.New("a header that must be text is not")
+				return errors.New("a text header is not valid UTF-8")
 			}
 			m.Headers = append(m.Headers, h)
 		}

@@ -32,11 +32,11 @@ type RunOptions struct {
 
 // Run hands messages to the handler until ctx ends or the consumer is closed, and returns nil; or until a segment fails, and returns why.
 //
-// It keeps the order that the subscription's type promises, after a failed attempt too: handlers run side by side for different segments
+// It keeps the order that the subscription's type promises, after a failed attempt too: handlers run concurrently for different segments
 // (exclusive, failover), different keys (key-shared), or any messages (shared). A message whose handler fails once ctx has ended is given
-// back uncounted. Handlers that outstay the stop timeout are left behind, and the error is [ErrIndeterminate].
+// back without using an attempt. Handlers that exceed the stop timeout are abandoned, and the error is [ErrIndeterminate].
 //
-// Accepts are not waited for: [Consumer.Close] does that. A consumer has one Run at a time, and no Receive beside it.
+// Accepts are not waited for: [Consumer.Close] does that. A consumer has one Run at a time, and must not call Receive meanwhile.
 func (c *Consumer) Run(ctx context.Context, handler Handler, options *RunOptions) error {
 	if handler == nil {
 		return refusal(ReasonInvalidRequest, "Run needs a handler")

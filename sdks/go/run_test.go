@@ -61,7 +61,7 @@ func TestRunKeepsTheOrderOfEachKeyThoughHandlersFailAndPanic(t *testing.T) {
 	}
 }
 
-func TestRunHasAsManyHandlersAsItIsToldAndGivesBackWhatTheStopInterrupts(t *testing.T) {
+func TestRunHasAsManyHandlersAsConfiguredAndGivesBackWhatTheStopInterrupts(t *testing.T) {
 	ctx, client := served(t)
 	publish(ctx, client, 20, 20)
 	consumer := subscribe(ctx, client, geminga.Settings{Type: geminga.Shared})

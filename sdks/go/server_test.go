@@ -17,8 +17,8 @@ import (
 	geminga "geminga.io/sdks/go"
 )
 
-// patience bounds a test that would hang; nothing is expected to take as long.
-const patience = 2 * time.Minute
+// testTimeout bounds a test that would hang; nothing is expected to take as long.
+const testTimeout = 2 * time.Minute
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
@@ -57,7 +57,7 @@ func (s *server) start() {
 	check(command.Start())
 	s.process = command.Process
 	s.kill = sync.OnceFunc(func() { _, _ = command.Process.Kill(), command.Wait() })
-	defer time.AfterFunc(patience, s.kill).Stop()
+	defer time.AfterFunc(testTimeout, s.kill).Stop()
 	var ready struct{ Listen string }
 	line, _ := bufio.NewReader(out).ReadBytes('\n')
 	if err := json.Unmarshal(line, &ready); err != nil {
@@ -68,7 +68,7 @@ func (s *server) start() {
 }
 
 func connect(t *testing.T, address string, options *geminga.Options) (context.Context, *geminga.Client) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	client := must(geminga.NewClient(address, options))
 	t.Cleanup(func() {
 		cancel()

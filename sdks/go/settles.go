@@ -25,7 +25,7 @@ type settles struct {
 	waiting []*request
 	flights map[uint64]*flight
 	token   uint64
-	// mark is the first offset that is not settled, as told last.
+	// mark is the first offset that is not settled, as last reported.
 	mark uint64
 	// awaited counts requests that somebody may wait for; differing the releases and rejects.
 	awaited, differing int

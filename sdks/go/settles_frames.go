@@ -25,11 +25,11 @@ type flightKey struct {
 
 // gathering sorts messages, whose offsets rise, into at most so many frames.
 type gathering struct {
-	room    int
+	space   int
 	flights []*flight
 }
 
-// add returns the frame that names the offset now; nil if there is no room.
+// add returns the frame that names the offset now; nil if there is no space.
 func (g *gathering) add(key flightKey, offset uint64) *flight {
 	var f *flight
 	for i := len(g.flights) - 1; i >= 0 && f == nil; i-- {
@@ -50,7 +50,7 @@ func (g *gathering) add(key flightKey, offset uint64) *flight {
 		}
 		fallthrough
 	default:
-		if len(g.flights) >= g.room {
+		if len(g.flights) >= g.space {
 			return nil
 		}
 		f = &flight{flightKey: key}
@@ -61,9 +61,9 @@ func (g *gathering) add(key flightKey, offset uint64) *flight {
 }
 
 // frames makes at most so many of what waits.
-func (s *settles) frames(room int) []*pb.Settle {
+func (s *settles) frames(space int) []*pb.Settle {
 	s.prune()
-	g, left := gathering{room: room}, s.waiting[:0]
+	g, left := gathering{space: space}, s.waiting[:0]
 	for _, r := range s.waiting {
 		if f := g.add(flightKey{r.ask, r.hold.handle, r.together}, r.hold.offset); f != nil {
 			r.sent, f.requests = true, append(f.requests, r)
@@ -77,8 +77,8 @@ func (s *settles) frames(room int) []*pb.Settle {
 }
 
 // renewals makes at most so many frames that keep leases from running out.
-func (s *settles) renewals(room int, now instant) []*pb.Settle {
-	g := gathering{room: room}
+func (s *settles) renewals(space int, now instant) []*pb.Settle {
+	g := gathering{space: space}
 	for _, h := range s.renewable(now) {
 		// Not "the subscription's", which may have become shorter than the time to the next renewal.
 		if f := g.add(flightKey{ask: ask{verb: verbExtend, time: h.lease}, handle: h.handle}, h.offset); f != nil {

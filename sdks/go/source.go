@@ -36,7 +36,7 @@ type source struct {
 	readTo                 uint64
 	opened                 *pb.ConsumeOpened
 	active, closing, ended bool
-	// failure is told once, behind the queue.
+	// failure is reported once, after the queued messages.
 	failure *Error
 }
 
@@ -188,7 +188,7 @@ func (s *source) ask(h *hold, a ask) Settling {
 		}
 		return settlingFailed(closedError("consumer"))
 	}
-	if len(s.settles.waiting) == 0 { // else it has been told, and has its timer
+	if len(s.settles.waiting) == 0 { // otherwise it was notified already, and has its timer
 		s.wake.notify()
 	}
 	r := s.settles.ask(h, a, now)

@@ -11,7 +11,7 @@ import (
 	pb "geminga.io/sdks/go/gemingav1"
 )
 
-// retry repeats an attempt, which is told the error of the one before, until it works, cannot, or ctx ends.
+// retry repeats an attempt, passing it the previous error, until it succeeds, fails permanently, or ctx ends.
 func retry(ctx context.Context, attempt func(last *Error) *Error) *Error {
 	var pauses backoff
 	var last *Error
@@ -48,7 +48,7 @@ func (p *pool) invoke(ctx context.Context, owner, method string, request, reply 
 	case err == nil:
 		return true, nil
 	case ctx.Err() == context.Canceled, reached && ranOut(ctx, err) && monotonic().since(began) < takenWithin:
-		// A caller with little patience is no fault of the connection.
+		// A caller's short deadline is not a fault of the connection.
 		return reached, failure(ErrUnavailable, "the server has not answered")
 	}
 	return reached, p.explain(c, err)
@@ -61,8 +61,8 @@ func ranOut(ctx context.Context, err error) bool {
 
 // call repeats a call until it is answered for good, at the owner where a refusal names one. Not for what must not happen twice.
 // Unsure: an attempt that failed may have taken effect.
-func (c *Client) call(ctx context.Context, patience time.Duration, method string, request, reply proto.Message) (unsure bool, _ error) {
-	limited, cancel := c.within(ctx, patience)
+func (c *Client) call(ctx context.Context, timeout time.Duration, method string, request, reply proto.Message) (unsure bool, _ error) {
+	limited, cancel := c.within(ctx, timeout)
 	defer cancel()
 	var final *Error
 	err := retry(limited, func(last *Error) *Error {

@@ -38,11 +38,11 @@ type unpacked struct {
 func unpack(d *pb.Delivery, segment uint32) unpacked {
 	u := unpacked{delivery: d, segment: segment, published: fromEpochMillis(d.PublishTimeMs), next: d.BaseOffset}
 	if d.Format == pb.PayloadFormat_PAYLOAD_FORMAT_KAFKA_V2 {
-		u.err = errors.New("a Kafka batch that is not valid, or inflates to more than native readers take")
+		u.err = errors.New("a Kafka batch that is not valid, or decompresses to more than native readers accept")
 		return u
 	}
 	if d.Format != pb.PayloadFormat_PAYLOAD_FORMAT_NATIVE {
-		u.err = fmt.Errorf("payload format %d is not known here", d.Format)
+		u.err = fmt.Errorf("payload format %d is not supported by this client", d.Format)
 		return u
 	}
 	u.rest, u.err = decompress(d.Codec, d.UncompressedSize, d.Payload)

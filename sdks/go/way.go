@@ -19,7 +19,7 @@ type way struct {
 	wentTo string
 	// relayNext and relaying: the next attempt asks to be relayed, the present one does.
 	relayNext, relaying bool
-	// What has ever answered.
+	// Whether the owner, or a relay, has ever answered.
 	ownerAnswered, relayAnswered bool
 	// doubtEnds is when the present attempt is given up unless its server is heard; 0: there is no doubt.
 	doubtEnds instant

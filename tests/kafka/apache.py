@@ -44,9 +44,9 @@ def apache_kafka(directory: Path) -> Iterator[Apache]:
     file = java.properties(directory / "server.properties", settings)
     temporary = f"-Djava.io.tmpdir={directory}"
     run([*java.command("storage"), "format", "--config", file, "--cluster-id", "reference"]).lines()
-    told_of_start = "-Dorg.slf4j.simpleLogger.log.kafka.server.KafkaRaftServer=info"
+    log_start = "-Dorg.slf4j.simpleLogger.log.kafka.server.KafkaRaftServer=info"
     try:
-        with running([*java.command("server-start", temporary, told_of_start), file], directory / "server") as server:
+        with running([*java.command("server-start", temporary, log_start), file], directory / "server") as server:
             server.until(lambda: "Kafka Server started" in server.err.read_text(), "Apache Kafka is ready", limit=240)
             yield Apache(address, server, data)
     finally:

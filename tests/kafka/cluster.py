@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 
-from machine import PATIENCE, Running, Words, install, reserve_address, running
+from machine import TIMEOUT, Running, Words, install, reserve_address, running
 from standalone import geminga
 
 BROKERS = ("broker-0", "broker-1")
@@ -21,7 +21,7 @@ def http(url: str, method: str = "GET", body: object = None) -> str | None:
     """The body of a successful answer."""
     data = None if body is None else json.dumps(body).encode()
     try:
-        with _http.open(urllib.request.Request(url, data, {"content-type": "application/json"}, method=method), timeout=PATIENCE) as answer:
+        with _http.open(urllib.request.Request(url, data, {"content-type": "application/json"}, method=method), timeout=TIMEOUT) as answer:
             return str(answer.read().decode())
     except OSError:
         return None

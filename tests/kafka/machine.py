@@ -13,7 +13,7 @@ from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 # Seconds that anything may take which should happen at once.
-PATIENCE = 120
+TIMEOUT = 120
 
 Words = Sequence[str | int | Path]
 # A UDP socket on each chosen port reserves its number against other tests, as in tests/cluster/harness/ports.rs.
@@ -67,7 +67,7 @@ class Ran:
         return self.out.splitlines()
 
 
-def run(words: Words, *, given: str = "", env: Mapping[str, str] | None = None, cwd: Path | None = None, limit: int = PATIENCE) -> Ran:
+def run(words: Words, *, given: str = "", env: Mapping[str, str] | None = None, cwd: Path | None = None, limit: int = TIMEOUT) -> Ran:
     pipe = subprocess.PIPE
     with subprocess.Popen(_command(words), stdin=pipe, stdout=pipe, stderr=pipe, env=_environment(env), cwd=cwd, errors="replace") as child:
         try:
@@ -89,7 +89,7 @@ class Running:
         """Those that are complete so far."""
         return self.out.read_text().split("\n")[:-1]
 
-    def until(self, holds: Callable[[], object], what: str, limit: int = PATIENCE) -> None:
+    def until(self, holds: Callable[[], object], what: str, limit: int = TIMEOUT) -> None:
         deadline, pause = time.monotonic() + limit, 0.01
         while not holds():
             assert self.process.poll() is None and time.monotonic() < deadline, f"{self.err.read_text()}\nwaited in vain until {what}"
@@ -97,7 +97,7 @@ class Running:
 
     def stop(self) -> None:
         self.process.terminate()
-        self.process.wait(PATIENCE)
+        self.process.wait(TIMEOUT)
 
 
 @contextmanager

@@ -1,4 +1,4 @@
-"""What became of a suite's tests, held against the table of those that do not apply."""
+"""The outcomes of a suite's tests, compared with the table of tests that do not apply."""
 
 import sys
 import tomllib
@@ -22,7 +22,7 @@ class State(Enum):
 class Outcome:
     test: str
     state: State
-    # What it said; of one that passed, what the client shows for a refusal.
+    # The test's message; for a test that passed, what the client shows for a refusal.
     text: str = ""
 
 

@@ -9,7 +9,7 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, ConsumerGroupState, Kafk
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, OffsetSpec, ResourceType
 from confluent_kafka.cimpl import NewTopic
 
-from machine import PATIENCE
+from machine import TIMEOUT
 
 T = TypeVar("T")
 
@@ -23,7 +23,7 @@ class Row(NamedTuple):
 
 def _retried(request: Callable[[], T]) -> T:
     """librdkafka gives up after a few tries while a coordinator loads or moves."""
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + TIMEOUT
     while True:
         try:
             return request()
@@ -45,19 +45,19 @@ class Client:
 
     def create(self, topic: str, partitions: int, configs: Mapping[str, str] | None = None) -> None:
         admin = self._admin()
-        admin.create_topics([NewTopic(topic, partitions, config=dict(configs or {}))], request_timeout=PATIENCE)[topic].result()
+        admin.create_topics([NewTopic(topic, partitions, config=dict(configs or {}))], request_timeout=TIMEOUT)[topic].result()
 
     def topics(self) -> set[str]:
-        return set(self._admin().list_topics(timeout=PATIENCE).topics)
+        return set(self._admin().list_topics(timeout=TIMEOUT).topics)
 
     def partitions(self, topic: str) -> list[int]:
-        topics = self._admin().list_topics(timeout=PATIENCE).topics
+        topics = self._admin().list_topics(timeout=TIMEOUT).topics
         return sorted(topics[topic].partitions) if topic in topics else []
 
     def configs(self, topic: str) -> dict[str, str]:
         """Those that are set on the topic."""
         admin = self._admin()
-        [described] = admin.describe_configs([ConfigResource(ResourceType.TOPIC, topic)], request_timeout=PATIENCE).values()
+        [described] = admin.describe_configs([ConfigResource(ResourceType.TOPIC, topic)], request_timeout=TIMEOUT).values()
         return {name: entry.value for name, entry in described.result().items() if entry.source == 1}
 
     def alter(self, topic: str, changes: Mapping[str, str | None]) -> None:
@@ -71,7 +71,7 @@ class Client:
         errors: list[KafkaError | None] = []
         for row in rows:
             self._producer.produce(topic, row.value, row.key, timestamp=row.timestamp, on_delivery=lambda error, _: errors.append(error))
-        assert self._producer.flush(PATIENCE) == 0 and not any(errors), errors
+        assert self._producer.flush(TIMEOUT) == 0 and not any(errors), errors
 
     def ends(self, topic: str) -> dict[int, int]:
         """Empty while the topic is missing or a partition moves."""
@@ -90,7 +90,7 @@ class Client:
             consumer.assign([TopicPartition(topic, partition, (offsets or {}).get(partition, OFFSET_BEGINNING)) for partition in rows])
             unfinished = set(rows)
             while unfinished:
-                message = consumer.poll(PATIENCE)
+                message = consumer.poll(TIMEOUT)
                 assert message is not None, f"no end of {topic}"
                 partition, error, value = message.partition() or 0, message.error(), message.value()
                 if error is None:
@@ -109,7 +109,7 @@ class Client:
     def committed(self, group: str, topic: str) -> dict[int, int]:
         places = [TopicPartition(topic, partition) for partition in self.partitions(topic)]
         with closing(Consumer(self._settings | {"group.id": group})) as consumer:
-            found = _retried(lambda: consumer.committed(places, PATIENCE))
+            found = _retried(lambda: consumer.committed(places, TIMEOUT))
         return {place.partition: place.offset for place in found if place.offset >= 0}
 
     def members(self, group: str) -> set[str]:

@@ -11,7 +11,7 @@ from confluent_kafka.admin import AclBinding, AclOperation, AclPermissionType, A
 from confluent_kafka.cimpl import NewTopic
 
 from access import PASSWORD_MECHANISMS, USER, Encrypted, Guarded
-from machine import PATIENCE
+from machine import TIMEOUT
 from standalone import Standalone
 
 Settings = dict[str, Any]
@@ -23,7 +23,7 @@ def produce(settings: Settings, topic: str, times: list[int] | None = None) -> N
     errors: list[KafkaError | None] = []
     for value, timestamp in zip(VALUES, times or [0] * len(VALUES), strict=True):
         producer.produce(topic, value.encode(), timestamp=timestamp, on_delivery=lambda error, _: errors.append(error))
-    producer.flush(PATIENCE)
+    producer.flush(TIMEOUT)
     assert errors == [None] * len(VALUES)
 
 
@@ -31,7 +31,7 @@ def consume(settings: Settings, topic: str, count: int) -> list[str]:
     """As a member of a group, which commits."""
     with closing(Consumer({"group.id": topic, "auto.offset.reset": "earliest", **settings})) as consumer:
         consumer.subscribe([topic])
-        messages = consumer.consume(count, PATIENCE)
+        messages = consumer.consume(count, TIMEOUT)
         assert [message.error() for message in messages] == [None] * count
         consumer.commit(asynchronous=False)
         return [(message.value() or b"").decode() for message in messages]
@@ -69,7 +69,7 @@ def test_a_time_is_found_inside_a_batch(server: Standalone, topic: str) -> None:
     first = int(time.time() - 3600) * 1000
     produce({"bootstrap.servers": server.kafka, "compression.type": "lz4"}, topic, [first + 10 * n for n in range(len(VALUES))])
     with closing(Consumer({"bootstrap.servers": server.kafka, "group.id": topic})) as consumer:
-        found = [consumer.offsets_for_times([TopicPartition(topic, 0, first + ms)], PATIENCE)[0].offset for ms in (-1, 500, 501, 10**8)]
+        found = [consumer.offsets_for_times([TopicPartition(topic, 0, first + ms)], TIMEOUT)[0].offset for ms in (-1, 500, 501, 10**8)]
     assert found == [0, 50, 51, -1]
 
 
@@ -94,7 +94,7 @@ def test_a_bearer_logs_in(guarded: Guarded, topic: str, kind: str) -> None:
 
 def test_a_transaction_is_refused(server: Standalone, topic: str, shows: Callable[[str, str], None]) -> None:
     producer = Producer({"bootstrap.servers": server.kafka, "transactional.id": topic})
-    shows(refusal(lambda: producer.init_transactions(PATIENCE)), "TRANSACTIONAL_ID_AUTHORIZATION_FAILED")
+    shows(refusal(lambda: producer.init_transactions(TIMEOUT)), "TRANSACTIONAL_ID_AUTHORIZATION_FAILED")
 
 
 def test_acls_need_authentication(server: Standalone, shows: Callable[[str, str], None]) -> None:

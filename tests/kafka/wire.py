@@ -9,7 +9,7 @@ from kafka.protocol import admin, consumer, metadata, producer
 from kafka.record.default_records import DefaultRecordBatchBuilder
 from kafka.record.memory_records import MemoryRecords
 
-from machine import PATIENCE
+from machine import TIMEOUT
 
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
 # Of each kind the newest version that both servers answer.
@@ -81,7 +81,7 @@ def _kind(name: str) -> Any:
 class Connection:
     def __init__(self, address: str) -> None:
         host, port = address.split(":")
-        with socket.create_connection((host, int(port)), PATIENCE) as connected:
+        with socket.create_connection((host, int(port)), TIMEOUT) as connected:
             self._stream = connected.makefile("rwb")
 
     def close(self) -> None:

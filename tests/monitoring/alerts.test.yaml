@@ -158,7 +158,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, geminga_cluster: a, topic: orders, subscription: billing}
             exp_annotations:
-              summary: "a: billing on orders gave up 3 messages in 30 minutes"
+              summary: "a: billing on orders dead-lettered 3 messages in 30 minutes"
               runbook: docs/operate/alerts.md#gemingadeadletters
       - {alertname: GemingaDeadLetters, eval_time: 10m, exp_alerts: []}
       - {alertname: GemingaDeadLetters, eval_time: 42m, exp_alerts: []}
@@ -176,7 +176,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, geminga_cluster: a, topic: orders, subscription: billing}
             exp_annotations:
-              summary: "a: billing on orders gave up 1 messages in 30 minutes"
+              summary: "a: billing on orders dead-lettered 1 messages in 30 minutes"
               runbook: docs/operate/alerts.md#gemingadeadletters
 
   - name: old dead letters move, are loaded again, or go with their subscription
@@ -254,7 +254,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, geminga_cluster: a, instance: broker-0}
             exp_annotations:
-              summary: "a: broker-0 is asked for segments that it cannot serve"
+              summary: "a: broker-0 gets requests for segments that it cannot serve"
               runbook: docs/operate/alerts.md#gemingasegmentsnotserved
 
   - name: loads fail for a moment
@@ -330,7 +330,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, geminga_cluster: a, geminga_role: broker, instance: broker-0, for: metadata}
             exp_annotations:
-              summary: "a: broker-0 does not serve, and waits for: metadata"
+              summary: "a: broker-0 is not ready, and waits for: metadata"
               runbook: docs/operate/alerts.md#gemingamemberwaiting
 
   - name: a broker starts before etcd
@@ -378,7 +378,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, geminga_cluster: a, geminga_role: broker, instance: broker-0}
             exp_annotations:
-              summary: "a: the certificate of broker-0 ends in 10d 0h 0m 0s"
+              summary: "a: the certificate of broker-0 expires in 10d 0h 0m 0s"
               runbook: docs/operate/alerts.md#gemingacertificateexpiring
 
   - name: there is no certificate, or it has fifteen days left
@@ -407,7 +407,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, geminga_cluster: a, geminga_role: broker, instance: broker-0}
             exp_annotations:
-              summary: "a: the certificate of broker-0 ends in 2d 0h 0m 0s"
+              summary: "a: the certificate of broker-0 expires in 2d 0h 0m 0s"
               runbook: docs/operate/alerts.md#gemingacertificatealmostexpired
       - {alertname: GemingaCertificateAlmostExpired, eval_time: 11m, exp_alerts: []}
 
@@ -421,7 +421,7 @@ tests:
         eval_time: 60m
         exp_samples: []
 
-  - name: ledgers lack copies, and each bookie says so
+  - name: ledgers are under-replicated, and each bookie says so
     interval: 1m
     input_series:
       - series: geminga_bookie_repair_listed{geminga_cluster="a", geminga_role="bookie", instance="bookie-0"}
@@ -434,7 +434,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, geminga_cluster: a}
             exp_annotations:
-              summary: "a: 4 ledgers lack copies"
+              summary: "a: 4 ledgers are under-replicated"
               runbook: docs/operate/alerts.md#gemingaunderreplicated
 
   - name: copies are made within ten minutes
@@ -458,7 +458,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, geminga_cluster: a}
             exp_annotations:
-              summary: "a: calls are refused, since too few bookies take messages"
+              summary: "a: requests are refused because too few bookies are writable"
               runbook: docs/operate/alerts.md#geminganotenoughbookies
 
   - name: they lack for a moment, or calls are refused for something else
@@ -484,7 +484,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, geminga_cluster: a, geminga_role: bookie, instance: bookie-0}
             exp_annotations:
-              summary: "a: the disk of bookie-0 is 82% full, and takes no new messages from 90%"
+              summary: "a: the disk of bookie-0 is 82% full, and accepts no new messages from 90%"
               runbook: docs/operate/alerts.md#gemingadiskfilling
 
   - name: a disk will be full in three hours
@@ -498,7 +498,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, geminga_cluster: a, geminga_role: bookie, instance: bookie-0}
             exp_annotations:
-              summary: "a: the disk of bookie-0 is 56% full, and takes no new messages from 90%"
+              summary: "a: the disk of bookie-0 is 56% full, and accepts no new messages from 90%"
               runbook: docs/operate/alerts.md#gemingadiskfilling
 
   - name: a disk stands at 79 %, fills slowly, or is still nearly empty
@@ -528,7 +528,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, geminga_cluster: a, geminga_role: standalone, instance: standalone-0, bookie: "1"}
             exp_annotations:
-              summary: "a: the disk of standalone-0 (bookie 1) is 86% full, and takes no new messages"
+              summary: "a: the disk of standalone-0 (bookie 1) is 86% full, and accepts no new messages"
               runbook: docs/operate/alerts.md#gemingadiskfull
       - {alertname: GemingaDiskFull, eval_time: 17m, exp_alerts: []}
       - {alertname: GemingaDiskFull, eval_time: 25m, exp_alerts: []}
@@ -556,7 +556,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, geminga_cluster: a}
             exp_annotations:
-              summary: "a: 2 ledgers have entries that no bookie gives"
+              summary: "a: 2 ledgers have entries that no bookie can read"
               runbook: docs/operate/alerts.md#gemingadataunreadable
 
   - name: the bookie that has it comes back
@@ -580,7 +580,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, geminga_cluster: a, geminga_role: bookie, instance: bookie-0}
             exp_annotations:
-              summary: "a: bookie-0 found stored bytes damaged"
+              summary: "a: bookie-0 found corrupted data"
               runbook: docs/operate/alerts.md#gemingadatadamaged
       - {alertname: GemingaDataDamaged, eval_time: 70m, exp_alerts: []}
 
@@ -595,7 +595,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, geminga_cluster: a, geminga_role: broker, instance: broker-0}
             exp_annotations:
-              summary: "a: broker-0 found stored bytes damaged"
+              summary: "a: broker-0 found corrupted data"
               runbook: docs/operate/alerts.md#gemingadatadamaged
       - {alertname: GemingaDataDamaged, eval_time: 70m, exp_alerts: []}
 
@@ -610,7 +610,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, geminga_cluster: a, geminga_role: broker, instance: broker-0}
             exp_annotations:
-              summary: "a: broker-0 found stored bytes damaged"
+              summary: "a: broker-0 found corrupted data"
               runbook: docs/operate/alerts.md#gemingadatadamaged
       - {alertname: GemingaDataDamaged, eval_time: 70m, exp_alerts: []}
 
@@ -625,7 +625,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, geminga_cluster: a, geminga_role: bookie, instance: bookie-0}
             exp_annotations:
-              summary: "a: bookie-0 was sent one entry with two contents"
+              summary: "a: bookie-0 received conflicting contents for one entry"
               runbook: docs/operate/alerts.md#gemingawritersconflict
 
   - name: a pass stops itself

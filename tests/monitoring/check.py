@@ -1,4 +1,4 @@
-"""What can be checked without a cluster: rules, their tests and docs, dashboards, and what the chart makes of them.
+"""Checks that need no cluster: rules, their tests and docs, dashboards, and the chart's rendering of them.
 
 Use: check.py PROMTOOL HELM
 """

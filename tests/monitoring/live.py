@@ -25,10 +25,10 @@ import yaml
 import shipped
 from shipped import Json
 
-# What the chart renders, kept so by its own tests.
+# The chart's output, kept current by the chart's tests.
 RENDERED = shipped.ROOT / "tests/kube/snapshots/cluster-everything.yaml"
 TOPIC = "public/default/orders"
-PATIENCE_S = 60
+TIMEOUT_S = 60
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
@@ -59,7 +59,7 @@ class Processes:
 
     def until_none(self, faults: Callable[[], Iterator[str]]) -> list[str]:
         """Looks until there are no faults; returns those that are left when the time is up, or a server has ended."""
-        deadline = time.monotonic() + PATIENCE_S
+        deadline = time.monotonic() + TIMEOUT_S
         while True:
             if ended := [f"{name} has ended" for name, process in self.running.items() if process.poll() is not None]:
                 return ended
@@ -206,7 +206,7 @@ def dashboard_faults(prometheus: Prometheus, file: str, board: Json) -> Iterator
 
 def rule_faults(prometheus: Prometheus) -> Iterator[str]:
     rules = shipped.rules_of(shipped.read_yaml(shipped.RULES))
-    # What rules make may take minutes, or trouble; what it is made of is asked for.
+    # A rule's output may need minutes or a failure to appear, so its inputs are queried instead.
     made = {"ALERTS", *(rule["record"] for rule in rules if "record" in rule)}
     for rule in rules:
         read = [selector for selector in shipped.selectors(rule["expr"]) if selector.split("{")[0] not in made]
@@ -225,11 +225,11 @@ def rule_faults(prometheus: Prometheus) -> Iterator[str]:
 
 
 def alert_faults(prometheus: Prometheus) -> Iterator[str]:
-    """The dead letter is told, and nothing else; but the disk is that of whoever runs this."""
+    """Only the dead-letter alert fires. Disk alerts are ignored, since they depend on the machine."""
     alerts = [alert for alert in prometheus.ask("alerts")["alerts"] if alert["state"] == "firing"]
-    told = [alert["annotations"]["summary"] for alert in alerts if "Disk" not in alert["labels"]["alertname"]]
-    if told != [f"{prometheus.cluster}: billing on {TOPIC} gave up 1 messages in 30 minutes"]:
-        yield f"not just the dead letter fires: {told}"
+    firing = [alert["annotations"]["summary"] for alert in alerts if "Disk" not in alert["labels"]["alertname"]]
+    if firing != [f"{prometheus.cluster}: billing on {TOPIC} dead-lettered 1 messages in 30 minutes"]:
+        yield f"not just the dead letter fires: {firing}"
     waiting = prometheus.series('ALERTS{alertstate="pending", alertname!~"GemingaDisk.*|GemingaUnderReplicated"}')
     yield from (f"pending without a cause: {labels}" for labels in waiting)
 

@@ -54,7 +54,7 @@ def selectors(query: str) -> list[str]:
 
 
 def run(*command: str | Path) -> str:
-    """What the command prints; its failure ends the program."""
+    """Returns the command's output; exits if the command fails."""
     done = subprocess.run(command, input="", capture_output=True, text=True, timeout=120)
     if done.returncode != 0:
         sys.exit(f"{' '.join(map(str, command))}:\n{done.stdout}{done.stderr}")

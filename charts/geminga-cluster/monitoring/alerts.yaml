@@ -4,7 +4,7 @@
 groups:
   - name: geminga-subscriptions
     rules:
-      # A segment that moves is told by no broker for a moment, or by two: the window bridges the one, the max the other.
+      # During a move, no broker or two brokers report a segment for a moment: the window covers the first case, the max the second.
       - record: geminga:subscription_backlog:max5m
         expr: |
           sum by (geminga_cluster, topic, subscription) (
@@ -27,7 +27,7 @@ groups:
           geminga:subscription_backlog:max5m{geminga_cluster=~".*"} - geminga:subscription_delayed:max5m{geminga_cluster=~".*"}
           or geminga:subscription_backlog:max5m{geminga_cluster=~".*"}
 
-      # Only of those that grow, and whose messages wait: a backlog that follows the traffic is young.
+      # Only backlogs that grow and have old messages: a backlog that keeps up with the traffic is young.
       - record: geminga:subscription_backlog:growth10m
         expr: |
           (
@@ -62,12 +62,12 @@ groups:
         annotations:
           summary: >-
             {{ $labels.geminga_cluster }}: {{ $labels.subscription }} on {{ $labels.topic }}
-            gave up {{ $value | humanize }} messages in 30 minutes
+            dead-lettered {{ $value | humanize }} messages in 30 minutes
           runbook: docs/operate/alerts.md#gemingadeadletters
 
   - name: geminga-members
     rules:
-      # A pod that is gone is no target, and has no `up` of 0: the cluster is known by any member of the last hour.
+      # A pod that is gone is no target, and has no `up` of 0: any node seen in the last hour identifies the cluster.
       - alert: GemingaNoBrokerUp
         expr: |
           group by (geminga_cluster) (last_over_time(up{geminga_cluster=~".*", geminga_role!=""}[1h]))
@@ -86,7 +86,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: >-
-            {{ $labels.geminga_cluster }}: {{ $labels.instance }} is asked for segments that it cannot serve
+            {{ $labels.geminga_cluster }}: {{ $labels.instance }} gets requests for segments that it cannot serve
           runbook: docs/operate/alerts.md#gemingasegmentsnotserved
 
       - alert: GemingaClaimsProvisional
@@ -113,7 +113,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $labels.geminga_cluster }}: {{ $labels.instance }} does not serve, and waits for: {{ $labels.for }}
+            {{ $labels.geminga_cluster }}: {{ $labels.instance }} is not ready, and waits for: {{ $labels.for }}
           runbook: docs/operate/alerts.md#gemingamemberwaiting
 
       - alert: GemingaNotScraped
@@ -125,14 +125,14 @@ groups:
             {{ or $labels.geminga_cluster "Geminga" }}: Prometheus has no target with the label geminga_role
           runbook: docs/operate/alerts.md#geminganotscraped
 
-      # 0 says that there is no certificate.
+      # 0 means that there is no certificate.
       - alert: GemingaCertificateExpiring
         expr: (geminga_tls_expiry_timestamp_seconds{geminga_cluster=~".*"} > 0) - time() < 14 * 86400
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $labels.geminga_cluster }}: the certificate of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}
+            {{ $labels.geminga_cluster }}: the certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
           runbook: docs/operate/alerts.md#gemingacertificateexpiring
 
       - alert: GemingaCertificateAlmostExpired
@@ -141,19 +141,19 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: >-
-            {{ $labels.geminga_cluster }}: the certificate of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}
+            {{ $labels.geminga_cluster }}: the certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
           runbook: docs/operate/alerts.md#gemingacertificatealmostexpired
 
   - name: geminga-storage
     rules:
-      # Each bookie tells the count of the whole cluster.
+      # Each bookie reports the count of the whole cluster.
       - alert: GemingaUnderReplicated
         expr: max by (geminga_cluster) (max_over_time(geminga_bookie_repair_listed{geminga_cluster=~".*"}[2m])) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $labels.geminga_cluster }}: {{ $value | humanize }} ledgers lack copies
+            {{ $labels.geminga_cluster }}: {{ $value | humanize }} ledgers are under-replicated
           runbook: docs/operate/alerts.md#gemingaunderreplicated
 
       - alert: GemingaNotEnoughBookies
@@ -162,7 +162,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: >-
-            {{ $labels.geminga_cluster }}: calls are refused, since too few bookies take messages
+            {{ $labels.geminga_cluster }}: requests are refused because too few bookies are writable
           runbook: docs/operate/alerts.md#geminganotenoughbookies
 
       - alert: GemingaDiskFilling
@@ -177,7 +177,7 @@ groups:
         annotations:
           summary: >-
             {{ $labels.geminga_cluster }}: the disk of {{ $labels.instance }}{{ with $labels.bookie }} (bookie {{ . }}){{ end }}
-            is {{ $value | humanizePercentage }} full, and takes no new messages from 90%
+            is {{ $value | humanizePercentage }} full, and accepts no new messages from 90%
           runbook: docs/operate/alerts.md#gemingadiskfilling
 
       # As the bookie does it: read-only from 90 % on, until it is below 85 %.
@@ -193,7 +193,7 @@ groups:
         annotations:
           summary: >-
             {{ $labels.geminga_cluster }}: the disk of {{ $labels.instance }}{{ with $labels.bookie }} (bookie {{ . }}){{ end }}
-            is {{ $value | humanizePercentage }} full, and takes no new messages
+            is {{ $value | humanizePercentage }} full, and accepts no new messages
           runbook: docs/operate/alerts.md#gemingadiskfull
 
       - alert: GemingaDataUnreadable
@@ -202,7 +202,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: >-
-            {{ $labels.geminga_cluster }}: {{ $value | humanize }} ledgers have entries that no bookie gives
+            {{ $labels.geminga_cluster }}: {{ $value | humanize }} ledgers have entries that no bookie can read
           runbook: docs/operate/alerts.md#gemingadataunreadable
 
       - alert: GemingaDataDamaged
@@ -214,7 +214,7 @@ groups:
         annotations:
           summary: >-
             {{ $labels.geminga_cluster }}: {{ $labels.instance }}{{ with $labels.bookie }} (bookie {{ . }}){{ end }}
-            found stored bytes damaged
+            found corrupted data
           runbook: docs/operate/alerts.md#gemingadatadamaged
 
       - alert: GemingaWritersConflict
@@ -223,7 +223,7 @@ groups:
         annotations:
           summary: >-
             {{ $labels.geminga_cluster }}: {{ $labels.instance }}{{ with $labels.bookie }} (bookie {{ . }}){{ end }}
-            was sent one entry with two contents
+            received conflicting contents for one entry
           runbook: docs/operate/alerts.md#gemingawritersconflict
 
       - alert: GemingaGarbageCollectionStopped
@@ -260,7 +260,7 @@ groups:
             {{ $labels.geminga_cluster }}: etcd has used {{ $value | humanizePercentage }} of its quota
           runbook: docs/operate/alerts.md#gemingametadatafilling
 
-      # 0 says that there is no backup: either none is wanted, or the next alert fires.
+      # 0 means that there is no backup: either none is wanted, or the next alert fires.
       - alert: GemingaBackupLate
         expr: time() - max by (geminga_cluster) (geminga_broker_backup_time{geminga_cluster=~".*"} > 0) > 3600
         for: 10m

@@ -14,7 +14,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) }}
 {{- end }}
 
-{{/* Where clients inside Kubernetes connect. */}}
+{{/* The address for clients inside Kubernetes. */}}
 {{- define "cluster.address" -}}
 http{{ if include "cluster.tls" . }}s{{ end }}://{{ include "cluster.name" . }}-broker.{{ .Release.Namespace }}.svc:8650
 {{- end }}
@@ -71,7 +71,7 @@ imagePullSecrets:
 {{- end }}
 {{- end }}
 
-{{/* What no schema can say. Each refusal ends with what to do. */}}
+{{/* Validation that the schema cannot express. Each error ends with the next step. */}}
 {{- define "cluster.check" -}}
 {{- $name := include "cluster.name" . }}
 {{- if not (regexMatch "^[a-z]([-a-z0-9]{0,38}[a-z0-9])?$" $name) }}
@@ -98,7 +98,7 @@ imagePullSecrets:
 {{- end }}
 {{- end }}
 
-{{/* What a preset says, as YAML. */}}
+{{/* The values of a preset, as YAML. */}}
 {{- define "cluster.preset" -}}
 {{- if eq .Values.preset "production" }}
 brokers:

@@ -17,7 +17,7 @@ publicSecret: {{ quote . }}
 {{- end }}
 {{- end }}
 
-{{/* spec.auth, as YAML; empty where nobody is asked who he is. */}}
+{{/* spec.auth, as YAML; empty if authentication is off. */}}
 {{- define "cluster.auth" -}}
 {{- if or .Values.secure .Values.auth }}
 {{- $auth := .Values.auth | default dict | deepCopy }}

@@ -25,7 +25,7 @@ spec:
   podMetricsEndpoints:
     - port: health
       interval: {{ $.Values.podMonitor.interval }}
-      {{- /* What alerts and dashboards go by. A pod's name says more than its address, and outlasts it. */}}
+      {{- /* Labels that alerts and dashboards select by. A pod's name is clearer and more stable than its address. */}}
       relabelings:
         - {action: replace, targetLabel: geminga_cluster, replacement: {{ $.Release.Namespace }}/{{ $name }}}
         - {action: replace, targetLabel: geminga_role, sourceLabels: [__meta_kubernetes_pod_label_app_kubernetes_io_component]}

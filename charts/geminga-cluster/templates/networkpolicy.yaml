@@ -1,7 +1,7 @@
 {{- if .Values.networkPolicy.enabled }}
 {{- $name := include "cluster.name" . }}
 # Brokers: clients, other brokers (who pass streams on), the operator and `helm test` on 8650.
-# Health and metrics (8651) are open, to probes and to whoever reads figures.
+# Health and metrics (8651) are open, to probes and metrics scrapers.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

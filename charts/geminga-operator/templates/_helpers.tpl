@@ -20,7 +20,7 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{- if ne .Values.watchNamespace "*" }}{{ .Values.watchNamespace | default .Release.Namespace }}{{ end -}}
 {{- end }}
 
-{{/* Where the Lease is: with the objects, so that of two releases for one namespace only one works. */}}
+{{/* The Lease is in the watched namespace, so that only one of two releases for a namespace is active. */}}
 {{- define "operator.leaseNamespace" -}}
 {{- include "operator.watched" . | default .Release.Namespace -}}
 {{- end }}

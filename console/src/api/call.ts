@@ -24,8 +24,8 @@ export async function request<T>(method: string, url: string, { body, signal, to
   } catch {
     const advice =
       method === 'GET'
-        ? 'The console keeps asking. Any other broker serves it, too.'
-        : 'It may have taken effect: look before you try again.';
+        ? 'The console keeps retrying. You can also open it on any other broker.'
+        : 'The request may have taken effect: check before you retry.';
     throw new Failure('NO_ANSWER', `${location.host} does not answer`, advice, 0);
   } finally {
     clearTimeout(timer);
@@ -37,8 +37,8 @@ export async function request<T>(method: string, url: string, { body, signal, to
   if (error?.reason) throw new Failure(error.reason, error.message, error.advice, response.status);
   throw new Failure(
     `HTTP_${response.status}`,
-    'the answer is not a broker’s',
-    'Look at the proxy in front of the brokers.',
+    'the response did not come from a broker',
+    'Check the proxy in front of the brokers.',
     response.status,
   );
 }

@@ -1,4 +1,4 @@
-/** What went wrong, in the three parts that the server's errors have. */
+/** An error, with the same three parts as the server's errors. */
 export class Failure extends Error {
   constructor(
     readonly reason: string,
@@ -23,6 +23,6 @@ export function failure(error: unknown): Failure {
   return new Failure(
     'INTERNAL',
     error instanceof Error ? error.message : String(error),
-    'Load the page again; if it stays, report it.',
+    'Reload the page. If the error persists, report it.',
   );
 }

@@ -14,7 +14,7 @@ type Options = {
 const EVERY_MS = 3000;
 const askers = new Set<() => void>();
 
-/** What is shown although its last call failed, with the time of its answer. */
+/** Data that is still shown although its last poll failed, with the time of the last response. */
 export const stale = store<{ by: object; sinceMs: number; failure: Failure }[]>([]);
 
 /** Asks again for everything that is shown: after a change. */

@@ -5,7 +5,7 @@ import type { Issuer } from './types';
 const KEY = 'geminga.token';
 const RENEWAL_KEY = 'geminga.renewal';
 
-/** How to get the next token from an issuer. Times are by the browser's clock. */
+/** The state needed to refresh the token at an issuer. Times are by the browser's clock. */
 export type Renewal = {
   issuer: Issuer;
   refreshToken: string;

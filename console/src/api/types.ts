@@ -11,7 +11,7 @@ export type Me = { principal: string; groups: string[]; expires_at_ms: number; m
 export type Token = { hash: string; created_at_ms: number; expires_at_ms: number };
 export type Principal = { name: string; disabled: boolean; tokens_after_ms: number; tokens: Token[] };
 
-/** Figures are of the loaded segments only. */
+/** Statistics are of the loaded segments only. */
 export type Loaded = { segments: number; segments_loaded: number };
 export type TopicActivity = Loaded & {
   name: string;

@@ -8,12 +8,12 @@ import { command } from '../text/command';
 import { sentence } from '../text/format';
 import { type Facts, findings, verdict } from '../text/health';
 import { CopyAs, Snippet } from '../ui/Copy';
-import { SPANS } from '../ui/Course';
+import { SPANS } from '../ui/LagChart';
 import { Page, Section } from '../ui/Page';
 import { Shown } from '../ui/Problem';
 import { Table } from '../ui/Table';
 import { OwnGrants } from './access/OwnGrants';
-import { ActivityFigures, courseColumn, LAG, lagId, TOPIC } from './columns';
+import { ActivityStats, chartColumn, LAG, lagId, TOPIC } from './columns';
 
 const FEW = 8;
 
@@ -47,13 +47,13 @@ export function Overview() {
       : undefined,
   };
   const commands = () => ({
-    'The cluster in figures': whole && command('cluster status'),
+    'Cluster status': whole && command('cluster status'),
     'Rates and backlog': command('top', [], { once: true }),
   });
   return (
     <Page title="Overview" actions={<CopyAs of={commands} />}>
       <Shown of={facts}>{(facts) => <Health {...facts} />}</Shown>
-      {!!activity.data?.total && activity.data.sum && <ActivityFigures of={activity.data.sum} />}
+      {!!activity.data?.total && activity.data.sum && <ActivityStats of={activity.data.sum} />}
       {activity.data?.total === 0 && rights.may('create') && <FirstSteps />}
       <div class="pair">
         {!!activity.data?.total && (
@@ -67,12 +67,12 @@ export function Overview() {
           </Section>
         )}
         {!!oldest.data?.total && (
-          <Section title="Furthest behind" actions={<Link href="/subscriptions?sort=age">All subscriptions</Link>}>
+          <Section title="Highest consumer lag" actions={<Link href="/subscriptions?sort=age">All subscriptions</Link>}>
             <Table
-              label="Furthest behind"
+              label="Highest consumer lag"
               rows={oldest.data.subscriptions}
               id={lagId}
-              columns={[LAG.fullName, LAG.messages, LAG.age, courseColumn(oldest.data)]}
+              columns={[LAG.fullName, LAG.messages, LAG.age, chartColumn(oldest.data)]}
             />
           </Section>
         )}
@@ -105,10 +105,10 @@ function Health(facts: Facts) {
 }
 
 const FirstSteps = () => (
-  <Section title="There is no topic yet">
+  <Section title="No topics yet">
     <div class="card stack">
       <Snippet
-        title="Create one, and publish to it"
+        title="Create a topic and publish to it"
         text={`${command('topic create', ['orders'])}\necho hello | ${command('produce', ['orders'])}`}
       />
       <p>

@@ -34,7 +34,7 @@ export const Routes = () => (
     <Route>
       <Page title="No such page">
         <Empty>
-          The console has nothing at this address. <Link href="/">To the overview</Link>
+          This page does not exist. <Link href="/">Go to the overview</Link>
         </Empty>
       </Page>
     </Route>

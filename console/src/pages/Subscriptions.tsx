@@ -2,14 +2,14 @@ import { withQuery } from '../api/paths';
 import { usePoll } from '../api/poll';
 import type { Lags } from '../api/types';
 import { plural } from '../text/format';
-import { SPANS } from '../ui/Course';
-import { Silent } from '../ui/figures';
+import { SPANS } from '../ui/LagChart';
+import { Silent } from '../ui/stats';
 import { Choice, Filter, Pager } from '../ui/lists';
 import { Page } from '../ui/Page';
 import { Shown } from '../ui/Problem';
 import { useQuery } from '../ui/query';
 import { Table } from '../ui/Table';
-import { courseColumn, LAG, lagId } from './columns';
+import { chartColumn, LAG, lagId } from './columns';
 
 const ORDERS = {
   messages: 'LAG_ORDER_MESSAGES',
@@ -20,18 +20,13 @@ const ORDERS = {
 };
 const SIZE = 25;
 
-/** How far back courses go, and the links that choose it. */
+/** The time range of the charts, and the links that select it. */
 export function useSpan() {
   const now = useQuery().oneOf('span', ['1h', '15m', '4h'] as const);
   return {
     ms: SPANS[now],
     choice: (
-      <Choice
-        label="Span of the course"
-        name="span"
-        now={now}
-        choices={Object.entries({ '15m': '15 min', '1h': '1 h', '4h': '4 h' })}
-      />
+      <Choice label="Time range" name="span" now={now} choices={Object.entries({ '15m': '15 min', '1h': '1 h', '4h': '4 h' })} />
     ),
   };
 }
@@ -53,9 +48,7 @@ export function Subscriptions() {
         {(lags) => (
           <LagTable
             lags={lags}
-            empty={
-              query.text('q') ? 'No subscription that you may see has this text.' : 'There is no subscription that you may see.'
-            }
+            empty={query.text('q') ? 'No subscriptions match the filter.' : 'There are no subscriptions that you can view.'}
           />
         )}
       </Shown>
@@ -76,12 +69,12 @@ export function LagTable({ lags, ofOneTopic, empty }: { lags: Lags; ofOneTopic?:
   const by = (name: typeof sort) => ({
     sort: { href: query.link({ sort: name, at: '' }), now: sort === name, rising: name === 'name' },
   });
-  const course =
+  const trend =
     sort === 'age'
-      ? courseColumn(lags, 'age_ms', 'Course of age')
+      ? chartColumn(lags, 'age_ms', 'Age trend')
       : sort === 'bytes'
-        ? courseColumn(lags, 'bytes', 'Course of bytes')
-        : courseColumn(lags, 'messages', 'Course of lag');
+        ? chartColumn(lags, 'bytes', 'Size trend')
+        : chartColumn(lags, 'messages', 'Lag trend');
   const columns = [
     { ...(ofOneTopic ? LAG.name : LAG.fullName), ...by('name') },
     LAG.type,
@@ -91,7 +84,7 @@ export function LagTable({ lags, ofOneTopic, empty }: { lags: Lags; ofOneTopic?:
     { ...LAG.bytes, ...by('bytes') },
     { ...LAG.age, ...by('age') },
     { ...LAG.dead, ...by('dead') },
-    course,
+    trend,
   ];
   return (
     <>

@@ -4,7 +4,7 @@ import { scopePath, withQuery } from '../api/paths';
 import { usePoll } from '../api/poll';
 import { useRights } from '../session/rights';
 import { useSession } from '../session/session';
-import { Time } from '../ui/figures';
+import { Time } from '../ui/stats';
 import { Onward } from '../ui/lists';
 import { Page } from '../ui/Page';
 import { Shown } from '../ui/Problem';
@@ -55,7 +55,7 @@ const TenantTable = ({ tenants, listsAll }: { tenants: Tenant[]; listsAll?: bool
     label="Tenants"
     rows={tenants}
     id={(t) => t.name}
-    empty="There is no tenant that you may see."
+    empty="There are no tenants that you can view."
     columns={[
       { title: 'Tenant', cell: (t) => <Link href={scopePath(t.name)}>{t.name}</Link> },
       { title: 'Namespaces', cell: (t) => (listsAll ? <Namespaces tenant={t.name} /> : <OwnNamespaces tenant={t.name} />) },

@@ -8,7 +8,7 @@ import { useSession } from '../session/session';
 import { bytes, count, plural } from '../text/format';
 import { Change } from '../ui/Change';
 import { Field, type Form } from '../ui/Field';
-import { flow, known, Silent } from '../ui/figures';
+import { flow, known, Silent } from '../ui/stats';
 import { Filter } from '../ui/lists';
 import { LongTable } from '../ui/LongTable';
 import { Page } from '../ui/Page';
@@ -63,9 +63,7 @@ export function Topics() {
           <>
             <Silent brokers={silent_brokers} />
             {total === 0 ? (
-              <Empty>
-                {contains ? 'No topic that you may see has this text in its name.' : 'There is no topic that you may see.'}
-              </Empty>
+              <Empty>{contains ? 'No topics match the filter.' : 'There are no topics that you can view.'}</Empty>
             ) : (
               <LongTable
                 label="Topics"
@@ -111,7 +109,7 @@ function CreateTopic() {
       <Field label="Name" hint="TENANT/NAMESPACE/TOPIC">
         <input name="name" required defaultValue={start} />
       </Field>
-      <Field label="Segments" hint="Key ranges of equal size, each an ordered log of its own.">
+      <Field label="Segments" hint="Like partitions: each segment is an ordered log for an equal share of the keys.">
         <input name="segments" type="number" min={1} required defaultValue="1" />
       </Field>
     </Change>

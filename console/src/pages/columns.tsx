@@ -1,11 +1,11 @@
-// Columns and figures that several pages show of topics and subscriptions.
+// Columns and statistics that several pages show of topics and subscriptions.
 import { Link } from 'wouter-preact';
 import { subscriptionPath, topicPath } from '../api/paths';
 import type { Lags, SubscriptionLag, TopicActivity } from '../api/types';
 import { bytes, count, plural, span, typeOf } from '../text/format';
 import { dueMessages } from '../text/health';
-import { type Measure, Spark } from '../ui/Course';
-import { Badge, Figures, flow, known, TopicName } from '../ui/figures';
+import { type Measure, Spark } from '../ui/LagChart';
+import { Badge, Stats, flow, known, TopicName } from '../ui/stats';
 import type { Column } from '../ui/Table';
 
 const bytesPerSecond = (n: number) => `${bytes(n)}/s`;
@@ -39,7 +39,7 @@ export const TOPIC = {
   },
   rate: { title: 'Published', look: 'number', cell: (t) => flow(t, t.published_messages_per_s) },
   bytesRate: { title: 'Throughput', look: 'number least', cell: (t) => flow(t, t.published_bytes_per_s, bytesPerSecond) },
-  settled: { title: 'Settled', look: 'number minor', cell: (t) => flow(t, t.settled_messages_per_s) },
+  settled: { title: 'Acked', look: 'number minor', cell: (t) => flow(t, t.settled_messages_per_s) },
   backlog: { title: 'Backlog', look: 'number', cell: (t) => known(t, t.backlog_messages) },
   size: { title: 'Size', look: 'number', cell: (t) => known(t, t.stored_bytes, bytes) },
 } satisfies Record<string, Column<TopicActivity>>;
@@ -80,21 +80,21 @@ export const LAG = {
     cell: (s) => <span class="quiet">{s.kafka_group ? 'Kafka group' : typeOf(s.type)}</span>,
   },
   consumers: { title: 'Consumers', look: 'number least', cell: (s) => known(s, s.consumers) },
-  settled: { title: 'Settled', look: 'number least', cell: (s) => flow(s, s.settled_messages_per_s) },
+  settled: { title: 'Acked', look: 'number least', cell: (s) => flow(s, s.settled_messages_per_s) },
   messages: { title: 'Lag', look: 'number', cell: (s) => known(s, dueMessages(s.lag)) },
   bytes: { title: 'Bytes', look: 'number minor', cell: (s) => known(s, s.lag?.bytes, bytes) },
   age: { title: 'Age', look: 'number', cell: (s) => known(s, s.lag?.age_ms, span) },
   dead: { title: 'Dead letters', look: 'number minor', cell: deadLetters },
 } satisfies Record<string, Column<SubscriptionLag>>;
 
-export const courseColumn = (lags: Lags, measure: Measure = 'messages', title = 'Last hour'): Column<SubscriptionLag> => ({
+export const chartColumn = (lags: Lags, measure: Measure = 'messages', title = 'Last hour'): Column<SubscriptionLag> => ({
   title,
   look: 'spark minor',
   cell: (s) => <Spark of={s} lags={lags} measure={measure} />,
 });
 
-export const ActivityFigures = ({ of: t }: { of: TopicActivity }) => (
-  <Figures
+export const ActivityStats = ({ of: t }: { of: TopicActivity }) => (
+  <Stats
     of={[
       {
         label: 'Published',
@@ -102,11 +102,11 @@ export const ActivityFigures = ({ of: t }: { of: TopicActivity }) => (
         note: flow(t, t.published_bytes_per_s, bytesPerSecond),
       },
       {
-        label: 'Settled',
+        label: 'Acked',
         value: flow(t, t.settled_messages_per_s),
         note: `by ${plural(t.subscriptions, 'subscription')}`,
       },
-      { label: 'Backlog', value: known(t, t.backlog_messages), note: 'messages not settled' },
+      { label: 'Backlog', value: known(t, t.backlog_messages), note: 'unacknowledged messages' },
       { label: 'Stored', value: known(t, t.stored_bytes, bytes), note: <>{known(t, t.stored_messages)} messages</> },
       {
         label: 'Segments',

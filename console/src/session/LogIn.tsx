@@ -13,10 +13,10 @@ export function LogIn({ config, ended, failure, without }: Props) {
   const work = useWork();
   useEffect(() => void (document.title = 'Log in · Geminga'), []);
   return (
-    <main class="gate">
+    <main class="login">
       <div class="card">
         <img src={star} alt="" width={36} height={36} />
-        <h1>{ended ? 'Your log-in has ended' : 'Log in to Geminga'}</h1>
+        <h1>{ended ? 'Your session has ended' : 'Log in to Geminga'}</h1>
         <p class="quiet">{location.host}</p>
         <Problem failure={work.failure ?? failure ?? ended} />
         {config.issuers.map((issuer) => (
@@ -25,14 +25,14 @@ export function LogIn({ config, ended, failure, without }: Props) {
           </button>
         ))}
         <form onSubmit={submitted((form) => work.run(() => tryToken(form.text('token').trim())))}>
-          <Field label="Token" hint="It stays in this tab, until you log out or close it.">
+          <Field label="Token" hint="The token is kept in this tab until you log out or close it.">
             <input name="token" type="password" autocomplete="off" required />
           </Field>
           <button class={config.issuers.length ? '' : 'primary'}>Log in with the token</button>
         </form>
         {without && (
           <button class="bare" onClick={without}>
-            Go on without a log-in
+            Continue without logging in
           </button>
         )}
       </div>

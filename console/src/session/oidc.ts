@@ -27,19 +27,15 @@ async function discover(issuer: Issuer) {
 
 function failed(error: unknown): never {
   if (error instanceof Failure) throw error;
-  const told = error instanceof oauth.AuthorizationResponseError || error instanceof oauth.ResponseBodyError;
-  const message = told ? `the issuer says: ${error.error_description ?? error.error}` : (error as Error).message;
+  const isFromIssuer = error instanceof oauth.AuthorizationResponseError || error instanceof oauth.ResponseBodyError;
+  const message = isFromIssuer ? `the issuer says: ${error.error_description ?? error.error}` : (error as Error).message;
   throw new Failure('LOG_IN_FAILED', message, ADVICE);
 }
 
 /** Leaves for the issuer. */
 export async function begin(issuer: Issuer) {
   if (!isSecureContext)
-    throw new Failure(
-      'LOG_IN_FAILED',
-      'a browser logs in at an issuer only from https or loopback',
-      'Open the console by https.',
-    );
+    throw new Failure('LOG_IN_FAILED', 'single sign-on needs https or a loopback address', 'Open the console over https.');
   const server = await discover(issuer).catch(failed);
   const url = new URL(server.authorization_endpoint ?? failed(new Error('the issuer has no authorization endpoint')));
   if (url.protocol !== 'https:' && !(url.protocol === 'http:' && isLoopback(url.hostname)))
@@ -76,7 +72,7 @@ export async function finish() {
   const begun = JSON.parse(sessionStorage.getItem(KEY) ?? 'null') as Begun | null;
   sessionStorage.removeItem(KEY);
   history.replaceState(null, '', begun?.back ?? '/console/');
-  if (!begun) throw new Failure('LOG_IN_FAILED', 'this tab began no log-in', 'Log in again.');
+  if (!begun) throw new Failure('LOG_IN_FAILED', 'no login was started in this tab', 'Log in again.');
   const tokens = await redeem(begun, answer).catch(failed);
   const { access_token, id_token } = tokens;
   await tryToken(access_token, renewalOf(tokens, begun.issuer, 'access_token')).catch((error) =>

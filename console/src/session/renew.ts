@@ -21,7 +21,7 @@ export async function renewIfDue(): Promise<void> {
     throw new Failure(
       'NO_ANSWER',
       `the issuer ${renewal.issuer.name} does not answer`,
-      'The console keeps trying to renew your log-in.',
+      'The console keeps trying to renew your session.',
       0,
     );
 }

@@ -18,7 +18,7 @@ const EVERY_MS = 15_000;
 const known = new Map<string, Actions>();
 const actionsOn = (scope: string, signal?: AbortSignal) => get<Actions>(withQuery('/console/actions', { scope }), signal);
 
-/** What the console offers on a scope; `/` is the cluster. Nothing, until the server has answered. */
+/** The actions that the console offers on a scope; `/` is the cluster. Nothing, until the server has answered. */
 export function useRights(scope: string | undefined): Rights {
   const { me } = useSession();
   const key = scope && JSON.stringify([me.principal, me.grants, scope]);

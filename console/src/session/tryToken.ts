@@ -4,12 +4,12 @@ import { keepToken, type Renewal } from '../api/token';
 import type { Me } from '../api/types';
 
 /** In the mode `observe` a token that does not count passes, with a word on why. */
-export const unaccepted = (problem: string) => new Failure('UNAUTHENTICATED', problem, 'Log in with a token that counts.', 401);
+export const unaccepted = (problem: string) => new Failure('UNAUTHENTICATED', problem, 'Log in with a valid token.', 401);
 
 /** Keeps the token if the broker takes it. */
 export async function tryToken(token: string, renewal?: Renewal) {
-  if (!/^[\x21-\x7e]+$/.test(token)) throw unaccepted('a token has only letters, digits and signs of ASCII');
+  if (!/^[\x21-\x7e]+$/.test(token)) throw unaccepted('a token contains only printable ASCII characters');
   const me = await request<Me>('GET', '/v1/auth/whoami', { token });
-  if (me.problem || me.principal === 'anonymous') throw unaccepted(me.problem || 'the token names nobody');
+  if (me.problem || me.principal === 'anonymous') throw unaccepted(me.problem || 'the token does not identify a principal');
   keepToken(token, renewal);
 }

@@ -5,7 +5,7 @@ import { subscriptionPath, topicPath, withQuery } from '../api/paths';
 import { useAsk } from '../api/poll';
 import type { Activities, Lags } from '../api/types';
 import { Dialog } from '../ui/Dialog';
-import { TopicName } from '../ui/figures';
+import { TopicName } from '../ui/stats';
 import { Empty, Shown } from '../ui/Problem';
 
 /** Ctrl+K finds a topic or a subscription from any page. */
@@ -71,7 +71,7 @@ function Finder({ close }: { close: () => void }) {
         <Shown of={found}>
           {(all) =>
             all.length === 0 ? (
-              <Empty>No name has this text.</Empty>
+              <Empty>No matches.</Empty>
             ) : (
               <ul class="found">
                 {all.map(({ kind, name, href }) => (

@@ -6,7 +6,7 @@ import { notice } from '../ui/Change';
 
 export function Stale() {
   const all = stale.use();
-  // What is asked least often has the oldest answer, and says least about the figures.
+  // The slowest poll has the oldest response, which says least about the age of the data.
   const [last] = all.toSorted((a, b) => b.sinceMs - a.sinceMs);
   if (!last) return null;
   const { reason, message, advice } = last.failure;
@@ -21,10 +21,8 @@ export function ReadOnly() {
   const { me } = useSession();
   return (
     <p class="banner">
-      <strong>Read-only:</strong> you have no identity, and are not on the broker’s machine.{' '}
-      {me.mode === 'open'
-        ? 'To change things here, open the console on loopback or switch identities on.'
-        : 'Log in to change things.'}
+      <strong>Read-only:</strong> you are not authenticated, and not on the broker’s machine.{' '}
+      {me.mode === 'open' ? 'To make changes, open the console on loopback or enable authentication.' : 'Log in to make changes.'}
     </p>
   );
 }

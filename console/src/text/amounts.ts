@@ -18,7 +18,7 @@ export function parseAmount(text: string, kind: Kind): number {
   const factor = unit ? Object.entries(UNITS[kind]).find(([name]) => name === (unit === 'min' ? 'm' : unit))?.[1] : 1;
   const amount = Number(digits) * (factor ?? NaN);
   const whole = unit ? Math.round(amount) : amount;
-  if (!Number.isSafeInteger(whole)) throw invalid(`“${text}” is no ${kind}`, EXAMPLES[kind]);
+  if (!Number.isSafeInteger(whole)) throw invalid(`“${text}” is not a valid ${kind}`, EXAMPLES[kind]);
   return whole;
 }
 

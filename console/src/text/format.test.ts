@@ -48,8 +48,8 @@ test('an amount that is written is read as the same', () => {
   expect(parseAmount(' 1.5 GiB', 'size')).toBe(1.5 * 2 ** 30);
 });
 
-test.each(['', '-1', '1.5', '7 days', '1MiB', '1e3', '1constructor', '9'.repeat(20)])('“%s” is no time', (text) => {
-  expect(() => parseAmount(text, 'time')).toThrow('is no time');
+test.each(['', '-1', '1.5', '7 days', '1MiB', '1e3', '1constructor', '9'.repeat(20)])('“%s” is not a valid time', (text) => {
+  expect(() => parseAmount(text, 'time')).toThrow('is not a valid time');
 });
 
 test('places are read as the command line reads them', () => {
@@ -59,5 +59,5 @@ test('places are read as the command line reads them', () => {
     { time_ms: 100_000 },
     { time_ms: 86_400_000 },
   ]);
-  expect(() => readFrom('-5')).toThrow('no place');
+  expect(() => readFrom('-5')).toThrow('not a position');
 });

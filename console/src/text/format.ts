@@ -1,4 +1,4 @@
-// Figures and times as people read them.
+// Formats numbers and times for display.
 
 const WHOLE = new Intl.NumberFormat('en-US', { maximumFractionDigits: 0 });
 

@@ -10,9 +10,9 @@ const sub = (age_ms: number, consumers: number, settled_messages_per_s = 0) =>
   ({ topic: 'a/b/c', name: 's', lag: { messages: 2, bytes: 9, age_ms }, consumers, settled_messages_per_s }) as SubscriptionLag;
 const said = (more: Partial<Facts>) => verdict(findings({ ...well, ...more }), { ...well, ...more }).text;
 
-test('who sees only a part is not told that all is well', () => {
+test('a user with a partial view does not get "all is well"', () => {
   expect(said({})).toBe('All is well: 2 brokers and 3 bookies serve 1 topic.');
-  expect(said({ cluster: undefined })).toBe('Nothing needs a look in the 1 topic that you may see.');
+  expect(said({ cluster: undefined })).toBe('No issues in the 1 topic that you can view.');
 });
 
 test('all is not called well while subscriptions may wait on segments that are not loaded', () => {
@@ -26,7 +26,7 @@ test('all is not called well while subscriptions may wait on segments that are n
 
 test('the worst comes first', () => {
   expect(said({ bookies: [bookie({ disk_free_bytes: 10 }), bookie({ id: 'c', registered: false })] })).toBe(
-    'Bookie c is down, and 1 more thing needs a look.',
+    'Bookie c is down, and 1 more issue needs attention.',
   );
   expect(said({ activity: { ...well.activity, silent_brokers: ['b2'] } })).toBe('Broker b2 does not answer.');
 });
@@ -52,5 +52,5 @@ test('a drain needs a look only when it is blocked', () => {
     bookie({ draining: true, drain: { blocked, proven: false, bytes_left: 1, bytes_total: 1, ledgers_left: 1 } }),
   ];
   expect(said({ bookies: draining('') })).toMatch(/^All is well/);
-  expect(said({ bookies: draining('no room') })).toBe('The drain of bookie b is blocked: no room.');
+  expect(said({ bookies: draining('no free space') })).toBe('The drain of bookie b is blocked: no free space.');
 });

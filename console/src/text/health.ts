@@ -1,4 +1,4 @@
-// What needs a human, the worst first, and the one sentence about it.
+// Issues that need attention, worst first, and a one-sentence summary.
 import { subscriptionPath } from '../api/paths';
 import type { Activities, Bookie, Cluster, Lag, SubscriptionLag } from '../api/types';
 import { count, plural, sentence, span } from './format';
@@ -34,7 +34,7 @@ export function bookieState(bookie: Bookie): { tone: Tone; word: string } {
 export function findings({ activity, oldest, dead, cluster, bookies = [] }: Facts): Finding[] {
   const all: Finding[] = [];
   const add = (tone: Tone, text: string, link?: string) => all.push({ tone, text, link });
-  if (cluster?.bookies_writable === 0) add('bad', 'no bookie takes new messages', '/cluster');
+  if (cluster?.bookies_writable === 0) add('bad', 'no bookie accepts new messages', '/cluster');
   for (const id of activity.silent_brokers) add('bad', `broker ${id} does not answer`, cluster && '/cluster');
   for (const bookie of bookies) {
     const { tone, word } = bookieState(bookie);
@@ -44,7 +44,7 @@ export function findings({ activity, oldest, dead, cluster, bookies = [] }: Fact
       add('warn', `the disk of bookie ${bookie.id} is ${Math.floor(diskUsed(bookie) * 100)} % full`, '/cluster');
   }
   const lacking = cluster?.ledgers_under_replicated;
-  if (lacking) add('warn', `${plural(lacking, 'ledger lacks', 'ledgers lack')} copies`, '/ledgers?lacking=true');
+  if (lacking) add('warn', `${plural(lacking, 'ledger is', 'ledgers are')} under-replicated`, '/ledgers?lacking=true');
   for (const advice of cluster?.advice ?? []) add('warn', advice.replace(/\.$/, ''), '/cluster');
   for (const { topic, name, lag, consumers, settled_messages_per_s } of oldest) {
     const due = dueMessages(lag);
@@ -70,22 +70,22 @@ export function findings({ activity, oldest, dead, cluster, bookies = [] }: Fact
   return all.sort((a, b) => Number(b.tone === 'bad') - Number(a.tone === 'bad'));
 }
 
-/** Without a tone where figures are missing. */
+/** Without a tone where statistics are missing. */
 export function verdict(all: Finding[], { cluster, activity }: Facts): Omit<Finding, 'tone'> & { tone?: Tone } {
   const [worst] = all;
   if (worst)
     return {
       ...worst,
-      text: `${sentence(worst.text)}${all.length > 1 ? `, and ${plural(all.length - 1, 'more thing needs', 'more things need')} a look` : ''}.`,
+      text: `${sentence(worst.text)}${all.length > 1 ? `, and ${plural(all.length - 1, 'more issue needs', 'more issues need')} attention` : ''}.`,
     };
   const unloaded = activity.sum?.subscriptions ? activity.sum.segments - activity.sum.segments_loaded : 0;
   if (unloaded)
     return {
-      text: `Nothing that is known needs a look, but ${plural(unloaded, 'segment is', 'segments are')} not loaded: backlog and dead letters there are unknown.`,
+      text: `No known issues, but ${plural(unloaded, 'segment is', 'segments are')} not loaded: backlog and dead letters there are unknown.`,
       link: '/subscriptions',
     };
   const topics = plural(activity.total, 'topic');
-  if (!cluster) return { tone: 'good', text: `Nothing needs a look in the ${topics} that you may see.` };
+  if (!cluster) return { tone: 'good', text: `No issues in the ${topics} that you can view.` };
   return {
     tone: 'good',
     text: `All is well: ${plural(cluster.brokers, 'broker')} and ${plural(cluster.bookies, 'bookie')} serve ${topics}.`,

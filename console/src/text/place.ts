@@ -1,4 +1,4 @@
-// A place in a topic, written in a link as on the command line: earliest, latest, an offset, a time, or a span back.
+// A place in a topic, written in a link as on the command line: earliest, latest, an offset, a time, or a time ago.
 import { invalid } from '../api/failure';
 import type { ReadFrom } from '../api/types';
 import { parseAmount } from './amounts';
@@ -24,7 +24,10 @@ export function readFrom(place: string, nowMs = Date.now()): ReadFrom {
     case 'time': {
       const ms = /^\d{4}-\d\d-\d\dT/.test(place) ? Date.parse(place) : NaN;
       if (Number.isNaN(ms))
-        throw invalid(`“${place}” is no place in a topic`, 'Use earliest, latest, an offset, 2026-01-31T12:00:00Z or 15m-ago.');
+        throw invalid(
+          `“${place}” is not a position in a topic`,
+          'Use earliest, latest, an offset, 2026-01-31T12:00:00Z or 15m-ago.',
+        );
       return { time_ms: Math.max(0, ms) };
     }
   }

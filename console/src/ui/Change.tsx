@@ -7,7 +7,7 @@ import { type Form, submitted } from './Field';
 import { Problem } from './Problem';
 import { useWork } from './work';
 
-/** What the last change did; the shell shows it and reads it out. */
+/** The result of the last change; the shell shows it and reads it out. */
 export const notice = store<{ text: string } | undefined>(undefined);
 
 type Props = {

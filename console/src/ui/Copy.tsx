@@ -32,7 +32,7 @@ export function Snippet({ title, text }: { title: string; text: string }) {
 
 type Props = { of: () => Snippets | Promise<Snippets>; small?: boolean };
 
-/** What the page shows, as commands and as objects for the operator. */
+/** The page's content as CLI commands and as Kubernetes objects. */
 export function CopyAs({ of, small }: Props) {
   const [open, setOpen] = useState(false);
   const snippets = useAsk(open && 'snippets', async () => of(), { everyMs: 0 });

@@ -24,7 +24,7 @@ type Props<T> = {
 /** A table that renders only the rows that can be seen. */
 export function LongTable<T>({ label, columns, total, rows, skip, id, at, moved }: Props<T>) {
   const box = useRef<HTMLDivElement>(null);
-  const told = useRef<number>();
+  const reported = useRef<number>();
   const timer = useRef(0);
   const [top, setTop] = useState(at);
   const topRow = () => Math.round(box.current!.scrollTop / ROW_PX);
@@ -35,7 +35,7 @@ export function LongTable<T>({ label, columns, total, rows, skip, id, at, moved 
     setTop(topRow());
     timer.current ||= window.setTimeout(() => {
       timer.current = 0;
-      moved((told.current = topRow()));
+      moved((reported.current = topRow()));
     }, TELL_MS);
   }
   // At once: the browser's animated way there would ask for rows that nobody wants to see.
@@ -46,8 +46,8 @@ export function LongTable<T>({ label, columns, total, rows, skip, id, at, moved 
     box.current!.scrollTop = event.key === 'Home' ? 0 : box.current!.scrollHeight;
   }
   useLayoutEffect(() => {
-    if (at === told.current) return;
-    told.current = at;
+    if (at === reported.current) return;
+    reported.current = at;
     box.current!.scrollTop = at * ROW_PX;
     setTop(topRow());
     // A link may name a row that is there no more.

@@ -22,7 +22,7 @@ export function Page({ title, crumbs, beside, actions, tabs, children }: Props) 
     <>
       <div class="heading">
         {crumbs && (
-          <nav class="crumbs" aria-label="Where you are">
+          <nav class="crumbs" aria-label="Breadcrumb">
             {crumbs.map((crumb) => (
               <Link href={crumb.href}>{crumb.label}</Link>
             ))}
@@ -33,7 +33,7 @@ export function Page({ title, crumbs, beside, actions, tabs, children }: Props) 
         <div class="actions">{actions}</div>
       </div>
       {offered.length > 1 && (
-        <nav class="tabs" aria-label={`Parts of ${title}`}>
+        <nav class="tabs" aria-label={`Sections of ${title}`}>
           {offered.map((tab) => (
             <Link key={tab.href} href={tab.href} aria-current={tab === current ? 'page' : undefined}>
               {tab.label}

@@ -3,7 +3,7 @@ import { time } from '../text/format';
 import { kindOf, type PlaceKind } from '../text/place';
 import { Field, type Form, options } from './Field';
 
-const KINDS = { latest: 'the latest', earliest: 'the earliest', ago: 'a span back', time: 'a time', offset: 'an offset' };
+const KINDS = { latest: 'the latest', earliest: 'the earliest', ago: 'a time ago', time: 'a time', offset: 'an offset' };
 
 /** Asks for a place in a topic; `placeOf` reads the answer. */
 export function PlaceFields({ label, place }: { label: string; place: string }) {

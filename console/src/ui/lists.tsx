@@ -1,4 +1,4 @@
-// What stands above and below a list. All of it lives in the query string.
+// Filters and pagers of a list. Their state is in the query string.
 import { useEffect, useRef } from 'preact/hooks';
 import { Link } from 'wouter-preact';
 import { count } from '../text/format';

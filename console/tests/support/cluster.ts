@@ -1,15 +1,15 @@
 import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
 import { expect } from '@playwright/test';
-import { freePort, ROOT, type Yard } from './processes';
+import { freePort, ROOT, type Sandbox } from './processes';
 import { Server } from './server';
 
 const address = async () => `127.0.0.1:${await freePort()}`;
 
 /** An etcd, two brokers and three bookies; `bookie` starts one more. */
-export async function cluster(yard: Yard) {
+export async function cluster(sandbox: Sandbox) {
   const [clients, peers] = [`http://${await address()}`, `http://${await address()}`];
-  yard.spawn(
+  sandbox.spawn(
     [
       '--data-dir=etcd',
       '--log-level=error',
@@ -23,7 +23,7 @@ export async function cluster(yard: Yard) {
   );
   const etcd = `--metadata-endpoints=${clients}`;
   const bookie = async (id: string) =>
-    yard.spawn([
+    sandbox.spawn([
       'bookie',
       etcd,
       `--bookie-id=${id}`,
@@ -35,7 +35,7 @@ export async function cluster(yard: Yard) {
     ]);
   async function broker(id: string) {
     const [port, health] = [await freePort(), await freePort()];
-    return new Server(yard, port, health, [
+    return new Server(sandbox, port, health, [
       'broker',
       etcd,
       `--broker-id=${id}`,

@@ -29,7 +29,7 @@ export async function kill(child: ChildProcess, signal: NodeJS.Signals = 'SIGKIL
 }
 
 /** A directory, and the processes that go with it. */
-export class Yard {
+export class Sandbox {
   readonly dir = mkdtempSync(join(tmpdir(), 'geminga-console-'));
   /** The end of what all of them wrote. */
   log = '';

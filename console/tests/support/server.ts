@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { setTimeout } from 'node:timers/promises';
 import { expect } from '@playwright/test';
-import { freePort, kill, type Yard } from './processes';
+import { freePort, kill, type Sandbox } from './processes';
 
 const agent = new Agent({ keepAlive: true, timeout: 5000 });
 
@@ -15,7 +15,7 @@ export class Server {
   token?: string;
 
   constructor(
-    readonly yard: Yard,
+    readonly sandbox: Sandbox,
     readonly port: number,
     private readonly healthPort: number,
     private readonly args: string[],
@@ -30,14 +30,14 @@ export class Server {
   }
 
   async start() {
-    this.process = this.yard.spawn(this.args);
+    this.process = this.sandbox.spawn(this.args);
     const ready = () =>
       fetch(`http://127.0.0.1:${this.healthPort}/readyz`).then(
         (answer) => answer.ok,
         () => false,
       );
     await expect.poll(async () => this.process.exitCode !== null || ready(), { intervals: [20], timeout: 60_000 }).toBe(true);
-    expect(this.process.exitCode, this.yard.log).toBeNull();
+    expect(this.process.exitCode, this.sandbox.log).toBeNull();
     return this;
   }
 
@@ -131,9 +131,9 @@ export class Server {
   }
 }
 
-export async function standalone(yard: Yard, flags: string[] = [], port?: number): Promise<Server> {
+export async function standalone(sandbox: Sandbox, flags: string[] = [], port?: number): Promise<Server> {
   port ??= await freePort();
-  const [health, data] = [await freePort(), join(yard.dir, `data-${port}`)];
+  const [health, data] = [await freePort(), join(sandbox.dir, `data-${port}`)];
   const args = [
     'standalone',
     ...(flags.includes('--kafka-listen') ? [] : ['--kafka-listen=off']),
@@ -145,7 +145,7 @@ export async function standalone(yard: Yard, flags: string[] = [], port?: number
     `127.0.0.1:${health}`,
     ...flags,
   ];
-  const server = await new Server(yard, port, health, args).start();
+  const server = await new Server(sandbox, port, health, args).start();
   if (flags.includes('on')) server.token = readFileSync(join(data, 'admin-token'), 'utf8').trim();
   return server;
 }

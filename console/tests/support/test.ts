@@ -1,12 +1,12 @@
 import { test as base, expect, type Locator, type Page } from '@playwright/test';
 import { shop } from './data';
-import { Yard } from './processes';
+import { Sandbox } from './processes';
 import { type Server, standalone } from './server';
 
 export { expect };
 
 type Fixtures = {
-  yard: Yard;
+  sandbox: Sandbox;
   /** A test fails at any error of the page, violation of its policy, or failed call, unless it names that here. */
   expected: RegExp[];
 };
@@ -20,28 +20,28 @@ type Shared = {
 const shared =
   (fill?: (server: Server) => Promise<void>) =>
   async ({}, use: (server: Server) => Promise<void>) => {
-    const yard = new Yard();
+    const sandbox = new Sandbox();
     try {
-      const server = await standalone(yard, ['--http-hosts', 'console.test']);
+      const server = await standalone(sandbox, ['--http-hosts', 'console.test']);
       await fill?.(server);
       await use(server);
     } finally {
-      await yard.clear();
+      await sandbox.clear();
     }
   };
 
 export const test = base.extend<Fixtures, Shared>({
   shop: [shared(shop), { scope: 'worker' }],
   server: [shared(), { scope: 'worker' }],
-  yard: async ({}, use, info) => {
-    const yard = new Yard();
-    await use(yard);
-    if (info.status !== info.expectedStatus) await info.attach('servers', { body: yard.log });
-    await yard.clear();
+  sandbox: async ({}, use, info) => {
+    const sandbox = new Sandbox();
+    await use(sandbox);
+    if (info.status !== info.expectedStatus) await info.attach('servers', { body: sandbox.log });
+    await sandbox.clear();
   },
   expected: ({}, use) => use([]),
-  // It needs `yard` so that its servers outlive it.
-  page: async ({ page, expected, yard: _ }, use) => {
+  // It needs `sandbox` so that its servers outlive it.
+  page: async ({ page, expected, sandbox: _ }, use) => {
     const troubles: string[] = [];
     await page.addInitScript(() =>
       addEventListener('securitypolicyviolation', (event) => console.error(`violated: ${event.violatedDirective}`)),
@@ -66,9 +66,9 @@ export const field = (within: Page | Locator, label: string) =>
 export const rows = (page: Page, table: string) =>
   page.getByRole('table', { name: table, exact: true }).locator('tbody tr:not([aria-hidden])');
 export const row = (page: Page, table: string, text: string | RegExp) => rows(page, table).filter({ hasText: text });
-export const figure = (page: Page, label: string) =>
+export const stat = (page: Page, label: string) =>
   page
-    .locator('.figures > div')
+    .locator('.stats > div')
     .filter({ has: page.getByText(label, { exact: true }) })
     .locator('dd')
     .first();

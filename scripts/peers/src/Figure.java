@@ -1,4 +1,4 @@
-/** What a run can measure, and where the document of `geminga bench` has it, if it does. */
+/** A quantity that a run can measure, and its path in the output of `geminga bench`, if any. */
 enum Figure {
     RATE("msg/s", "messages_per_second"),
     P50("end to end p50, ms", "end_to_end_ms.p50"),

@@ -63,7 +63,7 @@ final class Kafka {
             consumer.commitSync(); // finds the coordinator before the clock runs
             return server.measure(() -> {
                 for (long left = messages; left > 0; ) {
-                    int count = consumer.poll(Duration.ofSeconds(Machine.PATIENCE)).count();
+                    int count = consumer.poll(Duration.ofSeconds(Machine.TIMEOUT)).count();
                     if (count == 0) throw new IOException(left + " messages did not come");
                     left -= count;
                 }

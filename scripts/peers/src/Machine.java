@@ -15,7 +15,7 @@ import java.util.stream.Stream;
 final class Machine {
     static final Path WORK = Path.of(System.getProperty("peers.work")).toAbsolutePath();
     /** Seconds that anything may take which should happen at once. */
-    static final int PATIENCE = 300;
+    static final int TIMEOUT = 300;
     static volatile boolean ending;
     private static final Set<Integer> PORTS = new HashSet<>();
 

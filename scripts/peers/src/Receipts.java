@@ -23,6 +23,6 @@ final class Receipts implements BiConsumer<Object, Throwable> {
 
     void await() throws Exception {
         accept(null, null);
-        done.get(Machine.PATIENCE, TimeUnit.SECONDS);
+        done.get(Machine.TIMEOUT, TimeUnit.SECONDS);
     }
 }

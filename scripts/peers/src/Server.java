@@ -22,7 +22,7 @@ final class Server implements AutoCloseable {
         process = Machine.start(command.directory(directory.toFile()).redirectErrorStream(true).redirectOutput(log().toFile()));
         long begun = System.nanoTime();
         while (!ready.call()) {
-            if (!process.isAlive() || Machine.secondsSince(begun) > Machine.PATIENCE) {
+            if (!process.isAlive() || Machine.secondsSince(begun) > Machine.TIMEOUT) {
                 List<String> lines = Files.readAllLines(log());
                 throw new IOException("the server did not get ready:\n" + String.join("\n", lines.subList(Math.max(0, lines.size() - 30), lines.size())));
             }

@@ -46,7 +46,7 @@ record Steady(int topics, int topicRate, int warmup, int seconds) {
                 receipts.expect(send.apply(number % topics, ByteBuffer.allocate(VALUE_BYTES).putInt(number).array()));
             }
             receipts.await();
-            allCame.get(Machine.PATIENCE, TimeUnit.SECONDS);
+            allCame.get(Machine.TIMEOUT, TimeUnit.SECONDS);
             double elapsed = Math.max(seconds, Machine.secondsSince(epoch) - warmup);
             double cpuEach = (server.cpuMicros() - cpu) / (total - deliveredBefore);
             double[] millis = IntStream.range(countedFrom, total).mapToDouble(n -> (came.get(n) - epoch - due(n)) / 1e6).sorted().toArray();

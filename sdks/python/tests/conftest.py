@@ -18,7 +18,7 @@ import geminga
 
 SDK = Path(__file__).resolve().parents[1]
 ROOT = SDK.parents[1]
-PATIENCE = 40.0
+TIMEOUT = 40.0
 _numbers = itertools.count()
 
 
@@ -69,7 +69,7 @@ def topic(client: geminga.sync.Client) -> str:
 def stored(client: geminga.sync.Client, topic: str) -> list[bytes]:
     """The values of a topic with one segment."""
     with client.reader(topic) as reader:
-        return [reader.receive(PATIENCE).value for _ in range(client.peek(topic).next_offset)]
+        return [reader.receive(TIMEOUT).value for _ in range(client.peek(topic).next_offset)]
 
 
 def publish(client: geminga.sync.Client, topic: str, count: int) -> None:
@@ -79,7 +79,7 @@ def publish(client: geminga.sync.Client, topic: str, count: int) -> None:
 
 
 def eventually(holds: Callable[[], object]) -> None:
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + TIMEOUT
     while not holds():
         assert time.monotonic() < deadline, "it did not come true"
         time.sleep(0.01)
@@ -90,9 +90,9 @@ def program(source: str, server: str, topic: str) -> str:
 
 
 def run(source: str, server: str, topic: str, python: str = sys.executable, cwd: Path | None = None) -> str:
-    """What a program prints. It must end well and by itself, and so must its children, without a complaint."""
+    """Returns a program's output. The program and its children must exit by themselves, without errors."""
     command = [python, "-c", program(source, server, topic)]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE * 2, cwd=cwd)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT * 2, cwd=cwd)
     assert done.returncode == 0, done.stderr
     assert "Traceback" not in done.stderr and "was destroyed" not in done.stderr, done.stderr
     return done.stdout

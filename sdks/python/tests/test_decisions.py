@@ -37,7 +37,7 @@ def test_batches_keep_their_bounds_and_hand_out_each_message_once_in_order(seed:
         assert not alone & {entry[1] for entry in batch.entries}
 
 
-def test_a_message_that_has_waited_for_room_takes_no_fresh_one_along_when_its_time_is_over() -> None:
+def test_a_message_that_has_waited_for_space_takes_no_fresh_one_along_when_its_time_is_over() -> None:
     batcher = Batcher(0, Batching(bytes_max=100, messages_max=5, linger=0, timeout=60))
     batcher.add((b"waited", 0, False, 0), False, 59, 60)
     batcher.add((b"fresh", 0, False, 0), False, 59, 119)
@@ -50,7 +50,7 @@ def test_a_chain_stores_each_batch_once_in_order_and_tells_the_truth_about_the_r
     log: list[int] = [0]  # the `hi` of what the server has
     sent: deque[tuple[int, int]] = deque()
     answers: deque[tuple[int, int | None, bool]] = deque()
-    told: dict[Batch, bool] = {}
+    reported: dict[Batch, bool] = {}
     made: list[Batch] = []
     for now in range(4000):
         act, faults = dice.random(), now < 1500
@@ -70,17 +70,17 @@ def test_a_chain_stores_each_batch_once_in_order_and_tells_the_truth_about_the_r
         elif act < 0.98 and answers:
             hi, pushed, for_good = answers.popleft()
             if batch := chain.on_stored(hi) if pushed is None else chain.on_refused(hi, pushed, for_good):
-                assert batch not in told
-                told[batch] = pushed is None
+                assert batch not in reported
+                reported[batch] = pushed is None
         elif act >= 0.98 and faults:
             sent.clear()
             answers.clear()
             chain.on_broken()
-            told.update(dict.fromkeys(chain.on_opened(log[-1]), True))
+            reported.update(dict.fromkeys(chain.on_opened(log[-1]), True))
         if faults:
-            told.update(dict.fromkeys(chain.expire(now), False))
-    assert log == sorted(set(log)) and set(told) == set(made) and not chain
-    for batch, is_stored in told.items():
+            reported.update(dict.fromkeys(chain.expire(now), False))
+    assert log == sorted(set(log)) and set(reported) == set(made) and not chain
+    for batch, is_stored in reported.items():
         assert (batch.hi in log) == is_stored or (batch.uncertain and not is_stored)
 
 
@@ -242,11 +242,11 @@ def test_claims_fit_their_bytes_and_name_the_lowest_that_were_seen(seed: int) ->
     held = holds.add(sorted(dice.sample(range(9000), 3000)), b"handle", 0, 0)[0]
     for hold in held[:2500]:
         hold.keep_until = 0
-    room = dice.randrange(100, 30_000)
-    claims = holds.claims(room, with_unseen=False)
+    bytes_max = dice.randrange(100, 30_000)
+    claims = holds.claims(bytes_max, with_unseen=False)
     named = [offset for claim in claims for offset in offsets(list(claim.ranges))]
     assert named and named == [hold.offset for hold in held[:2500]][: len(named)]
-    assert sum(claim.ByteSize() + 3 for claim in claims) <= room and all(len(one.ranges) <= 1000 for one in claims)
+    assert sum(claim.ByteSize() + 3 for claim in claims) <= bytes_max and all(len(one.ranges) <= 1000 for one in claims)
 
 
 @seeded

@@ -5,7 +5,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from conftest import PATIENCE, program, publish, run, standalone, stored
+from conftest import TIMEOUT, program, publish, run, standalone, stored
 
 from geminga.sync import Client
 
@@ -54,7 +54,7 @@ def test_what_was_enqueued_is_stored(client: Client, server: str, topic: str, en
 def test_what_an_exit_handler_enqueues_after_ours_is_stored(client: Client, server: str, topic: str) -> None:
     source = "import atexit\natexit.register(lambda: producer.enqueue('last words'))\n"
     source += program("producer = geminga.sync.Client(SERVER).producer(TOPIC)\nproducer.send('first')", server, topic)
-    subprocess.run([sys.executable, "-c", source], check=True, timeout=PATIENCE)
+    subprocess.run([sys.executable, "-c", source], check=True, timeout=TIMEOUT)
     assert stored(client, topic) == [b"first", b"last words"]
 
 
@@ -67,7 +67,7 @@ def test_accepts_are_stored_and_what_was_prefetched_costs_no_attempt(client: Cli
     """
     run(source, server, topic)
     with client.consumer(topic, "work") as consumer:
-        message = consumer.receive(PATIENCE)
+        message = consumer.receive(TIMEOUT)
         assert (message.offset, message.attempt) == (100, 1)
 
 
@@ -84,14 +84,14 @@ def test_what_cannot_be_stored_is_reported_on_standard_error(tmp_path: Path, lim
                 producer.enqueue(str(n))
         """
         command = [sys.executable, "-c", program(source, server.address, "orders")]
-        said = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE).stderr
+        said = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT).stderr
     assert "messages for public/default/orders are not confirmed" in said and "Traceback" not in said
 
 
 @pytest.mark.parametrize("patch", ["patch_all()", "patch_all(thread=False)"])
 def test_gevent_is_refused_by_name(server: str, topic: str, patch: str) -> None:
     source = f"from gevent import monkey\nmonkey.{patch}\n" + program("geminga.sync.Client(SERVER)", server, topic)
-    done = subprocess.run([sys.executable, "-c", source], capture_output=True, text=True, timeout=PATIENCE)
+    done = subprocess.run([sys.executable, "-c", source], capture_output=True, text=True, timeout=TIMEOUT)
     assert "Unsupported: gevent has monkey-patched threading" in done.stderr.splitlines()[-1]
 
 

@@ -9,7 +9,7 @@ import urllib.request
 from pathlib import Path
 
 import pytest
-from conftest import PATIENCE, program, publish, run, stored
+from conftest import TIMEOUT, program, publish, run, stored
 
 from geminga.sync import Client
 
@@ -169,8 +169,8 @@ def test_workers_of_gunicorn_use_the_producer_that_was_preloaded(
                 browser = urllib.request.build_opener(urllib.request.ProxyHandler({}))
                 for number in range(1, 7):
                     url = f"http://127.0.0.1:{listener.getsockname()[1]}/{number}"
-                    assert browser.open(url, timeout=PATIENCE).read() == b"%d" % number
+                    assert browser.open(url, timeout=TIMEOUT).read() == b"%d" % number
             finally:
                 gunicorn.send_signal(signal.SIGTERM)
-            assert gunicorn.wait(PATIENCE) == 0
+            assert gunicorn.wait(TIMEOUT) == 0
     assert stored(client, topic) == [b"/loaded", *(b"/%d" % n for n in range(1, 7))]

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from conftest import PATIENCE, eventually, publish, standalone, stored
+from conftest import TIMEOUT, eventually, publish, standalone, stored
 from opentelemetry import trace
 
 import geminga
@@ -53,7 +53,7 @@ def test_why_a_block_raised_is_logged_in_one_line_and_not_each_time(
     with client.consumer(topic, "work", start="earliest") as consumer:
         for now in [1] * 15 + [11]:
             monkeypatch.setattr("geminga._failures.monotonic", lambda now=now: now)
-            with contextlib.suppress(ValueError), consumer.receive(PATIENCE):
+            with contextlib.suppress(ValueError), consumer.receive(TIMEOUT):
                 raise ValueError("no\nluck")
     lines = [record.getMessage() for record in caplog.records if record.levelno == logging.WARNING]
     assert len(lines) == 11
@@ -64,9 +64,9 @@ def test_why_a_block_raised_is_logged_in_one_line_and_not_each_time(
 def test_a_block_that_settles_by_itself_is_not_overruled(client: Client, topic: str) -> None:
     publish(client, topic, 1)
     with client.consumer(topic, "work", start="earliest", settings=Settings("shared")) as consumer:
-        with consumer.receive(PATIENCE) as message:
+        with consumer.receive(TIMEOUT) as message:
             message.give_back(wait=False)
-        assert consumer.receive(PATIENCE).attempt == 1
+        assert consumer.receive(TIMEOUT).attempt == 1
         with pytest.raises(geminga.NotHeld):
             message.accept()
 
@@ -75,7 +75,7 @@ def test_a_handler_that_blocks_the_loop_keeps_its_lease_and_its_stream(client: C
     async def main() -> None:
         async with geminga.Client(server, heartbeat=1) as client:
             consumer = await client.consumer(topic, "work", start="earliest", settings=Settings("shared", lease=2))
-            message = await consumer.receive(PATIENCE)
+            message = await consumer.receive(TIMEOUT)
             time.sleep(4.5)  # the work itself: longer than two leases and three heartbeats
             await message.accept()
 
@@ -87,7 +87,7 @@ def test_leases_of_waiting_messages_are_kept_while_others_are_being_accepted(cli
     publish(client, topic, 5000)
     with client.consumer(topic, "work", start="earliest", settings=Settings("shared", lease=2)) as consumer:
         for number in range(5000):
-            with consumer.receive(PATIENCE) as message:
+            with consumer.receive(TIMEOUT) as message:
                 assert (message.offset, message.attempt) == (number, 1)
                 time.sleep(0.001)  # the work itself
 
@@ -99,7 +99,7 @@ def test_a_message_in_work_stays_held_when_the_subscription_gets_a_shorter_lease
     publish(client, topic, 1)
     client.admin.create_subscription(topic, "work", start="earliest", settings=Settings("shared", lease=6))
     with client.consumer(topic, "work") as consumer:
-        message = consumer.receive(PATIENCE)
+        message = consumer.receive(TIMEOUT)
         client.admin.update_subscription(topic, "work", Settings("shared", lease=2))
         if breaks:
             runtime.block(client._inner._session.connections.interrupt())
@@ -112,7 +112,7 @@ def test_a_running_consumer_reconnects_after_its_settings_were_updated(client: C
         client.admin.update_subscription(topic, "work", Settings("shared", attempts_max=5))
         runtime.block(client._inner._session.connections.interrupt())
         publish(client, topic, 1)
-        consumer.receive(PATIENCE).accept()
+        consumer.receive(TIMEOUT).accept()
 
 
 def test_a_busy_consumer_that_is_replaced_hears_why_and_does_not_come_back(client: Client, topic: str) -> None:
@@ -128,7 +128,7 @@ def test_a_busy_consumer_that_is_replaced_hears_why_and_does_not_come_back(clien
         for _ in range(40):
             busy = threading.Event()
             working = pool.submit(work, consumer, busy)
-            assert busy.wait(PATIENCE)
+            assert busy.wait(TIMEOUT)
             with consumer:
                 consumer = client.consumer(topic, "work", name="one", window_messages=4)
                 assert isinstance(working.exception(10), reasons.ConsumerReplaced)
@@ -140,28 +140,28 @@ def test_an_accept_that_closing_cuts_off_is_logged(
 ) -> None:
     publish(client, topic, 1)
     consumer = client.consumer(topic, "work", start="earliest")
-    with consumer.receive(PATIENCE):
+    with consumer.receive(TIMEOUT):
         if closed_first:
             consumer.close()
-        consumer._inbox.lines[0]._hold_until = time.monotonic() + PATIENCE  # as behind a refusal for now
+        consumer._inbox.lines[0]._hold_until = time.monotonic() + TIMEOUT  # as behind a refusal for now
     consumer.close(0.05)
     eventually(lambda: "a settle on" in caplog.text)
 
 
-def test_a_log_handler_may_publish_and_is_told_that_it_cannot_wait(client: Client, topic: str) -> None:
-    producer, told = client.producer(topic), queue.Queue[Exception]()
+def test_a_log_handler_may_publish_and_gets_an_error_if_it_waits(client: Client, topic: str) -> None:
+    producer, errors = client.producer(topic), queue.Queue[Exception]()
 
     class Shipper(logging.Handler):
         def emit(self, record: logging.LogRecord) -> None:
             try:
                 producer.send(record.levelname)
             except RuntimeError as error:
-                told.put(error)
+                errors.put(error)
 
     logging.getLogger("geminga").addHandler(shipper := Shipper())
     try:
         producer.enqueue("refused", expected_offset=9)
-        assert "enqueue" in str(told.get(timeout=PATIENCE))
+        assert "enqueue" in str(errors.get(timeout=TIMEOUT))
     finally:
         logging.getLogger("geminga").removeHandler(shipper)
     producer.close()
@@ -172,7 +172,7 @@ def test_a_message_that_is_never_settled_comes_again_after_its_processing_time(c
     publish(client, topic, 1)
     settings = Settings("shared", lease=1)
     with client.consumer(topic, "work", start="earliest", settings=settings, processing_time_max=0.6) as consumer:
-        first, second = consumer.receive(PATIENCE), consumer.receive(PATIENCE)
+        first, second = consumer.receive(TIMEOUT), consumer.receive(TIMEOUT)
         assert (first.attempt, second.attempt) == (1, 2)
         with pytest.raises(geminga.NotHeld):
             first.accept()
@@ -216,7 +216,7 @@ def test_an_open_that_is_cancelled_leaves_no_consumer_behind(server: str, topic:
                         await client.consumer(topic, f"work-{turn}", start="earliest")
                         break
 
-    asyncio.run(asyncio.wait_for(main(), PATIENCE))
+    asyncio.run(asyncio.wait_for(main(), TIMEOUT))
 
 
 def test_closing_ends_an_iteration_that_waits(server: str, topic: str) -> None:

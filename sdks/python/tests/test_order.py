@@ -1,9 +1,9 @@
-"""What was fetched ahead does not overtake a message that goes back."""
+"""Prefetched messages do not overtake a message that is released."""
 
 import contextlib
 
 import pytest
-from conftest import PATIENCE
+from conftest import TIMEOUT
 
 from geminga import Settings
 from geminga._settings import SubscriptionType
@@ -30,7 +30,7 @@ def test_each_key_stays_in_order_behind_what_goes_back(
     settings = Settings(kind, backoff=0.05 if how == "block" else 0)
     with client.consumer(topic, "work", start="earliest", settings=settings, window_messages=window) as consumer:
         while len(done) < count:
-            with contextlib.suppress(ZeroDivisionError), consumer.receive(PATIENCE) as message:
+            with contextlib.suppress(ZeroDivisionError), consumer.receive(TIMEOUT) as message:
                 number = int(message.value)
                 assert message.attempt == 1 + (number in failed and how != "give_back")
                 if number % 13 or number in failed:
@@ -51,8 +51,8 @@ def test_what_the_application_has_stays_its_own_behind_a_release(
 ) -> None:
     publish(client, topic, 4, 1)
     with client.consumer(topic, "work", start="earliest", settings=Settings(kind)) as consumer:
-        first, second = consumer.receive(PATIENCE), consumer.receive(PATIENCE)
+        first, second = consumer.receive(TIMEOUT), consumer.receive(TIMEOUT)
         first.release(wait=False)
-        rest = [consumer.receive(PATIENCE) for _ in range(3)]
+        rest = [consumer.receive(TIMEOUT) for _ in range(3)]
         assert [(message.offset, message.attempt) for message in rest] == [(0, 2), (2, 1), (3, 1)]
         second.accept()

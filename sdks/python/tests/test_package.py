@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from conftest import PATIENCE, ROOT, SDK, publish, run, standalone
+from conftest import ROOT, SDK, TIMEOUT, publish, run, standalone
 
 import geminga
 
@@ -84,5 +84,5 @@ def test_the_workers_of_the_manual_finish_their_messages_on_sigterm_and_cost_no_
     assert worker.returncode == 0 and started == finished and 0 < len(started) < count
     with client.consumer(topic, "workers") as consumer:
         for _ in range(count - len(finished)):
-            with consumer.receive(PATIENCE) as message:
+            with consumer.receive(TIMEOUT) as message:
                 assert message.value.decode() not in finished and message.attempt == 1

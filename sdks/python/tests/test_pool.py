@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from conftest import PATIENCE, publish
+from conftest import TIMEOUT, publish
 
 import geminga
 from geminga import Settings
@@ -46,7 +46,7 @@ def attempts_of_the_rest(client: Client, topic: str) -> list[int]:
     attempts = []
     with client.consumer(topic, "work") as consumer:
         for _ in range(client.admin.backlog(topic, "work")):
-            with consumer.receive(PATIENCE) as message:
+            with consumer.receive(TIMEOUT) as message:
                 attempts.append(message.attempt)
     return attempts
 
@@ -55,7 +55,7 @@ def dead_letter(client: Client, topic: str) -> geminga.Message:
     letters = f"{topic}~work~dlq"
     client.admin.create_topic(letters)
     with client.reader(letters) as reader:
-        return reader.receive(PATIENCE)
+        return reader.receive(TIMEOUT)
 
 
 @pytest.mark.parametrize("kind", ["exclusive", "failover", "key_shared"])
@@ -116,7 +116,7 @@ def test_threads_run_side_by_side_and_a_stop_lets_them_finish(client: Client, to
     publish(client, topic, 20)
     with client.consumer(topic, "work", start="earliest", settings=Settings("shared")) as consumer:
         together = threading.Barrier(4, action=consumer.stop)
-        consumer.run(lambda message: together.wait(PATIENCE), concurrency=4)
+        consumer.run(lambda message: together.wait(TIMEOUT), concurrency=4)
         with pytest.raises(geminga.reasons.InvalidRequest, match="another consumer"):
             consumer.run(print)
     assert attempts_of_the_rest(client, topic) == [1] * 16
@@ -197,4 +197,4 @@ def test_an_exception_that_ends_a_worker_fails_the_one_message_in_work(
     letter = dead_letter(client, topic)
     assert letter.value == b"2" and "ZeroDivisionError" in letter.headers["geminga-reason"]
     with client.consumer(topic, "work") as consumer:
-        assert [consumer.receive(PATIENCE).attempt for _ in range(2)] == [1, 1]
+        assert [consumer.receive(TIMEOUT).attempt for _ in range(2)] == [1, 1]

@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from conftest import PATIENCE, eventually, executable, program, publish, run, standalone, stored
+from conftest import TIMEOUT, eventually, executable, program, publish, run, standalone, stored
 
 import geminga
 from geminga.sync import Client
@@ -41,7 +41,7 @@ def test_a_connection_carries_at_most_a_hundred_streams(client: Client, topic: s
     wide = client.admin.create_topic(f"{topic}-wide", segments=26).name
     readers = [client.reader(wide) for _ in range(4)]
     client.producer(wide).send("for all", segment=25)
-    assert [reader.receive(PATIENCE).segment for reader in readers] == [25] * 4
+    assert [reader.receive(TIMEOUT).segment for reader in readers] == [25] * 4
     assert max(connection.users for connection in client._inner._session.connections._pool) == 100
 
 
@@ -58,9 +58,9 @@ def test_ctrl_c_ends_a_wait_for_messages_and_the_consumer_leaves(client: Client,
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as worker:
         assert worker.stdout is not None and worker.stdout.readline() == b"holding\n"
         worker.send_signal(signal.SIGINT)
-        assert worker.communicate(timeout=PATIENCE)[1].endswith(b"KeyboardInterrupt\n")
+        assert worker.communicate(timeout=TIMEOUT)[1].endswith(b"KeyboardInterrupt\n")
     with client.consumer(topic, "work") as consumer:
-        assert consumer.receive(PATIENCE).attempt == 1
+        assert consumer.receive(TIMEOUT).attempt == 1
 
 
 @pytest.mark.parametrize("closed", ["consumer", "client"])
@@ -83,7 +83,7 @@ def test_a_signal_handler_may_close_wherever_it_interrupts(
     assert run(source, server, topic) == "0\n"
 
 
-def test_a_signal_handler_that_would_wait_for_the_call_it_interrupts_is_told(server: str, topic: str) -> None:
+def test_a_signal_handler_that_would_wait_for_the_call_it_interrupts_gets_an_error(server: str, topic: str) -> None:
     source = """
         import faulthandler, signal
         faulthandler.dump_traceback_later(20, exit=True)
@@ -92,13 +92,13 @@ def test_a_signal_handler_that_would_wait_for_the_call_it_interrupts_is_told(ser
                 try:
                     call()
                 except RuntimeError:
-                    print("told")
+                    print("refused")
         signal.signal(signal.SIGTERM, handle)
         geminga._outbox.key_hash = lambda key: signal.raise_signal(signal.SIGTERM) or 0
         with geminga.sync.Client(SERVER) as client, client.producer(TOPIC) as producer:
             print(producer.send("outer", key="key").offset)
     """
-    assert run(source, server, topic) == "told\n" * 3 + "0\n"
+    assert run(source, server, topic) == "refused\n" * 3 + "0\n"
 
 
 def test_an_exit_handler_may_close_a_producer(client: Client, server: str, topic: str) -> None:
@@ -122,10 +122,10 @@ def test_threads_share_a_producer_and_each_keeps_its_order(client: Client, topic
 
 def test_a_consumer_that_is_dropped_lets_go_of_its_subscription(client: Client, topic: str) -> None:
     publish(client, topic, 1)
-    client.consumer(topic, "work", start="earliest").receive(PATIENCE)
+    client.consumer(topic, "work", start="earliest").receive(TIMEOUT)
     gc.collect()
     with client.consumer(topic, "work") as consumer:
-        assert consumer.receive(PATIENCE).value == b"0"
+        assert consumer.receive(TIMEOUT).value == b"0"
 
 
 def test_a_wall_clock_that_jumps_fails_nothing(client: Client, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -140,7 +140,7 @@ def test_a_wall_clock_that_jumps_fails_nothing(client: Client, topic: str, monke
             with client.producer(topic, name="steady") as producer:  # its stream numbers come from that clock
                 producer.send("again")
             for value in (str(jump), "again"):
-                message = consumer.receive(PATIENCE)
+                message = consumer.receive(TIMEOUT)
                 assert (message.value.decode(), message.attempt) == (value, 1)
                 message.accept()
 
@@ -150,7 +150,7 @@ def test_a_killed_server_that_comes_back_costs_no_message_and_no_repeat(tmp_path
         producer = client.producer("orders")
         producer.send("0")
         consumer = client.consumer("orders", "work", start="earliest")
-        held = consumer.receive(PATIENCE)
+        held = consumer.receive(TIMEOUT)
         pending = [producer.enqueue(str(number)) for number in range(1, 2000)]
         first.process.kill()
         first.process.wait()
@@ -158,11 +158,11 @@ def test_a_killed_server_that_comes_back_costs_no_message_and_no_repeat(tmp_path
         with standalone(tmp_path, listen=first.address):
             accepted.result()
             pending[-1].result()
-            assert [int(consumer.receive(PATIENCE).value) for _ in pending] == list(range(1, 2000))
+            assert [int(consumer.receive(TIMEOUT).value) for _ in pending] == list(range(1, 2000))
             client.close()
 
 
-def test_with_a_frozen_server_each_message_is_told_whether_it_was_sent(tmp_path: Path) -> None:
+def test_with_a_frozen_server_each_message_reports_whether_it_was_sent(tmp_path: Path) -> None:
     async def main(address: str, pid: int) -> None:
         async with geminga.Client(address) as client:
             producer = await client.producer("orders", message_timeout=2, memory_bytes=1)
@@ -171,7 +171,7 @@ def test_with_a_frozen_server_each_message_is_told_whether_it_was_sent(tmp_path:
             os.waitpid(pid, os.WUNTRACED)
             sent = await producer.enqueue("on its way")
             with pytest.raises(asyncio.TimeoutError):
-                await asyncio.wait_for(producer.enqueue("withdrawn while it waits for room"), 0.05)
+                await asyncio.wait_for(producer.enqueue("withdrawn while it waits for space"), 0.05)
             assert not producer._outbox._blocked
             with pytest.raises(geminga.Indeterminate):
                 await sent

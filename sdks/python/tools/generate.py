@@ -29,7 +29,8 @@ def reasons(out: Path) -> None:
     )
     names = [row[0].title().replace("_", "") for row in rows]
     lines = [
-        '"""One exception for each reason. Generated from docs/reference/errors.md by `scripts/sdks/python generate`."""',
+        '"""One exception for each reason. '
+        'Generated from docs/reference/errors.md by `scripts/sdks/python generate`."""',
         "",
     ]
     lines += ["from ._errors import Refused, Retry", "", "__all__ = [", *(f'    "{name}",' for name in names), "]"]

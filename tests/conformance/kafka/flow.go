@@ -41,13 +41,13 @@ func (d *driver) startFlow(ctx context.Context, o order) error {
 func (f *flow) send(ctx context.Context) {
 	defer close(f.ended)
 	// Often enough that a batch is on its way whenever a broker ends.
-	pace := time.NewTicker(4 * time.Millisecond)
-	defer pace.Stop()
+	ticker := time.NewTicker(4 * time.Millisecond)
+	defer ticker.Stop()
 	for ; ; f.next++ {
 		select {
 		case <-f.paused:
 			return
-		case <-pace.C:
+		case <-ticker.C:
 			f.client.Produce(ctx, kgo.KeyStringRecord(fmt.Sprintf("k-%d", f.next%16), strconv.Itoa(f.next)), f.answered)
 		}
 	}

@@ -1,7 +1,7 @@
-// The Kafka side of the conformance rows: franz-go as it is published, told what to do in lines of JSON.
+// The Kafka side of the conformance rows: franz-go unmodified, driven by commands in lines of JSON.
 //
 // The arguments are the seeds. Each line of standard input is an order, and is answered by one line, {"ok": ...} or
-// {"error": "..."}, before the next is read. The driver waits as long as it takes: patience is the business of the rows.
+// {"error": "..."}, before the next is read. The driver waits as long as it takes: the tests set the timeouts.
 package main
 
 import (

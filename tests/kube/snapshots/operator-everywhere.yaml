@@ -48,7 +48,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: geminga-operator-0.3.0
 rules:
-  # What it is told. It never writes a spec; status and, of the last six, finalizers are all it changes.
+  # Custom resources. The operator never writes a spec: it changes only status and, on the last six, finalizers.
   - apiGroups: [geminga.io]
     resources: [gemingaclusters, bookiepools, gemingaconnections, tenants, topicnamespaces, topics, subscriptions, grants, principals]
     verbs: [get, list, watch]
@@ -71,7 +71,7 @@ rules:
   - apiGroups: [geminga.io]
     resources: [gemingaclusters/finalizers, bookiepools/finalizers]
     verbs: [update]
-  # What it makes.
+  # Objects that the operator creates.
   - apiGroups: [apps]
     resources: [deployments, statefulsets]
     verbs: [get, list, watch, create, patch]
@@ -90,7 +90,7 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [list, watch, delete]
-  # Claims grow, and go after the proof that nothing needs them.
+  # Volume claims are expanded, and deleted once it is proven that nothing needs them.
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [list, watch, patch, delete]

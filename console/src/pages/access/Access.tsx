@@ -7,7 +7,7 @@ import { useSession } from '../../session/session';
 import { command } from '../../text/command';
 import { CopyAs } from '../../ui/Copy';
 import { Field, options, submitted } from '../../ui/Field';
-import { Badge, Facts, Time } from '../../ui/figures';
+import { Badge, Facts, Time } from '../../ui/stats';
 import { Page, Section } from '../../ui/Page';
 import { Shown } from '../../ui/Problem';
 import { useQuery } from '../../ui/query';
@@ -16,9 +16,9 @@ import { OwnGrants } from './OwnGrants';
 import { Principals } from './Principals';
 
 const MODES = {
-  open: 'everybody may do everything; grants count once the mode is on',
-  observe: 'everybody may do everything; what would be refused is named in the audit',
-  on: 'nothing is allowed that no grant allows',
+  open: 'all requests are allowed; grants apply once the mode is on',
+  observe: 'all requests are allowed; those that would be denied go to the audit log',
+  on: 'every request needs a grant',
 };
 const ACTIONS = [
   'consume',
@@ -48,7 +48,7 @@ export function Access() {
           of={{
             'You are': <code>{me.principal}</code>,
             Groups: me.groups.length > 0 && me.groups.join(', '),
-            'Token ends': me.expires_at_ms > 0 && <Time ms={me.expires_at_ms} />,
+            'Token expires': me.expires_at_ms > 0 && <Time ms={me.expires_at_ms} />,
             Mode: (
               <>
                 <Badge tone={me.mode === 'on' ? 'good' : 'warn'}>{me.mode}</Badge> {MODES[me.mode]}
@@ -87,7 +87,7 @@ function Can({ aboutOthers }: { aboutOthers: boolean }) {
     return get<{ allowed: boolean; why: string; grant?: Grant }>(path, signal);
   });
   return (
-    <Section title="Check a right">
+    <Section title="Check a permission">
       <form
         class="card stack"
         onSubmit={submitted((form) =>

@@ -16,7 +16,7 @@ import { Table } from '../../ui/Table';
 import { GRANT, grantId } from './OwnGrants';
 
 const ROLES = {
-  view: 'view: figures and settings, no messages',
+  view: 'view: statistics and settings, no messages',
   publish: 'publish',
   consume: 'consume: also read, seek and subscribe',
   manage: 'manage: all of these, create, delete, configure',
@@ -61,7 +61,7 @@ export function Grants({ scopes }: { scopes: string[] }) {
               label="Grants"
               rows={grants}
               id={grantId}
-              empty="There is no grant."
+              empty="No grants."
               columns={[...GRANT, { title: 'Change', look: 'buttons', cell: buttons }]}
             />
             <Onward next={next_page_token} />

@@ -1,7 +1,7 @@
 import { Link } from 'wouter-preact';
 import { scopePath } from '../../api/paths';
 import type { Grant } from '../../api/types';
-import { Badge } from '../../ui/figures';
+import { Badge } from '../../ui/stats';
 import { type Column, Table } from '../../ui/Table';
 
 export const grantId = (g: Grant) => `${g.principal} ${g.role} ${g.scope}`;
@@ -16,13 +16,13 @@ export const GRANT: Column<Grant>[] = [
   },
 ];
 
-/** Also the way in for who may publish to a topic that no list shows him. */
+/** Also links to topics that the user may publish to but cannot list. */
 export const OwnGrants = ({ grants }: { grants: Grant[] }) => (
   <Table
     label="Your grants"
     rows={grants}
     id={grantId}
     columns={GRANT}
-    empty="You have no grant. Ask an administrator for one."
+    empty="You have no grants. Ask an administrator for one."
   />
 );

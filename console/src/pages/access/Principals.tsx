@@ -8,7 +8,7 @@ import { parseAmount } from '../../text/amounts';
 import { Change } from '../../ui/Change';
 import { Snippet } from '../../ui/Copy';
 import { Field, type Form } from '../../ui/Field';
-import { Badge, Time } from '../../ui/figures';
+import { Badge, Time } from '../../ui/stats';
 import { Onward } from '../../ui/lists';
 import { Section } from '../../ui/Page';
 import { Shown } from '../../ui/Problem';
@@ -30,10 +30,10 @@ export function Principals({ tenant }: { tenant?: string }) {
       valid_ms: parseAmount(form.text('valid') || '0', 'time'),
     });
     setMade({ principal, token });
-    return `Made a token for ${principal}.`;
+    return `Created a token for ${principal}.`;
   }
   const button = changes && (
-    <Change label="Make a token" title="Make a token" verb="Make" small run={create}>
+    <Change label="Create a token" title="Create a token" verb="Create" small run={create}>
       <Field label="Principal" hint={tenant ? `user:${tenant}/NAME` : 'user:NAME, or user:TENANT/NAME for a user of one tenant'}>
         <input name="principal" required defaultValue={tenant ? `user:${tenant}/` : 'user:'} />
       </Field>
@@ -46,7 +46,7 @@ export function Principals({ tenant }: { tenant?: string }) {
     <Section title={tenant ? `Users and tokens of ${tenant}` : 'Principals and tokens'} actions={button}>
       {made && (
         <div class="card">
-          <Snippet key={made.token} title={`The token of ${made.principal}, told this once`} text={made.token} />
+          <Snippet key={made.token} title={`The token of ${made.principal}, shown only once`} text={made.token} />
         </div>
       )}
       <Shown of={list}>
@@ -58,8 +58,8 @@ export function Principals({ tenant }: { tenant?: string }) {
               id={(p) => p.name}
               empty={
                 tenant
-                  ? 'This tenant has no users. The first token of a user creates it.'
-                  : 'Nothing is stored about any principal. One that an issuer or a CA vouches for needs no record.'
+                  ? 'This tenant has no users. A user is created with its first token.'
+                  : 'No principals are stored. Principals that an issuer or a CA authenticates need no record.'
               }
               columns={[
                 { title: 'Principal', look: 'words', cell: (p) => p.name },
@@ -100,7 +100,7 @@ function TokenLine({
         {expires_at_ms < Date.now() ? 'ended' : 'ends'} <Time ms={expires_at_ms} />
       </>
     ) : (
-      'never ends'
+      'never expires'
     );
   return (
     <div class="token">
@@ -108,7 +108,7 @@ function TokenLine({
       <span class="quiet minor">{ends}</span>
       {changes && (
         <Change label="Revoke" title={`Revoke ${hash.slice(0, 12)} of ${of.name}`} small danger run={revoke}>
-          <p>The token and its streams end for good.</p>
+          <p>The token is revoked permanently, and its streams are closed.</p>
         </Change>
       )}
     </div>
@@ -122,8 +122,8 @@ function Switch({ name, disabled }: Principal) {
     <Change label={label} title={`${label} ${name}`} small danger={!disabled} run={run}>
       <p>
         {disabled
-          ? 'It is let in again, with the grants that it has.'
-          : 'It is locked out, whatever it shows, and its streams end.'}
+          ? 'The principal can log in again, with its existing grants.'
+          : 'All credentials of the principal are rejected, and its streams are closed.'}
       </p>
     </Change>
   );

@@ -5,10 +5,10 @@ import { type Rights, useRights } from '../../session/rights';
 import { command } from '../../text/command';
 import { bytes, count, plural, sentence, span } from '../../text/format';
 import { CopyAs } from '../../ui/Copy';
-import { Figures } from '../../ui/figures';
+import { Stats } from '../../ui/stats';
 import { Page, Section } from '../../ui/Page';
 import { Empty, NotGranted, Shown } from '../../ui/Problem';
-import { Bookies, Brokers, Countdown } from './members';
+import { Bookies, Brokers, Countdown } from './nodes';
 
 export const TABS = [
   { label: 'Brokers and bookies', href: '/cluster' },
@@ -18,7 +18,7 @@ export const TABS = [
 export function ClusterPage() {
   const rights = useRights('/');
   const commands = () => ({
-    'The cluster in figures': command('cluster status'),
+    'Cluster status': command('cluster status'),
     Brokers: command('broker ls'),
     Bookies: command('bookie ls'),
   });
@@ -47,13 +47,13 @@ function Members({ rights }: { rights: Rights }) {
       {lacking !== undefined && (
         <Section title="Repair">
           {lacking === 0 ? (
-            <Empty>No ledger lacks a copy.</Empty>
+            <Empty>No under-replicated ledgers.</Empty>
           ) : (
             <div class="card stack">
               <Countdown label="Repair" left={lacking}>
-                <Link href="/ledgers?lacking=true">{plural(lacking, 'ledger lacks', 'ledgers lack')} copies</Link>
+                <Link href="/ledgers?lacking=true">{plural(lacking, 'ledger is', 'ledgers are')} under-replicated</Link>
               </Countdown>
-              <p class="quiet">Bookies copy a ledger once it is closed, and if one is there that has no copy of it.</p>
+              <p class="quiet">A ledger is re-replicated once it is closed and a bookie without a copy is available.</p>
             </div>
           )}
         </Section>
@@ -67,7 +67,7 @@ const Status = (c: Cluster) => (
     {c.advice.map((advice) => (
       <p class="callout warn">{sentence(advice)}</p>
     ))}
-    <Figures
+    <Stats
       of={[
         { label: 'Brokers', value: count(c.brokers), note: `feature level ${c.feature_level}` },
         { label: 'Bookies', value: count(c.bookies), note: `${count(c.bookies_writable)} writable` },

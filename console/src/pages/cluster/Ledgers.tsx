@@ -6,7 +6,7 @@ import { useRights } from '../../session/rights';
 import { command } from '../../text/command';
 import { bytes, count } from '../../text/format';
 import { CopyAs } from '../../ui/Copy';
-import { Badge, Facts, Unknown } from '../../ui/figures';
+import { Badge, Facts, Unknown } from '../../ui/stats';
 import { Choice, Onward } from '../../ui/lists';
 import { Page, Section } from '../../ui/Page';
 import { NotGranted, Shown } from '../../ui/Problem';
@@ -23,7 +23,7 @@ const size = (l: Ledger) => (l.state === 'Closed' ? bytes(l.length_bytes) : <Unk
 const state = (l: Ledger) => (
   <>
     {l.state === 'InRecovery' ? 'in recovery' : l.state.toLowerCase()}{' '}
-    {l.under_replicated && <Badge tone="warn">lacks copies</Badge>}
+    {l.under_replicated && <Badge tone="warn">under-replicated</Badge>}
   </>
 );
 
@@ -39,7 +39,7 @@ export function LedgerList({ topic, lacking }: { topic?: string; lacking?: boole
             label="Ledgers"
             rows={ledgers}
             id={(l) => l.id}
-            empty={next_page_token ? 'None on this page.' : lacking ? 'No ledger lacks a copy.' : 'There is no ledger.'}
+            empty={next_page_token ? 'None on this page.' : lacking ? 'No under-replicated ledgers.' : 'No ledgers.'}
             columns={[
               {
                 title: 'Ledger',
@@ -80,7 +80,7 @@ export function LedgersPage() {
           ) : (
             <>
               <Choice
-                label="Which ledgers"
+                label="Ledger filter"
                 name="lacking"
                 now={lacking ? 'true' : ''}
                 choices={Object.entries({ '': 'All', true: 'Under-replicated' })}
@@ -105,7 +105,7 @@ export function LedgerPage({ id }: { id: string }) {
             State: state(l),
             Size: size(l),
             Entries: l.state === 'Closed' && count((l.last_entry ?? -1) + 1),
-            Copies: `${l.write_quorum} of each entry over ${l.ensemble_size} bookies; a receipt after ${l.ack_quorum}`,
+            Copies: `${l.write_quorum} of each entry over ${l.ensemble_size} bookies; acknowledged after ${l.ack_quorum}`,
             Of: `topic ${l.topic_id}, segment ${l.segment}, epoch ${l.epoch}`,
           }}
         />

@@ -11,7 +11,7 @@ import { command } from '../../text/command';
 import { bytes } from '../../text/format';
 import { Change } from '../../ui/Change';
 import { CopyAs } from '../../ui/Copy';
-import { Facts, Time } from '../../ui/figures';
+import { Facts, Time } from '../../ui/stats';
 import { Section } from '../../ui/Page';
 import { Problem, Shown } from '../../ui/Problem';
 import { useWork } from '../../ui/work';
@@ -69,7 +69,7 @@ export function MessagePage({
   return (
     <Section
       title={`Message ${segment}:${offset}`}
-      actions={<Link href={withQuery(`${topicPath(topic)}/messages`, { from: offset, segment })}>Read on from here</Link>}
+      actions={<Link href={withQuery(`${topicPath(topic)}/messages`, { from: offset, segment })}>Browse from here</Link>}
     >
       <Shown of={message}>
         {(message) => (
@@ -145,7 +145,7 @@ export function MessageDetail({
             small
             of={() => ({ 'Print it': command('topic peek', [topic], { segment, from: offset, count: 1, output: 'json' }) })}
           />
-          {linked && <Link href={messagePath(topic, segment, offset)}>Its page</Link>}
+          {linked && <Link href={messagePath(topic, segment, offset)}>Permalink</Link>}
         </div>
         <Problem failure={work.failure} />
       </div>
@@ -166,7 +166,7 @@ function Value({ message: { value, value_bytes, cut, undecodable } }: { message:
   const [view, shown] = offered.find(([name]) => name === chosen) ?? offered[0]!;
   return (
     <div class="stack">
-      {undecodable && <p class="callout warn">It cannot be decoded: {undecodable}</p>}
+      {undecodable && <p class="callout warn">This message cannot be decoded: {undecodable}</p>}
       {content.length === 0 ? (
         <p class="quiet">The value is {value === undefined ? 'null' : 'empty'}.</p>
       ) : (
@@ -185,8 +185,10 @@ function Value({ message: { value, value_bytes, cut, undecodable } }: { message:
       )}
       {cut && (
         <p class="quiet">
-          {short ? `Cut: the first ${bytes(content.length)} of ${bytes(value_bytes)}.` : 'Key or headers are cut.'} A download has
-          all of it.
+          {short
+            ? `Truncated: showing the first ${bytes(content.length)} of ${bytes(value_bytes)}.`
+            : 'The key or headers are truncated.'}{' '}
+          The download contains all of it.
         </p>
       )}
     </div>

@@ -3,7 +3,7 @@ import { useMemo, useState } from 'preact/hooks';
 import type { Rights } from '../../session/rights';
 import { inLine } from '../../text/body';
 import { bytes } from '../../text/format';
-import { Time } from '../../ui/figures';
+import { Time } from '../../ui/stats';
 import { MessageDetail } from './Message';
 import type { Message } from './reader';
 

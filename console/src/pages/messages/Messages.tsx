@@ -57,12 +57,12 @@ export function Messages({ topic, segments, rights }: { topic: string; segments:
     </Field>
   );
   const commands = () => ({
-    [filtered ? 'Peek from here, without the conditions' : 'Peek']: command('topic peek', [topic], {
+    [filtered ? 'Peek from here, without the filters' : 'Peek']: command('topic peek', [topic], {
       from: backwards ? 'earliest' : place,
       segment,
       count: 50,
     }),
-    'Follow what comes': command('consume', [topic], { reader: true, from: 'latest' }),
+    'Follow new messages': command('consume', [topic], { reader: true, from: 'latest' }),
   });
   return (
     <>
@@ -85,7 +85,7 @@ export function Messages({ topic, segments, rights }: { topic: string; segments:
             {input('header_value', 'Header value', 'any')}
             {input('json_path', 'JSON path', '$.order.items[0].sku')}
             {input('json_value', 'JSON value', 'any')}
-            <Field label="Budget of a step">
+            <Field label="Scan budget per step">
               <select name="budget">{options(BUDGETS, budget)}</select>
             </Field>
           </div>
@@ -134,7 +134,7 @@ function Stored({
         )}
       </p>
       {reading?.messages.length === 0 && (
-        <Empty>{goesOn ? 'Nothing so far.' : filtered ? 'No message matches.' : 'There is no message here.'}</Empty>
+        <Empty>{goesOn ? 'Nothing so far.' : filtered ? 'No message matches.' : 'No messages here.'}</Empty>
       )}
       {reading && (
         <MessageList topic={topic} messages={backwards ? reading.messages.toReversed() : reading.messages} rights={rights} />
@@ -143,7 +143,7 @@ function Stored({
       {(failure || (reading && (goesOn || !backwards))) && (
         <div class="more">
           <button aria-busy={busy} onClick={goOn}>
-            {failure ? 'Try again' : backwards ? 'Earlier messages' : goesOn ? 'Go on' : 'Look for new ones'}
+            {failure ? 'Try again' : backwards ? 'Earlier messages' : goesOn ? 'Continue' : 'Check for new messages'}
           </button>
         </div>
       )}

@@ -47,21 +47,21 @@ export function Publish({ topic, rights }: { topic: string; rights: Rights }) {
   const id = receipt && `${receipt.segment}:${receipt.offset}`;
   return (
     <form ref={element} class="card stack publish" onSubmit={submitted((form) => work.run(() => publish(form)))}>
-      <Field label="Value" hint="Stored as it is written, in UTF-8.">
+      <Field label="Value" hint="Stored as typed, in UTF-8.">
         <textarea name="value" rows={9} />
       </Field>
-      <Field label="Or a file" hint="Its bytes are the value.">
+      <Field label="Or a file" hint="The file’s contents become the value.">
         <input name="file" type="file" />
       </Field>
       <div class="fields">
-        <Field label="Key" hint="Messages of one key stay in order." wide>
+        <Field label="Key" hint="Messages with the same key stay in order." wide>
           <input name="key" />
         </Field>
         <Field label="Delay" hint="Such as 30s; for shared and key-shared subscriptions." wide>
           <input name="delay" />
         </Field>
       </div>
-      <Field label="Headers" hint="One a line, as NAME: VALUE.">
+      <Field label="Headers" hint="One per line, as NAME: VALUE.">
         <textarea name="headers" rows={3} />
       </Field>
       <Problem failure={work.failure} />

@@ -8,7 +8,7 @@ export function headersOf(lines: string): Pick<Whole, 'headers' | 'more_headers'
   for (const line of lines.split(/\r?\n/).filter((line) => line.trim())) {
     const at = line.indexOf(':');
     const [name, value] = [line.slice(0, Math.max(at, 0)).trim(), line.slice(at + 1).trim()];
-    if (!name) throw invalid(`the line “${line}” is no header`, 'Write one header a line, as NAME: VALUE.');
+    if (!name) throw invalid(`the line “${line}” is not a header`, 'Write one header per line, as NAME: VALUE.');
     if (first.has(name)) more.push({ name, value });
     else first.set(name, value);
   }

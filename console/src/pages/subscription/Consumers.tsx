@@ -1,6 +1,6 @@
 import type { Consumer, Explained } from '../../api/types';
 import { count, sum } from '../../text/format';
-import { Badge } from '../../ui/figures';
+import { Badge } from '../../ui/stats';
 import { Pager } from '../../ui/lists';
 import { useQuery } from '../../ui/query';
 import { Table } from '../../ui/Table';
@@ -18,7 +18,7 @@ export function Consumers({ segments, failover }: { segments: Explained[]; failo
   function state(all: Consumer[]) {
     if (!all.some((one) => one.connected)) return <Badge>not connected</Badge>;
     if (!failover) return <Badge tone="good">connected</Badge>;
-    return all.some((one) => one.active) ? <Badge tone="good">active</Badge> : <Badge>stands by</Badge>;
+    return all.some((one) => one.active) ? <Badge tone="good">active</Badge> : <Badge>standby</Badge>;
   }
   return (
     <>
@@ -26,7 +26,7 @@ export function Consumers({ segments, failover }: { segments: Explained[]; failo
         label="Consumers"
         rows={rows.slice(at, at + SIZE)}
         id={(c) => c.name}
-        empty="No consumer is attached."
+        empty="No consumers are connected."
         columns={[
           { title: 'Consumer', look: 'words', cell: (c) => c.name },
           { title: 'State', cell: (c) => state(c.all) },

@@ -12,13 +12,13 @@ import { count, plural, sum } from '../../text/format';
 import { Change } from '../../ui/Change';
 import { CopyAs } from '../../ui/Copy';
 import { Field, type Form, options, submitted } from '../../ui/Field';
-import { Progress } from '../../ui/figures';
+import { Progress } from '../../ui/stats';
 import { Section } from '../../ui/Page';
 import { Empty, NotGranted, Problem, Shown } from '../../ui/Problem';
 import { useWork } from '../../ui/work';
 import { MessageList } from '../messages/MessageList';
 import type { Message } from '../messages/reader';
-import { type Filter, filterOf, flagsOf, type SoFar, takeOff } from './letters';
+import { type Filter, filterOf, flagsOf, type SoFar, removeDeadLetters } from './deadLetterActions';
 
 const PAGE_LETTERS = 200;
 const KEY_MAX = 60;
@@ -61,7 +61,7 @@ export function DeadLetters({ sub, lag, ownRights, topicRights }: Props) {
   return (
     <Section title="Dead letters" actions={actions}>
       {soFar === 0 ? (
-        <Empty>No message was rejected or failed too often.</Empty>
+        <Empty>The dead-letter queue is empty.</Empty>
       ) : (
         <Shown of={rights}>
           {() =>
@@ -69,7 +69,7 @@ export function DeadLetters({ sub, lag, ownRights, topicRights }: Props) {
               <>
                 <FilterForm set={setFilter} />
                 <p class="quiet">
-                  They lie in <Link href={topicPath(dead)}>{dead}</Link>, by segment and oldest first.
+                  The dead-letter queue is stored in <Link href={topicPath(dead)}>{dead}</Link>, by segment and oldest first.
                 </p>
                 <Letters
                   key={`${dead} ${changes} ${JSON.stringify(filter)}`}
@@ -138,7 +138,7 @@ function Letters({ sub, dead, rights, filter, waiting, empty, actions }: ListPro
     }
   }
   useEffect(() => void read(), []);
-  // A short list follows the figure: new letters come by themselves.
+  // A short list reloads when the count changes, so new dead letters appear by themselves.
   useEffect(() => {
     const isShort = page && !page.next_page_token && page.letters.length < PAGE_LETTERS;
     if (isShort && !busy && lookedAt.current !== waiting) void read();
@@ -164,7 +164,7 @@ function Letters({ sub, dead, rights, filter, waiting, empty, actions }: ListPro
       {(page || problem) && (
         <div class="more">
           <button aria-busy={busy} onClick={() => busy || read(goesOn)}>
-            {!page ? 'Try again' : goesOn ? 'Go on' : 'Look for new ones'}
+            {!page ? 'Try again' : goesOn ? 'Continue' : 'Check for new messages'}
           </button>
         </div>
       )}
@@ -187,7 +187,7 @@ function useTakeOff(verb: 'Replayed' | 'Discarded', path: string, { sub, filter,
   const run = (request: object, closed: AbortSignal) => {
     const step = (page_token: string) =>
       post<TakenOff>(`${subscriptionPath(sub.topic, sub.name)}/${path}`, { ...request, filter, page_token });
-    return takeOff(verb, step, setSoFar, closed).finally(() => (setSoFar(undefined), done()));
+    return removeDeadLetters(verb, step, setSoFar, closed).finally(() => (setSoFar(undefined), done()));
   };
   const progress = soFar && (
     <Progress label={verb} done={soFar.left ? soFar.taken / (soFar.taken + soFar.left) : 1}>
@@ -203,7 +203,7 @@ function Replay(props: ChangeProps) {
   return (
     <Change label="Replay" title={`Replay ${props.what}`} small run={replay}>
       <p>
-        Each is delivered to <code>{props.sub.name}</code> again, once, and leaves this list.
+        Each message is delivered to <code>{props.sub.name}</code> once more and removed from the dead-letter queue.
       </p>
       <Field label="Deliver to">
         <select name="to">{options(RECEIVERS)}</select>
@@ -217,7 +217,7 @@ function Discard(props: ChangeProps) {
   const { run, progress } = useTakeOff('Discarded', 'dead-letters/discard', props);
   return (
     <Change label="Discard" title={`Discard ${props.what}`} small danger run={(_, closed) => run({ all: true }, closed)}>
-      <p>Each leaves this list, and is never delivered again.</p>
+      <p>Each message is removed from the dead-letter queue and never delivered again.</p>
       {progress}
     </Change>
   );

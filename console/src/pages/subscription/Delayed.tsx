@@ -8,7 +8,7 @@ import { command } from '../../text/command';
 import { span } from '../../text/format';
 import { Change } from '../../ui/Change';
 import { CopyAs } from '../../ui/Copy';
-import { Time } from '../../ui/figures';
+import { Time } from '../../ui/stats';
 import { Choice, Onward } from '../../ui/lists';
 import { Section } from '../../ui/Page';
 import { Shown } from '../../ui/Problem';
@@ -58,26 +58,26 @@ export function DelayedPart({ sub, rights, reads }: { sub: Subscription; rights:
       segment: row.segment,
       ranges: [{ first: row.offset, last: row.offset }],
     });
-    return cancelled ? `Cancelled ${id(row)}.` : `${id(row)} waited no more; nothing was changed.`;
+    return cancelled ? `Cancelled ${id(row)}.` : `${id(row)} was no longer delayed; nothing was changed.`;
   }
   const button = (row: Row) => (
     <Change
       label="Cancel"
       title={`Cancel message ${id(row)}`}
       verb="Never deliver it"
-      dismiss="Let it wait"
+      dismiss="Keep it"
       small
       danger
       run={() => cancel(row)}
     >
       <p>
-        It counts as settled for <code>{sub.name}</code>. Other subscriptions still get it.
+        The message is treated as acknowledged for <code>{sub.name}</code>. Other subscriptions still get it.
       </p>
     </Change>
   );
   return (
     <Section
-      title="Messages that wait for their time"
+      title="Scheduled messages"
       actions={<CopyAs small of={() => ({ 'List them': command('sub delayed ls', [sub.topic, sub.name]) })} />}
     >
       {all.length > 1 && (
@@ -95,7 +95,7 @@ export function DelayedPart({ sub, rights, reads }: { sub: Subscription; rights:
               label="Delayed messages"
               rows={rows}
               id={id}
-              empty="No message waits for a time or a backoff."
+              empty="No messages are delayed or waiting for a retry."
               columns={[
                 {
                   title: 'Message',

@@ -1,6 +1,6 @@
 import type { KafkaGroup } from '../../api/types';
 import { count } from '../../text/format';
-import { Badge, Facts } from '../../ui/figures';
+import { Badge, Facts } from '../../ui/stats';
 import { Pager } from '../../ui/lists';
 import { useQuery } from '../../ui/query';
 import { Table } from '../../ui/Table';

@@ -10,7 +10,7 @@ import { readFrom } from '../../text/place';
 import { Change } from '../../ui/Change';
 import { CopyAs } from '../../ui/Copy';
 import { submitted } from '../../ui/Field';
-import { Figures } from '../../ui/figures';
+import { Stats } from '../../ui/stats';
 import { Section } from '../../ui/Page';
 import { PlaceFields, placeOf, SegmentField } from '../../ui/PlaceFields';
 import { Empty, Shown } from '../../ui/Problem';
@@ -19,7 +19,7 @@ import { type Columns, Table } from '../../ui/Table';
 
 const COLUMNS: Columns<SeekEffect> = [
   { title: 'Segment', cell: (s) => s.segment },
-  { title: 'First unsettled', cell: (s) => `${s.from_offset} → ${s.to_offset}` },
+  { title: 'First unacked', cell: (s) => `${s.from_offset} → ${s.to_offset}` },
   { title: 'Skipped', look: 'number', cell: (s) => count(s.skipped_messages) },
   { title: 'Again', look: 'number', cell: (s) => count(s.repeated_messages) },
   { title: 'Backlog afterwards', look: 'number minor', cell: (s) => count(s.backlog_messages_after) },
@@ -51,7 +51,7 @@ export function Seek({ sub, rights }: { sub: Subscription; rights: Rights }) {
         >
           <p>
             <code>{sub.name}</code> goes to <code>{place}</code>
-            {segment && ` on segment ${segment}`}. What its consumers hold is revoked.
+            {segment && ` on segment ${segment}`}. Messages that its consumers hold are revoked.
           </p>
           <p>
             <strong>{plural(skipped, 'message is', 'messages are')} never delivered</strong>, and{' '}
@@ -71,14 +71,14 @@ export function Seek({ sub, rights }: { sub: Subscription; rights: Rights }) {
       {!place ? (
         <Empty>A preview shows what would be skipped or delivered again. It changes nothing.</Empty>
       ) : (
-        <Section title={`What a seek to ${place} would change`} actions={actions}>
+        <Section title={`Preview of a seek to ${place}`} actions={actions}>
           <Shown of={preview}>
             {(segments) => (
               <>
-                <Figures
+                <Stats
                   of={[
-                    { label: 'Skipped', value: count(skipped), note: 'not settled, and never delivered' },
-                    { label: 'Delivered again', value: count(repeated), note: 'settled before' },
+                    { label: 'Skipped', value: count(skipped), note: 'unacknowledged, and never delivered' },
+                    { label: 'Delivered again', value: count(repeated), note: 'already acknowledged' },
                     {
                       label: 'Backlog afterwards',
                       value: count(sum(segments, (s) => s.backlog_messages_after)),

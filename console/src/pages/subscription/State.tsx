@@ -4,8 +4,8 @@ import { messagePath, subscriptionPath } from '../../api/paths';
 import { type Polled, usePoll } from '../../api/poll';
 import type { Explained, Lags, Subscription } from '../../api/types';
 import { bytes, count, heldBy, sentence, span, sum, withTime, word } from '../../text/format';
-import { Chart } from '../../ui/Course';
-import { Badge, Facts, Figures, flow, known, Time, Unknown } from '../../ui/figures';
+import { Chart } from '../../ui/LagChart';
+import { Badge, Facts, Stats, flow, known, Time, Unknown } from '../../ui/stats';
 import { Section } from '../../ui/Page';
 import { Problem, Shown } from '../../ui/Problem';
 import { Table } from '../../ui/Table';
@@ -18,23 +18,23 @@ export function State({ sub, lags, spanChoice, reads }: Props) {
   const explained = usePoll<{ segments: Explained[] }>(`${subscriptionPath(sub.topic, sub.name)}/explain`);
   const lag = lags.data?.subscriptions[0];
   const { retry, lease_ms, type } = sub.settings ?? {};
-  const unknown = <Unknown why="no figures yet" />;
+  const unknown = <Unknown why="no data yet" />;
   const delayed = lag?.lag?.delayed_messages ?? 0;
   const backlog = sum(sub.cursors, (c) => c.backlog_messages);
   const evicted = sum(explained.data?.segments ?? [], (s) => s.evicted);
   return (
     <>
-      <Figures
+      <Stats
         of={[
           {
             label: 'Lag',
             value: count(Math.max(0, backlog - delayed)),
-            note: delayed ? `and ${count(delayed)} not due yet` : 'messages not settled',
+            note: delayed ? `and ${count(delayed)} not due yet` : 'unacknowledged messages',
           },
           { label: 'Bytes', value: lag ? known(lag, lag.lag?.bytes, bytes) : unknown, note: 'estimated' },
           { label: 'Age', value: lag ? known(lag, lag.lag?.age_ms, span) : unknown, note: 'of the oldest' },
           {
-            label: 'Settled',
+            label: 'Acked',
             value: lag ? flow(lag, lag.settled_messages_per_s) : unknown,
             note: evicted ? `${count(evicted)} expired or evicted` : 'messages',
           },
@@ -48,7 +48,7 @@ export function State({ sub, lags, spanChoice, reads }: Props) {
       <Shown of={explained}>
         {({ segments }) => (
           <>
-            <Section title="What holds messages up">
+            <Section title="Delivery blockers">
               <HeldUp topic={sub.topic} segments={segments} reads={reads} />
             </Section>
             {sub.kafka_group ? (
@@ -63,7 +63,7 @@ export function State({ sub, lags, spanChoice, reads }: Props) {
           </>
         )}
       </Shown>
-      <Section title="Course of the lag" actions={spanChoice}>
+      <Section title="Consumer lag over time" actions={spanChoice}>
         <Problem failure={lags.failure} />
         {lag && (
           <div class="charts">
@@ -73,10 +73,12 @@ export function State({ sub, lags, spanChoice, reads }: Props) {
           </div>
         )}
         {lag?.course.some((point) => !point.lag) && (
-          <p class="legend">Gap: before it was created, or before the last restart or move of a segment.</p>
+          <p class="legend">
+            Gaps are times before the subscription was created, or before the last restart or move of a segment.
+          </p>
         )}
       </Section>
-      <Section title="Attempts and settings">
+      <Section title="Retries and settings">
         <div class="card">
           <Facts
             of={{
@@ -84,7 +86,7 @@ export function State({ sub, lags, spanChoice, reads }: Props) {
               Backoff: retry?.backoff_ms ? `${span(retry.backoff_ms)}, doubled up to ${span(retry.backoff_ms_max)}` : 'none',
               Lease: type?.endsWith('SHARED') && lease_ms ? span(lease_ms) : 'while the consumer is connected',
               'Dead-letter topic': lag && <code>{lag.dead_letter_topic}</code>,
-              'Began at': `the ${word(sub.start) === 'earliest' ? 'earliest' : 'latest'} message`,
+              'Start position': `the ${word(sub.start) === 'earliest' ? 'earliest' : 'latest'} message`,
               Created: <Time ms={sub.created_at_ms} />,
             }}
           />
@@ -97,7 +99,7 @@ export function State({ sub, lags, spanChoice, reads }: Props) {
 function HeldUp({ topic, segments, reads }: { topic: string; segments: Explained[]; reads: boolean }) {
   const backlog = (s: Explained) => sum(s.held, (held) => held.messages);
   const words = (s: Explained) =>
-    s.summary ? withTime(s.summary) : backlog(s) ? 'nothing stands in the way' : 'everything is settled';
+    s.summary ? withTime(s.summary) : backlog(s) ? 'nothing blocks delivery' : 'all messages are acknowledged';
   const held = segments.flatMap(({ segment, held }) =>
     held.filter((one) => one.messages > 0).map((one, n) => ({ ...one, segment, n })),
   );
@@ -114,8 +116,8 @@ function HeldUp({ topic, segments, reads }: { topic: string; segments: Explained
             look: 'words',
             cell: (s) => <span class={s.summary ? '' : 'quiet'}>{sentence(words(s))}</span>,
           },
-          { title: 'Served by', look: 'minor', cell: (s) => s.broker || 'nobody (it is moving)' },
-          { title: 'First unsettled', look: 'number least', cell: (s) => s.mark_delete_next },
+          { title: 'Served by', look: 'minor', cell: (s) => s.broker || 'no owner (moving)' },
+          { title: 'First unacked', look: 'number least', cell: (s) => s.mark_delete_next },
           { title: 'Next offset', look: 'number least', cell: (s) => s.next_offset },
           { title: 'Backlog', look: 'number', cell: (s) => count(backlog(s)) },
         ]}

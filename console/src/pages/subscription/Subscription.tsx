@@ -10,7 +10,7 @@ import { count, plural, sum, typeOf, word } from '../../text/format';
 import { subscriptionObject } from '../../text/objects';
 import { Change } from '../../ui/Change';
 import { CopyAs } from '../../ui/Copy';
-import { Badge } from '../../ui/figures';
+import { Badge } from '../../ui/stats';
 import { Page } from '../../ui/Page';
 import { Empty, NotGranted, Shown } from '../../ui/Problem';
 import { useSpan } from '../Subscriptions';
@@ -46,7 +46,7 @@ export function SubscriptionPage({ topic, name, part = '' }: { topic: string; na
       case 'seek':
         return rights.may('consume') ? <Seek sub={sub} rights={rights} /> : <NotGranted role="consume" scope={scope} />;
       default:
-        return <Empty>A subscription has no such part.</Empty>;
+        return <Empty>This subscription page does not exist.</Empty>;
     }
   }
   const tabs = [
@@ -107,7 +107,7 @@ function Actions({ sub, rights }: { sub: Subscription; rights: Rights }) {
       {rights.mayChange('delete') && (
         <Change label="Delete" title="Delete the subscription" danger typed={sub.name} run={remove}>
           <p>
-            Its consumers end, and its backlog of{' '}
+            Its consumers are disconnected, and its backlog of{' '}
             {plural(
               sum(sub.cursors, (cursor) => cursor.backlog_messages),
               'message',

@@ -7,47 +7,47 @@ import { EXAMPLES, type Kind, parseAmount, writeAmount } from '../../text/amount
 import { bytes, count, span, word } from '../../text/format';
 import { Change } from '../../ui/Change';
 import { Field, type Form, options } from '../../ui/Field';
-import { Badge } from '../../ui/figures';
+import { Badge } from '../../ui/stats';
 import { Section } from '../../ui/Page';
 import { Shown } from '../../ui/Problem';
 import { type Columns, Table } from '../../ui/Table';
 
 const GROUPS: Record<string, Record<string, string>> = {
-  Keeping: {
-    retention_ms: 'Settled messages are kept this long',
-    retention_bytes: 'Settled messages are kept up to this size',
-    ttl_ms: 'Older messages count as settled',
-    backlog_quota_bytes: 'So much may wait for the slowest subscription',
-    backlog_quota_ms: 'The oldest message that waits may be so old',
-    backlog_action: 'What happens past a quota',
-    offload_after_ms: 'Older closed ledgers go to object storage',
-    offload_above_bytes: 'Ledgers go there while more lies on bookies',
+  Retention: {
+    retention_ms: 'Retention time for acknowledged messages',
+    retention_bytes: 'Retention size for acknowledged messages',
+    ttl_ms: 'Time to live: older messages are treated as acknowledged',
+    backlog_quota_bytes: 'Maximum backlog size of the slowest subscription',
+    backlog_quota_ms: 'Maximum age of the oldest message in the backlog',
+    backlog_action: 'Action when a backlog quota is exceeded',
+    offload_after_ms: 'Closed ledgers are offloaded to object storage at this age',
+    offload_above_bytes: 'Ledgers are offloaded while bookies hold more than this',
     delete_lag_ms: 'An offloaded ledger stays on bookies this long',
-    compact_after_bytes: 'A segment is compacted after so much',
+    compact_after_bytes: 'A segment is compacted after this much new data',
   },
-  'Rates and counts': {
-    publish_messages_per_s: 'Messages a second that the topic takes',
-    publish_bytes_per_s: 'Payload a second that the topic takes',
-    deliver_messages_per_s: 'Messages a second for each subscription',
-    deliver_bytes_per_s: 'Payload a second for each subscription',
-    producers_max: 'Producers of a segment',
-    consumers_max: 'Consumers of a subscription on a segment',
-    subscriptions_max: 'Subscriptions of the topic',
+  Limits: {
+    publish_messages_per_s: 'Publish rate limit, in messages per second',
+    publish_bytes_per_s: 'Publish rate limit, in bytes per second',
+    deliver_messages_per_s: 'Dispatch rate limit per subscription, in messages per second',
+    deliver_bytes_per_s: 'Dispatch rate limit per subscription, in bytes per second',
+    producers_max: 'Maximum producers per segment',
+    consumers_max: 'Maximum consumers per subscription and segment',
+    subscriptions_max: 'Maximum subscriptions on the topic',
   },
 };
 const ACTIONS = {
-  '': 'as the level above',
+  '': 'inherited',
   BACKLOG_ACTION_REJECT: 'reject',
   BACKLOG_ACTION_HOLD: 'hold',
   BACKLOG_ACTION_EVICT_OLDEST: 'evict-oldest',
 };
 
 const kindOf = (name: string): Kind => (name.endsWith('_ms') ? 'time' : name.includes('_bytes') ? 'size' : 'count');
-/** Nobody lifts his own limits: these need the right on the cluster. */
+/** Tenants cannot raise their own limits: these need the permission on the cluster. */
 const isLimit = (name: string) => /_(per_s|max)$/.test(name);
 
 function written(name: string, value: number | string | undefined) {
-  if (value === undefined) return <span class="quiet">{name.endsWith('_max') ? 'the server’s' : 'none'}</span>;
+  if (value === undefined) return <span class="quiet">{name.endsWith('_max') ? 'server default' : 'none'}</span>;
   if (typeof value === 'string') return word(value);
   return (
     <span title={count(value)}>
@@ -99,20 +99,20 @@ function SetPolicy({ topic, name, meaning, own }: { topic: string; name: string;
     const text = form.text('value').trim();
     const change = text ? { policies: { [name]: isAction ? text : parseAmount(text, kind) } } : { unset: [name] };
     await call('PATCH', '/policies', { body: { scope: topic, ...change } });
-    return text ? `Set ${name}.` : `${name} comes from the level above again.`;
+    return text ? `Set ${name}.` : `${name} is inherited again.`;
   }
   return (
     <Change label="Set" title={`Set ${name}`} small run={set}>
       <p>
         {meaning}. It is in force within seconds
-        {/^(retention|ttl|backlog)/.test(name) && ', and messages that go by it do not come back'}.
+        {/^(retention|ttl|backlog)/.test(name) && ', and messages that it deletes cannot be recovered'}.
       </p>
       {isAction ? (
         <Field label="Value">
           <select name="value">{options(ACTIONS, String(own ?? ''))}</select>
         </Field>
       ) : (
-        <Field label="Value" hint={`${EXAMPLES[kind]} Empty: as the level above.`}>
+        <Field label="Value" hint={`${EXAMPLES[kind]} Leave empty to inherit.`}>
           <input name="value" defaultValue={typeof own === 'number' ? writeAmount(own, kind) : ''} />
         </Field>
       )}

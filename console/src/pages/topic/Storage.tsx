@@ -5,7 +5,7 @@ import type { Rights } from '../../session/rights';
 import { command } from '../../text/command';
 import { bytes, count, sum } from '../../text/format';
 import { CopyAs } from '../../ui/Copy';
-import { Figures, known } from '../../ui/figures';
+import { Stats, known } from '../../ui/stats';
 import { Section } from '../../ui/Page';
 import { Shown } from '../../ui/Problem';
 import { type Columns, Table } from '../../ui/Table';
@@ -31,15 +31,15 @@ export function Storage({ found, rights }: { found: Topic; rights: Rights }) {
   );
   const tier = usePoll<{ segments: SegmentTier[] }>(`${topicPath(topic)}/tier`);
   const commands = () => ({
-    'Where its ledgers lie': command('tier status', [topic]),
-    'Its ledgers': command('ledger ls', [], { topic }),
+    'Show the storage tiers': command('tier status', [topic]),
+    'List the ledgers': command('ledger ls', [], { topic }),
   });
   return (
     <>
       <Shown of={tier}>
         {({ segments }) => (
           <>
-            <Figures
+            <Stats
               of={[
                 { label: 'Stored', value: stored, note: 'open ledgers too' },
                 { label: 'On bookies', value: bytes(sum(segments, (s) => s.bytes_bookies)), note: 'closed ledgers, one copy' },

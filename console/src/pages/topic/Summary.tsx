@@ -7,13 +7,13 @@ import type { Rights } from '../../session/rights';
 import { parseAmount } from '../../text/amounts';
 import { bytes, count } from '../../text/format';
 import { Change } from '../../ui/Change';
-import { SPANS } from '../../ui/Course';
+import { SPANS } from '../../ui/LagChart';
 import { Field, type Form, options } from '../../ui/Field';
-import { Badge, Unknown } from '../../ui/figures';
+import { Badge, Unknown } from '../../ui/stats';
 import { Section } from '../../ui/Page';
 import { Shown } from '../../ui/Problem';
 import { type Columns, Table } from '../../ui/Table';
-import { ActivityFigures } from '../columns';
+import { ActivityStats } from '../columns';
 import { LagTable, useLags } from '../Subscriptions';
 
 /** Without `found` the reader may only look the topic up. */
@@ -24,10 +24,16 @@ export function Summary({ topic, found, rights }: { topic: string; found?: Topic
   const own = activity.data?.topics.find((one) => one.name === topic);
   return (
     <>
-      {own && <ActivityFigures of={own} />}
+      {own && <ActivityStats of={own} />}
       <Section title="Subscriptions" actions={rights.mayChange('subscribe') && <CreateSubscription topic={topic} />}>
         <Shown of={lags}>
-          {(lags) => <LagTable lags={lags} ofOneTopic empty={found ? 'It has no subscription.' : 'None that you may see.'} />}
+          {(lags) => (
+            <LagTable
+              lags={lags}
+              ofOneTopic
+              empty={found ? 'This topic has no subscriptions.' : 'There are no subscriptions that you can view.'}
+            />
+          )}
         </Shown>
       </Section>
       <Section title="Segments">
@@ -43,7 +49,7 @@ export function Summary({ topic, found, rights }: { topic: string; found?: Topic
 
 function columns(topic: string, found: Topic | undefined, rights: Rights): Columns<SegmentPlace> {
   const states = new Map(found?.segments.map((state) => [state.segment, state]));
-  const figure = (title: string, look: string, write: (state: SegmentState) => string) =>
+  const stat = (title: string, look: string, write: (state: SegmentState) => string) =>
     found && {
       title,
       look: `number ${look}`,
@@ -66,7 +72,7 @@ function columns(topic: string, found: Topic | undefined, rights: Rights): Colum
       title: 'Owner',
       cell: ({ broker, placed, address }) => (
         <span title={address}>
-          {broker || <span class="quiet">nobody yet</span>}
+          {broker || <span class="quiet">no owner yet</span>}
           {placed && placed !== broker && <span class="quiet"> → {placed}</span>}
         </span>
       ),
@@ -77,11 +83,11 @@ function columns(topic: string, found: Topic | undefined, rights: Rights): Colum
       cell: ({ segment }) => (states.get(segment)?.loaded ? <Badge tone="good">loaded</Badge> : <Badge>not loaded</Badge>),
     },
     { title: 'Bundle', look: 'number least', cell: (place) => place.bundle },
-    figure('First offset', 'minor', (s) => String(s.first_offset)),
-    figure('Next offset', '', (s) => String(s.next_offset)),
-    found?.segments.some((s) => s.compacted_to) && figure('Compacted to', 'minor', (s) => String(s.compacted_to)),
-    figure('Ledgers', 'minor', (s) => count(s.ledgers)),
-    figure('Size', '', (s) => bytes(s.stored_bytes)),
+    stat('First offset', 'minor', (s) => String(s.first_offset)),
+    stat('Next offset', '', (s) => String(s.next_offset)),
+    found?.segments.some((s) => s.compacted_to) && stat('Compacted to', 'minor', (s) => String(s.compacted_to)),
+    stat('Ledgers', 'minor', (s) => count(s.ledgers)),
+    stat('Size', '', (s) => bytes(s.stored_bytes)),
   ];
 }
 
@@ -109,15 +115,15 @@ function CreateSubscription({ topic }: { topic: string }) {
         <input name="name" required />
       </Field>
       <div class="fields">
-        <Field label="Type" hint="It never changes." wide>
+        <Field label="Type" hint="Cannot be changed later." wide>
           <select name="type">{options(TYPES)}</select>
         </Field>
-        <Field label="Begins at" wide>
+        <Field label="Start position" wide>
           <select name="start">{options({ LATEST: 'the latest', EARLIEST: 'the earliest' })}</select>
         </Field>
       </div>
       <div class="fields">
-        <Field label="Attempts" hint="Then it is a dead letter." wide>
+        <Field label="Attempts" hint="After that, a message goes to the dead-letter queue." wide>
           <input name="attempts" placeholder="no limit" />
         </Field>
         <Field label="Backoff" hint="Such as 1s; doubled each time." wide>

@@ -46,7 +46,7 @@ export function TopicPage({ topic, part = '', segment, offset }: Props) {
       case 'storage':
         return found ? <Storage found={found} rights={rights} /> : <NotGranted role="view" scope={topic} />;
       default:
-        return <Empty>A topic has no such part.</Empty>;
+        return <Empty>This topic page does not exist.</Empty>;
     }
   }
   return (
@@ -94,7 +94,7 @@ function Actions({ topic: { name, segments }, rights }: { topic: Topic; rights: 
       {rights.mayChange('delete') && (
         <Change label="Delete" title="Delete the topic" danger typed={name.split('/')[2]} run={remove}>
           <p>
-            All messages and subscriptions of <code>{name}</code> go for good.
+            All messages and subscriptions of <code>{name}</code> are deleted permanently.
           </p>
         </Change>
       )}

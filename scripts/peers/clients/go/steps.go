@@ -15,7 +15,7 @@ import (
 	geminga "geminga.io/sdks/go"
 )
 
-// step writes a topic of one partition, or reads it from its start, so that one family of clients can read what the other wrote.
+// step writes a topic of one partition, or reads it from its start, so that the clients of one protocol can read what those of the other wrote.
 type step struct {
 	address, topic string
 	count, size    int

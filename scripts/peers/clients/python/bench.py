@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
-PATIENCE = 120.0
+TIMEOUT = 120.0
 
 
 @dataclass(frozen=True)
@@ -30,8 +30,8 @@ class Run:
     def phase(self, name: str) -> Iterator[None]:
         began, cpu = time.monotonic(), time.process_time()
         yield
-        figures = {"seconds": round(time.monotonic() - began, 4), "cpu_s": round(time.process_time() - cpu, 4)}
-        print(json.dumps({"system": self.system, "phase": name, "messages": self.count, **figures}), flush=True)
+        measured = {"seconds": round(time.monotonic() - began, 4), "cpu_s": round(time.process_time() - cpu, 4)}
+        print(json.dumps({"system": self.system, "phase": name, "messages": self.count, **measured}), flush=True)
 
     def check(self, value: bytes | None) -> None:
         if value is None or len(value) != len(self.value):
@@ -62,7 +62,7 @@ async def with_geminga(run: Run) -> None:
         with run.phase("consume"):
             async with client.consumer(run.topic, "bench") as consumer:
                 for number in range(run.count):
-                    message = await consumer.receive(PATIENCE)
+                    message = await consumer.receive(TIMEOUT)
                     run.check(message.value)
                     answers.append(message.accept())
                     if number % 256 == 0:
@@ -93,7 +93,7 @@ def with_kafka(run: Run) -> None:
     producer = Producer({**servers, "acks": "all", "enable.idempotence": True, "linger.ms": 5})
     # Its first message waits for a producer id, and a group's first call for a coordinator: neither is throughput.
     producer.produce(run.topic, b"warm")
-    producer.flush(PATIENCE)
+    producer.flush(TIMEOUT)
     with run.phase("publish"):
         for number in range(run.count):
             while True:
@@ -104,16 +104,16 @@ def with_kafka(run: Run) -> None:
                     producer.poll(0.01)
             if number % 256 == 0:
                 producer.poll(0)
-        if producer.flush(PATIENCE) or stored != run.count:
+        if producer.flush(TIMEOUT) or stored != run.count:
             raise SystemExit("not everything was stored")
     # By default it rests a second whenever its queue of fetched messages is full.
     consumer = Consumer({**servers, "group.id": run.topic, "fetch.queue.backoff.ms": 10})
-    consumer.committed([TopicPartition(run.topic, 0)], PATIENCE)
+    consumer.committed([TopicPartition(run.topic, 0)], TIMEOUT)
     with run.phase("consume"):
         consumer.assign([TopicPartition(run.topic, 0, 1)])
         left = run.count
         while left:
-            messages = consumer.consume(min(left, 1000), PATIENCE)
+            messages = consumer.consume(min(left, 1000), TIMEOUT)
             if not messages:
                 raise SystemExit("messages are missing")
             for message in messages:
@@ -130,7 +130,7 @@ async def with_nats(run: Run) -> None:
     from nats.js.api import ConsumerConfig, StorageType
 
     connection = await nats.connect(run.address if "://" in run.address else f"nats://{run.address}")
-    jetstream = connection.jetstream(timeout=PATIENCE)
+    jetstream = connection.jetstream(timeout=TIMEOUT)
     await jetstream.add_stream(name=run.topic, subjects=[run.topic], storage=StorageType.FILE)
     with run.phase("publish"):
         acks: deque[asyncio.Future[Any]] = deque()
@@ -145,10 +145,10 @@ async def with_nats(run: Run) -> None:
     with run.phase("consume"):
         left = run.count
         while left:
-            for message in await subscription.fetch(min(left, 1000), PATIENCE):
+            for message in await subscription.fetch(min(left, 1000), TIMEOUT):
                 run.check(message.data)
                 left -= 1
-                await (message.ack() if left else message.ack_sync(PATIENCE))
+                await (message.ack() if left else message.ack_sync(TIMEOUT))
     await jetstream.delete_stream(run.topic)
     await connection.close()
 

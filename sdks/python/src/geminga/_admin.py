@@ -79,7 +79,7 @@ class Admin:
     async def create_topic(
         self, topic: str, *, segments: int = 1, partitioner: Literal["ranges", "kafka"] = "ranges"
     ) -> wire.Topic:
-        """With `partitioner="kafka"` keys lie where Kafka's Java client puts them, and the topic can grow."""
+        """With `partitioner="kafka"` keys are placed as by Kafka's Java client, and the topic can grow."""
         request = wire.CreateTopicRequest(
             name=topic_name(topic),
             segments=unsigned("segments", segments, 32),
@@ -87,11 +87,11 @@ class Admin:
         )
         created = await self._call(request, wire.Topic)
         if created.HasField("layout") and created.layout.partitioner != request.partitioner:
-            raise InvalidRequest(f"the server knows no partitioners: it made {request.name} with key ranges")
+            raise InvalidRequest(f"the server does not support partitioners: it created {request.name} with key ranges")
         return created
 
     async def grow_topic(self, topic: str, *, segments: int) -> wire.Topic:
-        """Gives a topic with Kafka's partitioner more segments, so many in all.
+        """Gives a topic with Kafka's partitioner more segments, up to the given total.
 
         Keys move and stored messages do not: order per key does not hold across the change.
         """
@@ -141,7 +141,7 @@ class Admin:
         await self._call(request, wire.DeleteSubscriptionResponse)
 
     async def backlog(self, topic: str, subscription: str) -> int:
-        """Messages that are not settled, over all segments."""
+        """Returns the number of unsettled messages in all segments."""
         return sum(
             cursor.backlog_messages for cursor in (await self.describe_subscription(topic, subscription)).cursors
         )
@@ -153,6 +153,6 @@ class Admin:
     async def set_policies(
         self, scope: str, policies: Policies | None = None, *, unset: Iterable[str] = ()
     ) -> wire.PoliciesResponse:
-        """Sets the fields that are present; those in `unset` are taken from the level above again."""
+        """Sets the fields that are present; those in `unset` are inherited again."""
         request = wire.SetPoliciesRequest(scope=scope, policies=policies or Policies(), unset=unset)
         return await self._call(request, wire.PoliciesResponse)

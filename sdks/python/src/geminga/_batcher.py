@@ -30,7 +30,7 @@ class Batch(Outcome):
         self.entries: list[Entry] = []
         self.size = 0
         self.cost = 0
-        """What it holds of the producer's memory."""
+        """The bytes that it uses of the producer's buffer."""
         self.full = False
         self.traceparent = ""
         self.expected_offset: int | None = None

@@ -1,4 +1,4 @@
-"""The client of the asyncio face."""
+"""The asyncio client."""
 
 from __future__ import annotations
 
@@ -45,10 +45,10 @@ def _between(least: int, number: int, most: int) -> int:
 
 
 class Client:
-    """The connections to one cluster. `async with` or `await` waits until a server answers. Times are seconds.
+    """The connections to one cluster. `async with` or `await` waits until a server answers. Times are in seconds.
 
     It and all that it opens may be used from any task, event loop and thread. A `token` that is a function is called
-    for each call and stream on the SDK's thread, and must not wait.
+    for each call and stream on the SDK's thread, and must not block.
     """
 
     def __init__(
@@ -124,7 +124,7 @@ class Client:
         access: Literal["shared", "exclusive", "exclusive_with_fencing"] = "shared",
         create_topic: bool = True,
     ) -> Producer:
-        """A producer. A newer one of the same `name` fences it. Sends wait while `memory_bytes` have no answer."""
+        """Opens a producer, which a newer one of the same `name` fences. `memory_bytes` limits unacknowledged sends."""
         if access == "exclusive_with_fencing" and name is None:
             raise InvalidRequest("exclusive access with fencing needs a producer name")
         if compression is not None:
@@ -161,10 +161,10 @@ class Client:
         processing_time_max: float = 300,
         create_topic: bool = False,
     ) -> Consumer:
-        """A consumer. With `start` a missing subscription is created; one with other `settings` is refused.
+        """Opens a consumer. `start` creates a missing subscription; an existing one with other `settings` is an error.
 
-        The window is what may wait here of each segment: by default 20,000 messages, which on the shared types begins
-        with 16 and follows the rate at which they are taken. A message's lease is extended while it waits, and for
+        The window is the prefetch limit per segment: 20,000 messages by default. On shared types the prefetch starts
+        at 16 and follows the rate of consumption. A message's lease is extended while it is prefetched, and for
         `processing_time_max` after it was handed out.
         """
         if settings is not None and start is None:
@@ -193,7 +193,7 @@ class Client:
         window_messages: int = 20_000,
         window_bytes: int = 8 * 1024 * 1024,
     ) -> Reader:
-        """A reader. `compacted`: below the compaction horizon only the latest message of each key."""
+        """Opens a reader. With `compacted`, the compacted part of the log yields only each key's latest message."""
         opening = wire.OpenConsume(
             topic=check.topic_name(topic),
             consumer_name=f"reader-{secrets.token_hex(8)}",
@@ -226,9 +226,9 @@ class Client:
         segment: int | None = None,
         name: str | None = None,
     ) -> list[Received]:
-        """Some messages without a stream, or none after `wait` (at most 30 s).
+        """Pulls messages without a stream. Returns none after `wait` (at most 30 s).
 
-        Nothing extends their lease. Those of a call that was cancelled come again when it is over.
+        Their lease is not extended automatically. Messages of a cancelled call are redelivered when it expires.
         """
         request = wire.PullRequest(
             topic=check.topic_name(topic),
@@ -244,7 +244,7 @@ class Client:
         return Pulled(self._session, request, answer, self).messages(answer, Received)
 
     async def seek(self, topic: str, subscription: str, to: Position, *, segment: int | None = None) -> dict[int, int]:
-        """Moves a subscription, and revokes what its consumers hold. Returns each segment's first unsettled offset."""
+        """Moves a subscription, and revokes unsettled deliveries. Returns each segment's first unsettled offset."""
         request = wire.SeekRequest(
             topic=check.topic_name(topic),
             subscription=check.name("subscription", subscription),
@@ -257,7 +257,7 @@ class Client:
     async def peek(
         self, topic: str, *, segment: int = 0, start: Position = "earliest", messages_max: int = 1
     ) -> Peeked:
-        """Messages of one segment, without a subscription."""
+        """Reads messages of one segment, without a subscription."""
         request = wire.PeekRequest(
             topic=check.topic_name(topic),
             segment=_segment(segment),
@@ -271,7 +271,7 @@ class Client:
     async def explain(
         self, topic: str, subscription: str, *, segment: int | None = None
     ) -> list[wire.SegmentExplained]:
-        """Why the messages of a subscription are not delivered."""
+        """Explains why the messages of a subscription are not being delivered."""
         request = wire.ExplainRequest(
             topic=check.topic_name(topic),
             subscription=check.name("subscription", subscription),

@@ -118,7 +118,7 @@ class Connections:
     def verdict(self, error: GemingaError) -> GemingaError:
         """On an error of a configured server: where the only one is not trusted, no retry helps."""
         if isinstance(error, Distrusted) and len(self._servers) == 1:
-            return Unauthenticated(f"the server's certificate does not count: {error}")
+            return Unauthenticated(f"the server's certificate is invalid: {error}")
         return error
 
     def on_full(self, connection: Connection) -> None:
@@ -176,8 +176,8 @@ class Connections:
                 self.give_back(connection)
             return answer
 
-        while not runtime.gate.is_set():
-            await runtime.gate.wait()
+        while not runtime.unpaused.is_set():
+            await runtime.unpaused.wait()
         task = runtime.spawn(attempt())
         self.users[task] = True
         task.add_done_callback(self.users.pop)
@@ -187,12 +187,12 @@ class Connections:
             task.cancel()
         return Interrupted("the process forked") if task.cancelled() else task.result()
 
-    async def call(self, method: str, request: Proto, reply: type[R], patience: float, settles: bool = False) -> R:
+    async def call(self, method: str, request: Proto, reply: type[R], timeout: float, settles: bool = False) -> R:
         """Makes a call until it is answered for good. One of unknown outcome is made again.
 
         If it `settles`, no failure after that says that nothing happened: a repeat is refused where the first worked.
         """
-        deadline, backoff, owner, unsure = monotonic() + patience, Backoff(), None, False
+        deadline, backoff, owner, unsure = monotonic() + timeout, Backoff(), None, False
         while True:
             answer = await self._attempt(method, request.SerializeToString(), deadline - monotonic(), owner)
             if isinstance(answer, bytes):
@@ -211,13 +211,13 @@ class Connections:
                 raise Indeterminate(f"the settle was not confirmed: {answer}") if settles and unsure else answer
             await asyncio.sleep(pause)
 
-    async def reach(self, patience: float) -> None:
+    async def reach(self, timeout: float) -> None:
         """Finds a configured server that answers. One that is silent does not hold up the others."""
-        deadline = monotonic() + patience
+        deadline = monotonic() + timeout
         troubles: dict[Address, GemingaError] = {}
 
         async def knock(turn: int, server: Address) -> int | None:
-            await asyncio.sleep(turn * min(_DIALS_APART, patience / 2 / len(self._servers)))
+            await asyncio.sleep(turn * min(_DIALS_APART, timeout / 2 / len(self._servers)))
             backoff = Backoff()
             while (left := deadline - monotonic()) > 0:
                 answer = await self._attempt("/grpc.health.v1.Health/Check", b"", left, server=server)
@@ -242,5 +242,5 @@ class Connections:
                 task.cancel()
         words = "; ".join(f"{server}: {troubles.get(server, 'it does not answer')}" for server in self._servers)
         if any(isinstance(trouble, Distrusted) for trouble in troubles.values()):
-            raise Unauthenticated(f"the server's certificate does not count: {words}")
+            raise Unauthenticated(f"the server's certificate is invalid: {words}")
         raise Unavailable(f"no connection to a server: {words}")

@@ -48,7 +48,7 @@ _CLAIMS_BYTES_MAX = 256 * 1024
 
 @dataclass(frozen=True)
 class Consuming:
-    """What all segments of a consumer or reader have in common."""
+    """State shared by all segments of a consumer or reader."""
 
     open: wire.OpenConsume
     window: Window
@@ -77,7 +77,7 @@ class Receiver(Protocol):
         """Drops what this line has delivered and the application has not seen."""
 
     def resume(self, line: ConsumeLine) -> None:
-        """What this line has delivered waits for a release no more."""
+        """Messages that this stream has delivered no longer wait for a release."""
 
 
 class ConsumeLine(Line[wire.ConsumeReply]):
@@ -104,7 +104,7 @@ class ConsumeLine(Line[wire.ConsumeReply]):
         self.ready = Outcome()
         self.trouble: GemingaError = Unavailable("the stream was not opened in time")
         self.next_offset: int | None = None
-        """Where a reader goes on after a break."""
+        """The position at which a reader resumes after a reconnect."""
         self.active = self.closing = False
         self._over: GemingaError | None = None
         self._attached = self._hears_resumes = self._claimed = self._rewinding = False
@@ -317,7 +317,7 @@ class ConsumeLine(Line[wire.ConsumeReply]):
             settles.expire(now)
         self._warn(now)
         due = self._sweep_at
-        if self.stream is not None and self.has_room and runtime.gate.is_set():
+        if self.stream is not None and self.has_capacity and runtime.unpaused.is_set():
             # Settles go before credit, so that what is given back comes again before what lies behind it.
             due = min(due, self._send_settles(now))
             if self._owes_credit() and self.leave_by == inf and not self.closing:
@@ -350,8 +350,8 @@ class ConsumeLine(Line[wire.ConsumeReply]):
                     self._frames += settles.frames()
                     self._settled_at, due = now, inf
             self._frames += settles.renewals(now)
-        while self._frames and self.has_room:
+        while self._frames and self.has_capacity:
             self.send(wire.ConsumeFrame(settle=self._frames.popleft()), now)
         if self._frames:
-            return inf  # the stream says when it has room
+            return inf  # the stream says when it has capacity
         return min(due, self._holds.renew_at, now + _SETTLE_LINGER if settles.may_send and due == inf else inf)

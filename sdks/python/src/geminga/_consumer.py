@@ -1,4 +1,4 @@
-"""Consumers and readers of the asyncio face."""
+"""The asyncio consumers and readers."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class Source(Part, Generic[M]):
         return [line.segment for line in self._inbox.lines]
 
     async def receive(self, timeout: float | None = None) -> M:
-        """The next message. Raises TimeoutError after `timeout` seconds; that, or cancellation, loses none."""
+        """Returns the next message, or raises TimeoutError after `timeout` seconds. Cancelling loses no message."""
         no_timedelta("timeout", timeout)
         self._handed_out += 1
         if self._handed_out % _TURN == 0:
@@ -44,7 +44,7 @@ class Source(Part, Generic[M]):
         return taken
 
     def stop(self) -> None:
-        """Hands out no more messages: iteration and `run` end. Those received can be settled until `close`.
+        """Stops delivery: iteration and `run` end. Received messages can be settled until `close`.
 
         It returns at once, and may be called from a signal handler or any thread.
         """
@@ -61,7 +61,7 @@ class Source(Part, Generic[M]):
 
 
 class Consumer(Source[Received]):
-    """The messages of a subscription. Iteration ends when it is closed, which gives back what is not settled."""
+    """Consumes a subscription. Closing it ends iteration and returns unsettled messages to the broker."""
 
     _kind = Received
 
@@ -71,24 +71,24 @@ class Consumer(Source[Received]):
         """Calls the handler for each message, in up to `concurrency` tasks, until `stop` is called or a segment fails.
 
         Unless the handler has settled the message, returning accepts it, and an exception releases it and is logged.
-        Handlers run side by side for different segments (exclusive, failover), different keys (key-shared), or any
+        Handlers run concurrently for different segments (exclusive, failover), different keys (key-shared), or any
         messages (shared). After `stop` they have `stop_timeout` seconds; then they are cancelled, and `Indeterminate`
         is raised. Cancelling `run` cancels them at once. A cancelled handler costs its message no attempt.
 
-        A consumer runs once, with no `receive` beside it. `close` waits for the accepts.
+        Call `run` once per consumer, and do not mix it with `receive`. `close` waits for the accepts.
         """
         await Pool(self._inbox, Received, concurrency, stop_timeout).run_tasks(handler)
 
     @property
     def active_segments(self) -> list[int]:
-        """Those whose messages come here; on a failover subscription it stands by for the others."""
+        """The segments that deliver to this consumer; on a failover subscription it is a standby for the others."""
         return [line.segment for line in self._inbox.lines if line.active]
 
 
 class Reader(Source[Message]):
-    """The messages of a topic without a subscription, each once and in the order of its segment.
+    """Reads the messages of a topic without a subscription, each once and in the order of its segment.
 
-    For messages that cannot be decoded it raises Damaged, and goes on behind them when it is asked again.
+    For messages that cannot be decoded it raises Damaged, and continues after them on the next call.
     """
 
     _kind = Message

@@ -1,4 +1,4 @@
-"""How a client knows its servers, and they know it."""
+"""TLS settings and tokens: mutual authentication of client and servers."""
 
 import os
 import re
@@ -34,7 +34,7 @@ class Credentials:
         if self.token is not None and self.token_file is not None:
             raise Unauthenticated("give token or token_file, not both")
         if (self.cert_file is None) != (self.key_file is None):
-            raise Unauthenticated("cert_file and key_file go together")
+            raise Unauthenticated("cert_file and key_file must be set together")
         if not tls and (self.ca_file or self.cert_file or self.server_name):
             raise Unauthenticated("TLS is set up, but the server's address does not begin with https://")
         try:

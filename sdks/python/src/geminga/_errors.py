@@ -9,14 +9,14 @@ from typing import ClassVar
 
 
 class Retry(enum.Enum):
-    """What may be done with the request that failed."""
+    """Whether the failed request can be retried."""
 
     SAFE = "safe"
-    """Nothing happened; it may be made again after a pause."""
+    """The request had no effect; retry it after a backoff."""
     NEVER = "never"
-    """Nothing happened, and it will fail again."""
+    """The request had no effect, and a retry will fail too."""
     SAME_SEQUENCE = "same_sequence"
-    """It may have happened; as a new request it can take effect twice."""
+    """The request may have taken effect; a retry can apply it twice."""
 
 
 class GemingaError(Exception):
@@ -26,12 +26,12 @@ class GemingaError(Exception):
 
     @property
     def retry_safe(self) -> bool:
-        """Whether nothing happened, and the same request may succeed later."""
+        """Whether the request had no effect, and the same request may succeed later."""
         return self.retry is Retry.SAFE
 
 
 class Refused(GemingaError):
-    """The server, or the SDK in its place, said no. Each known reason has a subclass; newer ones come as this."""
+    """The server or the SDK refused the request. Each known reason has a subclass; unknown reasons use this class."""
 
     _by_reason: ClassVar[dict[str, type[Refused]]] = {}
 
@@ -39,9 +39,9 @@ class Refused(GemingaError):
     meaning: str = ""
     advice: str = ""
     retry_after: float = 0.0
-    """Seconds after which the server suggests to come back."""
+    """Seconds that the server suggests waiting before a retry."""
     details: Mapping[str, str] = MappingProxyType({})
-    """Facts that came with it, such as `missing_grant` or `owner_address`."""
+    """Details of the error, such as `missing_grant` or `owner_address`."""
 
     def __init_subclass__(cls) -> None:
         Refused._by_reason.setdefault(cls.reason, cls)
@@ -57,19 +57,19 @@ class Unavailable(GemingaError):
 
 
 class NotSent(GemingaError):
-    """The message's time was over before a server took it: it is not stored and will not be."""
+    """The message timed out before a server accepted it: it is not stored and will not be."""
 
     retry = Retry.SAFE
 
 
 class Indeterminate(GemingaError):
-    """Sent, but not answered: the message or settle may have taken effect, and may not."""
+    """Sent, but not answered: the message or settle may or may not have taken effect."""
 
     retry = Retry.SAME_SEQUENCE
 
 
 class NotHeld(GemingaError):
-    """The message is not this consumer's any more. Nothing happened to it; it comes again unless it was settled."""
+    """This consumer no longer holds the message. The call had no effect; it is redelivered unless already settled."""
 
 
 class Closed(GemingaError):
@@ -77,7 +77,7 @@ class Closed(GemingaError):
 
 
 class Forked(Closed):
-    """This belongs to the process that forked the present one."""
+    """The object belongs to the parent process and cannot be used after a fork."""
 
 
 class Unsupported(GemingaError):
@@ -85,11 +85,11 @@ class Unsupported(GemingaError):
 
 
 class Damaged(GemingaError):
-    """What the server sent cannot be decoded."""
+    """Data from the server cannot be decoded."""
 
 
 def refusal(reason: str, message: str, retry_if_unknown: Retry) -> Refused:
-    """The exception for a reason as the wire has it."""
+    """The exception for an error reason from the wire."""
     known = Refused._by_reason.get(reason)
     if known is not None:
         return known(printable(message))
@@ -99,5 +99,5 @@ def refusal(reason: str, message: str, retry_if_unknown: Retry) -> Refused:
 
 
 def printable(text: str) -> str:
-    """A server's words go to terminals and logs: bounded, without control characters."""
+    """Truncates a server's message and removes control characters, since it goes to terminals and logs."""
     return "".join(c if c.isprintable() else repr(c)[1:-1] for c in text[:1000])

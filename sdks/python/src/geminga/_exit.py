@@ -23,7 +23,7 @@ class Unconfirmed(NamedTuple):
 
 
 def wait_or_report(unconfirmed: Iterable[Unconfirmed]) -> None:
-    """What fails or gets no answer is reported on standard error: by now the log may go nowhere."""
+    """Failed and unanswered requests are reported on standard error, since logging may have shut down."""
     awaited = list(unconfirmed)
     interrupted = isinstance(getattr(sys, "last_value", None), KeyboardInterrupt)
     deadline = monotonic() + (_WAIT_AFTER_CTRL_C if interrupted else _WAIT_MAX)

@@ -24,13 +24,13 @@ def _core_lives() -> bool:
     return False
 
 
-def has_ended(patience: float) -> bool:
+def has_ended(timeout: float) -> bool:
     """The core shuts down in the background, under a lock that a child forked meanwhile would wait for in vain."""
     if poller_lives():
         return False
-    if patience and not os.path.isdir(_TASKS):
+    if timeout and not os.path.isdir(_TASKS):
         time.sleep(_END_UNSEEN)
-    deadline = time.monotonic() + patience
+    deadline = time.monotonic() + timeout
     while _core_lives():
         if time.monotonic() >= deadline:
             return False

@@ -2,7 +2,7 @@
 
 from math import inf
 
-# Where nothing is promised: the silence after which the server is asked. After twice that it is given up.
+# The default idle time after which the client pings the server. After twice that time it gives up.
 _ASK_AFTER = 15.0
 
 

@@ -1,4 +1,4 @@
-"""What a consumer holds of one segment: delivered to it, or granted after a break, and not settled. No I/O."""
+"""A consumer's unsettled messages of one segment: delivered, or reclaimed after a reconnect. No I/O."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class Hold:
         self.lost = False
         """It was taken from us unsettled."""
         self.request: Request | None = None
-        """What the application asked to end it with."""
+        """The settlement that the application requested."""
 
 
 def runs(offsets: Iterable[int]) -> list[list[int]]:

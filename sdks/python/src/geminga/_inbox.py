@@ -1,4 +1,4 @@
-"""What the segments of a consumer or reader have delivered, handed out message by message in the caller's thread."""
+"""The prefetch queue of a consumer or reader. Messages are handed out one by one in the caller's thread."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _NO_FAULT_OF_A_MESSAGE = (GemingaError, TimeoutError, asyncio.TimeoutError)  # `
 
 
 class Ended(Closed):
-    """No message comes any more, and all errors were told."""
+    """No more messages will arrive, and all errors were reported."""
 
 
 class Inbox:
@@ -67,8 +67,8 @@ class Inbox:
                 line.on_fork(self._lock, error)
             self.lines, self._layout = [], self._new_layout()
 
-    async def open(self, patience: float) -> None:
-        deadline = monotonic() + patience
+    async def open(self, timeout: float) -> None:
+        deadline = monotonic() + timeout
         await self._layout.read(self._create_topic, deadline)
         known = self._layout.table.segments
         segments = known if self._segments is None else sorted(set(self._segments))
@@ -78,7 +78,7 @@ class Inbox:
             raise SegmentNotFound(f"{self._settings.open.topic} has no segment {min(missing)}")
         with self._lock:
             if isinstance(self._refusal, Ended):
-                raise Closed("it was closed while it opened")
+                raise Closed("closed while opening")
             self._refusal = None
             for segment in segments:
                 line = ConsumeLine(self._connections, self._layout, segment, self._lock, self._settings, self, deadline)
@@ -159,7 +159,7 @@ class Inbox:
             if self._errors:
                 raise copy.copy(self._errors.popleft())
             if all(line.ended.finished for line in self.lines):
-                raise Ended("no message comes any more")
+                raise Ended("no message will arrive any more")
             if self._news is None:
                 self._news = Outcome()
             return self._news

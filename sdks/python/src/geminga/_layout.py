@@ -41,7 +41,7 @@ class Table:
             raise InvalidRequest("the topic places keys by a partitioner of a later version: upgrade this client")
         at = bisect_right(self._firsts, key_hash) - 1
         if at < 0 or key_hash > self._ranges[at][1]:
-            raise SegmentNotFound("no segment of the topic takes this message")
+            raise SegmentNotFound("no segment of the topic accepts this message")
         return self.segments[at]
 
 
@@ -56,7 +56,7 @@ class Layout:
         self._backoff = Backoff()
         self._first = Outcome()
         self._create = False
-        self._trouble: GemingaError = Unavailable("the server did not say the topic's layout in time")
+        self._trouble: GemingaError = Unavailable("the server did not send the topic's layout in time")
         self._stream: Stream[WatchReply] | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._stopped = False
@@ -76,7 +76,7 @@ class Layout:
 
     def stop(self) -> None:
         self._stopped = True
-        self._first.finish(Closed("it was closed while it opened"))
+        self._first.finish(Closed("closed while opening"))
         self._set_timer(None)
         if self._stream is not None:
             self._stream.cancel()
@@ -99,7 +99,7 @@ class Layout:
         self._set_timer(runtime.loop.call_later(_ANSWER_TIMEOUT, self._on_silence))
 
     def _on_silence(self) -> None:
-        error = Unavailable("the server did not say the topic's layout in time")
+        error = Unavailable("the server did not send the topic's layout in time")
         if self._stream is not None:
             self._stream.cancel(error)
         self._on_end(error)

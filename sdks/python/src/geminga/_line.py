@@ -1,4 +1,4 @@
-"""What the streams of producers and consumers share: one after another to a segment's owner, each kept alive."""
+"""Stream handling shared by producers and consumers: connect to a segment's owner, keep alive, reconnect."""
 
 from __future__ import annotations
 
@@ -98,8 +98,8 @@ class Line(abc.ABC, Generic[R]):
         self._pulse.on_said(now)
 
     @property
-    def has_room(self) -> bool:
-        return self.is_open and self.stream is not None and self.stream.has_room and self._end_by == inf
+    def has_capacity(self) -> bool:
+        return self.is_open and self.stream is not None and self.stream.has_capacity and self._end_by == inf
 
     def _drop_stream(self, blame: GemingaError | None = None) -> None:
         if self.stream is not None:
@@ -193,7 +193,7 @@ class Line(abc.ABC, Generic[R]):
             self._ping(now)
 
     def _ping(self, now: float) -> None:
-        if self.has_room:  # else the server does not read, which the heartbeat notices
+        if self.has_capacity:  # else the server does not read, which the heartbeat notices
             self.say_ping(now)
         self._pulse.on_pinged(now)
 
@@ -235,7 +235,7 @@ class Line(abc.ABC, Generic[R]):
             elif kind in ("assigned", "revoked"):
                 self.fail(Unavailable("the server did not answer the open"), now)
             elif kind not in (None, "pong"):
-                self.fail(UnexpectedFrame("the server answered the open with something else"), now)
+                self.fail(UnexpectedFrame("unexpected response to the request to open a stream"), now)
             self._advance(now)
 
     def _on_end(self, error: GemingaError | None) -> None:

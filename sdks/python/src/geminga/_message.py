@@ -29,7 +29,7 @@ class Settler(Protocol):
 
 
 class Origin:
-    """What the messages of one delivery share."""
+    """Data shared by the messages of one delivery."""
 
     __slots__ = ("topic", "segment", "publish_time_ms", "producer", "attempt", "settler")
 
@@ -52,7 +52,7 @@ class Message:
         self._origin, self._encoded, self._hold = origin, encoded, hold
         self.offset = offset
         self.value: bytes = record.value
-        """Empty also where it is null."""
+        """The value; empty if it is null."""
         self.is_null = not self.value and not record.HasField("value")
 
     @property
@@ -61,7 +61,7 @@ class Message:
 
     @property
     def headers(self) -> dict[str, str]:
-        """Of each name the first header that is text."""
+        """The first text value of each header name."""
         texts: dict[str, str] = {}
         for name, value in self.all_headers:
             if name not in texts and is_text(value):
@@ -98,7 +98,7 @@ class Message:
 
 
 class Held(Message):
-    """A message of a subscription, in either face of the SDK."""
+    """A message of a subscription, in both the asyncio and the blocking API."""
 
     __slots__ = ()
 
@@ -150,39 +150,39 @@ def extend(time: float) -> Ask:
 
 
 class Received(Held):
-    """A message that is this consumer's until it says what becomes of it.
+    """A message that this consumer holds until it settles it.
 
-    Each verb asks at once. To await what it returns is to wait until that is durable; not to is to pipeline.
+    Each method sends its request at once. Await the result to wait until it is durable, or skip that to pipeline.
     `async with message` accepts it, or releases it if the block raises, and does not wait.
     """
 
     __slots__ = ()
 
     def accept(self) -> Pending[None]:
-        """Done: it does not come again."""
+        """Acknowledges the message, so that it is not redelivered."""
         return self._settle(ACCEPT)
 
     def accept_up_to(self) -> Pending[None]:
-        """Done, with everything before it in its segment (exclusive and failover subscriptions)."""
+        """Acknowledges the message and all before it in its segment (exclusive and failover subscriptions)."""
         return self._settle(ACCEPT_UP_TO)
 
     def release(self, delay: float | None = None, *, reason: str = "") -> Pending[None]:
-        """Failed: again after `delay` seconds, or the subscription's backoff. The attempt counts.
+        """Nacks the message: it is redelivered after `delay` seconds or the subscription's backoff. Uses an attempt.
 
-        If it was the last one, the dead letter carries the first 256 bytes of `reason`.
+        If that was the last attempt, the dead letter carries the first 256 bytes of `reason`.
         """
         return self._settle(release(delay, reason))
 
     def give_back(self, delay: float = 0) -> Pending[None]:
-        """Not now: again after `delay` seconds, to anybody. The attempt does not count."""
+        """Returns the message without using an attempt: it is redelivered to any consumer after `delay` seconds."""
         return self._settle(give_back(delay))
 
     def reject(self, reason: str = "") -> Pending[None]:
-        """Never: to the dead-letter topic."""
+        """Sends the message to the dead-letter topic."""
         return self._settle(reject(reason))
 
     def extend(self, time: float = 0) -> Pending[None]:
-        """It stays ours for `time` seconds from now; 0 is the subscription's lease."""
+        """Extends the lease to `time` seconds from now; 0 means the subscription's lease."""
         return self._settle(extend(time))
 
     async def __aenter__(self: S) -> S:

@@ -1,4 +1,4 @@
-"""Where Kafka's Java client puts a key."""
+"""The key partitioner of Kafka's Java client."""
 
 from struct import iter_unpack
 

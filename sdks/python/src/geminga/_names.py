@@ -15,7 +15,7 @@ LONGEST = 30 * 24 * 3600.0
 
 def name(kind: str, text: str) -> str:
     if not _NAME.fullmatch(text) or text in (".", ".."):
-        raise InvalidName(f"{text[:80]!r} is no {kind} name: use 1 to 200 characters of A-Z a-z 0-9 . _ ~ -")
+        raise InvalidName(f"{text[:80]!r} is not a valid {kind} name: use 1 to 200 characters of A-Z a-z 0-9 . _ ~ -")
     return text
 
 
@@ -78,5 +78,5 @@ def address(text: str) -> Address:
         authority = authority.strip()
     found = _AUTHORITY.fullmatch(authority)
     if port is None or found is None or not 0 < int(found[2] or port) < 65536:
-        raise Unavailable(f"{text!r} is no server address: expected http://host:port")
+        raise Unavailable(f"{text!r} is not a server address: expected http://host:port")
     return Address(found[1], int(found[2] or port), scheme == "https")

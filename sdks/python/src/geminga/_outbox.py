@@ -60,7 +60,7 @@ class Sent(Pending[Receipt]):
 
 @dataclass(frozen=True)
 class _Wishes:
-    """What few messages have."""
+    """Rarely used message fields."""
 
     deliver_at_ms: int
     segment: int | None
@@ -70,7 +70,7 @@ class _Wishes:
 
 
 class Blocked(Outcome):
-    """A message that waits for room. It is taken in its turn, unless its sender withdraws it first."""
+    """A message that waits for buffer space. It is queued in order, unless its sender withdraws it first."""
 
     def __init__(self, record: bytes, key: bytes | None, wishes: _Wishes | None, deadline: float) -> None:
         super().__init__()
@@ -105,15 +105,15 @@ class Outbox:
         self._turn_bytes, self._turn_ends = 0, 0.0
 
     def on_fork(self) -> None:
-        """What was taken is the parent's to send. Without a name the child goes on as a producer of its own."""
+        """The parent process sends the queued messages. Without a name, the child continues as a new producer."""
         for waiting in (*self._unanswered, *self._blocked):
             waiting.finish(Forked("the message is sent by the parent process"))
         self._begin(self._layout.table)
         if self.settings.name and self._refusal is None:
             self._refusal = Forked("a named producer stays with the parent process, which a second one would fence")
 
-    async def open(self, patience: float) -> None:
-        await self._layout.read(self.settings.create_topic, monotonic() + patience)
+    async def open(self, timeout: float) -> None:
+        await self._layout.read(self.settings.create_topic, monotonic() + timeout)
         if not self._closed:
             self._refusal = None
 
@@ -153,7 +153,7 @@ class Outbox:
                 raise copy.copy(self._refusal)
             now = monotonic()
             deadline = now + self.settings.batching.timeout
-            if not self._blocked and self._has_room(record):
+            if not self._blocked and self._has_capacity(record):
                 return self._take(record, key, wishes, now, deadline)
             self._blocked.append(blocked := Blocked(record, key, wishes, deadline))
             return blocked
@@ -164,10 +164,10 @@ class Outbox:
         with self._lock:
             if not blocked.finished:
                 self._blocked.remove(blocked)
-                blocked.finish(NotSent(f"no room in the producer's memory for {self.settings.batching.timeout:g} s"))
+                blocked.finish(NotSent(f"no space in the producer's memory for {self.settings.batching.timeout:g} s"))
                 self._admit()
 
-    def _has_room(self, record: bytes) -> bool:
+    def _has_capacity(self, record: bytes) -> bool:
         # A message that is larger than the budget goes alone.
         return self._used + len(record) + _OVERHEAD_BYTES <= self._memory_bytes or not self._used
 
@@ -190,7 +190,7 @@ class Outbox:
         if wishes is None:
             batch = line.batcher.add((record, hashed, key is not None, 0), False, now, deadline)
         else:
-            # What may be refused by itself takes no neighbours along.
+            # A message that may be refused on its own is sent alone, so that others do not fail with it.
             alone = wishes.expected_offset is not None or (wishes.has_more_headers and line.feature_level < 2)
             batch = line.batcher.add((record, hashed, key is not None, wishes.deliver_at_ms), alone, now, deadline)
             batch.expected_offset = wishes.expected_offset
@@ -208,7 +208,7 @@ class Outbox:
     def _sticky(self, table: Table, size: int, now: float) -> int:
         """Messages without a key stay with a segment for a batch, or taking turns would end in batches of one."""
         if not table.segments:
-            raise SegmentNotFound("no segment of the topic takes this message")
+            raise SegmentNotFound("no segment of the topic accepts this message")
         self._turn_bytes += size
         if now >= self._turn_ends or self._turn_bytes > self.settings.batching.bytes_max:
             self._turn += 1
@@ -230,7 +230,7 @@ class Outbox:
         self._admit()
 
     def _admit(self) -> None:
-        while self._blocked and self._has_room(self._blocked[0].record):
+        while self._blocked and self._has_capacity(self._blocked[0].record):
             blocked = self._blocked.popleft()
             try:
                 blocked.sent = self._take(blocked.record, blocked.key, blocked.wishes, monotonic(), blocked.deadline)

@@ -91,14 +91,14 @@ class Outcome:
             if threading.current_thread().name == THREAD_NAME:
                 raise RuntimeError("a log handler or token function cannot wait for the SDK that calls it: use enqueue")
             refuse_reentry()
-            gate = threading.Lock()
-            gate.acquire()
-            wakers = self._register(gate.release)
+            barrier = threading.Lock()
+            barrier.acquire()
+            wakers = self._register(barrier.release)
             try:
                 if not self.finished:
-                    gate.acquire(timeout=-1 if timeout is None else min(max(timeout, 0), threading.TIMEOUT_MAX))
+                    barrier.acquire(timeout=-1 if timeout is None else min(max(timeout, 0), threading.TIMEOUT_MAX))
             finally:
-                wakers.remove(gate.release)
+                wakers.remove(barrier.release)
         return self.finished
 
     async def wait(self, timeout: float | None = None) -> bool:
@@ -149,7 +149,7 @@ class Pending(abc.ABC, Generic[T_co]):
         """Blocks until the answer is there and returns or raises it. Raises TimeoutError after `timeout` seconds."""
         outcome = self._outcome()
         if not outcome.finished and not outcome.block(timeout):
-            raise TimeoutError("the answer has not come yet")
+            raise TimeoutError("the response has not arrived yet")
         outcome.check()
         return self._value()
 

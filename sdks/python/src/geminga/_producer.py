@@ -1,4 +1,4 @@
-"""The producer of the asyncio face."""
+"""The asyncio producer."""
 
 from time import monotonic
 
@@ -11,7 +11,7 @@ from ._session import Part, Session
 
 
 class Producer(Part):
-    """Publishes to one topic. Messages of equal keys are stored in the order of the calls."""
+    """Publishes to one topic. Messages with the same key are stored in the order of the calls."""
 
     def __init__(self, session: Session, outbox: Outbox, client: object) -> None:
         super().__init__(session, outbox, client)
@@ -29,13 +29,13 @@ class Producer(Part):
         segment: int | None = None,
         expected_offset: int | None = None,
     ) -> Receipt:
-        """Publishes a message and waits until it is stored. Once it was taken, cancelling does not call it back.
+        """Publishes a message and waits until it is stored. Once it is queued, cancelling does not withdraw it.
 
-        Text goes as UTF-8; a value of None is null. `deliver_at_ms` keeps it back on shared subscriptions, `segment`
+        Text is sent as UTF-8; a value of None is null. `deliver_at_ms` delays it on shared subscriptions, `segment`
         overrides the routing by key, and with `expected_offset` it is stored only if it gets that offset.
         """
         sent = self._outbox.put(value, key, headers, event_time_ms, deliver_at_ms, segment, expected_offset)
-        return await (await self._wait_for_room(sent) if isinstance(sent, Blocked) else sent)
+        return await (await self._wait_for_space(sent) if isinstance(sent, Blocked) else sent)
 
     async def enqueue(
         self,
@@ -48,14 +48,14 @@ class Producer(Part):
         segment: int | None = None,
         expected_offset: int | None = None,
     ) -> Pending[Receipt]:
-        """As `send`, but waits only for room in the producer's memory, and returns the receipt to come."""
+        """As `send`, but waits only for space in the producer's buffer, and returns the pending receipt."""
         sent = self._outbox.put(value, key, headers, event_time_ms, deliver_at_ms, segment, expected_offset)
-        pending = await self._wait_for_room(sent) if isinstance(sent, Blocked) else sent
+        pending = await self._wait_for_space(sent) if isinstance(sent, Blocked) else sent
         if runtime.caller_must_wait:
             wait_or_report(self._outbox.on_exit())
         return pending
 
-    async def _wait_for_room(self, blocked: Blocked) -> Pending[Receipt]:
+    async def _wait_for_space(self, blocked: Blocked) -> Pending[Receipt]:
         try:
             await blocked.wait(blocked.deadline - monotonic())
         finally:
@@ -63,6 +63,6 @@ class Producer(Part):
         return blocked.taken()
 
     async def flush(self) -> None:
-        """Waits until every message taken so far is answered, one way or the other. Their receipts tell which."""
+        """Waits until every message queued so far has succeeded or failed. Each receipt reports the outcome."""
         for batch in self._outbox.flush():
             await batch.wait()

@@ -28,7 +28,7 @@ _SEQUENCE_END = 1 << 62
 
 @dataclass(frozen=True)
 class Publishing:
-    """What all segments of a producer have in common."""
+    """State shared by all segments of a producer."""
 
     topic: str
     name: str
@@ -47,7 +47,7 @@ class StreamNumbers:
         self.opened = False
 
     def above(self, last: int) -> int | None:
-        """What to begin with where the server has had `last`; None if that is a newer producer."""
+        """The value to start with when the server has seen `last`; None if that is a newer producer."""
         if last >= self.first:
             if self.opened or last >= 1 << 63:
                 return None
@@ -197,7 +197,7 @@ class PublishLine(Line[PublishReply]):
         if self.is_open and self.leave_by != inf and self._chain.idle:
             self.move_on(now)
         elif now >= self._owed_since + _OWED_MAX:
-            self.fail(Unavailable("the server owes answers and gives none"), now)
+            self.fail(Unavailable("the server has stopped answering pending requests"), now)
         due = self._pump(now)
         if self.stream is not None and self.is_open:
             owes = not self._chain.idle or (self.wants_stream() and not self._has_credit())
@@ -214,7 +214,7 @@ class PublishLine(Line[PublishReply]):
     def _pump(self, now: float) -> float:
         if now < self._hold_until:
             return self._hold_until
-        while self.has_room and self.leave_by == inf and self._has_credit() and runtime.gate.is_set():
+        while self.has_capacity and self.leave_by == inf and self._has_credit() and runtime.unpaused.is_set():
             if self._chain.wants_more:
                 # Cut only what can be sent: a longer wait makes larger batches.
                 batch = self.batcher.cut(now, self._chain.idle)

@@ -23,7 +23,7 @@ H = TypeVar("H", bound=Held)
 
 @dataclass(frozen=True)
 class Peeked:
-    """What a peek found."""
+    """The result of a peek."""
 
     messages: list[Message]
     damaged: list[int]
@@ -59,7 +59,7 @@ def peeked(topic: str, segment: int, answer: wire.PeekResponse) -> Peeked:
 
 
 class Pulled:
-    """Where the messages of one pull come from, and are settled."""
+    """The source of the messages of one pull, which also settles them."""
 
     def __init__(self, session: Session, request: wire.PullRequest, answer: wire.PullResponse, client: object) -> None:
         self._session, self._client = session, client

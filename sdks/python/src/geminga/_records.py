@@ -126,7 +126,7 @@ def _decompress(codec: int, payload: bytes, size: int) -> bytes:
         while len(plain) <= size and (part := reader.read(size + 1 - len(plain))):
             plain += part
     else:
-        raise Damaged(f"codec {codec} is not known here")
+        raise Damaged(f"codec {codec} is not supported by this client")
     if len(plain) != size:
         raise Damaged(f"it does not have the {size} bytes that it declares")
     return bytes(plain)
@@ -149,9 +149,9 @@ _ShallowBatch = _shallow_batch()
 def split(delivery: Delivery) -> Sequence[bytes]:
     """The encoded records of a delivered batch. Raises Damaged."""
     if delivery.format == common.PAYLOAD_FORMAT_KAFKA_V2:
-        raise Damaged("a Kafka batch that is not valid, or inflates to more than native readers take")
+        raise Damaged("a Kafka batch that is not valid, or decompresses to more than native readers accept")
     if delivery.format != common.PAYLOAD_FORMAT_NATIVE:
-        raise Damaged(f"payload format {delivery.format} is not known here")
+        raise Damaged(f"payload format {delivery.format} is not supported by this client")
     try:
         plain = _decompress(delivery.codec, delivery.payload, delivery.uncompressed_size)
         records: Sequence[bytes] = _ShallowBatch.FromString(plain).records

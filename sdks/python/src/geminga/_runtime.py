@@ -103,9 +103,9 @@ class Runtime:
         self._resumed_at = self._calm_at = 0.0
         self._stopped = self._grpc_lives = self._exited = self._used_grpc = self._drained = False
         self.networks: set[Network] = set()
-        self.gate = asyncio.Event()
+        self.unpaused = asyncio.Event()
         """Clear while gRPC must be left alone."""
-        self.gate.set()
+        self.unpaused.set()
 
     @property
     def loop(self) -> asyncio.AbstractEventLoop:
@@ -214,7 +214,7 @@ class Runtime:
 
     async def _leave_grpc(self, drain: float) -> None:
         try:
-            self.gate.clear()
+            self.unpaused.clear()
             if self._reopening is not None:
                 self._reopening.cancel()
             until = time.monotonic() + drain
@@ -235,7 +235,7 @@ class Runtime:
                     self._thread = None
                     self.loop.stop()
                 else:  # it took too long, and the fork went ahead
-                    self.gate.set()
+                    self.unpaused.set()
 
     def _resume(self) -> None:
         with _deciding:
@@ -244,7 +244,7 @@ class Runtime:
         if was_stopped and ended:
             while self.loop.is_running():  # its last turn
                 time.sleep(0.001)
-            self._reopening = self.loop.call_later(_RESUME_AFTER, self.gate.set)
+            self._reopening = self.loop.call_later(_RESUME_AFTER, self.unpaused.set)
             self._resumed_at = time.monotonic()
             self._start()
 
@@ -258,9 +258,9 @@ class Runtime:
                 time.sleep(_CALM)
                 self._calm_at = time.monotonic()
             self._stop(_DRAIN_MAX)
-        # Where it outlived the last wait, other code uses it: not every fork shall wait for that.
-        patience = _DRAIN_MAX if self._grpc_lives else _PAUSE_MAX
-        self._grpc_lives = not has_ended(patience if self._used_grpc else 0)
+        # If gRPC outlived the last wait, other code is using it, so later forks wait only briefly.
+        timeout = _DRAIN_MAX if self._grpc_lives else _PAUSE_MAX
+        self._grpc_lives = not has_ended(timeout if self._used_grpc else 0)
         self._used_grpc = False
 
     def after_fork_in_parent(self) -> None:

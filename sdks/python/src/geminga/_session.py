@@ -1,4 +1,4 @@
-"""What a client and everything opened by it share, and how they are opened and closed."""
+"""State shared by a client and everything that it opens, and their opening and closing."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def close_timeout(leaving: type[BaseException] | None) -> float | None:
 class Core(Protocol):
     """The side of a producer, consumer or reader that lives on the SDK's thread."""
 
-    async def open(self, patience: float) -> None: ...
+    async def open(self, timeout: float) -> None: ...
 
     def on_block_left(self, error: BaseException | None) -> None: ...
 

@@ -1,4 +1,4 @@
-"""What the application says about subscriptions and places in a topic."""
+"""Subscription settings and positions in a topic."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -32,7 +32,7 @@ def choice(what: str, word: str, words: Mapping[str, T]) -> T:
 
 @dataclass(frozen=True)
 class Settings:
-    """Of a subscription. Times are seconds; 0 is the server's default."""
+    """The settings of a subscription. Times are in seconds; 0 is the server's default."""
 
     type: SubscriptionType = "exclusive"
     lease: float = 0
@@ -57,7 +57,7 @@ def settings_on_the_wire(settings: Settings | None) -> common.SubscriptionSettin
 
 @dataclass(frozen=True)
 class Offset:
-    """This offset of each segment, or the oldest one kept behind it."""
+    """This offset of each segment, or the oldest retained offset after it."""
 
     offset: int
 

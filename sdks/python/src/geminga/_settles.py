@@ -1,4 +1,4 @@
-"""What the application asked for its messages and the server has not answered. No I/O.
+"""Settlements that the application requested and the server has not confirmed. No I/O.
 
     request -> waiting -> in a frame -> settled
                   ^           |-> refused for now, or the stream broke: waiting again
@@ -109,7 +109,7 @@ class Settles:
         return any(request.hold.offset <= hold.offset for request in self._overtakable)
 
     def _accept_each(self, up_to: Request) -> Request:
-        """What was handed out and not settled otherwise. Frames are answered in order, so the last speaks for all."""
+        """Covers messages handed out and not settled otherwise. Frames are answered in order: the last confirms all."""
         below = self._holds.within(self._holds.mark, up_to.hold.offset)
         open_ones = [hold for hold in below if hold.request is None and hold.keep_until != inf]
         requests = [self.request(hold, ACCEPT, up_to.deadline) for hold in open_ones]

@@ -32,7 +32,7 @@ _NO_TLS = "WRONG_VERSION_NUMBER"
 
 
 class Distrusted(Unavailable):
-    """The server's certificate does not count."""
+    """The server's certificate is invalid."""
 
 
 def error_of(status: grpc.aio.AioRpcError, server: Address | None = None) -> GemingaError:

@@ -36,11 +36,11 @@ class Stream(Generic[R]):
         reply: type[R],
         on_reply: Callable[[R], None],
         on_end: Callable[[GemingaError | None], None],
-        on_room: Callable[[], None] = lambda: None,
+        on_capacity: Callable[[], None] = lambda: None,
         is_watch: bool = False,
     ) -> None:
         self._connections, self._reply, self._is_watch = connections, reply, is_watch
-        self._on_reply, self._on_end, self._on_room = on_reply, on_end, on_room
+        self._on_reply, self._on_end, self._on_capacity = on_reply, on_end, on_capacity
         self._frames = deque([first.SerializeToString()])
         self._more = asyncio.Event()
         self._ends = is_watch
@@ -49,7 +49,7 @@ class Stream(Generic[R]):
         self._task = runtime.spawn(self._run(owner, method))
 
     @property
-    def has_room(self) -> bool:
+    def has_capacity(self) -> bool:
         return len(self._frames) < _FRAMES_MAX
 
     def send(self, frame: Proto) -> None:
@@ -75,8 +75,8 @@ class Stream(Generic[R]):
     async def _run(self, owner: str | None, method: str) -> None:
         error: GemingaError | None = None
         try:
-            while not runtime.gate.is_set():
-                await runtime.gate.wait()
+            while not runtime.unpaused.is_set():
+                await runtime.unpaused.wait()
             self._connections.users[self._task] = False
             await self._converse(owner, method)
         except asyncio.CancelledError:
@@ -118,7 +118,7 @@ class Stream(Generic[R]):
             writer.cancel()
 
     async def _write(self, call: grpc.aio.StreamStreamCall[bytes, bytes], not_taken: asyncio.TimerHandle) -> None:
-        # Where `call.write` meets a stream that the server has just ended, it puts INTERNAL in the place of the
+        # If `call.write` meets a stream that the server has just ended, it puts INTERNAL in the place of the
         # server's status: a consumer that was replaced would come back. The method below it leaves the status alone.
         write = getattr(getattr(call, "_cython_call", None), "send_serialized_message", call.write)
         with contextlib.suppress(Exception, asyncio.CancelledError):  # why a write failed is what the reader hears
@@ -128,7 +128,7 @@ class Stream(Generic[R]):
                 while self._frames:
                     await write(self._frames.popleft())
                     if len(self._frames) == _FRAMES_MAX // 2:
-                        runtime.loop.call_soon(self._on_room)
+                        runtime.loop.call_soon(self._on_capacity)
                 if self._ends:
                     await call.done_writing()
                     return

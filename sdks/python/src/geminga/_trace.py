@@ -9,7 +9,7 @@ _TRACEPARENT = re.compile(rb"00-(?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-[0-9
 
 @functools.cache
 def injector() -> Callable[[list[tuple[str, bytes]]], None] | None:
-    """What adds the current span to headers that name none; None without opentelemetry-api."""
+    """Returns a function that adds the current span to headers without one; None without opentelemetry-api."""
     try:
         from opentelemetry.trace import INVALID_SPAN, get_current_span
         from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator

@@ -1,4 +1,4 @@
-"""Where a segment's next stream is opened, and when the present one is doubted. No I/O."""
+"""Chooses the address of a segment's next stream, and decides when the current one is suspect. No I/O."""
 
 from math import inf
 

@@ -19,7 +19,7 @@ def _read_varint(data: bytes, at: int) -> tuple[int, int]:
         number |= (byte & 0x7F) << 7 * place
         if byte < 0x80:
             return number, at + place + 1
-    raise ValueError("a number does not end")
+    raise ValueError("a number is truncated")
 
 
 def fields(data: bytes) -> Iterator[tuple[int, int | bytes]]:
@@ -38,9 +38,9 @@ def fields(data: bytes) -> Iterator[tuple[int, int | bytes]]:
         elif kind in (1, 5):
             at += 8 if kind == 1 else 4
         elif kind not in (3, 4):
-            raise ValueError("a field is of no known kind")
+            raise ValueError("unknown wire type")
     if at > len(data):
-        raise ValueError("a field does not end")
+        raise ValueError("truncated field")
 
 
 def pair(data: bytes) -> tuple[str, bytes]:

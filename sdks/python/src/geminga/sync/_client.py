@@ -1,4 +1,4 @@
-"""The client that blocks. Its methods take their parameters from the asyncio face, so that the two cannot drift."""
+"""The blocking client. Its methods take their parameters from the asyncio client, so that the two cannot drift."""
 
 from __future__ import annotations
 

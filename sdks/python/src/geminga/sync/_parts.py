@@ -1,4 +1,4 @@
-"""Producers, consumers, readers and messages that block."""
+"""Blocking producers, consumers, readers and messages."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ S = TypeVar("S")
 
 
 class Received(Held):
-    """A message that is this consumer's until it says what becomes of it.
+    """A message that this consumer holds until it settles it.
 
-    Each verb waits until that is durable; with `wait=False` it only asks, and returns the answer to come.
+    Each method waits until its effect is durable; with `wait=False` it returns the pending result instead.
     `with message` accepts it, or releases it if the block raises, and does not wait.
     """
 
@@ -40,30 +40,30 @@ class Received(Held):
         return pending
 
     def accept(self, *, wait: bool = True) -> Pending[None]:
-        """Done: it does not come again."""
+        """Acknowledges the message, so that it is not redelivered."""
         return self._ask(ACCEPT, wait)
 
     def accept_up_to(self, *, wait: bool = True) -> Pending[None]:
-        """Done, with everything before it in its segment (exclusive and failover subscriptions)."""
+        """Acknowledges the message and all before it in its segment (exclusive and failover subscriptions)."""
         return self._ask(ACCEPT_UP_TO, wait)
 
     def release(self, delay: float | None = None, *, reason: str = "", wait: bool = True) -> Pending[None]:
-        """Failed: again after `delay` seconds, or the subscription's backoff. The attempt counts.
+        """Nacks the message: it is redelivered after `delay` seconds or the subscription's backoff. Uses an attempt.
 
-        If it was the last one, the dead letter carries the first 256 bytes of `reason`.
+        If that was the last attempt, the dead letter carries the first 256 bytes of `reason`.
         """
         return self._ask(_message.release(delay, reason), wait)
 
     def give_back(self, delay: float = 0, *, wait: bool = True) -> Pending[None]:
-        """Not now: again after `delay` seconds, to anybody. The attempt does not count."""
+        """Returns the message without using an attempt: it is redelivered to any consumer after `delay` seconds."""
         return self._ask(_message.give_back(delay), wait)
 
     def reject(self, reason: str = "", *, wait: bool = True) -> Pending[None]:
-        """Never: to the dead-letter topic."""
+        """Sends the message to the dead-letter topic."""
         return self._ask(_message.reject(reason), wait)
 
     def extend(self, time: float = 0, *, wait: bool = True) -> Pending[None]:
-        """It stays ours for `time` seconds from now; 0 is the subscription's lease."""
+        """Extends the lease to `time` seconds from now; 0 means the subscription's lease."""
         return self._ask(_message.extend(time), wait)
 
     def __enter__(self) -> Received:
@@ -94,7 +94,7 @@ class _Opened:
 
 
 class Producer(_Opened):
-    """Publishes to one topic. Messages of equal keys are stored in the order of the calls."""
+    """Publishes to one topic. Messages with the same key are stored in the order of the calls."""
 
     def __init__(self, producer: _producer.Producer) -> None:
         super().__init__(producer)
@@ -113,7 +113,7 @@ class Producer(_Opened):
     ) -> Receipt:
         """Publishes a message and waits until it is stored, as `geminga.Producer.send`."""
         sent = self._outbox.put(value, key, headers, event_time_ms, deliver_at_ms, segment, expected_offset)
-        return (self._wait_for_room(sent) if isinstance(sent, Blocked) else sent).result()
+        return (self._wait_for_space(sent) if isinstance(sent, Blocked) else sent).result()
 
     def enqueue(
         self,
@@ -126,14 +126,14 @@ class Producer(_Opened):
         segment: int | None = None,
         expected_offset: int | None = None,
     ) -> Pending[Receipt]:
-        """As `send`, but waits only for room in the producer's memory, and returns the receipt to come."""
+        """As `send`, but waits only for space in the producer's buffer, and returns the pending receipt."""
         sent = self._outbox.put(value, key, headers, event_time_ms, deliver_at_ms, segment, expected_offset)
-        pending = self._wait_for_room(sent) if isinstance(sent, Blocked) else sent
+        pending = self._wait_for_space(sent) if isinstance(sent, Blocked) else sent
         if runtime.caller_must_wait:
             wait_or_report(self._outbox.on_exit())
         return pending
 
-    def _wait_for_room(self, blocked: Blocked) -> Pending[Receipt]:
+    def _wait_for_space(self, blocked: Blocked) -> Pending[Receipt]:
         try:
             blocked.block(blocked.deadline - monotonic())
         finally:
@@ -141,7 +141,7 @@ class Producer(_Opened):
         return blocked.taken()
 
     def flush(self) -> None:
-        """Waits until every message taken so far is answered, one way or the other. Their receipts tell which."""
+        """Waits until every message queued so far has succeeded or failed. Each receipt reports the outcome."""
         for batch in self._outbox.flush():
             batch.block()
 
@@ -158,7 +158,7 @@ class _Source(_Opened, Generic[M]):
         return [line.segment for line in self._inbox.lines]
 
     def receive(self, timeout: float | None = None) -> M:
-        """The next message. Raises TimeoutError after `timeout` seconds."""
+        """Returns the next message. Raises TimeoutError after `timeout` seconds."""
         no_timedelta("timeout", timeout)
         deadline = None if timeout is None else monotonic() + timeout
         while isinstance(taken := self._inbox.take(self._kind), Outcome):
@@ -167,7 +167,7 @@ class _Source(_Opened, Generic[M]):
         return taken
 
     def stop(self) -> None:
-        """Hands out no more messages: iteration and `run` end. Those received can be settled until `close`.
+        """Stops delivery: iteration and `run` end. Received messages can be settled until `close`.
 
         It returns at once, and may be called from a signal handler or any thread.
         """
@@ -184,7 +184,7 @@ class _Source(_Opened, Generic[M]):
 
 
 class Consumer(_Source[Received]):
-    """The messages of a subscription. Iteration ends when it is closed, which gives back what is not settled."""
+    """Consumes a subscription. Closing it ends iteration and returns unsettled messages to the broker."""
 
     _kind = Received
 
@@ -198,11 +198,11 @@ class Consumer(_Source[Received]):
 
     @property
     def active_segments(self) -> list[int]:
-        """Those whose messages come here; on a failover subscription it stands by for the others."""
+        """The segments that deliver to this consumer; on a failover subscription it is a standby for the others."""
         return [line.segment for line in self._inbox.lines if line.active]
 
 
 class Reader(_Source[Message]):
-    """The messages of a topic without a subscription, as `geminga.Reader`."""
+    """Reads the messages of a topic without a subscription, as `geminga.Reader`."""
 
     _kind = Message

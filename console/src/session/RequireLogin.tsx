@@ -25,7 +25,7 @@ async function whoAmI(signal: AbortSignal): Promise<Me | null> {
 }
 
 /** Shows the console to who is let in, and the log-in to the others, at the same address. */
-export function Gate({ children }: { children: ComponentChildren }) {
+export function RequireLogin({ children }: { children: ComponentChildren }) {
   const { token, ended, logIn } = credential.use();
   const [returning, setReturning] = useState(location.pathname === '/console/callback');
   const [wanted, setWanted] = useState<{ failure?: Failure }>();
@@ -40,7 +40,7 @@ export function Gate({ children }: { children: ComponentChildren }) {
   }, []);
   useEffect(() => void (token && setWanted(undefined)), [token]);
 
-  // Who was refused is not asked about again and again: each time would be a line of the audit.
+  // Stop polling after a refusal: each attempt would add a line to the audit log.
   const asks = !returning && (!!token || !shutOut);
   // Not keyed by the token: a renewal must not take the page away, with what was typed into it.
   const who = useAsk(asks && `me ${logIn}`, whoAmI, { everyMs: EVERY_MS });
@@ -58,7 +58,7 @@ export function Gate({ children }: { children: ComponentChildren }) {
   if (me && !logsIn)
     return <SessionContext.Provider value={{ me, logIn: () => setWanted({}) }}>{children}</SessionContext.Provider>;
   return (
-    <main class="gate">
+    <main class="login">
       <Problem failure={who.failure ?? config.failure} />
     </main>
   );

@@ -53,7 +53,7 @@ export function flagsOf({ key, header, header_value, reason, since_ms, until_ms 
 export type SoFar = { taken: number; passedOver: number; left: number };
 
 /** Calls until the server has been through the letters, or until it is `stopped`. Gives the words for what was done. */
-export async function takeOff(
+export async function removeDeadLetters(
   verb: 'Replayed' | 'Discarded',
   step: (page_token: string) => Promise<TakenOff>,
   tell: (soFar: SoFar) => void,
@@ -67,9 +67,7 @@ export async function takeOff(
     token = done.next_page_token;
     tell({ taken, passedOver, left: done.left });
     if (token && !stopped.aborted) continue;
-    const passed = passedOver
-      ? `; ${count(passedOver)} more were only taken off, since an earlier replay had dealt with them`
-      : '';
+    const passed = passedOver ? `; ${count(passedOver)} more were only removed, because an earlier replay had handled them` : '';
     return `${verb} ${plural(taken, 'dead letter')}${passed}${token ? `; stopped with ${count(done.left)} left` : ''}.`;
   }
 }

@@ -5,7 +5,7 @@ import type { Bookie, Broker } from '../../api/types';
 import { bytes, count, plural, span } from '../../text/format';
 import { bookieState, diskUsed } from '../../text/health';
 import { Change } from '../../ui/Change';
-import { Badge, Progress, Unknown } from '../../ui/figures';
+import { Badge, Progress, Unknown } from '../../ui/stats';
 import { Table } from '../../ui/Table';
 
 /** Progress where the server tells only what is left: against the most that this page has seen. */
@@ -30,18 +30,19 @@ export function Countdown({
 }
 
 const WORDS = {
-  broker: 'It gives its topics to the other brokers, without an error at any client.',
-  bookie: 'It takes no new ledgers, and its copies move to the other bookies. Keep its volume until the drain is proven.',
+  broker: 'The broker hands its topics over to the other brokers. Clients see no errors.',
+  bookie:
+    'The bookie accepts no new ledgers, and its replicas move to the other bookies. Keep its volume until the drain is proven complete.',
 };
 
 function Drain({ kind, id, draining }: { kind: keyof typeof WORDS; id: string; draining: boolean }) {
   async function run() {
     await post(`/${kind}s/${encodeURIComponent(id)}/drain`, { cancel: draining });
-    return draining ? `The drain of ${id} is taken back.` : `${id} is being drained.`;
+    return draining ? `The drain of ${id} was cancelled.` : `${id} is being drained.`;
   }
   return draining ? (
-    <Change key="back" label="Take back" title={`Take back the drain of ${id}`} small run={run}>
-      <p>It gets its share again.</p>
+    <Change key="back" label="Cancel drain" dismiss="Keep draining" title={`Cancel the drain of ${id}`} small run={run}>
+      <p>The node receives its share of the load again.</p>
     </Change>
   ) : (
     <Change key="drain" label="Drain" title={`Drain ${id}`} small danger run={run}>
@@ -77,7 +78,7 @@ export function Brokers({ brokers, operates }: { brokers: Broker[]; operates: bo
             ),
         },
         { title: 'Address', look: 'minor', cell: (b) => b.address },
-        { title: 'Up for', look: 'minor', cell: (b) => span(Math.max(0, Date.now() - b.started_at_ms)) },
+        { title: 'Uptime', look: 'minor', cell: (b) => span(Math.max(0, Date.now() - b.started_at_ms)) },
         { title: 'Version', look: 'least', cell: (b) => b.version },
         operates && {
           title: 'Change',
@@ -102,8 +103,8 @@ function drainOf({ id, drain }: Bookie) {
   const words = drain.ledgers_left
     ? `${plural(drain.ledgers_left, 'ledger')}, ${bytes(drain.bytes_left)} left`
     : uncounted
-      ? 'waits for a scan'
-      : 'waits for the proof';
+      ? 'waiting for a scan'
+      : 'waiting for verification';
   return (
     <>
       <Countdown label={`Drain of ${id}`} left={uncounted ? 1 : drain.bytes_left + drain.ledgers_left} most={drain.bytes_total}>

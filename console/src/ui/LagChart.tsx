@@ -1,6 +1,6 @@
 import { useState } from 'preact/hooks';
 import type { Lags, SubscriptionLag } from '../api/types';
-import { HEIGHT, paths, peak, stretches, type Values, WIDTH, xOf } from '../text/course';
+import { HEIGHT, paths, peak, stretches, type Values, WIDTH, xOf } from '../text/chart';
 import { bytes, clock, count, span } from '../text/format';
 import { dueMessages } from '../text/health';
 
@@ -14,7 +14,7 @@ export const SPANS = { '1h': 3_600_000, '15m': 900_000, '4h': 14_400_000 };
 export type Measure = keyof typeof MEASURES;
 type Props = { of: SubscriptionLag; lags: Lags; measure: Measure };
 
-function course({ of, lags, measure }: Props) {
+function series({ of, lags, measure }: Props) {
   const values: Values = of.course.map(({ lag }) => (measure === 'messages' ? dueMessages(lag) : lag?.[measure]));
   const timeOf = (at: number) => clock(lags.course_from_ms + at * lags.course_step_ms);
   const { title, write } = MEASURES[measure];
@@ -22,15 +22,15 @@ function course({ of, lags, measure }: Props) {
   const last = values.findLast((value) => value !== undefined);
   const words =
     last === undefined
-      ? `${title}: no figures yet`
+      ? `${title}: no data yet`
       : `${title}: last ${write(last)}, at most ${write(peak(values))}${gaps.slice(-3).join('')}`;
-  return { values, timeOf, title, write, words, hasFigures: last !== undefined };
+  return { values, timeOf, title, write, words, hasStats: last !== undefined };
 }
 
 function Drawing({ values, words, mark }: { values: Values; words: string; mark?: number }) {
   const { line, area, known, now } = paths(values);
   return (
-    <svg class="course" role="img" aria-label={words} viewBox={`0 0 ${WIDTH} ${HEIGHT}`} preserveAspectRatio="none">
+    <svg class="plot" role="img" aria-label={words} viewBox={`0 0 ${WIDTH} ${HEIGHT}`} preserveAspectRatio="none">
       <path class="known" d={known} />
       <path class="area" d={area} />
       <path class="line" d={line} />
@@ -40,15 +40,15 @@ function Drawing({ values, words, mark }: { values: Values; words: string; mark?
   );
 }
 
-export const Spark = (props: Props) => <Drawing {...course(props)} />;
+export const Spark = (props: Props) => <Drawing {...series(props)} />;
 
 /** The pointer or the arrow keys read single points off it. */
 export function Chart(props: Props) {
-  const { values, timeOf, title, write, words, hasFigures } = course(props);
+  const { values, timeOf, title, write, words, hasStats } = series(props);
   const [mark, setMark] = useState<number>();
   const last = Math.max(0, values.length - 1);
   const within = (at: number) => Math.min(last, Math.max(0, at));
-  const told = (at: number) => `${timeOf(at)} · ${values[at] === undefined ? 'gap' : write(values[at])}`;
+  const describe = (at: number) => `${timeOf(at)} · ${values[at] === undefined ? 'gap' : write(values[at])}`;
   function pointed(event: PointerEvent) {
     const { left, width } = (event.currentTarget as HTMLElement).getBoundingClientRect();
     setMark(within(Math.round(((event.clientX - left) / width) * last)));
@@ -65,7 +65,7 @@ export function Chart(props: Props) {
       <figcaption>
         <span>{title}</span>
         <span class="quiet">
-          {mark !== undefined ? told(mark) : hasFigures ? `at most ${write(peak(values))}` : 'no figures yet'}
+          {mark !== undefined ? describe(mark) : hasStats ? `at most ${write(peak(values))}` : 'no data yet'}
         </span>
       </figcaption>
       <div
@@ -75,7 +75,7 @@ export function Chart(props: Props) {
         aria-valuemin={0}
         aria-valuemax={last}
         aria-valuenow={mark ?? last}
-        aria-valuetext={told(mark ?? last)}
+        aria-valuetext={describe(mark ?? last)}
         onPointerMove={pointed}
         onPointerLeave={leave}
         onKeyDown={pressed}

@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest';
 import type { TakenOff } from '../../api/types';
-import { filterOf, flagsOf, takeOff } from './letters';
+import { filterOf, flagsOf, removeDeadLetters } from './deadLetterActions';
 
 /** The token of each answer is the number of the next one. */
 const run = (answers: Omit<TakenOff, 'next_page_token'>[], stopped = new AbortController().signal) =>
-  takeOff(
+  removeDeadLetters(
     'Replayed',
     async (token) => {
       const next = Number(token) + 1;
@@ -20,7 +20,7 @@ test('a replay follows its page tokens, also through pages without a match, and 
     { replayed: 0, passed_over: 4, left: 1 },
     { replayed: 1, left: 0 },
   ];
-  expect(await run(answers)).toMatch(/^Replayed 1 dead letter; 4 more were only taken off/);
+  expect(await run(answers)).toMatch(/^Replayed 1 dead letter; 4 more were only removed/);
 });
 
 test('a replay ends when its dialog is closed', async () => {

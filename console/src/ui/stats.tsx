@@ -1,4 +1,4 @@
-// Small parts that show one figure or fact.
+// Small parts that show one statistic or fact.
 import type { ComponentChildren } from 'preact';
 import type { Loaded } from '../api/types';
 import { count, rate, time } from '../text/format';
@@ -11,7 +11,7 @@ export const Unknown = ({ why = 'not loaded' }: { why?: string }) => (
   </span>
 );
 
-/** A figure of the loaded segments: unknown if none is, and a lower bound if some are not. */
+/** A statistic of the loaded segments: unknown if none is, and a lower bound if some are not. */
 export function known({ segments, segments_loaded }: Loaded, value: number | undefined, write: (n: number) => string = count) {
   if (value === undefined || (segments > 0 && segments_loaded === 0)) return <Unknown />;
   if (segments_loaded < segments)
@@ -27,10 +27,10 @@ export function known({ segments, segments_loaded }: Loaded, value: number | und
 export const flow = (of: Loaded, value: number, write = (n: number) => `${rate(n)}/s`) =>
   known(of.segments_loaded ? { ...of, segments: of.segments_loaded } : of, value, write);
 
-type Figure = { label: string; value: ComponentChildren; note?: ComponentChildren };
+type Stat = { label: string; value: ComponentChildren; note?: ComponentChildren };
 
-export const Figures = ({ of }: { of: (Figure | false | undefined)[] }) => (
-  <dl class="figures">
+export const Stats = ({ of }: { of: (Stat | false | undefined)[] }) => (
+  <dl class="stats">
     {of.map(
       (one) =>
         one && (
@@ -79,7 +79,7 @@ export const Progress = ({ label, done, children }: { label: string; done: numbe
   </span>
 );
 
-/** The last part stands out; where room is short, the namespace gives way first. */
+/** The last part stands out; when space is short, the namespace is truncated first. */
 export function TopicName({ name }: { name: string }) {
   const at = name.lastIndexOf('/') + 1;
   return (
@@ -92,5 +92,5 @@ export function TopicName({ name }: { name: string }) {
 
 export const Silent = ({ brokers }: { brokers: string[] }) =>
   brokers.length > 0 ? (
-    <p class="callout warn">No figures came from {brokers.join(', ')}: what it serves counts as not loaded.</p>
+    <p class="callout warn">No statistics from {brokers.join(', ')}: its segments are shown as not loaded.</p>
   ) : null;

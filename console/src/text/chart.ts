@@ -1,4 +1,4 @@
-// The geometry of a lag's course. A value that is absent is a gap: no line crosses it.
+// The geometry of a lag chart. A value that is absent is a gap: no line crosses it.
 
 export type Values = (number | undefined)[];
 export const WIDTH = 600;
@@ -34,7 +34,7 @@ export function paths(values: Values): { line: string; area: string; known: stri
     // `h0` draws a lone point as a dot.
     line: runs.map((run) => `M${run.points}h0`).join(''),
     area: runs.map((run) => `M${x(run.first)} ${HEIGHT}L${run.points}L${x(run.last)} ${HEIGHT}Z`).join(''),
-    // What covers the hatching behind a course, so that only its gaps show it.
+    // Covers the chart's hatched background, so that the hatching shows only in gaps.
     known: stretches(values, true)
       .map(([first, last]) => `M${x(first - 0.5)} 0H${x(last + 0.5)}V${HEIGHT}H${x(first - 0.5)}Z`)
       .join(''),
