@@ -7,7 +7,7 @@ use std::{
 
 use crate::{
     harness::{PATIENCE, eventually_ok},
-    samples::{APPLICATIONS, KAFKA},
+    samples::{APPLICATIONS, KAFKA, KEYS},
     servers::Server,
 };
 
@@ -80,4 +80,11 @@ async fn data_of_a_standalone_with_a_stored_group_and_a_log_start_opens_whole() 
     })
     .await;
     crate::compare(&APPLICATIONS, &server);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_with_keys_of_another_partitioner_still_refuses_native_keys() {
+    let directory = KEYS.unpacked();
+    let server = Server::standalone(directory.path()).await.expect("it opens");
+    crate::compare(&KEYS, &server);
 }

@@ -55,6 +55,9 @@ pub(crate) const QUEUES: Sample = sample!("8fe83ab", "queues");
 /// The stored forms of feature level 11.
 pub(crate) const APPLICATIONS: Sample = sample!("12fc526", "applications");
 
+/// Topics that record which protocol placed keys first.
+pub(crate) const KEYS: Sample = sample!("925aaf5", "keys");
+
 const BLOCK: usize = 512;
 static ZEROES: [u8; 256 * 1024] = [0; 256 * 1024];
 

@@ -14,5 +14,5 @@ questions_of_keys() {
         how='{"any_order":true}' ask consume $topic --reader --from earliest --exit-when-empty
         ask topic describe $topic
     done
-    how='{"refused":true}' question "$(words produce custom --ndjson)" '{"key":"key-0"}' . refuses g produce custom --ndjson
+    how='{"refused":true}' question "$(words produce custom --ndjson)" '{"key":"key-0","value":"refused"}' . refuses g produce custom --ndjson
 }

@@ -15,4 +15,5 @@ pub(crate) use producers::{ProducerSlot, Producers};
 pub(crate) use publish::PublishRate;
 pub(crate) use readers::ReaderRates;
 pub(crate) use segment::{SegmentLimits, limits_of};
-pub(crate) use shares::{Pool, Share, Shares, Tenant};
+pub use shares::Share;
+pub(crate) use shares::{Pool, Shares, Tenant};

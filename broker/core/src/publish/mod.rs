@@ -26,8 +26,9 @@ use crate::{
 pub(crate) use admission::{Admission, Overload};
 pub(crate) use admission::{Appending, not_stored_in_time};
 pub use inflate::{INFLATE_INLINE_BYTES_MAX, inflate_elsewhere};
+pub use keys::KeyCheck;
 pub(crate) use keys::admit_misplaced;
-pub(crate) use keys::{KeyCheck, holds_native_keys};
+pub(crate) use keys::holds_native_keys;
 pub(crate) use replayed::store as store_replayed;
 pub(crate) use service::serve as serve_stream;
 pub(crate) use unary::admitted as publish_admitted;
