@@ -2,14 +2,24 @@
 
 mod broker;
 
-pub use broker::{Broker, BrokerParts, Held, StartError};
+pub use broker::{Broker, register_metrics};
 pub use geminga_core::{
-    catalog, config,
+    BrokerParts, Held, StartError, config,
     config::{BackupConfig, BrokerConfig, Limits},
-    errors, limits, listener, metrics, ownership, presence, restore, subscription,
+    internals::{presence, restore},
 };
 /// What a broker's segments are made of, for the code that starts a broker.
 pub use geminga_managed_ledger::{
     ColdStorage, ColdStorageConfig, ColdStorageError, ManagedLedgerConfig, ManagedLedgerMetrics,
     ManagedLedgers, ManagedLedgersParts, backups as backup_files, salvage,
 };
+
+/// The broker's metrics; [`register_metrics`] makes them.
+pub mod metrics {
+    pub use geminga_core::Metrics;
+}
+
+/// The part of a subscription that the simulation runs by itself.
+pub mod subscription {
+    pub use geminga_core::internals::durable;
+}

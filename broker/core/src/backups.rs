@@ -43,7 +43,12 @@ const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
 
 /// Starts what writes backups; it ends with `tasks`.
-pub fn start(shared: &SharedContext, store: &SharedStore, lease: &LeaseKeeper, tasks: &Tasks) {
+pub(crate) fn start(
+    shared: &SharedContext,
+    store: &SharedStore,
+    lease: &LeaseKeeper,
+    tasks: &Tasks,
+) {
     let Some(config) = shared.config.backups.clone() else {
         tasks.spawn("backups off", forget_newest(store.clone()));
         return;

@@ -18,7 +18,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Extensions, Status};
 
 use crate::{
     auth::{Authorized, Gate, Pass},
@@ -37,10 +37,10 @@ use crate::{
 const TOKEN_MARGIN: Duration = Duration::from_secs(1);
 
 /// Shared handle to what every service needs.
-pub type SharedContext = Arc<Context>;
+pub(crate) type SharedContext = Arc<Context>;
 
 /// Carries out a request about a segment that this broker should own; NOT_OWNER if it does not.
-pub type Owner = for<'a> fn(
+pub(crate) type Owner = for<'a> fn(
     &'a SharedContext,
     SegmentId,
     &'a Verb,
@@ -48,7 +48,7 @@ pub type Owner = for<'a> fn(
 
 /// What every service needs.
 #[derive(Debug)]
-pub struct Context {
+pub(crate) struct Context {
     pub config: BrokerConfig,
     pub catalog: Catalog,
     pub ownership: Ownership,
@@ -63,6 +63,8 @@ pub struct Context {
     pub changing_rights: tokio::sync::Mutex<()>,
     pub metrics: Metrics,
     pub random: Random,
+    /// Owner of the background tasks.
+    pub tasks: Tasks,
     /// Owner of the streams' tasks.
     pub streams: Tasks,
     pub draining: Draining,
@@ -78,11 +80,18 @@ pub struct Context {
     pub dispatch_bytes: ByteBudget,
     /// The cluster's feature level, which says what may be stored.
     pub feature_level: FeatureLevel,
+    /// State of the layers above this one, by its type.
+    pub attachments: Extensions,
 }
 
 impl Context {
+    /// The state of this type that was attached at the start.
+    pub(crate) fn attached<T: Send + Sync + 'static>(&self) -> &T {
+        self.attachments.get().expect("the start attaches it")
+    }
+
     /// What every handler does first: is the broker open, and may the caller do this (S1)?
-    pub fn admit<R: Authorized>(
+    pub(crate) fn admit<R: Authorized>(
         &self,
         connection: &Connection,
         request: &R,
@@ -99,13 +108,13 @@ impl Context {
     ///
     /// # Errors
     /// INVALID_REQUEST; what the store answers.
-    pub async fn knows_kafka(&self) -> Result<(), Refusal> {
+    pub(crate) async fn knows_kafka(&self) -> Result<(), Refusal> {
         let words = "Kafka's clients and its partitioner are served once every member is upgraded";
         self.feature_level.check(geminga_proto::KAFKA_SINCE, words, self.catalog.store()).await
     }
 
     /// Whose share a request uses. Without identities anybody could use anybody's.
-    pub fn tenant(&self, pass: &Pass, about: Option<&Scope>) -> Tenant {
+    pub(crate) fn tenant(&self, pass: &Pass, about: Option<&Scope>) -> Tenant {
         let principal = &pass.caller.principal;
         if self.gate.mode() == Mode::Open || principal.is_broker() {
             return Tenant::default();
@@ -117,7 +126,7 @@ impl Context {
 
     /// Resolves when producers on a segment are to be told to go: it moves to another broker, or this broker stops.
     /// Cancel-safe.
-    pub async fn told_to_go(&self, segment: &Segment) -> GoAway {
+    pub(crate) async fn told_to_go(&self, segment: &Segment) -> GoAway {
         tokio::select! {
             biased;
             moving = segment.moving() => {
@@ -130,13 +139,13 @@ impl Context {
     }
 
     /// Resolves when this broker stops, with what streams on this segment tell their clients. Cancel-safe.
-    pub async fn told_of_stop(&self, segment: &Segment) -> GoAway {
+    pub(crate) async fn told_of_stop(&self, segment: &Segment) -> GoAway {
         self.draining.started().await;
         self.draining.go_away(self.ownership.next_owner(segment.id()))
     }
 
     /// The life of a stream that begins now.
-    pub fn life(&self, connection: &Connection, heartbeat_ms: u32) -> Life {
+    pub(crate) fn life(&self, connection: &Connection, heartbeat_ms: u32) -> Life {
         let (age, drain) = (self.stream_age(), self.config.move_drain);
         // Who comes back with the same token is not sent away again.
         let of_token = self
@@ -148,7 +157,7 @@ impl Context {
     }
 
     /// Resolves when a stream that begins at this call has reached its age; never while claims are provisional.
-    pub async fn grown_old(&self) {
+    pub(crate) async fn grown_old(&self) {
         let age = self.stream_age();
         sleep(age).await;
         while !self.standing.confirmed() {
@@ -164,7 +173,7 @@ impl Context {
     }
 
     /// Tells a stream to go by this time although its segment stays here: the client may come back at once.
-    pub fn rotate(&self, segment: &Segment, by: Instant) -> GoAway {
+    pub(crate) fn rotate(&self, segment: &Segment, by: Instant) -> GoAway {
         let left = by.saturating_duration_since(Instant::now()).as_millis();
         GoAway {
             drain_by_ms: u32::try_from(left).unwrap_or(u32::MAX),
@@ -176,29 +185,26 @@ impl Context {
     ///
     /// # Errors
     /// TOO_MANY_STREAMS.
-    pub fn serve_stream<F, R, S>(
+    pub(crate) fn serve_stream<R: Send + 'static>(
         self: &Arc<Self>,
         kind: &'static str,
-        request: Request<Streaming<F>>,
-        serve: impl FnOnce(SharedContext, Connection, Box<Streaming<F>>, Outbox<R>) -> S
+        connection: Connection,
+        serve: impl FnOnce(
+            SharedContext,
+            Connection,
+            Outbox<R>,
+        ) -> BoxFuture<'static, Result<(), Refusal>>
         + Send
         + 'static,
-    ) -> Result<Response<OutboxStream<R>>, Status>
-    where
-        F: Send + 'static,
-        R: Send + 'static,
-        S: Future<Output = Result<(), Refusal>> + Send,
-    {
+    ) -> Result<OutboxStream<R>, Refusal> {
         let shared = Arc::clone(self);
-        let connection = Connection::of(&request, &shared.config.limits);
-        let slot = shared.stream_slot(&connection).map_err(|refusal| shared.refused(refusal))?;
+        let slot = shared.stream_slot(&connection)?;
         let (sender, stream) = outbox(shared.config.limits.outbox_bytes_max);
-        let inbound = Box::new(request.into_inner());
         let task = async move {
             let _slot = slot;
             let _open = shared.metrics.stream(kind);
             let cutter = sender.cutter();
-            let served = Box::pin(serve(Arc::clone(&shared), connection.clone(), inbound, sender));
+            let served = serve(Arc::clone(&shared), connection.clone(), sender);
             if let Err(refusal) = shared.while_allowed(&connection, cutter, served).await {
                 shared.metrics.refuse(refusal.reason);
                 tracing::debug!(
@@ -210,11 +216,11 @@ impl Context {
             }
         };
         self.streams.spawn(kind, task);
-        Ok(Response::new(stream))
+        Ok(stream)
     }
 
     /// Runs a stream, but ends it with its caller's right.
-    pub async fn while_allowed<R>(
+    pub(crate) async fn while_allowed<R>(
         &self,
         connection: &Connection,
         cutter: Cutter<R>,
@@ -231,7 +237,7 @@ impl Context {
     }
 
     /// Runs a stream, but ends it when the broker's time to stop is over, open or not.
-    pub async fn until_over(
+    pub(crate) async fn until_over(
         &self,
         stream: BoxFuture<'_, Result<(), Refusal>>,
     ) -> Result<(), Refusal> {
@@ -246,7 +252,7 @@ impl Context {
     ///
     /// # Errors
     /// TOO_MANY_STREAMS.
-    pub fn stream_slot(&self, connection: &Connection) -> Result<Slot, Refusal> {
+    pub(crate) fn stream_slot(&self, connection: &Connection) -> Result<Slot, Refusal> {
         let of_connection = connection.stream_slot()?;
         match Arc::clone(&self.stream_slots).try_acquire_owned() {
             Ok(of_all) => Ok(Slot { _of_connection: of_connection, _of_all: of_all }),
@@ -259,13 +265,13 @@ impl Context {
     }
 
     /// Counts a refusal on its way out.
-    pub fn refused(&self, refusal: Refusal) -> Status {
+    pub(crate) fn refused(&self, refusal: Refusal) -> Status {
         self.count_refusal(&refusal);
         refusal.into()
     }
 
     /// Counts the refusal of a request, or of a part of one.
-    pub fn count_refusal(&self, refusal: &Refusal) {
+    pub(crate) fn count_refusal(&self, refusal: &Refusal) {
         self.metrics.refuse(refusal.reason);
         tracing::debug!(
             reason = refusal.reason.as_str(),
@@ -277,50 +283,50 @@ impl Context {
 
 /// A stream's place; free again when dropped.
 #[derive(Debug)]
-pub struct Slot {
+pub(crate) struct Slot {
     _of_connection: StreamSlot,
     _of_all: OwnedSemaphorePermit,
 }
 
-pub fn shutting_down() -> Refusal {
+pub(crate) fn shutting_down() -> Refusal {
     Refusal::new(Reason::ShuttingDown, "the broker is stopping").after(Duration::from_secs(1))
 }
 
 /// The broker's stop: streams are told to go, and have until a deadline.
 #[derive(Debug)]
-pub struct Draining {
+pub(crate) struct Draining {
     token: CancellationToken,
     deadline: Mutex<Option<Instant>>,
 }
 
 impl Draining {
-    pub fn new(token: CancellationToken) -> Self {
+    pub(crate) fn new(token: CancellationToken) -> Self {
         Self { token, deadline: Mutex::new(None) }
     }
 
-    pub fn begin(&self, grace: Duration) {
+    pub(crate) fn begin(&self, grace: Duration) {
         self.deadline.lock().get_or_insert(Instant::now() + grace);
         self.token.cancel();
     }
 
-    pub fn begun(&self) -> bool {
+    pub(crate) fn begun(&self) -> bool {
         self.token.is_cancelled()
     }
 
     /// Resolves when streams are to be told to go. Cancel-safe.
-    pub async fn started(&self) {
+    pub(crate) async fn started(&self) {
         self.token.cancelled().await;
     }
 
     /// Resolves when streams must have ended. Cancel-safe.
-    pub async fn over(&self) {
+    pub(crate) async fn over(&self) {
         self.token.cancelled().await;
         let deadline = self.deadline.lock().unwrap_or_else(Instant::now);
         sleep_until(deadline).await;
     }
 
     /// What streams tell their clients when the broker stops.
-    pub fn go_away(&self, owner: Option<OwnerHint>) -> GoAway {
+    pub(crate) fn go_away(&self, owner: Option<OwnerHint>) -> GoAway {
         let deadline = self.deadline.lock().unwrap_or_else(Instant::now);
         let left = deadline.saturating_duration_since(Instant::now()).as_millis();
         GoAway { drain_by_ms: u32::try_from(left).unwrap_or(u32::MAX), owner }

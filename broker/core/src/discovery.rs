@@ -1,18 +1,14 @@
-//! The gRPC service `Discovery`: the layout and owners of a topic, and the topics of a namespace; once, then at every change.
+//! Watches the layout and owners of a topic, and the topics of a namespace; once, then at every change.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
-use futures::FutureExt;
 use geminga_metadata::Revision;
 use geminga_proto::{
     names::{NamespaceName, TopicName},
     reason::Reason,
-    v1::{
-        WatchReply, WatchRequest, WatchTopicsReply, WatchTopicsRequest, discovery_server::Discovery,
-    },
+    v1::{WatchReply, WatchRequest, WatchTopicsReply, WatchTopicsRequest},
 };
 use tokio::{sync::Notify, time::sleep};
-use tonic::{Request, Response, Status};
 
 use crate::{
     catalog::{Told, Topic},
@@ -20,75 +16,13 @@ use crate::{
     errors::Refusal,
     lifecycle,
     limits::Pool,
-    listener::{Connection, Outbox, OutboxStream, outbox},
+    listener::{Connection, Outbox},
 };
 
 /// Pause between two looks at a namespace, so that many changes make one frame.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The service.
-#[derive(Clone, Debug)]
-pub struct DiscoveryService(pub SharedContext);
-
-impl DiscoveryService {
-    /// A stream on which only the server speaks: `open` checks the request, `follow` runs until the end.
-    async fn watch<Q, T, R, F>(
-        &self,
-        request: Request<Q>,
-        open: impl AsyncFnOnce(&SharedContext, &Connection, &Q) -> Result<T, Refusal>,
-        follow: impl FnOnce(SharedContext, T, Outbox<R>) -> F,
-    ) -> Result<Response<OutboxStream<R>>, Status>
-    where
-        R: Send + 'static,
-        F: Future<Output = ()> + Send + 'static,
-    {
-        let shared = self.0.clone();
-        let connection = Connection::of(&request, &shared.config.limits);
-        let slot = shared.stream_slot(&connection).map_err(|refusal| shared.refused(refusal))?;
-        let opened = open(&shared, &connection, request.get_ref()).await;
-        let opened = opened.map_err(|refusal| shared.refused(refusal))?;
-        let (sender, stream) = outbox(shared.config.limits.outbox_bytes_max);
-        let cutter = sender.cutter();
-        let following = Box::pin(follow(shared.clone(), opened, sender).map(Ok));
-        self.0.streams.spawn("watch stream", async move {
-            let _slot = slot;
-            let _open = shared.metrics.stream("watch");
-            let _told_to_the_client = shared.while_allowed(&connection, cutter, following).await;
-        });
-        Ok(Response::new(stream))
-    }
-}
-
-#[tonic::async_trait]
-impl Discovery for DiscoveryService {
-    type WatchStream = OutboxStream<WatchReply>;
-
-    async fn watch(
-        &self,
-        request: Request<WatchRequest>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
-        let follow = |shared: SharedContext, topic, outbox: Outbox<_>| async move {
-            let result = follow(&shared, topic, &outbox).await;
-            outbox.finish(result);
-        };
-        self.watch(request, open, follow).await
-    }
-
-    type WatchTopicsStream = OutboxStream<WatchTopicsReply>;
-
-    async fn watch_topics(
-        &self,
-        request: Request<WatchTopicsRequest>,
-    ) -> Result<Response<Self::WatchTopicsStream>, Status> {
-        let follow = |shared: SharedContext, watched, outbox: Outbox<_>| async move {
-            let result = follow_topics(&shared, watched, &outbox).await;
-            outbox.finish(result);
-        };
-        self.watch(request, open_topics, follow).await
-    }
-}
-
-async fn open(
+pub(crate) async fn open(
     shared: &SharedContext,
     connection: &Connection,
     request: &WatchRequest,
@@ -99,7 +33,7 @@ async fn open(
 }
 
 /// Tells of the topic until the client leaves, the topic is deleted, the stream is old, or the broker stops.
-async fn follow(
+pub(crate) async fn follow(
     shared: &SharedContext,
     mut topic: Topic,
     outbox: &Outbox<WatchReply>,
@@ -163,14 +97,15 @@ fn reply(shared: &SharedContext, topic: &Topic) -> WatchReply {
 }
 
 /// A namespace that is watched.
-struct Watched {
+#[derive(Debug)]
+pub(crate) struct Watched {
     namespace: NamespaceName,
     prefix: String,
     /// Topics created before this revision must have been told before the list is called complete.
     created_at: Revision,
 }
 
-async fn open_topics(
+pub(crate) async fn open_topics(
     shared: &SharedContext,
     connection: &Connection,
     request: &WatchTopicsRequest,
@@ -195,7 +130,7 @@ async fn open_topics(
 }
 
 /// Tells of the topics until the client leaves, the stream is old, or the broker stops.
-async fn follow_topics(
+pub(crate) async fn follow_topics(
     shared: &SharedContext,
     watched: Watched,
     outbox: &Outbox<WatchTopicsReply>,

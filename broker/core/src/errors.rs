@@ -141,25 +141,25 @@ type Metadata = std::collections::HashMap<String, String>;
 
 /// Refuses what another version stored or sent and this one does not know. It is never taken for something else.
 #[must_use]
-pub fn newer(what: impl fmt::Display) -> Refusal {
+pub(crate) fn newer(what: impl fmt::Display) -> Refusal {
     let message = format!("{what}, which this version of the server does not know");
     Refusal::new(Reason::NewerVersion, message).with("feature_level", FEATURE_LEVEL)
 }
 
 /// The segment is being recovered.
-pub fn loading(id: SegmentId) -> Refusal {
+pub(crate) fn loading(id: SegmentId) -> Refusal {
     let message = format!("segment {} of topic {} is being recovered", id.segment, id.topic);
     Refusal::new(Reason::SegmentLoading, message).after(Duration::from_millis(500))
 }
 
 /// Refuses a change of the store while the broker's claims are provisional (O3).
-pub fn provisional() -> Refusal {
+pub(crate) fn provisional() -> Refusal {
     let message = "the broker's claims are not confirmed by the metadata store; changes wait";
     Refusal::new(Reason::MetadataUnavailable, message).after(Duration::from_millis(500))
 }
 
 /// Another broker serves the segment, or should.
-pub fn not_owner(id: SegmentId, owner: &OwnerHint) -> Refusal {
+pub(crate) fn not_owner(id: SegmentId, owner: &OwnerHint) -> Refusal {
     let message = format!("segment {} is served at {}", id.segment, owner.address);
     Refusal::new(Reason::NotOwner, message).owned_by(owner.clone())
 }
@@ -218,7 +218,7 @@ pub fn unreadable(status: &Status) -> Refusal {
 
 /// The refusal that another broker gave; none when the status comes from the transport.
 #[must_use]
-pub fn of_peer(status: &Status) -> Option<Refusal> {
+pub(crate) fn of_peer(status: &Status) -> Option<Refusal> {
     let info = status.get_details_error_info()?;
     let mut refusal = Refusal::new(Reason::parse(&info.reason)?, status.message());
     let fact = |name: &str| info.metadata.get(name);

@@ -7,7 +7,7 @@ use tokio::sync::Notify;
 
 /// The followers of keys of one kind. Clones share them.
 #[derive(Debug)]
-pub struct Followers<K>(Arc<Mutex<State<K>>>);
+pub(crate) struct Followers<K>(Arc<Mutex<State<K>>>);
 
 #[derive(Debug)]
 struct State<K> {
@@ -17,7 +17,7 @@ struct State<K> {
 
 /// Some keys, followed until this is dropped.
 #[derive(Debug)]
-pub struct Following<K: Ord> {
+pub(crate) struct Following<K: Ord> {
     followers: Followers<K>,
     keys: Vec<(K, u64)>,
 }
@@ -36,7 +36,11 @@ impl<K> Default for Followers<K> {
 
 impl<K: Clone + Ord> Followers<K> {
     /// From here on `told` is notified of changes of these keys. Read the present state after this call, or a change is missed.
-    pub fn follow(&self, keys: impl IntoIterator<Item = K>, told: &Arc<Notify>) -> Following<K> {
+    pub(crate) fn follow(
+        &self,
+        keys: impl IntoIterator<Item = K>,
+        told: &Arc<Notify>,
+    ) -> Following<K> {
         let mut state = self.0.lock();
         state.number += 1;
         let number = state.number;
@@ -48,14 +52,14 @@ impl<K: Clone + Ord> Followers<K> {
     }
 
     /// Wakes the followers of this key.
-    pub fn tell(&self, key: &K) {
+    pub(crate) fn tell(&self, key: &K) {
         let state = self.0.lock();
         let followers = state.told.range((key.clone(), 0)..=(key.clone(), u64::MAX));
         followers.for_each(|(_, told)| told.notify_one());
     }
 
     /// Wakes all followers.
-    pub fn tell_all(&self) {
+    pub(crate) fn tell_all(&self) {
         self.0.lock().told.values().for_each(|told| told.notify_one());
     }
 }

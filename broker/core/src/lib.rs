@@ -1,68 +1,106 @@
-//! The broker: it owns segments, takes messages in and gives them out, and keeps the catalog. gRPC on one port.
+//! The broker's core: everything that does not depend on a wire protocol. It owns segments, stores and delivers messages, and keeps
+//! the catalog. gRPC, REST and Kafka are crates on top of it.
 //!
-//! Promises: a receipt is given only for what the managed ledger calls stored; a subscription never gets stuck, because the
-//! dispatcher's core is level-triggered; memory, queues, connections and streams are bounded, and past a bound the answer is a
-//! typed refusal or back-pressure.
+//! Guarantees: a receipt is given only for what the managed ledger has stored. A subscription never gets stuck, because the
+//! dispatcher is level-triggered. Memory, queues, connections and streams are bounded, and past a limit the answer is a typed
+//! [`Refusal`] or backpressure.
 //!
-//! The way of a message:
+//! # The interface
 //! ```text
-//! listener ──► publish/stream ──► managed ledger ──► receipt
-//!   budgets      check, order       (sequence chain, ledgers)
-//!
-//! managed ledger ──► dispatcher/core ──► subscription/task ──► outbox ──► consumer
-//!   end, read           credit, holes      settle ──► cursor log
+//! Core::start ─► Core::register(Protocol) ─► Protocol::serve(Socket, Accepted) ─► Accepted::log_in(Credentials) ─► Session
+//!   binds ports    accepts, limits, TLS, drain   codec and connection state         or ::authenticate per request
 //! ```
-//! Everything reaches a segment through [`ownership::Ownership::segment`], and every request passes [`auth::Gate::admit`].
+//! Each method of [`Session`] authorizes, limits, counts and traces its request. [`CoreHandle`] serves a protocol's background
+//! tasks, which have no caller. Everything else that is public here is a handle that those two return, a setting ([`config`]) or a
+//! plain value. To add a protocol, implement [`Protocol`] in a crate of its own and register it in `broker/src`.
 //!
-//! The modules lie in floors; each uses those below it only, and a test (`floors.rs`) checks that:
+//! # The path of a message
 //! ```text
-//! broker                                        puts the parts together
-//! segments                                      what a segment's owner does for those who ask it
-//! admin   discovery   tier                      services and keepers beside the messages
-//! kafka                                         the listener for Kafka clients
-//! console                                       figures, search and replay for the console
-//! messages                                      single messages, over the calls below
-//! subscription ─► publish ─► lifecycle ─► relay the ways of messages, of topics, and to another broker
-//! context   door   spans   rights               what every service needs
-//! ownership                                     which segments are here, and each of them with its registries
-//! presence                                      which brokers are there, and which have crashed
-//! dispatchers   listener   limits   peers       registry of dispatchers, connections, rates, other brokers
-//! catalog                                       what exists, from the store and as a mirror
-//! errors   auth   config   metrics ...          how a refusal looks, who may
-//! ```
+//! Session ──► publish ──► managed ledger ──► receipt
+//!             admit, order   (sequence chain, ledgers)
 //!
-//! A message's way through this crate knows no ledgers, bookies or journals: those are for `admin` to show.
+//! managed ledger ──► dispatcher ──► subscription/task ──► outbox ──► consumer
+//!   end, read          credit, holes   settle ──► cursor log
+//! ```
+//! This path knows no ledgers, bookies or journals: only `admin` shows those.
+//!
+//! # Layers
+//! A module uses only those below it. `layers.rs` has the exact order and tests it, along with the dependencies between the crates.
+//! ```text
+//! start                                         builds the parts, runs the listeners, stops
+//! session                                       the interface
+//! segments                                      a segment's owner answers other brokers
+//! admin   discovery   tier   backups            administration and background tasks
+//! console   messages                            statistics, search and replay; single messages
+//! subscription ─► publish ─► lifecycle ─► relay consuming, publishing, creating and deleting, forwarding to the owner
+//! context   spans   rights                      state that all requests share
+//! ownership   presence                          the segments that are loaded here; the brokers that are alive
+//! dispatchers   listener   limits   peers       registry of dispatchers, connections, rates, clients for other brokers
+//! catalog                                       tenants, topics and subscriptions, from the metadata store and its cache
+//! errors   auth   config   metrics              refusals, authentication and authorization, settings
+//! ```
 
-pub mod admin;
-pub mod auth;
-pub mod backups;
-pub mod catalog;
+mod admin;
+mod auth;
+mod backups;
+mod catalog;
 pub mod config;
-pub mod console;
-pub mod context;
-pub mod discovery;
-pub mod dispatchers;
-pub mod door;
-pub mod errors;
-pub mod feature_level;
+mod console;
+mod context;
+mod discovery;
+mod dispatchers;
+mod errors;
+mod feature_level;
+mod followers;
 #[cfg(test)]
-mod floors;
-pub mod followers;
-pub mod lifecycle;
-pub mod limits;
-pub mod listener;
+mod layers;
+mod lifecycle;
+mod limits;
+mod listener;
 pub mod messages;
-pub mod metrics;
-pub mod mirror;
-pub mod ownership;
-pub mod peers;
-pub mod presence;
-pub mod publish;
-pub mod relay;
-pub mod restore;
-pub mod rights;
-pub mod segments;
-pub mod spans;
-pub mod storage_errors;
-pub mod subscription;
-pub mod tier;
+mod metrics;
+mod mirror;
+mod ownership;
+mod peers;
+mod presence;
+mod publish;
+mod relay;
+mod restore;
+mod rights;
+mod segments;
+mod session;
+mod spans;
+mod start;
+mod storage_errors;
+mod subscription;
+mod tier;
+
+pub use self::{
+    catalog::{NewTopic, State, Subscription, Topic},
+    errors::{Refusal, unreadable},
+    limits::Share,
+    listener::{Inbound, OutboxStream},
+    metrics::Metrics,
+    relay::Steps,
+    session::*,
+    start::{BrokerParts, Connections, Core, Held, StartError},
+};
+
+/// Parts that the executable's offline commands and the simulation use without a running broker. A test keeps protocols from using
+/// them.
+pub mod internals {
+    /// Broker registration and the failure detector.
+    pub mod presence {
+        pub use crate::presence::{Dial, Dialed, Identity, Registration, Witness, WitnessParts};
+    }
+
+    /// Restoring a cluster from a backup.
+    pub mod restore {
+        pub use crate::restore::*;
+    }
+
+    /// Conversions between a dispatcher's state and its cursor log.
+    pub mod durable {
+        pub use crate::subscription::durable::{lease_record, restored, settlement};
+    }
+}

@@ -44,7 +44,7 @@ async fn ask_all(context: &SharedContext, topic: &Topic, verb: Verb) -> Result<b
 ///
 /// # Errors
 /// TOO_MANY_TOPICS; as [`create_topic_unlimited`].
-pub async fn create_topic(
+pub(crate) async fn create_topic(
     context: &SharedContext,
     name: &TopicName,
     new: NewTopic,
@@ -79,7 +79,7 @@ fn far_below(seen: usize, limit: Limit) -> bool {
 ///
 /// # Errors
 /// INVALID_REQUEST for too many segments; as [`Catalog::create_topic`].
-pub async fn create_topic_unlimited(
+pub(crate) async fn create_topic_unlimited(
     context: &SharedContext,
     name: &TopicName,
     new: NewTopic,
@@ -100,7 +100,7 @@ pub async fn create_topic_unlimited(
 ///
 /// # Errors
 /// INVALID_REQUEST.
-pub fn check_segments(context: &SharedContext, segments: u32) -> Result<(), Refusal> {
+pub(crate) fn check_segments(context: &SharedContext, segments: u32) -> Result<(), Refusal> {
     let segments_max = context.config.limits.segments_max;
     if segments > segments_max {
         let message = format!("segments is {segments}, at most {segments_max} are allowed");
@@ -113,22 +113,40 @@ pub fn check_segments(context: &SharedContext, segments: u32) -> Result<(), Refu
 ///
 /// # Errors
 /// As [`Topic::grow`]; TOPIC_NOT_FOUND.
-pub async fn grow_topic(
+pub(crate) async fn grow_topic(
     context: &SharedContext,
     topic: &Topic,
     segments: u32,
 ) -> Result<Topic, Refusal> {
     check_segments(context, segments)?;
-    let grown = context.catalog.change_topic(topic, |topic| topic.grow(segments)).await?;
+    let now_ms = context.catalog.now_ms();
+    let is_recorded = context.feature_level.get() >= geminga_proto::KAFKA_APPLICATIONS_SINCE;
+    let grow = |topic: &mut Topic| {
+        let before = topic.segments.len() as u32;
+        topic.grow(segments)?;
+        if is_recorded && before < segments {
+            let attributes = std::sync::Arc::make_mut(&mut topic.kafka);
+            (attributes.segments_before, attributes.grown_at_ms) = (before, now_ms);
+        }
+        Ok(())
+    };
+    let grown = context.catalog.change_topic(topic, grow).await?;
     tracing::info!(topic = %grown.name, segments, epoch = grown.layout_epoch, "topic has its segments");
     Ok(grown)
+}
+
+pub(crate) fn switch_partitioner(topic: &mut Topic) {
+    if topic.partitioner != Partitioner::Kafka {
+        (topic.partitioner, topic.layout_epoch) = (Partitioner::Kafka, topic.layout_epoch + 1);
+        std::sync::Arc::make_mut(&mut topic.kafka).was_native = true;
+    }
 }
 
 /// Switches a topic to Kafka's partitioner. Clients learn of it as a new layout. The topic keeps its native retention.
 ///
 /// # Errors
 /// INVALID_REQUEST during an upgrade; TOPIC_NOT_FOUND.
-pub async fn use_kafka_partitioner(
+pub(crate) async fn use_kafka_partitioner(
     context: &SharedContext,
     topic: &Topic,
 ) -> Result<Topic, Refusal> {
@@ -136,9 +154,11 @@ pub async fn use_kafka_partitioner(
     let level = geminga_proto::KAFKA_APPLICATIONS_SINCE;
     context.feature_level.check(level, words, context.catalog.store()).await?;
     let switch = |topic: &mut Topic| {
-        if topic.partitioner != Partitioner::Kafka {
-            (topic.partitioner, topic.layout_epoch) = (Partitioner::Kafka, topic.layout_epoch + 1);
-            std::sync::Arc::make_mut(&mut topic.kafka).was_native = true;
+        use geminga_proto::storage::v1::kafka_topic::KeyPlacement;
+        switch_partitioner(topic);
+        // The caller says that every producer follows the partitioner from now on.
+        if topic.kafka.key_placement() == KeyPlacement::Custom {
+            std::sync::Arc::make_mut(&mut topic.kafka).set_key_placement(KeyPlacement::Unspecified);
         }
         Ok(())
     };
@@ -151,7 +171,7 @@ pub async fn use_kafka_partitioner(
 ///
 /// # Errors
 /// TOPIC_NOT_FOUND, NAMESPACE_NOT_FOUND, TENANT_NOT_FOUND; PERMISSION_DENIED; TOO_MANY_TOPICS.
-pub async fn topic_for(
+pub(crate) async fn topic_for(
     context: &SharedContext,
     connection: &Connection,
     name: &TopicName,
@@ -175,7 +195,7 @@ pub async fn topic_for(
 ///
 /// # Errors
 /// PERMISSION_DENIED; as [`create_topic`].
-pub async fn create_topic_as(
+pub(crate) async fn create_topic_as(
     context: &SharedContext,
     pass: &Pass,
     name: &TopicName,
@@ -198,7 +218,7 @@ pub async fn create_topic_as(
 ///
 /// # Errors
 /// TOPIC_NOT_FOUND; what kept the rest, in which case the call is to be repeated.
-pub async fn delete_topic(context: &SharedContext, name: &TopicName) -> Result<(), Refusal> {
+pub(crate) async fn delete_topic(context: &SharedContext, name: &TopicName) -> Result<(), Refusal> {
     let topic = match context.catalog.find_topic(name).await? {
         Some(topic) => topic,
         None => context.catalog.topic(name).await?, // gives the right refusal
@@ -217,7 +237,7 @@ async fn finish_delete(context: &SharedContext, topic: &Topic) -> Result<(), Ref
 ///
 /// # Errors
 /// ALREADY_EXISTS, TOPIC_NOT_FOUND, TOO_MANY_SUBSCRIPTIONS; what kept a segment from loading.
-pub async fn create_subscription(
+pub(crate) async fn create_subscription(
     context: &SharedContext,
     topic: &Topic,
     name: &SubscriptionName,
@@ -244,7 +264,7 @@ pub async fn create_subscription(
 ///
 /// # Errors
 /// As [`create_subscription`].
-pub async fn begin_subscription(
+pub(crate) async fn begin_subscription(
     context: &SharedContext,
     topic: &Topic,
     name: &SubscriptionName,
@@ -268,7 +288,7 @@ pub async fn begin_subscription(
 ///
 /// # Errors
 /// As [`create_subscription`].
-pub async fn finish_subscription(
+pub(crate) async fn finish_subscription(
     context: &SharedContext,
     topic: &Topic,
     subscription: &Subscription,
@@ -290,7 +310,7 @@ pub async fn finish_subscription(
 ///
 /// # Errors
 /// PERMISSION_DENIED.
-pub async fn check_dead_letter_topic(
+pub(crate) async fn check_dead_letter_topic(
     context: &SharedContext,
     pass: &Pass,
     (topic, name): (&Topic, &SubscriptionName),
@@ -352,7 +372,7 @@ async fn make_cursors(
 ///
 /// # Errors
 /// SUBSCRIPTION_NOT_FOUND; INVALID_REQUEST for another type.
-pub async fn update_subscription(
+pub(crate) async fn update_subscription(
     context: &SharedContext,
     topic: &Topic,
     name: &SubscriptionName,
@@ -378,7 +398,7 @@ pub async fn update_subscription(
 ///
 /// # Errors
 /// SUBSCRIPTION_NOT_FOUND; what kept a segment from loading, in which case the call is to be repeated.
-pub async fn delete_subscription(
+pub(crate) async fn delete_subscription(
     context: &SharedContext,
     topic: &Topic,
     name: &SubscriptionName,
@@ -408,7 +428,7 @@ async fn remove_cursors(
 
 /// The owner of segment 0 finishes creations and deletions that stood half done for too long: the broker that began them died, or
 /// gave up (C6).
-pub async fn drive_stalled_subscriptions(context: SharedContext) {
+pub(crate) async fn drive_stalled_subscriptions(context: SharedContext) {
     let stall = context.config.limits.subscription_stall;
     loop {
         tokio::time::sleep(stall / 4).await;

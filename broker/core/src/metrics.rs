@@ -2,10 +2,8 @@
 //! `geminga_broker_publish_bytes_total`.
 
 mod auth;
-mod kafka;
 
-pub use auth::AuthMetrics;
-pub use kafka::KafkaMetrics;
+pub(crate) use auth::AuthMetrics;
 use std::sync::atomic::AtomicU64;
 
 use prometheus_client::{
@@ -20,100 +18,100 @@ use prometheus_client::{
 };
 
 /// Connections open now.
-pub const CONNECTIONS: &str = "broker.connections";
+pub(crate) const CONNECTIONS: &str = "broker.connections";
 /// Connections closed at once because there were too many.
-pub const CONNECTIONS_REFUSED: &str = "broker.connections.refused";
+pub(crate) const CONNECTIONS_REFUSED: &str = "broker.connections.refused";
 /// Streams open now; `kind` = publish | consume | watch | tier.
-pub const STREAMS: &str = "broker.streams";
+pub(crate) const STREAMS: &str = "broker.streams";
 /// Refused calls, batches and settles; `reason` = one of the reasons.
-pub const REFUSED: &str = "broker.refused";
+pub(crate) const REFUSED: &str = "broker.refused";
 /// Messages stored, duplicates not counted.
-pub const PUBLISH_MESSAGES: &str = "broker.publish.messages";
+pub(crate) const PUBLISH_MESSAGES: &str = "broker.publish.messages";
 /// Payload stored, as sent.
-pub const PUBLISH_BYTES: &str = "broker.publish.bytes";
+pub(crate) const PUBLISH_BYTES: &str = "broker.publish.bytes";
 /// From a batch's arrival to its receipt.
-pub const PUBLISH_DURATION: &str = "broker.publish.duration";
+pub(crate) const PUBLISH_DURATION: &str = "broker.publish.duration";
 /// Batches answered as duplicate.
-pub const PUBLISH_DUPLICATES: &str = "broker.publish.duplicates";
+pub(crate) const PUBLISH_DUPLICATES: &str = "broker.publish.duplicates";
 /// Time that batches waited for their topic's publish rate, all together.
-pub const PUBLISH_THROTTLED: &str = "broker.publish.throttled";
+pub(crate) const PUBLISH_THROTTLED: &str = "broker.publish.throttled";
 /// Payload of batches that waited for their topic's publish rate.
-pub const PUBLISH_THROTTLED_BYTES: &str = "broker.publish.throttled.bytes";
+pub(crate) const PUBLISH_THROTTLED_BYTES: &str = "broker.publish.throttled.bytes";
 /// Calls of the service `Messages`, also by REST; `call` = send | receive | done.
-pub const MESSAGES_CALLS: &str = "broker.messages.calls";
+pub(crate) const MESSAGES_CALLS: &str = "broker.messages.calls";
 /// Messages given to consumers.
-pub const DISPATCH_MESSAGES: &str = "broker.dispatch.messages";
+pub(crate) const DISPATCH_MESSAGES: &str = "broker.dispatch.messages";
 /// Payload given to consumers, whole batches.
-pub const DISPATCH_BYTES: &str = "broker.dispatch.bytes";
+pub(crate) const DISPATCH_BYTES: &str = "broker.dispatch.bytes";
 /// Time that deliverable messages waited for their subscription's or reader's rate, all together.
-pub const DISPATCH_THROTTLED: &str = "broker.dispatch.throttled";
+pub(crate) const DISPATCH_THROTTLED: &str = "broker.dispatch.throttled";
 /// Payload of deliveries that waited for that rate.
-pub const DISPATCH_THROTTLED_BYTES: &str = "broker.dispatch.throttled.bytes";
+pub(crate) const DISPATCH_THROTTLED_BYTES: &str = "broker.dispatch.throttled.bytes";
 /// From a settle's arrival to its answer.
-pub const SETTLE_DURATION: &str = "broker.settle.duration";
+pub(crate) const SETTLE_DURATION: &str = "broker.settle.duration";
 /// Messages given to a consumer again after an attempt ended.
-pub const REDELIVERIES: &str = "broker.dispatch.redeliveries";
+pub(crate) const REDELIVERIES: &str = "broker.dispatch.redeliveries";
 /// Messages decided to be dead letters.
-pub const DEAD_LETTERS: &str = "broker.dispatch.dead_letters";
+pub(crate) const DEAD_LETTERS: &str = "broker.dispatch.dead_letters";
 /// Dead letters that were replayed.
-pub const DEAD_LETTERS_REPLAYED: &str = "broker.dead_letters.replayed";
+pub(crate) const DEAD_LETTERS_REPLAYED: &str = "broker.dead_letters.replayed";
 /// Dead letters that were discarded.
-pub const DEAD_LETTERS_DISCARDED: &str = "broker.dead_letters.discarded";
+pub(crate) const DEAD_LETTERS_DISCARDED: &str = "broker.dead_letters.discarded";
 /// Messages whose lease ran out.
-pub const LEASE_EXPIRIES: &str = "broker.dispatch.lease_expiries";
+pub(crate) const LEASE_EXPIRIES: &str = "broker.dispatch.lease_expiries";
 /// Messages to be delivered again in small lots, because their consumer was lost or their lease ran out.
-pub const SUSPECTS: &str = "broker.dispatch.suspects";
+pub(crate) const SUSPECTS: &str = "broker.dispatch.suspects";
 /// Key ranges that got another consumer.
-pub const KEY_RANGE_MOVES: &str = "broker.dispatch.key_range_moves";
+pub(crate) const KEY_RANGE_MOVES: &str = "broker.dispatch.key_range_moves";
 /// Messages that wait for a time, as far as dispatchers know, all together.
-pub const DELAYED: &str = "broker.dispatch.delayed";
+pub(crate) const DELAYED: &str = "broker.dispatch.delayed";
 /// Messages that exclusive and failover subscriptions got before their delivery time.
-pub const DELAYS_IGNORED: &str = "broker.dispatch.delays_ignored";
+pub(crate) const DELAYS_IGNORED: &str = "broker.dispatch.delays_ignored";
 /// Subscriptions of served segments whose next message is held up, by the cause; `by` = as in `HeldBy`.
-pub const BLOCKED: &str = "broker.dispatch.blocked";
+pub(crate) const BLOCKED: &str = "broker.dispatch.blocked";
 /// Consumers of dispatchers, all together.
-pub const CONSUMERS: &str = "broker.consumers";
+pub(crate) const CONSUMERS: &str = "broker.consumers";
 /// Segments served now.
-pub const SEGMENTS: &str = "broker.segments";
+pub(crate) const SEGMENTS: &str = "broker.segments";
 /// From the first request for a segment to its being served.
-pub const SEGMENT_LOAD_DURATION: &str = "broker.segment.load.duration";
+pub(crate) const SEGMENT_LOAD_DURATION: &str = "broker.segment.load.duration";
 /// Messages not settled, of the subscriptions on served segments.
-pub const BACKLOG: &str = "broker.subscription.backlog";
+pub(crate) const BACKLOG: &str = "broker.subscription.backlog";
 /// Payload bytes of the backlog, estimated.
-pub const BACKLOG_BYTES: &str = "broker.subscription.backlog.bytes";
+pub(crate) const BACKLOG_BYTES: &str = "broker.subscription.backlog.bytes";
 /// The part of the backlog that is not due yet.
-pub const BACKLOG_DELAYED: &str = "broker.subscription.backlog.delayed";
+pub(crate) const BACKLOG_DELAYED: &str = "broker.subscription.backlog.delayed";
 /// Age of the oldest message of the backlog that is due, estimated. A delayed message counts from its due time.
-pub const BACKLOG_AGE: &str = "broker.subscription.backlog.age";
+pub(crate) const BACKLOG_AGE: &str = "broker.subscription.backlog.age";
 /// Dead letters decided so far, of the subscriptions on served segments.
-pub const SUBSCRIPTION_DEAD_LETTERS: &str = "broker.subscription.dead_letters";
+pub(crate) const SUBSCRIPTION_DEAD_LETTERS: &str = "broker.subscription.dead_letters";
 /// Loads after which a segment that was asked for is not served.
-pub const SEGMENT_LOAD_FAILURES: &str = "broker.segment.load.failures";
+pub(crate) const SEGMENT_LOAD_FAILURES: &str = "broker.segment.load.failures";
 /// Streams and calls passed on to a segment's owner.
-pub const RELAYED: &str = "broker.relayed";
+pub(crate) const RELAYED: &str = "broker.relayed";
 /// Payload passed on, both ways.
-pub const RELAYED_BYTES: &str = "broker.relayed.bytes";
+pub(crate) const RELAYED_BYTES: &str = "broker.relayed.bytes";
 /// Bundles claimed now.
-pub const BUNDLES: &str = "broker.bundles";
+pub(crate) const BUNDLES: &str = "broker.bundles";
 /// Bundles handed to another broker.
-pub const BUNDLES_MOVED: &str = "broker.bundles.moved";
+pub(crate) const BUNDLES_MOVED: &str = "broker.bundles.moved";
 /// Bundles whose claim ran out and which this broker claimed again before another one did.
-pub const BUNDLES_RECLAIMED: &str = "broker.bundles.reclaimed";
+pub(crate) const BUNDLES_RECLAIMED: &str = "broker.bundles.reclaimed";
 /// Leases of crashed brokers that this one revoked (O5).
-pub const LEASES_REVOKED: &str = "broker.leases.revoked";
+pub(crate) const LEASES_REVOKED: &str = "broker.leases.revoked";
 /// Other brokers whose crash this one would notice at once.
-pub const PEERS_WATCHED: &str = "broker.peers.watched";
+pub(crate) const PEERS_WATCHED: &str = "broker.peers.watched";
 /// 1 while the claims are provisional (O3).
-pub const PROVISIONAL: &str = "broker.provisional";
+pub(crate) const PROVISIONAL: &str = "broker.provisional";
 /// Complete rounds of the janitor over cold storage (X4).
-pub const SWEEPS: &str = "broker.tier.sweeps";
+pub(crate) const SWEEPS: &str = "broker.tier.sweeps";
 /// Topics, or whole rounds, that were not swept; the next round goes on.
-pub const SWEEP_FAILURES: &str = "broker.tier.sweep.failures";
+pub(crate) const SWEEP_FAILURES: &str = "broker.tier.sweep.failures";
 
 /// When the newest backup of the metadata store was begun, s since 1970.
-pub const BACKUP_TIME: &str = "broker.backup.time";
+pub(crate) const BACKUP_TIME: &str = "broker.backup.time";
 /// Backups of the metadata store that were not written.
-pub const BACKUP_FAILURES: &str = "broker.backup.failures";
+pub(crate) const BACKUP_FAILURES: &str = "broker.backup.failures";
 
 /// The label of [`STREAMS`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -151,7 +149,8 @@ pub struct BacklogOf {
 #[derive(Clone, Debug)]
 pub struct Metrics {
     pub auth: AuthMetrics,
-    pub kafka: KafkaMetrics,
+    /// The metrics of the protocol crates, by their types.
+    pub protocols: std::sync::Arc<tonic::Extensions>,
     pub connections: Gauge,
     pub connections_refused: Counter,
     pub streams: Family<StreamKind, Gauge>,
@@ -205,7 +204,7 @@ impl Default for Metrics {
     fn default() -> Self {
         Self {
             auth: AuthMetrics::default(),
-            kafka: KafkaMetrics::default(),
+            protocols: std::sync::Arc::default(),
             connections: Gauge::default(),
             connections_refused: Counter::default(),
             streams: Family::default(),
@@ -262,7 +261,6 @@ impl Metrics {
     pub fn register(registry: &mut Registry) -> Self {
         let m = Self::default();
         m.auth.register(registry);
-        m.kafka.register(registry);
         let name = |dotted: &str| format!("geminga_{}", dotted.replace('.', "_"));
         registry.register(name(CONNECTIONS), "Connections open now", m.connections.clone());
         let refused = "Connections closed at once because there were too many";

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 const RETRY: Duration = Duration::from_millis(200);
 
 /// What was seen of the range.
-pub enum Seen<'a> {
+pub(crate) enum Seen<'a> {
     /// Everything in the range at this revision; what was seen before and is missing here is deleted.
     All(&'a [KeyValue], Revision),
     /// What changed since, in order.
@@ -22,7 +22,11 @@ pub enum Seen<'a> {
 }
 
 /// Tells `apply` of everything below `prefix`, until it is dropped.
-pub async fn follow(store: SharedStore, prefix: Key, mut apply: impl FnMut(Seen<'_>) + Send) {
+pub(crate) async fn follow(
+    store: SharedStore,
+    prefix: Key,
+    mut apply: impl FnMut(Seen<'_>) + Send,
+) {
     loop {
         match read_all(&store, &prefix).await {
             Ok((revision, all)) => {
@@ -41,7 +45,7 @@ pub async fn follow(store: SharedStore, prefix: Key, mut apply: impl FnMut(Seen<
 ///
 /// # Errors
 /// What the store answers.
-pub async fn read_all(
+pub(crate) async fn read_all(
     store: &SharedStore,
     prefix: &Key,
 ) -> Result<(Revision, Vec<KeyValue>), StoreError> {
@@ -52,7 +56,7 @@ pub async fn read_all(
 ///
 /// # Errors
 /// The same.
-pub async fn read_all_at(
+pub(crate) async fn read_all_at(
     store: &SharedStore,
     prefix: &Key,
     mut at: Option<Revision>,

@@ -44,7 +44,7 @@ const UNREACHABLE_DELAY: Duration = Duration::from_millis(500);
 /// HTTP/2 flow-control windows, bytes.
 const WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 
-pub type Channel = InterceptedService<transport::Channel, RelayKey>;
+pub(crate) type Channel = InterceptedService<transport::Channel, RelayKey>;
 
 impl Interceptor for RelayKey {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
@@ -63,7 +63,7 @@ struct Channels {
 
 /// Connections to other brokers. Clones share them.
 #[derive(Clone, Debug)]
-pub struct Peers {
+pub(crate) struct Peers {
     channels: Arc<Mutex<Channels>>,
     links: Links,
     relay_key: RelayKey,
@@ -71,7 +71,7 @@ pub struct Peers {
 }
 
 impl Peers {
-    pub fn new(limits: Limits, links: Links, relay_key: RelayKey) -> Self {
+    pub(crate) fn new(limits: Limits, links: Links, relay_key: RelayKey) -> Self {
         Self { channels: Arc::default(), limits: Arc::new(limits), links, relay_key }
     }
 
@@ -79,7 +79,7 @@ impl Peers {
     ///
     /// # Errors
     /// What it answers; SEGMENT_LOADING when it was not reached, DEADLINE_EXCEEDED when it was and did not answer.
-    pub async fn ask(
+    pub(crate) async fn ask(
         &self,
         address: &str,
         request: SegmentRequest,
@@ -94,7 +94,7 @@ impl Peers {
     ///
     /// # Errors
     /// As [`Self::ask`].
-    pub async fn report(
+    pub(crate) async fn report(
         &self,
         address: &str,
         request: ReportRequest,
@@ -113,7 +113,7 @@ impl Peers {
     ///
     /// # Errors
     /// As [`Self::ask`].
-    pub async fn walk(
+    pub(crate) async fn walk(
         &self,
         address: &str,
         request: SegmentRequest,
@@ -124,7 +124,7 @@ impl Peers {
         steps.map(tonic::Response::into_inner).map_err(|status| self.failed(address, &status))
     }
 
-    pub async fn publisher(
+    pub(crate) async fn publisher(
         &self,
         address: &str,
         tenant: &Tenant,
@@ -135,7 +135,7 @@ impl Peers {
             .max_encoding_message_size(most))
     }
 
-    pub async fn subscriber(
+    pub(crate) async fn subscriber(
         &self,
         address: &str,
         tenant: &Tenant,
@@ -146,7 +146,7 @@ impl Peers {
             .max_encoding_message_size(most))
     }
 
-    pub async fn kafka(
+    pub(crate) async fn kafka(
         &self,
         address: &str,
         tenant: &Tenant,
@@ -157,7 +157,7 @@ impl Peers {
 
     /// The refusal for a failed call. If the connection failed, the call may be repeated; after any other failure of the
     /// transport its outcome is unknown.
-    pub fn failed(&self, address: &str, status: &Status) -> Refusal {
+    pub(crate) fn failed(&self, address: &str, status: &Status) -> Refusal {
         if let Some(refusal) = of_peer(status) {
             return refusal;
         }
@@ -170,7 +170,7 @@ impl Peers {
     }
 
     /// A new connection to this address.
-    pub async fn connect(&self, address: &str) -> Result<Channel, transport::Error> {
+    pub(crate) async fn connect(&self, address: &str) -> Result<Channel, transport::Error> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?
             .connect_timeout(CONNECT_TIMEOUT)
             .http2_keep_alive_interval(self.limits.keepalive_interval)
@@ -214,18 +214,18 @@ impl Peers {
 /// Bytes on their way through this broker. Each direction has its own half, so that consumers that do not read cannot stop
 /// producers.
 #[derive(Clone, Debug)]
-pub struct RelayBytes {
+pub(crate) struct RelayBytes {
     pub to_owner: ByteBudget,
     pub to_client: ByteBudget,
 }
 
 impl RelayBytes {
-    pub fn new(bytes_max: u64) -> Self {
+    pub(crate) fn new(bytes_max: u64) -> Self {
         let half = bytes_max / 2;
         Self { to_owner: ByteBudget::new(half), to_client: ByteBudget::new(half) }
     }
 
-    pub fn in_use(&self) -> u64 {
+    pub(crate) fn in_use(&self) -> u64 {
         self.to_owner.in_use() + self.to_client.in_use()
     }
 }

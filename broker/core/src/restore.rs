@@ -358,8 +358,9 @@ async fn make_topics(
 ) -> Result<Vec<String>, RestoreError> {
     let mut made = Vec::new();
     for (segment, ledgers) in unlisted {
-        let (topic, Some(birth)) = (segment.topic, ledgers.last().map(|ledger| &ledger.birth))
-        else {
+        // A compaction that began before a switch of the partitioner still writes the old layout.
+        let newest = ledgers.iter().map(|ledger| &ledger.birth).max_by_key(|one| one.layout_epoch);
+        let (topic, Some(birth)) = (segment.topic, newest) else {
             continue;
         };
         let Ok(name) = TopicName::parse(&birth.topic_name) else { continue };

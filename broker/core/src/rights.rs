@@ -24,7 +24,7 @@ const DELETES_AT_ONCE: usize = 100;
 const TENANT_USERS_SINCE: u32 = 10;
 
 /// Waits until this broker knows all changes so far, and returns what makes the next one.
-pub async fn current(context: &Context) -> Result<NextId, Refusal> {
+pub(crate) async fn current(context: &Context) -> Result<NextId, Refusal> {
     let next = next_id(context.catalog.store(), &keys::access_version(), 0).await?;
     context.gate.caught_up(next.id).await;
     Ok(next)
@@ -69,11 +69,15 @@ async fn check_level(context: &Context, name: &Principal) -> Result<(), Refusal>
 }
 
 /// A misspelt issuer must not pass for a grant that was given, or for a principal that was locked out.
-pub fn check_issuer(context: &Context, name: &Principal) -> Result<(), Refusal> {
+pub(crate) fn check_issuer(context: &Context, name: &Principal) -> Result<(), Refusal> {
     context.config.auth.unknown_issuer(name).map_or(Ok(()), |why| Err(Refusal::request(why)))
 }
 
-pub async fn add_grant(context: &Context, by: &Pass, grant: &Grant) -> Result<bool, Refusal> {
+pub(crate) async fn add_grant(
+    context: &Context,
+    by: &Pass,
+    grant: &Grant,
+) -> Result<bool, Refusal> {
     if grant.role == Role::Publish && matches!(grant.scope, Scope::Subscription(..)) {
         return Err(Refusal::request("nothing is published to a subscription: name its topic"));
     }
@@ -95,7 +99,7 @@ pub async fn add_grant(context: &Context, by: &Pass, grant: &Grant) -> Result<bo
     change(context, Some(by), plan).await
 }
 
-pub async fn remove_grant(context: &Context, grant: &Grant) -> Result<bool, Refusal> {
+pub(crate) async fn remove_grant(context: &Context, grant: &Grant) -> Result<bool, Refusal> {
     change(context, None, |rights| {
         Ok(rights.grants.get(grant).map(keys::grant).map(Op::Delete).into_iter().collect())
     })
@@ -103,7 +107,7 @@ pub async fn remove_grant(context: &Context, grant: &Grant) -> Result<bool, Refu
 }
 
 /// Its record goes last, and stays if it keeps out what an issuer or a CA has given.
-pub async fn delete_principal(context: &Context, name: &Principal) -> Result<bool, Refusal> {
+pub(crate) async fn delete_principal(context: &Context, name: &Principal) -> Result<bool, Refusal> {
     let plan = |rights: &Rights| {
         let bars = |stored: &&PrincipalValue| {
             !name.is_user() && (stored.disabled || stored.tokens_after_ms > 0)
@@ -125,7 +129,7 @@ pub async fn delete_principal(context: &Context, name: &Principal) -> Result<boo
 }
 
 /// Removes the grants within a tenant, and its users.
-pub async fn clear_tenant(context: &Context, tenant: &TenantName) -> Result<(), Refusal> {
+pub(crate) async fn clear_tenant(context: &Context, tenant: &TenantName) -> Result<(), Refusal> {
     let plan = |rights: &Rights| -> Vec<Op> {
         let grants = rights.grants.iter().filter(|grant| grant.scope.tenant() == Some(tenant));
         let users = rights.principals.keys().filter(|name| name.tenant() == Some(tenant.as_str()));
@@ -141,7 +145,7 @@ pub async fn clear_tenant(context: &Context, tenant: &TenantName) -> Result<(), 
 }
 
 /// `edit` may be applied to its own result. A record that is missing is made only with `creates`.
-pub async fn edit_principal(
+pub(crate) async fn edit_principal(
     context: &Context,
     by: &Pass,
     name: &Principal,

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use futures::{
-    FutureExt, StreamExt,
+    FutureExt, StreamExt, TryStreamExt,
     future::BoxFuture,
-    stream::{self, BoxStream},
+    stream::{self, BoxStream, MapErr},
 };
 use geminga_proto::{
     admin::v1::SegmentState,
@@ -41,7 +41,7 @@ const PREPARE_MAX: Duration = Duration::from_millis(100);
 ///
 /// # Errors
 /// NOT_OWNER with the owner; as the verb says.
-pub fn perform<'a>(
+pub(crate) fn perform<'a>(
     context: &'a SharedContext,
     id: SegmentId,
     verb: &'a Verb,
@@ -75,7 +75,7 @@ async fn performed(
             let segment = ownership.segment(id).await?;
             reply.cursor = describe::cursor(&segment, SubscriptionId(asked.subscription));
             reply.kafka_group =
-                segment.dispatchers().kafka_group(SubscriptionId(asked.subscription));
+                segment.dispatchers().external_group(SubscriptionId(asked.subscription));
         }
         Verb::EnsureCursor(asked) => reply.stands = ensure_cursor(context, id, asked).await?,
         Verb::RemoveCursor(asked) => {
@@ -105,7 +105,7 @@ async fn performed(
             reply.stands = segment.dispatchers().attend(asked);
             if !asked.member.is_empty() {
                 let time = std::time::Duration::from_millis(asked.for_ms.into());
-                segment.ledger().attend_kafka_group(asked.subscription.into(), time);
+                segment.ledger().attend_external(asked.subscription.into(), time);
             }
         }
         // Without a subscription it asks whether one that begins there would miss messages of the compacted view.
@@ -130,7 +130,7 @@ async fn performed(
         Verb::PullForKafka(asked) => {
             let segment = ownership.segment(id).await?;
             (reply.leased, reply.kafka_batches) =
-                subscription::pull_for_kafka_here(context, &segment, asked).await?;
+                subscription::pull_leased_here(context, &segment, asked).await?;
         }
         Verb::ListDelayed(asked) => {
             let segment = ownership.segment(id).await?;
@@ -201,9 +201,9 @@ async fn ensure_cursor(
     }
 }
 
-/// The service.
+/// The gRPC service that other brokers call.
 #[derive(Clone, Debug)]
-pub struct SegmentsService(pub SharedContext, pub Tracker);
+pub(crate) struct SegmentsService(pub SharedContext, pub Tracker);
 
 #[tonic::async_trait]
 impl Segments for SegmentsService {
@@ -233,9 +233,12 @@ impl Segments for SegmentsService {
         Ok(Response::new(self.1.report(shared, request.get_ref()).await))
     }
 
-    type WalkStream = Steps;
+    type WalkStream = MapErr<Steps, fn(Refusal) -> Status>;
 
-    async fn walk(&self, request: Request<SegmentRequest>) -> Result<Response<Steps>, Status> {
+    async fn walk(
+        &self,
+        request: Request<SegmentRequest>,
+    ) -> Result<Response<Self::WalkStream>, Status> {
         let shared = &self.0;
         let connection = Connection::of(&request, &shared.config.limits);
         let begin = || {
@@ -247,7 +250,8 @@ impl Segments for SegmentsService {
             let here = shared.clone();
             Ok(in_steps(shared, slot, |to| async move { walk_here(&here, id, &verb, &to).await }))
         };
-        begin().map(Response::new).map_err(|refusal| shared.refused(refusal))
+        let steps = begin().map_err(|refusal| shared.refused(refusal))?;
+        Ok(Response::new(steps.map_err(Status::from)))
     }
 
     async fn ask(

@@ -6,17 +6,17 @@ use crate::ownership::Segment;
 
 /// The parts of a client's `traceparent` that this version knows, or nothing if it is invalid. It is stored in every copy of the
 /// batch's header, so the client must not choose its length.
-pub fn sound(traceparent: &str) -> String {
+pub(crate) fn sound(traceparent: &str) -> String {
     TraceContext::parse(traceparent).map_or_else(|_| String::new(), |parsed| parsed.to_string())
 }
 
 /// From a batch's arrival to its receipt, below the send.
-pub fn publish(traceparent: &str, segment: &Segment, messages: u32) -> Option<MessageSpan> {
+pub(crate) fn publish(traceparent: &str, segment: &Segment, messages: u32) -> Option<MessageSpan> {
     begin(traceparent, segment, "publish", SpanKind::Server, "receive", messages)
 }
 
 /// The delivery of a stored batch to a consumer, below its send.
-pub fn deliver(traceparent: &str, segment: &Segment, messages: u32) -> Option<MessageSpan> {
+pub(crate) fn deliver(traceparent: &str, segment: &Segment, messages: u32) -> Option<MessageSpan> {
     begin(traceparent, segment, "deliver", SpanKind::Producer, "send", messages)
 }
 

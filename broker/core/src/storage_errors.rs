@@ -13,11 +13,11 @@ use crate::errors::Refusal;
 const LOADING_DELAY: Duration = Duration::from_millis(500);
 
 /// Whether the bundle must be claimed again before the next load.
-pub fn lost_claim(error: &LoadError) -> bool {
+pub(crate) fn lost_claim(error: &LoadError) -> bool {
     matches!(error, LoadError::ClaimLost)
 }
 
-pub fn of_load(error: &LoadError) -> Refusal {
+pub(crate) fn of_load(error: &LoadError) -> Refusal {
     match error {
         LoadError::NotFound => Refusal::new(Reason::TopicNotFound, error.to_string()),
         LoadError::ClaimLost | LoadError::Unavailable(_) => loading(error),
@@ -27,7 +27,7 @@ pub fn of_load(error: &LoadError) -> Refusal {
     }
 }
 
-pub fn of_delete(error: &DeleteError) -> Refusal {
+pub(crate) fn of_delete(error: &DeleteError) -> Refusal {
     match error {
         DeleteError::Unavailable(_) => loading(error),
         DeleteError::Damaged(_) => Refusal::internal(error),
@@ -35,7 +35,7 @@ pub fn of_delete(error: &DeleteError) -> Refusal {
     }
 }
 
-pub fn of_producer(error: &ProducerError) -> Refusal {
+pub(crate) fn of_producer(error: &ProducerError) -> Refusal {
     let refuse = |reason| Refusal::new(reason, error.to_string());
     match error {
         // Tells the number that the producer's next stream may take.
@@ -62,7 +62,7 @@ pub fn of_producer(error: &ProducerError) -> Refusal {
     }
 }
 
-pub fn of_publish(error: &PublishError) -> Refusal {
+pub(crate) fn of_publish(error: &PublishError) -> Refusal {
     let refuse = |reason| Refusal::new(reason, error.to_string());
     match error {
         PublishError::OutOfSequence { pushed } => {
@@ -87,7 +87,7 @@ pub fn of_publish(error: &PublishError) -> Refusal {
     }
 }
 
-pub fn of_read(error: &ReadError) -> Refusal {
+pub(crate) fn of_read(error: &ReadError) -> Refusal {
     match error {
         ReadError::Trimmed { .. } | ReadError::Lost { .. } | ReadError::Unavailable(_) => {
             loading(error)
@@ -98,7 +98,7 @@ pub fn of_read(error: &ReadError) -> Refusal {
     }
 }
 
-pub fn of_settle(error: &SettleError) -> Refusal {
+pub(crate) fn of_settle(error: &SettleError) -> Refusal {
     let refuse = |reason| Refusal::new(reason, error.to_string());
     match error {
         SettleError::UnknownCursor => refuse(Reason::SubscriptionNotFound),
@@ -114,7 +114,7 @@ pub fn of_settle(error: &SettleError) -> Refusal {
     }
 }
 
-pub fn of_tier(error: &TierError) -> Refusal {
+pub(crate) fn of_tier(error: &TierError) -> Refusal {
     let refuse = |reason| Refusal::new(reason, error.to_string());
     match error {
         TierError::Unavailable(_) => loading(error),

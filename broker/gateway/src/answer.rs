@@ -8,6 +8,7 @@ use axum::{
     },
     response::{IntoResponse, Response},
 };
+use geminga_core::Refusal;
 use geminga_proto::{
     reason::{Reason, Retry},
     v1::Sent,
@@ -78,8 +79,10 @@ impl From<&Sent> for Refused {
     }
 }
 
-impl From<Status> for Refused {
-    fn from(status: Status) -> Self {
+impl From<Refusal> for Refused {
+    fn from(refusal: Refusal) -> Self {
+        // By way of a status, so that the details are the same as in gRPC.
+        let status = Status::from(refusal);
         let info = status.get_details_error_info();
         let reason = info.as_ref().and_then(|info| Reason::parse(&info.reason));
         let facts = info.map(|info| info.metadata.into_iter().collect::<Vec<_>>());

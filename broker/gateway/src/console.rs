@@ -18,6 +18,7 @@ use axum::{
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use flate2::{Compression, write::GzEncoder};
+use geminga_core::config::Login;
 use parking_lot::Mutex;
 use rust_embed::{Embed, EmbeddedFile};
 use serde::Serialize;
@@ -32,24 +33,9 @@ struct Files;
 
 /// What the page must know before anybody is logged in.
 #[derive(Clone, Debug, Serialize)]
-pub struct ConsoleConfig {
-    pub mode: String,
-    pub issuers: Vec<Login>,
-}
-
-/// An issuer at which the console logs people in.
-#[derive(Clone, Debug, Serialize)]
-pub struct Login {
-    pub name: String,
-    pub url: String,
-    pub client_id: String,
-    /// Asked for beside `openid`. Empty: the page chooses.
-    pub scopes: Vec<String>,
-    /// More parameters of the authorization request.
-    pub params: Vec<(String, String)>,
-    /// Where the page may connect for that.
-    #[serde(skip)]
-    pub origins: Vec<String>,
+pub(crate) struct ConsoleConfig {
+    pub(crate) mode: String,
+    pub(crate) issuers: Vec<Login>,
 }
 
 struct Site {
@@ -67,7 +53,7 @@ pub fn is_console(path: &str) -> bool {
 }
 
 /// The paths of the console's files.
-pub fn console(config: ConsoleConfig, hosts: Hosts) -> Router {
+pub(crate) fn console(config: ConsoleConfig, hosts: Hosts) -> Router {
     let origins = config.issuers.iter().flat_map(|login| &login.origins);
     let origins: String = origins.map(|origin| format!(" {origin}")).collect();
     let policy = format!(

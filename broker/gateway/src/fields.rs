@@ -6,17 +6,14 @@ use axum::{
     middleware::Next,
     response::Response,
 };
-use bytes::Buf;
+use geminga_core::messages::{FIELDS_MAX, count_fields};
 use geminga_proto::reason::{DOMAIN, Reason};
-use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use tokio::time::timeout;
 use tonic::Status;
 use tonic_types::{ErrorDetails, StatusExt};
 
 use crate::guard::BODY_DEADLINE;
 
-/// Messages, ids and headers of one call together.
-pub(crate) const FIELDS_MAX: usize = 100_000;
 /// Before each message gRPC puts a flag and its length.
 const PREFIX_BYTES: usize = 5;
 /// `SendRequest.messages`, the only list whose items have lists.
@@ -47,28 +44,11 @@ pub(crate) async fn bounded(State(bytes_max): State<usize>, call: Request, next:
     if message.len() > length {
         return refused(Reason::InvalidRequest, "a call has one request".to_owned());
     }
-    if count(message, nested) > FIELDS_MAX {
+    if count_fields(message, nested) > FIELDS_MAX {
         let words = format!("the call has more than {FIELDS_MAX} messages, ids and headers");
         return refused(Reason::InvalidRequest, words);
     }
     next.run(Request::from_parts(parts, Body::from(body))).await
-}
-
-/// The fields of a message as far as it can be decoded, with those within the fields of the number `nested`.
-pub(crate) fn count(mut message: &[u8], nested: Option<u32>) -> usize {
-    let mut fields = 0;
-    while let Ok((tag, kind)) = decode_key(&mut message) {
-        fields += 1;
-        if kind == WireType::LengthDelimited && Some(tag) == nested {
-            let length = decode_varint(&mut message).ok().and_then(|n| usize::try_from(n).ok());
-            let Some(inner) = length.and_then(|length| message.get(..length)) else { break };
-            fields += count(inner, None);
-            message.advance(inner.len());
-        } else if skip_field(kind, tag, &mut message, DecodeContext::default()).is_err() {
-            break;
-        }
-    }
-    fields
 }
 
 fn refused(reason: Reason, words: String) -> Response {

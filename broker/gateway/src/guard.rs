@@ -8,6 +8,7 @@ use axum::{
     http::{header::CONTENT_LENGTH, request::Parts},
 };
 use bytes::Bytes;
+use geminga_core::{Session, Share, config::HTTP_BODY_BYTES_MAX};
 use geminga_proto::reason::Reason;
 use geminga_runtime::budget::Permit;
 use tokio::time::timeout;
@@ -21,7 +22,8 @@ pub(crate) const BODY_DEADLINE: Duration = Duration::from_secs(30);
 pub(crate) struct Taken {
     pub(crate) parts: Parts,
     pub(crate) body: Bytes,
-    _held: Permit,
+    pub(crate) session: Session,
+    _held: (Share, Permit),
 }
 
 /// Checks a request and reads its body.
@@ -29,13 +31,13 @@ pub(crate) struct Taken {
 /// # Errors
 /// PERMISSION_DENIED for one that a page of another site sent: a browser beside a broker without authentication would
 /// otherwise publish for any of them. MESSAGE_TOO_LARGE, BUSY, DEADLINE_EXCEEDED, INVALID_REQUEST for its body.
-pub(crate) async fn take<P, S, M, A>(
-    gateway: &Gateway<P, S, M, A>,
-    request: Request,
-) -> Result<Taken, Refused> {
+pub(crate) async fn take(gateway: &Gateway, request: Request) -> Result<Taken, Refused> {
     let (parts, body) = request.into_parts();
+    let (session, body_bytes_max) =
+        (gateway.core.session_of(&parts.extensions), HTTP_BODY_BYTES_MAX);
+    let share = session
+        .reserve_body(body.size_hint().upper().unwrap_or(u64::MAX).min(body_bytes_max as u64))?;
     origin::allowed(&parts, &gateway.hosts)?;
-    let body_bytes_max = gateway.body_bytes_max;
     let announced = parts.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok());
     let announced = match announced.map(str::parse::<u64>) {
         None if body.is_end_stream() => 0,
@@ -56,17 +58,10 @@ pub(crate) async fn take<P, S, M, A>(
         }
     };
     held.shrink_to(body.len() as u64);
-    Ok(Taken { parts, body, _held: held })
+    Ok(Taken { parts, body, session, _held: (share, held) })
 }
 
 fn too_large(body_bytes_max: usize) -> Refused {
     let message = format!("the body has more than {body_bytes_max} bytes, or broke off");
     Refused::new(Reason::MessageTooLarge, message)
-}
-
-/// The call to a service: by the same caller on the same connection, and without the headers.
-pub(crate) fn call<T>(parts: &Parts, message: T) -> tonic::Request<T> {
-    let mut request = tonic::Request::new(message);
-    *request.extensions_mut() = parts.extensions.clone();
-    request
 }

@@ -14,12 +14,11 @@ use axum::{
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use geminga_proto::{
-    admin::v1::admin_server::Admin,
-    v1::{
-        DoneRequest, PeekRequest, PublishRequest, PullRequest, Record, SendRequest, Sent,
-        messages_server::Messages, publisher_server::Publisher, subscriber_server::Subscriber,
-    },
+use geminga_core::messages::{
+    MESSAGES_MAX, Outgoing, Seen, batch, each_seen, given_back, sent, within,
+};
+use geminga_proto::v1::{
+    DoneRequest, PeekRequest, PublishRequest, PullRequest, Record, SendRequest, Sent,
 };
 use serde::Serialize;
 use serde_json::{
@@ -28,14 +27,12 @@ use serde_json::{
 };
 
 use crate::{
-    Gateway, MESSAGES_MAX,
+    Gateway,
     answer::Refused,
-    batches::{Outgoing, batch, sent},
     events::{self, Wanted},
     guard, json,
     record::{self, add_header},
     resources::{asked_fields, query, subscription, topic},
-    seen::{self, Seen},
     written::{self, Fields, Wrong},
 };
 
@@ -46,9 +43,7 @@ const HEADER_PREFIX: &str = "geminga-header-";
 /// The content type that curl sends if the user gave none.
 const UNNAMED: &[u8] = b"application/x-www-form-urlencoded";
 
-pub(crate) fn routes<P: Publisher, S: Subscriber, M: Messages, A: Admin>(
-    gateway: &Gateway<P, S, M, A>,
-) -> Router {
+pub(crate) fn routes(gateway: &Gateway) -> Router {
     let (publisher, peeker, puller) = (gateway.clone(), gateway.clone(), gateway.clone());
     let messages = post(async move |request| answer(publish(&publisher, request).await))
         .merge(get(async move |request| answer(peek(&peeker, request).await)));
@@ -108,10 +103,7 @@ impl How {
     }
 }
 
-async fn publish<P: Publisher, S, M: Messages, A>(
-    gateway: &Gateway<P, S, M, A>,
-    request: Request,
-) -> Result<Json<Value>, Refused> {
+async fn publish(gateway: &Gateway, request: Request) -> Result<Json<Value>, Refused> {
     let mut taken = guard::take(gateway, request).await?;
     let topic = topic(&mut taken.parts).await?;
     let how = How::parse(taken.parts.uri.query().unwrap_or_default())?;
@@ -135,15 +127,15 @@ async fn publish<P: Publisher, S, M: Messages, A>(
         None => {
             let messages = messages.into_iter().map(Into::into).collect();
             let send = SendRequest { topic, messages, segment, ..SendRequest::default() };
-            gateway.messages.send(guard::call(&taken.parts, send)).await?.into_inner().receipts
+            taken.session.send(send).await?.receipts
         }
         // This sequence rises by one on its segment, and a gap is refused. Those of `Send` have gaps.
         Some(sequence) => {
             let batch = Some(batch(messages, (sequence, sequence)));
             let publish =
                 PublishRequest { topic, segment, producer_name, batch, sequences_have_gaps: false };
-            let published = gateway.publisher.publish(guard::call(&taken.parts, publish)).await?;
-            vec![sent(published.get_ref(), 0)]
+            let published = taken.session.publish(publish).await?;
+            vec![sent(&published, 0)]
         }
     };
     // Some messages may be stored. A caller that must know which ones publishes one message a call, with a sequence.
@@ -224,10 +216,7 @@ fn receipt(sent: &Sent) -> Value {
     })
 }
 
-async fn pull<P, S: Subscriber, M: Messages, A>(
-    gateway: &Gateway<P, S, M, A>,
-    request: Request,
-) -> Result<Page, Refused> {
+async fn pull(gateway: &Gateway, request: Request) -> Result<Page, Refused> {
     let mut taken = guard::take(gateway, request).await?;
     let (topic, subscription) = subscription(&mut taken.parts).await?;
     let of = json::descriptor("geminga.v1.PullRequest");
@@ -237,11 +226,11 @@ async fn pull<P, S: Subscriber, M: Messages, A>(
         subscription: subscription.clone(),
         ..json::read(of, fields)?
     };
-    let pulled = gateway.subscriber.pull(guard::call(&taken.parts, message)).await?.into_inner();
+    let pulled = taken.session.pull(message).await?;
     let mut page = Page::new(&taken.parts.headers, [("segment", pulled.segment.into())]);
-    let (shown, rest) = seen::within(&pulled.deliveries, PAGE_BYTES_MAX);
-    seen::each(pulled.segment, shown, |seen| page.add(&topic, seen));
-    for release in seen::given_back(pulled.segment, rest).chunks(MESSAGES_MAX) {
+    let (shown, rest) = within(&pulled.deliveries, PAGE_BYTES_MAX);
+    each_seen(pulled.segment, shown, |seen| page.add(&topic, seen));
+    for release in given_back(pulled.segment, rest).chunks(MESSAGES_MAX) {
         let (topic, subscription) = (topic.clone(), subscription.clone());
         let done = DoneRequest {
             topic,
@@ -249,15 +238,12 @@ async fn pull<P, S: Subscriber, M: Messages, A>(
             release: release.to_vec(),
             ..DoneRequest::default()
         };
-        let _or_after_their_lease = gateway.messages.done(guard::call(&taken.parts, done)).await;
+        let _or_after_their_lease = taken.session.done(done).await;
     }
     Ok(page)
 }
 
-async fn peek<P, S: Subscriber, M, A>(
-    gateway: &Gateway<P, S, M, A>,
-    request: Request,
-) -> Result<Page, Refused> {
+async fn peek(gateway: &Gateway, request: Request) -> Result<Page, Refused> {
     let mut taken = guard::take(gateway, request).await?;
     let topic = topic(&mut taken.parts).await?;
     // The nested field is written flat in a query: offset=, time_ms= or at=.
@@ -277,16 +263,14 @@ async fn peek<P, S: Subscriber, M, A>(
     }
     let message = PeekRequest { topic: topic.clone(), ..json::read(of, fields)? };
     let segment = message.segment;
-    let peeked = gateway.subscriber.peek(guard::call(&taken.parts, message)).await?.into_inner();
+    let peeked = taken.session.peek(message).await?;
     let places = [
         ("segment", segment.into()),
         ("first_offset", peeked.first_offset),
         ("next_offset", peeked.next_offset),
     ];
     let mut page = Page::new(&taken.parts.headers, places);
-    seen::each(segment, seen::within(&peeked.deliveries, PAGE_BYTES_MAX).0, |seen| {
-        page.add(&topic, seen)
-    });
+    each_seen(segment, within(&peeked.deliveries, PAGE_BYTES_MAX).0, |seen| page.add(&topic, seen));
     Ok(page)
 }
 

@@ -27,11 +27,11 @@ const SEC_FETCH_MODE: HeaderName = HeaderName::from_static("sec-fetch-mode");
 
 /// Names under which pages may reach this server, beside loopback names and addresses.
 #[derive(Clone, Debug, Default)]
-pub struct Hosts(Arc<[String]>);
+pub(crate) struct Hosts(Arc<[String]>);
 
 impl Hosts {
     /// Takes names, or `host:port`, whose port is ignored.
-    pub fn new<'a>(names: impl IntoIterator<Item = &'a str>) -> Self {
+    pub(crate) fn new<'a>(names: impl IntoIterator<Item = &'a str>) -> Self {
         Self(names.into_iter().map(|name| host(name).unwrap_or_else(|| name.to_owned())).collect())
     }
 

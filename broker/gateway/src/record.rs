@@ -5,13 +5,11 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
+use geminga_core::messages::Outgoing;
 use geminga_proto::v1::{Header, Record};
 use serde_json::{Map, Value, json, value::RawValue};
 
-use crate::{
-    batches::Outgoing,
-    written::{self, FIELDS_MAX, Fields, Wrong},
-};
+use crate::written::{self, FIELDS_MAX, Fields, Wrong};
 
 /// Fields that a read adds: the message's place and delivery. They are ignored when it is published.
 const OF_READING: [&str; 9] = [

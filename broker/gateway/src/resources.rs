@@ -1,27 +1,18 @@
 //! The table of paths: each is one unary call, its request made from path, query and body.
 
-use std::future::Future;
+use std::pin::Pin;
 
 use axum::{
     Json, Router,
     extract::{FromRequestParts, RawPathParams, Request},
     http::Method,
     response::{IntoResponse, Response},
-    routing::{MethodFilter, on},
+    routing::{MethodFilter, MethodRouter, on},
 };
-use geminga_proto::{
-    admin::v1::{
-        DescribeSubscriptionRequest, access_server::Access, admin_server::Admin,
-        console_server::Console,
-    },
-    v1::messages_server::Messages,
-    v1::publisher_server::Publisher,
-    v1::subscriber_server::Subscriber,
-};
-use prost::Message;
+use geminga_core::Session;
+use geminga_proto::admin::v1::DescribeSubscriptionRequest;
 use prost_reflect::MessageDescriptor;
 use serde_json::{Map, Value};
-use tonic::Status;
 
 use crate::{
     Gateway,
@@ -45,25 +36,21 @@ const OF_SUBSCRIPTION: PathField = ("subscription", &["subscription"]);
 const ID: PathField = ("id", &["id"]);
 
 macro_rules! resources {
-    ($($method:ident $path:literal $service:ident . $call:ident ( $package:literal $request:ident ) -> $answer:ident [$($field:ident),*];)*) => {
+    ($($method:ident $path:literal $call:ident ( $package:literal $request:ident ) -> $answer:ident [$($field:ident),*];)*) => {
         /// Every path of the table.
-        pub(crate) fn routes<P: Publisher, S: Subscriber, M: Messages, A: Admin + Access + Console>(gateway: &Gateway<P, S, M, A>) -> Router {
+        pub(crate) fn routes(gateway: &Gateway) -> Router {
             let mut router = Router::new();
             $({
-                let gateway = gateway.clone();
-                let handler = move |request: Request| {
-                    let gateway = gateway.clone();
-                    async move {
-                        let row = Row {
-                            request: concat!($package, ".", stringify!($request)),
-                            answer: concat!($package, ".", stringify!($answer)),
-                            fields: &[$($field),*],
-                        };
-                        let service = std::sync::Arc::clone(&gateway.$service);
-                        row.serve(&gateway, request, async move |call| service.$call(call).await).await
-                    }
+                let row = Row {
+                    request: concat!($package, ".", stringify!($request)),
+                    answer: concat!($package, ".", stringify!($answer)),
+                    fields: &[$($field),*],
+                    call: |session, (asked, fields), answer| Box::pin(async move {
+                        let request = json::read(asked, fields)?;
+                        Ok(json::write(answer, &session.$call(request).await?))
+                    }),
                 };
-                router = router.route($path, on(MethodFilter::$method, handler));
+                router = router.route($path, row.route(MethodFilter::$method, gateway.clone()));
             })*
             router
         }
@@ -76,81 +63,83 @@ macro_rules! resources {
 }
 
 resources! {
-    GET "/v1/tenants" admin.list_tenants("geminga.admin.v1" ListTenantsRequest) -> ListTenantsResponse [];
-    POST "/v1/tenants" admin.create_tenant("geminga.admin.v1" CreateTenantRequest) -> Tenant [];
-    GET "/v1/tenants/{tenant}" admin.describe_tenant("geminga.admin.v1" DescribeTenantRequest) -> Tenant [TENANT];
-    DELETE "/v1/tenants/{tenant}" admin.delete_tenant("geminga.admin.v1" DeleteTenantRequest) -> DeleteTenantResponse [TENANT];
-    GET "/v1/tenants/{tenant}/namespaces" admin.list_namespaces("geminga.admin.v1" ListNamespacesRequest) -> ListNamespacesResponse [OF_TENANT];
-    POST "/v1/namespaces" admin.create_namespace("geminga.admin.v1" CreateNamespaceRequest) -> Namespace [];
-    GET "/v1/namespaces/{tenant}/{namespace}" admin.describe_namespace("geminga.admin.v1" DescribeNamespaceRequest) -> Namespace [NAMESPACE];
-    DELETE "/v1/namespaces/{tenant}/{namespace}" admin.delete_namespace("geminga.admin.v1" DeleteNamespaceRequest) -> DeleteNamespaceResponse [NAMESPACE];
-    GET "/v1/namespaces/{tenant}/{namespace}/topics" admin.list_topics("geminga.admin.v1" ListTopicsRequest) -> ListTopicsResponse [OF_NAMESPACE];
-    POST "/v1/topics" admin.create_topic("geminga.admin.v1" CreateTopicRequest) -> Topic [];
-    GET "/v1/topics/{tenant}/{namespace}/{topic}" admin.describe_topic("geminga.admin.v1" DescribeTopicRequest) -> Topic [TOPIC];
-    PATCH "/v1/topics/{tenant}/{namespace}/{topic}" admin.update_topic("geminga.admin.v1" UpdateTopicRequest) -> Topic [TOPIC];
-    DELETE "/v1/topics/{tenant}/{namespace}/{topic}" admin.delete_topic("geminga.admin.v1" DeleteTopicRequest) -> DeleteTopicResponse [TOPIC];
-    GET "/v1/topics/{tenant}/{namespace}/{topic}/location" admin.locate_topic("geminga.admin.v1" LocateTopicRequest) -> LocateTopicResponse [TOPIC];
-    GET "/v1/topics/{tenant}/{namespace}/{topic}/tier" admin.tier_status("geminga.admin.v1" TierStatusRequest) -> TierStatusResponse [OF_TOPIC];
-    GET "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions" admin.list_subscriptions("geminga.admin.v1" ListSubscriptionsRequest) -> ListSubscriptionsResponse [OF_TOPIC];
-    POST "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions" admin.create_subscription("geminga.admin.v1" CreateSubscriptionRequest) -> Subscription [OF_TOPIC];
-    GET "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}" admin.describe_subscription("geminga.admin.v1" DescribeSubscriptionRequest) -> Subscription [OF_TOPIC, SUBSCRIPTION];
-    PATCH "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}" admin.update_subscription("geminga.admin.v1" UpdateSubscriptionRequest) -> Subscription [OF_TOPIC, SUBSCRIPTION];
-    DELETE "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}" admin.delete_subscription("geminga.admin.v1" DeleteSubscriptionRequest) -> DeleteSubscriptionResponse [OF_TOPIC, SUBSCRIPTION];
-    GET "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/explain" subscriber.explain("geminga.v1" ExplainRequest) -> ExplainResponse [OF_TOPIC, OF_SUBSCRIPTION];
-    POST "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/settle" subscriber.settle("geminga.v1" SettleRequest) -> SettleResponse [OF_TOPIC, OF_SUBSCRIPTION];
-    POST "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/done" messages.done("geminga.v1" DoneRequest) -> DoneResponse [OF_TOPIC, OF_SUBSCRIPTION];
-    POST "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/seek" subscriber.seek("geminga.v1" SeekRequest) -> SeekResponse [OF_TOPIC, OF_SUBSCRIPTION];
-    GET "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/delayed" admin.list_delayed("geminga.admin.v1" ListDelayedRequest) -> ListDelayedResponse [OF_TOPIC, OF_SUBSCRIPTION];
-    POST "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/delayed/cancel" admin.cancel_delayed("geminga.admin.v1" CancelDelayedRequest) -> CancelDelayedResponse [OF_TOPIC, OF_SUBSCRIPTION];
-    GET "/v1/policies" admin.get_policies("geminga.admin.v1" GetPoliciesRequest) -> PoliciesResponse [];
-    PATCH "/v1/policies" admin.set_policies("geminga.admin.v1" SetPoliciesRequest) -> PoliciesResponse [];
-    GET "/v1/cluster" admin.describe_cluster("geminga.admin.v1" DescribeClusterRequest) -> Cluster [];
-    GET "/v1/brokers" admin.list_brokers("geminga.admin.v1" ListBrokersRequest) -> ListBrokersResponse [];
-    POST "/v1/brokers/{id}/drain" admin.drain_broker("geminga.admin.v1" DrainBrokerRequest) -> DrainBrokerResponse [ID];
-    GET "/v1/bookies" admin.list_bookies("geminga.admin.v1" ListBookiesRequest) -> ListBookiesResponse [];
-    POST "/v1/bookies/{id}/drain" admin.drain_bookie("geminga.admin.v1" DrainBookieRequest) -> DrainBookieResponse [ID];
-    GET "/v1/ledgers" admin.list_ledgers("geminga.admin.v1" ListLedgersRequest) -> ListLedgersResponse [];
-    GET "/v1/ledgers/{id}" admin.describe_ledger("geminga.admin.v1" DescribeLedgerRequest) -> Ledger [ID];
-    GET "/v1/console/actions" admin.list_actions("geminga.admin.v1" ListActionsRequest) -> ListActionsResponse [];
-    GET "/v1/console/topics" admin.list_topic_activity("geminga.admin.v1" ListTopicActivityRequest) -> ListTopicActivityResponse [];
-    GET "/v1/console/lag" admin.list_lag("geminga.admin.v1" ListLagRequest) -> ListLagResponse [];
-    POST "/v1/topics/{tenant}/{namespace}/{topic}/search" admin.search_messages("geminga.admin.v1" SearchMessagesRequest) -> SearchMessagesResponse [OF_TOPIC];
-    POST "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/seek/preview" admin.preview_seek("geminga.admin.v1" PreviewSeekRequest) -> PreviewSeekResponse [OF_TOPIC, OF_SUBSCRIPTION];
-    POST "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/replay" admin.replay_dead_letters("geminga.admin.v1" ReplayDeadLettersRequest) -> ReplayDeadLettersResponse [OF_TOPIC, OF_SUBSCRIPTION];
-    POST "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/dead-letters/search" admin.list_dead_letters("geminga.admin.v1" ListDeadLettersRequest) -> ListDeadLettersResponse [OF_TOPIC, OF_SUBSCRIPTION];
-    POST "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/dead-letters/discard" admin.discard_dead_letters("geminga.admin.v1" DiscardDeadLettersRequest) -> DiscardDeadLettersResponse [OF_TOPIC, OF_SUBSCRIPTION];
-    GET "/v1/grants" admin.list_grants("geminga.admin.v1" ListGrantsRequest) -> ListGrantsResponse [];
-    POST "/v1/grants" admin.add_grant("geminga.admin.v1" AddGrantRequest) -> Grant [];
-    DELETE "/v1/grants" admin.remove_grant("geminga.admin.v1" RemoveGrantRequest) -> RemoveGrantResponse [];
-    POST "/v1/tokens" admin.create_token("geminga.admin.v1" CreateTokenRequest) -> CreateTokenResponse [];
-    DELETE "/v1/tokens" admin.revoke_token("geminga.admin.v1" RevokeTokenRequest) -> RevokeTokenResponse [];
-    GET "/v1/principals" admin.list_principals("geminga.admin.v1" ListPrincipalsRequest) -> ListPrincipalsResponse [];
-    PATCH "/v1/principals" admin.update_principal("geminga.admin.v1" UpdatePrincipalRequest) -> Principal [];
-    DELETE "/v1/principals" admin.delete_principal("geminga.admin.v1" DeletePrincipalRequest) -> DeletePrincipalResponse [];
-    GET "/v1/auth/whoami" admin.who_am_i("geminga.admin.v1" WhoAmIRequest) -> WhoAmIResponse [];
-    GET "/v1/auth/can" admin.can("geminga.admin.v1" CanRequest) -> CanResponse [];
+    GET "/v1/tenants" list_tenants("geminga.admin.v1" ListTenantsRequest) -> ListTenantsResponse [];
+    POST "/v1/tenants" create_tenant("geminga.admin.v1" CreateTenantRequest) -> Tenant [];
+    GET "/v1/tenants/{tenant}" describe_tenant("geminga.admin.v1" DescribeTenantRequest) -> Tenant [TENANT];
+    DELETE "/v1/tenants/{tenant}" delete_tenant("geminga.admin.v1" DeleteTenantRequest) -> DeleteTenantResponse [TENANT];
+    GET "/v1/tenants/{tenant}/namespaces" list_namespaces("geminga.admin.v1" ListNamespacesRequest) -> ListNamespacesResponse [OF_TENANT];
+    POST "/v1/namespaces" create_namespace("geminga.admin.v1" CreateNamespaceRequest) -> Namespace [];
+    GET "/v1/namespaces/{tenant}/{namespace}" describe_namespace("geminga.admin.v1" DescribeNamespaceRequest) -> Namespace [NAMESPACE];
+    DELETE "/v1/namespaces/{tenant}/{namespace}" delete_namespace("geminga.admin.v1" DeleteNamespaceRequest) -> DeleteNamespaceResponse [NAMESPACE];
+    GET "/v1/namespaces/{tenant}/{namespace}/topics" list_topics("geminga.admin.v1" ListTopicsRequest) -> ListTopicsResponse [OF_NAMESPACE];
+    POST "/v1/topics" create_topic("geminga.admin.v1" CreateTopicRequest) -> Topic [];
+    GET "/v1/topics/{tenant}/{namespace}/{topic}" describe_topic("geminga.admin.v1" DescribeTopicRequest) -> Topic [TOPIC];
+    PATCH "/v1/topics/{tenant}/{namespace}/{topic}" update_topic("geminga.admin.v1" UpdateTopicRequest) -> Topic [TOPIC];
+    DELETE "/v1/topics/{tenant}/{namespace}/{topic}" delete_topic("geminga.admin.v1" DeleteTopicRequest) -> DeleteTopicResponse [TOPIC];
+    GET "/v1/topics/{tenant}/{namespace}/{topic}/location" locate_topic("geminga.admin.v1" LocateTopicRequest) -> LocateTopicResponse [TOPIC];
+    GET "/v1/topics/{tenant}/{namespace}/{topic}/tier" tier_status("geminga.admin.v1" TierStatusRequest) -> TierStatusResponse [OF_TOPIC];
+    GET "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions" list_subscriptions("geminga.admin.v1" ListSubscriptionsRequest) -> ListSubscriptionsResponse [OF_TOPIC];
+    POST "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions" create_subscription("geminga.admin.v1" CreateSubscriptionRequest) -> Subscription [OF_TOPIC];
+    GET "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}" describe_subscription("geminga.admin.v1" DescribeSubscriptionRequest) -> Subscription [OF_TOPIC, SUBSCRIPTION];
+    PATCH "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}" update_subscription("geminga.admin.v1" UpdateSubscriptionRequest) -> Subscription [OF_TOPIC, SUBSCRIPTION];
+    DELETE "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}" delete_subscription("geminga.admin.v1" DeleteSubscriptionRequest) -> DeleteSubscriptionResponse [OF_TOPIC, SUBSCRIPTION];
+    GET "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/explain" explain("geminga.v1" ExplainRequest) -> ExplainResponse [OF_TOPIC, OF_SUBSCRIPTION];
+    POST "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/settle" settle("geminga.v1" SettleRequest) -> SettleResponse [OF_TOPIC, OF_SUBSCRIPTION];
+    POST "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/done" done("geminga.v1" DoneRequest) -> DoneResponse [OF_TOPIC, OF_SUBSCRIPTION];
+    POST "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/seek" seek("geminga.v1" SeekRequest) -> SeekResponse [OF_TOPIC, OF_SUBSCRIPTION];
+    GET "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/delayed" list_delayed("geminga.admin.v1" ListDelayedRequest) -> ListDelayedResponse [OF_TOPIC, OF_SUBSCRIPTION];
+    POST "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/delayed/cancel" cancel_delayed("geminga.admin.v1" CancelDelayedRequest) -> CancelDelayedResponse [OF_TOPIC, OF_SUBSCRIPTION];
+    GET "/v1/policies" get_policies("geminga.admin.v1" GetPoliciesRequest) -> PoliciesResponse [];
+    PATCH "/v1/policies" set_policies("geminga.admin.v1" SetPoliciesRequest) -> PoliciesResponse [];
+    GET "/v1/cluster" describe_cluster("geminga.admin.v1" DescribeClusterRequest) -> Cluster [];
+    GET "/v1/brokers" list_brokers("geminga.admin.v1" ListBrokersRequest) -> ListBrokersResponse [];
+    POST "/v1/brokers/{id}/drain" drain_broker("geminga.admin.v1" DrainBrokerRequest) -> DrainBrokerResponse [ID];
+    GET "/v1/bookies" list_bookies("geminga.admin.v1" ListBookiesRequest) -> ListBookiesResponse [];
+    POST "/v1/bookies/{id}/drain" drain_bookie("geminga.admin.v1" DrainBookieRequest) -> DrainBookieResponse [ID];
+    GET "/v1/ledgers" list_ledgers("geminga.admin.v1" ListLedgersRequest) -> ListLedgersResponse [];
+    GET "/v1/ledgers/{id}" describe_ledger("geminga.admin.v1" DescribeLedgerRequest) -> Ledger [ID];
+    GET "/v1/console/actions" list_actions("geminga.admin.v1" ListActionsRequest) -> ListActionsResponse [];
+    GET "/v1/console/topics" list_topic_activity("geminga.admin.v1" ListTopicActivityRequest) -> ListTopicActivityResponse [];
+    GET "/v1/console/lag" list_lag("geminga.admin.v1" ListLagRequest) -> ListLagResponse [];
+    POST "/v1/topics/{tenant}/{namespace}/{topic}/search" search_messages("geminga.admin.v1" SearchMessagesRequest) -> SearchMessagesResponse [OF_TOPIC];
+    POST "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/seek/preview" preview_seek("geminga.admin.v1" PreviewSeekRequest) -> PreviewSeekResponse [OF_TOPIC, OF_SUBSCRIPTION];
+    POST "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/replay" replay_dead_letters("geminga.admin.v1" ReplayDeadLettersRequest) -> ReplayDeadLettersResponse [OF_TOPIC, OF_SUBSCRIPTION];
+    POST "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/dead-letters/search" list_dead_letters("geminga.admin.v1" ListDeadLettersRequest) -> ListDeadLettersResponse [OF_TOPIC, OF_SUBSCRIPTION];
+    POST "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/dead-letters/discard" discard_dead_letters("geminga.admin.v1" DiscardDeadLettersRequest) -> DiscardDeadLettersResponse [OF_TOPIC, OF_SUBSCRIPTION];
+    GET "/v1/grants" list_grants("geminga.admin.v1" ListGrantsRequest) -> ListGrantsResponse [];
+    POST "/v1/grants" add_grant("geminga.admin.v1" AddGrantRequest) -> Grant [];
+    DELETE "/v1/grants" remove_grant("geminga.admin.v1" RemoveGrantRequest) -> RemoveGrantResponse [];
+    POST "/v1/tokens" create_token("geminga.admin.v1" CreateTokenRequest) -> CreateTokenResponse [];
+    DELETE "/v1/tokens" revoke_token("geminga.admin.v1" RevokeTokenRequest) -> RevokeTokenResponse [];
+    GET "/v1/principals" list_principals("geminga.admin.v1" ListPrincipalsRequest) -> ListPrincipalsResponse [];
+    PATCH "/v1/principals" update_principal("geminga.admin.v1" UpdatePrincipalRequest) -> Principal [];
+    DELETE "/v1/principals" delete_principal("geminga.admin.v1" DeletePrincipalRequest) -> DeletePrincipalResponse [];
+    GET "/v1/auth/whoami" who_am_i("geminga.admin.v1" WhoAmIRequest) -> WhoAmIResponse [];
+    GET "/v1/auth/can" can("geminga.admin.v1" CanRequest) -> CanResponse [];
 }
 
+/// Reads a request from its fields, calls the session, and writes the response. Only this is compiled once for each path.
+type Call = for<'a> fn(
+    &'a Session,
+    (MessageDescriptor, Map<String, Value>),
+    MessageDescriptor,
+) -> Pin<Box<dyn Future<Output = Result<Value, Refused>> + Send + 'a>>;
+
 /// One path, as its handler needs it.
+#[derive(Clone, Copy)]
 struct Row {
     request: &'static str,
     answer: &'static str,
     fields: &'static [PathField],
+    call: Call,
 }
 
 impl Row {
-    async fn serve<P, S, M, A, Q, R, F>(
-        self,
-        gateway: &Gateway<P, S, M, A>,
-        request: Request,
-        call: impl FnOnce(tonic::Request<Q>) -> F,
-    ) -> Response
-    where
-        A: Admin,
-        Q: Message + Default,
-        R: Message,
-        F: Future<Output = Result<tonic::Response<R>, Status>>,
-    {
+    fn route(self, method: MethodFilter, gateway: Gateway) -> MethodRouter {
+        on(method, async move |request: Request| self.serve(&gateway, request).await)
+    }
+
+    async fn serve(self, gateway: &Gateway, request: Request) -> Response {
         let answered = async {
             let mut taken = guard::take(gateway, request).await?;
             let of = json::descriptor(self.request);
@@ -159,26 +148,20 @@ impl Row {
                 fields.insert(field.to_owned(), text.into());
             }
             if self.request == "geminga.admin.v1.UpdateSubscriptionRequest" {
-                complete(gateway, &taken.parts, &mut fields).await?;
+                complete(&taken.session, &mut fields).await?;
             }
-            let message = json::read(of, fields)?;
-            let answer = call(guard::call(&taken.parts, message)).await?.into_inner();
-            Ok(Json(json::write(json::descriptor(self.answer), &answer)).into_response())
+            let answer = (self.call)(&taken.session, (of, fields), json::descriptor(self.answer));
+            Ok(Json(answer.await?).into_response())
         };
         answered.await.unwrap_or_else(|refused: Refused| refused.into_response())
     }
 }
 
 /// Completes a PATCH of a subscription: the call replaces all settings, so those that the request leaves out are read and added.
-async fn complete<P, S, M, A: Admin>(
-    gateway: &Gateway<P, S, M, A>,
-    parts: &axum::http::request::Parts,
-    fields: &mut Map<String, Value>,
-) -> Result<(), Refused> {
+async fn complete(session: &Session, fields: &mut Map<String, Value>) -> Result<(), Refused> {
     let text = |name: &str| fields.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
     let request = DescribeSubscriptionRequest { topic: text("topic"), name: text("name") };
-    let call = guard::call(parts, request);
-    let stands = gateway.admin.describe_subscription(call).await?.into_inner();
+    let stands = session.describe_subscription(request).await?;
     let stands = json::write(json::descriptor("geminga.admin.v1.Subscription"), &stands);
     let Some(settings) = stands.get("settings") else { return Ok(()) };
     let asked = fields.remove("settings").unwrap_or_else(|| Value::Object(Map::new()));

@@ -7,6 +7,14 @@ use tracing_subscriber::EnvFilter;
 /// Overrides the default filter, in the syntax of `tracing_subscriber::EnvFilter`, such as `info,geminga_bookie=debug`.
 const FILTER_VARIABLE: &str = "GEMINGA_LOG";
 
+/// The target `geminga_broker` and its modules select the logs of all the broker's crates, as they did when it was one crate.
+/// Each row has a module path behind that name, and the targets that it also stands for. The first matching row applies.
+const BROKER_TARGETS: [(&str, &[&str]); 3] = [
+    ("::kafka", &["geminga_kafka"]),
+    ("::broker", &["geminga_core::start"]),
+    ("", &["geminga_core", "geminga_grpc", "geminga_kafka"]),
+];
+
 /// How log lines look.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LogFormat {
@@ -38,18 +46,34 @@ pub fn init_logging(format: LogFormat, default_filter: &str) {
 
 /// The filter, and what was wrong with the wanted one.
 fn choose_filter(wanted: &str, default_filter: &str) -> (EnvFilter, Option<String>) {
-    let default = || EnvFilter::new(default_filter);
+    let default = || EnvFilter::new(with_broker_crates(default_filter));
     if wanted.trim().is_empty() {
         return (default(), None);
     }
-    match EnvFilter::builder().parse(wanted) {
+    match EnvFilter::builder().parse(with_broker_crates(wanted)) {
         Ok(filter) => (filter, None),
         Err(error) => (default(), Some(error.to_string())),
     }
 }
 
+/// Repeats each directive about `geminga_broker` for the broker's crates. The copies come first, so that a directive that names such
+/// a crate itself replaces them.
+fn with_broker_crates(filter: &str) -> String {
+    let mut directives = Vec::new();
+    for rest in filter.split(',').filter_map(|one| one.trim().strip_prefix("geminga_broker")) {
+        let row =
+            BROKER_TARGETS.iter().find_map(|(path, to)| Some((rest.strip_prefix(path)?, *to)));
+        let (rest, targets) = row.expect("the last row matches everything");
+        directives.extend(targets.iter().map(|target| format!("{target}{rest}")));
+    }
+    directives.push(filter.to_owned());
+    directives.join(",")
+}
+
 #[cfg(test)]
 mod tests {
+    use tracing::{Level, enabled};
+
     use super::*;
 
     #[test]
@@ -61,6 +85,37 @@ mod tests {
         assert_eq!(chosen("geminga_bookie=debug"), ("geminga_bookie=debug".to_owned(), false));
         assert_eq!(chosen(" "), ("info".to_owned(), false));
         assert_eq!(chosen("info,geminga=loud"), ("info".to_owned(), true));
+    }
+
+    #[test]
+    fn the_target_geminga_broker_selects_the_logs_of_all_broker_crates() {
+        let selected = |wanted| {
+            let filter = choose_filter(wanted, "off").0;
+            assert_eq!(choose_filter("", wanted).0.to_string(), filter.to_string(), "as log.level");
+            let subscriber = tracing_subscriber::fmt().with_env_filter(filter);
+            tracing::subscriber::with_default(subscriber.finish(), || {
+                [
+                    enabled!(target: "geminga_core::ownership::moves", Level::DEBUG),
+                    enabled!(target: "geminga_core::start", Level::DEBUG),
+                    enabled!(target: "geminga_grpc::server", Level::DEBUG),
+                    enabled!(target: "geminga_kafka::groups", Level::DEBUG),
+                    enabled!(target: "geminga_bookie", Level::DEBUG),
+                ]
+            })
+        };
+        assert_eq!(selected("info,geminga_broker=debug"), [true, true, true, true, false]);
+        assert_eq!(selected("geminga_broker"), [true, true, true, true, false]);
+        assert_eq!(selected("debug,geminga_broker=warn"), [false, false, false, false, true]);
+        assert_eq!(selected("geminga_broker::ownership=debug"), [true, false, false, false, false]);
+        assert_eq!(selected("geminga_broker::broker=debug"), [false, true, false, false, false]);
+        assert_eq!(
+            selected("geminga_broker::kafka::groups=debug"),
+            [false, false, false, true, false]
+        );
+        assert_eq!(
+            selected("geminga_kafka=off,geminga_broker=debug"),
+            [true, true, true, false, false]
+        );
     }
 
     #[test]

@@ -17,12 +17,12 @@ use geminga_proto::{
 use super::drains::{check_id, set_wish};
 use crate::{catalog::Record, context::Context, errors::Refusal, mirror::read_all};
 
-pub(super) async fn list(context: &Context) -> Result<ListBookiesResponse, Refusal> {
+pub(crate) async fn list(context: &Context) -> Result<ListBookiesResponse, Refusal> {
     Ok(ListBookiesResponse { bookies: all(context).await?.into_values().collect() })
 }
 
 /// Writes or takes back the operator's wish that a bookie gives its ledgers away for good (DC1).
-pub(super) async fn drain(
+pub(crate) async fn drain(
     context: &Context,
     request: &DrainBookieRequest,
 ) -> Result<DrainBookieResponse, Refusal> {

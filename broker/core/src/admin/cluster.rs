@@ -40,7 +40,7 @@ const FULL: &str = "some bookies take no messages: `geminga bookie ls` shows the
 const LATE: u32 = 4;
 
 /// All figures are of one revision of the store.
-pub(super) async fn describe(context: &Context) -> Result<Cluster, Refusal> {
+pub(crate) async fn describe(context: &Context) -> Result<Cluster, Refusal> {
     let store = context.catalog.store();
     let (revision, found) = store.get(&keys::cluster()).await?;
     let found = found.ok_or_else(|| Refusal::internal("the cluster has no record"))?;
@@ -57,6 +57,8 @@ pub(super) async fn describe(context: &Context) -> Result<Cluster, Refusal> {
     let mut advice: Vec<String> = space.advice().into_iter().map(str::to_owned).collect();
     advice.extend((record.generation != record.confirmed).then(|| UNCONFIRMED.to_owned()));
     advice.extend((writable < availables.len()).then(|| FULL.to_owned()));
+    let brokers = all(keys::brokers()).await?.1;
+    advice.extend(crate::feature_level::hold_advice(record.feature_level, &brokers));
     let backups = context.config.backups.as_ref();
     advice.extend(
         backups.filter(|backups| age > backups.interval * LATE).map(|_| NO_BACKUP.to_owned()),
@@ -68,7 +70,7 @@ pub(super) async fn describe(context: &Context) -> Result<Cluster, Refusal> {
         feature_level: record.feature_level,
         bundles: record.bundles,
         bundles_claimed: count(&all(keys::owners()).await?.1),
-        brokers: count(&all(keys::brokers()).await?.1),
+        brokers: count(&brokers),
         bookies: count(&availables),
         bookies_writable: u32::try_from(writable).unwrap_or(u32::MAX),
         ledgers_under_replicated: {
@@ -98,7 +100,7 @@ async fn claims(context: &Context) -> Result<BTreeMap<Bundle, Claim>, Refusal> {
     all.iter().filter_map(claim).collect()
 }
 
-pub(super) async fn list_brokers(context: &Context) -> Result<ListBrokersResponse, Refusal> {
+pub(crate) async fn list_brokers(context: &Context) -> Result<ListBrokersResponse, Refusal> {
     let store = context.catalog.store();
     let mut bundles: BTreeMap<String, u32> = BTreeMap::new();
     for claim in claims(context).await?.into_values() {
@@ -123,7 +125,7 @@ pub(super) async fn list_brokers(context: &Context) -> Result<ListBrokersRespons
 }
 
 /// Writes or takes back the wish that a broker gives its bundles away.
-pub(super) async fn drain_broker(
+pub(crate) async fn drain_broker(
     context: &Context,
     request: &DrainBrokerRequest,
 ) -> Result<DrainBrokerResponse, Refusal> {
@@ -140,7 +142,7 @@ pub(super) async fn drain_broker(
     Ok(DrainBrokerResponse { bundles_left: u32::try_from(left).unwrap_or(u32::MAX) })
 }
 
-pub(super) async fn locate(
+pub(crate) async fn locate(
     context: &Context,
     request: &LocateTopicRequest,
 ) -> Result<LocateTopicResponse, Refusal> {

@@ -21,7 +21,7 @@ use crate::{
     relay,
 };
 
-pub(super) fn tenant(tenant: &catalog::Tenant, namespaces: Option<usize>) -> Tenant {
+pub(crate) fn tenant(tenant: &catalog::Tenant, namespaces: Option<usize>) -> Tenant {
     Tenant {
         name: tenant.name.to_string(),
         created_at_ms: tenant.created_at_ms,
@@ -29,7 +29,7 @@ pub(super) fn tenant(tenant: &catalog::Tenant, namespaces: Option<usize>) -> Ten
     }
 }
 
-pub(super) fn namespace(namespace: &catalog::Namespace, topics: Option<usize>) -> Namespace {
+pub(crate) fn namespace(namespace: &catalog::Namespace, topics: Option<usize>) -> Namespace {
     Namespace {
         name: namespace.name.to_string(),
         created_at_ms: namespace.created_at_ms,
@@ -42,7 +42,7 @@ fn bounded(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }
 
-pub(super) fn topic(topic: &catalog::Topic) -> Topic {
+pub(crate) fn topic(topic: &catalog::Topic) -> Topic {
     Topic {
         name: topic.name.to_string(),
         id: topic.id.0,
@@ -53,7 +53,7 @@ pub(super) fn topic(topic: &catalog::Topic) -> Topic {
 }
 
 /// The topic with the state of every segment, as its owner tells it. A segment that is not loaded is not loaded for this.
-pub(super) async fn topic_with_segments(context: &SharedContext, found: &catalog::Topic) -> Topic {
+pub(crate) async fn topic_with_segments(context: &SharedContext, found: &catalog::Topic) -> Topic {
     let states = found.segment_ids().map(|id| async move {
         let reply = relay::ask_if_claimed(context, id, Verb::Describe(Describe {})).await;
         let unknown = SegmentState { segment: id.segment, ..SegmentState::default() };
@@ -62,7 +62,7 @@ pub(super) async fn topic_with_segments(context: &SharedContext, found: &catalog
     Topic { segments: futures::future::join_all(states).await, ..topic(found) }
 }
 
-pub fn segment_state(segment: &Segment) -> SegmentState {
+pub(crate) fn segment_state(segment: &Segment) -> SegmentState {
     let stats = segment.ledger().stats();
     let compaction = segment.ledger().compaction();
     SegmentState {
@@ -79,7 +79,7 @@ pub fn segment_state(segment: &Segment) -> SegmentState {
     }
 }
 
-pub(super) fn subscription(
+pub(crate) fn subscription(
     topic: &catalog::Topic,
     subscription: &catalog::Subscription,
 ) -> Subscription {
@@ -100,13 +100,13 @@ pub(super) fn subscription(
 }
 
 /// The Kafka group of a subscription whose segments know of no members.
-pub(super) fn empty_group(subscription: &catalog::Subscription) -> Option<KafkaGroup> {
+pub(crate) fn empty_group(subscription: &catalog::Subscription) -> Option<KafkaGroup> {
     let empty = || KafkaGroup { state: "Empty".to_owned(), ..KafkaGroup::default() };
-    subscription.is_kafka_group().then(empty)
+    subscription.has_external_offsets().then(empty)
 }
 
 /// Where the closed ledgers of a loaded segment lie.
-pub fn tier(segment: &Segment) -> SegmentTier {
+pub(crate) fn tier(segment: &Segment) -> SegmentTier {
     let status = segment.ledger().tier_status();
     SegmentTier {
         segment: segment.id().segment,
@@ -165,7 +165,7 @@ fn backlog_action(action: BacklogAction) -> pb::BacklogAction {
 }
 
 /// The cursor of a subscription on a loaded segment.
-pub fn cursor(segment: &Segment, subscription: SubscriptionId) -> Option<CursorState> {
+pub(crate) fn cursor(segment: &Segment, subscription: SubscriptionId) -> Option<CursorState> {
     let (next, settled) = segment.ledger().settled(subscription)?;
     let backlog = segment.ledger().backlog_of(subscription)?;
     let seen = segment.dispatchers().seen(subscription).unwrap_or_default();

@@ -21,7 +21,7 @@ use super::bookies;
 use crate::{catalog::Record, context::Context, errors::Refusal, mirror::read_all};
 
 /// One page in the order of the ids: of all ledgers, of a topic's, or of those that lack copies.
-pub(super) async fn list(
+pub(crate) async fn list(
     context: &Context,
     request: &ListLedgersRequest,
 ) -> Result<ListLedgersResponse, Refusal> {
@@ -49,7 +49,7 @@ pub(super) async fn list(
     Ok(ListLedgersResponse { ledgers, next_page_token: last.unwrap_or_default() })
 }
 
-pub(super) async fn describe(
+pub(crate) async fn describe(
     context: &Context,
     request: &DescribeLedgerRequest,
 ) -> Result<Ledger, Refusal> {

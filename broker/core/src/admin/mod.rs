@@ -1,14 +1,9 @@
-//! The gRPC service `Admin`: tenants, namespaces, topics and subscriptions; the cluster, policies and tiers. And `Access` and `Console`.
+//! The work behind the administrative calls about the cluster, ledgers, policies and tiers, and the descriptions that they return.
 
-mod access;
-mod bookies;
-mod cluster;
-mod console;
-pub mod describe;
+pub(crate) mod bookies;
+pub(crate) mod cluster;
+pub(crate) mod describe;
 mod drains;
-mod ledgers;
-mod policies;
-mod service;
-mod tier;
-
-pub use service::AdminService;
+pub(crate) mod ledgers;
+pub(crate) mod policies;
+pub(crate) mod tier;

@@ -8,14 +8,14 @@ use crate::{
     errors::Refusal,
 };
 
-pub(super) async fn get(
+pub(crate) async fn get(
     context: &Context,
     request: &GetPoliciesRequest,
 ) -> Result<PoliciesResponse, Refusal> {
     Ok(described(&context.catalog.policies(&Scope::parse(&request.scope)?).await?))
 }
 
-pub(super) async fn set(
+pub(crate) async fn set(
     context: &Context,
     request: &SetPoliciesRequest,
 ) -> Result<PoliciesResponse, Refusal> {

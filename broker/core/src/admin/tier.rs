@@ -18,7 +18,7 @@ use crate::{
 /// Segments of a topic that are worked on at a time.
 const SEGMENTS_AT_ONCE: usize = 4;
 
-pub(super) async fn status(
+pub(crate) async fn status(
     context: &SharedContext,
     request: &TierStatusRequest,
 ) -> Result<TierStatusResponse, Refusal> {
@@ -35,7 +35,7 @@ pub(super) async fn status(
 ///
 /// # Errors
 /// PERMISSION_DENIED, TOO_MANY_STREAMS, TOPIC_NOT_FOUND; what comes later ends the stream.
-pub(super) async fn walk<R: Authorized + Clone + Send + Sync + 'static>(
+pub(crate) async fn walk<R: Authorized + Clone + Send + Sync + 'static>(
     shared: &SharedContext,
     connection: &Connection,
     request: &R,

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 /// Somebody whose proof was good when it was shown.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Caller {
+pub(crate) struct Caller {
     pub principal: Principal,
     pub groups: Vec<Principal>,
     /// The static token that it showed.
@@ -23,7 +23,7 @@ pub struct Caller {
 
 impl Caller {
     /// With a proof that does not end.
-    pub fn named(principal: Principal) -> Self {
+    pub(crate) fn named(principal: Principal) -> Self {
         Self {
             principal,
             groups: Vec::new(),
@@ -35,21 +35,21 @@ impl Caller {
     }
 
     /// From [`Self::names`] as text.
-    pub fn of_names(names: &[String]) -> Option<Self> {
+    pub(crate) fn of_names(names: &[String]) -> Option<Self> {
         let mut names = names.iter().map(|name| Principal::parse_any(name).ok());
         let principal = names.next()??;
         Some(Self { groups: names.collect::<Option<_>>()?, ..Self::named(principal) })
     }
 
     /// The principal, then its groups.
-    pub fn names(&self) -> impl Iterator<Item = &Principal> {
+    pub(crate) fn names(&self) -> impl Iterator<Item = &Principal> {
         std::iter::once(&self.principal).chain(&self.groups)
     }
 }
 
 /// One request as the gate knows it.
 #[derive(Debug)]
-pub struct Pass {
+pub(crate) struct Pass {
     pub caller: Caller,
     pub address: SocketAddr,
     /// Why the credential does not count, in a mode that lets it pass as anonymous.
@@ -63,7 +63,7 @@ pub struct Pass {
 }
 
 impl Pass {
-    pub fn new(caller: Caller, address: SocketAddr) -> Self {
+    pub(crate) fn new(caller: Caller, address: SocketAddr) -> Self {
         Self {
             caller,
             address,
@@ -74,7 +74,13 @@ impl Pass {
         }
     }
 
-    pub fn anonymous(address: SocketAddr) -> Self {
+    /// The same caller, for another request.
+    pub(crate) fn fork(&self) -> Self {
+        let (caller, problem) = (self.caller.clone(), self.problem.clone());
+        Self { caller, problem, needs: Mutex::default(), ..*self }
+    }
+
+    pub(crate) fn anonymous(address: SocketAddr) -> Self {
         Self::new(Caller::named(Principal::anonymous()), address)
     }
 

@@ -16,7 +16,7 @@ const LOOK_PAUSE: Duration = Duration::from_millis(250);
 const LOOK_EVERY: Duration = Duration::from_secs(4);
 
 /// Why something is allowed.
-pub enum Allowed {
+pub(crate) enum Allowed {
     Grant(Grant),
     Settings,
     Broker,
@@ -27,7 +27,7 @@ impl Gate {
     ///
     /// # Errors
     /// PERMISSION_DENIED with the grant that is missing; UNAUTHENTICATED.
-    pub fn decide(
+    pub(crate) fn decide(
         &self,
         caller: &Caller,
         action: Action,
@@ -74,7 +74,7 @@ impl Gate {
     }
 
     /// The scopes within which a caller is let do this.
-    pub fn scopes(&self, caller: &Caller, action: Action) -> Vec<Scope> {
+    pub(crate) fn scopes(&self, caller: &Caller, action: Action) -> Vec<Scope> {
         if self.mode() != Mode::On || self.decide(caller, action, &Scope::Cluster).is_ok() {
             return vec![Scope::Cluster];
         }
@@ -90,7 +90,11 @@ impl Gate {
     ///
     /// # Errors
     /// INVALID_NAME for names that cannot exist; as [`Self::decide`].
-    pub fn admit(&self, pass: &Pass, request: &impl Authorized) -> Result<Option<Scope>, Refusal> {
+    pub(crate) fn admit(
+        &self,
+        pass: &Pass,
+        request: &impl Authorized,
+    ) -> Result<Option<Scope>, Refusal> {
         let needs = request.needs()?;
         // Noted first: a change is seen either by the check below, or by who watches the stream.
         pass.needs.lock().clone_from(&needs);
@@ -102,7 +106,7 @@ impl Gate {
     ///
     /// # Errors
     /// As [`Self::admit`].
-    pub fn check(&self, pass: &Pass, request: &impl Authorized) -> Result<(), Refusal> {
+    pub(crate) fn check(&self, pass: &Pass, request: &impl Authorized) -> Result<(), Refusal> {
         self.check_all(pass, &request.needs()?)
     }
 
@@ -143,7 +147,7 @@ impl Gate {
     }
 
     /// Time until the caller's token ends, where that ends its streams.
-    pub fn time_left(&self, pass: &Pass) -> Option<Duration> {
+    pub(crate) fn time_left(&self, pass: &Pass) -> Option<Duration> {
         let at = pass.caller.expires_at_ms.filter(|_| self.mode() == Mode::On)?;
         Some(Duration::from_millis(at.saturating_sub(self.clock.now().0)))
     }
@@ -152,7 +156,7 @@ impl Gate {
     ///
     /// # Errors
     /// As [`Self::decide`].
-    pub fn still_admits(&self, pass: &Pass) -> Result<(), Refusal> {
+    pub(crate) fn still_admits(&self, pass: &Pass) -> Result<(), Refusal> {
         if self.mode() != Mode::On {
             return Ok(());
         }
@@ -162,7 +166,7 @@ impl Gate {
     }
 
     /// Resolves when what was admitted is allowed no longer. The refusal is one after which clients come again: their next token may be good.
-    pub async fn lapsed(&self, pass: &Pass) -> Refusal {
+    pub(crate) async fn lapsed(&self, pass: &Pass) -> Refusal {
         if self.mode() != Mode::On {
             return std::future::pending().await;
         }
@@ -182,7 +186,7 @@ impl Gate {
     }
 
     /// For the audit: what is to be written down of a request, if it changes anything.
-    pub fn change<R: Authorized>(&self, pass: &Pass, request: &R) -> Change<'_> {
+    pub(crate) fn change<R: Authorized>(&self, pass: &Pass, request: &R) -> Change<'_> {
         let need =
             (R::IS_CHANGE && self.audit.is_some()).then(|| request.needs().ok()?.pop()).flatten();
         let event = need.map(|(action, scope)| Event {
@@ -206,13 +210,13 @@ fn event(pass: &Pass, action: Action, scope: &Scope) -> Event {
 }
 
 /// A change under way. It is written down also if its caller hangs up, since it may have happened.
-pub struct Change<'a> {
+pub(crate) struct Change<'a> {
     gate: &'a Gate,
     event: Option<Event>,
 }
 
 impl Change<'_> {
-    pub async fn ended<T>(mut self, result: Result<T, Refusal>) -> Result<T, Refusal> {
+    pub(crate) async fn ended<T>(mut self, result: Result<T, Refusal>) -> Result<T, Refusal> {
         if let (Some(event), Some(audit)) = (self.event.take(), &self.gate.audit) {
             let verdict =
                 result.as_ref().map_or_else(|refusal| refusal.reason.as_str(), |_| "done");

@@ -24,7 +24,7 @@ const NO_ALT_NAME: &str = "the client certificate has no DNS name or URI as a su
 impl Gate {
     /// # Errors
     /// UNAUTHENTICATED; PERMISSION_DENIED for the headers of a relay that is no broker; BUSY while an issuer is away.
-    pub async fn identify(
+    pub(crate) async fn identify(
         &self,
         headers: &MetadataMap,
         peer: &Peer,
@@ -176,7 +176,7 @@ impl Gate {
     }
 
     /// Counts it and writes it down.
-    pub fn failed_proof(
+    pub(crate) fn failed_proof(
         &self,
         address: SocketAddr,
         refusal: Refusal,
@@ -197,7 +197,7 @@ impl Gate {
     }
 
     /// The caller's names that matter: of hundreds of groups few have grants.
-    pub fn names_of(&self, caller: &Caller) -> Vec<String> {
+    pub(crate) fn names_of(&self, caller: &Caller) -> Vec<String> {
         let rights = self.rights();
         let matters = |name: &&Principal| {
             **name == caller.principal
@@ -212,7 +212,7 @@ impl Gate {
     }
 
     /// Says in a request to another broker for whom it is made.
-    pub fn relay(&self, pass: &Pass, headers: &mut MetadataMap) {
+    pub(crate) fn relay(&self, pass: &Pass, headers: &mut MetadataMap) {
         relayed::write(headers, &pass.on_behalf(self.names_of(&pass.caller)), pass.is_internal);
     }
 }

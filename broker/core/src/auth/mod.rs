@@ -13,9 +13,10 @@ mod follow;
 mod identify;
 mod issuers;
 mod jwt;
+mod login;
 mod relayed;
 mod rights;
-mod sasl;
+pub(crate) mod sasl;
 mod table;
 
 use std::{
@@ -35,12 +36,12 @@ use geminga_runtime::{
 use tokio::{sync::watch, time::sleep};
 
 use self::{audit::Audit, issuers::Issuers};
-pub use self::{
+pub(crate) use self::{
     caller::{Caller, Pass},
-    decide::Allowed,
+    decide::{Allowed, Change},
+    login::scram_keys,
     relayed::{PROOFS_SINCE, RelayKey},
     rights::{FORMAT, Rights},
-    sasl::scram_keys,
     table::{Authorized, DeleteRecords, ReadMetrics, SetKafkaAcl, scope_or_cluster},
 };
 use crate::{
@@ -50,7 +51,7 @@ use crate::{
 };
 
 #[derive(Debug)]
-pub struct Gate {
+pub(crate) struct Gate {
     config: AuthConfig,
     links: Links,
     rights: watch::Receiver<Rights>,
@@ -63,7 +64,7 @@ pub struct Gate {
     metrics: AuthMetrics,
 }
 
-pub struct GateParts {
+pub(crate) struct GateParts {
     pub store: SharedStore,
     pub relay_key: RelayKey,
     pub feature_level: Arc<AtomicU32>,
@@ -73,7 +74,7 @@ pub struct GateParts {
 
 impl Gate {
     /// It knows no grants before it has [`Self::caught_up`].
-    pub fn start(
+    pub(crate) fn start(
         broker: &BrokerConfig,
         parts: GateParts,
         tasks: &Tasks,
@@ -119,22 +120,22 @@ impl Gate {
         Ok(gate)
     }
 
-    pub fn mode(&self) -> Mode {
+    pub(crate) fn mode(&self) -> Mode {
         self.config.mode
     }
 
     /// Not to be held over an await, or while it is called again.
-    pub fn rights(&self) -> watch::Ref<'_, Rights> {
+    pub(crate) fn rights(&self) -> watch::Ref<'_, Rights> {
         self.rights.borrow()
     }
 
     /// Resolves when the rights are of this version or a later one; the first is 1.
-    pub async fn caught_up(&self, version: u64) {
+    pub(crate) async fn caught_up(&self, version: u64) {
         let _or_stopped =
             self.rights.clone().wait_for(|rights| rights.version >= version).await.map(drop);
     }
 
-    pub async fn write_repeats(&self) {
+    pub(crate) async fn write_repeats(&self) {
         if let Some(audit) = &self.audit {
             audit.end_window().await;
         }
@@ -148,7 +149,7 @@ fn admin_token(path: &Path) -> Result<Reread<Secret>, FileError> {
     Secret::token_file(path)
 }
 
-pub fn unproven(why: impl Into<String>) -> Refusal {
+pub(crate) fn unproven(why: impl Into<String>) -> Refusal {
     Refusal::new(Reason::Unauthenticated, why)
 }
 

@@ -14,7 +14,7 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use super::Pass;
 
 /// The feature level since which every broker proves that it is one.
-pub const PROOFS_SINCE: u32 = 7;
+pub(crate) const PROOFS_SINCE: u32 = 7;
 
 /// Marks a relayed request. Brokers below [`PROOFS_SINCE`] take no other value than `anonymous`.
 const RELAYED_FOR: &str = "geminga-relayed-for";
@@ -26,7 +26,7 @@ const PROOF: &str = "geminga-broker-proof-bin";
 const PROOF_AGE_MS_MAX: u64 = 3_600_000;
 
 #[derive(Clone)]
-pub struct RelayKey {
+pub(crate) struct RelayKey {
     key: Bytes,
     clock: SharedClock,
 }
@@ -39,7 +39,7 @@ impl fmt::Debug for RelayKey {
 
 impl RelayKey {
     /// The cluster's; the first broker makes it.
-    pub async fn load(store: &SharedStore, clock: SharedClock) -> Result<Self, StoreError> {
+    pub(crate) async fn load(store: &SharedStore, clock: SharedClock) -> Result<Self, StoreError> {
         if let (_, Some(found)) = store.get(&keys::relay_key()).await? {
             return Ok(Self { key: found.value, clock });
         }
@@ -71,7 +71,7 @@ impl RelayKey {
         mac
     }
 
-    pub fn sign(&self, headers: &mut MetadataMap) {
+    pub(crate) fn sign(&self, headers: &mut MetadataMap) {
         let time = self.clock.now().0.to_be_bytes();
         let mut proof = MetadataValue::from_bytes(
             &[&time[..], &self.mac(time, headers).finalize().into_bytes()].concat(),

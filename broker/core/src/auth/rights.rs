@@ -14,10 +14,10 @@ use prost::Message;
 
 use super::Caller;
 
-pub const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = 1;
 
 #[derive(Debug, Default)]
-pub struct Rights {
+pub(crate) struct Rights {
     pub principals: BTreeMap<Principal, PrincipalValue>,
     pub grants: BTreeSet<Grant>,
     /// Users by the hashes of their tokens.
@@ -85,7 +85,7 @@ impl Rights {
         self.principals.get(name).is_some_and(|stored| stored.disabled)
     }
 
-    pub fn grants_of<'a>(&'a self, name: &'a Principal) -> impl Iterator<Item = &'a Grant> {
+    pub(crate) fn grants_of<'a>(&'a self, name: &'a Principal) -> impl Iterator<Item = &'a Grant> {
         let first = Grant { principal: name.clone(), scope: Scope::Cluster, role: Role::ALL[0] };
         self.grants.range(first..).take_while(move |grant| grant.principal == *name)
     }

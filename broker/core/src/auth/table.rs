@@ -31,7 +31,7 @@ use geminga_proto::{
 use crate::errors::Refusal;
 
 /// What a request needs; a bulk call needs the sum of its single ones.
-pub trait Authorized: std::fmt::Debug {
+pub(crate) trait Authorized: std::fmt::Debug {
     /// Whether the audit has it, with all its fields.
     const IS_CHANGE: bool = false;
 
@@ -96,13 +96,13 @@ fn principal<'a>(
     name.tenant().map_or(Ok(cluster()), tenant)
 }
 
-pub fn scope_or_cluster(text: &str) -> Result<Scope, Refusal> {
+pub(crate) fn scope_or_cluster(text: &str) -> Result<Scope, Refusal> {
     Ok(if text.is_empty() { cluster() } else { Scope::parse(text)? })
 }
 
 /// `GET /metrics`, which names topics (S17).
 #[derive(Debug)]
-pub struct ReadMetrics;
+pub(crate) struct ReadMetrics;
 
 table! {
     changes: false;
@@ -173,7 +173,8 @@ table! {
 
 /// Kafka's DeleteRecords. Its other requests need what the calls above need that do the same.
 #[derive(Debug)]
-pub struct DeleteRecords {
+#[expect(dead_code, reason = "the audit log prints every field")]
+pub(crate) struct DeleteRecords {
     pub topic: String,
     pub segment: u32,
     pub below: i64,
@@ -181,7 +182,8 @@ pub struct DeleteRecords {
 
 /// Adds or removes a Kafka ACL entry that has no equivalent grant.
 #[derive(Debug)]
-pub struct SetKafkaAcl {
+#[expect(dead_code, reason = "the audit log prints every field")]
+pub(crate) struct SetKafkaAcl {
     pub namespace: String,
     pub acl: geminga_proto::storage::v1::KafkaAcl,
     pub is_wanted: bool,

@@ -35,11 +35,11 @@ use crate::{
 };
 
 /// A subscription of a topic.
-pub type SubscriptionKey = (TopicId, SubscriptionName);
+pub(crate) type SubscriptionKey = (TopicId, SubscriptionName);
 
 /// A topic with the subscriptions that clients see.
 #[derive(Debug)]
-pub struct Listed {
+pub(crate) struct Listed {
     pub id: TopicId,
     pub name: Arc<TopicName>,
     pub segments: u64,
@@ -48,7 +48,7 @@ pub struct Listed {
 
 /// The mirror. Clones share it.
 #[derive(Clone, Debug)]
-pub struct Hub {
+pub(crate) struct Hub {
     mirror: Arc<Mutex<Mirror>>,
     topics: watch::Sender<u64>,
     subscriptions: watch::Sender<u64>,
@@ -104,7 +104,7 @@ struct Unsettled {
 
 impl Hub {
     /// Starts to follow the store.
-    pub fn start(store: &SharedStore, tasks: &Tasks) -> Self {
+    pub(crate) fn start(store: &SharedStore, tasks: &Tasks) -> Self {
         let hub = Self::new();
         let watched =
             [("topic watch", keys::topics()), ("subscription watch", keys::subscriptions())];
@@ -125,17 +125,17 @@ impl Hub {
     }
 
     /// Changes with every change of topics.
-    pub fn version(&self) -> watch::Receiver<u64> {
+    pub(crate) fn version(&self) -> watch::Receiver<u64> {
         self.topics.subscribe()
     }
 
     /// From now on `told` is notified of each change of the topic.
-    pub fn follow_topic(&self, id: TopicId, told: &Arc<Notify>) -> Following<TopicId> {
+    pub(crate) fn follow_topic(&self, id: TopicId, told: &Arc<Notify>) -> Following<TopicId> {
         self.of_topic.follow([id], told)
     }
 
     /// From now on `told` is notified of each change of a topic in the namespace.
-    pub fn follow_namespace(
+    pub(crate) fn follow_namespace(
         &self,
         namespace: &NamespaceName,
         told: &Arc<Notify>,
@@ -144,18 +144,23 @@ impl Hub {
     }
 
     /// A topic as last seen; none when it was never seen, or is deleted.
-    pub fn topic(&self, id: TopicId) -> Option<Topic> {
+    pub(crate) fn topic(&self, id: TopicId) -> Option<Topic> {
         self.mirror.lock().topics.get(&id).cloned()
     }
 
+    /// Reads a part of a cached topic without copying the topic. `read` runs under the cache's lock.
+    pub(crate) fn with_topic<T>(&self, id: TopicId, read: impl FnOnce(&Topic) -> T) -> Option<T> {
+        self.mirror.lock().topics.get(&id).map(read)
+    }
+
     /// The topic with the next higher id, or the first, as last seen.
-    pub fn topic_after(&self, last: Option<TopicId>) -> Option<Topic> {
+    pub(crate) fn topic_after(&self, last: Option<TopicId>) -> Option<Topic> {
         let behind = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         self.mirror.lock().topics.range(behind).next().map(|(_, topic)| topic.clone())
     }
 
     /// The topics whose names follow `last`, as last seen: about so many, with their subscriptions counted in.
-    pub fn listed_after(&self, last: Option<&TopicName>, rows: usize) -> Vec<Listed> {
+    pub(crate) fn listed_after(&self, last: Option<&TopicName>, rows: usize) -> Vec<Listed> {
         let behind = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         let least = SubscriptionName::parse("-").expect("a name, and the first of all");
         let (mirror, mut found, mut left) = (self.mirror.lock(), Vec::new(), rows);
@@ -191,7 +196,7 @@ impl Hub {
     }
 
     /// So many topics of a namespace whose names follow `after`, as last seen.
-    pub fn topics_of(
+    pub(crate) fn topics_of(
         &self,
         namespace: &NamespaceName,
         after: Option<&TopicName>,
@@ -204,7 +209,7 @@ impl Hub {
     }
 
     /// The names of a topic's subscriptions, as last seen.
-    pub fn subscription_names(&self, topic: TopicId) -> Vec<SubscriptionName> {
+    pub(crate) fn subscription_names(&self, topic: TopicId) -> Vec<SubscriptionName> {
         let least = SubscriptionName::parse("-").expect("a name, and the first of all");
         let mirror = self.mirror.lock();
         let its =
@@ -213,36 +218,36 @@ impl Hub {
     }
 
     /// When a topic was last changed, as last seen.
-    pub fn revision(&self, id: TopicId) -> Option<Revision> {
+    pub(crate) fn revision(&self, id: TopicId) -> Option<Revision> {
         self.mirror.lock().topics.get(&id).map(|topic| topic.revision)
     }
 
     /// A topic as last seen, by its name.
-    pub fn topic_named(&self, name: &TopicName) -> Option<Topic> {
+    pub(crate) fn topic_named(&self, name: &TopicName) -> Option<Topic> {
         let mirror = self.mirror.lock();
         let found = mirror.topics.get(mirror.names.get(name)?)?;
         (!found.deleting).then(|| found.clone())
     }
 
     /// Whether everything committed to `topics/` up to this revision was seen.
-    pub fn has_seen(&self, revision: Revision) -> bool {
+    pub(crate) fn has_seen(&self, revision: Revision) -> bool {
         self.mirror.lock().topics_seen.is_some_and(|seen| seen >= revision)
     }
 
     /// Topics of a namespace, as last seen; none while the mirror has seen nothing yet.
-    pub fn topics_in(&self, namespace: &NamespaceName) -> Option<usize> {
+    pub(crate) fn topics_in(&self, namespace: &NamespaceName) -> Option<usize> {
         let mirror = self.mirror.lock();
         mirror.topics_seen?;
         Some(mirror.namespaces.get(namespace).map_or(0, |population| population.topics))
     }
 
     /// Rises with every change of a namespace's topics.
-    pub fn namespace_version(&self, namespace: &NamespaceName) -> u64 {
+    pub(crate) fn namespace_version(&self, namespace: &NamespaceName) -> u64 {
         self.mirror.lock().namespaces.get(namespace).map_or(0, |population| population.version)
     }
 
     /// The next changes of topics to tell, whose own name begins with the prefix, behind `after`; see [`told::step`].
-    pub fn topics_step(
+    pub(crate) fn topics_step(
         &self,
         (namespace, prefix): (&NamespaceName, &str),
         told: &Told,
@@ -255,35 +260,39 @@ impl Hub {
     }
 
     /// Subscriptions of a topic, as last seen; none while the mirror has seen nothing yet.
-    pub fn subscriptions_of(&self, topic: TopicId) -> Option<usize> {
+    pub(crate) fn subscriptions_of(&self, topic: TopicId) -> Option<usize> {
         let mirror = self.mirror.lock();
         let seen = mirror.subscriptions_seen;
         seen.then(|| mirror.subscriptions_of.get(&topic).copied().unwrap_or(0))
     }
 
     /// When a subscription was last changed, as last seen.
-    pub fn subscription_revision(&self, of: &SubscriptionKey) -> Option<Revision> {
+    pub(crate) fn subscription_revision(&self, of: &SubscriptionKey) -> Option<Revision> {
         self.mirror.lock().subscriptions.get(of).map(|stored| stored.revision)
     }
 
     /// A subscription as last seen, in any state.
-    pub fn subscription(&self, topic: TopicId, name: &SubscriptionName) -> Option<Subscription> {
+    pub(crate) fn subscription(
+        &self,
+        topic: TopicId,
+        name: &SubscriptionName,
+    ) -> Option<Subscription> {
         let stored = self.mirror.lock().subscriptions.get(&(topic, name.clone())).cloned()?;
         Subscription::of(topic, name, &stored.value, stored.revision).ok()
     }
 
     /// Changes when there is something to take by [`Self::take_changed`].
-    pub fn subscriptions_version(&self) -> watch::Receiver<u64> {
+    pub(crate) fn subscriptions_version(&self) -> watch::Receiver<u64> {
         self.subscriptions.subscribe()
     }
 
     /// Subscriptions that were changed since the last call. Only one task may call it.
-    pub fn take_changed(&self) -> BTreeSet<SubscriptionKey> {
+    pub(crate) fn take_changed(&self) -> BTreeSet<SubscriptionKey> {
         std::mem::take(&mut self.mirror.lock().changed)
     }
 
     /// A dispatcher has settings of this revision. If the mirror knows later ones, the subscription counts as changed again.
-    pub fn has_settings_of(&self, of: SubscriptionKey, revision: Revision) {
+    pub(crate) fn has_settings_of(&self, of: SubscriptionKey, revision: Revision) {
         let mut mirror = self.mirror.lock();
         if mirror.subscriptions.get(&of).is_some_and(|seen| seen.revision > revision) {
             mirror.changed.insert(of);
@@ -293,7 +302,7 @@ impl Hub {
     }
 
     /// Subscriptions whose creation or deletion stands half done for so long, as last seen.
-    pub fn stalled(&self, for_at_least: Duration) -> Vec<SubscriptionKey> {
+    pub(crate) fn stalled(&self, for_at_least: Duration) -> Vec<SubscriptionKey> {
         let mirror = self.mirror.lock();
         let stalled = |(_, of): &(_, &Unsettled)| of.since.elapsed() >= for_at_least;
         mirror.unsettled.iter().filter(stalled).map(|(key, _)| key.clone()).collect()

@@ -35,15 +35,18 @@ use tokio_util::sync::CancellationToken;
 
 use crate::errors::{Refusal, provisional};
 
-pub use hub::{Hub, Listed, SubscriptionKey};
-pub use policies::TOPICS_PER_READ;
-pub use policies::{BUILT_IN, Effective, Limit, PolicyChange, Scope, SetPolicies};
-pub use records::Record;
-pub use settings::{lease, settings, start_of, with_defaults};
-pub use subscriptions::{Beginning, Start, State, Subscription};
-pub use tenants::{Namespace, Tenant};
-pub use told::Told;
-pub use topics::{NewTopic, SegmentRange, Topic};
+pub(crate) use hub::{Hub, Listed, SubscriptionKey};
+pub(crate) use policies::TOPICS_PER_READ;
+pub(crate) use policies::{BUILT_IN, Effective, Limit, PolicyChange, Scope, SetPolicies};
+pub(crate) use records::Record;
+pub(crate) use settings::{lease, settings, start_of, with_defaults};
+pub(crate) use subscriptions::{Beginning, Start};
+pub use subscriptions::{State, Subscription};
+pub(crate) use tenants::{Namespace, Tenant};
+pub(crate) use told::Told;
+#[cfg(test)]
+pub(crate) use topics::SegmentRange;
+pub use topics::{NewTopic, Topic};
 
 /// Counter of topic ids; changed by every topic creation.
 const TOPICS: &str = "topics";
@@ -67,7 +70,7 @@ const TURN_WITHIN: Duration = Duration::from_secs(5);
 
 /// Access to the catalog. Clones share everything.
 #[derive(Clone, Debug)]
-pub struct Catalog {
+pub(crate) struct Catalog {
     store: SharedStore,
     clock: SharedClock,
     cluster: Cluster,
@@ -83,7 +86,7 @@ pub struct Catalog {
 
 /// One page of a listing.
 #[derive(Clone, Debug)]
-pub struct Listing<T> {
+pub(crate) struct Listing<T> {
     /// In the order of their names.
     pub items: Vec<T>,
     /// Names the last item when more follow; empty at the end.
@@ -92,7 +95,7 @@ pub struct Listing<T> {
 
 /// Which page of a listing is wanted.
 #[derive(Clone, Debug, Default)]
-pub struct PageRequest {
+pub(crate) struct PageRequest {
     /// At most so many items; 0 means the broker's limit.
     pub size: usize,
     /// From the page before; empty for the first.
@@ -102,7 +105,7 @@ pub struct PageRequest {
 impl Catalog {
     /// A catalog in this store. `initial_list` makes the list value of a new segment; `cancel` ends waiting changes.
     #[must_use]
-    pub fn new(
+    pub(crate) fn new(
         store: SharedStore,
         clock: SharedClock,
         cluster: Cluster,
@@ -124,44 +127,44 @@ impl Catalog {
 
     /// The catalog changes nothing while these claims are provisional (O3).
     #[must_use]
-    pub fn under(mut self, standing: Standing) -> Self {
+    pub(crate) fn under(mut self, standing: Standing) -> Self {
         self.standing = standing;
         self
     }
 
     /// Clients find what this mirror knows while the store is away.
     #[must_use]
-    pub fn beside(mut self, mirror: Hub) -> Self {
+    pub(crate) fn beside(mut self, mirror: Hub) -> Self {
         self.mirror = Some(mirror);
         self
     }
 
     /// Whether changes may be made: the store confirmed this broker's claims a short while ago (O3).
-    pub fn may_change(&self) -> bool {
+    pub(crate) fn may_change(&self) -> bool {
         self.standing.confirmed()
     }
 
     /// The cluster as it was when the broker started.
     #[must_use]
-    pub fn cluster(&self) -> &Cluster {
+    pub(crate) fn cluster(&self) -> &Cluster {
         &self.cluster
     }
 
     /// Now, milliseconds since the Unix epoch.
     #[must_use]
-    pub fn now_ms(&self) -> u64 {
+    pub(crate) fn now_ms(&self) -> u64 {
         self.clock.now().0
     }
 
     /// How many bundles the cluster has.
     #[must_use]
-    pub fn bundles(&self) -> u32 {
+    pub(crate) fn bundles(&self) -> u32 {
         self.cluster.bundles
     }
 
     /// The store below.
     #[must_use]
-    pub fn store(&self) -> &SharedStore {
+    pub(crate) fn store(&self) -> &SharedStore {
         &self.store
     }
 
@@ -239,7 +242,7 @@ impl Catalog {
 
     /// True when the transaction stands, false when a condition did not hold (which may be its own effect: the caller
     /// reads again and judges what it finds).
-    pub async fn commit(&self, txn: &Txn) -> Result<bool, Refusal> {
+    pub(crate) async fn commit(&self, txn: &Txn) -> Result<bool, Refusal> {
         if !self.may_change() {
             return Err(provisional());
         }

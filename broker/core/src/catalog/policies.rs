@@ -24,7 +24,7 @@ use crate::errors::Refusal;
 
 /// What holds where nobody set a field. A field that is absent here too is no rule at all: without an offload threshold nothing
 /// is offloaded, and no retention is not a retention of zero. For absent counts the broker's own limits hold.
-pub const BUILT_IN: Policies = Policies {
+pub(crate) const BUILT_IN: Policies = Policies {
     offload_after_ms: None,
     offload_above_bytes: None,
     delete_lag_ms: Some(DELETE_LAG_MS),
@@ -50,7 +50,7 @@ const DELETE_LAG_MS: u64 = 4 * 3_600 * 1_000;
 
 /// Where policies are set.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Scope {
+pub(crate) enum Scope {
     Cluster,
     Tenant(TenantName),
     Namespace(NamespaceName),
@@ -59,7 +59,7 @@ pub enum Scope {
 
 /// What holds at a scope.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Effective {
+pub(crate) struct Effective {
     /// Set at the scope itself.
     pub own: Policies,
     /// Every field that is set at some level, or built in.
@@ -70,7 +70,7 @@ pub struct Effective {
 
 /// What the levels set together: each field from the nearest level that sets it.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct SetPolicies {
+pub(crate) struct SetPolicies {
     pub policies: Policies,
     /// As in [`Effective`].
     pub sources: Vec<(&'static str, &'static str)>,
@@ -86,7 +86,7 @@ pub struct SetPolicies {
 
 /// A limit, and the level that set it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limit {
+pub(crate) struct Limit {
     pub most: u64,
     /// topic, namespace, tenant or cluster; `server` for the broker's own limit.
     pub level: &'static str,
@@ -95,13 +95,13 @@ pub struct Limit {
 impl Limit {
     /// The broker's own limit.
     #[must_use]
-    pub fn of_server(most: usize) -> Self {
+    pub(crate) fn of_server(most: usize) -> Self {
         Self { most: u64::try_from(most).unwrap_or(u64::MAX), level: "server" }
     }
 
     /// The refusal for a reached limit: it names the limit and the level that set it.
     #[must_use]
-    pub fn reached(self, reason: Reason, name: &'static str, message: &str) -> Refusal {
+    pub(crate) fn reached(self, reason: Reason, name: &'static str, message: &str) -> Refusal {
         let Self { most, level } = self;
         let message = format!("{message}, as many as it may: {name} is {most} (set by: {level})");
         Refusal::new(reason, message).with(name, most).with("level", level)
@@ -111,7 +111,7 @@ impl Limit {
 impl SetPolicies {
     /// The limit under this name, if some level sets it.
     #[must_use]
-    pub fn limit(&self, name: &str) -> Option<Limit> {
+    pub(crate) fn limit(&self, name: &str) -> Option<Limit> {
         let field = FIELDS.iter().find(|field| field.name == name)?;
         let (_, level) = self.sources.iter().find(|(of, _)| *of == name)?;
         Some(Limit { most: (field.get)(&self.policies)?, level })
@@ -123,7 +123,7 @@ impl Scope {
     ///
     /// # Errors
     /// INVALID_NAME.
-    pub fn parse(text: &str) -> Result<Self, Refusal> {
+    pub(crate) fn parse(text: &str) -> Result<Self, Refusal> {
         Ok(match text.matches('/').count() {
             0 if text.is_empty() => Self::Cluster,
             0 => Self::Tenant(TenantName::parse(text)?),
@@ -135,7 +135,7 @@ impl Scope {
 
 /// A change of policies, checked.
 #[derive(Clone, Debug)]
-pub struct PolicyChange {
+pub(crate) struct PolicyChange {
     set: Policies,
     unset: Vec<Field>,
 }
@@ -145,7 +145,7 @@ impl PolicyChange {
     ///
     /// # Errors
     /// INVALID_REQUEST naming the field: out of bounds, unknown, both set and unset; or nothing is changed.
-    pub fn new(set: Policies, unset: &[String]) -> Result<Self, Refusal> {
+    pub(crate) fn new(set: Policies, unset: &[String]) -> Result<Self, Refusal> {
         let mut fields = Vec::new();
         for name in unset {
             let field = FIELDS.iter().find(|field| field.name == name);
@@ -243,7 +243,7 @@ fn laid_over(
 }
 
 /// Topics that [`Catalog::set_policies_of`] takes at a time.
-pub const TOPICS_PER_READ: usize = (TXN_OPS_MAX - 1) / 3;
+pub(crate) const TOPICS_PER_READ: usize = (TXN_OPS_MAX - 1) / 3;
 
 impl Catalog {
     /// What each of these topics and the levels above it set, each field from the nearest level. None where the topic is deleted,
@@ -253,7 +253,7 @@ impl Catalog {
     ///
     /// # Errors
     /// What the store answers.
-    pub async fn set_policies_of(
+    pub(crate) async fn set_policies_of(
         &self,
         topics: &[(TopicId, TopicName)],
     ) -> Result<Vec<Option<SetPolicies>>, Refusal> {
@@ -303,7 +303,7 @@ impl Catalog {
     ///
     /// # Errors
     /// TOPIC_NOT_FOUND when it is gone.
-    pub async fn set_policies(&self, topic: &Topic) -> Result<SetPolicies, Refusal> {
+    pub(crate) async fn set_policies(&self, topic: &Topic) -> Result<SetPolicies, Refusal> {
         let mut set = self.set_policies_of(&[(topic.id, topic.name.clone())]).await?;
         set.pop().flatten().ok_or_else(|| topic_not_found(&topic.name))
     }
@@ -312,7 +312,10 @@ impl Catalog {
     ///
     /// # Errors
     /// NAMESPACE_NOT_FOUND, TENANT_NOT_FOUND.
-    pub async fn set_policies_in(&self, namespace: &NamespaceName) -> Result<SetPolicies, Refusal> {
+    pub(crate) async fn set_policies_in(
+        &self,
+        namespace: &NamespaceName,
+    ) -> Result<SetPolicies, Refusal> {
         let levels = self.levels(&Scope::Namespace(namespace.clone())).await?;
         let (policies, sources) = laid_over(Policies::default(), &levels);
         Ok(SetPolicies { policies, sources, ..SetPolicies::default() })
@@ -322,7 +325,7 @@ impl Catalog {
     ///
     /// # Errors
     /// NAMESPACE_NOT_FOUND, TOPIC_NOT_FOUND, TENANT_NOT_FOUND.
-    pub async fn policies(&self, scope: &Scope) -> Result<Effective, Refusal> {
+    pub(crate) async fn policies(&self, scope: &Scope) -> Result<Effective, Refusal> {
         let levels = self.levels(scope).await?;
         let (policies, sources) = laid_over(BUILT_IN, &levels);
         Ok(Effective { own: levels[0].1, policies, sources })
@@ -380,7 +383,7 @@ impl Catalog {
     ///
     /// # Errors
     /// As [`Self::policies`]; INVALID_REQUEST for a policy that a topic cannot have.
-    pub async fn change_policies(
+    pub(crate) async fn change_policies(
         &self,
         scope: &Scope,
         change: &PolicyChange,

@@ -13,7 +13,7 @@ use crate::errors::{Refusal, newer};
 pub(super) const FORMAT: u32 = 1;
 
 /// A value with a format number.
-pub trait Record: Message + Default {
+pub(crate) trait Record: Message + Default {
     /// The format it was written in.
     fn format(&self) -> u32;
 

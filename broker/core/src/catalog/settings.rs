@@ -18,7 +18,7 @@ const BACKOFF_MS_MAX: u64 = 10 * 60_000;
 ///
 /// # Errors
 /// INVALID_REQUEST.
-pub fn start_of(start: i32) -> Result<Start, Refusal> {
+pub(crate) fn start_of(start: i32) -> Result<Start, Refusal> {
     match SubscriptionStart::try_from(start) {
         Ok(SubscriptionStart::Earliest) => Ok(Start::Earliest),
         Ok(SubscriptionStart::Latest | SubscriptionStart::Unspecified) => Ok(Start::Latest),
@@ -35,7 +35,7 @@ pub(super) fn start_name(start: Start) -> &'static str {
 ///
 /// # Errors
 /// INVALID_REQUEST; INVALID_NAME of the dead-letter topic.
-pub fn settings(asked: &SubscriptionSettings) -> Result<SubscriptionSettings, Refusal> {
+pub(crate) fn settings(asked: &SubscriptionSettings) -> Result<SubscriptionSettings, Refusal> {
     if SubscriptionType::try_from(asked.r#type).is_err() {
         return Err(Refusal::request(format!("subscription type {} is unknown", asked.r#type)));
     }
@@ -59,7 +59,7 @@ pub fn settings(asked: &SubscriptionSettings) -> Result<SubscriptionSettings, Re
 }
 
 /// Settings with their defaults, whatever they say: a newer version may have stored them.
-pub fn with_defaults(settings: &SubscriptionSettings) -> SubscriptionSettings {
+pub(crate) fn with_defaults(settings: &SubscriptionSettings) -> SubscriptionSettings {
     let retry = settings.retry.clone().unwrap_or_default();
     let or = |value: u64, default: u64| if value == 0 { default } else { value };
     SubscriptionSettings {
@@ -135,7 +135,7 @@ fn shown(settings: &SubscriptionSettings) -> [(&'static str, String, String); 6]
 ///
 /// # Errors
 /// INVALID_REQUEST past a week.
-pub fn lease(lease_ms: u64) -> Result<(), Refusal> {
+pub(crate) fn lease(lease_ms: u64) -> Result<(), Refusal> {
     if lease_ms > LEASE_MS_MAX {
         let message = format!("lease_ms is {lease_ms}, at most {LEASE_MS_MAX} is allowed");
         return Err(Refusal::request(message).with("lease_ms_max", LEASE_MS_MAX));

@@ -19,14 +19,14 @@ use crate::errors::Refusal;
 
 /// A tenant as stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tenant {
+pub(crate) struct Tenant {
     pub name: TenantName,
     pub created_at_ms: u64,
 }
 
 /// A namespace as stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Namespace {
+pub(crate) struct Namespace {
     pub name: NamespaceName,
     pub created_at_ms: u64,
     /// Whether a missing topic is created on first use.
@@ -40,7 +40,7 @@ impl Catalog {
     ///
     /// # Errors
     /// What the store answers.
-    pub async fn create_tenant(&self, name: &TenantName) -> Result<Tenant, Refusal> {
+    pub(crate) async fn create_tenant(&self, name: &TenantName) -> Result<Tenant, Refusal> {
         let key = keys::tenant(name);
         for _ in 0..TRIES_MAX {
             if let Some((value, _)) = self.get::<TenantValue>(&key).await? {
@@ -63,7 +63,7 @@ impl Catalog {
     ///
     /// # Errors
     /// TENANT_NOT_FOUND.
-    pub async fn tenant(&self, name: &TenantName) -> Result<Tenant, Refusal> {
+    pub(crate) async fn tenant(&self, name: &TenantName) -> Result<Tenant, Refusal> {
         let found = self.get::<TenantValue>(&keys::tenant(name)).await?;
         let (value, _) = found.ok_or_else(|| tenant_not_found(name))?;
         Ok(Tenant { name: name.clone(), created_at_ms: value.created_at_ms })
@@ -73,7 +73,7 @@ impl Catalog {
     ///
     /// # Errors
     /// What the store answers.
-    pub async fn namespace_count(&self, tenant: &TenantName) -> Result<usize, Refusal> {
+    pub(crate) async fn namespace_count(&self, tenant: &TenantName) -> Result<usize, Refusal> {
         self.count(keys::namespaces_of(tenant)).await
     }
 
@@ -81,7 +81,7 @@ impl Catalog {
     ///
     /// # Errors
     /// INVALID_REQUEST for a foreign page token.
-    pub async fn tenants(&self, page: &PageRequest) -> Result<Listing<Tenant>, Refusal> {
+    pub(crate) async fn tenants(&self, page: &PageRequest) -> Result<Listing<Tenant>, Refusal> {
         let after = match page.token.as_str() {
             "" => None,
             token => Some(keys::tenant(&TenantName::parse(token).map_err(|_| bad_token())?)),
@@ -101,7 +101,7 @@ impl Catalog {
     ///
     /// # Errors
     /// TENANT_NOT_FOUND, NOT_EMPTY.
-    pub async fn delete_tenant(&self, name: &TenantName) -> Result<(), Refusal> {
+    pub(crate) async fn delete_tenant(&self, name: &TenantName) -> Result<(), Refusal> {
         let (key, content) = (keys::tenant(name), (TENANTS, keys::namespaces_of(name)));
         if self.delete_empty::<TenantValue>(key, content).await? {
             return Ok(());
@@ -115,7 +115,7 @@ impl Catalog {
     ///
     /// # Errors
     /// TENANT_NOT_FOUND, ALREADY_EXISTS with another policy.
-    pub async fn create_namespace(
+    pub(crate) async fn create_namespace(
         &self,
         name: &NamespaceName,
         auto_create_topics: Option<bool>,
@@ -155,7 +155,7 @@ impl Catalog {
     ///
     /// # Errors
     /// NAMESPACE_NOT_FOUND, or TENANT_NOT_FOUND when not even the tenant exists.
-    pub async fn namespace(&self, name: &NamespaceName) -> Result<Namespace, Refusal> {
+    pub(crate) async fn namespace(&self, name: &NamespaceName) -> Result<Namespace, Refusal> {
         match self.get::<NamespaceValue>(&keys::namespace(name)).await? {
             Some((value, _)) => Ok(Namespace::of(name, &value)),
             None => {
@@ -170,7 +170,7 @@ impl Catalog {
     ///
     /// # Errors
     /// What the store answers.
-    pub async fn topic_count(&self, namespace: &NamespaceName) -> Result<usize, Refusal> {
+    pub(crate) async fn topic_count(&self, namespace: &NamespaceName) -> Result<usize, Refusal> {
         self.count(keys::topic_names_of(namespace)).await
     }
 
@@ -178,7 +178,7 @@ impl Catalog {
     ///
     /// # Errors
     /// TENANT_NOT_FOUND; INVALID_REQUEST for a foreign page token.
-    pub async fn namespaces(
+    pub(crate) async fn namespaces(
         &self,
         tenant: &TenantName,
         page: &PageRequest,
@@ -207,7 +207,7 @@ impl Catalog {
     ///
     /// # Errors
     /// NAMESPACE_NOT_FOUND, NOT_EMPTY.
-    pub async fn delete_namespace(&self, name: &NamespaceName) -> Result<(), Refusal> {
+    pub(crate) async fn delete_namespace(&self, name: &NamespaceName) -> Result<(), Refusal> {
         let (key, content) = (keys::namespace(name), (TOPICS, keys::topic_names_of(name)));
         if self.delete_empty::<NamespaceValue>(key, content).await? {
             return Ok(());

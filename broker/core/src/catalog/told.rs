@@ -18,11 +18,11 @@ use geminga_proto::{
 const CHANGES_MAX: usize = 500;
 
 /// The topics that a watch has told. Names are shared with the mirror.
-pub type Told = BTreeMap<Arc<TopicName>, TopicId>;
+pub(crate) type Told = BTreeMap<Arc<TopicName>, TopicId>;
 
 /// A frame's worth of changes.
 #[derive(Debug, Default)]
-pub struct Step {
+pub(crate) struct Step {
     /// The topic's name, the id that was told before, and the id that it has.
     changes: Vec<(Arc<TopicName>, Option<TopicId>, Option<TopicId>)>,
     /// The name behind which the next step begins; none at the end.
@@ -30,12 +30,12 @@ pub struct Step {
 }
 
 impl Step {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.changes.is_empty()
     }
 
     /// The reply with these changes; they are remembered in `told`.
-    pub fn tell(self, told: &mut Told, synced: bool) -> WatchTopicsReply {
+    pub(crate) fn tell(self, told: &mut Told, synced: bool) -> WatchTopicsReply {
         let mut reply = WatchTopicsReply { synced, ..WatchTopicsReply::default() };
         for (name, was, is) in self.changes {
             let of = |id: TopicId| TopicRef { name: name.to_string(), id: id.0 };

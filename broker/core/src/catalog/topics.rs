@@ -237,7 +237,7 @@ impl Catalog {
     ///
     /// # Errors
     /// NAMESPACE_NOT_FOUND, TENANT_NOT_FOUND, ALREADY_EXISTS with another layout or while its deletion is under way.
-    pub async fn create_topic(
+    pub(crate) async fn create_topic(
         &self,
         name: &TopicName,
         new: impl Into<NewTopic>,
@@ -283,7 +283,7 @@ impl Catalog {
     ///
     /// # Errors
     /// TOPIC_NOT_FOUND; what `edit` says.
-    pub async fn change_topic(
+    pub(crate) async fn change_topic(
         &self,
         topic: &Topic,
         edit: impl Fn(&mut Topic) -> Result<(), Refusal>,
@@ -327,7 +327,7 @@ impl Catalog {
     ///
     /// # Errors
     /// What the store answers.
-    pub async fn find_topic(&self, name: &TopicName) -> Result<Option<Topic>, Refusal> {
+    pub(crate) async fn find_topic(&self, name: &TopicName) -> Result<Option<Topic>, Refusal> {
         let Some((value, _)) = self.get::<storage::TopicName>(&keys::topic_name(name)).await?
         else {
             return Ok(None);
@@ -339,7 +339,7 @@ impl Catalog {
     ///
     /// # Errors
     /// What the store answers.
-    pub async fn topic_by_id(&self, id: TopicId) -> Result<Option<Topic>, Refusal> {
+    pub(crate) async fn topic_by_id(&self, id: TopicId) -> Result<Option<Topic>, Refusal> {
         let found = self.get::<TopicValue>(&keys::topic(id)).await?;
         found.map(|(value, revision)| Topic::of(id, &value, revision)).transpose()
     }
@@ -348,7 +348,7 @@ impl Catalog {
     ///
     /// # Errors
     /// TOPIC_NOT_FOUND; NAMESPACE_NOT_FOUND or TENANT_NOT_FOUND when not even those exist.
-    pub async fn topic(&self, name: &TopicName) -> Result<Topic, Refusal> {
+    pub(crate) async fn topic(&self, name: &TopicName) -> Result<Topic, Refusal> {
         let find = async {
             match self.find_topic(name).await? {
                 Some(topic) if !topic.deleting => Ok(topic),
@@ -365,7 +365,7 @@ impl Catalog {
     ///
     /// # Errors
     /// NAMESPACE_NOT_FOUND; INVALID_REQUEST for a foreign page token.
-    pub async fn topics(
+    pub(crate) async fn topics(
         &self,
         namespace: &NamespaceName,
         page: &PageRequest,
@@ -406,7 +406,7 @@ impl Catalog {
     ///
     /// # Errors
     /// What the store answers.
-    pub async fn topics_created_at(&self) -> Result<Revision, Refusal> {
+    pub(crate) async fn topics_created_at(&self) -> Result<Revision, Refusal> {
         let (_, found) = self.read(self.store.get(&keys::counter(TOPICS))).await?;
         Ok(found.map_or(Revision(0), |found| found.mod_revision))
     }
@@ -415,7 +415,7 @@ impl Catalog {
     ///
     /// # Errors
     /// What the store answers. A topic already gone or marked is fine.
-    pub async fn mark_topic_deleting(&self, topic: &Topic) -> Result<(), Refusal> {
+    pub(crate) async fn mark_topic_deleting(&self, topic: &Topic) -> Result<(), Refusal> {
         for _ in 0..TRIES_MAX {
             let Some(now) = self.topic_by_id(topic.id).await? else { return Ok(()) };
             if now.deleting {
@@ -437,7 +437,7 @@ impl Catalog {
     ///
     /// # Errors
     /// What the store answers.
-    pub async fn remove_topic(&self, topic: &Topic) -> Result<(), Refusal> {
+    pub(crate) async fn remove_topic(&self, topic: &Topic) -> Result<(), Refusal> {
         let names = self.subscription_names(topic.id).await?;
         let mut left: Vec<_> =
             names.iter().map(|name| keys::subscription(topic.id, name)).collect();

@@ -9,7 +9,7 @@ use crate::{
     errors::Refusal,
 };
 
-pub fn actions(
+pub(crate) fn actions(
     context: &Context,
     pass: &Pass,
     scope: &str,

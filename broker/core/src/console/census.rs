@@ -60,13 +60,13 @@ pub(super) struct LagRow {
 type Kept = (Arc<Census>, Instant);
 
 #[derive(Debug)]
-pub struct Censuses {
+pub(crate) struct Censuses {
     tracker: Tracker,
     last: Arc<Mutex<Option<Kept>>>,
 }
 
 impl Censuses {
-    pub fn new(tracker: Tracker) -> Self {
+    pub(crate) fn new(tracker: Tracker) -> Self {
         Self { tracker, last: Arc::default() }
     }
 
@@ -204,7 +204,7 @@ impl Census {
                 topic: shown.name.clone(),
                 name: subscription.name.to_string(),
                 r#type: subscription.settings.r#type,
-                kafka_group: subscription.is_kafka_group(),
+                kafka_group: subscription.has_external_offsets(),
                 segments: topic.segments,
                 dead_letter_topic: subscription.dead_letter_topic(&topic.name),
                 ..SubscriptionLag::default()

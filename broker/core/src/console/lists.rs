@@ -23,7 +23,7 @@ const PAGE_SIZE_MAX: u32 = 500;
 const POINTS_ALONE: u64 = 240;
 const POINTS_IN_LIST: u64 = 48;
 
-pub async fn topics(
+pub(crate) async fn topics(
     context: &SharedContext,
     connection: &Connection,
     censuses: &Arc<Censuses>,
@@ -62,7 +62,7 @@ pub async fn topics(
     })
 }
 
-pub async fn lag(
+pub(crate) async fn lag(
     context: &SharedContext,
     connection: &Connection,
     censuses: &Arc<Censuses>,

@@ -9,13 +9,14 @@
 mod actions;
 mod census;
 mod course;
+mod filter;
 mod letters;
 mod lists;
 mod preview;
 mod search;
 mod tracker;
 
-pub use self::{
+pub(crate) use self::{
     actions::actions,
     census::Censuses,
     letters::{discard, list as dead_letters, read_producers_here, replay, take_off_here},

@@ -21,7 +21,7 @@ use crate::{
 /// Segments that are asked at once.
 const CONCURRENT: usize = 16;
 
-pub async fn preview(
+pub(crate) async fn preview(
     shared: &SharedContext,
     request: PreviewSeekRequest,
 ) -> Result<PreviewSeekResponse, Refusal> {
@@ -50,7 +50,10 @@ pub async fn preview(
 }
 
 /// On a segment that is here.
-pub async fn preview_here(segment: &Segment, asked: PreviewSeek) -> Result<SeekEffect, Refusal> {
+pub(crate) async fn preview_here(
+    segment: &Segment,
+    asked: PreviewSeek,
+) -> Result<SeekEffect, Refusal> {
     let to = offset_of(segment, asked.to).await?;
     let cursor = segment.ledger().settled(SubscriptionId(asked.subscription));
     let (next, settled) = cursor.ok_or_else(|| {

@@ -3,14 +3,20 @@
 use std::{slice, time::Duration};
 
 use bytes::Bytes;
-use geminga_gateway::{Filter, Seen, each_seen};
 use geminga_proto::{
     admin::v1::{FoundMessage, SearchMessagesRequest, SearchMessagesResponse},
     v1::{Header, PeekRequest, ReadFrom, read_from::From},
 };
 use tokio::{task::yield_now, time::Instant};
 
-use crate::{context::SharedContext, errors::Refusal, listener::Connection, subscription};
+use crate::{
+    console::filter::Filter,
+    context::SharedContext,
+    errors::Refusal,
+    listener::Connection,
+    messages::{Seen, each_seen},
+    subscription,
+};
 
 /// No further batch is begun after this time.
 const TIME_MAX: Duration = Duration::from_secs(2);
@@ -20,7 +26,7 @@ const ANSWER_BYTES_MAX: usize = 2 << 20;
 const HEADER_BYTES: usize = 8;
 const PEEK_MESSAGES: u32 = 1_000;
 
-pub async fn search(
+pub(crate) async fn search(
     shared: &SharedContext,
     connection: &Connection,
     request: SearchMessagesRequest,

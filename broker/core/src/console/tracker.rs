@@ -29,7 +29,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 /// Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct Tracker(Arc<Mutex<BTreeMap<SegmentId, Tracked>>>);
+pub(crate) struct Tracker(Arc<Mutex<BTreeMap<SegmentId, Tracked>>>);
 
 #[derive(Debug)]
 struct Tracked {
@@ -52,7 +52,7 @@ struct TrackedCursor {
 
 impl Tracker {
     /// Runs until it is dropped.
-    pub async fn keep(self, shared: SharedContext) {
+    pub(crate) async fn keep(self, shared: SharedContext) {
         loop {
             sleep(LOOK_EVERY).await;
             let began = Instant::now();
@@ -67,7 +67,7 @@ impl Tracker {
     }
 
     /// The courses that are asked for; without any, the figures of all segments.
-    pub async fn report(&self, context: &Context, request: &ReportRequest) -> ReportReply {
+    pub(crate) async fn report(&self, context: &Context, request: &ReportRequest) -> ReportReply {
         let mut reply = ReportReply::default();
         for of in &request.courses {
             consume_budget().await;

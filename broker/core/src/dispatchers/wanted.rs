@@ -18,7 +18,7 @@ const DELAY_MS_MAX: u64 = 100 * 366 * 24 * 3_600_000;
 
 /// A settle as asked for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SettleWanted {
+pub(crate) struct SettleWanted {
     pub token: u64,
     pub handle: Bytes,
     pub verb: Verb,
@@ -29,7 +29,7 @@ impl SettleWanted {
     ///
     /// # Errors
     /// INVALID_REQUEST.
-    pub fn parse(settle: Settle, ranges_max: usize) -> Result<Self, Refusal> {
+    pub(crate) fn parse(settle: Settle, ranges_max: usize) -> Result<Self, Refusal> {
         let token = settle.token;
         let (handle, verb) = match settle.verb {
             None => return Err(Refusal::request("settle has no verb")),
@@ -77,7 +77,7 @@ impl SettleWanted {
 ///
 /// # Errors
 /// INVALID_REQUEST for none, too many, or one that is empty or out of range.
-pub fn runs(ranges: &[OffsetRange], ranges_max: usize) -> Result<Vec<(u64, u64)>, Refusal> {
+pub(crate) fn runs(ranges: &[OffsetRange], ranges_max: usize) -> Result<Vec<(u64, u64)>, Refusal> {
     if ranges.is_empty() || ranges.len() > ranges_max {
         let message = format!("there must be 1 to {ranges_max} ranges, not {}", ranges.len());
         return Err(Refusal::request(message).with("ranges_max", ranges_max));
@@ -106,7 +106,7 @@ pub fn runs(ranges: &[OffsetRange], ranges_max: usize) -> Result<Vec<(u64, u64)>
 ///
 /// # Errors
 /// NEWER_VERSION for a type that this version does not know.
-pub fn policy(settings: &SubscriptionSettings) -> Result<Policy, Refusal> {
+pub(crate) fn policy(settings: &SubscriptionSettings) -> Result<Policy, Refusal> {
     let kind = match SubscriptionType::try_from(settings.r#type) {
         Ok(SubscriptionType::Unspecified | SubscriptionType::Exclusive) => Kind::Exclusive,
         Ok(SubscriptionType::Failover) => Kind::Failover,

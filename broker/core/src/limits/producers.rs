@@ -10,7 +10,7 @@ use crate::{catalog::Limit, errors::Refusal};
 
 /// Streams and running calls, by producer. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct Producers(Arc<Mutex<State>>);
+pub(crate) struct Producers(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -21,7 +21,7 @@ struct State {
 
 /// One stream or call, until dropped.
 #[derive(Debug)]
-pub struct ProducerSlot {
+pub(crate) struct ProducerSlot {
     producers: Producers,
     of: Bytes,
 }
@@ -32,7 +32,11 @@ impl Producers {
     ///
     /// # Errors
     /// TOO_MANY_PRODUCERS.
-    pub fn slot(&self, of: Option<Bytes>, limit: Option<Limit>) -> Result<ProducerSlot, Refusal> {
+    pub(crate) fn slot(
+        &self,
+        of: Option<Bytes>,
+        limit: Option<Limit>,
+    ) -> Result<ProducerSlot, Refusal> {
         let mut state = self.0.lock();
         let of = of.unwrap_or_else(|| {
             state.sessions += 1;
@@ -54,7 +58,7 @@ impl Producers {
 
 impl ProducerSlot {
     /// Moves the place to the name that the producer got.
-    pub fn named(&mut self, name: &Bytes) {
+    pub(crate) fn named(&mut self, name: &Bytes) {
         if self.of == *name {
             return;
         }

@@ -18,7 +18,7 @@ const DEBT_MAX: Duration = Duration::from_secs(120);
 
 /// The publish rate of one segment.
 #[derive(Debug)]
-pub struct PublishRate {
+pub(crate) struct PublishRate {
     throttle: Mutex<Throttle>,
     /// Messages and bytes that were stored on credit while a batch waited. They are charged behind that batch, so it cannot starve.
     deferred: Mutex<(u64, u64)>,
@@ -46,7 +46,7 @@ impl PublishRate {
     }
 
     /// Sets the rates; batches that wait already go by the new ones.
-    pub fn set(&self, rates: Rates) {
+    pub(crate) fn set(&self, rates: Rates) {
         let now = self.now_ms();
         if self.throttle.lock().set(rates, now) {
             *self.deferred.lock() = (0, 0);
@@ -55,7 +55,7 @@ impl PublishRate {
     }
 
     /// Takes what a batch needs, if the rate lets it pass and no other batch waits.
-    pub fn try_pass(&self, messages: u64, bytes: u64) -> bool {
+    pub(crate) fn try_pass(&self, messages: u64, bytes: u64) -> bool {
         if !self.throttle.lock().limits() {
             return true; // the batches that still wait are about to pass
         }
@@ -74,7 +74,7 @@ impl PublishRate {
     ///
     /// # Errors
     /// The debt is too high, and nothing was charged: how long to wait; none: until the rate is changed.
-    pub fn charge(
+    pub(crate) fn charge(
         &self,
         (messages, bytes): (u64, u64),
         metrics: &Metrics,
@@ -121,7 +121,7 @@ impl PublishRate {
     }
 
     /// Waits for a batch's turn, and takes what it needs. Cancel-safe: nothing is taken then.
-    pub async fn pass(&self, (messages, bytes): (u64, u64), metrics: &Metrics) {
+    pub(crate) async fn pass(&self, (messages, bytes): (u64, u64), metrics: &Metrics) {
         if self.try_pass(messages, bytes) {
             return;
         }
@@ -150,7 +150,7 @@ impl PublishRate {
     }
 
     /// How long a batch that came at this moment would wait if it were the only one; none: until the rate is changed.
-    pub fn wait(&self) -> Option<Duration> {
+    pub(crate) fn wait(&self) -> Option<Duration> {
         let now = self.now_ms();
         self.throttle.lock().wait_ms(now).map(Duration::from_millis)
     }

@@ -5,7 +5,7 @@ use geminga_dispatcher::{Rate, Rates};
 
 /// What the topic's policies limit on a segment. The default limits nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SegmentLimits {
+pub(crate) struct SegmentLimits {
     pub publish: Rates,
     /// For each subscription, and each reader.
     pub deliver: Rates,
@@ -15,7 +15,7 @@ pub struct SegmentLimits {
 }
 
 /// The share of one segment in what is set for its topic.
-pub fn limits_of(set: &SetPolicies) -> SegmentLimits {
+pub(crate) fn limits_of(set: &SetPolicies) -> SegmentLimits {
     let share = |per_s: Option<u64>| Some(Rate { per_s: per_s?, parts: set.segments.max(1) });
     let policies = &set.policies;
     SegmentLimits {

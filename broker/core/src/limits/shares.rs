@@ -31,7 +31,7 @@ const COMPETE_MS: u64 = 2_000;
 const KNOWN_MIN: usize = 1_024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Pool {
+pub(crate) enum Pool {
     Connections,
     Streams,
     PublishBytes,
@@ -45,7 +45,7 @@ pub enum Pool {
 const POOLS: usize = Pool::Lookups as usize + 1;
 
 #[derive(Debug)]
-pub struct Shares {
+pub(crate) struct Shares {
     common: Arc<Common>,
     weights: BTreeMap<String, u64>,
     known: Mutex<Known>,
@@ -82,7 +82,7 @@ struct Holder {
 
 /// Whose share a request uses. The default has no limits.
 #[derive(Clone, Debug, Default)]
-pub struct Tenant(Option<Arc<Holder>>);
+pub(crate) struct Tenant(Option<Arc<Holder>>);
 
 /// Given back when it is dropped.
 #[derive(Debug)]
@@ -93,7 +93,7 @@ pub struct Share {
 }
 
 impl Shares {
-    pub fn new(limits: &Limits, reached: Counter) -> Self {
+    pub(crate) fn new(limits: &Limits, reached: Counter) -> Self {
         let (connections, streams) = (limits.connections_max as u64, limits.streams_max as u64);
         let common = Common {
             // In the order of `Pool`.
@@ -119,7 +119,7 @@ impl Shares {
     }
 
     /// By a tenant's name, or by a principal's for what is of no tenant.
-    pub fn of(&self, name: &str) -> Tenant {
+    pub(crate) fn of(&self, name: &str) -> Tenant {
         let mut known = self.known.lock();
         if let Some(holder) = known.holders.get(name) {
             return Tenant(Some(Arc::clone(holder)));
@@ -171,12 +171,12 @@ impl Holder {
 }
 
 impl Tenant {
-    pub fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         self.0.as_ref().map_or("", |holder| &holder.name)
     }
 
     /// Unless it would have to wait, or others of this tenant do.
-    pub fn try_take(&self, pool: Pool, amount: u64) -> Option<Share> {
+    pub(crate) fn try_take(&self, pool: Pool, amount: u64) -> Option<Share> {
         let takes = |holder: &Arc<Holder>| {
             holder.queues[pool as usize].try_lock().is_ok() && holder.take(pool, amount)
         };
@@ -187,7 +187,7 @@ impl Tenant {
     ///
     /// # Errors
     /// TOO_MANY_STREAMS or BUSY.
-    pub fn take_now(&self, pool: Pool, amount: u64) -> Result<Share, Refusal> {
+    pub(crate) fn take_now(&self, pool: Pool, amount: u64) -> Result<Share, Refusal> {
         if let Some(holder) = self.0.as_ref().filter(|holder| !holder.take(pool, amount)) {
             holder.common.reached.inc();
             let (reason, what) = match pool {
@@ -204,7 +204,7 @@ impl Tenant {
     }
 
     /// Waits behind others of this tenant only. Cancel-safe.
-    pub async fn take(&self, pool: Pool, amount: u64) -> Share {
+    pub(crate) async fn take(&self, pool: Pool, amount: u64) -> Share {
         if let Some(share) = self.try_take(pool, amount) {
             return share;
         }
@@ -223,7 +223,7 @@ impl Tenant {
     }
 
     /// Whether so much of it lies in the bookies' queues that other tenants, who publish too, would wait behind it.
-    pub fn is_ahead(&self) -> bool {
+    pub(crate) fn is_ahead(&self) -> bool {
         self.0.as_ref().is_some_and(|holder| {
             let common = &holder.common;
             holder.held[Pool::PublishBytes as usize].load(SeqCst)

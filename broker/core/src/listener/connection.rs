@@ -20,12 +20,12 @@ use crate::{
 };
 
 /// The address of what a broker does by itself.
-pub const NOWHERE: SocketAddr =
+pub(crate) const NOWHERE: SocketAddr =
     SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::UNSPECIFIED), 0);
 
 /// Clones are handles to the same request on the same connection.
 #[derive(Clone, Debug)]
-pub struct Connection {
+pub(crate) struct Connection {
     inner: Arc<Inner>,
     request: Arc<OfRequest>,
 }
@@ -49,11 +49,13 @@ struct OfRequest {
     /// The principal's, until the request has said what it is about.
     tenant: Mutex<Tenant>,
     stream: Mutex<Option<Share>>,
+    /// Whether this stands for all requests of a client that has logged in, and not for one request.
+    is_login: bool,
 }
 
 impl OfRequest {
-    fn new(pass: Pass, tenant: Tenant) -> Arc<Self> {
-        Arc::new(Self { pass, tenant: Mutex::new(tenant), stream: Mutex::new(None) })
+    fn new(pass: Pass, tenant: Tenant, is_login: bool) -> Arc<Self> {
+        Arc::new(Self { pass, tenant: Mutex::new(tenant), stream: Mutex::new(None), is_login })
     }
 }
 
@@ -70,55 +72,70 @@ impl Connection {
         };
         Self {
             inner: Arc::new(inner),
-            request: OfRequest::new(Pass::anonymous(peer), Tenant::default()),
+            request: OfRequest::new(Pass::anonymous(peer), Tenant::default(), false),
         }
     }
 
     /// For what a broker publishes for itself, which policies do not limit.
-    pub fn internal(limits: &Limits) -> Self {
+    pub(crate) fn internal(limits: &Limits) -> Self {
         let mut pass = Pass::new(Caller::named(Principal::broker()), NOWHERE);
         pass.is_internal = true;
         Self::new(NOWHERE, Handshake::default(), limits).with(pass, Tenant::default())
     }
 
     /// Another request on the same connection.
-    pub fn with(&self, pass: Pass, tenant: Tenant) -> Self {
+    pub(crate) fn with(&self, pass: Pass, tenant: Tenant) -> Self {
         self.inner.has_entered.store(true, Ordering::Relaxed);
-        Self { inner: Arc::clone(&self.inner), request: OfRequest::new(pass, tenant) }
+        Self { inner: Arc::clone(&self.inner), request: OfRequest::new(pass, tenant, false) }
+    }
+
+    /// The same connection after its client has logged in for all further requests.
+    pub(crate) fn logged_in(&self, pass: Pass, tenant: Tenant) -> Self {
+        self.inner.has_entered.store(true, Ordering::Relaxed);
+        Self { inner: Arc::clone(&self.inner), request: OfRequest::new(pass, tenant, true) }
+    }
+
+    /// The handle to admit one request with. Admission records the request's tenant and required grants in it, so each request
+    /// of a login gets its own.
+    pub(crate) fn for_request(&self) -> Self {
+        if !self.request.is_login {
+            return self.clone();
+        }
+        self.with(self.pass().fork(), self.tenant())
     }
 
     /// The connection a request came on.
-    pub fn of<T>(request: &tonic::Request<T>, limits: &Limits) -> Self {
+    pub(crate) fn of<T>(request: &tonic::Request<T>, limits: &Limits) -> Self {
         request.extensions().get::<Self>().cloned().unwrap_or_else(|| Self::in_process(limits))
     }
 
     /// For an anonymous caller in the same process, without a socket.
-    pub fn in_process(limits: &Limits) -> Self {
+    pub(crate) fn in_process(limits: &Limits) -> Self {
         Self::new(NOWHERE, Handshake::default(), limits)
     }
 
-    pub fn peer(&self) -> SocketAddr {
+    pub(crate) fn peer(&self) -> SocketAddr {
         self.inner.peer
     }
 
-    pub fn handshake(&self) -> &Handshake {
+    pub(crate) fn handshake(&self) -> &Handshake {
         &self.inner.handshake
     }
 
     /// For whom the request is made: the caller, or the one that a relay names (S2).
-    pub fn pass(&self) -> &Pass {
+    pub(crate) fn pass(&self) -> &Pass {
         &self.request.pass
     }
 
-    pub fn is_relayed(&self) -> bool {
+    pub(crate) fn is_relayed(&self) -> bool {
         self.pass().is_relayed
     }
 
-    pub fn is_internal(&self) -> bool {
+    pub(crate) fn is_internal(&self) -> bool {
         self.pass().is_internal
     }
 
-    pub fn tenant(&self) -> Tenant {
+    pub(crate) fn tenant(&self) -> Tenant {
         self.request.tenant.lock().clone()
     }
 
@@ -134,7 +151,7 @@ impl Connection {
     ///
     /// # Errors
     /// BUSY or TOO_MANY_STREAMS beyond the tenant's share.
-    pub fn count_for(&self, tenant: Tenant) -> Result<(), Refusal> {
+    pub(crate) fn count_for(&self, tenant: Tenant) -> Result<(), Refusal> {
         if !self.is_admitted() {
             let _or_by_another_request =
                 self.inner.share.set(tenant.take_now(Pool::Connections, 1)?);
@@ -149,7 +166,7 @@ impl Connection {
 
     /// The connection's budget for bytes of batches in flight.
     #[must_use]
-    pub fn bytes(&self) -> &ByteBudget {
+    pub(crate) fn bytes(&self) -> &ByteBudget {
         &self.inner.bytes
     }
 
@@ -157,7 +174,7 @@ impl Connection {
     ///
     /// # Errors
     /// TOO_MANY_STREAMS.
-    pub fn stream_slot(&self) -> Result<StreamSlot, Refusal> {
+    pub(crate) fn stream_slot(&self) -> Result<StreamSlot, Refusal> {
         let taken = self.inner.streams.fetch_add(1, Ordering::Relaxed);
         let slot = StreamSlot(self.clone()); // gives the place back also when it is refused
         if taken >= self.inner.streams_max {
@@ -173,7 +190,7 @@ impl Connection {
 
 /// A stream counted against its connection until dropped.
 #[derive(Debug)]
-pub struct StreamSlot(Connection);
+pub(crate) struct StreamSlot(Connection);
 
 impl Drop for StreamSlot {
     fn drop(&mut self) {

@@ -2,38 +2,40 @@
 
 use std::time::Duration;
 
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, stream::BoxStream};
 use geminga_proto::{
     FEATURE_LEVEL,
     reason::Reason,
     v1::{ConsumeFrame, Ping, PublishFrame, consume_frame, publish_frame},
 };
 use tokio::time::timeout;
-use tonic::Status;
 
-use crate::errors::{Refusal, unreadable};
+use crate::errors::Refusal;
+
+/// The frames that a client sends on a stream. An error is a frame that the transport could not read.
+pub type Inbound<F> = BoxStream<'static, Result<F, Refusal>>;
 
 /// The first frame of a stream; none if the client left without one.
 ///
 /// # Errors
 /// UNEXPECTED_FRAME when none came within `deadline`; what could not be read.
-pub async fn first_frame<F>(
-    inbound: &mut (impl Stream<Item = Result<F, Status>> + Unpin),
+pub(crate) async fn first_frame<F>(
+    inbound: &mut (impl Stream<Item = Result<F, Refusal>> + Unpin),
     deadline: Duration,
 ) -> Result<Option<F>, Refusal> {
     match timeout(deadline, inbound.next()).await {
         Err(_) => Err(Refusal::new(Reason::UnexpectedFrame, "no open frame came in time")),
-        Ok(frame) => frame.transpose().map_err(|status| unreadable(&status)),
+        Ok(frame) => frame.transpose(),
     }
 }
 
 /// Refuses a stream whose first frame is not the open frame.
-pub fn not_opened() -> Refusal {
+pub(crate) fn not_opened() -> Refusal {
     Refusal::new(Reason::UnexpectedFrame, "the first frame must open the stream")
 }
 
 /// A frame of a client's stream.
-pub trait Frame {
+pub(crate) trait Frame {
     /// Whether this version knows its kind.
     fn is_known(&self) -> bool;
     /// A ping, which changes nothing.
@@ -61,10 +63,10 @@ frames! {
 
 /// The frames that follow the open one. An unknown frame counts as a ping if the client said that it has a higher feature level
 /// than this version; otherwise [`unknown_frame`] refuses it.
-pub fn known_frames<F: Frame>(
-    inbound: impl Stream<Item = Result<F, Status>> + Unpin,
+pub(crate) fn known_frames<F: Frame>(
+    inbound: impl Stream<Item = Result<F, Refusal>> + Unpin,
     feature_level: u32,
-) -> impl Stream<Item = Result<F, Status>> + Unpin {
+) -> impl Stream<Item = Result<F, Refusal>> + Unpin {
     let newer = feature_level > FEATURE_LEVEL;
     inbound.map(move |frame| match frame {
         Ok(frame) if newer && !frame.is_known() => Ok(F::ping()),
@@ -73,7 +75,7 @@ pub fn known_frames<F: Frame>(
 }
 
 /// Refuses a frame that is unknown at the client's own feature level.
-pub fn unknown_frame() -> Refusal {
+pub(crate) fn unknown_frame() -> Refusal {
     let message = "a frame of a kind that is not known at the feature level of the open frame";
     Refusal::new(Reason::UnexpectedFrame, message).with("feature_level", FEATURE_LEVEL)
 }

@@ -21,7 +21,6 @@ use tokio::{
     time::{Instant, Sleep, sleep, sleep_until},
 };
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
-use tonic::transport::server::Connected;
 
 use super::Connection;
 use crate::{
@@ -39,7 +38,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// What the listener needs.
 #[derive(Clone, Debug)]
-pub struct ListenerParts {
+pub(crate) struct ListenerParts {
     /// Bounds.
     pub limits: Limits,
     pub open: OpenConnections,
@@ -55,13 +54,13 @@ pub struct ListenerParts {
 
 /// The connections of all listeners of a broker. Clones share the counts.
 #[derive(Clone, Debug)]
-pub struct OpenConnections {
+pub(crate) struct OpenConnections {
     free: Arc<Semaphore>,
     addresses: Addresses,
 }
 
 impl OpenConnections {
-    pub fn new(limits: &Limits) -> Self {
+    pub(crate) fn new(limits: &Limits) -> Self {
         let free = Arc::new(Semaphore::new(limits.connections_max));
         Self { free, addresses: Addresses::default() }
     }
@@ -100,12 +99,12 @@ impl Drop for AddressSlot {
     }
 }
 
-/// Accepted connections for tonic to serve; ends with `closing`. Connections beyond a limit, of one address or of all, are closed
+/// The accepted connections of one listener; ends with `closing`. Connections beyond a limit, of one address or of all, are closed
 /// at once.
-pub fn incoming(
+pub(crate) fn incoming(
     listener: TcpListener,
     parts: ListenerParts,
-) -> impl Stream<Item = io::Result<Incoming>> + Send {
+) -> impl Stream<Item = Incoming> + Send {
     stream::unfold((listener, parts), move |(listener, parts)| {
         async move {
             loop {
@@ -131,14 +130,14 @@ pub fn incoming(
                 };
                 let _ = stream.set_nodelay(true); // without it small frames are only slower
                 let incoming = Incoming::new(stream, peer, &parts, (of_address, of_all));
-                return Some((Ok(incoming), (listener, parts)));
+                return Some((incoming, (listener, parts)));
             }
         }
     })
 }
 
 /// A connection's bytes, with deadlines for its first bytes and for stalled writes (S6).
-pub struct Incoming {
+pub(crate) struct Incoming {
     stream: tls::Stream,
     gate: Arc<Gate>,
     connection: Connection,
@@ -175,6 +174,10 @@ impl Incoming {
         }
     }
 
+    pub(crate) fn connection(&self) -> &Connection {
+        &self.connection
+    }
+
     fn check_killed(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         match self.killed.as_mut().poll(cx) {
             Poll::Ready(()) => Err(io::ErrorKind::ConnectionReset.into()),
@@ -204,14 +207,6 @@ impl Drop for Incoming {
                 true,
             );
         }
-    }
-}
-
-impl Connected for Incoming {
-    type ConnectInfo = Connection;
-
-    fn connect_info(&self) -> Connection {
-        self.connection.clone()
     }
 }
 

@@ -27,7 +27,7 @@ const QUIET_MAX: u32 = 8;
 ///
 /// # Errors
 /// INVALID_REQUEST for an interval below a second that is not 0.
-pub fn check_heartbeat(heartbeat_ms: u32) -> Result<(), Refusal> {
+pub(crate) fn check_heartbeat(heartbeat_ms: u32) -> Result<(), Refusal> {
     if heartbeat_ms > 0 && heartbeat_ms < HEARTBEAT_MS_MIN {
         let message = format!("heartbeat_ms is {heartbeat_ms}, at least {HEARTBEAT_MS_MIN} or 0");
         return Err(Refusal::request(message).with("heartbeat_ms_min", HEARTBEAT_MS_MIN));
@@ -37,7 +37,7 @@ pub fn check_heartbeat(heartbeat_ms: u32) -> Result<(), Refusal> {
 
 /// Whether the stream listens to its client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Hearing {
+pub(crate) enum Hearing {
     Listens,
     /// The stream does not listen, for a reason of its own, or has sent its last reply.
     Deaf,
@@ -47,14 +47,14 @@ pub enum Hearing {
 
 /// Replies put into the outgoing buffer, and taken out of it, as totals.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Traffic {
+pub(crate) struct Traffic {
     pub pushed: u64,
     pub taken: u64,
 }
 
 /// What the stream's task has to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Due {
+pub(crate) enum Due {
     /// Send a pong, so that the client hears something.
     Say,
     /// End the stream: the client has said nothing for too long.
@@ -67,7 +67,7 @@ pub enum Due {
 
 /// The life of one stream.
 #[derive(Clone, Debug)]
-pub struct Life {
+pub(crate) struct Life {
     beat: Option<Duration>,
     beat_at: Option<Instant>,
     heard: bool,
@@ -83,7 +83,7 @@ pub struct Life {
 impl Life {
     /// A life that begins at `now`, with this heartbeat (0: none). At `age` the client is told to go, and has `drain` to leave.
     /// No client is sent away while claims are provisional (O3): to come back it may need the store.
-    pub fn new(
+    pub(crate) fn new(
         now: Instant,
         heartbeat_ms: u32,
         (age, drain): (Duration, Duration),
@@ -105,18 +105,26 @@ impl Life {
         }
     }
 
+    /// Tells the client to go at the next look. A client without a heartbeat is left alone: it may be a program on bare stubs that
+    /// does not resume.
+    pub(crate) fn go_early(&mut self, now: Instant) {
+        if self.beat.is_some() {
+            self.go_at = self.go_at.map(|at| at.min(now));
+        }
+    }
+
     /// A frame came.
-    pub fn heard(&mut self) {
+    pub(crate) fn heard(&mut self) {
         self.heard = true;
     }
 
     /// When to look next; none if nothing will ever be due.
-    pub fn next(&self) -> Option<Instant> {
+    pub(crate) fn next(&self) -> Option<Instant> {
         [self.beat_at, self.go_at, self.leave_at].into_iter().flatten().min()
     }
 
     /// Resolves when it is time to look. Cancel-safe.
-    pub async fn due(&self) {
+    pub(crate) async fn due(&self) {
         match self.next() {
             Some(at) => tokio::time::sleep_until(at).await,
             None => std::future::pending().await,
@@ -124,7 +132,7 @@ impl Life {
     }
 
     /// What is due by now; call it until it returns none.
-    pub fn look(&mut self, now: Instant, traffic: Traffic, hearing: Hearing) -> Option<Due> {
+    pub(crate) fn look(&mut self, now: Instant, traffic: Traffic, hearing: Hearing) -> Option<Due> {
         let reached = |at: &mut Option<Instant>| at.take_if(|at| *at <= now).is_some();
         if reached(&mut self.leave_at) {
             return Some(Due::Leave);
@@ -164,12 +172,12 @@ impl Life {
 }
 
 /// Pause before a stream that is old enough, but could not be sent away, is looked at again.
-pub fn respite(age: Duration) -> Duration {
+pub(crate) fn respite(age: Duration) -> Duration {
     (age / RESPITE).max(Duration::from_millis(100))
 }
 
 /// Refuses a client that has been silent for too long.
-pub fn silent() -> Refusal {
+pub(crate) fn silent() -> Refusal {
     let message = "nothing came on the stream for three of the intervals that it promised";
     Refusal::new(Reason::StreamSilent, message)
 }

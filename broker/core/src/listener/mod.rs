@@ -1,17 +1,19 @@
-//! The rim: connections and their bounds, outgoing buffers, and typed answers to what the transport itself refuses.
+//! Ports, connections and their limits for every protocol, and the incoming frames and outgoing buffers of streams.
 
 mod connection;
 mod first_frame;
 mod incoming;
 mod life;
 mod outbox;
-mod typed_errors;
+mod port;
 
-pub use connection::NOWHERE;
-pub use connection::{Connection, StreamSlot};
-pub use first_frame::{first_frame, known_frames, not_opened, unknown_frame};
-pub use incoming::{ListenerParts, OpenConnections, incoming};
-pub use life::{Due, Hearing, Life, Traffic, check_heartbeat, respite, silent};
-pub use outbox::{Cutter, OutboxNews};
-pub use outbox::{Outbox, OutboxStream, outbox};
-pub use typed_errors::TypedErrors;
+pub(crate) use connection::NOWHERE;
+pub(crate) use connection::{Connection, StreamSlot};
+pub use first_frame::Inbound;
+pub(crate) use first_frame::{first_frame, known_frames, not_opened, unknown_frame};
+pub(crate) use incoming::{Incoming, ListenerParts, OpenConnections, incoming};
+pub(crate) use life::{Due, Hearing, Life, Traffic, check_heartbeat, respite, silent};
+pub use outbox::OutboxStream;
+pub(crate) use outbox::{Cutter, OutboxNews};
+pub(crate) use outbox::{Outbox, outbox};
+pub(crate) use port::Port;

@@ -1,7 +1,7 @@
 //! The outgoing buffer of one stream, bounded in bytes: a client that does not read stops only itself. What lies in it holds
 //! its share of the broker's budget until the transport takes it.
 //!
-//! The stream's task puts replies in while the outbox is open. Tonic takes them out as fast as the connection allows, and packs
+//! The stream's task puts replies in while the outbox is open. The transport takes them out as fast as the connection allows, and packs
 //! waiting ones into one frame of the transport. A full outbox still takes a reply, so the task must look at [`Outbox::is_open`]
 //! before it does anything that makes more of them.
 
@@ -17,7 +17,6 @@ use geminga_proto::reason::Reason;
 use geminga_runtime::budget::Permit;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tonic::Status;
 
 use super::Traffic;
 use crate::errors::Refusal;
@@ -27,7 +26,7 @@ const REPLY_BYTES: usize = 64;
 
 /// The end that the stream's task writes to.
 #[derive(Debug)]
-pub struct Outbox<T>(Arc<Buffer<T>>);
+pub(crate) struct Outbox<T>(Arc<Buffer<T>>);
 
 /// The end that the transport reads from.
 #[derive(Debug)]
@@ -47,7 +46,7 @@ struct State<T> {
     replies: VecDeque<Waiting<T>>,
     bytes: usize,
     traffic: Traffic,
-    end: Option<Result<(), Status>>,
+    end: Option<Result<(), Box<Refusal>>>,
     /// The transport has taken the end of the stream.
     ended: bool,
     /// Told this number whenever `changed` is notified.
@@ -74,14 +73,14 @@ impl<T> State<T> {
 
 /// Which of a task's many outboxes have changed.
 #[derive(Debug, Default)]
-pub struct OutboxNews {
+pub(crate) struct OutboxNews {
     changed: Mutex<BTreeSet<u64>>,
     any: Notify,
 }
 
 impl OutboxNews {
     /// The numbers of those that changed since the last call; waits for one. Cancel-safe.
-    pub async fn next(&self) -> BTreeSet<u64> {
+    pub(crate) async fn next(&self) -> BTreeSet<u64> {
         self.any.notified().await;
         std::mem::take(&mut self.changed.lock())
     }
@@ -89,7 +88,7 @@ impl OutboxNews {
 
 /// Both ends of a buffer that is full at `bytes_max`.
 #[must_use]
-pub fn outbox<T>(bytes_max: usize) -> (Outbox<T>, OutboxStream<T>) {
+pub(crate) fn outbox<T>(bytes_max: usize) -> (Outbox<T>, OutboxStream<T>) {
     let state = State {
         replies: VecDeque::new(),
         bytes: 0,
@@ -108,12 +107,12 @@ pub fn outbox<T>(bytes_max: usize) -> (Outbox<T>, OutboxStream<T>) {
 
 impl<T> Outbox<T> {
     /// Puts a reply in, with the bytes of its payload.
-    pub fn push(&self, reply: T, payload_bytes: usize) {
+    pub(crate) fn push(&self, reply: T, payload_bytes: usize) {
         self.push_holding(reply, payload_bytes, None);
     }
 
     /// As [`Self::push`]; `held` is released once the transport has taken the reply, or the client has left.
-    pub fn push_holding(&self, reply: T, payload_bytes: usize, held: Option<Arc<Permit>>) {
+    pub(crate) fn push_holding(&self, reply: T, payload_bytes: usize, held: Option<Arc<Permit>>) {
         let mut state = self.0.state.lock();
         if state.gone {
             return;
@@ -130,24 +129,24 @@ impl<T> Outbox<T> {
 
     /// Whether it takes more.
     #[must_use]
-    pub fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.0.state.lock().bytes < self.0.bytes_max
     }
 
     /// Whether the client is gone.
     #[must_use]
-    pub fn is_gone(&self) -> bool {
+    pub(crate) fn is_gone(&self) -> bool {
         self.0.state.lock().gone
     }
 
     /// Whether the client stayed to the end: the transport took the end of the stream before the client left.
     #[must_use]
-    pub fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.0.state.lock().ended
     }
 
     /// Removes and returns replies that the transport has not taken, also after the client has left: it never saw them.
-    pub fn take_back(&self, unwanted: impl Fn(&T) -> bool) -> Vec<T> {
+    pub(crate) fn take_back(&self, unwanted: impl Fn(&T) -> bool) -> Vec<T> {
         let mut state = self.0.state.lock();
         let (back, kept): (VecDeque<_>, VecDeque<_>) =
             std::mem::take(&mut state.replies).into_iter().partition(|one| unwanted(&one.reply));
@@ -160,12 +159,12 @@ impl<T> Outbox<T> {
     }
 
     /// How many replies were put in, and how many the transport took.
-    pub fn traffic(&self) -> Traffic {
+    pub(crate) fn traffic(&self) -> Traffic {
         self.0.state.lock().traffic
     }
 
     /// From here on `news` hears this number whenever [`Self::changed`] would resolve.
-    pub fn tell(&self, news: Arc<OutboxNews>, number: u64) {
+    pub(crate) fn tell(&self, news: Arc<OutboxNews>, number: u64) {
         let mut state = self.0.state.lock();
         state.told = Some((news, number));
         if state.gone {
@@ -174,12 +173,12 @@ impl<T> Outbox<T> {
     }
 
     /// Resolves when the buffer opened again or the client left since the last call; look again then. Cancel-safe.
-    pub async fn changed(&self) {
+    pub(crate) async fn changed(&self) {
         self.0.changed.notified().await;
     }
 
     /// Resolves when nothing is in the buffer, or the client has left. Cancel-safe.
-    pub fn drained(&self) -> impl Future<Output = ()> + Send + 'static
+    pub(crate) fn drained(&self) -> impl Future<Output = ()> + Send + 'static
     where
         T: Send + 'static,
     {
@@ -201,17 +200,17 @@ impl<T> Outbox<T> {
     }
 
     /// Ends the stream after what is in the buffer, with success or with this refusal.
-    pub fn finish(self, end: Result<(), Refusal>) {
-        self.0.set_end(end.map_err(Status::from));
+    pub(crate) fn finish(self, end: Result<(), Refusal>) {
+        self.0.set_end(end.map_err(Box::new));
     }
 
     /// Ends the stream with success. [`Self::has_ended`] or [`Self::is_gone`] say whether the client took the end;
     /// [`Self::changed`] tells when.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         self.0.set_end(Ok(()));
     }
 
-    pub fn cutter(&self) -> Cutter<T> {
+    pub(crate) fn cutter(&self) -> Cutter<T> {
         Cutter(Arc::clone(&self.0))
     }
 }
@@ -228,7 +227,7 @@ impl<T> Drop for Outbox<T> {
 }
 
 impl<T> Stream for OutboxStream<T> {
-    type Item = Result<T, Status>;
+    type Item = Result<T, Refusal>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let mut state = self.0.state.lock();
@@ -252,10 +251,10 @@ impl<T> Stream for OutboxStream<T> {
                 state.tell();
                 Poll::Ready(None)
             }
-            Some(Err(status)) => {
-                let status = status.clone();
+            Some(Err(refusal)) => {
+                let refusal = Refusal::clone(refusal);
                 state.end = Some(Ok(()));
-                Poll::Ready(Some(Err(status)))
+                Poll::Ready(Some(Err(refusal)))
             }
             None => {
                 state.waker = Some(cx.waker().clone());
@@ -272,17 +271,17 @@ impl<T> Drop for OutboxStream<T> {
 }
 
 /// Ends a stream from outside, whichever task has its outbox. To that task the client has left.
-pub struct Cutter<T>(Arc<Buffer<T>>);
+pub(crate) struct Cutter<T>(Arc<Buffer<T>>);
 
 impl<T> Cutter<T> {
-    pub fn cut(&self, why: Refusal) {
+    pub(crate) fn cut(&self, why: Refusal) {
         self.0.set_end(Err(why.into()));
         self.0.leave();
     }
 }
 
 impl<T> Buffer<T> {
-    fn set_end(&self, end: Result<(), Status>) {
+    fn set_end(&self, end: Result<(), Box<Refusal>>) {
         let mut state = self.state.lock();
         state.end.get_or_insert(end);
         if let Some(waker) = state.waker.take() {
@@ -330,10 +329,7 @@ mod tests {
     async fn a_task_that_vanishes_ends_the_stream_with_an_error() {
         let (outbox, mut stream) = outbox::<u8>(10);
         drop(outbox);
-        assert_eq!(
-            stream.next().await.expect("some").expect_err("error").code(),
-            tonic::Code::Internal
-        );
+        assert_eq!(stream.next().await.expect("some").expect_err("error").reason, Reason::Internal);
         assert!(stream.next().await.is_none());
     }
 

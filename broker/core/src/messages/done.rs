@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use geminga_gateway::ReceivedId;
 use geminga_proto::{
     reason::Reason,
     v1::{
@@ -21,6 +20,7 @@ use crate::{
     context::SharedContext,
     errors::Refusal,
     listener::Connection,
+    messages::ReceivedId,
     subscription::{settle_admitted, subscription_for},
 };
 
@@ -43,7 +43,7 @@ struct Alike {
 /// A settle, with the place in the call and the offset of each of its messages.
 type Group = (Alike, Vec<(usize, u64)>);
 
-pub async fn done(
+pub(crate) async fn done(
     shared: &SharedContext,
     connection: &Connection,
     request: DoneRequest,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use geminga_gateway::Outgoing;
+use super::Outgoing;
 
 /// The messages of one batch, with the places that they have in the call.
 #[derive(Debug, Default)]

@@ -1,6 +1,5 @@
 //! `Receive`: a pull, taken apart.
 
-use geminga_gateway::{Outgoing, Seen, each_seen, given_back, within};
 use geminga_proto::v1::{
     DoneRequest, PullRequest, PullResponse, ReceiveRequest, ReceiveResponse, Received,
     done_request::Reject,
@@ -8,14 +7,20 @@ use geminga_proto::v1::{
 use prost::Message;
 
 use super::{at_most, done::done};
-use crate::{context::SharedContext, errors::Refusal, listener::Connection, subscription};
+use crate::{
+    context::SharedContext,
+    errors::Refusal,
+    listener::Connection,
+    messages::{Outgoing, Seen, each_seen, given_back, within},
+    subscription,
+};
 
 /// A larger answer would be refused by a gRPC client as it comes, each time, until its messages are dead letters.
 const ANSWER_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// What frames a message in the answer, at most.
 const FRAMING_BYTES: usize = 6;
 
-pub(super) async fn receive(
+pub(crate) async fn receive(
     shared: &SharedContext,
     connection: &Connection,
     request: ReceiveRequest,

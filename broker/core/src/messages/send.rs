@@ -1,7 +1,6 @@
 //! `Send`: segments side by side, the batches of one segment in turn.
 
 use futures::{StreamExt, stream};
-use geminga_gateway::{Outgoing, batch, sent};
 use geminga_proto::{
     key_hash::key_hash,
     names::{ProducerName, TopicName},
@@ -15,14 +14,19 @@ use super::{
     parts::{Part, split},
 };
 use crate::{
-    config::Limits, context::SharedContext, errors::Refusal, lifecycle, listener::Connection,
+    config::Limits,
+    context::SharedContext,
+    errors::Refusal,
+    lifecycle,
+    listener::Connection,
+    messages::{Outgoing, batch, sent},
     publish::publish_admitted,
 };
 
 /// The places of a batch's messages in the call, and what became of it.
 type Ended = (Vec<usize>, Result<PublishResponse, Refusal>);
 
-pub(super) async fn send(
+pub(crate) async fn send(
     shared: &SharedContext,
     connection: &Connection,
     mut request: SendRequest,

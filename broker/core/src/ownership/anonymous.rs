@@ -9,7 +9,7 @@ use crate::{errors::Refusal, storage_errors};
 
 /// The session of one loaded segment. The first call opens it, and the next call after it was given up.
 #[derive(Debug, Default)]
-pub struct Anonymous {
+pub(crate) struct Anonymous {
     state: Mutex<State>,
 }
 
@@ -32,7 +32,7 @@ impl Anonymous {
     ///
     /// # Errors
     /// What kept the session from being opened.
-    pub async fn publish<T>(
+    pub(crate) async fn publish<T>(
         &self,
         ledger: &ManagedLedger,
         mut batch: Batch,
@@ -58,7 +58,7 @@ impl Anonymous {
     }
 
     /// The chain of this session is broken: a batch was refused, or its outcome is unknown. The next call opens a new session.
-    pub async fn give_up(&self, number: u64) {
+    pub(crate) async fn give_up(&self, number: u64) {
         let mut state = self.state.lock().await;
         if state.number == number {
             state.session = None;

@@ -35,7 +35,7 @@ const VACATED_KEPT: Duration = Duration::from_secs(2);
 
 /// A claim as last seen.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClaimSeen {
+pub(crate) struct ClaimSeen {
     pub broker: String,
     pub instance: Bytes,
     pub address: String,
@@ -44,7 +44,7 @@ pub struct ClaimSeen {
 
 /// The mirror. Clones share it.
 #[derive(Clone, Debug)]
-pub struct Members {
+pub(crate) struct Members {
     me: Arc<(String, Member)>,
     mirror: Arc<Mutex<Mirror>>,
     version: watch::Sender<u64>,
@@ -66,7 +66,7 @@ struct Mirror {
 
 impl Members {
     /// Starts to follow the store. `me` always counts as registered.
-    pub fn start(store: &SharedStore, me: (String, Member), tasks: &Tasks) -> Self {
+    pub(crate) fn start(store: &SharedStore, me: (String, Member), tasks: &Tasks) -> Self {
         let view = View { brokers: BTreeMap::from([me.clone()]), wishes: BTreeSet::new() };
         let mirror = Mirror {
             view,
@@ -96,18 +96,18 @@ impl Members {
     }
 
     /// Resolves when every range was read once: before that this broker would take itself for the only one. Cancel-safe.
-    pub async fn caught_up(&self) {
+    pub(crate) async fn caught_up(&self) {
         let mut seen = self.seen.subscribe();
         let _ended = seen.wait_for(|seen| seen.len() == 3).await;
     }
 
     /// Changes with every change of the mirror.
-    pub fn version(&self) -> watch::Receiver<u64> {
+    pub(crate) fn version(&self) -> watch::Receiver<u64> {
         self.version.subscribe()
     }
 
     /// From here on `told` is notified when one of these bundles may have got another owner.
-    pub fn follow(
+    pub(crate) fn follow(
         &self,
         bundles: impl IntoIterator<Item = Bundle>,
         told: &Arc<Notify>,
@@ -116,28 +116,28 @@ impl Members {
     }
 
     /// The registered brokers, and the operator's wishes.
-    pub fn view(&self) -> View {
+    pub(crate) fn view(&self) -> View {
         self.mirror.lock().view.clone()
     }
 
     /// Looks at them for a moment. Nothing that waits may happen inside.
-    pub fn with<T>(&self, look: impl FnOnce(&View) -> T) -> T {
+    pub(crate) fn with<T>(&self, look: impl FnOnce(&View) -> T) -> T {
         look(&self.mirror.lock().view)
     }
 
     /// When the set of members last changed.
-    pub fn stable_since(&self) -> Instant {
+    pub(crate) fn stable_since(&self) -> Instant {
         self.mirror.lock().stable_since
     }
 
     /// Whether this run of a broker is registered.
-    pub fn is_registered(&self, broker: &str, instance: &Bytes) -> bool {
+    pub(crate) fn is_registered(&self, broker: &str, instance: &Bytes) -> bool {
         let mirror = self.mirror.lock();
         mirror.view.brokers.get(broker).is_some_and(|member| member.instance == *instance)
     }
 
     /// Resolves when the broker at this address, the bundle's owner, has lost its registration and has not come back in time (O3).
-    pub async fn gone(&self, bundle: Bundle, address: &str) {
+    pub(crate) async fn gone(&self, bundle: Bundle, address: &str) {
         let news = Arc::new(Notify::new());
         let _following = self.follow([bundle], &news);
         let is_there =
@@ -155,12 +155,12 @@ impl Members {
     }
 
     /// The claim on a bundle.
-    pub fn claim_of(&self, bundle: Bundle) -> Option<ClaimSeen> {
+    pub(crate) fn claim_of(&self, bundle: Bundle) -> Option<ClaimSeen> {
         self.mirror.lock().claims.get(&bundle).cloned()
     }
 
     /// Whether another instance has claimed one of these bundles.
-    pub fn any_foreign(&self, mine: impl IntoIterator<Item = (Bundle, Revision)>) -> bool {
+    pub(crate) fn any_foreign(&self, mine: impl IntoIterator<Item = (Bundle, Revision)>) -> bool {
         let mirror = self.mirror.lock();
         mine.into_iter().any(|(bundle, revision)| {
             mirror.claims.get(&bundle).is_some_and(|claim| {
@@ -170,20 +170,20 @@ impl Members {
     }
 
     /// The preferred owner of a bundle, with or without this broker among the candidates.
-    pub fn preferred(&self, bundle: Bundle, not_me: bool) -> Option<(String, Member)> {
+    pub(crate) fn preferred(&self, bundle: Bundle, not_me: bool) -> Option<(String, Member)> {
         let mirror = self.mirror.lock();
         let without = not_me.then_some(self.me.0.as_str());
         mirror.view.preferred(bundle, without).map(|(id, member)| (id.clone(), member.clone()))
     }
 
     /// What this broker does with a bundle that nobody claims.
-    pub fn unclaimed(&self, bundle: Bundle) -> Verdict {
+    pub(crate) fn unclaimed(&self, bundle: Bundle) -> Verdict {
         let mirror = self.mirror.lock();
         mirror.view.unclaimed(&self.me.0, bundle, mirror.vacated.get(&bundle), Instant::now())
     }
 
     /// Whether the operator wishes this broker to drain.
-    pub fn wished_away(&self) -> bool {
+    pub(crate) fn wished_away(&self) -> bool {
         self.mirror.lock().view.wishes.contains(&self.me.0)
     }
 
@@ -237,11 +237,9 @@ impl Mirror {
     fn put(&mut self, item: &KeyValue) {
         match keys::parse(&item.key) {
             Some(ParsedKey::Broker(id)) => {
-                let Ok(Broker { instance, address, draining, kafka_address, .. }) =
-                    Broker::decode_value(item)
-                else {
-                    return;
-                };
+                let Ok(broker) = Broker::decode_value(item) else { return };
+                let addresses = crate::presence::addresses_of(&broker);
+                let Broker { instance, address, draining, .. } = broker;
                 if draining {
                     self.left_draining.insert(id.clone());
                     // The watch of claims may be ahead of that of registrations.
@@ -249,8 +247,7 @@ impl Mirror {
                 } else {
                     self.left_draining.remove(&id);
                 }
-                let kafka_address = Some(kafka_address).filter(|address| !address.is_empty());
-                self.view.brokers.insert(id, Member { instance, address, kafka_address, draining });
+                self.view.brokers.insert(id, Member { instance, address, addresses, draining });
             }
             Some(ParsedKey::DrainingBroker(id)) => drop(self.view.wishes.insert(id)),
             Some(ParsedKey::Owner(bundle)) => {

@@ -52,19 +52,19 @@ use crate::{
     followers::Following,
     metrics::{BlockedBy, Metrics},
     peers::Peers,
-    presence::{GrpcDial, Identity, Registration, Witness, WitnessParts},
+    presence::{Addresses, GrpcDial, Identity, Registration, Witness, WitnessParts},
 };
 
 use claims::{Claims, Made};
-pub use members::{ClaimSeen, Members};
+pub(crate) use members::{ClaimSeen, Members};
 use placement::Verdict;
 use registry::{Registry, Turn};
 use standing::Confirmed;
 use turns::Turns;
 
-pub use cursors::{make as make_cursor, open as open_cursor};
-pub use placement::{Member, View};
-pub use segment::Segment;
+pub(crate) use cursors::{make as make_cursor, open as open_cursor};
+pub(crate) use placement::{Member, View};
+pub(crate) use segment::Segment;
 
 /// How often the backlog metrics are brought up to date.
 const BACKLOG_INTERVAL: Duration = Duration::from_secs(5);
@@ -79,13 +79,13 @@ const VERDICT_MAX: Duration = Duration::from_millis(600);
 
 /// The segments of this broker. Clones are handles to the same ones.
 #[derive(Clone, Debug)]
-pub struct Ownership {
+pub(crate) struct Ownership {
     inner: Arc<Inner>,
 }
 
 /// What ownership needs.
 #[derive(Debug)]
-pub struct OwnershipParts {
+pub(crate) struct OwnershipParts {
     pub config: BrokerConfig,
     /// The instance uuid of this run of the broker.
     pub instance: [u8; 16],
@@ -93,8 +93,8 @@ pub struct OwnershipParts {
     pub address: String,
     /// Where nobody but this process answers.
     pub own_address: Option<SocketAddr>,
-    /// `host:port` for Kafka clients.
-    pub kafka_address: Option<String>,
+    /// `host:port` of the other listeners.
+    pub addresses: Addresses,
     pub started_at_ms: u64,
     pub store: SharedStore,
     pub catalog: Catalog,
@@ -133,27 +133,28 @@ struct Inner {
 
 /// Where a segment is.
 #[derive(Clone, Debug)]
-pub enum Found {
+pub(crate) enum Found {
     Here(Arc<Segment>),
     Elsewhere(OwnerHint),
 }
 
 impl Ownership {
     /// Starts ownership: segments are loaded when they are first asked for.
-    pub fn start(parts: OwnershipParts) -> Self {
+    pub(crate) fn start(parts: OwnershipParts) -> Self {
         let instance = Bytes::copy_from_slice(&parts.instance);
         let me = Identity {
             broker: parts.config.id.clone(),
             instance: instance.clone(),
             address: parts.address.clone(),
             own_address: parts.own_address,
-            kafka_address: parts.kafka_address.clone(),
+            addresses: parts.addresses.clone(),
             started_at_ms: parts.started_at_ms,
+            feature_level: parts.config.feature_level_max,
         };
         let member = Member {
             instance: instance.clone(),
             address: me.address.clone(),
-            kafka_address: me.kafka_address.clone(),
+            addresses: me.addresses.clone(),
             draining: false,
         };
         let members = Members::start(&parts.store, (me.broker.clone(), member), &parts.tasks);
@@ -193,28 +194,28 @@ impl Ownership {
     }
 
     /// When this run of the broker began.
-    pub fn started_at_ms(&self) -> u64 {
+    pub(crate) fn started_at_ms(&self) -> u64 {
         self.inner.parts.started_at_ms
     }
 
     /// The uuid of this run of the broker.
-    pub fn instance(&self) -> Bytes {
+    pub(crate) fn instance(&self) -> Bytes {
         self.inner.instance.clone()
     }
 
     /// The registered brokers and all claims, as last seen.
-    pub fn members(&self) -> &Members {
+    pub(crate) fn members(&self) -> &Members {
         &self.inner.members
     }
 
     /// Whether this broker is registered under the lease that it holds, and takes bundles.
     #[must_use]
-    pub fn ready(&self) -> watch::Receiver<bool> {
+    pub(crate) fn ready(&self) -> watch::Receiver<bool> {
         self.inner.confirmed.ready()
     }
 
     /// Resolves when the broker is registered for the first time. Cancel-safe.
-    pub async fn registered(&self) {
+    pub(crate) async fn registered(&self) {
         self.inner.confirmed.registered_once().await;
     }
 
@@ -226,7 +227,7 @@ impl Ownership {
     ///
     /// # Errors
     /// NOT_OWNER with the owner; SEGMENT_LOADING with a delay; METADATA_UNAVAILABLE; NOT_ENOUGH_BOOKIES.
-    pub async fn segment(&self, id: SegmentId) -> Result<Arc<Segment>, Refusal> {
+    pub(crate) async fn segment(&self, id: SegmentId) -> Result<Arc<Segment>, Refusal> {
         if let Some(to) = self.leaving(id) {
             return Err(not_owner(id, &to));
         }
@@ -252,7 +253,7 @@ impl Ownership {
     ///
     /// # Errors
     /// As [`Self::segment`], without NOT_OWNER.
-    pub async fn find(&self, id: SegmentId) -> Result<Found, Refusal> {
+    pub(crate) async fn find(&self, id: SegmentId) -> Result<Found, Refusal> {
         if let Some(to) = self.leaving(id) {
             return Ok(Found::Elsewhere(to));
         }
@@ -273,7 +274,7 @@ impl Ownership {
     }
 
     /// Loads a segment that nobody waits for, behind those that somebody does.
-    pub fn take(&self, id: SegmentId) {
+    pub(crate) fn take(&self, id: SegmentId) {
         let this = self.clone();
         self.inner.parts.tasks.spawn("segment taken", async move {
             // A load says by itself why it failed.
@@ -285,7 +286,7 @@ impl Ownership {
     ///
     /// # Errors
     /// The same.
-    pub async fn find_again(&self, id: SegmentId) -> Result<Found, Refusal> {
+    pub(crate) async fn find_again(&self, id: SegmentId) -> Result<Found, Refusal> {
         match self.segment(id).await {
             Ok(segment) => Ok(Found::Here(segment)),
             Err(Refusal { reason: Reason::NotOwner, owner: Some(owner), .. }) => {
@@ -297,7 +298,7 @@ impl Ownership {
 
     /// The registered broker, other than this one, that claims the segment's bundle in the mirror. None when it has announced
     /// that it gives the bundle to this one.
-    pub fn claimed_elsewhere(&self, id: SegmentId) -> Option<OwnerHint> {
+    pub(crate) fn claimed_elsewhere(&self, id: SegmentId) -> Option<OwnerHint> {
         let inner = &self.inner;
         if self.expects(self.bundle(id)) {
             return None;
@@ -309,7 +310,7 @@ impl Ownership {
     }
 
     /// Where clients find a segment: at the broker that claims its bundle, else at the preferred one.
-    pub fn hint(&self, id: SegmentId, layout_epoch: u64) -> OwnerHint {
+    pub(crate) fn hint(&self, id: SegmentId, layout_epoch: u64) -> OwnerHint {
         let members = &self.inner.members;
         let claimed = members.claim_of(self.bundle(id)).map(|claim| claim.address);
         let placed = || members.preferred(self.bundle(id), false).map(|(_, member)| member.address);
@@ -318,7 +319,7 @@ impl Ownership {
     }
 
     /// From here on `told` is notified when the answer of [`Self::hint`] for one of these segments may have changed.
-    pub fn follow(
+    pub(crate) fn follow(
         &self,
         segments: impl Iterator<Item = SegmentId>,
         told: &Arc<Notify>,
@@ -331,7 +332,7 @@ impl Ownership {
     ///
     /// # Errors
     /// What `answer` says; SEGMENT_FENCED, with an unknown outcome, when the owner is gone.
-    pub async fn while_there<T>(
+    pub(crate) async fn while_there<T>(
         &self,
         (id, address): (SegmentId, &str),
         answer: impl Future<Output = Result<T, Refusal>>,
@@ -347,46 +348,46 @@ impl Ownership {
     }
 
     /// Where a segment goes when this broker stops; none if there is no other broker.
-    pub fn next_owner(&self, id: SegmentId) -> Option<OwnerHint> {
+    pub(crate) fn next_owner(&self, id: SegmentId) -> Option<OwnerHint> {
         let (_, member) = self.inner.members.preferred(self.bundle(id), true)?;
         Some(hint(id, member.address))
     }
 
     /// Changes with every segment that begins to be served.
-    pub fn loads(&self) -> watch::Receiver<u64> {
+    pub(crate) fn loads(&self) -> watch::Receiver<u64> {
         self.inner.loads.subscribe()
     }
 
     /// The managed ledgers behind the segments.
-    pub fn managed(&self) -> &ManagedLedgers {
+    pub(crate) fn managed(&self) -> &ManagedLedgers {
         &self.inner.parts.managed
     }
 
     /// Whether this broker is the preferred owner of the segment, as far as it knows. A hint.
-    pub fn is_placed_here(&self, id: SegmentId) -> bool {
+    pub(crate) fn is_placed_here(&self, id: SegmentId) -> bool {
         let preferred = self.inner.members.preferred(self.bundle(id), false);
         preferred.is_some_and(|(broker, _)| broker == self.inner.parts.config.id)
     }
 
     /// The segments that are served now.
     #[must_use]
-    pub fn served(&self) -> Vec<Arc<Segment>> {
+    pub(crate) fn served(&self) -> Vec<Arc<Segment>> {
         self.inner.registry.served()
     }
 
     /// A segment if it is loaded.
     #[must_use]
-    pub fn loaded(&self, id: SegmentId) -> Option<Arc<Segment>> {
+    pub(crate) fn loaded(&self, id: SegmentId) -> Option<Arc<Segment>> {
         self.inner.registry.loaded(id)
     }
 
     /// As [`Self::loaded`], for a client: the segment stays in memory.
-    pub fn used(&self, id: SegmentId) -> Option<Arc<Segment>> {
+    pub(crate) fn used(&self, id: SegmentId) -> Option<Arc<Segment>> {
         self.inner.registry.used(id)
     }
 
     /// Ends the segment's streams and forgets it, so that it can be deleted or served elsewhere.
-    pub async fn drop_segment(&self, id: SegmentId, why: Refusal) {
+    pub(crate) async fn drop_segment(&self, id: SegmentId, why: Refusal) {
         if let Some(segment) = self.inner.registry.remove(id) {
             let _late = timeout(LEASES_MAX, segment.dispatchers().stop()).await;
             segment.end(why);
@@ -399,7 +400,7 @@ impl Ownership {
     ///
     /// # Errors
     /// NOT_OWNER with the owner; what kept it; the deletion goes on when called again.
-    pub async fn delete_segment(&self, id: SegmentId, why: Refusal) -> Result<(), Refusal> {
+    pub(crate) async fn delete_segment(&self, id: SegmentId, why: Refusal) -> Result<(), Refusal> {
         if let Some(to) = self.leaving(id) {
             return Err(not_owner(id, &to));
         }
@@ -414,7 +415,7 @@ impl Ownership {
     }
 
     /// Closes every segment cleanly: pending work is finished, ledgers are closed.
-    pub async fn close(&self, why: Refusal) {
+    pub(crate) async fn close(&self, why: Refusal) {
         let segments = self.inner.registry.served();
         futures::future::join_all(segments.iter().map(|s| self.drop_segment(s.id(), why.clone())))
             .await;

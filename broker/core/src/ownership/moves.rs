@@ -58,7 +58,7 @@ impl Ownership {
 
     /// Gives all bundles away because the broker stops, until `deadline`. Its registration says so first, and it takes no new
     /// bundle.
-    pub async fn stop(&self, deadline: Instant) {
+    pub(crate) async fn stop(&self, deadline: Instant) {
         self.inner.stopping.send_replace(true);
         let hand_over = async {
             self.registration_is_old(); // readiness falls first
@@ -204,7 +204,7 @@ impl Ownership {
     ///
     /// # Errors
     /// SHUTTING_DOWN when this broker gives bundles away itself.
-    pub fn expect(&self, id: SegmentId, within: Duration) -> Result<(), Refusal> {
+    pub(crate) fn expect(&self, id: SegmentId, within: Duration) -> Result<(), Refusal> {
         if self.drains() {
             let message = "the broker gives its own bundles away";
             return Err(Refusal::new(Reason::ShuttingDown, message));

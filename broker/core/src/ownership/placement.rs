@@ -13,24 +13,26 @@ use bytes::Bytes;
 use geminga_proto::ids::Bundle;
 use tokio::time::Instant;
 
+use crate::presence::Addresses;
+
 /// How long an expired claim is left to its last owner (O3).
 pub(crate) const LEFT_TO_LAST_OWNER: Duration = Duration::from_millis(500);
 
 /// A registered broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Member {
+pub(crate) struct Member {
     pub instance: Bytes,
     /// `host:port` for clients and brokers.
     pub address: String,
-    /// `host:port` for Kafka clients, if it has a listener for them.
-    pub kafka_address: Option<String>,
+    /// `host:port` of its other listeners.
+    pub addresses: Addresses,
     /// Whether the broker takes no bundle and gives its own away.
     pub draining: bool,
 }
 
 /// The registered brokers, and the operator's wishes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct View {
+pub(crate) struct View {
     pub brokers: BTreeMap<String, Member>,
     /// Brokers that the operator wants to give their bundles away.
     pub wishes: BTreeSet<String>,
@@ -38,7 +40,7 @@ pub struct View {
 
 /// The end of a claim after which nobody has claimed the bundle.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Vacated {
+pub(crate) struct Vacated {
     /// Who held it.
     pub by: String,
     pub at: Instant,
@@ -48,7 +50,7 @@ pub struct Vacated {
 
 /// What to do with a bundle that nobody claims.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub(crate) enum Verdict {
     /// Claim it.
     Take,
     /// Ask again after this long.
@@ -59,26 +61,35 @@ pub enum Verdict {
 
 impl View {
     /// Whether a registered broker gives its bundles away.
-    pub fn drains(&self, broker: &str) -> bool {
+    pub(crate) fn drains(&self, broker: &str) -> bool {
         self.wishes.contains(broker) || self.brokers.get(broker).is_some_and(|m| m.draining)
     }
 
     /// The preferred owner of a bundle: the highest score among the registered brokers that do not drain, except `without`.
-    pub fn preferred(&self, bundle: Bundle, without: Option<&str>) -> Option<(&String, &Member)> {
+    pub(crate) fn preferred(
+        &self,
+        bundle: Bundle,
+        without: Option<&str>,
+    ) -> Option<(&String, &Member)> {
         let takes = |id: &str| !self.drains(id) && Some(id) != without;
         let candidates = self.brokers.iter().filter(|(id, _)| takes(id));
         candidates.max_by_key(|(id, _)| (score(bundle, id), *id))
     }
 
-    /// Who answers Kafka clients for a bundle: as [`Self::preferred`] among the brokers that listen for them, and one that drains only
-    /// if all do.
-    pub fn preferred_for_kafka(&self, bundle: Bundle) -> Option<(&String, &Member)> {
-        let candidates = self.brokers.iter().filter(|(_, member)| member.kafka_address.is_some());
+    /// The broker that answers a protocol's clients for a bundle: as [`Self::preferred`] among the brokers with such a listener. It is
+    /// a draining broker only if all of them drain.
+    pub(crate) fn preferred_for(
+        &self,
+        protocol: &str,
+        bundle: Bundle,
+    ) -> Option<(&String, &Member)> {
+        let candidates =
+            self.brokers.iter().filter(|(_, member)| member.addresses.contains_key(protocol));
         candidates.max_by_key(|(id, _)| (!self.drains(id), score(bundle, id), *id))
     }
 
     /// What `me` does with a bundle that nobody claims. If all brokers drain, the broker that is asked serves it.
-    pub fn unclaimed(
+    pub(crate) fn unclaimed(
         &self,
         me: &str,
         bundle: Bundle,

@@ -27,7 +27,7 @@ pub trait Dial: fmt::Debug + Send + Sync {
 
 /// Over the network.
 #[derive(Debug)]
-pub struct GrpcDial(pub Peers);
+pub(crate) struct GrpcDial(pub Peers);
 
 #[tonic::async_trait]
 impl Dial for GrpcDial {

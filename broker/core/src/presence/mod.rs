@@ -13,8 +13,9 @@ mod evidence;
 mod registration;
 mod witness;
 
-pub use dial::GrpcDial;
+pub(crate) use dial::GrpcDial;
 pub use dial::{Dial, Dialed};
-pub use registration::own_address;
+pub(crate) use registration::own_address;
+pub(crate) use registration::{Addresses, addresses_of};
 pub use registration::{Identity, Registration};
 pub use witness::{Witness, WitnessParts};

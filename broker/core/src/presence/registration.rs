@@ -1,6 +1,7 @@
 //! This broker's key `brokers/<id>`.
 
 use std::{
+    collections::BTreeMap,
     net::{SocketAddr, UdpSocket},
     time::Duration,
 };
@@ -16,7 +17,16 @@ use tokio::{
 };
 
 use super::evidence::WARY_LEASES;
-use crate::{catalog::Record, errors::Refusal};
+use crate::{catalog::Record, config::KAFKA, errors::Refusal};
+
+/// The advertised `host:port` of a broker's listeners other than gRPC, by protocol.
+pub(crate) type Addresses = BTreeMap<&'static str, String>;
+
+/// The addresses in a stored registration, which has one field for each protocol.
+pub(crate) fn addresses_of(broker: &Broker) -> Addresses {
+    let fields = [(KAFKA, broker.kafka_address.clone())];
+    fields.into_iter().filter(|(_, address)| !address.is_empty()).collect()
+}
 
 /// Time for finding the addresses of a name.
 const LOOKUP_MAX: Duration = Duration::from_secs(2);
@@ -30,14 +40,15 @@ pub struct Identity {
     pub address: String,
     /// Where nobody but this process answers, if it knows that.
     pub own_address: Option<SocketAddr>,
-    /// `host:port` for Kafka clients.
-    pub kafka_address: Option<String>,
+    pub addresses: Addresses,
     pub started_at_ms: u64,
+    /// The highest feature level that this broker allows the cluster.
+    pub feature_level: u32,
 }
 
 /// The address of the listener itself. Of one that listens on all, that to which the advertised name leads, if it is this machine's: a
 /// proxy that refuses says nothing about the process behind it (O5).
-pub async fn own_address(listens: SocketAddr, advertised: &str) -> Option<SocketAddr> {
+pub(crate) async fn own_address(listens: SocketAddr, advertised: &str) -> Option<SocketAddr> {
     if !listens.ip().is_unspecified() {
         return Some(listens);
     }
@@ -110,11 +121,11 @@ impl Registration {
             draining,
             started_at_ms: self.me.started_at_ms,
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            feature_level: geminga_proto::FEATURE_LEVEL,
+            feature_level: self.me.feature_level,
             own_address: self.me.own_address.map(|own| own.to_string()).unwrap_or_default(),
             survived: self.has_survived(lease),
             revoked: false,
-            kafka_address: self.me.kafka_address.clone().unwrap_or_default(),
+            kafka_address: self.me.addresses.get(KAFKA).cloned().unwrap_or_default(),
         };
         let (value, lease) = (Bytes::from(value.encode_to_vec()), Some(lease));
         if found.is_some_and(|found| found.value == value && found.lease == lease) {
@@ -170,8 +181,9 @@ mod tests {
                 instance,
                 address,
                 own_address: None,
-                kafka_address: None,
+                addresses: Addresses::new(),
                 started_at_ms: 1,
+                feature_level: 1,
             };
             Registration::new(Arc::new(store.clone()), me, Duration::from_secs(5))
         };

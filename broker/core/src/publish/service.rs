@@ -1,19 +1,17 @@
-//! The gRPC service `Publisher`: opens publish streams, and takes single batches.
+//! Opens a publish stream: checks its first frame, and serves or relays it.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::Stream;
 use geminga_managed_ledger::{Access, ProducerIdentity, ProducerOpen};
 use geminga_proto::{
     KAFKA_SINCE,
     names::{ProducerName, TopicName},
     v1::{
-        AccessMode, OpenPublish, PublishFrame, PublishOpened, PublishReply, PublishRequest,
-        PublishResponse, publish_frame::Frame, publish_reply::Reply, publisher_server::Publisher,
+        AccessMode, OpenPublish, PublishFrame, PublishOpened, PublishReply, publish_frame::Frame,
+        publish_reply::Reply,
     },
 };
-use tonic::{Request, Response, Status, Streaming};
 use tracing::Instrument;
 
 use super::{
@@ -21,7 +19,6 @@ use super::{
     order::Window,
     relays,
     stream::{KeyPlacement, PublishStream, reply},
-    unary,
 };
 use crate::{
     catalog::Topic,
@@ -29,7 +26,7 @@ use crate::{
     errors::Refusal,
     lifecycle,
     listener::{
-        Connection, Outbox, OutboxStream, check_heartbeat, first_frame, known_frames, not_opened,
+        Connection, Inbound, Outbox, check_heartbeat, first_frame, known_frames, not_opened,
     },
     ownership::{Found, Segment},
     relay, storage_errors,
@@ -38,45 +35,13 @@ use crate::{
 /// Longest resume token that is accepted; the broker gives shorter ones.
 const TOKEN_BYTES_MAX: usize = 256;
 
-/// The service.
-#[derive(Clone, Debug)]
-pub struct PublisherService(pub SharedContext);
-
-#[tonic::async_trait]
-impl Publisher for PublisherService {
-    type PublishStreamStream = OutboxStream<PublishReply>;
-
-    async fn publish(
-        &self,
-        request: Request<PublishRequest>,
-    ) -> Result<Response<PublishResponse>, Status> {
-        let connection = Connection::of(&request, &self.0.config.limits);
-        let stored = unary::publish(&self.0, &connection, request.into_inner()).await;
-        stored.map(Response::new).map_err(|refusal| self.0.refused(refusal))
-    }
-
-    async fn publish_stream(
-        &self,
-        request: Request<Streaming<PublishFrame>>,
-    ) -> Result<Response<Self::PublishStreamStream>, Status> {
-        self.0.serve_stream("publish", request, |shared, connection, inbound, outbox| async move {
-            let served =
-                shared.until_over(Box::pin(serve(&shared, connection, inbound, &outbox))).await;
-            outbox.finish(served.clone());
-            served
-        })
-    }
-}
-
-async fn serve<I>(
+/// Runs a stream until it has ended.
+pub(crate) async fn serve(
     shared: &SharedContext,
     connection: Connection,
-    mut inbound: I,
+    mut inbound: Inbound<PublishFrame>,
     outbox: &Outbox<PublishReply>,
-) -> Result<(), Refusal>
-where
-    I: Stream<Item = Result<PublishFrame, Status>> + Unpin,
-{
+) -> Result<(), Refusal> {
     let deadline = shared.config.limits.open_deadline;
     let Some(first) = first_frame(&mut inbound, deadline).await? else { return Ok(()) };
     let PublishFrame { frame: Some(Frame::Open(open)) } = first else { return Err(not_opened()) };

@@ -22,7 +22,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(50);
 ///
 /// # Errors
 /// What the owner refuses; SEGMENT_LOADING when it is not reached within the load deadline.
-pub async fn ask(
+pub(crate) async fn ask(
     context: &SharedContext,
     id: SegmentId,
     verb: Verb,
@@ -81,7 +81,7 @@ where
 }
 
 /// Asks a segment without loading it; none when no broker has claimed it, or the owner does not answer.
-pub async fn ask_if_claimed(
+pub(crate) async fn ask_if_claimed(
     context: &SharedContext,
     id: SegmentId,
     verb: Verb,

@@ -15,13 +15,18 @@ mod walk;
 
 use crate::{context::Context, listener::Connection};
 
-pub use ask::{ask, ask_if_claimed};
-pub use streams::{consume, publish};
-pub use unary::{peek, publish as publish_batch, pull, settle};
-pub use walk::{Steps, in_steps, walk, walk_here};
+pub(crate) use ask::{ask, ask_if_claimed};
+pub(crate) use streams::{consume, publish};
+pub(crate) use unary::{peek, publish as publish_batch, pull, settle};
+pub use walk::Steps;
+pub(crate) use walk::{in_steps, walk, walk_here};
 
 /// A request as it goes to the owner, made for this connection's principal.
-pub fn relayed<T>(context: &Context, message: T, connection: &Connection) -> tonic::Request<T> {
+pub(crate) fn relayed<T>(
+    context: &Context,
+    message: T,
+    connection: &Connection,
+) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
     context.gate.relay(connection.pass(), request.metadata_mut());
     request

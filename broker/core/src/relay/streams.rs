@@ -28,7 +28,7 @@ use tonic::{Request, Status, Streaming};
 use super::relayed;
 use crate::{
     context::SharedContext,
-    errors::{Refusal, loading, unreadable},
+    errors::{Refusal, loading},
     limits::{Pool, Share, Tenant},
     listener::{Connection, Outbox},
     ownership::Found,
@@ -100,7 +100,7 @@ struct Line<F, R> {
 ///
 /// # Errors
 /// What the owner refuses; SEGMENT_LOADING when it cannot be reached; SEGMENT_FENCED when the way to it broke.
-pub async fn publish<I>(
+pub(crate) async fn publish<I>(
     shared: &SharedContext,
     connection: &Connection,
     (id, owner): (SegmentId, OwnerHint),
@@ -109,7 +109,7 @@ pub async fn publish<I>(
     outbox: &Outbox<PublishReply>,
 ) -> Result<(), Refusal>
 where
-    I: Stream<Item = Result<PublishFrame, Status>> + Unpin,
+    I: Stream<Item = Result<PublishFrame, Refusal>> + Unpin,
 {
     let feature_level = open.feature_level.min(FEATURE_LEVEL);
     let open = OpenPublish { route: Route::Direct.into(), feature_level, ..open };
@@ -137,7 +137,7 @@ where
 ///
 /// # Errors
 /// As [`publish`].
-pub async fn consume<I>(
+pub(crate) async fn consume<I>(
     shared: &SharedContext,
     connection: &Connection,
     (id, owner): (SegmentId, OwnerHint),
@@ -146,7 +146,7 @@ pub async fn consume<I>(
     outbox: &Outbox<ConsumeReply>,
 ) -> Result<(), Refusal>
 where
-    I: Stream<Item = Result<ConsumeFrame, Status>> + Unpin,
+    I: Stream<Item = Result<ConsumeFrame, Refusal>> + Unpin,
 {
     let feature_level = open.feature_level.min(FEATURE_LEVEL);
     let open = OpenConsume { route: Route::Direct.into(), feature_level, ..open };
@@ -224,7 +224,7 @@ enum Event<F, R> {
     GoAway,
     /// The waiting frame is on its way; false: the owner takes no more.
     Sent(bool),
-    Frame(Option<Result<F, Status>>),
+    Frame(Option<Result<F, Refusal>>),
     Reply(Option<Result<R, Status>>),
     /// There is room for the waiting reply.
     Room(Option<Permit>),
@@ -242,7 +242,7 @@ async fn pump<I, F, R>(
     go_away: fn(GoAway) -> R,
 ) -> Result<(), Refusal>
 where
-    I: Stream<Item = Result<F, Status>> + Unpin,
+    I: Stream<Item = Result<F, Refusal>> + Unpin,
     F: Weighed + Send + 'static,
     R: Weighed + Send + 'static,
 {
@@ -279,7 +279,7 @@ where
             }
             Event::Frame(None) => to_owner = None,
             Event::Frame(Some(Err(_))) if outbox.is_gone() => return Ok(()),
-            Event::Frame(Some(Err(status))) => return Err(unreadable(&status)),
+            Event::Frame(Some(Err(refusal))) => return Err(refusal),
             Event::Frame(Some(Ok(frame))) => {
                 if let Some(line) = &to_owner {
                     shared.metrics.relayed_bytes.inc_by(frame.payload_bytes());

@@ -34,7 +34,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(50);
 /// # Errors
 /// What the owner refuses; BUSY within the byte budget; SEGMENT_LOADING when the owner cannot be reached; NOT_OWNER when the
 /// call was relayed already; DEADLINE_EXCEEDED when the outcome is unknown.
-pub async fn publish(
+pub(crate) async fn publish(
     shared: &SharedContext,
     connection: &Connection,
     (id, owner): (SegmentId, OwnerHint),
@@ -72,7 +72,7 @@ pub async fn publish(
 ///
 /// # Errors
 /// As [`publish`].
-pub async fn settle(
+pub(crate) async fn settle(
     shared: &SharedContext,
     connection: &Connection,
     (id, owner): (SegmentId, OwnerHint),
@@ -86,7 +86,7 @@ pub async fn settle(
 ///
 /// # Errors
 /// As [`publish`].
-pub async fn pull(
+pub(crate) async fn pull(
     shared: &SharedContext,
     connection: &Connection,
     (id, owner): (SegmentId, OwnerHint),
@@ -100,7 +100,7 @@ pub async fn pull(
 ///
 /// # Errors
 /// As [`publish`].
-pub async fn peek(
+pub(crate) async fn peek(
     shared: &SharedContext,
     connection: &Connection,
     (id, owner): (SegmentId, OwnerHint),

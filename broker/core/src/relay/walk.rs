@@ -14,7 +14,6 @@ use geminga_proto::{
     reason::Reason,
 };
 use tokio::{sync::mpsc, time::timeout};
-use tonic::Status;
 
 use super::{ask::at_owner, streams::broken};
 use crate::{
@@ -30,12 +29,16 @@ const STEPS_MAX: usize = 64;
 const STEP_PATIENCE: Duration = Duration::from_secs(30 * 60);
 
 /// The steps that a client reads.
-pub type Steps = BoxStream<'static, Result<TierProgress, Status>>;
+pub type Steps = BoxStream<'static, Result<TierProgress, Refusal>>;
 /// Where the steps are sent.
-pub(crate) type ToClient = mpsc::Sender<Result<TierProgress, Status>>;
+pub(crate) type ToClient = mpsc::Sender<Result<TierProgress, Refusal>>;
 
 /// Runs `walk` as a stream of its own. It ends when the walk ends, the client leaves, or the broker stops.
-pub fn in_steps<F>(shared: &SharedContext, slot: Slot, walk: impl FnOnce(ToClient) -> F) -> Steps
+pub(crate) fn in_steps<F>(
+    shared: &SharedContext,
+    slot: Slot,
+    walk: impl FnOnce(ToClient) -> F,
+) -> Steps
 where
     F: Future<Output = Result<(), Refusal>> + Send + 'static,
 {
@@ -52,9 +55,9 @@ where
             ended = walk => ended,
         };
         if let Err(refusal) = ended {
-            let status = shared.refused(refusal);
+            shared.count_refusal(&refusal);
             // A client that does not read must not keep the broker from stopping.
-            let told = timeout(shared.config.limits.write_stall_max, sender.send(Err(status)));
+            let told = timeout(shared.config.limits.write_stall_max, sender.send(Err(refusal)));
             let _gone = told.await;
         }
     });
@@ -68,7 +71,7 @@ where
 /// # Errors
 /// What the owner refuses; SEGMENT_LOADING when it is not reached within the load deadline; SEGMENT_FENCED or NOT_OWNER when
 /// it is lost on the way; DEADLINE_EXCEEDED without a step for too long.
-pub async fn walk(
+pub(crate) async fn walk(
     context: &Context,
     id: SegmentId,
     verb: Verb,
@@ -99,7 +102,7 @@ pub async fn walk(
 ///
 /// # Errors
 /// As [`walk`]; NOT_OWNER with the owner.
-pub async fn walk_here(
+pub(crate) async fn walk_here(
     context: &Context,
     id: SegmentId,
     verb: &Verb,

@@ -30,7 +30,7 @@ use crate::{
 };
 
 /// The topic and the subscription of a call.
-pub async fn subscription_of(
+pub(crate) async fn subscription_of(
     context: &Context,
     topic: &str,
     name: &str,
@@ -42,7 +42,7 @@ pub async fn subscription_of(
 }
 
 /// The same, in the turn of the caller's tenant.
-pub async fn subscription_for(
+pub(crate) async fn subscription_for(
     context: &Context,
     connection: &Connection,
     topic: &str,
@@ -76,7 +76,7 @@ pub(super) async fn ask<T>(
 }
 
 /// A settle outside a stream, with a handle that a delivery carried.
-pub(super) async fn settle(
+pub(crate) async fn settle(
     shared: &SharedContext,
     connection: &Connection,
     request: SettleRequest,
@@ -87,7 +87,7 @@ pub(super) async fn settle(
 }
 
 /// A settle that passed the permission check, of this topic and subscription.
-pub async fn settle_admitted(
+pub(crate) async fn settle_admitted(
     shared: &SharedContext,
     connection: &Connection,
     (topic, subscription): &(Topic, Subscription),
@@ -110,7 +110,7 @@ pub async fn settle_admitted(
 }
 
 /// Moves a subscription, segment by segment. Some may be moved when the call fails; it may be repeated.
-pub(super) async fn seek(
+pub(crate) async fn seek(
     shared: &SharedContext,
     connection: &Connection,
     request: SeekRequest,
@@ -172,7 +172,7 @@ async fn admitted_seek(
 ///
 /// # Errors
 /// What kept it.
-pub async fn seek_here(
+pub(crate) async fn seek_here(
     shared: &SharedContext,
     segment: &Arc<Segment>,
     name: &str,
@@ -196,7 +196,7 @@ pub(super) async fn here(
 }
 
 /// Why messages are not delivered, on all segments or one.
-pub(super) async fn explain(
+pub(crate) async fn explain(
     shared: &SharedContext,
     connection: &Connection,
     request: ExplainRequest,
@@ -234,7 +234,7 @@ pub(crate) fn explain_moving(id: SegmentId) -> SegmentExplained {
 ///
 /// # Errors
 /// What kept it.
-pub async fn explain_here(
+pub(crate) async fn explain_here(
     shared: &SharedContext,
     segment: &Arc<Segment>,
     name: &str,
@@ -245,7 +245,7 @@ pub async fn explain_here(
 }
 
 /// Messages as they are stored.
-pub(super) async fn peek(
+pub(crate) async fn peek(
     shared: &SharedContext,
     connection: &Connection,
     request: PeekRequest,
@@ -255,7 +255,7 @@ pub(super) async fn peek(
 }
 
 /// A peek that passed the permission check.
-pub async fn peek_admitted(
+pub(crate) async fn peek_admitted(
     shared: &SharedContext,
     connection: &Connection,
     request: PeekRequest,

@@ -312,13 +312,13 @@ fn is_its_own(reason: Reason) -> bool {
 }
 
 /// Dead letters decided so far of a subscription on a loaded segment.
-pub fn decided(segment: &Segment, id: SubscriptionId) -> u64 {
+pub(crate) fn decided(segment: &Segment, id: SubscriptionId) -> u64 {
     segment.ledger().dead_letters(id).map_or(0, |letters| letters.decided)
 }
 
 /// Copies of dead letters must be stored also when the subscription has no consumers: looks through the loaded segments after
 /// each load and from time to time, and starts their dispatchers.
-pub async fn resume(shared: SharedContext) {
+pub(crate) async fn resume(shared: SharedContext) {
     let mut loads = shared.ownership.loads();
     loop {
         for segment in shared.ownership.served() {

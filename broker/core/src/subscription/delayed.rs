@@ -32,7 +32,7 @@ const LOOK_BYTES: usize = 1 << 20;
 const LOOK_MESSAGES_MAX: u64 = 200_000;
 
 /// A page of the messages that wait for a time.
-pub async fn list_delayed(
+pub(crate) async fn list_delayed(
     shared: &SharedContext,
     request: ListDelayedRequest,
 ) -> Result<ListDelayedResponse, Refusal> {
@@ -52,7 +52,7 @@ pub async fn list_delayed(
 ///
 /// # Errors
 /// INVALID_REQUEST for a foreign page token; what kept a read.
-pub async fn list_delayed_here(
+pub(crate) async fn list_delayed_here(
     shared: &SharedContext,
     segment: &Arc<Segment>,
     asked: &ListDelayed,
@@ -187,7 +187,7 @@ async fn look_ahead(
 }
 
 /// Settles messages that wait for a time.
-pub async fn cancel_delayed(
+pub(crate) async fn cancel_delayed(
     shared: &SharedContext,
     request: CancelDelayedRequest,
 ) -> Result<CancelDelayedResponse, Refusal> {
@@ -206,7 +206,7 @@ pub async fn cancel_delayed(
 ///
 /// # Errors
 /// INVALID_REQUEST; what kept a read, or a record.
-pub async fn cancel_delayed_here(
+pub(crate) async fn cancel_delayed_here(
     shared: &SharedContext,
     segment: &Arc<Segment>,
     name: &str,

@@ -10,9 +10,8 @@ use std::{
 use futures::{Stream, StreamExt};
 use geminga_proto::v1::ConsumeFrame;
 use parking_lot::Mutex;
-use tonic::Status;
 
-use crate::dispatchers::Frames;
+use crate::{dispatchers::Frames, errors::Refusal};
 
 /// The gate of one consumer, opened and closed by the dispatcher.
 #[derive(Clone, Debug, Default)]
@@ -59,7 +58,7 @@ impl Gated {
 }
 
 /// One frame of one consumer, or its end.
-pub(super) type Framed = (u64, Option<Result<ConsumeFrame, Status>>);
+pub(super) type Framed = (u64, Option<Result<ConsumeFrame, Refusal>>);
 
 impl Stream for Gated {
     type Item = Framed;

@@ -22,7 +22,7 @@ const SIGNATURE: usize = 16;
 
 /// A delivery's handle: 44 bytes on the wire, opaque to clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Handle {
+pub(crate) struct Handle {
     pub epoch: Epoch,
     pub subscription: SubscriptionId,
     /// The consumer instance: drawn at random for each stream.
@@ -35,7 +35,7 @@ pub struct Handle {
 
 /// Signs and checks the handles of one segment.
 #[derive(Clone)]
-pub struct Signer(Hmac<Sha256>);
+pub(crate) struct Signer(Hmac<Sha256>);
 
 impl std::fmt::Debug for Signer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -46,7 +46,7 @@ impl std::fmt::Debug for Signer {
 impl Signer {
     /// A signer with the segment's key, which is the same for all its owners.
     #[must_use]
-    pub fn new(key: &[u8; 32]) -> Self {
+    pub(crate) fn new(key: &[u8; 32]) -> Self {
         Self(Hmac::new_from_slice(key).expect("a key of any length will do"))
     }
 
@@ -59,7 +59,7 @@ impl Signer {
 
     /// The bytes on the wire.
     #[must_use]
-    pub fn encode(&self, handle: Handle) -> Bytes {
+    pub(crate) fn encode(&self, handle: Handle) -> Bytes {
         let mut bytes = BytesMut::with_capacity(FIELDS + SIGNATURE);
         bytes.put_u64(handle.epoch.0);
         bytes.put_u64(handle.subscription.0);
@@ -75,7 +75,7 @@ impl Signer {
     ///
     /// # Errors
     /// INVALID_HANDLE for anything else.
-    pub fn decode(&self, bytes: &[u8]) -> Result<Handle, Refusal> {
+    pub(crate) fn decode(&self, bytes: &[u8]) -> Result<Handle, Refusal> {
         if bytes.len() != FIELDS + SIGNATURE {
             return Err(invalid("the handle was never given"));
         }
@@ -102,7 +102,7 @@ impl Signer {
     ///
     /// # Errors
     /// INVALID_HANDLE, saying what differs.
-    pub fn check(
+    pub(crate) fn check(
         &self,
         bytes: &[u8],
         subscription: SubscriptionId,

@@ -42,7 +42,7 @@ const TURN_SHARED: Duration = Duration::from_secs(1);
 static REMOTE_WAITS: Semaphore = Semaphore::const_new(256);
 
 /// Takes some messages at once.
-pub(super) async fn pull(
+pub(crate) async fn pull(
     shared: &SharedContext,
     connection: &Connection,
     request: PullRequest,
@@ -52,7 +52,7 @@ pub(super) async fn pull(
 }
 
 /// A pull that passed the permission check.
-pub async fn pull_admitted(
+pub(crate) async fn pull_admitted(
     shared: &SharedContext,
     connection: &Connection,
     request: PullRequest,
@@ -122,7 +122,7 @@ async fn pull_anywhere(
 }
 
 /// Waits on all segments at once, and takes nothing. Returns the place in `ids` of a segment that may have messages.
-pub async fn await_any(
+pub(crate) async fn await_any(
     shared: &SharedContext,
     ids: &[SegmentId],
     asked: AwaitMessages,
@@ -154,7 +154,7 @@ pub async fn await_any(
 ///
 /// # Errors
 /// Any reason why the segment or the subscription is not served.
-pub async fn await_messages_here(
+pub(crate) async fn await_messages_here(
     shared: &SharedContext,
     segment: &Arc<Segment>,
     asked: &AwaitMessages,

@@ -21,7 +21,7 @@ use super::{handle::invalid, pace::Pace};
 use crate::{
     context::{Context, SharedContext},
     dispatchers::Frames,
-    errors::{Refusal, unreadable},
+    errors::Refusal,
     listener::Outbox,
     ownership::Segment,
     storage_errors,
@@ -64,7 +64,7 @@ pub(super) fn as_stored(stored: &StoredBatch) -> Delivery {
 ///
 /// # Errors
 /// INVALID_REQUEST for no place or an unknown one; what kept a read.
-pub async fn offset_of(segment: &Segment, from: Option<ReadFrom>) -> Result<u64, Refusal> {
+pub(crate) async fn offset_of(segment: &Segment, from: Option<ReadFrom>) -> Result<u64, Refusal> {
     let ledger = segment.ledger();
     let (first, end) = (ledger.first_offset().0, ledger.end().borrow().0);
     match from.and_then(|from| from.from) {
@@ -222,7 +222,7 @@ pub(super) async fn begin(
 enum Event {
     Woken,
     Pace,
-    Frame(Option<Result<ConsumeFrame, tonic::Status>>),
+    Frame(Option<Result<ConsumeFrame, Refusal>>),
 }
 
 impl Reader {
@@ -292,7 +292,7 @@ impl Reader {
                 }
                 Event::Frame(None) => return Ok(()),
                 Event::Frame(Some(Err(_))) if outbox.is_gone() => return Ok(()),
-                Event::Frame(Some(Err(status))) => return Err(unreadable(&status)),
+                Event::Frame(Some(Err(refusal))) => return Err(refusal),
                 Event::Frame(Some(Ok(frame))) => self.frame(outbox, frame)?,
             }
             if outbox.is_gone() {

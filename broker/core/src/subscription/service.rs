@@ -1,4 +1,4 @@
-//! The gRPC service `Subscriber`: opens consume streams, and answers the calls around them.
+//! Opens a consume stream: checks its first frame, and hands it to a dispatcher, a reader or the relay.
 
 use std::sync::Arc;
 
@@ -8,20 +8,13 @@ use geminga_proto::{
     ids::SegmentId,
     names::{ConsumerName, SubscriptionName, TopicName},
     reason::Reason,
-    v1::{
-        Claim, ConsumeFrame, ConsumeReply, ExplainRequest, ExplainResponse, OpenConsume,
-        PeekRequest, PeekResponse, PullRequest, PullResponse, SeekRequest, SeekResponse,
-        SettleRequest, SettleResponse, consume_frame::Frame, subscriber_server::Subscriber,
-    },
+    v1::{Claim, ConsumeFrame, ConsumeReply, OpenConsume, consume_frame::Frame},
 };
 use tokio::sync::oneshot;
-use tonic::{Request, Response, Status, Streaming};
 use tracing::Instrument;
 
 use super::{
-    calls,
     pace::Pace,
-    pull,
     reader::{self, Reader},
     start, takeover,
 };
@@ -33,75 +26,14 @@ use crate::{
     errors::Refusal,
     lifecycle,
     limits::Pool,
-    listener::{
-        Connection, Outbox, OutboxStream, check_heartbeat, first_frame, known_frames, not_opened,
-    },
+    listener::{Connection, Outbox, check_heartbeat, first_frame, known_frames, not_opened},
     ownership::{Found, Segment, open_cursor},
     publish::{check_layout, check_route, elsewhere, relays},
     relay,
 };
 
-/// The service.
-#[derive(Clone, Debug)]
-pub struct SubscriberService(pub SharedContext);
-
-impl SubscriberService {
-    async fn call<R, A, F>(
-        &self,
-        request: Request<R>,
-        call: impl FnOnce(SharedContext, Connection, R) -> F,
-    ) -> Result<Response<A>, Status>
-    where
-        F: Future<Output = Result<A, Refusal>>,
-    {
-        let connection = Connection::of(&request, &self.0.config.limits);
-        let answer = call(self.0.clone(), connection, request.into_inner()).await;
-        answer.map(Response::new).map_err(|refusal| self.0.refused(refusal))
-    }
-}
-
-#[tonic::async_trait]
-impl Subscriber for SubscriberService {
-    type ConsumeStream = OutboxStream<ConsumeReply>;
-
-    async fn consume(
-        &self,
-        request: Request<Streaming<ConsumeFrame>>,
-    ) -> Result<Response<Self::ConsumeStream>, Status> {
-        self.0.serve_stream("consume", request, |shared, connection, inbound, outbox| async move {
-            serve(&shared, &connection, inbound.boxed(), outbox).await
-        })
-    }
-
-    async fn settle(
-        &self,
-        request: Request<SettleRequest>,
-    ) -> Result<Response<SettleResponse>, Status> {
-        self.call(request, |s, c, r| async move { calls::settle(&s, &c, r).await }).await
-    }
-
-    async fn pull(&self, request: Request<PullRequest>) -> Result<Response<PullResponse>, Status> {
-        self.call(request, |s, c, r| async move { pull::pull(&s, &c, r).await }).await
-    }
-
-    async fn seek(&self, request: Request<SeekRequest>) -> Result<Response<SeekResponse>, Status> {
-        self.call(request, |s, c, r| async move { calls::seek(&s, &c, r).await }).await
-    }
-
-    async fn explain(
-        &self,
-        request: Request<ExplainRequest>,
-    ) -> Result<Response<ExplainResponse>, Status> {
-        self.call(request, |s, c, r| async move { calls::explain(&s, &c, r).await }).await
-    }
-
-    async fn peek(&self, request: Request<PeekRequest>) -> Result<Response<PeekResponse>, Status> {
-        self.call(request, |s, c, r| async move { calls::peek(&s, &c, r).await }).await
-    }
-}
-
 /// Runs a stream until it has ended and its outbox is finished.
-async fn serve(
+pub(crate) async fn serve(
     shared: &SharedContext,
     connection: &Connection,
     mut inbound: Frames,

@@ -16,7 +16,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Tells dispatchers changed settings until it is dropped.
-pub async fn keep(shared: SharedContext) {
+pub(crate) async fn keep(shared: SharedContext) {
     let mut changed = shared.hub.subscriptions_version();
     let mut due = BTreeSet::new();
     loop {
@@ -63,7 +63,7 @@ async fn round(
 ///
 /// # Errors
 /// What the store answers.
-pub async fn reread(
+pub(crate) async fn reread(
     shared: &SharedContext,
     segment: &Segment,
     name: &SubscriptionName,

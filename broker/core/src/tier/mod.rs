@@ -15,7 +15,7 @@ use geminga_runtime::tasks::Tasks;
 use crate::context::SharedContext;
 
 /// Starts all; they end with `tasks`.
-pub fn start(shared: &SharedContext, store: &SharedStore, tasks: &Tasks) {
+pub(crate) fn start(shared: &SharedContext, store: &SharedStore, tasks: &Tasks) {
     let levels = policies::Levels::start(store, tasks);
     tasks.spawn("unasked segments", unasked::keep_loading(shared.clone(), levels.clone()));
     tasks.spawn("policy keeper", policies::keep(shared.clone(), levels));

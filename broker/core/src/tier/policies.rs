@@ -182,6 +182,12 @@ impl Keeper {
             }
         }
         self.told = stand;
+        for (id, segments) in &due {
+            let Some(topic) = self.shared.hub.topic(*id) else { continue };
+            for (segment, _) in segments {
+                segment.ledger().set_origin(topic.origin_of(segment.id().segment));
+            }
+        }
         let due: Vec<_> = due.into_values().collect();
         let mut done = true;
         for topics in due.chunks(TOPICS_PER_READ) {

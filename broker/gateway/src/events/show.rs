@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use geminga_core::messages::{Seen, Undecodable};
 use geminga_proto::v1::Record;
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
@@ -13,10 +14,7 @@ use super::{
     data::{Data, PLAIN, media_type},
     is_name, one,
 };
-use crate::{
-    seen::{Seen, Undecodable},
-    written::{self, Fields},
-};
+use crate::written::{self, Fields};
 
 type Event = BTreeMap<String, Box<RawValue>>;
 

@@ -1,11 +1,12 @@
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
+use geminga_core::messages::Seen;
 use geminga_proto::v1::{Delivery, Record};
 use proptest::prelude::*;
 use serde_json::{Map, Value, json, value::RawValue};
 
 use super::*;
-use crate::{seen::Seen, written::Wrong};
+use crate::written::Wrong;
 
 const EVENT: &str = r#"{"specversion":"1.0","id":"7","source":"/orders","type":"made","partitionkey":"k","datacontenttype":"application/json","data":{"n":1}}"#;
 

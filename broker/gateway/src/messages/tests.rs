@@ -105,7 +105,7 @@ fn page(accept: &str, deliveries: &[Delivery]) -> Page {
     let mut headers = HeaderMap::new();
     headers.insert("accept", accept.parse().expect("a header"));
     let mut page = Page::new(&headers, [("segment", 3)]);
-    seen::each(3, deliveries, |seen| page.add("a/b/c", seen));
+    each_seen(3, deliveries, |seen| page.add("a/b/c", seen));
     page
 }
 

@@ -151,8 +151,9 @@ impl Brokers<'_> {
             instance,
             address: address.to_string(),
             own_address: Some(address),
-            kafka_address: None,
+            addresses: Default::default(),
             started_at_ms: 1,
+            feature_level: geminga_proto::FEATURE_LEVEL,
         };
         let registration = Registration::new(store, me, TTL);
         tasks.spawn("registration", async move {

@@ -12,7 +12,6 @@ mod replay;
 mod runs;
 mod selection;
 
-use geminga_gateway::Seen;
 use geminga_proto::{
     admin::v1::{
         DeadLetter, DeadLetterFilter, DiscardDeadLettersRequest, DiscardDeadLettersResponse,
@@ -22,7 +21,7 @@ use geminga_proto::{
 };
 use prost::Message;
 
-pub use self::{
+pub(crate) use self::{
     owner::{read_producers_here, take_off_here},
     replay::replay,
 };
@@ -31,7 +30,7 @@ use self::{
     selection::{note, token},
 };
 use super::search::{shown, within};
-use crate::{context::SharedContext, errors::Refusal, listener::Connection};
+use crate::{context::SharedContext, errors::Refusal, listener::Connection, messages::Seen};
 
 /// Letters that are read, replayed or taken off at a time.
 const LETTERS_MAX: usize = 1_000;
@@ -40,7 +39,7 @@ const PAGE_BYTES_MAX: usize = 2 << 20;
 /// Keys, values and headers of listed letters are cut to so many bytes.
 const SHOWN_BYTES_MAX: usize = 4_096;
 
-pub async fn list(
+pub(crate) async fn list(
     shared: &SharedContext,
     connection: &Connection,
     request: ListDeadLettersRequest,
@@ -88,7 +87,7 @@ fn listed(foreign: bool, letter: Seen<'_>) -> DeadLetter {
     }
 }
 
-pub async fn discard(
+pub(crate) async fn discard(
     shared: &SharedContext,
     connection: &Connection,
     request: DiscardDeadLettersRequest,

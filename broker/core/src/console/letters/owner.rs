@@ -23,7 +23,7 @@ use crate::{
 ///
 /// # Errors
 /// The reason why the cursor was not written.
-pub async fn take_off_here(
+pub(crate) async fn take_off_here(
     shared: &SharedContext,
     segment: &Arc<Segment>,
     asked: &TakeOffLetters,
@@ -76,7 +76,7 @@ fn open(segment: &Segment, replay: Option<SubscriptionId>) -> (Vec<OffsetRange>,
 
 /// # Errors
 /// SEGMENT_FENCED.
-pub async fn read_producers_here(
+pub(crate) async fn read_producers_here(
     segment: &Segment,
     names: &[String],
 ) -> Result<Vec<ProducerStored>, Refusal> {

@@ -2,7 +2,6 @@
 
 use std::{slice, time::Duration};
 
-use geminga_gateway::{Seen, each_seen};
 use geminga_proto::{
     admin::v1::DeadLetterFilter,
     dead_letter::{self, REPLAY},
@@ -29,6 +28,7 @@ use crate::{
     errors::Refusal,
     lifecycle,
     listener::Connection,
+    messages::{Seen, each_seen},
     relay,
     subscription::{peek_admitted, subscription_of},
 };

@@ -14,7 +14,6 @@
 use std::collections::BTreeMap;
 
 use futures::{StreamExt, TryStreamExt, future::join_all, stream};
-use geminga_gateway::{Outgoing, Seen, batch};
 use geminga_proto::{
     admin::v1::{ReplayDeadLettersRequest, ReplayDeadLettersResponse},
     dead_letter,
@@ -33,7 +32,13 @@ use super::{
     runs,
     selection::{Stretch, token},
 };
-use crate::{context::SharedContext, errors::Refusal, listener::Connection, relay};
+use crate::{
+    context::SharedContext,
+    errors::Refusal,
+    listener::Connection,
+    messages::{Outgoing, Seen, batch},
+    relay,
+};
 
 /// The letters of a round have at most so many bytes, unless it has only one.
 const ROUND_BYTES_MAX: usize = 1 << 20;
@@ -58,7 +63,7 @@ struct Replay<'a> {
     addressee: u64,
 }
 
-pub async fn replay(
+pub(crate) async fn replay(
     shared: &SharedContext,
     connection: &Connection,
     request: ReplayDeadLettersRequest,

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use geminga_gateway::{Filter, Seen};
 use geminga_proto::{
     admin::v1::{DeadLetterFilter, SearchMessagesRequest},
     dead_letter,
@@ -10,7 +9,7 @@ use geminga_proto::{
 };
 
 use super::runs;
-use crate::errors::Refusal;
+use crate::{console::filter::Filter, errors::Refusal, messages::Seen};
 
 const IDS_MAX: usize = 1_000;
 

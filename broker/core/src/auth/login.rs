@@ -1,26 +1,29 @@
-//! Who a Kafka client is: the proofs that come by SASL, once for a connection.
+//! Checks the credentials of a client that logs in once for its connection, as SASL does.
 
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use geminga_kafka_protocol::sasl::{self, Proof};
 use geminga_proto::access::{Action, Principal, Scope, TokenHash};
 use geminga_runtime::tls::Peer;
 use tonic::metadata::MetadataMap;
 
-use super::{Gate, Pass, unproven};
+use super::{
+    Gate, Pass,
+    sasl::{self, Proof},
+    unproven,
+};
 use crate::{config::Mode, errors::Refusal};
 
 const USER: &str = "user:";
 
 /// What lets a user log in by SCRAM with this token as the password.
-pub fn scram_keys(user: &Principal, token: &str) -> Bytes {
+pub(crate) fn scram_keys(user: &Principal, token: &str) -> Bytes {
     sasl::scram_keys(user.as_str().trim_start_matches(USER), token).into()
 }
 
 impl Gate {
     /// Of each token of the user with this name.
-    pub fn scram_keys_of(&self, user: &str) -> Vec<Bytes> {
+    pub(crate) fn scram_keys_of(&self, user: &str) -> Vec<Bytes> {
         let rights = self.rights();
         let stored = Principal::parse(&format!("{USER}{user}"))
             .ok()
@@ -36,7 +39,7 @@ impl Gate {
     ///
     /// # Errors
     /// The same.
-    pub async fn identify_by(
+    pub(crate) async fn identify_by(
         &self,
         proof: Option<Proof>,
         peer: &Peer,
@@ -74,12 +77,12 @@ impl Gate {
     ///
     /// # Errors
     /// UNAUTHENTICATED.
-    pub fn still_stands(&self, pass: &Pass) -> Result<(), Refusal> {
+    pub(crate) fn still_stands(&self, pass: &Pass) -> Result<(), Refusal> {
         if self.mode() == Mode::On { self.stands(&pass.caller) } else { Ok(()) }
     }
 
     /// For lists, which leave out what the caller may not see: nothing is counted or written down.
-    pub fn may(&self, pass: &Pass, action: Action, scope: &Scope) -> bool {
+    pub(crate) fn may(&self, pass: &Pass, action: Action, scope: &Scope) -> bool {
         self.mode() != Mode::On || self.decide(&pass.caller, action, scope).is_ok()
     }
 }

@@ -7,14 +7,13 @@ use std::{
     task::{Context, Poll},
 };
 
+use geminga_core::unreadable;
 use tonic::{Code, Status, body::Body, codegen::http};
 use tower::{Layer, Service};
 
-use crate::errors::unreadable;
-
 /// A layer around all services.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct TypedErrors;
+pub(crate) struct TypedErrors;
 
 impl<S> Layer<S> for TypedErrors {
     type Service = Typed<S>;
@@ -26,7 +25,7 @@ impl<S> Layer<S> for TypedErrors {
 
 /// The service that [`TypedErrors`] makes.
 #[derive(Clone, Debug)]
-pub struct Typed<S> {
+pub(crate) struct Typed<S> {
     inner: S,
 }
 

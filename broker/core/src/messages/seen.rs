@@ -8,7 +8,7 @@ use geminga_proto::{
 };
 use prost::Message;
 
-use crate::{
+use super::{
     fields::{self, FIELDS_MAX},
     received_id::ReceivedId,
 };

@@ -1,26 +1,22 @@
-//! The handlers of the service `Access`.
+//! Grants, tokens and principals. Each method is the RPC of its name in the service `Access`, which documents it.
 
 use std::time::Duration;
 
 use geminga_proto::{
     access::{Action, Grant, Principal, TokenHash, token_of},
-    admin::v1::{self as pb, access_server::Access},
+    admin::v1 as pb,
     names::TenantName,
     storage::v1::{PrincipalValue, principal_value::Token},
 };
 use geminga_runtime::secret::unguessable;
 use tokio::time::sleep;
-use tonic::{Request, Response, Status};
 
-use super::{AdminService, service::page};
+use super::{Call, Session, admin::page};
 use crate::{
     auth::{Allowed, Caller, scope_or_cluster},
     errors::Refusal,
-    listener::Connection,
     rights,
 };
-
-type Answer<T> = Result<Response<T>, Status>;
 
 fn named(text: &str) -> Result<Option<Principal>, Refusal> {
     Ok((!text.is_empty()).then(|| Principal::parse(text)).transpose()?)
@@ -40,33 +36,26 @@ fn principal(name: &Principal, value: PrincipalValue) -> pb::Principal {
     }
 }
 
-#[tonic::async_trait]
-impl Access for AdminService {
-    async fn add_grant(&self, request: Request<pb::AddGrantRequest>) -> Answer<pb::Grant> {
-        let connection = Connection::of(&request, &self.0.config.limits);
-        self.call(request, |s, r| async move {
+impl Session {
+    pub fn add_grant(&self, request: pb::AddGrantRequest) -> Call<'_, pb::Grant> {
+        self.call_with(request, |s, connection, r| async move {
             let grant = Grant::parse(&r.principal, &r.role, &r.scope)?;
             rights::add_grant(&s, connection.pass(), &grant).await?;
             Ok((&grant).into())
         })
-        .await
     }
 
-    async fn remove_grant(
+    pub fn remove_grant(
         &self,
-        request: Request<pb::RemoveGrantRequest>,
-    ) -> Answer<pb::RemoveGrantResponse> {
+        request: pb::RemoveGrantRequest,
+    ) -> Call<'_, pb::RemoveGrantResponse> {
         self.call(request, |s, r| async move {
             let grant = Grant::parse(&r.principal, &r.role, &r.scope)?;
             Ok(pb::RemoveGrantResponse { existed: rights::remove_grant(&s, &grant).await? })
         })
-        .await
     }
 
-    async fn list_grants(
-        &self,
-        request: Request<pb::ListGrantsRequest>,
-    ) -> Answer<pb::ListGrantsResponse> {
+    pub fn list_grants(&self, request: pb::ListGrantsRequest) -> Call<'_, pb::ListGrantsResponse> {
         self.call(request, |s, r| async move {
             let (of, within, page) = (
                 named(&r.principal)?,
@@ -93,15 +82,13 @@ impl Access for AdminService {
                 next_page_token: found.next().map(ToString::to_string).unwrap_or_default(),
             })
         })
-        .await
     }
 
-    async fn create_token(
+    pub fn create_token(
         &self,
-        request: Request<pb::CreateTokenRequest>,
-    ) -> Answer<pb::CreateTokenResponse> {
-        let connection = Connection::of(&request, &self.0.config.limits);
-        self.call(request, |s, r| async move {
+        request: pb::CreateTokenRequest,
+    ) -> Call<'_, pb::CreateTokenResponse> {
+        self.call_with(request, |s, connection, r| async move {
             let (secret, now) = (token_of(unguessable()), s.catalog.now_ms());
             let expires_at_ms = if r.valid_ms == 0 { 0 } else { now.saturating_add(r.valid_ms) };
             let principal = Principal::parse(&r.principal)?;
@@ -125,15 +112,13 @@ impl Access for AdminService {
             rights::edit_principal(&s, connection.pass(), &principal, true, add).await?;
             Ok(pb::CreateTokenResponse { token: secret, stored: Some(token(new)) })
         })
-        .await
     }
 
-    async fn revoke_token(
+    pub fn revoke_token(
         &self,
-        request: Request<pb::RevokeTokenRequest>,
-    ) -> Answer<pb::RevokeTokenResponse> {
-        let connection = Connection::of(&request, &self.0.config.limits);
-        self.call(request, |s, r| async move {
+        request: pb::RevokeTokenRequest,
+    ) -> Call<'_, pb::RevokeTokenResponse> {
+        self.call_with(request, |s, connection, r| async move {
             let (name, hash) = (Principal::parse(&r.principal)?, TokenHash::parse(&r.hash)?);
             let remove = |value: &mut PrincipalValue| {
                 value.tokens.retain(|token| token.hash != hash.as_str())
@@ -143,15 +128,10 @@ impl Access for AdminService {
                     .await?,
             })
         })
-        .await
     }
 
-    async fn update_principal(
-        &self,
-        request: Request<pb::UpdatePrincipalRequest>,
-    ) -> Answer<pb::Principal> {
-        let connection = Connection::of(&request, &self.0.config.limits);
-        self.call(request, |s, r| async move {
+    pub fn update_principal(&self, request: pb::UpdatePrincipalRequest) -> Call<'_, pb::Principal> {
+        self.call_with(request, |s, connection, r| async move {
             let (name, now) = (Principal::parse(&r.name)?, s.catalog.now_ms());
             if (r.void_tokens || r.disabled == Some(true)) && s.config.auth.admins.contains(&name) {
                 return Err(Refusal::request(format!(
@@ -195,24 +175,22 @@ impl Access for AdminService {
             }
             Ok(principal(&name, s.gate.rights().principals.get(&name).cloned().unwrap_or_default()))
         })
-        .await
     }
 
-    async fn delete_principal(
+    pub fn delete_principal(
         &self,
-        request: Request<pb::DeletePrincipalRequest>,
-    ) -> Answer<pb::DeletePrincipalResponse> {
+        request: pb::DeletePrincipalRequest,
+    ) -> Call<'_, pb::DeletePrincipalResponse> {
         self.call(request, |s, r| async move {
             let existed = rights::delete_principal(&s, &Principal::parse(&r.name)?).await?;
             Ok(pb::DeletePrincipalResponse { existed })
         })
-        .await
     }
 
-    async fn list_principals(
+    pub fn list_principals(
         &self,
-        request: Request<pb::ListPrincipalsRequest>,
-    ) -> Answer<pb::ListPrincipalsResponse> {
+        request: pb::ListPrincipalsRequest,
+    ) -> Call<'_, pb::ListPrincipalsResponse> {
         self.call(request, |s, r| async move {
             let (only, page) = (named(&r.name)?, page(&s, r.page_size, r.page_token));
             rights::current(&s).await?;
@@ -232,12 +210,10 @@ impl Access for AdminService {
                 next_page_token: found.next().map(|(name, _)| name.to_string()).unwrap_or_default(),
             })
         })
-        .await
     }
 
-    async fn who_am_i(&self, request: Request<pb::WhoAmIRequest>) -> Answer<pb::WhoAmIResponse> {
-        let connection = Connection::of(&request, &self.0.config.limits);
-        self.call(request, |s, _| async move {
+    pub fn who_am_i(&self, request: pb::WhoAmIRequest) -> Call<'_, pb::WhoAmIResponse> {
+        self.call_with(request, |s, connection, _| async move {
             let (caller, rights) = (&connection.pass().caller, s.gate.rights());
             let grants = caller.names().flat_map(|name| rights.grants_of(name));
             Ok(pb::WhoAmIResponse {
@@ -249,12 +225,10 @@ impl Access for AdminService {
                 problem: connection.pass().problem.clone().unwrap_or_default(),
             })
         })
-        .await
     }
 
-    async fn can(&self, request: Request<pb::CanRequest>) -> Answer<pb::CanResponse> {
-        let connection = Connection::of(&request, &self.0.config.limits);
-        self.call(request, |s, r| async move {
+    pub fn can(&self, request: pb::CanRequest) -> Call<'_, pb::CanResponse> {
+        self.call_with(request, |s, connection, r| async move {
             let (action, scope) = (Action::parse(&r.action)?, scope_or_cluster(&r.scope)?);
             let groups =
                 r.groups.iter().map(|group| Principal::parse(group)).collect::<Result<_, _>>()?;
@@ -276,6 +250,5 @@ impl Access for AdminService {
             };
             Ok(pb::CanResponse { allowed, why, grant: grant.as_ref().map(Into::into) })
         })
-        .await
     }
 }

@@ -13,14 +13,14 @@ use bytes::Bytes;
 
 use self::scram::{Challenged, Hash};
 
-pub const MECHANISMS: [&str; 4] = ["PLAIN", "OAUTHBEARER", "SCRAM-SHA-256", "SCRAM-SHA-512"];
+pub(crate) const MECHANISMS: [&str; 4] = ["PLAIN", "OAUTHBEARER", "SCRAM-SHA-256", "SCRAM-SHA-512"];
 
 /// Room for a token of an identity provider. SCRAM keeps its first message, and hashes it once for each token of the user.
 const MESSAGE_BYTES_MAX: usize = 64 << 10;
 
 /// Why an exchange ends without a proof. No text repeats anything that the client sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refused {
+pub(crate) enum Refused {
     #[error("this is no message of the SASL mechanism: {0}")]
     Malformed(&'static str),
     #[error("nobody can act as another: leave the authorization id empty")]
@@ -55,7 +55,7 @@ impl fmt::Debug for Proof {
 
 /// What follows a message of the client.
 #[derive(Clone, PartialEq, Eq)]
-pub enum Step {
+pub(crate) enum Step {
     /// Send this, and wait for another.
     Challenge(Bytes),
     /// Send `answer` if the proof holds.
@@ -76,7 +76,7 @@ impl fmt::Debug for Step {
 }
 
 /// One attempt of one client.
-pub struct Exchange(Awaits);
+pub(crate) struct Exchange(Awaits);
 
 enum Awaits {
     Plain,
@@ -95,7 +95,7 @@ impl fmt::Debug for Exchange {
 impl Exchange {
     /// None if the mechanism is not among [`MECHANISMS`]. The nonce is random, never used twice, and printable ASCII without a comma.
     #[must_use]
-    pub fn new(mechanism: &str, nonce: String) -> Option<Self> {
+    pub(crate) fn new(mechanism: &str, nonce: String) -> Option<Self> {
         Some(Self(match mechanism {
             "PLAIN" => Awaits::Plain,
             "OAUTHBEARER" => Awaits::Bearer,
@@ -109,7 +109,7 @@ impl Exchange {
     ///
     /// # Errors
     /// [`Refused`], after which the exchange is over.
-    pub fn step(
+    pub(crate) fn step(
         &mut self,
         bytes: &[u8],
         keys_of: impl FnOnce(&str) -> Vec<Bytes>,
@@ -139,7 +139,7 @@ impl Exchange {
 /// The salt follows from the name alone. So one challenge fits all tokens of a user, and tells nothing of whether there is such a user.
 /// That is sound only because a password is 256 random bits.
 #[must_use]
-pub fn scram_keys(user: &str, password: &str) -> Vec<u8> {
+pub(crate) fn scram_keys(user: &str, password: &str) -> Vec<u8> {
     scram::keys(password, &scram::salt(user))
 }
 

@@ -12,7 +12,7 @@ const STEPS_MAX: usize = 16;
 
 /// The conditions of a search.
 #[derive(Debug)]
-pub struct Filter<'a> {
+pub(super) struct Filter<'a> {
     asked: &'a SearchMessagesRequest,
     text: Finder<'a>,
     path: Option<Vec<Step>>,
@@ -27,7 +27,7 @@ enum Step {
 impl<'a> Filter<'a> {
     /// # Errors
     /// What is wrong with the conditions.
-    pub fn new(asked: &'a SearchMessagesRequest) -> Result<Self, String> {
+    pub(super) fn new(asked: &'a SearchMessagesRequest) -> Result<Self, String> {
         if asked.header.is_empty() && asked.header_value.is_some() {
             return Err("header_value needs header".to_owned());
         }
@@ -43,7 +43,7 @@ impl<'a> Filter<'a> {
 
     /// Whether there is no condition.
     #[must_use]
-    pub fn takes_all(&self) -> bool {
+    pub(super) fn takes_all(&self) -> bool {
         let asked = self.asked;
         asked.key.is_none()
             && asked.header.is_empty()
@@ -52,7 +52,7 @@ impl<'a> Filter<'a> {
     }
 
     #[must_use]
-    pub fn matches(&self, record: &Record) -> bool {
+    pub(super) fn matches(&self, record: &Record) -> bool {
         let asked = self.asked;
         let headers = || {
             let texts = record.headers.iter().map(|(name, value)| (name, value.as_bytes()));

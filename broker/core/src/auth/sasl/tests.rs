@@ -282,6 +282,49 @@ fn scram_refuses_first_messages_that_it_cannot_honour() {
     }
 }
 
+/// Edits of a message: a position, the number of bytes to remove there, and the bytes to insert.
+fn edits() -> impl proptest::strategy::Strategy<Value = Vec<(usize, usize, Vec<u8>)>> {
+    use proptest::{collection::vec, prelude::*, sample::select};
+    let separators = ["\0", "\x01", ",", "=", "=2C", "@a/b", ",p=", "ü", ""];
+    let separator = select(separators.to_vec()).prop_map(|text| text.as_bytes().to_vec());
+    vec((0..200usize, 0..9usize, prop_oneof![separator, vec(any::<u8>(), 0..64)]), 0..4)
+}
+
+proptest::proptest! {
+    #![proptest_config(proptest::test_runner::Config::with_cases(10_000))]
+
+    #[test]
+    fn no_message_panics_allocates_much_or_passes_scram_without_the_password(
+        which in 0..MECHANISMS.len(),
+        edits in [edits(), edits()],
+    ) {
+        static KEYS: std::sync::LazyLock<[bytes::Bytes; 2]> =
+            std::sync::LazyLock::new(|| [bytes::Bytes::new(), scram_keys("user", "secret").into()]);
+        let first = || "n,a=user,n=user@shop/eu,r=theirs,tokenauth=true".to_owned();
+        let last = |proof: String| format!("c=biws,r=theirsours,p={proof}");
+        let talks = [
+            vec!["user\0user@shop/eu\0secret".to_owned()],
+            vec!["n,a=user,\x01auth=Bearer secret\x01namespace=shop/eu\x01\x01".to_owned()],
+            vec![first(), last("A".repeat(43) + "=")],
+            vec![first(), last("A".repeat(86) + "==")],
+        ];
+        let (mut exchange, keys, mut sent_bytes) = (exchange(MECHANISMS[which]), &*KEYS, 0);
+        for (valid, edits) in talks[which].iter().zip(edits) {
+            let mut message = valid.clone().into_bytes();
+            for (at, removed, inserted) in edits {
+                let at = at % (message.len() + 1);
+                message.splice(at..(at + removed).min(message.len()), inserted);
+            }
+            sent_bytes += message.len() as u64;
+            let mut step = None;
+            let allocated =
+                allocation_counter::measure(|| step = Some(exchange.step(&message, |_| keys.to_vec())));
+            assert!(allocated.bytes_max <= 4_096 + 72 * sent_bytes);
+            assert!(!matches!(step, Some(Ok(Step::Done { proof: Proof::Scram { .. }, .. }))));
+        }
+    }
+}
+
 #[test]
 fn nothing_that_is_printed_holds_a_secret() {
     let scram = Step::Done {

@@ -1,0 +1,167 @@
+//! Tests of the broker's architecture: the order of this crate's modules, and the dependencies between the broker's crates.
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    path::{Path, PathBuf},
+};
+
+/// The modules from the lowest up. Each uses only those before it.
+const ORDER: &[&str] = &[
+    "errors",
+    "metrics",
+    "config",
+    "followers",
+    "mirror",
+    "restore",
+    "storage_errors",
+    "auth",
+    "feature_level",
+    "catalog",
+    "limits",
+    "peers",
+    "listener",
+    "dispatchers",
+    "presence",
+    "ownership",
+    "context",
+    "spans",
+    "rights",
+    "relay",
+    "lifecycle",
+    "publish",
+    "subscription",
+    "messages",
+    "console",
+    "admin",
+    "discovery",
+    "tier",
+    "backups",
+    "segments",
+    "session",
+    "start",
+];
+
+/// Every source file below `directory`.
+fn sources(directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).expect("the crate's own sources");
+    let paths = entries.map(|entry| entry.expect("an entry").path());
+    paths.flat_map(|path| if path.is_dir() { sources(&path) } else { vec![path] }).collect()
+}
+
+/// The modules that a file names behind `crate::`.
+fn named(source: &str) -> BTreeSet<String> {
+    let code = source.lines().filter(|line| !line.trim_start().starts_with("//"));
+    let code = code.collect::<Vec<_>>().join(" ");
+    let behind = code.split("crate::").skip(1);
+    let paths = behind.flat_map(|rest| match rest.strip_prefix('{') {
+        Some(list) => items(list),
+        None => vec![rest],
+    });
+    paths.map(|path| first_name(path).to_owned()).collect()
+}
+
+/// The items of a `use` list up to its closing brace.
+fn items(list: &str) -> Vec<&str> {
+    let (mut items, mut depth, mut start) = (Vec::new(), 0, 0);
+    for (at, letter) in list.char_indices() {
+        match letter {
+            '{' => depth += 1,
+            '}' if depth == 0 => {
+                items.push(&list[start..at]);
+                break;
+            }
+            '}' => depth -= 1,
+            ',' if depth == 0 => {
+                items.push(&list[start..at]);
+                start = at + 1;
+            }
+            _ => {}
+        }
+    }
+    items
+}
+
+fn first_name(path: &str) -> &str {
+    let path = path.trim_start();
+    let end = path.find(|letter: char| !letter.is_alphanumeric() && letter != '_');
+    &path[..end.unwrap_or(path.len())]
+}
+
+#[test]
+fn no_module_uses_a_higher_one() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    for path in sources(&root) {
+        let relative = path.strip_prefix(&root).expect("below it");
+        let first = relative.iter().next().expect("a name").to_string_lossy();
+        let module = first.trim_end_matches(".rs");
+        let Some(layer) = ORDER.iter().position(|name| *name == module) else {
+            assert!(matches!(module, "lib" | "layers"), "{module} has no place in ORDER");
+            continue;
+        };
+        let source = fs::read_to_string(&path).expect("text");
+        for other in named(&source) {
+            if let Some(used) = ORDER.iter().position(|name| *name == other) {
+                assert!(used <= layer, "{} uses {other}", relative.display());
+            }
+        }
+    }
+}
+
+/// The folder of the broker's crates.
+fn broker() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+}
+
+/// The folders of all crates in `broker/` that depend on the core. A new protocol is found without a change here.
+fn protocols() -> Vec<PathBuf> {
+    let entries = fs::read_dir(broker()).expect("the broker's folder");
+    let folders = entries.map(|entry| entry.expect("an entry").path());
+    let crates = folders.filter(|folder| folder.join("Cargo.toml").exists());
+    let found: Vec<_> = crates.filter(|folder| dependencies(folder).contains("core")).collect();
+    assert!(found.len() >= 3, "gRPC, REST and Kafka are among {found:?}");
+    found
+}
+
+/// The workspace's crates that a crate depends on outside its tests, without the prefix `geminga-`.
+fn dependencies(folder: &Path) -> BTreeSet<String> {
+    let manifest = fs::read_to_string(folder.join("Cargo.toml")).expect("a manifest");
+    let section = manifest.lines().skip_while(|line| *line != "[dependencies]").skip(1);
+    let lines = section.take_while(|line| !line.starts_with('['));
+    let names = lines.filter_map(|line| line.strip_prefix("geminga-")?.split(['.', ' ']).next());
+    names.map(str::to_owned).collect()
+}
+
+fn name_of(folder: &Path) -> String {
+    folder.file_name().expect("a name").to_string_lossy().into_owned()
+}
+
+#[test]
+fn a_protocol_depends_on_no_other_protocol_and_on_no_storage() {
+    for folder in protocols() {
+        let codec = format!("{}-protocol", name_of(&folder));
+        for other in dependencies(&folder) {
+            let is_allowed = ["core", "proto", "records", "runtime", &codec].contains(&&*other);
+            assert!(is_allowed, "{} depends on geminga-{other}", name_of(&folder));
+        }
+    }
+}
+
+#[test]
+fn the_core_depends_on_no_protocol() {
+    let of_core = dependencies(&broker().join("core"));
+    assert!(of_core.contains("metadata"), "the manifest was read: {of_core:?}");
+    for name in protocols().iter().map(|folder| name_of(folder)) {
+        let found = of_core.iter().find(|other| other.starts_with(&name));
+        assert_eq!(found, None, "the core depends on a protocol");
+    }
+}
+
+#[test]
+fn no_protocol_uses_the_cores_internals() {
+    for path in protocols().iter().flat_map(|folder| sources(&folder.join("src"))) {
+        let source = fs::read_to_string(&path).expect("text");
+        let used = named(&source.replace("crate::", "").replace("geminga_core::", "crate::"));
+        assert!(!used.contains("internals"), "{} uses geminga_core::internals", path.display());
+    }
+}

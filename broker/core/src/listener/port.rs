@@ -1,0 +1,85 @@
+//! Binds a listener's port, and derives the address that its clients are told.
+
+use std::{io, net::SocketAddr, time::Duration};
+
+use tokio::{
+    net::TcpListener,
+    time::{Instant, sleep},
+};
+
+use crate::config::{ListenerConfig, host_and_port};
+
+/// An optional port that is in use is tried for this long, which outlasts TIME_WAIT. After that it belongs to another server, and
+/// must not be taken while that one restarts.
+const RETRY_FOR: Duration = Duration::from_secs(120);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// A listener's port. It is bound before the broker registers, because the registration contains its address.
+#[derive(Debug)]
+pub(crate) struct Port {
+    pub protocol: &'static str,
+    /// None while an optional port is in use.
+    socket: Option<TcpListener>,
+    address: SocketAddr,
+    pub advertised: String,
+}
+
+impl Port {
+    /// `main` is the advertised address of the gRPC port; none when that port itself is bound.
+    ///
+    /// # Errors
+    /// The operating system's, unless the port is optional and in use.
+    pub(crate) async fn bind(config: &ListenerConfig, main: Option<&str>) -> io::Result<Self> {
+        let ListenerConfig { protocol, listen, .. } = *config;
+        let is_optional = config.is_optional && main.is_some();
+        let bound = TcpListener::bind(listen).await;
+        let (address, socket) = match bound.and_then(|socket| Ok((socket.local_addr()?, socket))) {
+            Ok((address, socket)) => (address, Some(socket)),
+            Err(error) if is_optional && error.kind() == io::ErrorKind::AddrInUse => {
+                tracing::warn!(protocol, %listen, "the port is in use: retrying for 2 minutes; --{protocol}-listen names another");
+                (listen, None)
+            }
+            Err(error) => return Err(error),
+        };
+        let advertised = config.advertise.clone().unwrap_or_else(|| {
+            main.map_or_else(|| address.to_string(), |main| advertised_beside(address, main))
+        });
+        Ok(Self { protocol, socket, address, advertised })
+    }
+
+    /// The bound address; none while the port is in use.
+    pub(crate) fn address(&self) -> Option<SocketAddr> {
+        self.socket.as_ref().map(|_| self.address)
+    }
+
+    /// The socket, as soon as its port is free; none if the port stays in use.
+    pub(crate) async fn into_socket(self) -> Option<TcpListener> {
+        let Self { protocol, mut socket, address, advertised } = self;
+        let deadline = Instant::now() + RETRY_FOR;
+        while socket.is_none() {
+            if Instant::now() >= deadline {
+                tracing::warn!(protocol, %address, "the port stays in use: going on without this listener; --{protocol}-listen names another");
+                return None;
+            }
+            sleep(RETRY_PAUSE).await;
+            socket = TcpListener::bind(address).await.ok();
+        }
+        tracing::info!(protocol, %address, advertised, "listening");
+        socket
+    }
+}
+
+/// The address of a port that has no advertised address of its own, given the main port's.
+fn advertised_beside(address: SocketAddr, main: &str) -> String {
+    let host = match host_and_port(main) {
+        _ if !address.ip().is_unspecified() && !address.ip().is_loopback() => {
+            address.ip().to_string()
+        }
+        // No client can go to "any address", and certificates have that name for loopback.
+        Some(("0.0.0.0" | "::", _)) | None => "localhost".to_owned(),
+        Some(_) if address.ip().is_loopback() => address.ip().to_string(),
+        Some((host, _)) => host.to_owned(),
+    };
+    let host = if host.contains(':') { format!("[{host}]") } else { host };
+    format!("{host}:{}", address.port())
+}

@@ -1,0 +1,171 @@
+//! Authentication for every protocol: HTTP headers, client certificates, tokens and SASL.
+
+use std::{net::SocketAddr, sync::Arc};
+
+use bytes::Bytes;
+use geminga_proto::{
+    access::{Action, Scope},
+    names::NamespaceName,
+};
+use geminga_runtime::{secret::unguessable, tls::Peer};
+use tonic::metadata::MetadataMap;
+
+use super::Session;
+use crate::{
+    auth::{
+        Pass,
+        sasl::{Exchange, MECHANISMS, Proof, Step},
+        unproven,
+    },
+    context::SharedContext,
+    errors::Refusal,
+    listener::Connection,
+};
+
+/// The credentials that a client presents.
+#[derive(Debug)]
+pub enum Credentials<'a> {
+    /// The connection's client certificate. Without one the client is anonymous.
+    Certificate,
+    /// The headers of an HTTP or gRPC request: a bearer token or a broker's signature, otherwise the certificate.
+    Headers(&'a MetadataMap),
+    /// The result of a SASL exchange.
+    Sasl(Proof),
+}
+
+/// A connection that the listener has accepted and counted, before authentication. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Accepted {
+    pub(crate) shared: SharedContext,
+    pub(crate) connection: Connection,
+}
+
+impl Accepted {
+    /// The client's address.
+    #[must_use]
+    pub fn peer(&self) -> SocketAddr {
+        self.connection.peer()
+    }
+
+    /// Whether the connection is plain text although the broker requires TLS of its clients.
+    #[must_use]
+    pub fn lacks_tls(&self) -> bool {
+        self.shared.config.links.clients_need_tls
+            && *self.connection.handshake().peer() == Peer::Plain
+    }
+
+    /// Refuses a connection that [lacks TLS](Self::lacks_tls), before its client sends a token. `advice` says how to turn TLS on.
+    ///
+    /// # Errors
+    /// UNAUTHENTICATED.
+    pub fn check_tls(&self, advice: &str) -> Result<(), Refusal> {
+        if self.lacks_tls() {
+            return Err(self.failed(format!("this server takes TLS only: {advice}")));
+        }
+        Ok(())
+    }
+
+    /// Authenticates one request. It counts for a tenant once a method of the session has admitted it.
+    ///
+    /// # Errors
+    /// UNAUTHENTICATED; PERMISSION_DENIED for a relayed request that is not from a broker; BUSY while an issuer is unreachable.
+    pub async fn authenticate(&self, credentials: Credentials<'_>) -> Result<Session, Refusal> {
+        let pass = self.identify(credentials).await;
+        let pass = pass.inspect_err(|refusal| self.shared.count_refusal(refusal))?;
+        let tenant = self.shared.tenant(&pass, None);
+        let connection = self.connection.with(pass, tenant);
+        Ok(Session { shared: Arc::clone(&self.shared), connection })
+    }
+
+    /// Authenticates the whole connection, for a client that works in `namespace`. The connection counts for that namespace's
+    /// tenant if the client has a grant there, and otherwise for the client's own.
+    ///
+    /// # Errors
+    /// As [`Self::authenticate`]; BUSY beyond the tenant's share of connections.
+    pub async fn log_in(
+        &self,
+        credentials: Credentials<'_>,
+        namespace: &NamespaceName,
+    ) -> Result<Session, Refusal> {
+        let (shared, count) =
+            (&self.shared, |refusal: &Refusal| self.shared.count_refusal(refusal));
+        let pass = self.identify(credentials).await.inspect_err(count)?;
+        let granted = shared.gate.scopes(&pass.caller, Action::Lookup);
+        let belongs = granted
+            .iter()
+            .any(|scope| scope.tenant().is_none_or(|tenant| tenant == namespace.tenant()));
+        let tenant =
+            shared.tenant(&pass, belongs.then(|| Scope::Namespace(namespace.clone())).as_ref());
+        let connection = self.connection.logged_in(pass, tenant.clone());
+        connection.count_for(tenant).inspect_err(count)?;
+        Ok(Session { shared: Arc::clone(shared), connection })
+    }
+
+    /// Begins a SASL exchange; none if the mechanism is not among [`Sasl::MECHANISMS`].
+    #[must_use]
+    pub fn sasl(&self, mechanism: &str) -> Option<Sasl> {
+        let nonce = unguessable()[..16].iter().map(|byte| format!("{byte:02x}")).collect();
+        Some(Sasl { exchange: Exchange::new(mechanism, nonce)?, accepted: self.clone() })
+    }
+
+    async fn identify(&self, credentials: Credentials<'_>) -> Result<Pass, Refusal> {
+        let (gate, peer) = (&self.shared.gate, self.connection.handshake().peer());
+        match credentials {
+            Credentials::Headers(headers) => gate.identify(headers, peer, self.peer()).await,
+            // Boxed, so that the future of each HTTP request does not reserve space for them.
+            Credentials::Certificate => Box::pin(gate.identify_by(None, peer, self.peer())).await,
+            Credentials::Sasl(proof) => {
+                Box::pin(gate.identify_by(Some(proof), peer, self.peer())).await
+            }
+        }
+    }
+
+    /// Counts and audits a failed authentication.
+    fn failed(&self, why: String) -> Refusal {
+        let refusal = self.shared.gate.failed_proof(self.peer(), unproven(why), true);
+        self.shared.count_refusal(&refusal);
+        refusal
+    }
+}
+
+/// One SASL exchange with a client.
+#[derive(Debug)]
+pub struct Sasl {
+    exchange: Exchange,
+    accepted: Accepted,
+}
+
+/// The server's next move in a SASL exchange.
+pub enum SaslStep {
+    /// Send these bytes, and wait for the client's next message.
+    Challenge(Bytes),
+    /// Pass `credentials` to [`Accepted::log_in`], and send `answer` if that succeeds.
+    Done { credentials: Credentials<'static>, namespace: Option<NamespaceName>, answer: Bytes },
+}
+
+impl std::fmt::Debug for SaslStep {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(if matches!(self, Self::Challenge(_)) { "Challenge" } else { "Done" })
+    }
+}
+
+impl Sasl {
+    pub const MECHANISMS: [&str; 4] = MECHANISMS;
+
+    /// Takes the client's next message. After an error the exchange is over.
+    ///
+    /// # Errors
+    /// UNAUTHENTICATED; INVALID_NAME for the namespace that the client named.
+    pub fn step(&mut self, message: &[u8]) -> Result<SaslStep, Refusal> {
+        let gate = &self.accepted.shared.gate;
+        let step = self.exchange.step(message, |user| gate.scram_keys_of(user));
+        Ok(match step.map_err(|why| self.accepted.failed(why.to_string()))? {
+            Step::Challenge(challenge) => SaslStep::Challenge(challenge),
+            Step::Done { proof, namespace, answer } => SaslStep::Done {
+                credentials: Credentials::Sasl(proof),
+                namespace: namespace.as_deref().map(NamespaceName::parse).transpose()?,
+                answer,
+            },
+        })
+    }
+}

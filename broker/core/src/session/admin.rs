@@ -1,0 +1,410 @@
+//! Administration of tenants, namespaces, topics, subscriptions, policies, tiers and the cluster. Each method is the RPC of its name
+//! in `admin.proto`, which documents it.
+
+use geminga_proto::{
+    admin::v1::{
+        CancelDelayedRequest, CancelDelayedResponse, Cluster, CompactTopicRequest,
+        CreateNamespaceRequest, CreateSubscriptionRequest, CreateTenantRequest, CreateTopicRequest,
+        DeleteNamespaceRequest, DeleteNamespaceResponse, DeleteSubscriptionRequest,
+        DeleteSubscriptionResponse, DeleteTenantRequest, DeleteTenantResponse, DeleteTopicRequest,
+        DeleteTopicResponse, DescribeClusterRequest, DescribeLedgerRequest,
+        DescribeNamespaceRequest, DescribeSubscriptionRequest, DescribeTenantRequest,
+        DescribeTopicRequest, DrainBookieRequest, DrainBookieResponse, DrainBrokerRequest,
+        DrainBrokerResponse, GetPoliciesRequest, Ledger, ListBookiesRequest, ListBookiesResponse,
+        ListBrokersRequest, ListBrokersResponse, ListDelayedRequest, ListDelayedResponse,
+        ListLedgersRequest, ListLedgersResponse, ListNamespacesRequest, ListNamespacesResponse,
+        ListSubscriptionsRequest, ListSubscriptionsResponse, ListTenantsRequest,
+        ListTenantsResponse, ListTopicsRequest, ListTopicsResponse, LocateTopicRequest,
+        LocateTopicResponse, Namespace, OffloadTopicRequest, PoliciesResponse, SetPoliciesRequest,
+        Subscription, Tenant, TierStatusRequest, TierStatusResponse, Topic,
+        UpdateSubscriptionRequest, UpdateTopicRequest, VerifyTierRequest,
+    },
+    internal::v1::segment_request::{Compact, DescribeCursor, OffloadTier, Verb, VerifyTier},
+    names::{NamespaceName, SubscriptionName, TenantName, TopicName},
+    reason::Reason,
+    v1::Partitioner,
+};
+
+use super::{Call, Session};
+use crate::{
+    admin::{bookies, cluster, describe, ledgers, policies, tier},
+    auth::Authorized,
+    catalog::{self, PageRequest, start_of},
+    context::SharedContext,
+    errors::Refusal,
+    lifecycle,
+    relay::{self, Steps},
+    rights, subscription,
+};
+
+/// A deletion ends the streams of native consumers. Kafka's members would not notice it, and the next one would read everything again.
+async fn refuse_with_kafka_members(
+    context: &SharedContext,
+    topic: &catalog::Topic,
+    name: &SubscriptionName,
+) -> Result<(), Refusal> {
+    let found = context.catalog.find_subscription(topic.id, name).await?;
+    let found = found.filter(|found| found.state == catalog::State::Ready);
+    let Some(found) = found else { return Ok(()) };
+    // The coordinator describes its group to segment 0, which keeps that segment loaded.
+    let verb = Verb::DescribeCursor(DescribeCursor { subscription: found.id.0 });
+    let reply = relay::ask_if_claimed(context, topic.segment(0)?, verb).await;
+    if reply.and_then(|reply| reply.kafka_group).is_none_or(|group| group.member_count == 0) {
+        return Ok(());
+    }
+    let words = format!(
+        "subscription {name} holds the offsets of a Kafka group that has members; stop them first"
+    );
+    Err(Refusal::new(Reason::ConsumerExists, words))
+}
+
+fn known_partitioner(number: i32) -> Result<Partitioner, Refusal> {
+    number.try_into().map_err(|_| Refusal::request(format!("partitioner {number} is unknown")))
+}
+
+pub(super) fn page(shared: &SharedContext, size: u32, token: String) -> PageRequest {
+    let most = shared.config.limits.page_items_max;
+    let size = if size == 0 { most } else { most.min(size as usize) };
+    PageRequest { size, token }
+}
+
+impl Session {
+    pub fn create_tenant(&self, request: CreateTenantRequest) -> Call<'_, Tenant> {
+        self.call(request, |s, r| async move {
+            let tenant = s.catalog.create_tenant(&TenantName::parse(&r.name)?).await?;
+            let namespaces = s.catalog.namespace_count(&tenant.name).await?;
+            Ok(describe::tenant(&tenant, Some(namespaces)))
+        })
+    }
+
+    pub fn list_tenants(&self, request: ListTenantsRequest) -> Call<'_, ListTenantsResponse> {
+        self.call(request, |s, r| async move {
+            let listing = s.catalog.tenants(&page(&s, r.page_size, r.page_token)).await?;
+            let tenants =
+                listing.items.iter().map(|tenant| describe::tenant(tenant, None)).collect();
+            Ok(ListTenantsResponse { tenants, next_page_token: listing.next_page_token })
+        })
+    }
+
+    pub fn describe_tenant(&self, request: DescribeTenantRequest) -> Call<'_, Tenant> {
+        self.call(request, |s, r| async move {
+            let tenant = s.catalog.tenant(&TenantName::parse(&r.name)?).await?;
+            let namespaces = s.catalog.namespace_count(&tenant.name).await?;
+            Ok(describe::tenant(&tenant, Some(namespaces)))
+        })
+    }
+
+    pub fn delete_tenant(&self, request: DeleteTenantRequest) -> Call<'_, DeleteTenantResponse> {
+        self.call(request, |s, r| async move {
+            let name = s.catalog.tenant(&TenantName::parse(&r.name)?).await?.name;
+            if s.catalog.namespace_count(&name).await? > 0 {
+                let words = format!("tenant {name} still has namespaces");
+                return Err(Refusal::new(Reason::NotEmpty, words));
+            }
+            // Rights go first: if the call is cut off, none are left for the next tenant of this name.
+            rights::clear_tenant(&s, &name).await?;
+            s.catalog.delete_tenant(&name).await?;
+            Ok(DeleteTenantResponse {})
+        })
+    }
+
+    pub fn create_namespace(&self, request: CreateNamespaceRequest) -> Call<'_, Namespace> {
+        self.call(request, |s, r| async move {
+            let name = NamespaceName::parse(&r.name)?;
+            let namespace = s.catalog.create_namespace(&name, r.auto_create_topics).await?;
+            let topics = s.catalog.topic_count(&name).await?;
+            Ok(describe::namespace(&namespace, Some(topics)))
+        })
+    }
+
+    pub fn list_namespaces(
+        &self,
+        request: ListNamespacesRequest,
+    ) -> Call<'_, ListNamespacesResponse> {
+        self.call(request, |s, r| async move {
+            let tenant = TenantName::parse(&r.tenant)?;
+            let listing =
+                s.catalog.namespaces(&tenant, &page(&s, r.page_size, r.page_token)).await?;
+            let namespaces = listing
+                .items
+                .iter()
+                .map(|namespace| describe::namespace(namespace, None))
+                .collect();
+            Ok(ListNamespacesResponse { namespaces, next_page_token: listing.next_page_token })
+        })
+    }
+
+    pub fn describe_namespace(&self, request: DescribeNamespaceRequest) -> Call<'_, Namespace> {
+        self.call(request, |s, r| async move {
+            let namespace = s.catalog.namespace(&NamespaceName::parse(&r.name)?).await?;
+            let topics = s.catalog.topic_count(&namespace.name).await?;
+            Ok(describe::namespace(&namespace, Some(topics)))
+        })
+    }
+
+    pub fn delete_namespace(
+        &self,
+        request: DeleteNamespaceRequest,
+    ) -> Call<'_, DeleteNamespaceResponse> {
+        self.call(request, |s, r| async move {
+            s.catalog.delete_namespace(&NamespaceName::parse(&r.name)?).await?;
+            Ok(DeleteNamespaceResponse {})
+        })
+    }
+
+    pub fn create_topic(&self, request: CreateTopicRequest) -> Call<'_, Topic> {
+        let partitioner = known_partitioner(request.partitioner);
+        let new = catalog::NewTopic::from(request.segments.max(1));
+        let new = partitioner.clone().map(|partitioner| catalog::NewTopic { partitioner, ..new });
+        let created = self.create(request, new);
+        Box::pin(async move {
+            let (mut topic, partitioner) = (created.await?, partitioner?);
+            // Repeating the creation of a topic that has since switched its partitioner gives the first answer again: the SDKs of
+            // 7e01a7a fail on another partitioner. The old epoch keeps anybody from publishing by this layout.
+            if topic.kafka.was_native && topic.partitioner != partitioner {
+                (topic.partitioner, topic.layout_epoch) = (partitioner, 1);
+            }
+            Ok(describe::topic(&topic))
+        })
+    }
+
+    /// As [`Self::create_topic`], with policies and protocol attributes from the start.
+    pub fn create_topic_as(
+        &self,
+        name: &TopicName,
+        new: catalog::NewTopic,
+    ) -> Call<'_, catalog::Topic> {
+        let request = CreateTopicRequest {
+            name: name.to_string(),
+            segments: new.segments,
+            partitioner: new.partitioner.into(),
+        };
+        self.create(request, Ok(new))
+    }
+
+    /// An invalid `new` is reported only to a caller who may create the topic.
+    fn create(
+        &self,
+        request: CreateTopicRequest,
+        new: Result<catalog::NewTopic, Refusal>,
+    ) -> Call<'_, catalog::Topic> {
+        self.call(request, |s, r| async move {
+            lifecycle::create_topic(&s, &TopicName::parse(&r.name)?, new?).await
+        })
+    }
+
+    pub fn update_topic(&self, request: UpdateTopicRequest) -> Call<'_, Topic> {
+        let updated = self.update(request);
+        Box::pin(async move { Ok(describe::topic(&updated.await?)) })
+    }
+
+    /// Raises the number of a topic's segments.
+    pub fn grow_topic(&self, name: &TopicName, segments: u32) -> Call<'_, catalog::Topic> {
+        self.update(UpdateTopicRequest { name: name.to_string(), segments, ..Default::default() })
+    }
+
+    fn update(&self, request: UpdateTopicRequest) -> Call<'_, catalog::Topic> {
+        self.call(request, |s, r| async move {
+            let topic = s.catalog.topic(&TopicName::parse(&r.name)?).await?;
+            let topic = match known_partitioner(r.partitioner)? {
+                Partitioner::Unspecified => topic,
+                Partitioner::Kafka => lifecycle::use_kafka_partitioner(&s, &topic).await?,
+            };
+            match r.segments {
+                0 => Ok(topic),
+                segments => lifecycle::grow_topic(&s, &topic, segments).await,
+            }
+        })
+    }
+
+    pub fn list_topics(&self, request: ListTopicsRequest) -> Call<'_, ListTopicsResponse> {
+        self.call(request, |s, r| async move {
+            let namespace = NamespaceName::parse(&r.namespace)?;
+            let listing =
+                s.catalog.topics(&namespace, &page(&s, r.page_size, r.page_token)).await?;
+            let topics = listing.items.iter().map(describe::topic).collect();
+            Ok(ListTopicsResponse { topics, next_page_token: listing.next_page_token })
+        })
+    }
+
+    pub fn describe_topic(&self, request: DescribeTopicRequest) -> Call<'_, Topic> {
+        self.call(request, |s, r| async move {
+            let topic = s.catalog.topic(&TopicName::parse(&r.name)?).await?;
+            Ok(describe::topic_with_segments(&s, &topic).await)
+        })
+    }
+
+    pub fn delete_topic(&self, request: DeleteTopicRequest) -> Call<'_, DeleteTopicResponse> {
+        self.call(request, |s, r| async move {
+            lifecycle::delete_topic(&s, &TopicName::parse(&r.name)?).await?;
+            Ok(DeleteTopicResponse {})
+        })
+    }
+
+    pub fn create_subscription(
+        &self,
+        request: CreateSubscriptionRequest,
+    ) -> Call<'_, Subscription> {
+        self.call_with(request, |s, connection, r| async move {
+            let topic = s.catalog.topic(&TopicName::parse(&r.topic)?).await?;
+            let (name, start) = (SubscriptionName::parse(&r.name)?, start_of(r.start)?);
+            let settings = catalog::settings(&r.settings.unwrap_or_default())?;
+            let by = lifecycle::check_dead_letter_topic(
+                &s,
+                connection.pass(),
+                (&topic, &name),
+                &settings,
+            )
+            .await?;
+            let start = (start, false);
+            let subscription =
+                lifecycle::create_subscription(&s, &topic, &name, start, Some(&settings), &by)
+                    .await?;
+            Ok(describe::subscription(&topic, &subscription))
+        })
+    }
+
+    pub fn list_subscriptions(
+        &self,
+        request: ListSubscriptionsRequest,
+    ) -> Call<'_, ListSubscriptionsResponse> {
+        self.call(request, |s, r| async move {
+            let topic = s.catalog.topic(&TopicName::parse(&r.topic)?).await?;
+            let listing =
+                s.catalog.subscriptions(&topic, &page(&s, r.page_size, r.page_token)).await?;
+            let subscriptions =
+                listing.items.iter().map(|found| describe::subscription(&topic, found)).collect();
+            Ok(ListSubscriptionsResponse {
+                subscriptions,
+                next_page_token: listing.next_page_token,
+            })
+        })
+    }
+
+    pub fn describe_subscription(
+        &self,
+        request: DescribeSubscriptionRequest,
+    ) -> Call<'_, Subscription> {
+        self.call(request, |s, r| async move {
+            let topic = s.catalog.topic(&TopicName::parse(&r.topic)?).await?;
+            let found = s.catalog.subscription(&topic, &SubscriptionName::parse(&r.name)?).await?;
+            let mut described = describe::subscription(&topic, &found);
+            for id in topic.segment_ids() {
+                let verb = Verb::DescribeCursor(DescribeCursor { subscription: found.id.0 });
+                let reply = relay::ask(&s, id, verb).await?;
+                described.cursors.extend(reply.cursor);
+                described.kafka_group = described.kafka_group.or(reply.kafka_group);
+            }
+            described.kafka_group = described.kafka_group.or(describe::empty_group(&found));
+            Ok(described)
+        })
+    }
+
+    pub fn delete_subscription(
+        &self,
+        request: DeleteSubscriptionRequest,
+    ) -> Call<'_, DeleteSubscriptionResponse> {
+        self.call(request, |s, r| async move {
+            let topic = s.catalog.topic(&TopicName::parse(&r.topic)?).await?;
+            let name = SubscriptionName::parse(&r.name)?;
+            refuse_with_kafka_members(&s, &topic, &name).await?;
+            lifecycle::delete_subscription(&s, &topic, &name).await?;
+            Ok(DeleteSubscriptionResponse {})
+        })
+    }
+
+    pub fn describe_cluster(&self, request: DescribeClusterRequest) -> Call<'_, Cluster> {
+        self.call(request, |s, _r| async move { cluster::describe(&s).await })
+    }
+
+    pub fn list_brokers(&self, request: ListBrokersRequest) -> Call<'_, ListBrokersResponse> {
+        self.call(request, |s, _r| async move { cluster::list_brokers(&s).await })
+    }
+
+    pub fn drain_broker(&self, request: DrainBrokerRequest) -> Call<'_, DrainBrokerResponse> {
+        self.call(request, |s, r| async move { cluster::drain_broker(&s, &r).await })
+    }
+
+    pub fn list_bookies(&self, request: ListBookiesRequest) -> Call<'_, ListBookiesResponse> {
+        self.call(request, |s, _r| async move { bookies::list(&s).await })
+    }
+
+    pub fn drain_bookie(&self, request: DrainBookieRequest) -> Call<'_, DrainBookieResponse> {
+        self.call(request, |s, r| async move { bookies::drain(&s, &r).await })
+    }
+
+    pub fn locate_topic(&self, request: LocateTopicRequest) -> Call<'_, LocateTopicResponse> {
+        self.call(request, |s, r| async move { cluster::locate(&s, &r).await })
+    }
+
+    pub fn list_ledgers(&self, request: ListLedgersRequest) -> Call<'_, ListLedgersResponse> {
+        self.call(request, |s, r| async move { ledgers::list(&s, &r).await })
+    }
+
+    pub fn describe_ledger(&self, request: DescribeLedgerRequest) -> Call<'_, Ledger> {
+        self.call(request, |s, r| async move { ledgers::describe(&s, &r).await })
+    }
+
+    pub fn get_policies(&self, request: GetPoliciesRequest) -> Call<'_, PoliciesResponse> {
+        self.call(request, |s, r| async move { policies::get(&s, &r).await })
+    }
+
+    pub fn set_policies(&self, request: SetPoliciesRequest) -> Call<'_, PoliciesResponse> {
+        self.call(request, |s, r| async move { policies::set(&s, &r).await })
+    }
+
+    pub fn tier_status(&self, request: TierStatusRequest) -> Call<'_, TierStatusResponse> {
+        self.call(request, |s, r| async move { tier::status(&s, &r).await })
+    }
+
+    pub fn offload_topic(&self, request: OffloadTopicRequest) -> Call<'_, Steps> {
+        let verb = Verb::OffloadTier(OffloadTier { roll: request.roll });
+        self.walk(request.topic.clone(), request, verb)
+    }
+
+    pub fn verify_tier(&self, request: VerifyTierRequest) -> Call<'_, Steps> {
+        self.walk(request.topic.clone(), request, Verb::VerifyTier(VerifyTier {}))
+    }
+
+    pub fn compact_topic(&self, request: CompactTopicRequest) -> Call<'_, Steps> {
+        self.walk(request.topic.clone(), request, Verb::Compact(Compact {}))
+    }
+
+    fn walk<R>(&self, topic: String, request: R, verb: Verb) -> Call<'_, Steps>
+    where
+        R: Authorized + Clone + Send + Sync + 'static,
+    {
+        Box::pin(async move {
+            let connection = self.connection.for_request();
+            self.counted(tier::walk(&self.shared, &connection, &request, &topic, verb).await)
+        })
+    }
+
+    pub fn update_subscription(
+        &self,
+        request: UpdateSubscriptionRequest,
+    ) -> Call<'_, Subscription> {
+        self.call_with(request, |s, connection, r| async move {
+            let topic = s.catalog.topic(&TopicName::parse(&r.topic)?).await?;
+            let name = SubscriptionName::parse(&r.name)?;
+            let settings = r.settings.ok_or_else(|| Refusal::request("settings are missing"))?;
+            let by = lifecycle::check_dead_letter_topic(
+                &s,
+                connection.pass(),
+                (&topic, &name),
+                &settings,
+            )
+            .await?;
+            let updated = lifecycle::update_subscription(&s, &topic, &name, &settings, &by).await?;
+            Ok(describe::subscription(&topic, &updated))
+        })
+    }
+
+    pub fn list_delayed(&self, request: ListDelayedRequest) -> Call<'_, ListDelayedResponse> {
+        self.call(request, |s, r| async move { subscription::list_delayed(&s, r).await })
+    }
+
+    pub fn cancel_delayed(&self, request: CancelDelayedRequest) -> Call<'_, CancelDelayedResponse> {
+        self.call(request, |s, r| async move { subscription::cancel_delayed(&s, r).await })
+    }
+}

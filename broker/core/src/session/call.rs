@@ -1,0 +1,100 @@
+//! The steps that all administrative calls share: authorize, wait for the tenant's turn, work within the deadline, audit, count.
+
+use futures::future::BoxFuture;
+use geminga_proto::reason::Reason;
+use tokio::time::timeout;
+
+use super::Session;
+use crate::{
+    auth::{Authorized, Change},
+    context::SharedContext,
+    errors::Refusal,
+    limits::{Pool, Tenant},
+    listener::Connection,
+};
+
+/// The pending result of a call that is not on a message's way. It is boxed, so that only the core compiles its code.
+pub type Call<'a, T> = BoxFuture<'a, Result<T, Refusal>>;
+
+/// A call that has passed authorization.
+struct Admitted<'a> {
+    change: Change<'a>,
+    tenant: Tenant,
+    pool: Pool,
+}
+
+impl Session {
+    /// Runs `work` if the caller may do what `request` says.
+    pub(crate) fn administer<'a, T: Send + 'a>(
+        &'a self,
+        request: &impl Authorized,
+        work: impl Future<Output = Result<T, Refusal>> + Send + 'a,
+    ) -> Call<'a, T> {
+        self.run(self.admit_call(&self.connection.for_request(), request), Box::pin(work))
+    }
+
+    /// As [`Self::administer`], for work that takes the request.
+    pub(super) fn call<'a, R: Authorized, T: Send + 'a, F>(
+        &'a self,
+        request: R,
+        work: impl FnOnce(SharedContext, R) -> F,
+    ) -> Call<'a, T>
+    where
+        F: Future<Output = Result<T, Refusal>> + Send + 'a,
+    {
+        self.call_with(request, |shared, _, request| work(shared, request))
+    }
+
+    /// As [`Self::call`], for work that needs its caller.
+    pub(super) fn call_with<'a, R: Authorized, T: Send + 'a, F>(
+        &'a self,
+        request: R,
+        work: impl FnOnce(SharedContext, Connection, R) -> F,
+    ) -> Call<'a, T>
+    where
+        F: Future<Output = Result<T, Refusal>> + Send + 'a,
+    {
+        let connection = self.connection.for_request();
+        let admitted = self.admit_call(&connection, &request);
+        self.run(admitted, Box::pin(work(self.shared.clone(), connection, request)))
+    }
+
+    fn admit_call<R: Authorized>(
+        &self,
+        connection: &Connection,
+        request: &R,
+    ) -> Result<Admitted<'_>, Refusal> {
+        self.shared.admit(connection, request)?;
+        Ok(Admitted {
+            change: self.shared.gate.change(connection.pass(), request),
+            tenant: connection.tenant(),
+            pool: if R::IS_CHANGE { Pool::Changes } else { Pool::Calls },
+        })
+    }
+
+    fn run<'a, T: Send + 'a>(
+        &'a self,
+        admitted: Result<Admitted<'a>, Refusal>,
+        work: Call<'a, T>,
+    ) -> Call<'a, T> {
+        Box::pin(async move {
+            let Admitted { change, tenant, pool } = self.counted(admitted)?;
+            let in_turn = async {
+                let _turn = tenant.take(pool, 1).await;
+                work.await
+            };
+            let result = timeout(self.config().limits.unary_deadline, in_turn).await;
+            self.counted(change.ended(result.unwrap_or_else(|_| Err(too_late()))).await)
+        })
+    }
+
+    /// Counts the result if it is a refusal.
+    pub(crate) fn counted<T>(&self, result: Result<T, Refusal>) -> Result<T, Refusal> {
+        result.inspect_err(|refusal| self.shared.count_refusal(refusal))
+    }
+}
+
+/// A step that the deadline cuts off can be repeated: the next call finishes what is half done (C6).
+fn too_late() -> Refusal {
+    Refusal::new(Reason::DeadlineExceeded, "not done in time; the call may be repeated")
+}

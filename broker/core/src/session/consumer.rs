@@ -1,0 +1,95 @@
+//! Consuming from subscriptions: streams, pulls, and the calls that settle, seek and inspect.
+
+use futures::FutureExt;
+use geminga_proto::v1::{
+    ConsumeFrame, ConsumeReply, DoneRequest, DoneResponse, ExplainRequest, ExplainResponse,
+    PeekRequest, PeekResponse, PullRequest, PullResponse, ReceiveRequest, ReceiveResponse,
+    SeekRequest, SeekResponse, SettleRequest, SettleResponse,
+};
+
+use super::{Call, Session};
+use crate::{
+    catalog::{Subscription, Topic},
+    errors::Refusal,
+    listener::{Inbound, OutboxStream},
+    messages, subscription,
+};
+
+impl Session {
+    /// Opens a consumer or a reader. The first frame says which; the later ones grant credit and settle.
+    ///
+    /// # Errors
+    /// TOO_MANY_STREAMS. Every other refusal ends the returned stream.
+    pub fn consume(
+        &self,
+        frames: Inbound<ConsumeFrame>,
+    ) -> Result<OutboxStream<ConsumeReply>, Refusal> {
+        let connection = self.connection.for_request();
+        self
+            .counted(self.shared.serve_stream("consume", connection, |shared, connection, outbox| {
+            async move { subscription::serve_stream(&shared, &connection, frames, outbox).await }
+                .boxed()
+        }))
+    }
+
+    /// Leases batches without a stream.
+    pub async fn pull(&self, request: PullRequest) -> Result<PullResponse, Refusal> {
+        let connection = self.connection.for_request();
+        self.counted(subscription::pull(&self.shared, &connection, request).await)
+    }
+
+    /// Settles messages outside a stream, with the handle that their delivery carried.
+    pub async fn settle(&self, request: SettleRequest) -> Result<SettleResponse, Refusal> {
+        let connection = self.connection.for_request();
+        self.counted(subscription::settle(&self.shared, &connection, request).await)
+    }
+
+    /// As [`Self::settle`], for a caller that has looked up the subscription already. The request's names are ignored.
+    pub async fn settle_in(
+        &self,
+        of: &(Topic, Subscription),
+        request: SettleRequest,
+    ) -> Result<SettleResponse, Refusal> {
+        let (topic, subscription) = (of.0.name.to_string(), of.1.name.to_string());
+        let request = SettleRequest { topic, subscription, ..request };
+        self.counted(self.shared.gate.check(self.connection.pass(), &request))?;
+        let settled = subscription::settle_admitted(&self.shared, &self.connection, of, request);
+        self.counted(settled.await)
+    }
+
+    /// Leases single messages, each with an id for [`Self::done`].
+    pub async fn receive(&self, request: ReceiveRequest) -> Result<ReceiveResponse, Refusal> {
+        let connection = self.admit_messages("receive", &request)?;
+        self.counted(messages::receive(&self.shared, &connection, request).await)
+    }
+
+    /// Settles single messages by their ids.
+    pub async fn done(&self, request: DoneRequest) -> Result<DoneResponse, Refusal> {
+        let connection = self.admit_messages("done", &request)?;
+        self.counted(messages::done(&self.shared, &connection, request).await)
+    }
+
+    /// Moves a subscription to another position.
+    pub fn seek(&self, request: SeekRequest) -> Call<'_, SeekResponse> {
+        Box::pin(async move {
+            let connection = self.connection.for_request();
+            self.counted(subscription::seek(&self.shared, &connection, request).await)
+        })
+    }
+
+    /// Says why a subscription's messages are not delivered.
+    pub fn explain(&self, request: ExplainRequest) -> Call<'_, ExplainResponse> {
+        Box::pin(async move {
+            let connection = self.connection.for_request();
+            self.counted(subscription::explain(&self.shared, &connection, request).await)
+        })
+    }
+
+    /// Reads stored messages without a subscription.
+    pub fn peek(&self, request: PeekRequest) -> Call<'_, PeekResponse> {
+        Box::pin(async move {
+            let connection = self.connection.for_request();
+            self.counted(subscription::peek(&self.shared, &connection, request).await)
+        })
+    }
+}

@@ -1,0 +1,173 @@
+//! The interface between the core and the protocols.
+//!
+//! ```text
+//! listener ─► Protocol::serve(Socket, Accepted) ─► Accepted::authenticate ─► Session ─► one method per operation
+//! ```
+//! Each method of [`Session`] authorizes, limits, counts and traces by itself, so a protocol cannot forget to.
+
+mod accepted;
+mod access;
+mod acls;
+mod admin;
+mod call;
+mod console;
+mod consumer;
+mod coordinator;
+mod expiry;
+mod external;
+mod leases;
+mod lookup;
+mod offsets;
+mod producer;
+mod publish;
+mod reader;
+mod relay;
+mod socket;
+mod topics;
+mod watch;
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::BoxFuture;
+use geminga_proto::access::Principal;
+use geminga_runtime::telemetry::Visitor;
+use tonic::{Extensions, codegen::http::HeaderMap, metadata::MetadataMap};
+
+pub(crate) use self::socket::Transport;
+pub use self::{
+    accepted::{Accepted, Credentials, Sasl, SaslStep},
+    call::Call,
+    coordinator::*,
+    external::{GroupConfig, GroupStart},
+    leases::{Departure, Leased},
+    lookup::*,
+    offsets::*,
+    producer::*,
+    reader::*,
+    relay::*,
+    socket::Socket,
+};
+use crate::{
+    auth::ReadMetrics,
+    config::BrokerConfig,
+    context::SharedContext,
+    errors::Refusal,
+    limits::{Pool, Share},
+    listener::Connection,
+    metrics::Metrics,
+};
+
+/// A wire protocol with a port of its own. The core binds the port, accepts and limits connections, terminates TLS and drains.
+pub trait Protocol: Send + Sync + 'static {
+    /// The name of its listener in the settings, such as `kafka`.
+    fn name(&self) -> &'static str;
+
+    /// Called once when the port is open, before the first connection. Starts the protocol's background tasks.
+    fn start(self: Arc<Self>) {}
+
+    /// Serves one connection. The future must end by [`CoreHandle::drain_deadline`].
+    fn serve(self: Arc<Self>, socket: Socket, accepted: Accepted) -> BoxFuture<'static, ()>;
+}
+
+/// The parts of a running broker that need no caller: settings, metrics, background tasks and the drain. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct CoreHandle {
+    pub(crate) shared: SharedContext,
+}
+
+impl CoreHandle {
+    #[must_use]
+    pub fn config(&self) -> &BrokerConfig {
+        &self.shared.config
+    }
+
+    #[must_use]
+    pub fn metrics(&self) -> &Metrics {
+        &self.shared.metrics
+    }
+
+    /// Runs a background task until the broker stops.
+    pub fn spawn(&self, name: &'static str, task: BoxFuture<'static, ()>) {
+        self.shared.tasks.spawn(name, task);
+    }
+
+    /// Resolves when the broker begins to drain: connections take no new requests. Cancel-safe.
+    pub async fn drain_started(&self) {
+        self.shared.draining.started().await;
+    }
+
+    /// Resolves when the time to drain is over: connections must end. Cancel-safe.
+    pub async fn drain_deadline(&self) {
+        self.shared.draining.over().await;
+    }
+
+    /// Checks that a request to the health listener may read the metrics.
+    pub fn authorize_metrics(&self, visitor: Visitor, headers: HeaderMap) -> Call<'static, ()> {
+        let gate = Arc::clone(&self.shared.gate);
+        Box::pin(async move {
+            let headers = MetadataMap::from_headers(headers);
+            let pass = gate.identify(&headers, visitor.handshake.peer(), visitor.address).await?;
+            gate.check(&pass, &ReadMetrics)
+        })
+    }
+
+    /// The session of a request on the gRPC port. A request from the same process has none, and is anonymous.
+    #[must_use]
+    pub fn session_of(&self, extensions: &Extensions) -> Session {
+        let connection = extensions.get::<Connection>().cloned();
+        let connection =
+            connection.unwrap_or_else(|| Connection::in_process(&self.shared.config.limits));
+        Session { shared: Arc::clone(&self.shared), connection }
+    }
+}
+
+/// An authenticated caller on a connection. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Session {
+    pub(crate) shared: SharedContext,
+    pub(crate) connection: Connection,
+}
+
+impl Session {
+    /// Attaches the session to an HTTP request, for [`CoreHandle::session_of`].
+    pub fn attach_to(self, extensions: &mut Extensions) {
+        extensions.insert(self.connection);
+    }
+
+    /// Counts a request's body against the tenant's share of memory, until the result is dropped.
+    ///
+    /// # Errors
+    /// BUSY beyond that share.
+    pub fn reserve_body(&self, bytes: u64) -> Result<Share, Refusal> {
+        self.counted(self.connection.tenant().take_now(Pool::BodyBytes, bytes))
+    }
+
+    #[must_use]
+    pub fn config(&self) -> &BrokerConfig {
+        &self.shared.config
+    }
+
+    #[must_use]
+    pub fn metrics(&self) -> &Metrics {
+        &self.shared.metrics
+    }
+
+    #[must_use]
+    pub fn principal(&self) -> &Principal {
+        &self.connection.pass().caller.principal
+    }
+
+    /// Checks that the credentials are still valid. A protocol that logs in once calls this before each request.
+    ///
+    /// # Errors
+    /// UNAUTHENTICATED.
+    pub fn check_credentials(&self) -> Result<(), Refusal> {
+        self.counted(self.shared.gate.still_stands(self.connection.pass()))
+    }
+
+    /// The time until the credentials expire, if they do and that ends the session.
+    #[must_use]
+    pub fn credentials_expire_in(&self) -> Option<Duration> {
+        self.shared.gate.time_left(self.connection.pass())
+    }
+}

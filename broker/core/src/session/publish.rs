@@ -1,0 +1,67 @@
+//! Publishing in the native format: a stream of batches, one batch, or single messages.
+
+use futures::FutureExt;
+use geminga_proto::v1::{
+    PublishFrame, PublishReply, PublishRequest, PublishResponse, SendRequest, SendResponse,
+};
+
+use super::Session;
+use crate::{
+    auth::Authorized,
+    errors::Refusal,
+    listener::{Connection, Inbound, OutboxStream},
+    messages,
+    metrics::CallOf,
+    publish,
+};
+
+impl Session {
+    /// Opens a producer on one segment. The first frame names it, and the replies are receipts in the order of the batches.
+    ///
+    /// # Errors
+    /// TOO_MANY_STREAMS. Every other refusal ends the returned stream.
+    pub fn publish_stream(
+        &self,
+        frames: Inbound<PublishFrame>,
+    ) -> Result<OutboxStream<PublishReply>, Refusal> {
+        let connection = self.connection.for_request();
+        self.counted(self.shared.serve_stream(
+            "publish",
+            connection,
+            |shared, connection, outbox| {
+                async move {
+                    let serve = publish::serve_stream(&shared, connection, frames, &outbox);
+                    let served = shared.until_over(Box::pin(serve)).await;
+                    outbox.finish(served.clone());
+                    served
+                }
+                .boxed()
+            },
+        ))
+    }
+
+    /// Stores one batch.
+    pub async fn publish(&self, request: PublishRequest) -> Result<PublishResponse, Refusal> {
+        let connection = self.connection.for_request();
+        self.counted(self.shared.admit(&connection, &request))?;
+        self.counted(publish::publish_admitted(&self.shared, &connection, request).await)
+    }
+
+    /// Stores single messages. The broker routes them by key and batches them.
+    pub async fn send(&self, request: SendRequest) -> Result<SendResponse, Refusal> {
+        let connection = self.admit_messages("send", &request)?;
+        self.counted(messages::send(&self.shared, &connection, request).await)
+    }
+
+    /// Counts and authorizes a call about single messages.
+    pub(super) fn admit_messages(
+        &self,
+        call: &'static str,
+        request: &impl Authorized,
+    ) -> Result<Connection, Refusal> {
+        self.shared.metrics.messages_calls.get_or_create(&CallOf { call }).inc();
+        let connection = self.connection.for_request();
+        self.counted(self.shared.admit(&connection, request))?;
+        Ok(connection)
+    }
+}

@@ -1,0 +1,92 @@
+//! The bytes of a connection, as a protocol reads and writes them.
+
+use std::{
+    fmt, io,
+    pin::Pin,
+    task::{Context, Poll},
+};
+
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
+use tonic::transport::server::Connected;
+
+use super::Accepted;
+use crate::listener::Incoming;
+
+/// A connection's byte stream, behind TLS and the listener's timeouts. Dropping it frees the connection's place in the limits.
+pub struct Socket {
+    pub(crate) transport: Transport,
+    pub(crate) accepted: Accepted,
+}
+
+pub(crate) enum Transport {
+    Network(Box<Incoming>),
+    InProcess(DuplexStream),
+}
+
+impl fmt::Debug for Socket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Socket").field("peer", &self.accepted.peer()).finish_non_exhaustive()
+    }
+}
+
+/// Calls a method of whichever transport the socket has.
+macro_rules! delegate {
+    ($socket:ident.$method:ident($($argument:expr),*)) => {
+        match &mut $socket.get_mut().transport {
+            Transport::Network(stream) => Pin::new(&mut **stream).$method($($argument),*),
+            Transport::InProcess(stream) => Pin::new(stream).$method($($argument),*),
+        }
+    };
+}
+
+impl AsyncRead for Socket {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        delegate!(self.poll_read(cx, buf))
+    }
+}
+
+impl AsyncWrite for Socket {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        delegate!(self.poll_write(cx, buf))
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        delegate!(self.poll_write_vectored(cx, bufs))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        match &self.transport {
+            Transport::Network(stream) => stream.is_write_vectored(),
+            Transport::InProcess(stream) => stream.is_write_vectored(),
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        delegate!(self.poll_flush(cx))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        delegate!(self.poll_shutdown(cx))
+    }
+}
+
+/// The HTTP server puts the [`Accepted`] into each request's extensions.
+impl Connected for Socket {
+    type ConnectInfo = Accepted;
+
+    fn connect_info(&self) -> Accepted {
+        self.accepted.clone()
+    }
+}

@@ -1,0 +1,416 @@
+//! Start, orderly end and sudden end of a broker.
+
+use std::{collections::BTreeMap, fmt, io, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
+
+use futures::{Stream, StreamExt, future::BoxFuture, stream::BoxStream};
+use geminga_managed_ledger::ManagedLedgers;
+use geminga_metadata::{
+    BUNDLES, ClusterError, LeaseKeeper, SharedStore, Standing, StandingSetter, ensure_cluster,
+};
+use geminga_proto::internal::v1::segments_server::SegmentsServer;
+use geminga_runtime::{
+    budget::ByteBudget, clock::SharedClock, random::Random, reread::FileError, tasks::Tasks,
+};
+use tokio::{
+    io::DuplexStream,
+    net::TcpListener,
+    sync::{Semaphore, watch},
+    time::{Instant, timeout},
+};
+use tokio_util::sync::CancellationToken;
+use tonic::{Extensions, service::Routes};
+
+use crate::{
+    auth::{Gate, GateParts, RelayKey},
+    backups,
+    catalog::{Catalog, Hub},
+    config::{BrokerConfig, ListenerConfig},
+    console::{Censuses, Tracker},
+    context::{Context, Draining, SharedContext, shutting_down},
+    feature_level::FeatureLevel,
+    lifecycle,
+    limits::Shares,
+    listener::{Connection, ListenerParts, OpenConnections, Port, incoming},
+    metrics::Metrics,
+    ownership::{Ownership, OwnershipParts},
+    peers::{Peers, RelayBytes},
+    presence::own_address,
+    segments::{self, SegmentsService},
+    session::{Accepted, CoreHandle, Protocol, Socket, Transport},
+    subscription, tier,
+};
+
+/// Time to the first lease.
+const LEASE_DEADLINE: Duration = Duration::from_secs(10);
+/// Time for tasks to end after the streams have.
+const STOP_GRACE: Duration = Duration::from_secs(2);
+
+/// The connections of the gRPC port, for its HTTP server.
+pub type Connections = BoxStream<'static, io::Result<Socket>>;
+
+/// What a broker is made of.
+#[derive(Clone)]
+pub struct BrokerParts {
+    pub store: SharedStore,
+    pub managed: ManagedLedgers,
+    /// Told whether the broker's claims are confirmed (O3); the ledger client needs its other half. None with an embedded store,
+    /// which never fails alone.
+    pub standing: Option<StandingSetter>,
+    pub clock: SharedClock,
+    pub random: Random,
+    pub config: BrokerConfig,
+    pub metrics: Metrics,
+}
+
+/// Why a broker did not start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The cluster's record cannot be read or made.
+    #[error("the cluster cannot be joined")]
+    Cluster(#[from] ClusterError),
+    /// The address is taken, or not this machine's.
+    #[error("cannot listen on {address} for {protocol} clients")]
+    Listen {
+        protocol: &'static str,
+        address: SocketAddr,
+        #[source]
+        source: io::Error,
+    },
+    /// The metadata store gave no lease in time.
+    #[error("the metadata store gave no lease within {LEASE_DEADLINE:?}")]
+    Lease,
+    /// A file of tokens, keys or the audit cannot be used.
+    #[error(transparent)]
+    File(#[from] FileError),
+}
+
+/// What a broker holds for its clients. All of it is given back once they have left and what they sent is settled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Held {
+    /// Bytes of batches taken and not settled.
+    pub publish_bytes: u64,
+    /// Payload bytes read for consumers and not taken by their connections.
+    pub dispatch_bytes: u64,
+    /// Payload bytes on their way to and from other brokers.
+    pub relay_bytes: u64,
+    /// Publish, consume and watch streams.
+    pub streams: usize,
+}
+
+/// A running broker without its protocols. Dropping it stops nothing: end it with [`Self::shutdown`] or [`Self::kill`].
+pub struct Core {
+    address: SocketAddr,
+    /// The addresses that the other listeners had bound at the start.
+    addresses: BTreeMap<&'static str, SocketAddr>,
+    handle: CoreHandle,
+    lease: LeaseKeeper,
+    tracker: Tracker,
+    listeners: ListenerParts,
+    /// The gRPC port, until it is served.
+    main: Option<TcpListener>,
+    /// The other ports, until their protocols are registered.
+    ports: BTreeMap<&'static str, Port>,
+    /// Owner of the gRPC server's task.
+    server: Tasks,
+}
+
+impl fmt::Debug for Core {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Core").field("address", &self.address).finish_non_exhaustive()
+    }
+}
+
+impl Core {
+    /// Binds every listener and joins the cluster. Segments are loaded on first use. Connections wait until their protocol is
+    /// [registered](Self::register).
+    ///
+    /// # Errors
+    /// [`StartError`]; nothing keeps running then.
+    pub fn start(parts: BrokerParts) -> BoxFuture<'static, Result<Self, StartError>> {
+        // Boxed, because an `async fn` is compiled in each caller's crate.
+        Box::pin(async move {
+            let tasks = Tasks::new(format!("broker {}", parts.config.id));
+            let started = Self::start_in(parts, &tasks).await;
+            if started.is_err() {
+                tasks.abort();
+            }
+            started
+        })
+    }
+
+    async fn start_in(parts: BrokerParts, tasks: &Tasks) -> Result<Self, StartError> {
+        let BrokerParts { store, managed, standing: told, clock, random, config, metrics } = parts;
+        let cluster = ensure_cluster(&store, &random, clock.now(), BUNDLES).await?;
+        let main = bind(config.grpc(), None).await?;
+        let (advertised, address) = (main.advertised.clone(), main.address().expect("it is bound"));
+        let mut ports = BTreeMap::new();
+        for listener in &config.listeners[1..] {
+            ports.insert(listener.protocol, bind(listener, Some(&advertised)).await?);
+        }
+        let own_address = own_address(address, &advertised).await;
+        let relay_key = RelayKey::load(&store, clock.clone()).await.map_err(ClusterError::Store)?;
+        let gate = GateParts {
+            store: store.clone(),
+            relay_key: relay_key.clone(),
+            feature_level: managed.feature_level(),
+            clock: clock.clone(),
+            metrics: metrics.auth.clone(),
+        };
+        let gate = Gate::start(&config, gate, tasks)?;
+        let lease = LeaseKeeper::start(store.clone(), config.lease_ttl, tasks);
+        if !matches!(timeout(LEASE_DEADLINE, lease.held()).await, Ok(Some(_))) {
+            return Err(StartError::Lease);
+        }
+        let catalog = Catalog::new(
+            store.clone(),
+            clock.clone(),
+            cluster,
+            ManagedLedgers::initial_list,
+            tasks.token(),
+        );
+        let feature_level = FeatureLevel::new(
+            managed.feature_level(),
+            catalog.cluster().feature_level,
+            config.feature_level_max,
+        );
+        let (setter, standing) = Standing::new();
+        let hub = Hub::start(&store, tasks);
+        let catalog = catalog.under(standing.clone()).beside(hub.clone());
+        let peers = Peers::new(config.limits.clone(), config.links.clone(), relay_key);
+        let ownership = Ownership::start(OwnershipParts {
+            config: config.clone(),
+            instance: random.uuid(),
+            own_address,
+            addresses: ports.iter().map(|(name, port)| (*name, port.advertised.clone())).collect(),
+            address: advertised,
+            started_at_ms: clock.now().0,
+            told,
+            setter,
+            standing: standing.clone(),
+            peers: peers.clone(),
+            store: store.clone(),
+            catalog: catalog.clone(),
+            managed,
+            lease: lease.clone(),
+            metrics: metrics.clone(),
+            tasks: tasks.child("ownership"),
+        });
+        // Before it knows the other members this broker would take itself for the only one.
+        let known = async {
+            ownership.members().caught_up().await;
+            ownership.registered().await;
+            gate.caught_up(1).await;
+        };
+        if timeout(LEASE_DEADLINE, known).await.is_err() {
+            return Err(StartError::Lease);
+        }
+        let limits = config.limits.clone();
+        let (tracker, mut attachments) = (Tracker::default(), Extensions::new());
+        attachments.insert(Arc::new(Censuses::new(tracker.clone())));
+        let shared = Arc::new(Context {
+            catalog,
+            ownership,
+            owner: segments::perform,
+            changing_rights: tokio::sync::Mutex::default(),
+            standing,
+            hub,
+            gate: Arc::clone(&gate),
+            shares: Shares::new(&limits, metrics.auth.shares_reached.clone()),
+            metrics: metrics.clone(),
+            random,
+            tasks: tasks.clone(),
+            streams: tasks.child("streams"),
+            draining: Draining::new(CancellationToken::new()),
+            stream_slots: Arc::new(Semaphore::new(limits.streams_max)),
+            publish_bytes: ByteBudget::new(limits.broker_bytes_max),
+            relay_bytes: RelayBytes::new(limits.relay_bytes_max),
+            peers,
+            dispatch_bytes: ByteBudget::new(limits.dispatch_bytes_max),
+            feature_level,
+            attachments,
+            config,
+        });
+        let driver = lifecycle::drive_stalled_subscriptions(Arc::clone(&shared));
+        tasks.spawn("subscription driver", driver);
+        let settings = subscription::keep_settings(Arc::clone(&shared));
+        tasks.spawn("settings keeper", settings);
+        tasks.spawn("dead letters", subscription::resume_dead_letters(Arc::clone(&shared)));
+        tasks.spawn("tracker", tracker.clone().keep(Arc::clone(&shared)));
+        tier::start(&shared, &store, tasks);
+        backups::start(&shared, &store, &lease, tasks);
+        tasks.spawn("feature level", shared.feature_level.clone().keep_raised(store.clone()));
+        let server = tasks.child("server");
+        let listeners = ListenerParts {
+            open: OpenConnections::new(&limits),
+            limits,
+            tls: shared.config.links.tls.clone(),
+            gate,
+            metrics,
+            closing: server.token(),
+            killed: CancellationToken::new(),
+        };
+        let bound = ports.iter().filter_map(|(name, port)| Some((*name, port.address()?)));
+        Ok(Self {
+            address,
+            addresses: bound.collect(),
+            handle: CoreHandle { shared },
+            lease,
+            tracker,
+            listeners,
+            main: main.into_socket().await,
+            ports,
+            server,
+        })
+    }
+
+    /// The handle that protocols are built on.
+    #[must_use]
+    pub fn handle(&self) -> &CoreHandle {
+        &self.handle
+    }
+
+    /// Serves a protocol on its listener, if the settings give it one. The listener closes when the broker begins to drain.
+    pub fn register(&mut self, protocol: Arc<dyn Protocol>) {
+        let Some(port) = self.ports.remove(protocol.name()) else { return };
+        let (shared, parts) = (Arc::clone(&self.handle.shared), self.listeners.clone());
+        self.handle.shared.tasks.spawn("listener", async move {
+            let listener = tokio::select! {
+                biased;
+                listener = port.into_socket() => listener,
+                () = shared.draining.started() => None,
+            };
+            let Some(listener) = listener else { return };
+            Arc::clone(&protocol).start();
+            let mut sockets = pin!(
+                sockets(Arc::clone(&shared), listener, parts).take_until(shared.draining.started())
+            );
+            while let Some(socket) = sockets.next().await {
+                spawn_connection(Arc::clone(&protocol), socket);
+            }
+        });
+    }
+
+    /// The client's end of a connection within this process. It needs no listener.
+    #[must_use]
+    pub fn connect(&self, protocol: Arc<dyn Protocol>) -> DuplexStream {
+        let (client, server) = tokio::io::duplex(1 << 16);
+        let shared = Arc::clone(&self.handle.shared);
+        let accepted =
+            Accepted { connection: Connection::in_process(&shared.config.limits), shared };
+        spawn_connection(protocol, Socket { transport: Transport::InProcess(server), accepted });
+        client
+    }
+
+    /// The gRPC services that other brokers call.
+    #[must_use]
+    pub fn broker_services(&self) -> Routes {
+        let limits = &self.handle.config().limits;
+        let segments = SegmentsService(Arc::clone(&self.handle.shared), self.tracker.clone());
+        let bytes_max = limits.settle_frame_bytes_max().max(limits.frame_bytes_max());
+        Routes::new(SegmentsServer::new(segments).max_decoding_message_size(bytes_max))
+    }
+
+    /// Runs the server of the gRPC port, once. Other brokers need that port during a drain, so it closes last: `server` gets a
+    /// token that says when. If the server fails, the broker [fails](Self::failed).
+    pub fn serve_grpc<E: fmt::Display + Send + 'static>(
+        &mut self,
+        server: impl FnOnce(Connections, CancellationToken) -> BoxFuture<'static, Result<(), E>>,
+    ) {
+        let Some(listener) = self.main.take() else { return };
+        let sockets = sockets(Arc::clone(&self.handle.shared), listener, self.listeners.clone());
+        let serve = server(sockets.map(Ok).boxed(), self.listeners.closing.clone());
+        self.server.spawn_critical("grpc server", serve);
+        tracing::info!(address = %self.address, "broker serves");
+    }
+
+    /// The address of the gRPC port.
+    #[must_use]
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// The address of another protocol's port; none without a listener, or if its port was in use at the start.
+    #[must_use]
+    pub fn address_of(&self, protocol: &str) -> Option<SocketAddr> {
+        self.addresses.get(protocol).copied()
+    }
+
+    /// What the broker holds for its clients.
+    #[must_use]
+    pub fn held(&self) -> Held {
+        Held {
+            publish_bytes: self.handle.shared.publish_bytes.in_use(),
+            dispatch_bytes: self.handle.shared.dispatch_bytes.in_use(),
+            relay_bytes: self.handle.shared.relay_bytes.in_use(),
+            streams: self.handle.shared.config.limits.streams_max
+                - self.handle.shared.stream_slots.available_permits(),
+        }
+    }
+
+    /// Whether the broker is registered under the lease that it holds, and takes bundles: what a readiness probe asks. False as
+    /// soon as it drains.
+    #[must_use]
+    pub fn ready(&self) -> watch::Receiver<bool> {
+        self.handle.shared.ownership.ready()
+    }
+
+    /// Resolves with the failure of a task the broker cannot do without.
+    pub async fn failed(&self) -> geminga_runtime::tasks::Failure {
+        self.handle.shared.tasks.failed().await
+    }
+
+    /// Ends the broker. It hands its bundles to other brokers (clients are told where to go, and see no error), then tells the
+    /// remaining streams to go. All of that has until `grace`; then segments are closed cleanly and the lease is given back, so that
+    /// the next owner needs no recovery and no wait.
+    #[must_use]
+    pub fn shutdown(self, grace: Duration) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let (shared, deadline) = (&self.handle.shared, Instant::now() + grace);
+            shared.ownership.stop(deadline).await;
+            let grace = deadline.saturating_duration_since(Instant::now());
+            shared.draining.begin(grace);
+            shared.streams.shutdown(grace + STOP_GRACE).await;
+            shared.ownership.close(shutting_down()).await;
+            self.lease.end().await;
+            self.server.shutdown(STOP_GRACE).await; // connections end once their last answers are out
+            self.listeners.killed.cancel();
+            shared.gate.write_repeats().await;
+            shared.tasks.abort(); // the tasks that are left only watch
+            shared.tasks.idle().await;
+            tracing::info!(address = %self.address, "broker stopped");
+        })
+    }
+
+    /// Ends it as `kill -9` would: connections are cut, nothing is settled, the lease is left to run out.
+    pub fn kill(self) {
+        self.listeners.killed.cancel();
+        self.handle.shared.tasks.abort();
+    }
+}
+
+async fn bind(config: &ListenerConfig, main: Option<&str>) -> Result<Port, StartError> {
+    let ListenerConfig { protocol, listen: address, .. } = *config;
+    Port::bind(config, main).await.map_err(|source| StartError::Listen {
+        protocol,
+        address,
+        source,
+    })
+}
+
+/// The one accept loop: every listener's connections pass the same limits, TLS and timeouts.
+fn sockets(
+    shared: SharedContext,
+    listener: TcpListener,
+    parts: ListenerParts,
+) -> impl Stream<Item = Socket> + Send {
+    incoming(listener, parts).map(move |stream| Socket {
+        accepted: Accepted { shared: Arc::clone(&shared), connection: stream.connection().clone() },
+        transport: Transport::Network(Box::new(stream)),
+    })
+}
+
+/// A connection is drained like a stream.
+fn spawn_connection(protocol: Arc<dyn Protocol>, socket: Socket) {
+    let (accepted, streams) = (socket.accepted.clone(), socket.accepted.shared.streams.clone());
+    streams.spawn("connection", protocol.serve(socket, accepted));
+}

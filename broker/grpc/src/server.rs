@@ -1,0 +1,118 @@
+//! The routes of the gRPC services with their size limits, health and reflection, and the HTTP server for them.
+
+use futures::future::BoxFuture;
+use geminga_core::{
+    Connections, CoreHandle,
+    config::{FRAME_OVERHEAD_BYTES, Limits, REQUEST_BYTES_MAX},
+};
+use geminga_proto::{
+    FILE_DESCRIPTOR_SET,
+    admin::v1::{
+        access_server::AccessServer, admin_server::AdminServer, console_server::ConsoleServer,
+    },
+    v1::{
+        discovery_server::DiscoveryServer, messages_server::MessagesServer,
+        publisher_server::PublisherServer, subscriber_server::SubscriberServer,
+    },
+};
+use tokio_util::sync::CancellationToken;
+use tonic::{server::NamedService, service::Routes, transport::Server};
+use tonic_health::{ServingStatus, server::HealthReporter};
+
+use crate::{
+    auth_layer::{AuthLayer, PlainHttp},
+    services::Services,
+    typed_errors::TypedErrors,
+};
+
+/// HTTP/2 flow-control windows, bytes.
+const WINDOW_BYTES: u32 = 4 * 1024 * 1024;
+/// Largest header list of a request, bytes: it comes before the caller is authenticated (S4).
+const HEADERS_BYTES_MAX: u32 = 16 * 1024;
+/// Streams that HTTP/2 allows beyond the broker's own limit, so that the refusal is a typed one.
+const SPARE_STREAMS: u32 = 64;
+
+/// The names that balancers ask about: the whole server, and each service.
+const HEALTH_OF: [&str; 6] = [
+    "",
+    PublisherServer::<Services>::NAME,
+    SubscriberServer::<Services>::NAME,
+    MessagesServer::<Services>::NAME,
+    DiscoveryServer::<Services>::NAME,
+    AdminServer::<Services>::NAME,
+];
+
+/// Sets the answers of the standard health service.
+#[derive(Debug)]
+pub struct Health(HealthReporter);
+
+impl Health {
+    pub async fn set_serving(&self, is_serving: bool) {
+        let status = if is_serving { ServingStatus::Serving } else { ServingStatus::NotServing };
+        for service in HEALTH_OF {
+            self.0.set_service_status(service, status).await;
+        }
+    }
+}
+
+/// The public services, health and reflection, added to `routes`.
+#[must_use]
+pub fn routes(core: &CoreHandle, routes: Routes) -> (Routes, Health) {
+    let (limits, services) = (&core.config().limits, || Services(core.clone()));
+    let frame_bytes_max = limits.frame_bytes_max();
+    let (health, health_service) = tonic_health::server::health_reporter();
+    let reflection = || {
+        tonic_reflection::server::Builder::configure()
+            .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
+            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+    };
+    let routes = routes
+        .add_service(
+            PublisherServer::new(services())
+                .max_decoding_message_size(frame_bytes_max)
+                .max_encoding_message_size(frame_bytes_max),
+        )
+        .add_service(
+            SubscriberServer::new(services())
+                .max_decoding_message_size(limits.consume_frame_bytes_max())
+                .max_encoding_message_size(frame_bytes_max),
+        )
+        .add_service(
+            MessagesServer::new(services())
+                .max_decoding_message_size(limits.batch_bytes_max as usize + FRAME_OVERHEAD_BYTES),
+        )
+        .add_service(DiscoveryServer::new(services()).max_decoding_message_size(REQUEST_BYTES_MAX))
+        .add_service(AccessServer::new(services()).max_decoding_message_size(REQUEST_BYTES_MAX))
+        .add_service(ConsoleServer::new(services()).max_decoding_message_size(REQUEST_BYTES_MAX))
+        .add_service(AdminServer::new(services()).max_decoding_message_size(REQUEST_BYTES_MAX))
+        .add_service(health_service.max_decoding_message_size(REQUEST_BYTES_MAX))
+        .add_service(reflection().build_v1().expect("protoc wrote the descriptors"))
+        // Many tools know the older version of reflection only.
+        .add_service(reflection().build_v1alpha().expect("protoc wrote the descriptors"));
+    (routes, Health(health))
+}
+
+/// Serves `routes` on the connections. After `closing`, each connection ends once its last response is sent.
+#[must_use]
+pub fn serve(
+    limits: &Limits,
+    routes: Routes,
+    http: PlainHttp,
+    connections: Connections,
+    closing: CancellationToken,
+) -> BoxFuture<'static, Result<(), tonic::transport::Error>> {
+    let streams_max = u32::try_from(limits.streams_per_connection_max).unwrap_or(u32::MAX);
+    let router = Server::builder()
+        .accept_http1(true) // curl and webhooks
+        .max_frame_size(geminga_proto::HTTP2_FRAME_BYTES_MAX)
+        .initial_stream_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(WINDOW_BYTES)
+        .max_concurrent_streams(streams_max.saturating_add(SPARE_STREAMS))
+        .http2_keepalive_interval(Some(limits.keepalive_interval))
+        .http2_keepalive_timeout(Some(limits.keepalive_timeout))
+        .http2_max_header_list_size(HEADERS_BYTES_MAX)
+        .layer(TypedErrors)
+        .layer(AuthLayer(http))
+        .add_routes(routes);
+    Box::pin(router.serve_with_incoming_shutdown(connections, closing.cancelled_owned()))
+}

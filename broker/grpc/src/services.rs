@@ -1,0 +1,194 @@
+//! The public gRPC services. Each RPC calls the `Session` method of the same name.
+
+use futures::{StreamExt, TryStreamExt, stream::MapErr};
+use geminga_core::{CoreHandle, Inbound, OutboxStream, Refusal, Session, Steps, unreadable};
+use geminga_proto::{
+    admin::v1::{
+        self as admin, access_server::Access, admin_server::Admin, console_server::Console,
+    },
+    v1::{
+        self, discovery_server::Discovery, messages_server::Messages, publisher_server::Publisher,
+        subscriber_server::Subscriber,
+    },
+};
+use tonic::{Request, Response, Status, Streaming};
+
+type Answer<T> = Result<Response<T>, Status>;
+/// A stream of the core's, with its refusal as a status.
+type Replies<S> = MapErr<S, fn(Refusal) -> Status>;
+
+/// Implements all of the services.
+#[derive(Clone, Debug)]
+pub(crate) struct Services(pub(crate) CoreHandle);
+
+impl Services {
+    fn split<T>(&self, request: Request<T>) -> (Session, T) {
+        (self.0.session_of(request.extensions()), request.into_inner())
+    }
+}
+
+fn replies<T, S>(opened: Result<S, Refusal>) -> Answer<Replies<S>>
+where
+    S: futures::Stream<Item = Result<T, Refusal>>,
+{
+    Ok(Response::new(opened?.map_err(Status::from)))
+}
+
+fn inbound<F: 'static>(frames: Streaming<F>) -> Inbound<F> {
+    frames.map_err(|status| unreadable(&status)).boxed()
+}
+
+/// Implements a service: first its unary RPCs, then those that answer with a stream, then any other items.
+macro_rules! service {
+    (
+        $service:ident in $package:ident {
+            $($call:ident($request:ident) -> $response:ident;)*
+        }
+        $(streams {
+            $($open:ident($open_request:ident) -> $name:ident = $stream:ty;)*
+        })?
+        $(and { $($item:tt)* })?
+    ) => {
+        #[tonic::async_trait]
+        impl $service for Services {
+            $(async fn $call(&self, request: Request<$package::$request>) -> Answer<$package::$response> {
+                let (session, request) = self.split(request);
+                Ok(Response::new(session.$call(request).await?))
+            })*
+
+            $($(
+                type $name = Replies<$stream>;
+
+                async fn $open(&self, request: Request<$package::$open_request>) -> Answer<Self::$name> {
+                    let (session, request) = self.split(request);
+                    replies(session.$open(request).await)
+                }
+            )*)?
+
+            $($($item)*)?
+        }
+    };
+}
+
+service! {
+    Publisher in v1 {
+        publish(PublishRequest) -> PublishResponse;
+    }
+    and {
+        type PublishStreamStream = Replies<OutboxStream<v1::PublishReply>>;
+
+        async fn publish_stream(
+            &self,
+            request: Request<Streaming<v1::PublishFrame>>,
+        ) -> Answer<Self::PublishStreamStream> {
+            let (session, frames) = self.split(request);
+            replies(session.publish_stream(inbound(frames)))
+        }
+    }
+}
+
+service! {
+    Subscriber in v1 {
+        settle(SettleRequest) -> SettleResponse;
+        pull(PullRequest) -> PullResponse;
+        seek(SeekRequest) -> SeekResponse;
+        explain(ExplainRequest) -> ExplainResponse;
+        peek(PeekRequest) -> PeekResponse;
+    }
+    and {
+        type ConsumeStream = Replies<OutboxStream<v1::ConsumeReply>>;
+
+        async fn consume(
+            &self,
+            request: Request<Streaming<v1::ConsumeFrame>>,
+        ) -> Answer<Self::ConsumeStream> {
+            let (session, frames) = self.split(request);
+            replies(session.consume(inbound(frames)))
+        }
+    }
+}
+
+service! {
+    Messages in v1 {
+        send(SendRequest) -> SendResponse;
+        receive(ReceiveRequest) -> ReceiveResponse;
+        done(DoneRequest) -> DoneResponse;
+    }
+}
+
+service! {
+    Discovery in v1 {}
+    streams {
+        watch(WatchRequest) -> WatchStream = OutboxStream<v1::WatchReply>;
+        watch_topics(WatchTopicsRequest) -> WatchTopicsStream = OutboxStream<v1::WatchTopicsReply>;
+    }
+}
+
+service! {
+    Admin in admin {
+        create_tenant(CreateTenantRequest) -> Tenant;
+        list_tenants(ListTenantsRequest) -> ListTenantsResponse;
+        describe_tenant(DescribeTenantRequest) -> Tenant;
+        delete_tenant(DeleteTenantRequest) -> DeleteTenantResponse;
+        create_namespace(CreateNamespaceRequest) -> Namespace;
+        list_namespaces(ListNamespacesRequest) -> ListNamespacesResponse;
+        describe_namespace(DescribeNamespaceRequest) -> Namespace;
+        delete_namespace(DeleteNamespaceRequest) -> DeleteNamespaceResponse;
+        create_topic(CreateTopicRequest) -> Topic;
+        update_topic(UpdateTopicRequest) -> Topic;
+        list_topics(ListTopicsRequest) -> ListTopicsResponse;
+        describe_topic(DescribeTopicRequest) -> Topic;
+        delete_topic(DeleteTopicRequest) -> DeleteTopicResponse;
+        create_subscription(CreateSubscriptionRequest) -> Subscription;
+        list_subscriptions(ListSubscriptionsRequest) -> ListSubscriptionsResponse;
+        describe_subscription(DescribeSubscriptionRequest) -> Subscription;
+        delete_subscription(DeleteSubscriptionRequest) -> DeleteSubscriptionResponse;
+        describe_cluster(DescribeClusterRequest) -> Cluster;
+        list_brokers(ListBrokersRequest) -> ListBrokersResponse;
+        drain_broker(DrainBrokerRequest) -> DrainBrokerResponse;
+        list_bookies(ListBookiesRequest) -> ListBookiesResponse;
+        drain_bookie(DrainBookieRequest) -> DrainBookieResponse;
+        locate_topic(LocateTopicRequest) -> LocateTopicResponse;
+        list_ledgers(ListLedgersRequest) -> ListLedgersResponse;
+        describe_ledger(DescribeLedgerRequest) -> Ledger;
+        get_policies(GetPoliciesRequest) -> PoliciesResponse;
+        set_policies(SetPoliciesRequest) -> PoliciesResponse;
+        tier_status(TierStatusRequest) -> TierStatusResponse;
+        update_subscription(UpdateSubscriptionRequest) -> Subscription;
+        list_delayed(ListDelayedRequest) -> ListDelayedResponse;
+        cancel_delayed(CancelDelayedRequest) -> CancelDelayedResponse;
+    }
+    streams {
+        offload_topic(OffloadTopicRequest) -> OffloadTopicStream = Steps;
+        verify_tier(VerifyTierRequest) -> VerifyTierStream = Steps;
+        compact_topic(CompactTopicRequest) -> CompactTopicStream = Steps;
+    }
+}
+
+service! {
+    Access in admin {
+        add_grant(AddGrantRequest) -> Grant;
+        remove_grant(RemoveGrantRequest) -> RemoveGrantResponse;
+        list_grants(ListGrantsRequest) -> ListGrantsResponse;
+        create_token(CreateTokenRequest) -> CreateTokenResponse;
+        revoke_token(RevokeTokenRequest) -> RevokeTokenResponse;
+        update_principal(UpdatePrincipalRequest) -> Principal;
+        delete_principal(DeletePrincipalRequest) -> DeletePrincipalResponse;
+        list_principals(ListPrincipalsRequest) -> ListPrincipalsResponse;
+        who_am_i(WhoAmIRequest) -> WhoAmIResponse;
+        can(CanRequest) -> CanResponse;
+    }
+}
+
+service! {
+    Console in admin {
+        list_actions(ListActionsRequest) -> ListActionsResponse;
+        list_topic_activity(ListTopicActivityRequest) -> ListTopicActivityResponse;
+        list_lag(ListLagRequest) -> ListLagResponse;
+        search_messages(SearchMessagesRequest) -> SearchMessagesResponse;
+        preview_seek(PreviewSeekRequest) -> PreviewSeekResponse;
+        list_dead_letters(ListDeadLettersRequest) -> ListDeadLettersResponse;
+        discard_dead_letters(DiscardDeadLettersRequest) -> DiscardDeadLettersResponse;
+        replay_dead_letters(ReplayDeadLettersRequest) -> ReplayDeadLettersResponse;
+    }
+}
