@@ -57,8 +57,8 @@ select_stages() {
         fi
         [ -z "$reason" ] || echo "$reason" >"$state/$name.selected"
         # Without a build, a stage that is named alone would test the server of an earlier one.
-        if [[ -n $reason && ${command_of[$name]} == with_server* && ! -e $state/build-demo.selected ]]; then
-            echo "needed by $name" >"$state/build-demo.selected"
+        if [[ -n $reason && ${command_of[$name]} == with_server* && ! -e $state/build-server.selected ]]; then
+            echo "needed by $name" >"$state/build-server.selected"
         fi
     done
 }

@@ -1,5 +1,8 @@
 //! The `geminga` binary: every role and every client tool. It only wires; the work is done in the other crates.
 
+// Without Kubernetes, some items that only its commands use are left over.
+#![cfg_attr(not(feature = "kubernetes"), allow(dead_code, unused_imports))]
+
 mod bench;
 mod cli;
 mod demo;

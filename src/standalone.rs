@@ -242,7 +242,7 @@ impl Standalone {
             tasks: tasks.child("segments"),
             config: ManagedLedgerConfig {
                 quorum: quorum(count),
-                kafka_producer_idle: settings.broker.kafka.producer_expires,
+                wrapping_producer_idle: settings.broker.kafka.producer_expires,
                 generation: cluster.generation,
                 ..ManagedLedgerConfig::default()
             },
@@ -256,7 +256,7 @@ impl Standalone {
             clock,
             random,
             config: settings.broker,
-            metrics: registry.with(geminga_broker::metrics::Metrics::register),
+            metrics: registry.with(geminga_broker::register_metrics),
         })
         .await
         .map_err(StartError::Broker)?;

@@ -157,6 +157,7 @@ pub(crate) async fn bookie(args: BookieArgs, global: &Global) -> Result<(), Fail
     Ok(())
 }
 
+#[cfg(feature = "kubernetes")]
 pub(crate) async fn operator(args: OperatorArgs, global: &Global) -> Result<(), Failure> {
     let settings = settings(Reader::Operator, &args.flags.0)?;
     Box::pin(roles::operator::run(settings, global)).await

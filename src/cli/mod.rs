@@ -17,6 +17,7 @@ mod context;
 pub(crate) mod credentials;
 pub(crate) mod exit;
 mod explain;
+#[cfg(feature = "kubernetes")]
 mod kube;
 mod lines;
 mod listing;
@@ -85,6 +86,7 @@ pub(crate) enum Command {
     #[command(args_conflicts_with_subcommands = true)]
     Bookie(cluster::BookieArgs),
     /// Run the Kubernetes operator: custom resources in, a cluster that matches them out.
+    #[cfg(feature = "kubernetes")]
     Operator(cluster::OperatorArgs),
     /// Look at the cluster as a whole.
     #[command(subcommand)]
@@ -103,6 +105,7 @@ pub(crate) enum Command {
     /// Bring a cluster back whose metadata store was lost.
     Restore(Box<backup::RestoreArgs>),
     /// Clusters on Kubernetes: their state, what the operator would do, drains, a report for whoever helps.
+    #[cfg(feature = "kubernetes")]
     Kube(kube::KubeArgs),
     /// Show the settings that a broker, bookie or operator would run with.
     #[command(subcommand)]
@@ -156,7 +159,10 @@ pub(crate) enum Command {
 
 /// Parses the command line, runs the command, prints an error with the next command to try.
 pub(crate) fn main() -> ExitCode {
-    let cli = match Cli::try_parse_from(kube::as_plugin(std::env::args_os().collect())) {
+    let arguments: Vec<_> = std::env::args_os().collect();
+    #[cfg(feature = "kubernetes")]
+    let arguments = kube::as_plugin(arguments);
+    let cli = match Cli::try_parse_from(arguments) {
         Ok(cli) => cli,
         Err(error) => {
             let code = error.exit_code();
@@ -198,6 +204,7 @@ async fn dispatch(cli: Cli) -> Result<(), Failure> {
         Command::Standalone(args) => Box::pin(serve::run(args, &global)).await,
         Command::Broker(args) => Box::pin(cluster::broker(args, &global)).await,
         Command::Bookie(args) => Box::pin(cluster::bookie(args, &global)).await,
+        #[cfg(feature = "kubernetes")]
         Command::Operator(args) => Box::pin(cluster::operator(args, &global)).await,
         Command::Cluster(command) => cluster::cluster(command, &global).await,
         Command::Ledger(command) => cluster::ledger(command, &global).await,
@@ -205,6 +212,7 @@ async fn dispatch(cli: Cli) -> Result<(), Failure> {
         Command::Tier(command) => tier::tier(command, &global).await,
         Command::Backup(args) => Box::pin(backup::backup(args, &global)).await,
         Command::Restore(args) => Box::pin(backup::restore(*args, &global)).await,
+        #[cfg(feature = "kubernetes")]
         Command::Kube(args) => Box::pin(kube::run(args, &global)).await,
         Command::Config(command) => config::run(command, &global),
         Command::Demo(args) => Box::pin(crate::demo::run(args, &global)).await,

@@ -8,6 +8,8 @@ mod access;
 pub(crate) mod bookie;
 pub(crate) mod broker;
 mod kafka;
+mod listeners;
+#[cfg(feature = "kubernetes")]
 pub(crate) mod operator;
 
 use std::{net::SocketAddr, os::unix::process::CommandExt, sync::Arc, time::Duration};
@@ -55,7 +57,9 @@ use crate::{
     },
     settings::{Effective, Reader, SettingsError},
 };
+pub(crate) use broker::feature_level_max;
 pub(crate) use kafka::{kafka_config, segments_max};
+pub(crate) use listeners::listeners;
 
 /// How often a waiting process says what it waits for.
 const WAIT_NOTE: Duration = Duration::from_secs(5);
@@ -98,16 +102,8 @@ impl Process {
             MetricsAccess { links: links(&settings, Some(member))?, ..MetricsAccess::default() };
         let (terminate, interrupt) =
             (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
-        if let Some(endpoint) = settings.text("telemetry.otlp_endpoint") {
-            let export = SpanExport {
-                endpoint: endpoint.to_owned(),
-                service: if name == "broker" { "geminga-broker" } else { "geminga-bookie" },
-                instance: instance.to_owned(),
-                ratio: settings.parse("telemetry.sample_ratio")?,
-            };
-            init_spans(export)
-                .map_err(|error| settings.invalid("telemetry.otlp_endpoint", error))?;
-        }
+        let service = if name == "broker" { "geminga-broker" } else { "geminga-bookie" };
+        export_spans(&settings, service, instance)?;
         let tasks = Tasks::new(name);
         let registry = MetricsRegistry::new();
         let waiting: Family<[(&'static str, &'static str); 1], Gauge> = Family::default();
@@ -348,6 +344,29 @@ pub(crate) fn start_again() -> Failure {
     Failure::new(Code::Unavailable, message, "the same command")
 }
 
+/// Starts to export this process's spans, if the settings name a collector.
+pub(crate) fn export_spans(
+    settings: &Effective,
+    service: &'static str,
+    instance: &str,
+) -> Result<(), SettingsError> {
+    const KEY: &str = "telemetry.otlp_endpoint";
+    let ratio = sample_ratio(settings)?;
+    let Some(endpoint) = settings.text(KEY) else { return Ok(()) };
+    let (endpoint, instance) = (endpoint.to_owned(), instance.to_owned());
+    check_endpoint(&endpoint)
+        .and_then(|()| init_spans(SpanExport { endpoint, service, instance, ratio }))
+        .map_err(|why| settings.invalid(KEY, why))
+}
+
+fn sample_ratio(settings: &Effective) -> Result<f64, SettingsError> {
+    let ratio: f64 = settings.parse("telemetry.sample_ratio")?;
+    if !(0.0..=1.0).contains(&ratio) {
+        return Err(settings.invalid("telemetry.sample_ratio", "expected 0 to 1"));
+    }
+    Ok(ratio)
+}
+
 /// Why an attempt of [`Process::wait_for`] failed.
 pub(crate) enum Missing {
     /// This is missing, but may come.
@@ -380,10 +399,7 @@ pub(crate) fn check(role: Reader, settings: &Effective) -> Result<(), Failure> {
         }
         quorum(settings)?;
         settings.time("metadata.lease_ttl_ms")?;
-        let ratio: f64 = settings.parse("telemetry.sample_ratio")?;
-        if !(0.0..=1.0).contains(&ratio) {
-            return Err(settings.invalid("telemetry.sample_ratio", "expected 0 to 1").into());
-        }
+        sample_ratio(settings)?;
     }
     if is_for(Reader::Broker) {
         broker::check(settings)?;
@@ -392,6 +408,7 @@ pub(crate) fn check(role: Reader, settings: &Effective) -> Result<(), Failure> {
         bookie::check(settings)?;
     }
     if is_for(Reader::Operator) {
+        #[cfg(feature = "kubernetes")]
         operator::config(settings)?;
         settings.parse::<SocketAddr>("operator.health_listen")?;
     }

@@ -1,4 +1,4 @@
-//! What a topic takes in the metadata store, as docs/operate/operations.md has it.
+//! What a topic takes in the metadata store, as docs/reference/limits.md has it.
 
 use std::path::Path;
 

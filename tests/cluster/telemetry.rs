@@ -219,7 +219,7 @@ async fn a_traced_message_is_one_tree_from_its_producer_over_broker_and_bookies_
 
 /// The collector has TLS, and only the file that `SSL_CERT_FILE` names knows its authority.
 #[tokio::test(flavor = "multi_thread")]
-async fn spans_reach_a_collector_over_https_by_the_authorities_of_the_system() {
+async fn a_standalone_and_a_client_export_spans_over_https_and_trust_the_system_s_authorities() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut ca = CertificateParams::new(Vec::new()).expect("no names");
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -245,6 +245,8 @@ async fn spans_reach_a_collector_over_https_by_the_authorities_of_the_system() {
     let mut command = geminga();
     command.args(["standalone", "--listen", &address, "--health-listen", "127.0.0.1:0"]);
     command.args(["--kafka-listen", "off", "--data-dir"]).arg(directory.path().join("data"));
+    command.args(["--telemetry-otlp-endpoint", &format!("https://localhost:{port}")]);
+    command.env("SSL_CERT_FILE", &ca_file);
     let mut standalone = Process::start("standalone", command, directory.path());
     standalone.wrote("geminga is ready").await;
     let line = directory.path().join("line");
@@ -261,9 +263,10 @@ async fn spans_reach_a_collector_over_https_by_the_authorities_of_the_system() {
     });
     let produced = produced.await.expect("no panic");
     assert!(produced.status.success(), "{}", String::from_utf8_lossy(&produced.stderr));
-    eventually("the producer's span arrives", async || {
+    eventually("the spans of the producer, the broker and the bookie arrive", async || {
         let spans = collector.0.lock().expect("no panic");
-        spans.iter().any(|(_, span)| span.name == "send").then_some(())
+        let has = |name: &str| spans.iter().any(|(_, span)| span.name == name);
+        ["send", "publish", "add"].into_iter().all(has).then_some(())
     })
     .await;
     serving.abort();

@@ -93,7 +93,7 @@ async fn what_was_acknowledged_and_settled_survives_a_kill() {
     assert_eq!(settle_up_to(&mut consumer, 3).await, Ok(4));
     let address = cluster.broker().address();
     cluster.kill().await;
-    let same_address = |config: &mut BrokerConfig| config.listen = address;
+    let same_address = |config: &mut BrokerConfig| config.listeners[0].listen = address;
     cluster.start_broker(|settings| same_address(&mut settings.broker)).await;
     let client = cluster.client().await;
     // The new run has the old one's address, which proves the old one over: it need not wait for the lease (O5).

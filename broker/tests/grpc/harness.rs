@@ -182,7 +182,7 @@ impl Cluster {
             clock: Arc::new(SystemClock),
             random: self.random.fork(),
             config: settings.broker,
-            metrics: self.registry.with(geminga_broker::metrics::Metrics::register),
+            metrics: self.registry.with(geminga_broker::register_metrics),
         };
         let broker = Broker::start(parts).await;
         (broker.expect("the broker starts"), segments)

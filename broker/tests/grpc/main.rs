@@ -20,6 +20,7 @@ mod moves;
 mod newer;
 mod outage;
 mod positions;
+mod protocols;
 mod publish;
 mod reasons;
 mod relay;

@@ -4,7 +4,7 @@ import { credential, dropToken } from './token';
 
 type Options = { body?: unknown; signal?: AbortSignal; token?: string; slow?: boolean };
 
-// A frozen broker never closes its connection. What changes or reads much gets longer.
+// A frozen broker never closes its connection. Writes and large reads get a longer timeout.
 const GET_MS = 15_000;
 const OTHER_MS = 60_000;
 

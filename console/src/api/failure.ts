@@ -4,13 +4,13 @@ export class Failure extends Error {
     readonly reason: string,
     message: string,
     readonly advice: string,
-    /** Of HTTP; 0: no answer came. */
+    /** The HTTP status; 0 if there was no response. */
     readonly status = 400,
   ) {
     super(message);
   }
 
-  /** Whether it says nothing about the thing that was asked for, so that the last answer is still the best one. */
+  /** Whether the error says nothing about the requested resource, so that the last response should stay on screen. */
   get passes(): boolean {
     return this.status === 0 || this.status === 429 || this.status >= 500;
   }

@@ -17,10 +17,10 @@ const askers = new Set<() => void>();
 /** Data that is still shown although its last poll failed, with the time of the last response. */
 export const stale = store<{ by: object; sinceMs: number; failure: Failure }[]>([]);
 
-/** Asks again for everything that is shown: after a change. */
+/** Refetches everything that is shown, after a change. */
 export const refresh = () => askers.forEach((ask) => ask());
 
-/** Asks while the component is shown and its tab can be seen, one call at a time. Nothing is asked while `key` is false. */
+/** Polls while the component is mounted and its tab is visible, one call at a time. Paused while `key` is false. */
 export function useAsk<T>(
   key: string | false | undefined,
   ask: (signal: AbortSignal) => Promise<T>,

@@ -32,7 +32,7 @@ export function Overview() {
   const cluster = usePoll<Cluster>(whole && '/cluster');
   const bookies = usePoll<{ bookies: Bookie[] }>(whole && '/bookies');
 
-  // The sentence waits for all that it speaks of: it must not say that all is well because something is not known.
+  // The health summary waits for all its data: it must not report "all is well" because something is unknown.
   const parts = [rights, activity, oldest, dead, ...(whole ? [cluster, bookies] : [])];
   const facts = {
     failure: parts.find((part) => !part.data && part.failure)?.failure,

@@ -12,7 +12,7 @@ import { unaccepted } from './tryToken';
 
 const EVERY_MS = 15_000;
 
-/** Null: nobody is let in like this. */
+/** Null: the user must log in. */
 async function whoAmI(signal: AbortSignal): Promise<Me | null> {
   try {
     const me = await get<Me>('/auth/whoami', signal);
@@ -24,7 +24,7 @@ async function whoAmI(signal: AbortSignal): Promise<Me | null> {
   }
 }
 
-/** Shows the console to who is let in, and the log-in to the others, at the same address. */
+/** Shows the console to admitted users and the login page to others, at the same URL. */
 export function RequireLogin({ children }: { children: ComponentChildren }) {
   const { token, ended, logIn } = credential.use();
   const [returning, setReturning] = useState(location.pathname === '/console/callback');

@@ -32,7 +32,7 @@ function failed(error: unknown): never {
   throw new Failure('LOG_IN_FAILED', message, ADVICE);
 }
 
-/** Leaves for the issuer. */
+/** Redirects to the issuer. */
 export async function begin(issuer: Issuer) {
   if (!isSecureContext)
     throw new Failure('LOG_IN_FAILED', 'single sign-on needs https or a loopback address', 'Open the console over https.');

@@ -30,7 +30,7 @@ export function useRights(scope: string | undefined): Rights {
   return { data, failure: polled.failure, readOnly, may, mayChange: (action) => !readOnly && may(action) };
 }
 
-/** For a scope that somebody typed: fails here, so that the audit has no refusal for a slip of the hand. */
+/** Checks a typed scope first, so that a typo leaves no denial in the audit log. */
 export async function need(action: Action, scope: string) {
   if ((await actionsOn(scope)).actions.includes(action)) return;
   throw new Failure(

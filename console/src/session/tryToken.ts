@@ -3,10 +3,10 @@ import { Failure } from '../api/failure';
 import { keepToken, type Renewal } from '../api/token';
 import type { Me } from '../api/types';
 
-/** In the mode `observe` a token that does not count passes, with a word on why. */
+/** In the mode `observe` an invalid token is let through, with the reason. */
 export const unaccepted = (problem: string) => new Failure('UNAUTHENTICATED', problem, 'Log in with a valid token.', 401);
 
-/** Keeps the token if the broker takes it. */
+/** Keeps the token if the broker accepts it. */
 export async function tryToken(token: string, renewal?: Renewal) {
   if (!/^[\x21-\x7e]+$/.test(token)) throw unaccepted('a token contains only printable ASCII characters');
   const me = await request<Me>('GET', '/v1/auth/whoami', { token });

@@ -1,4 +1,4 @@
-// Users' bytes as text that hides nothing.
+// Renders message bytes as text, with invisible characters escaped.
 
 export function fromBase64(text: string): Uint8Array<ArrayBuffer> {
   const binary = atob(text);
@@ -13,7 +13,7 @@ export function toBase64(bytes: Uint8Array): string {
   return btoa(binary);
 }
 
-/** Nothing for bytes that are no UTF-8. What was cut may end within a character. */
+/** Undefined for invalid UTF-8. A truncated value may end within a character. */
 export function asText(bytes: Uint8Array, cut = false): string | undefined {
   try {
     return new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(bytes, { stream: cut });
@@ -22,7 +22,7 @@ export function asText(bytes: Uint8Array, cut = false): string | undefined {
   }
 }
 
-/** Writes out control characters, and those that turn the text around them or cannot be seen. */
+/** Escapes control, bidirectional and invisible characters. */
 export const visible = (text: string) =>
   text.replace(
     /[\0-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\u061c\u200b\u200e\u200f\u202a-\u202e\u2066-\u2069\ufeff]/g,

@@ -4,7 +4,7 @@ export type Values = (number | undefined)[];
 export const WIDTH = 600;
 export const HEIGHT = 100;
 
-/** Stretches of values that are there, or that are not, as first and last index. */
+/** Runs of present or absent values, as first and last index. */
 export function stretches(values: Values, present: boolean): [number, number][] {
   const found: [number, number][] = [];
   values.forEach((value, at) => {

@@ -6,7 +6,7 @@ export const count = (n: number) => WHOLE.format(n);
 export const plural = (n: number, one: string, many = `${one}s`) => `${count(n)} ${n === 1 ? one : many}`;
 export const sum = <T>(all: T[], of: (one: T) => number) => all.reduce((total, one) => total + of(one), 0);
 
-/** A trickle is not shown as nothing. */
+/** A very low rate is not shown as 0. */
 export function rate(n: number): string {
   if (n > 0 && n < 0.1) return '<0.1';
   return n < 10 ? String(Number(n.toFixed(1))) : count(n);

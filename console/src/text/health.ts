@@ -70,7 +70,7 @@ export function findings({ activity, oldest, dead, cluster, bookies = [] }: Fact
   return all.sort((a, b) => Number(b.tone === 'bad') - Number(a.tone === 'bad'));
 }
 
-/** Without a tone where statistics are missing. */
+/** The summary has no tone if statistics are missing. */
 export function verdict(all: Finding[], { cluster, activity }: Facts): Omit<Finding, 'tone'> & { tone?: Tone } {
   const [worst] = all;
   if (worst)

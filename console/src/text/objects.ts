@@ -7,7 +7,7 @@ type Tree = { [name: string]: string | number | undefined | Tree };
 const camel = (name: string) => name.replace(/[_-](.)/g, (_, letter: string) => letter.toUpperCase());
 const pascal = (name: string) => sentence(camel(name));
 
-/** Bare only where no reader of YAML takes it for something else than a text. */
+/** Unquoted only if every YAML parser reads it as a string. */
 const scalar = (value: string | number) =>
   typeof value === 'string' && /^[a-z][\w./~-]*$/i.test(value) && !/^(y|n|yes|no|on|off|true|false|null)$/i.test(value)
     ? value
@@ -22,7 +22,7 @@ function lines(tree: Tree): string[] {
   });
 }
 
-/** A name that Kubernetes takes. The hash of the full name keeps those apart that differ only in what is left out. */
+/** A valid Kubernetes name. A hash of the full name distinguishes names that differ only in dropped characters. */
 function objectName(readable: string, full: string): string {
   const name = readable
     .toLowerCase()

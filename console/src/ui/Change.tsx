@@ -12,22 +12,22 @@ export const notice = store<{ text: string } | undefined>(undefined);
 
 type Props = {
   label: string;
-  /** Of the dialog, and for screen readers of the button: it begins with the label. */
+  /** The dialog's title, and the button's accessible name. It begins with the label. */
   title: string;
-  /** On the button that does it. */
+  /** The text of the confirm button. */
   verb?: string;
-  /** On the button that leaves things as they are. */
+  /** The text of the dismiss button. */
   dismiss?: string;
   danger?: boolean;
   small?: boolean;
-  /** Must be typed first, where something is lost for good. */
+  /** Text that the user must type to confirm a permanent deletion. */
   typed?: string;
-  /** Gives the words that say what was done. Long work stops when the dialog is `closed`. */
+  /** Returns the success message. Long work stops when the dialog is `closed`. */
   run: (form: Form, closed: AbortSignal) => Promise<string>;
   children: ComponentChildren;
 };
 
-/** A button that changes something, after a dialog that asks. */
+/** A button that changes something, after a confirmation dialog. */
 export function Change(props: Props) {
   const [open, setOpen] = useState(false);
   return (

@@ -3,7 +3,7 @@ import { useAsk } from '../api/poll';
 import { Dialog } from './Dialog';
 import { Shown } from './Problem';
 
-/** Texts by their titles; one that is not there is left out. */
+/** Snippets by title; absent ones are omitted. */
 export type Snippets = Record<string, string | false | undefined>;
 
 export function Snippet({ title, text }: { title: string; text: string }) {

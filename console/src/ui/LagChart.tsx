@@ -42,7 +42,7 @@ function Drawing({ values, words, mark }: { values: Values; words: string; mark?
 
 export const Spark = (props: Props) => <Drawing {...series(props)} />;
 
-/** The pointer or the arrow keys read single points off it. */
+/** A chart whose points can be inspected with the pointer or the arrow keys. */
 export function Chart(props: Props) {
   const { values, timeOf, title, write, words, hasStats } = series(props);
   const [mark, setMark] = useState<number>();

@@ -12,11 +12,11 @@ type Props<T> = {
   label: string;
   columns: Column<T>[];
   total: number;
-  /** The rows at hand, and the index of the first of them. */
+  /** The loaded rows, and the index of the first of them. */
   rows: T[];
   skip: number;
   id: (row: T) => string;
-  /** The row at the top, and whom to tell when scrolling brings another there. */
+  /** The row at the top, and a callback for when scrolling changes it. */
   at: number;
   moved: (at: number) => void;
 };
@@ -38,7 +38,7 @@ export function LongTable<T>({ label, columns, total, rows, skip, id, at, moved 
       moved((reported.current = topRow()));
     }, TELL_MS);
   }
-  // At once: the browser's animated way there would ask for rows that nobody wants to see.
+  // Jump at once: animated scrolling would fetch all the rows in between.
   function pressed(event: KeyboardEvent) {
     if (event.key !== 'Home' && event.key !== 'End') return;
     event.preventDefault();
@@ -50,7 +50,7 @@ export function LongTable<T>({ label, columns, total, rows, skip, id, at, moved 
     reported.current = at;
     box.current!.scrollTop = at * ROW_PX;
     setTop(topRow());
-    // A link may name a row that is there no more.
+    // A link may name a row that no longer exists.
     if (topRow() !== at) scrolled();
   }, [at]);
   useLayoutEffect(() => () => clearTimeout(timer.current), []);

@@ -5,7 +5,7 @@ import { Field, type Form, options } from './Field';
 
 const KINDS = { latest: 'the latest', earliest: 'the earliest', ago: 'a time ago', time: 'a time', offset: 'an offset' };
 
-/** Asks for a place in a topic; `placeOf` reads the answer. */
+/** Form fields for a position in a topic; `placeOf` reads their value. */
 export function PlaceFields({ label, place }: { label: string; place: string }) {
   const given = kindOf(place);
   const [kind, setKind] = useState(given);

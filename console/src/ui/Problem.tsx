@@ -14,7 +14,7 @@ export function Problem({ failure }: { failure?: Failure }) {
   );
 }
 
-/** Shows an answer, or why there is none. */
+/** Shows a response, or the error. */
 export function Shown<T>({ of, children }: { of: Polled<T>; children: (data: T) => ComponentChildren }) {
   if (of.data !== undefined) return <>{children(of.data)}</>;
   return of.failure ? <Problem failure={of.failure} /> : <p class="loading">Loading…</p>;

@@ -5,7 +5,7 @@ import { Empty } from './Problem';
 export type Column<T> = {
   title: string;
   cell: (row: T) => ComponentChildren;
-  /** `number` stands right; `minor` goes in narrow windows, `least` already in middling ones; `buttons` has no visible title. */
+  /** `number` is right-aligned; `minor` is hidden in narrow windows, `least` in medium ones too; `buttons` has no visible title. */
   look?: string;
   sort?: { href: string; now: boolean; rising?: boolean };
 };

@@ -56,7 +56,7 @@ export function Pager({ total, size }: { total: number; size: number }) {
   );
 }
 
-/** For lists that go on with a `page_token`, which stands in the query as `name`. */
+/** For lists that are paged by a `page_token`, which is stored in the query as `name`. */
 export function Onward({ next, name = 'after' }: { next: string; name?: string }) {
   const query = useQuery();
   if (!next && !query.text(name)) return null;

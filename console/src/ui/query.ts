@@ -4,7 +4,7 @@ import { type Query, withQuery } from '../api/paths';
 const changed = (change: Query) =>
   withQuery(location.pathname, { ...Object.fromEntries(new URLSearchParams(location.search)), ...change });
 
-/** The state of a view is its query string, so that its address can be sent. */
+/** The state of a view is its query string, so that its URL can be shared. */
 export function useQuery() {
   const params = new URLSearchParams(useSearch());
   return {
@@ -16,7 +16,7 @@ export function useQuery() {
     /** For a Link; the tilde keeps the router from adding its base again. */
     link: (change: Query) => `~${changed(change)}`,
     go: (change: Query) => navigate(changed(change)),
-    /** Without a step in the history: for typing and scrolling. */
+    /** Adds no history entry: for typing and scrolling. */
     replace: (change: Query) => navigate(changed(change), { replace: true }),
   };
 }

@@ -1,7 +1,7 @@
 import { useRef, useState } from 'preact/hooks';
 import { type Failure, failure } from '../api/failure';
 
-/** Something that a person sets off, one at a time. Its button stays enabled, since a disabled one loses the focus. */
+/** An action that the user starts, one at a time. Its button stays enabled, since a disabled one loses the focus. */
 export function useWork() {
   const [state, setState] = useState<{ busy?: boolean; failure?: Failure }>({});
   const running = useRef(false);

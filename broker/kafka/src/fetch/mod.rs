@@ -10,6 +10,7 @@ use geminga_kafka_protocol::{
     Code, RequestHeader,
     messages::{FetchRequest, FetchResponse, FetchTopic, FetchedPartition, FetchedTopic},
 };
+use geminga_proto::access::{Action, Scope};
 use geminga_runtime::budget::Permit;
 use tokio::time::{Instant, timeout_at};
 
@@ -80,8 +81,13 @@ async fn by_owner(
     let mut parts: BTreeMap<Option<String>, Vec<FetchTopic>> = BTreeMap::new();
     for FetchTopic { topic: name, partitions } in std::mem::take(&mut request.topics) {
         let highest = partitions.iter().map(|wanted| wanted.partition).max().unwrap_or(0);
-        let topic =
-            timeout_at(deadline, client.readable(&name, highest)).await.ok().and_then(Result::ok);
+        // A denial is counted and audited once, when this broker's part is served.
+        let may_read = |name| client.session.may(Action::Consume, &Scope::Topic(name));
+        let topic = match client.name_of(&name).is_ok_and(may_read) {
+            true => timeout_at(deadline, client.readable(&name, highest)).await.ok(),
+            false => None,
+        };
+        let topic = topic.and_then(Result::ok);
         let owners = partitions.iter().map(|wanted| {
             let (topic, segment) = (topic.as_ref(), wanted.partition.cast_unsigned());
             async move {

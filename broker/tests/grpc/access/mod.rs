@@ -111,7 +111,7 @@ impl Cluster {
         self.sdk().token(token).build().await.expect("a client").admin()
     }
 
-    async fn admin(&self) -> Admin {
+    pub(crate) async fn admin(&self) -> Admin {
         self.admin_with(ADMIN_TOKEN).await
     }
 

@@ -1,15 +1,12 @@
-//! Rates, fair shares and the connection limit apply to Kafka clients as to native ones.
+//! Kafka's throttles and request budgets. The limits that all protocols share are tested in `protocols`.
 
 use std::time::Duration;
 
 use geminga_proto::{admin::v1::SetPoliciesRequest, v1::Policies};
 use tokio::time::Instant;
 
-use super::{access::logged_in, front::front, *};
-use crate::{
-    access::on,
-    harness::{Cluster, Pair, eventually},
-};
+use super::{front::front, *};
+use crate::harness::{Cluster, Pair, eventually};
 
 const TOPIC: &str = "public/default/t";
 
@@ -80,57 +77,4 @@ async fn a_relayed_batch_does_not_wait_for_the_requests_that_its_owner_has_read(
     let mut holder = Wire::to(&pair.other).await;
     holder.0.write_all(&unfinished).await.expect("read");
     assert_eq!(wire.produce("t", index, plain(&["x"])).await.0, Code::NONE);
-}
-
-#[tokio::test]
-async fn both_listeners_share_one_connection_limit() {
-    let cluster = Cluster::start_with(|config| {
-        listens(config);
-        config.limits.connections_max = 2;
-    })
-    .await;
-    let native = cluster.client().await;
-    native.topic(TOPIC, 1).await;
-    let mut second = Wire::to(cluster.broker()).await;
-    second.ask(MetadataRequest::default()).await;
-    let mut third = Wire::to(cluster.broker()).await;
-    third.send(&MetadataRequest::default()).await;
-    assert_eq!(third.answer().await, None);
-}
-
-#[tokio::test]
-async fn a_tenant_that_is_ahead_of_another_has_one_request_in_flight() {
-    let cluster = Cluster::start_with(|config| {
-        on(config);
-        listens(config);
-        config.limits.pipelined_bytes = 1;
-    })
-    .await;
-    let admin = cluster.client().await;
-    admin.topic(TOPIC, 1).await;
-    let flood_token = cluster.user("flood", &["publish public"]).await;
-    let mut flood = logged_in(cluster.broker(), "flood", &flood_token).await.expect("let in");
-    // The share of a log-in is that of its namespace's tenant.
-    let quiet_token = cluster.user("quiet", &["publish /"]).await;
-    let mut quiet =
-        logged_in(cluster.broker(), "quiet@other/a", &quiet_token).await.expect("let in");
-    let batch = plain(&["x"]);
-    assert_eq!(flood.produce(TOPIC, 0, batch.clone()).await.0, Code::NONE);
-    let held = || cluster.broker().held().publish_bytes;
-    eventually("nothing is held", async || held() == 0).await;
-    cluster.cut_bookies_off(true);
-    quiet.send(&produce(TOPIC, 0, batch.clone())).await;
-    eventually("the quiet tenant's batch waits", async || held() > 0).await;
-    let one = held();
-    for _ in 0..3 {
-        flood.send(&produce(TOPIC, 0, batch.clone())).await;
-    }
-    eventually("the flood's first batch waits", async || held() > one).await;
-    // A round trip gives the broker time to read the others, if it would.
-    admin.topic(TOPIC, 1).await;
-    assert_eq!(held(), 2 * one);
-    cluster.cut_bookies_off(false);
-    for _ in 0..3 {
-        flood.produced().await;
-    }
 }

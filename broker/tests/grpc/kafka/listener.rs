@@ -3,7 +3,7 @@
 use geminga_kafka_protocol::Code;
 use tokio::net::{TcpListener, TcpStream};
 
-use super::Wire;
+use super::{ListenerConfig, Wire, listener};
 use crate::harness::{Cluster, eventually};
 
 #[tokio::test]
@@ -12,7 +12,7 @@ async fn an_optional_port_that_was_in_use_at_the_start_is_served_once_it_is_free
     let taken = TcpListener::bind("127.0.0.92:0").await.expect("a free port");
     let address = taken.local_addr().expect("bound");
     let cluster = Cluster::start_with(|config| {
-        (config.kafka.listen, config.kafka.is_optional) = (Some(address), true);
+        config.set_listener(ListenerConfig { listen: address, is_optional: true, ..listener() });
     })
     .await;
     assert_eq!(cluster.broker().kafka_address(), None);

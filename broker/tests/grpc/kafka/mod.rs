@@ -3,6 +3,7 @@
 mod access;
 mod acls;
 mod across;
+pub(crate) mod adapter;
 mod bad_input;
 mod compaction;
 mod configs;
@@ -19,7 +20,10 @@ mod share;
 use std::net::SocketAddr;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use geminga_broker::{Broker, BrokerConfig};
+use geminga_broker::{
+    Broker, BrokerConfig,
+    config::{KAFKA, ListenerConfig},
+};
 use geminga_kafka_protocol::{Code, Request, messages::*, wire::Records};
 use kafka_protocol::records::{
     Compression, Record, RecordBatchDecoder, RecordBatchEncoder, RecordEncodeOptions, TimestampType,
@@ -32,8 +36,12 @@ use tokio::{
 
 use crate::harness::PATIENCE;
 
+fn listener() -> ListenerConfig {
+    ListenerConfig::new(KAFKA, SocketAddr::from(([127, 0, 0, 1], 0)))
+}
+
 fn listens(config: &mut BrokerConfig) {
-    config.kafka.listen = Some(SocketAddr::from(([127, 0, 0, 1], 0)));
+    config.set_listener(listener());
 }
 
 /// A connection that speaks the latest version of each kind.

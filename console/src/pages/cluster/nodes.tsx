@@ -8,7 +8,7 @@ import { Change } from '../../ui/Change';
 import { Badge, Progress, Unknown } from '../../ui/stats';
 import { Table } from '../../ui/Table';
 
-/** Progress where the server tells only what is left: against the most that this page has seen. */
+/** A progress bar for when the server reports only the remainder, relative to the maximum that this page has seen. */
 export function Countdown({
   label,
   left,

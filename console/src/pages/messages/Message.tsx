@@ -40,7 +40,7 @@ async function whole(topic: string, { segment, offset }: Message): Promise<Whole
 }
 
 function save(name: string, content: BlobPart) {
-  // Never a type that a browser would show: the bytes are a stranger's.
+  // Never a type that a browser would show: the bytes are untrusted.
   const href = URL.createObjectURL(new Blob([content], { type: 'application/octet-stream' }));
   Object.assign(document.createElement('a'), { href, download: name }).click();
   setTimeout(() => URL.revokeObjectURL(href), 60_000);

@@ -14,7 +14,7 @@ import { Problem } from '../../ui/Problem';
 import { useWork } from '../../ui/work';
 import { headersOf } from './draft';
 
-// Far above what a broker takes; it only keeps the tab from reading a film into memory.
+// Far above what a broker takes; it only keeps the tab from reading a huge file into memory.
 const FILE_MAX = 64 * 2 ** 20;
 
 async function draft(form: Form): Promise<Whole> {

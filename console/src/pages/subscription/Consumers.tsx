@@ -7,7 +7,7 @@ import { Table } from '../../ui/Table';
 
 const SIZE = 50;
 
-/** One row for a consumer, over all its segments; who holds most comes first. */
+/** One row for a consumer, over all its segments; sorted by the number of messages held. */
 export function Consumers({ segments, failover }: { segments: Explained[]; failover: boolean }) {
   const at = useQuery().number('at');
   const byName = new Map<string, Consumer[]>();

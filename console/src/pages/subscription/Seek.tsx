@@ -29,7 +29,7 @@ export function Seek({ sub, rights }: { sub: Subscription; rights: Rights }) {
   const query = useQuery();
   const [place, segment] = [query.text('to'), query.text('segment')];
   const path = `${subscriptionPath(sub.topic, sub.name)}/seek`;
-  // A span back counts from one moment, so that the seek goes where its preview went.
+  // A relative time is resolved once, so that the seek matches its preview.
   const nowMs = useMemo(Date.now, [place]);
   const request = () => ({ to: readFrom(place, nowMs), segment: segment ? Number(segment) : undefined });
   const preview = useAsk(

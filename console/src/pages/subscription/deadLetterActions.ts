@@ -52,7 +52,7 @@ export function flagsOf({ key, header, header_value, reason, since_ms, until_ms 
 
 export type SoFar = { taken: number; passedOver: number; left: number };
 
-/** Calls until the server has been through the letters, or until it is `stopped`. Gives the words for what was done. */
+/** Calls until the server has processed all dead letters, or until it is `stopped`. Returns the success message. */
 export async function removeDeadLetters(
   verb: 'Replayed' | 'Discarded',
   step: (page_token: string) => Promise<TakenOff>,

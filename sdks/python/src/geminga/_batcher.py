@@ -1,4 +1,4 @@
-"""Gathers the messages of one segment into batches. No I/O: the time comes in."""
+"""Gathers the messages of one segment into batches. No I/O: the caller passes the time."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tells the log why handlers fail."""
+"""Logs handler failures."""
 
 from time import monotonic
 

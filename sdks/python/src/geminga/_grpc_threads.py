@@ -1,4 +1,4 @@
-"""Whether gRPC has shut down. It has no call that says so; its threads tell."""
+"""Whether gRPC has shut down. It has no API for that, so this checks its threads."""
 
 import contextlib
 import os

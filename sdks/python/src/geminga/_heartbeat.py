@@ -1,4 +1,4 @@
-"""Signs of life on one open stream. No I/O: the time comes in."""
+"""Heartbeats on one open stream. No I/O: the caller passes the time."""
 
 from math import inf
 

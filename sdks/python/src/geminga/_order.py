@@ -1,4 +1,4 @@
-"""Keeps what was fetched ahead behind a message that goes back, where the subscription promises order. No I/O.
+"""Keeps prefetched messages behind a released message, if the subscription guarantees order. No I/O.
 
 On a key-shared subscription the server revokes the later messages of the key before it answers the release. On an
 exclusive or failover one it leaves them with us, and only a new stream brings them in order.

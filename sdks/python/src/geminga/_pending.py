@@ -1,4 +1,4 @@
-"""Answers to come, which any thread and any event loop can wait for."""
+"""Pending results, which any thread and any event loop can wait for."""
 
 from __future__ import annotations
 

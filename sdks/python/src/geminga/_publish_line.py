@@ -1,4 +1,4 @@
-"""The publish streams of one segment: batches within the credit, receipts, and after a break what is not stored."""
+"""The publish streams of one segment: batches within the credit, receipts, and resending after a reconnect."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The little of protobuf's encoding that is done by hand: where order counts, speed, or no schema is at hand."""
+"""Hand-written protobuf encoding, for cases where field order or speed matters, or there is no schema."""
 
 from collections.abc import Iterator
 

@@ -140,7 +140,10 @@ impl Server {
         // Nobody connects to these ports: clients call the broker directly.
         let any_port = SocketAddr::from(([127, 0, 0, 1], 0));
         let mut config = BrokerConfig::new(format!("broker-{number}"), any_port);
-        config.kafka.listen = is_for_kafka.then_some(any_port);
+        if is_for_kafka {
+            use geminga_broker::config::{KAFKA, ListenerConfig};
+            config.set_listener(ListenerConfig::new(KAFKA, any_port));
+        }
         let broker = Broker::start(BrokerParts {
             store: store.clone(),
             managed,

@@ -31,9 +31,6 @@ const BACKLOG_MS: u64 = 15_000;
 const SILENCE_MS: u64 = 1_000;
 /// Crashes beyond `attempts_max` that the broker may need to find the poison message among the prefetched ones.
 const SEARCH_CRASHES_MAX: u32 = 12;
-/// A message that was lost alone may pause for so many times as long as the worker had it, and at least this long (L7).
-const PAUSE_PER_HOLD: u64 = 36;
-const PAUSE_MS_MIN: u64 = 2_250;
 /// A message that becomes due has its place in its key after this time.
 const PLACE_MS: u64 = 1_000;
 
@@ -72,8 +69,8 @@ struct Message {
     place_ms: u64,
     /// It need not be delivered before this time, after a failure or a seek.
     retry_ms: u64,
-    /// The longest pause of its trial, from when a worker could take it.
-    pause_ms: u64,
+    /// It was lost alone, so it comes again after pauses of random length (L7).
+    is_on_trial: bool,
     /// How many more times it may be accepted or become a dead letter.
     open: u32,
     /// Whether a handler still has to get it.
@@ -98,7 +95,6 @@ struct Worker {
 #[derive(Debug, Default)]
 struct Held {
     message: u64,
-    received_ms: u64,
     /// It came while the worker had acked nothing for a while.
     came_in_silence: bool,
     has_begun: bool,
@@ -203,9 +199,7 @@ impl Subscription {
                     worker.active_ms = now_ms;
                 }
                 let came_in_silence = now_ms + TICK_MS >= worker.active_ms + SILENCE_MS;
-                let held =
-                    Held { message, received_ms: now_ms, came_in_silence, ..Held::default() };
-                worker.held.insert(delivery, held);
+                worker.held.insert(delivery, Held { message, came_in_silence, ..Held::default() });
                 return self.received(now_ms, message, attempt);
             }
             WorkerEvent::Began { delivery } => worker.held(delivery).has_begun = true,
@@ -222,7 +216,7 @@ impl Subscription {
                 self.workers.remove(&number);
                 // The messages beside a poison message are not to blame for the crash.
                 held.values().for_each(|held| self.comes_again(now_ms, held, exit == Exit::Killed));
-                self.allow_trial(now_ms, &held);
+                self.allow_trial(&held);
                 self.disturbed(now_ms);
             }
         }
@@ -230,15 +224,11 @@ impl Subscription {
     }
 
     /// A worker has ended with these messages. If the broker may have seen only one of them held, that one is on trial.
-    fn allow_trial(&mut self, now_ms: u64, held: &BTreeMap<u64, Held>) {
+    fn allow_trial(&mut self, held: &BTreeMap<u64, Held>) {
         let is_open = |held: &Held| matches!(held.outcome, None | Some(Outcome::Crash));
         let open = held.values().filter(|held| is_open(held)).count();
         for held in held.values().filter(|held| open == usize::from(is_open(held))) {
-            if self.terms.attempts_max > 0 {
-                let hold_ms = now_ms + 2 * TICK_MS - held.received_ms;
-                let message = self.message(held.message);
-                message.pause_ms = message.pause_ms.max(PAUSE_PER_HOLD * hold_ms).max(PAUSE_MS_MIN);
-            }
+            self.message(held.message).is_on_trial = self.terms.attempts_max > 0;
         }
     }
 
@@ -469,12 +459,7 @@ impl Subscription {
         let held = self.workers.values().flat_map(|worker| worker.held.values());
         let held: BTreeSet<u64> = held.map(|held| held.message).collect();
         let is_recent = |at_ms: u64| at_ms + PATIENCE_MS > now_ms;
-        let free_ms =
-            self.workers.values().map(|worker| worker.active_ms).fold(self.calm_ms, u64::max);
-        // A pause that a lost worker has cancelled runs out before the next one begins.
-        let may_pause = |message: &Message| {
-            message.owed && message.pause_ms > 0 && is_recent(free_ms + 2 * message.pause_ms)
-        };
+        let may_pause = |message: &Message| message.owed && message.is_on_trial;
         let is_retried = |message: &&Message| is_recent(message.retry_ms) || may_pause(message);
         let retried: Vec<&Message> = self.messages.values().filter(is_retried).collect();
         for (number, message) in self.owed(now_ms) {

@@ -1,0 +1,64 @@
+//! A broker that stops answers the requests that it has accepted, and its clients go on at another broker.
+
+use geminga_proto::admin::v1::DrainBrokerRequest;
+
+use super::*;
+use crate::harness::{Client, eventually, refused};
+
+pub(super) async fn a_stopping_owner_finishes_an_accepted_publish_and_sends_its_client_on<
+    A: Adapter,
+>() {
+    let (pair, [local, _]) = two_brokers::<A>(|_| {}).await;
+    let mut ready = pair.cluster.broker().ready();
+    ready.wait_for(|ready| *ready).await.expect("it runs");
+    let is_stopping = async { drop(ready.wait_for(|ready| !ready).await) };
+    stop_during_a_publish::<A>(pair, local, is_stopping).await;
+}
+
+pub(super) async fn a_stopping_broker_finishes_a_publish_that_it_relays<A: Adapter>() {
+    let (pair, [_, remote]) =
+        two_brokers::<A>(|config| config.limits.open_deadline = PATIENCE).await;
+    let client = Client::of(pair.cluster.broker()).await;
+    // A handover needs the bookies, so the broker gives its own segments away first.
+    eventually("it owns nothing", async || {
+        let drain = DrainBrokerRequest { id: "broker-0".into(), cancel: false };
+        client.admin().drain_broker(drain).await.expect("accepted").into_inner().bundles_left == 0
+    })
+    .await;
+    // A stream that is not open ends as soon as the broker drains its connections.
+    let mut unopened = client.raw_publish().await.expect("accepted");
+    let is_draining = async { assert_eq!(refused(unopened.reply().await), Reason::ShuttingDown) };
+    stop_during_a_publish::<A>(pair, remote, is_draining).await;
+}
+
+/// Stops `broker-0` while a message of its client waits for the bookies. They answer after `release`.
+async fn stop_during_a_publish<A: Adapter>(
+    pair: Pair,
+    segment: Segment,
+    release: impl Future<Output = ()>,
+) {
+    let Pair { mut cluster, other, .. } = pair;
+    let broker = cluster.broker.take().expect("it runs");
+    let mut client = admin::<A>(&broker).await;
+    assert_eq!(client.publish(segment, "before").await, Ok(0));
+    let held = || broker.held().publish_bytes + other.held().publish_bytes;
+    eventually("nothing is held", async || held() == 0).await;
+    cluster.cut_bookies_off(true);
+    client.send(segment, Message::of("during")).await.expect("sent");
+    eventually("the message is accepted", async || held() > 0).await;
+    #[allow(non_snake_case)] let GRACE = if std::env::var_os("RED").is_some() { Duration::ZERO } else { PATIENCE }; // RED
+    let answered = async {
+        release.await;
+        cluster.cut_bookies_off(false);
+        client.receipt().await
+    };
+    assert_eq!(tokio::join!(broker.shutdown(GRACE), answered).1, Ok(1));
+
+    let late = client.publish(segment, "late").await;
+    assert!(matches!(late, Err(Refused::Retriable | Refused::Closed)), "{late:?}");
+    let mut client = admin::<A>(&other).await;
+    assert_eq!(retried(async || client.publish(segment, "after").await).await, 2);
+    for (offset, value) in (0..).zip(["before", "during", "after"]) {
+        assert_eq!(client.read(segment, offset).await.as_deref(), Ok(value));
+    }
+}

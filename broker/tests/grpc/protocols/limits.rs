@@ -1,0 +1,142 @@
+//! The connection limit, fair shares (S8), the publish rate and the size limit.
+
+use geminga_proto::{admin::v1::SetPoliciesRequest, v1::Policies};
+use tokio::time::Instant;
+
+use super::{grpc::Grpc, *};
+use crate::harness::eventually;
+
+/// The topic of a second tenant.
+const QUIET: Segment = Segment { topic: "quiet/a/t", number: 0 };
+
+/// Creates the second tenant, and returns the token of one of its users.
+async fn quiet_tenant(cluster: &Cluster) -> String {
+    let (admin, name) = (cluster.admin().await, geminga_client::topic_name(QUIET.topic));
+    let name = name.expect("a name");
+    admin.create_tenant(name.namespace().tenant()).await.expect("created");
+    admin.create_namespace(name.namespace(), None).await.expect("created");
+    cluster.client().await.topic(QUIET.topic, 1).await;
+    cluster.user("quiet/app", &["publish quiet"]).await
+}
+
+async fn set_publish_rate(cluster: &Cluster, publish_messages_per_s: Option<u64>) {
+    let request = SetPoliciesRequest {
+        scope: TOPIC.into(),
+        policies: Some(Policies { publish_messages_per_s, ..Policies::default() }),
+        unset: Vec::from_iter(
+            publish_messages_per_s.is_none().then(|| "publish_messages_per_s".into()),
+        ),
+    };
+    cluster.client().await.admin().set_policies(request).await.expect("set");
+}
+
+pub(super) async fn all_listeners_share_one_connection_limit<A: Adapter>() {
+    let cluster = one_broker::<A>(|config| {
+        // Without access control there are no fair shares, which would refuse a connection first.
+        (config.auth, config.limits.connections_max) = (Default::default(), 2);
+    })
+    .await;
+    let broker = cluster.broker();
+    eventually("the set-up has disconnected", async || metric(&cluster, "connections ") == 0).await;
+    let native = connect_and_publish::<Grpc>(broker, None, FIRST).await.expect("the first");
+    let _own = connect_and_publish::<A>(broker, None, FIRST).await.expect("the second");
+    assert_eq!(connect_and_publish::<A>(broker, None, FIRST).await.err(), Some(Refused::Closed));
+    assert_eq!(connect_and_publish::<Grpc>(broker, None, FIRST).await.err(), Some(Refused::Closed));
+    assert!(metric(&cluster, "connections_refused_total") >= 2);
+    drop(native);
+    until("its place is free", async || connect_and_publish::<A>(broker, None, FIRST).await.ok())
+        .await;
+}
+
+pub(super) async fn a_tenant_at_its_share_of_connections_leaves_some_to_the_next<A: Adapter>() {
+    let cluster = one_broker::<A>(|config| config.limits.connections_max = 54).await;
+    let (flood, quiet) =
+        (cluster.user("flood", &["publish public"]).await, quiet_tenant(&cluster).await);
+    eventually("the set-up has disconnected", async || metric(&cluster, "connections ") == 0).await;
+    let mut open = Vec::new();
+    let refused = loop {
+        match connect_and_publish::<A>(cluster.broker(), Some(&flood), FIRST).await {
+            Ok(client) => open.push(client),
+            Err(refused) => break refused,
+        }
+    };
+    assert!(matches!(refused, Refused::Retriable | Refused::Closed), "{refused:?}");
+    assert_eq!(open.len(), 48, "a tenant alone gets eight ninths");
+    assert_eq!(metric(&cluster, r#"refused_total{reason="BUSY"}"#), 1);
+    assert_eq!(connected::<A>(cluster.broker(), &quiet).await.publish(QUIET, "x").await, Ok(0));
+}
+
+pub(super) async fn a_tenant_that_is_ahead_of_another_has_one_publish_in_flight<A: Adapter>() {
+    let cluster = one_broker::<A>(|config| config.limits.pipelined_bytes = 1).await;
+    let (flood, quiet) =
+        (cluster.user("flood", &["publish public"]).await, quiet_tenant(&cluster).await);
+    let mut quiet =
+        connect_and_publish::<A>(cluster.broker(), Some(&quiet), QUIET).await.expect("stored");
+    let mut flood =
+        connect_and_publish::<A>(cluster.broker(), Some(&flood), FIRST).await.expect("stored");
+    let (admin, held) = (cluster.client().await, || cluster.broker().held().publish_bytes);
+    eventually("nothing is held", async || held() == 0).await;
+    cluster.cut_bookies_off(true);
+    quiet.send(QUIET, Message::of("x")).await.expect("sent");
+    eventually("the quiet tenant's message waits", async || held() > 0).await;
+    let one = held();
+    for _ in 0..3 {
+        flood.send(FIRST, Message::of("x")).await.expect("sent");
+    }
+    eventually("the flood's first message waits", async || held() > one).await;
+    // Round trips give the broker time to read the others, if it would.
+    for _ in 0..10 {
+        admin.places(TOPIC).await;
+    }
+    assert_eq!(held(), 2 * one);
+    cluster.cut_bookies_off(false);
+    for offset in 1..=3 {
+        assert_eq!(flood.receipt().await, Ok(offset));
+    }
+}
+
+pub(super) async fn a_publish_rate_slows_a_producer_down_and_loses_nothing<A: Adapter>() {
+    let cluster = one_broker::<A>(|_| {}).await;
+    let (mut client, mut offsets) = (admin::<A>(cluster.broker()).await, 0..);
+    let mut publish = async || {
+        assert_eq!(Some(retried(async || client.publish(FIRST, "x").await).await), offsets.next());
+    };
+    set_publish_rate(&cluster, Some(5)).await;
+    until("the rate is in force and its burst is spent", async || {
+        publish().await;
+        (metric(&cluster, "publish_throttled_bytes_total") > 0).then_some(())
+    })
+    .await;
+    let began = Instant::now();
+    for _ in 0..10 {
+        publish().await;
+    }
+    // Two seconds' worth, of which a pause of this machine may have saved up one.
+    assert!(began.elapsed() >= Duration::from_millis(500), "{:?}", began.elapsed());
+}
+
+pub(super) async fn a_publish_rate_of_zero_stores_nothing_until_it_is_removed<A: Adapter>() {
+    let cluster = one_broker::<A>(|config| {
+        config.limits.busy_after = Duration::from_millis(50);
+        config.limits.unary_deadline = Duration::from_secs(2);
+    })
+    .await;
+    let (mut client, mut stored) = (admin::<A>(cluster.broker()).await, 0);
+    set_publish_rate(&cluster, Some(0)).await;
+    let refused = until("the rate is in force", async || {
+        client.publish(FIRST, "x").await.inspect(|_| stored += 1).err()
+    });
+    assert_eq!(refused.await, Refused::Retriable);
+    assert_eq!(metric(&cluster, r#"refused_total{reason="RATE_LIMITED"}"#), 1);
+    set_publish_rate(&cluster, None).await;
+    assert_eq!(retried(async || client.publish(FIRST, "x").await).await, stored);
+}
+
+pub(super) async fn an_oversized_message_is_refused_and_the_connection_goes_on<A: Adapter>() {
+    let (pair, segments) = two_brokers::<A>(|config| config.limits.message_bytes_max = 1_000).await;
+    let mut client = admin::<A>(pair.cluster.broker()).await;
+    for segment in segments {
+        assert_eq!(client.publish(segment, &"x".repeat(1_001)).await, Err(Refused::TooLarge));
+        assert_eq!(client.publish(segment, &"x".repeat(900)).await, Ok(0));
+    }
+}

@@ -1,0 +1,225 @@
+//! The behaviour that every protocol must have: grants, limits, drain, relay and tracing.
+//!
+//! A protocol joins with an implementation of [`Adapter`] and one `suite!` line below. The tests of its own features, and of its
+//! exact error codes, stay in its own module.
+
+mod collector;
+mod drain;
+mod grants;
+mod grpc;
+mod limits;
+mod relay;
+mod rest;
+mod spans;
+
+use std::time::Duration;
+
+use geminga_broker::{Broker, BrokerConfig};
+use geminga_proto::reason::{Reason, Retry};
+use serde_json::Value;
+use tempfile::NamedTempFile;
+use tokio::time::{sleep, timeout};
+
+use crate::{
+    access::{ADMIN_TOKEN, on},
+    harness::{Cluster, PATIENCE, Pair},
+};
+
+/// Declares every test of the suite for one adapter, in a module of this name.
+macro_rules! suite {
+    ($name:ident, $adapter:ty) => {
+        suite! { $name, $adapter:
+            grants::missing_and_wrong_credentials_are_refused_and_counted,
+            grants::each_action_needs_its_grant,
+            grants::a_revoked_grant_or_token_ends_access_on_an_open_connection,
+            grants::changes_and_denials_are_audited,
+            limits::all_listeners_share_one_connection_limit,
+            limits::a_tenant_at_its_share_of_connections_leaves_some_to_the_next,
+            limits::a_tenant_that_is_ahead_of_another_has_one_publish_in_flight,
+            limits::a_publish_rate_slows_a_producer_down_and_loses_nothing,
+            limits::a_publish_rate_of_zero_stores_nothing_until_it_is_removed,
+            limits::an_oversized_message_is_refused_and_the_connection_goes_on,
+            drain::a_stopping_owner_finishes_an_accepted_publish_and_sends_its_client_on,
+            drain::a_stopping_broker_finishes_a_publish_that_it_relays,
+            relay::every_broker_serves_every_segment,
+            relay::the_owner_checks_the_grants_of_the_caller,
+            spans::a_sampled_publish_has_one_span_and_is_counted_once_also_when_relayed,
+        }
+    };
+    ($name:ident, $adapter:ty: $($area:ident::$test:ident,)*) => {
+        mod $name {
+            $(#[tokio::test]
+            async fn $test() {
+                Box::pin(super::$area::$test::<$adapter>()).await;
+            })*
+        }
+    };
+}
+
+suite!(over_grpc, super::grpc::Grpc);
+suite!(over_rest, super::rest::Rest);
+suite!(over_kafka, crate::kafka::adapter::Kafka);
+
+/// One client connection of a protocol. It never reconnects or retries, and asks its broker to relay.
+pub(crate) trait Adapter: Sized {
+    /// Turns the protocol's listener on, and derives its own settings from the common ones.
+    fn configure(_config: &mut BrokerConfig) {}
+
+    /// A protocol without a log-in may report bad credentials only at the first request.
+    async fn connect(broker: &Broker, token: Option<&str>) -> Result<Self, Refused>;
+
+    async fn create_topic(&mut self, topic: &str) -> Result<(), Refused>;
+
+    /// Sends one message and does not wait for its receipt.
+    async fn send(&mut self, to: Segment, message: Message<'_>) -> Result<(), Refused>;
+
+    /// The offset of the oldest message that was sent and not yet answered.
+    async fn receipt(&mut self) -> Result<u64, Refused>;
+
+    /// The value of the message at this offset, which exists.
+    async fn read(&mut self, from: Segment, offset: u64) -> Result<String, Refused>;
+
+    async fn publish(&mut self, to: Segment, value: &str) -> Result<u64, Refused> {
+        self.send(to, Message::of(value)).await?;
+        self.receipt().await
+    }
+}
+
+/// A refusal, as far as every protocol can express it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Refused {
+    Unauthenticated,
+    Denied,
+    TooLarge,
+    /// Nothing was stored, and the client may try again, later or at another broker.
+    Retriable,
+    /// The broker ended the connection or the stream without an answer. Clients reconnect.
+    Closed,
+    /// No test expects any other refusal.
+    Other(String),
+}
+
+impl From<Reason> for Refused {
+    fn from(reason: Reason) -> Self {
+        match reason {
+            Reason::Unauthenticated => Self::Unauthenticated,
+            Reason::PermissionDenied | Reason::AccessEnded => Self::Denied,
+            Reason::MessageTooLarge => Self::TooLarge,
+            _ if reason.retry() == Retry::Safe => Self::Retriable,
+            _ => Self::Other(reason.as_str().to_owned()),
+        }
+    }
+}
+
+/// A segment, or partition, of a topic with its full name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Segment {
+    pub(crate) topic: &'static str,
+    pub(crate) number: u32,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Message<'a> {
+    pub(crate) value: &'a str,
+    pub(crate) traceparent: Option<&'a str>,
+}
+
+impl<'a> Message<'a> {
+    fn of(value: &'a str) -> Self {
+        Self { value, traceparent: None }
+    }
+}
+
+const TOPIC: &str = "public/default/t";
+const FIRST: Segment = Segment { topic: TOPIC, number: 0 };
+
+fn configure<A: Adapter>(config: &mut BrokerConfig, change: impl FnOnce(&mut BrokerConfig)) {
+    on(config);
+    change(config);
+    A::configure(config);
+    if std::env::var_os("RED").is_some() { config.auth.mode = geminga_broker::config::Mode::Observe; config.limits.connections_max += 100; config.limits.pipelined_bytes = 1 << 30; config.limits.message_bytes_max = 1 << 20; config.kafka.message_bytes = 1 << 20; } // RED
+}
+
+/// One broker with access control, and the topic with one segment.
+async fn one_broker<A: Adapter>(change: impl FnOnce(&mut BrokerConfig)) -> Cluster {
+    let cluster = Cluster::start_with(|config| configure::<A>(config, change)).await;
+    cluster.client().await.topic(TOPIC, 1).await;
+    cluster
+}
+
+/// Two brokers with access control, and a segment of the topic for each: that of `broker-0`, then that of `broker-1`.
+async fn two_brokers<A: Adapter>(change: impl Fn(&mut BrokerConfig)) -> (Pair, [Segment; 2]) {
+    let pair = Pair::start(|config| {
+        // No test here waits for a lease to expire.
+        config.lease_ttl = PATIENCE;
+        configure::<A>(config, &change);
+    })
+    .await;
+    let client = pair.cluster.client().await;
+    client.topic(TOPIC, 32).await;
+    let placed = client.placed(TOPIC).await;
+    let segments = ["broker-0", "broker-1"].map(|broker| {
+        let number = placed.iter().position(|id| id == broker).expect("it has a share");
+        Segment { topic: TOPIC, number: number as u32 }
+    });
+    (pair, segments)
+}
+
+async fn connected<A: Adapter>(broker: &Broker, token: &str) -> A {
+    A::connect(broker, Some(token)).await.expect("the token is accepted")
+}
+
+async fn admin<A: Adapter>(broker: &Broker) -> A {
+    connected(broker, ADMIN_TOKEN).await
+}
+
+/// Opens a connection and publishes one message on it.
+async fn connect_and_publish<A: Adapter>(
+    broker: &Broker,
+    token: Option<&str>,
+    to: Segment,
+) -> Result<A, Refused> {
+    let mut client = A::connect(broker, token).await?;
+    client.publish(to, "x").await?;
+    Ok(client)
+}
+
+/// Repeats an attempt until it has a result.
+async fn until<T>(what: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
+    let repeat = async {
+        loop {
+            match attempt().await {
+                Some(result) => return result,
+                None => sleep(Duration::from_millis(5)).await,
+            }
+        }
+    };
+    timeout(PATIENCE, repeat).await.unwrap_or_else(|_| panic!("never: {what}"))
+}
+
+/// Repeats a request while its refusal is retriable, as a client does.
+async fn retried<T>(mut request: impl AsyncFnMut() -> Result<T, Refused>) -> T {
+    let last = until("a final answer", async || match request().await {
+        Err(Refused::Retriable) => None,
+        last => Some(last),
+    });
+    last.await.expect("the request succeeds")
+}
+
+/// The sum, over all brokers, of the samples that begin with `geminga_broker_` and this prefix.
+fn metric(cluster: &Cluster, prefix: &str) -> u64 {
+    let (page, prefix) = (cluster.registry.encode(), format!("geminga_broker_{prefix}"));
+    let samples = page.lines().filter(|line| line.starts_with(&prefix));
+    samples.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum()
+}
+
+/// Waits for a line of the audit log that has all fields of `wanted`.
+async fn audited(log: &NamedTempFile, wanted: Value) {
+    let fields = wanted.as_object().expect("an object");
+    let matches = |line: &Value| fields.iter().all(|(name, value)| line[name] == *value);
+    until(&format!("the audit log has {wanted}"), async || {
+        let text = std::fs::read_to_string(log.path()).expect("readable");
+        text.lines().filter_map(|line| serde_json::from_str(line).ok()).find(matches)
+    })
+    .await;
+}
