@@ -19,7 +19,7 @@ func (f *feed) followGrowth(watch *layoutWatch, seen *layout) {
 func (f *feed) openMissing(watch *layoutWatch, segments []uint32) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	// One that has ended stays so: it would replace the consumer that has replaced it.
+	// A consumer that has ended must stay ended, or it would replace the consumer that replaced it.
 	if f.closed.Load() || !slices.ContainsFunc(f.sources, (*source).goesOn) {
 		return
 	}
