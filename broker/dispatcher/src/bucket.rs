@@ -1,8 +1,8 @@
-//! A token bucket: it holds the tokens of one second, and may have debt. While any token is left a batch passes, however large it
-//! is; the next one waits until the debt is paid back. So no batch is too large for its rate, and the mean holds. Time is handed
-//! in, in milliseconds of any clock. If the clock goes back, time stands still.
+//! A token bucket that holds one second's tokens and may go into debt. While any token is left, a batch of any size passes; the
+//! next one waits until the debt is repaid. So no batch is too large for its rate, and the mean rate is kept. The caller passes in
+//! the time, in milliseconds of any clock. If the clock goes back, time stands still.
 
-/// So many tokens per second, which so many buckets share evenly.
+/// A rate in tokens per second, which a number of buckets share evenly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rate {
     pub per_s: u64,
@@ -51,7 +51,7 @@ impl Bucket {
         Some(u64::try_from((missing + per_ms - 1) / per_ms).unwrap_or(u64::MAX))
     }
 
-    /// So many tokens passed.
+    /// Consumes this many tokens.
     pub fn take(&mut self, tokens: u64, now_ms: u64) {
         let parts = i128::from(self.rate.parts.max(1));
         let cost = i128::from(tokens) * 1_000 * parts;

@@ -1,5 +1,4 @@
-//! Which consumer of a failover subscription has which segment: a pure function, so that the owners of all segments find the
-//! same.
+//! Assigns the segments of a failover subscription to consumers. It is a pure function, so the owners of all segments agree.
 
 use std::{
     cmp::Reverse,
@@ -11,11 +10,11 @@ use geminga_proto::key_hash::key_hash;
 
 use crate::looked::look;
 
-/// The consumer that has `segment` of `segments`; none if there are no names. The shares of consumers differ by one segment at
-/// most. A consumer that comes or goes moves few segments but its own. Names must be distinct; their order does not count.
+/// The consumer that has `segment` of `segments`; none if there are no names. Consumers' shares differ by at most one segment. A
+/// consumer that joins or leaves moves few segments besides its own. Names must be distinct; their order does not matter.
 ///
-/// Every pair of a name and a segment has a rank, which is their hash. The best pairs are taken first, as long as the consumer's
-/// share has room.
+/// Every pair of a name and a segment is ranked by its hash. The best pairs are taken first, as long as the consumer's share is not
+/// full.
 #[must_use]
 pub fn active_on<'a>(names: &[&'a str], segment: u32, segments: u32) -> Option<&'a str> {
     let segments = segments.max(segment.saturating_add(1));
@@ -101,8 +100,8 @@ fn choose<'a>(
         }
         let Reverse((_, name, number, at)) = pairs.pop()?;
         let has = &mut taken[at];
-        let room = *has < share || (*has == share && larger > 0);
-        if room && given.insert(number) {
+        let capacity = *has < share || (*has == share && larger > 0);
+        if capacity && given.insert(number) {
             if number == segment {
                 return Some(name);
             }
@@ -145,7 +144,7 @@ mod tests {
             let mut turned = names.clone();
             turned.reverse();
             let places = all(&names, segments);
-            prop_assert_eq!(&places, &all(&turned, segments), "the order does not count");
+            prop_assert_eq!(&places, &all(&turned, segments), "the order does not matter");
             let shares = names.iter().map(|name| places.iter().filter(|of| *of == name).count());
             let (least, most) = shares.fold((usize::MAX, 0), |(l, m), n| (l.min(n), m.max(n)));
             prop_assert!(most - least <= 1);

@@ -1,4 +1,4 @@
-//! Which consumer of a key-shared subscription has which key hashes: a table over all hashes, kept as ranges (L5).
+//! Assigns key hashes to the consumers of a key-shared subscription: a table over all hashes, stored as ranges (L5).
 
 use std::collections::BTreeMap;
 

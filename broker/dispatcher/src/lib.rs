@@ -1,5 +1,5 @@
-//! Who gets which message of a subscription's segment, and when: decisions without I/O. The broker's dispatcher task carries them
-//! out.
+//! Decides which consumer gets which message of a subscription's segment, and when, without I/O. The broker's dispatcher task
+//! carries out the decisions.
 //!
 //! ```text
 //! consume streams ─┐ frames                                ┌─► deliveries, answers ─► outboxes
@@ -15,16 +15,16 @@
 //! ```
 //! The crate deliberately does not know who owns the segment, what topics are called, or how a record is stored.
 //!
-//! - `core`: the decisions; its first page says how an event goes through it, and what its parts are;
+//! - `core`: the decisions; its module comment describes the flow of an event and the parts of the state;
 //! - `ranges`, `runs`: sets and maps of offsets, as runs;
 //! - `failover`, `key_table`: which consumer has a segment, or a range of key hashes: pure functions of their names;
-//! - `crowd`: which of very many consumers have a stream on every segment;
+//! - `affinity`: segment affinity, which decides which of very many consumers have a stream on every segment;
 //! - `bucket`: rates;
-//! - `looked`: counts for tests what an event costs.
+//! - `looked`: counts the cost of an event, for tests.
 
+mod affinity;
 mod bucket;
 mod core;
-mod crowd;
 mod failover;
 mod key_table;
 mod looked;
@@ -36,8 +36,8 @@ pub use self::core::{
     DeadLetter, Decision, Delivery, Explained, HeldBy, HeldUp, Kind, Lease, Owner, Policy,
     Presented, ReadOf, RecordFailed, Redelivery, Restored, SettleRefused, Suspect, Tally, Verb,
 };
+pub use affinity::Affinity;
 pub use bucket::{Bucket, Rate, Rates, Throttle};
-pub use crowd::Crowd;
 pub use failover::active_on;
 pub use key_table::{KeyRange, hash_owner, rebalanced};
 pub use ranges::RangeSet;

@@ -1,4 +1,4 @@
-//! What an event costs, for tests: how many runs and consumers are looked at.
+//! Counts the cost of an event for tests: the number of runs and consumers visited.
 
 #[cfg(test)]
 thread_local! {
@@ -12,7 +12,7 @@ pub(super) fn look() {
     LOOKED.with(|looked| looked.set(looked.get() + 1));
 }
 
-/// How many runs and consumers this work looks at.
+/// The number of runs and consumers that this work visits.
 #[cfg(test)]
 pub(super) fn looked_at(work: impl FnOnce()) -> u64 {
     let before = LOOKED.with(std::cell::Cell::get);

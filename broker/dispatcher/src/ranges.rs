@@ -12,7 +12,7 @@ pub struct RangeSet {
 }
 
 impl RangeSet {
-    /// How many offsets are in it.
+    /// The number of offsets in the set.
     #[must_use]
     pub fn len(&self) -> u64 {
         self.len
@@ -24,7 +24,7 @@ impl RangeSet {
         self.runs.is_empty()
     }
 
-    /// How many runs it takes.
+    /// The number of runs.
     #[must_use]
     pub fn runs(&self) -> usize {
         self.runs.len()
@@ -51,7 +51,7 @@ impl RangeSet {
         self.runs.range(from..).next().map(|(start, _)| *start)
     }
 
-    /// Where its last run begins.
+    /// The start of the last run.
     #[must_use]
     pub fn last_start(&self) -> Option<u64> {
         self.runs.last_key_value().map(|(start, _)| *start)

@@ -1,4 +1,4 @@
-//! A value for each of some offsets, as runs. Its size follows the number of runs, not of offsets.
+//! A map from offsets to values, stored as runs. Its size depends on the number of runs, not of offsets.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ impl<T> Default for RunMap<T> {
 }
 
 impl<T: Copy + PartialEq> RunMap<T> {
-    /// How many runs it takes.
+    /// The number of runs.
     #[must_use]
     pub fn len(&self) -> usize {
         self.runs.len()

@@ -6,7 +6,7 @@ use futures::future::join_all;
 use serde_json::{Value, json};
 
 use crate::{
-    harness::{PATIENCE, Standalone, within},
+    harness::{Standalone, TIMEOUT, within},
     language::Language,
     sdk::{Sdk, with},
 };
@@ -43,7 +43,7 @@ impl Backlog {
 
     async fn is_worked_off(&self, subscription: &str) {
         // The pauses of a poison message grow with the time that a loaded machine takes to kill its worker.
-        within(5 * PATIENCE, Duration::from_millis(100), async || {
+        within(5 * TIMEOUT, Duration::from_millis(100), async || {
             let backlog = self.admin.ask("backlog", of(subscription, json!({}))).ok().await;
             (backlog["messages"] == 0).then_some(()).ok_or_else(|| "nothing is left".to_owned())
         })

@@ -1,10 +1,10 @@
-//! Failover: the active consumer changes.
+//! Changes the active consumer of a failover subscription.
 
 use super::{Action, Batch, Core, Kind, parts::Link};
 
 impl<B: Batch> Core<B> {
-    /// Sees to it that the right consumer is active. The former one is given nothing more. The next one is told only when the
-    /// former one holds nothing, or the grace has passed.
+    /// Makes the right consumer active. The former one gets no more messages. The next one is notified only when the former one
+    /// holds nothing, or the grace period has passed.
     pub(super) fn choose_active(&mut self) {
         if self.terms.kind() != Kind::Failover || self.assignment.awaits_former(self.terms.now()) {
             return;
@@ -38,7 +38,7 @@ impl<B: Batch> Core<B> {
         self.say_active(wanted);
     }
 
-    /// The consumer is told that it is not active, until it is told otherwise.
+    /// Notifies the consumer that it is not active, until further notice.
     pub(super) fn say_standby(&mut self, consumer: u64) {
         if self.terms.kind() == Kind::Failover {
             let epoch = self.assignment.epoch();

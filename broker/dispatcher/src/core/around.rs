@@ -1,4 +1,4 @@
-//! What changes around the core: the subscription's settings, the log's end, the cursor.
+//! Handles changes outside the core: the subscription's settings, the log's end and the cursor.
 
 use super::{Batch, Core, Policy, State};
 use crate::Rates;
@@ -14,18 +14,18 @@ impl<B: Batch> Core<B> {
         self.terms.set_policy(policy);
     }
 
-    /// The subscription may have so many consumers. Those who are there stay.
+    /// Sets the maximum number of consumers. Attached consumers stay.
     pub fn on_consumers_max(&mut self, consumers_max: usize) {
         self.terms.set_consumers_max(consumers_max);
     }
 
-    /// The topic has so many segments, which failover consumers share.
+    /// Sets the topic's number of segments, which failover consumers share.
     pub fn on_segments(&mut self, segments: u32) {
         self.assignment.topic_has(segments);
     }
 
-    /// The cursor as it stands. Not only consumers settle: a policy may have, for instance. What lies below mark-delete is taken
-    /// from consumers that have it. While the subscription is being moved this says nothing: the answer to the move does.
+    /// Reports the current cursor. A policy, for example, may settle messages too. Messages below mark-delete are taken from the
+    /// consumers that hold them. This is ignored during a seek, whose answer decides instead.
     pub fn on_cursor(&mut self, mark_delete: u64) {
         if self.records.resetting() || mark_delete <= self.offsets.mark_delete() {
             return;
@@ -38,19 +38,18 @@ impl<B: Batch> Core<B> {
         self.settle_below(mark_delete);
     }
 
-    /// The cursor may have so many runs of settled messages. While it has them nothing fresh is given, so that what is given can
-    /// be settled.
+    /// Sets the cursor's maximum number of settled runs. At that limit no fresh message is delivered, so that delivered messages
+    /// can still be settled.
     pub fn on_holes_max(&mut self, holes_max: usize) {
         self.offsets.cursor_takes(holes_max);
     }
 
-    /// The cursor has so many runs of messages whose attempts ended. It always takes one more, so the core sees to it that there
-    /// are not too many.
+    /// Reports the cursor's number of runs whose attempts ended. The cursor always accepts one more, so the core must limit them.
     pub fn on_pending_runs(&mut self, runs: usize) {
         self.offsets.cursor_has_pending(runs);
     }
 
-    /// A record of the core's own says so much at most: runs, or dead letters.
+    /// Sets the maximum number of runs or dead letters in a record that the core creates by itself.
     pub fn on_record_runs_max(&mut self, runs: usize) {
         self.records.set_runs_max(runs);
     }

@@ -1,4 +1,5 @@
-//! Attempts that end without a settle, messages that are gone, and dead letters: the core records them by itself (L1).
+//! Attempts that end without a settle, messages that no longer exist, and dead letters. The core records these on its own
+//! initiative (L1).
 
 use super::{
     Action, Batch, Change, Core, DeadLetter, Redelivery, State,
@@ -16,9 +17,9 @@ impl<B: Batch> Core<B> {
         id
     }
 
-    /// The attempts of these held runs ended without a settle. That is recorded, and then they are delivered again, or are dead
-    /// letters. Their consumers are told, if they are here; but first of what comes after them and is revoked with them, so that
-    /// no harm is done if a consumer hears only half of it.
+    /// Records that the attempts of these held runs ended without a settle. They are then redelivered or dead-lettered. Connected
+    /// consumers are notified, first of the later messages that are revoked with these runs, so that a consumer that receives only
+    /// part of the notifications does no harm.
     pub(super) fn end_attempts(&mut self, ended: &[Ended], reason: &str) {
         let runs: &[StateRun] = &ended.iter().map(|ended| ended.run).collect::<Vec<_>>();
         if self.records.resetting() {

@@ -1,4 +1,4 @@
-//! Who gets what next on key-shared subscriptions.
+//! Chooses the next delivery on key-shared subscriptions.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use super::{Action, Batch, Core, Delivery, State, deliver::RUNS_MAX};
 type RunsOf = BTreeMap<u64, Vec<(u64, u64)>>;
 
 impl<B: Batch> Core<B> {
-    /// The next messages of keys that were held up, for a consumer with room.
+    /// Delivers the next messages of keys that were blocked to a consumer with capacity.
     pub(super) fn deliver_ready_keys(&mut self) -> Option<Delivery<B>> {
         if self.unacked_left() == 0 {
             return None;
@@ -21,10 +21,10 @@ impl<B: Batch> Core<B> {
             }
         };
         let State::Ready { attempt } = self.offsets.state(first)? else { return None };
-        let room = self.room(self.members.get(consumer)?);
+        let capacity = self.capacity(self.members.get(consumer)?);
         let (until, mut runs, mut messages) = (self.lease_until(consumer), Vec::new(), 0);
         let mut from = first;
-        while messages < room
+        while messages < capacity
             && runs.len() < RUNS_MAX
             && let Some(offset) = self.head_in(consumer, attempt, (from, end))
         {
@@ -69,8 +69,8 @@ impl<B: Batch> Core<B> {
         while self.out.is_empty() && self.scan_batch() {}
     }
 
-    /// Looks through the next batch: each of its messages goes to the consumer that has its hash, or waits for it. False: there
-    /// is no batch, or nobody to look for.
+    /// Scans the next batch: each message goes to the consumer that has its hash, or waits for it. Returns false if there is no
+    /// batch, or no consumer to scan for.
     fn scan_batch(&mut self) -> bool {
         let left = self.unacked_left();
         let nobody = self.members.free().next().is_none() || self.keys.table_is_empty();
@@ -128,15 +128,16 @@ impl<B: Batch> Core<B> {
                 continue;
             }
             let taker = self.keys.taker(hash).filter(|_| left > 0);
-            let room = taker.and_then(|taker| {
-                let room = self.members.get(taker).map_or(0, |known| self.room(known));
-                Some((taker, rooms.entry(taker).or_insert(room))).filter(|(_, room)| **room > 0)
+            let capacity = taker.and_then(|taker| {
+                let capacity = self.members.get(taker).map_or(0, |known| self.capacity(known));
+                Some((taker, rooms.entry(taker).or_insert(capacity)))
+                    .filter(|(_, capacity)| **capacity > 0)
             });
-            let Some((taker, room)) = room else {
+            let Some((taker, capacity)) = capacity else {
                 self.put(offset, next, Some(State::Ready { attempt: 1 }));
                 continue;
             };
-            *room -= 1;
+            *capacity -= 1;
             left -= 1;
             let runs = given.entry(taker).or_default();
             match runs.last_mut() {

@@ -1,4 +1,4 @@
-//! What a consumer brings back from an earlier stream or an earlier owner (L4).
+//! Claims of messages that a consumer received on an earlier stream or from an earlier owner (L4).
 
 use std::collections::BTreeSet;
 
@@ -7,9 +7,9 @@ use super::{Batch, Claimed, Core, State, parts::StateRun};
 impl<B: Batch> Core<B> {
     /// Gives a consumer what counts of its claims; `earlier`: the instance of its name before. Returns it by attempt.
     ///
-    /// A handle of this owner counts for what its instance still holds, if that has left or is the one replaced. A handle of an
-    /// earlier owner counts for what is claimable. In order neither counts beside another active consumer: what comes before may
-    /// be with that one.
+    /// A handle of this owner is valid for the messages that its instance still holds, if that has left or is being replaced. A
+    /// handle of an earlier owner is valid for claimable messages. On ordered subscriptions neither is valid while another consumer
+    /// is active, since that one may hold earlier messages.
     pub(super) fn grant(
         &mut self,
         to: u64,
@@ -65,8 +65,8 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// On key-shared subscriptions, what the instances of these claims were settling, as if it were with the claimant. That one
-    /// never hears whether the records fail, and has no handle for the next owner: it may not go on with the same keys.
+    /// On key-shared subscriptions, the messages that these claims' instances were settling, treated as held by the claimant. It
+    /// never learns whether the records fail, and has no handle for the next owner, so it may not continue with the same keys.
     pub(super) fn unanswered(&self, to: u64, claims: &[Claimed]) -> Vec<StateRun> {
         if !self.terms.by_key() || self.members.get(to).is_none_or(|known| known.held().is_empty())
         {
@@ -87,9 +87,9 @@ impl<B: Batch> Core<B> {
         runs
     }
 
-    /// The runs of `[start, end)` that a handle of an earlier owner still stands for: what is not settled, was not delivered
-    /// again and does not wait for another attempt. It does not matter whom the lease record names: a later first delivery may
-    /// not have been recorded (L2), and the first consumer that presents a handle has it.
+    /// The runs of `[start, end)` for which a handle of an earlier owner is still valid: messages that are not settled, were not
+    /// redelivered and do not wait for another attempt. The consumer in the lease record does not matter, because a later first
+    /// delivery may not have been recorded (L2). The first consumer that presents a handle gets them.
     pub(super) fn claimable(
         &self,
         by: u64,

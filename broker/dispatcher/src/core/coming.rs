@@ -1,4 +1,4 @@
-//! Consumers come, by a stream or by single calls.
+//! Attaches consumers, which use either a stream or single calls.
 
 use super::{
     Action, Attached, Batch, Claimed, Core, Kind,
@@ -10,7 +10,7 @@ use super::{
 pub enum AttachRefused {
     #[error("the subscription is consumed by {0:?}")]
     Taken(String),
-    #[error("the subscription has {0} consumers on this segment, as many as it may")]
+    #[error("the subscription has reached its limit of {0} consumers on this segment")]
     TooMany(usize),
 }
 
@@ -18,13 +18,13 @@ pub enum AttachRefused {
 const CALLERS_MAX: usize = 100_000;
 /// A caller that was answered keeps its share of the keys for so long: most call again at once, and the table is a record.
 const SHARE_STAYS_MS: u64 = 1_000;
-/// How long consumers that come back to a new owner with empty hands wait for the one that was active, milliseconds.
+/// The time for which consumers that reconnect to a new owner without claims wait for the previously active one, in milliseconds.
 const ACTIVE_AWAITED_MS: u64 = 200;
 
 impl<B: Batch> Core<B> {
-    /// A consumer comes, by a stream. If its name is there already, it is the same consumer, come again: its earlier stream ends.
-    /// What it brings back it goes on holding. The rest of what it held is delivered again: with the same attempt if it brought
-    /// anything, for then it lost nothing; else its earlier instance is lost.
+    /// Attaches a consumer by a stream. If its name is already attached, the same consumer has reconnected, and its earlier stream
+    /// ends. It keeps the messages that it claims. Its other messages are redelivered: with the same attempt if it claimed any,
+    /// since it then lost nothing; otherwise its earlier instance counts as lost.
     ///
     /// # Errors
     /// [`AttachRefused`].
@@ -38,8 +38,8 @@ impl<B: Batch> Core<B> {
         Ok(self.come(consumer, name, claims, false))
     }
 
-    /// As [`Self::attach`], by the same instance. Its application has what it claims, and has seen nothing else of what was on
-    /// its way: the rest is delivered again, and no attempt of it has ended.
+    /// Like [`Self::attach`], for the same instance. Its application has the claimed messages, and has seen no other message in
+    /// flight. The rest is redelivered, and no attempt ends.
     ///
     /// # Errors
     /// [`AttachRefused`].
@@ -82,7 +82,7 @@ impl<B: Batch> Core<B> {
             others.for_each(|id| self.let_go(id, !lost_nothing));
         }
         self.revoke_followers(&unanswered);
-        // In order nobody is given anything beside a consumer that holds something.
+        // On ordered subscriptions no other consumer gets messages while one holds any.
         let is_vacant = self.terms.kind() == Kind::Failover && self.assignment.active().is_none();
         if is_vacant && resumes && earlier.is_none() {
             self.assignment.await_former(self.terms.now() + ACTIVE_AWAITED_MS);
@@ -177,8 +177,8 @@ impl<B: Batch> Core<B> {
         });
     }
 
-    /// A name for a caller that gives none, which no consumer can choose. On key-shared subscriptions it is the first one that
-    /// nobody uses: so the next caller finds the keys where this one left them.
+    /// A name for a caller that gives none, which no consumer can choose. On key-shared subscriptions it is the first unused one,
+    /// so that the next caller inherits this one's keys.
     #[must_use]
     pub fn name_for_call(&mut self, instance: u64) -> String {
         if !self.terms.by_key() {

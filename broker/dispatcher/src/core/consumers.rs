@@ -1,4 +1,4 @@
-//! What consumers may take, for how long, and of which keys.
+//! The credit, timeouts and keys of consumers.
 
 use super::{
     Batch, Change, Core, State,
@@ -53,7 +53,7 @@ impl<B: Batch> Core<B> {
         self.members.changes().wrapping_add(self.offsets.end())
     }
 
-    /// What a calling consumer takes from now on, beyond what it has had.
+    /// Sets the credit of a calling consumer from now on, not counting earlier deliveries.
     pub fn set_credit(&mut self, consumer: u64, messages: u64, bytes: u64) {
         self.change_consumer(consumer, |known| known.grant_more(messages, bytes));
     }
@@ -64,13 +64,13 @@ impl<B: Batch> Core<B> {
     }
 
     /// Messages that this consumer may get now.
-    pub(super) fn room(&self, consumer: &Consumer) -> u64 {
+    pub(super) fn capacity(&self, consumer: &Consumer) -> u64 {
         let limits = self.terms.limits();
-        let room = consumer.room(limits.unacked_per_consumer_max);
-        if room == 0 { 0 } else { room.min(self.unacked_left()) }
+        let capacity = consumer.capacity(limits.unacked_per_consumer_max);
+        if capacity == 0 { 0 } else { capacity.min(self.unacked_left()) }
     }
 
-    /// How many messages may be given beyond those that are with consumers.
+    /// The number of messages that may be delivered in addition to those that consumers hold.
     pub(super) fn unacked_left(&self) -> u64 {
         self.offsets.unacked_left(self.terms.limits().unacked_messages_max)
     }
@@ -97,7 +97,8 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// Consumers that do not come back by now lose their place, and what they hold. Those that waited for more messages get room.
+    /// Consumers that have not reconnected by now lose their place and their messages. Consumers that waited for more messages get
+    /// more capacity.
     pub(super) fn lose_consumers(&mut self) {
         let now = self.terms.now();
         while let Some(id) = self.members.take_due(now) {

@@ -1,4 +1,4 @@
-//! Messages with a delivery time of their own (L6): they get a timer or are deferred, and their batches are read before they are due.
+//! Messages with their own delivery time (L6): they get a timer or are deferred, and their batches are read before they are due.
 
 use super::{Action, Batch, Core, State, parts::READ_AHEAD_MS};
 
@@ -14,7 +14,7 @@ impl<B: Batch> Core<B> {
     /// A message that was never delivered waits for its time: with a timer of its own, or deferred if there are too many timers.
     pub(super) fn park(&mut self, offset: u64, due: u64) {
         self.reading.pass_delayed();
-        if self.has_room_for_timer() {
+        if self.has_capacity_for_timer() {
             return self.put(offset, offset + 1, Some(delayed(due)));
         }
         self.put(offset, offset + 1, None); // forgets its key
@@ -22,7 +22,7 @@ impl<B: Batch> Core<B> {
         self.offsets.deferred_mut().add(offset, offset + 1, time_ms);
     }
 
-    fn has_room_for_timer(&self) -> bool {
+    fn has_capacity_for_timer(&self) -> bool {
         self.offsets.timers() <= self.terms.limits().parked_messages_max
     }
 
@@ -37,7 +37,7 @@ impl<B: Batch> Core<B> {
         for offset in runs.iter().flat_map(|run| run.0..run.1) {
             let at = (offset - batch.base()) as u32;
             let due = batch.deliver_at(at);
-            if due > self.terms.now() && !self.has_room_for_timer() {
+            if due > self.terms.now() && !self.has_capacity_for_timer() {
                 let time_ms = self.next_read_time(due);
                 self.offsets.deferred_mut().read_at(offset, time_ms);
                 continue;
@@ -79,7 +79,7 @@ impl<B: Batch> Core<B> {
         let horizon = self.terms.now().saturating_add(READ_AHEAD_MS);
         let soon =
             |state| matches!(state, State::Waiting { due, given: true, .. } if due <= horizon);
-        while self.reading.timed().has_room() {
+        while self.reading.timed().has_capacity() {
             let (due, start) = self.next_timer().filter(|timer| timer.0 <= horizon)?;
             self.reading.timed_mut().set_last_timer((due, start));
             if self.reading.timed().at(start).is_none()

@@ -27,7 +27,7 @@ impl<B: Batch> Core<B> {
         };
         match delivery {
             Some(delivery) => Some(Action::Deliver(delivery)),
-            // What the frontier has passed may be ready.
+            // Messages that the frontier has passed may be ready.
             None if self.offsets.frontier() != frontier => {
                 self.out.next().or_else(|| self.dispatch())
             }
@@ -51,8 +51,8 @@ impl<B: Batch> Core<B> {
             Kind::Exclusive => self.members.free().next()?,
             Kind::Shared | Kind::KeyShared => self.members.next_free()?,
         };
-        let room = self.room(self.members.get(next)?);
-        (room > 0).then_some((next, room))
+        let capacity = self.capacity(self.members.get(next)?);
+        (capacity > 0).then_some((next, capacity))
     }
 
     /// The frontier passes what is not fresh, and batches below it leave the queue.
@@ -70,7 +70,7 @@ impl<B: Batch> Core<B> {
         self.offsets.fresh_until(self.terms.limits().parked_messages_max)
     }
 
-    /// What is delivered again comes before anything later, also while it is being read, or waits.
+    /// A redelivery precedes all later messages, even while it is being read or is waiting.
     fn deliver_in_order(&mut self) -> Option<Delivery<B>> {
         match self.offsets.first_ready() {
             Some(first) if first < self.offsets.barrier() => self.deliver_ready(),
@@ -100,21 +100,21 @@ impl<B: Batch> Core<B> {
                 break (consumer, batch, step, first, end);
             }
         };
-        let room = self.room(self.members.get(consumer)?);
+        let capacity = self.capacity(self.members.get(consumer)?);
         let State::Ready { attempt } = self.offsets.state(first)? else { return None };
         let next_run = |at: u64| match step {
             Some(step) => self.offsets.due_order().next_run(step, at),
             None => self.offsets.next_ready(at).map(|start| (start, u64::MAX)),
         };
         let (mut runs, mut messages, mut at) = (Vec::new(), 0, first);
-        while messages < room
+        while messages < capacity
             && runs.len() < RUNS_MAX
             && let Some((start, step_end)) = next_run(at).filter(|run| run.0 < end)
             && let Some((_, until, state)) = self.offsets.at(start)
         {
             at = until.min(step_end);
             if state == (State::Ready { attempt }) {
-                let until = at.min(end).min(start.saturating_add(room - messages));
+                let until = at.min(end).min(start.saturating_add(capacity - messages));
                 messages += until - start;
                 runs.push((start, until));
             } else if in_order {
@@ -139,14 +139,14 @@ impl<B: Batch> Core<B> {
         let in_order = !self.terms.is_shared();
         loop {
             let limit = self.fresh_until();
-            let (consumer, room) = self.taker()?;
+            let (consumer, capacity) = self.taker()?;
             let batch = self.reading.front()?;
             let end = batch.end().min(limit);
             let from = self.offsets.frontier().max(batch.base());
             if from >= end {
                 return None;
             }
-            let (runs, messages, looked_until) = self.fresh_runs(&batch, (from, end), room);
+            let (runs, messages, looked_until) = self.fresh_runs(&batch, (from, end), capacity);
             let moved = looked_until > self.offsets.frontier();
             self.offsets.looked_until(looked_until);
             if messages > 0 {
@@ -164,18 +164,18 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// Fresh runs of `[at, end)` that are due, of `room` messages at most; those that are not due wait from now on. Also how many
+    /// Fresh runs of `[at, end)` that are due, of `capacity` messages at most; those that are not due wait from now on. Also how many
     /// messages are in the runs, and where the next look begins.
     fn fresh_runs(
         &mut self,
         batch: &B,
         (mut at, end): (u64, u64),
-        room: u64,
+        capacity: u64,
     ) -> (Vec<(u64, u64)>, u64, u64) {
         let in_order = !self.terms.is_shared();
         let delays = !in_order && batch.has_delays();
         let (mut runs, mut messages): (Vec<(u64, u64)>, u64) = (Vec::new(), 0);
-        while messages < room && runs.len() < RUNS_MAX {
+        while messages < capacity && runs.len() < RUNS_MAX {
             let Some((start, until)) = self.offsets.next_fresh(at, end) else {
                 at = end;
                 break;
@@ -185,7 +185,7 @@ impl<B: Batch> Core<B> {
             if ready_first && in_order {
                 break;
             }
-            let until = until.min(start.saturating_add(room - messages));
+            let until = until.min(start.saturating_add(capacity - messages));
             if !delays {
                 runs.push((start, until));
                 (messages, at) = (messages + until - start, until);

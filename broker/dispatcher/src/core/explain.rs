@@ -1,4 +1,4 @@
-//! Why messages are not delivered: every one that is not settled is in one class, and the classes add up to the backlog.
+//! Explains why messages are not delivered. Every unsettled message is in one class, and the classes add up to the backlog.
 
 use std::collections::BTreeMap;
 
@@ -86,7 +86,7 @@ impl Classes {
 }
 
 impl<B: Batch> Core<B> {
-    /// Why what is not settled is not with anybody, or with whom it is.
+    /// Explains, for the unsettled messages, which consumer holds them or why none does.
     #[must_use]
     pub fn explain(&self) -> Explained {
         let mut classes = Classes::default();
@@ -175,7 +175,7 @@ impl<B: Batch> Core<B> {
         classes.add(reason, (at, run.1), "", until);
     }
 
-    /// When what is held up for this reason goes on, by the core's time; 0: unknown.
+    /// The time at which messages blocked for this reason continue, by the core's clock; 0 if unknown.
     fn until_of(&self, by: HeldBy) -> u64 {
         let wait = self.rate.wait_ms().filter(|_| by == HeldBy::RateLimit);
         wait.map_or(0, |wait| self.terms.now().saturating_add(wait))

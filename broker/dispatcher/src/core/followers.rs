@@ -1,5 +1,5 @@
-//! On key-shared subscriptions: a message that comes after another one of its key, and went out before that one is done, comes
-//! again, after it.
+//! Keeps key order on key-shared subscriptions: a message that was delivered before an earlier message of its key was finished is
+//! redelivered after that message.
 
 use super::{Batch, Core, parts::StateRun};
 

@@ -1,5 +1,4 @@
-//! What the next owner learns of leases: those of first deliveries are logged without waiting (L2), and all of them exactly at a
-//! clean end (L4).
+//! Logs leases for the next owner: those of first deliveries without waiting (L2), and the exact table at a clean shutdown (L4).
 
 use super::{Batch, Core, Lease, State};
 
@@ -19,7 +18,7 @@ impl<B: Batch> Core<B> {
         self.out.log_lease((consumer, name), runs, attempt, left_ms);
     }
 
-    /// The subscription moves to another owner. Returns what is with consumers, exactly; nothing is given from now on.
+    /// Stops for a move to another owner. Returns the exact leases; nothing is delivered from now on.
     pub fn stop(&mut self) -> Vec<Lease> {
         self.terms.stop();
         let mut leases: Vec<Lease> = Vec::new();

@@ -1,4 +1,4 @@
-//! Consumers leave, are lost, or lose what they hold.
+//! Handles consumers that leave, are lost, or have their messages revoked.
 
 use super::{
     Batch, Core, Kind, State,
@@ -47,7 +47,7 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// These never reached their consumer: what it still holds of them is delivered again, and no attempt has ended.
+    /// Takes back messages that never reached their consumer. Those that it still holds are redelivered, and no attempt ends.
     pub fn take_back(&mut self, consumer: u64, attempt: u32, runs: &[(u64, u64)]) {
         let mine = |state| matches!(state, State::Held { by, attempt: of, .. } if by == consumer && of == attempt);
         for (start, end) in runs {
@@ -69,12 +69,12 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// Everything that a consumer holds is to be delivered again with its attempt unchanged, and the consumer is told.
+    /// Revokes all messages that a consumer holds, and notifies it. They are redelivered with their attempt unchanged.
     pub(super) fn revoke_all(&mut self, consumer: u64) {
         let Some(known) = self.members.get(consumer) else { return };
         let runs = self.states_of(known.held().iter());
         self.revoke(&runs);
-        // What the consumer is settling may fail yet: the next one gets nothing behind it until then.
+        // The consumer's pending settles may still fail, so the next consumer gets no later message until they finish.
         for (start, end, state) in runs {
             if matches!(state, State::Settling { .. }) {
                 self.offsets.hold_back_behind(start, end);
@@ -82,7 +82,7 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// These held runs are to be delivered again with their attempt unchanged, and their consumers are told.
+    /// Revokes these held runs and notifies their consumers. The runs are redelivered with their attempt unchanged.
     pub(super) fn revoke(&mut self, runs: &[StateRun]) {
         for run in runs {
             self.make_ready(*run);
@@ -90,7 +90,7 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// The consumer of a held run, if it is here, is told that the run is no longer its own.
+    /// Notifies the consumer of a held run, if it is connected, that the run was revoked.
     pub(super) fn tell_revoked(&mut self, (start, end, state): StateRun) {
         let State::Held { by, attempt, .. } = state else { return };
         if self.members.get(by).is_some_and(Consumer::is_here) {

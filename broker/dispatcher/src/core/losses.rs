@@ -46,7 +46,7 @@ pub(super) struct Loss {
 /// The evidence against the messages of a loss.
 #[derive(Clone, Copy, Debug)]
 enum Evidence {
-    /// The consumer held several, or the loss does not count.
+    /// The consumer held several messages, or the loss is not counted.
     None,
     /// A stream was lost with this message alone.
     Trial { is_proven: bool },
@@ -58,7 +58,7 @@ enum Evidence {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ended {
     pub(super) run: StateRun,
-    /// How many attempts have failed; 0: the messages come again under the same one.
+    /// The number of failed attempts. With 0, the messages are redelivered under the same attempt.
     pub(super) failed: u32,
     pub(super) suspect: Option<Suspect>,
 }
@@ -210,8 +210,9 @@ impl<B: Batch> Core<B> {
         self.assignment.place().1 > 1 && !matches!(link, Link::Pull { .. })
     }
 
-    /// The ready message `first` is to go to a consumer, with others below `end`. Limits the consumer's room if it is a suspect,
-    /// and returns the offset where the delivery ends at the latest. None: the consumer or the message waits now; choose again.
+    /// Prepares to deliver the ready message `first` to a consumer, with others below `end`. Limits the consumer's capacity if the
+    /// message is a suspect, and returns the latest offset at which the delivery ends. None means that the consumer or the message
+    /// now waits, and the caller must choose again.
     pub(super) fn admit(&mut self, consumer: u64, first: u64, end: u64) -> Option<u64> {
         let has_limit = self.members.get(consumer).is_some_and(|known| !known.lot_is_waived());
         if !has_limit || self.terms.policy().attempts_max == 0 {

@@ -1,39 +1,40 @@
-//! The dispatcher's decisions: events in, actions out. There is no clock, socket or lock here; time is handed in.
+//! The dispatcher's decisions: events in, actions out. There is no clock, socket or lock here; the caller passes in the time.
 //!
-//! **The way of an event.** The caller tells the core what happened, by a method that only changes the state, and then calls
-//! [`Core::step`] until it returns no action. `step` looks at the whole state, never at what just happened, so no lost wake-up
-//! can stop it. The caller carries each action out, and its outcome is another event. For instance:
+//! **Event flow.** The caller reports an event through a method that only changes the state, and then calls [`Core::step`] until it
+//! returns no action. `step` examines the whole state, never the last event, so a lost wake-up cannot stall it. The caller carries
+//! out each action, and its outcome is another event. For example:
 //!
 //! ```text
 //! on_credit ─► step ─► Read ─► on_read ─► step ─► Deliver ··· settle ─► step ─► Record ─► on_recorded: settled
 //! ```
 //!
-//! **The parts.** The state is a few parts with private fields (`parts`). A rule of one part is kept by its own methods. The
-//! files beside this one decide over several parts:
+//! **The parts.** The state consists of a few parts with private fields (`parts`). Each part's methods maintain its own invariants.
+//! The files beside this one make decisions that span several parts:
 //!
-//! - `coming`, `claims`, `leaving`: a consumer attaches, goes on with what it had (L4), and leaves or is lost;
-//! - `consumers`: what consumers may take, and of which keys;
+//! - `coming`, `claims`, `leaving`: a consumer attaches, resumes with the messages that it held (L4), and leaves or is lost;
+//! - `consumers`: the credit and keys of consumers;
 //! - `active`: which consumer of a failover subscription gets everything;
-//! - `deliver`, `by_key`: who gets what next; `reads`: what must be read for it; `followers`: what goes back with a message;
+//! - `deliver`, `by_key`: the next delivery; `reads`: the reads that it needs; `followers`: the messages that are revoked together
+//!   with another;
 //! - `delays`: messages with a delivery time, and the reads for them;
-//! - `settles`: what a consumer may settle; `attempts`: attempts that end otherwise, dead letters;
+//! - `settles`: the settles that a consumer may make; `attempts`: attempts that end otherwise, and dead letters;
 //! - `losses`: which attempts fail when a consumer is lost, and how poison messages are isolated (L7);
-//! - `recorded`: what follows once a record is durable (L1, L3), or is not; `reset`: the subscription is moved;
-//! - `time`: leases, delays and graces end; `around`: settings, the cursor and the log change;
-//! - `handover`: what the next owner learns (L2, L4);
-//! - `standing`: the state in numbers; `explain`, `reasons`: why a message is not delivered.
+//! - `recorded`: the effects of a record that became durable (L1, L3) or failed; `reset`: a seek of the subscription;
+//! - `time`: leases, delays and grace periods end; `around`: settings, the cursor and the log change;
+//! - `handover`: the leases that are logged for the next owner (L2, L4);
+//! - `status`: statistics; `explain`, `reasons`: why a message is not delivered.
 //!
-//! `types` and `settings` say what the core hears and answers.
+//! `types` and `settings` define the core's inputs and outputs.
 //!
-//! **Progress.** With credit, room for unacknowledged messages, an open outbox, a rate that is not used up and
-//! something deliverable, `step` returns an action. Else [`Core::explain`] names the class of every message that is held up, and
-//! the classes add up to the backlog.
+//! **Progress.** Given credit, capacity for unacknowledged messages, an open outbox, remaining rate and a deliverable message,
+//! `step` returns an action. Otherwise [`Core::explain`] names the class of every blocked message, and the classes add up to the
+//! backlog.
 //!
-//! **Cost.** An event costs by what it touches, not by what waits: whatever is looked for has an index. A consumer that
-//! changes the key table touches all of it, which is 1,024 ranges at most: the table is one record.
+//! **Cost.** An event's cost depends on what it touches, not on the size of the backlog, because every lookup has an index. A
+//! consumer that changes the key table touches all of it, at most 1,024 ranges, since the table is one record.
 //!
-//! **Byte credit.** A delivery begins only while some is left, and may exceed it by the rest of that one batch. A batch cannot be
-//! cut, and a consumer whose whole grant is smaller than one batch must not be stuck for ever.
+//! **Byte credit.** A delivery begins only while some credit is left, and may exceed it by the rest of that one batch. A batch
+//! cannot be split, and a consumer whose whole grant is smaller than one batch must not be stuck forever.
 
 mod active;
 mod around;
@@ -56,7 +57,7 @@ mod recorded;
 mod reset;
 mod settings;
 mod settles;
-mod standing;
+mod status;
 #[cfg(test)]
 mod tests;
 mod time;
@@ -145,7 +146,7 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// What to do now. Call it until it returns none. None always has a reason: [`Self::explain`].
+    /// Returns the next action. Call it until it returns none; [`Self::explain`] then gives the reason.
     pub fn step(&mut self) -> Option<Action<B>> {
         if let Some(action) = self.out.next() {
             return Some(action);

@@ -1,11 +1,11 @@
-//! What must be read for consumers, within their credit, and what came of it.
+//! Plans the reads that consumers need, within their credit, and handles the results.
 
 use super::{Action, Batch, Core, Kind, ReadOf, State};
 
 impl<B: Batch> Core<B> {
     /// Messages and bytes that consumers would take now.
     fn wanted(&self) -> (u64, u64) {
-        let of_one = |(id, room)| Some((room, self.members.get(id)?.credit_bytes()));
+        let of_one = |(id, capacity)| Some((capacity, self.members.get(id)?.credit_bytes()));
         let (messages, bytes) = match self.terms.kind() {
             Kind::Exclusive | Kind::Failover => self.taker().and_then(of_one).unwrap_or_default(),
             Kind::Shared | Kind::KeyShared => self.members.wanted(),
@@ -78,7 +78,8 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// The read found that everything below `first` is gone from the log: that is settled, for it can never be delivered.
+    /// The read found that everything below `first` was trimmed. Those messages count as settled, since they can never be
+    /// delivered.
     pub fn on_trimmed(&mut self, of: ReadOf, generation: u64, first: u64) {
         if generation == self.records.generation() {
             self.reading.end(of);

@@ -1,9 +1,9 @@
-//! Why nobody gets the next message. Of several reasons it is the one that others can do something about.
+//! Explains why no consumer gets the next message. Of several reasons it picks the one that others can act on.
 
 use super::{Batch, Core, HeldBy, Kind, parts::Consumer};
 
 impl<B: Batch> Core<B> {
-    /// Why what could be delivered is not.
+    /// The reason why deliverable messages are not delivered.
     #[must_use]
     pub fn why_not(&self) -> HeldBy {
         match self.why_no_taker() {
@@ -33,7 +33,7 @@ impl<B: Batch> Core<B> {
         if self.unacked_is_full() || with_credit().all(|consumer| self.holds_its_most(consumer)) {
             return HeldBy::UnackedLimit;
         }
-        if here.iter().all(|consumer| self.room(consumer) == 0) {
+        if here.iter().all(|consumer| self.capacity(consumer) == 0) {
             return HeldBy::SlowConnection;
         }
         if self.rate.holds() {
@@ -87,6 +87,6 @@ impl<B: Batch> Core<B> {
 
     fn holds_its_most(&self, consumer: &Consumer) -> bool {
         consumer.held().len() >= self.terms.limits().unacked_per_consumer_max
-            || consumer.prefetch_room() == 0
+            || consumer.prefetch_capacity() == 0
     }
 }

@@ -1,4 +1,4 @@
-//! What follows once a record is durable (L1, L3), or is not.
+//! The effects of a record that became durable (L1, L3) or failed.
 
 use super::{
     Batch, Core, Kind, RecordFailed, Redelivery, State,

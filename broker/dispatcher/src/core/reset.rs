@@ -1,4 +1,4 @@
-//! The subscription is moved to another offset.
+//! Moves the subscription to another offset (a seek).
 
 use super::{Batch, Change, Core, State, parts::What};
 

@@ -1,6 +1,6 @@
-//! What a core is told about its subscription and its place.
+//! The settings and limits of a core.
 
-/// Who gets messages.
+/// The subscription type, which decides which consumers get messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Exclusive,
@@ -21,7 +21,7 @@ impl Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Policy {
     pub kind: Kind,
-    /// How often a message may be delivered; 0: without limit.
+    /// The maximum number of deliveries of a message; 0 means no limit.
     pub attempts_max: u32,
     pub backoff_ms: u64,
     pub backoff_ms_max: u64,
@@ -37,7 +37,7 @@ impl Policy {
     }
 }
 
-/// What one core may hold, and for how long.
+/// The size and time limits of one core.
 #[derive(Clone, Copy, Debug)]
 pub struct CoreLimits {
     /// Messages of all consumers that are delivered and not settled.

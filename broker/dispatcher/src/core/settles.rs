@@ -1,4 +1,4 @@
-//! Settles: what a consumer may settle, and what follows from each verb.
+//! Validates a consumer's settles, and applies each verb.
 
 use super::{
     Batch, Change, Core, Decision, Presented, Redelivery, SettleRefused, State, Verb,
@@ -175,7 +175,7 @@ impl<B: Batch> Core<B> {
         let policy = self.terms.policy();
         let max = policy.attempts_max;
         if counts && max > 0 && who.attempt >= max {
-            self.room_for_dead(&found)?;
+            self.check_dead_letter_capacity(&found)?;
             if reason.is_empty() {
                 reason.push_str("released, and it was delivered as often as it may be");
             }
@@ -211,11 +211,11 @@ impl<B: Batch> Core<B> {
         reason: String,
     ) -> Result<Decision, SettleRefused> {
         let found = self.found(who, runs, false)?;
-        self.room_for_dead(&found)?;
+        self.check_dead_letter_capacity(&found)?;
         Ok(self.give_up(&found, reason))
     }
 
-    fn room_for_dead(&self, found: &[StateRun]) -> Result<(), SettleRefused> {
+    fn check_dead_letter_capacity(&self, found: &[StateRun]) -> Result<(), SettleRefused> {
         let more: u64 = found.iter().map(|run| run.1 - run.0).sum();
         if self.dead_letters.under_way() + more > self.terms.limits().dead_letters_max as u64 {
             return Err(SettleRefused::TooManyDead);
@@ -243,13 +243,13 @@ impl<B: Batch> Core<B> {
         lease_ms: u64,
     ) -> Result<Decision, SettleRefused> {
         let found = self.found(who, runs, false)?;
-        let standing = self.lease_of(who.consumer);
-        if standing == 0 && !who.earlier {
+        let lease = self.lease_of(who.consumer);
+        if lease == 0 && !who.earlier {
             return Ok(Decision::Now); // the consumer has them as long as it is connected
         }
         let lease_ms = match lease_ms {
-            0 if standing == 0 => self.terms.policy().lease_ms,
-            0 => standing,
+            0 if lease == 0 => self.terms.policy().lease_ms,
+            0 => lease,
             asked => asked,
         };
         let until = self.terms.lease_end(lease_ms);

@@ -2,11 +2,11 @@
 
 mod coming;
 mod costs;
-mod crowds;
 mod cursor;
 mod delays;
 mod explained;
 mod losses;
+mod many_consumers;
 mod model;
 mod order;
 mod rate;

@@ -1,5 +1,5 @@
-//! What time brings: leases and graces end, delays come due. Time is wall-clock milliseconds, handed in. It may stand still or
-//! jump, and nothing is early by it.
+//! Time-driven events: leases and grace periods end, and delays come due. The caller passes in wall-clock milliseconds. The clock
+//! may stand still or jump without making anything early.
 
 use super::{
     Batch, Change, Core, SettleRefused, State,
@@ -26,8 +26,8 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// The wall clock was set by so much. What counts from a moment keeps its length: leases, backoffs, graces. Times that
-    /// messages were given stay as they are.
+    /// The wall clock was set by this amount. Leases, backoffs and grace periods keep their length. Delivery times of messages are
+    /// unchanged.
     pub fn on_clock_set(&mut self, by_ms: i64) {
         let moved = |at: u64| at.saturating_add_signed(by_ms);
         self.terms.clock_is_set(moved);
@@ -73,7 +73,7 @@ impl<B: Batch> Core<B> {
         times.into_iter().flatten().min()
     }
 
-    /// Milliseconds until the rate lets something go that waits for it; none: nothing does, or it waits for another rate.
+    /// Milliseconds until the rate allows a waiting delivery; none if nothing waits, or it waits for another rate.
     #[must_use]
     pub fn next_rate_ms(&self) -> Option<u64> {
         self.rate.next_ms()
@@ -96,8 +96,8 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// Consumers of the owner before that did not come back lose what was kept for them: it is delivered again with its attempt
-    /// unchanged (L4).
+    /// Consumers of the previous owner that did not reconnect lose their reserved messages, which are redelivered with their
+    /// attempt unchanged (L4).
     fn end_grace(&mut self) {
         let kept = |state| matches!(state, State::Kept { .. });
         for run in self.offsets.runs_where(0, u64::MAX, kept) {

@@ -1,4 +1,4 @@
-//! What the core hears and says.
+//! The core's inputs and outputs.
 
 use geminga_proto::offset_set::OffsetSet;
 
@@ -22,8 +22,8 @@ pub trait Batch: Clone {
     fn is_for_others(&self) -> bool {
         false
     }
-    /// What a delivery of these runs needs of the batch: a smaller one that has the same messages in these runs, under the same
-    /// offsets; or the batch itself.
+    /// The part of the batch that a delivery of these runs needs: a smaller batch with the same messages in these runs, under the
+    /// same offsets, or the batch itself.
     fn cut(&self, runs: &[(u64, u64)]) -> Self {
         let _all_of_it = runs;
         self.clone()
@@ -50,11 +50,11 @@ pub struct Redelivery {
 /// The history of a message that was held when its consumer was lost or its lease ended (L7).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Suspect {
-    /// How often that happened.
+    /// The number of times that this happened.
     pub losses: u32,
     /// Of these, how often the consumer held no other message.
     pub losses_alone: u32,
-    /// A consumer that gets the message holds at most so many.
+    /// The maximum number of messages that a consumer with this message may hold.
     pub lot: u32,
 }
 
@@ -66,7 +66,7 @@ pub struct Lease {
     /// Half-open.
     pub runs: Vec<(u64, u64)>,
     pub attempt: u32,
-    /// What is left of the time; 0: the consumer has them as long as it is connected.
+    /// The remaining time; 0 means that the consumer keeps the messages as long as it is connected.
     pub left_ms: u64,
 }
 
@@ -75,7 +75,7 @@ pub struct Lease {
 pub struct DeadLetter {
     pub number: u64,
     pub offset: u64,
-    /// How often it was delivered.
+    /// The number of times that it was delivered.
     pub attempt: u32,
     pub reason: String,
 }
@@ -94,7 +94,7 @@ pub struct Restored {
     pub keys: Vec<KeyRange>,
 }
 
-/// What a consumer brings back from an earlier stream. The signature of its handle was good.
+/// Messages that a consumer claims from an earlier stream. The signature of its handle was valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claimed {
     pub presented: Presented,
@@ -102,7 +102,7 @@ pub struct Claimed {
     pub runs: Vec<(u64, u64)>,
 }
 
-/// A handle that a consumer presented: it says who was given messages, under which attempt.
+/// A handle that a consumer presented. It identifies the consumer that got the messages, and the attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Presented {
     pub consumer: u64,
@@ -114,11 +114,11 @@ pub struct Presented {
 /// The answer to a consumer that was attached.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Attached {
-    /// What the consumer goes on holding: half-open runs, by attempt.
+    /// The messages that the consumer keeps: half-open runs, by attempt.
     pub granted: Vec<(u32, Vec<(u64, u64)>)>,
 }
 
-/// What a consumer says about messages that it has.
+/// The way in which a consumer settles messages that it holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verb {
     Accept {
@@ -145,7 +145,7 @@ pub enum Verb {
     },
 }
 
-/// What becomes of a settle.
+/// The outcome of a settle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
     /// The settle needs no record.
@@ -161,13 +161,13 @@ pub enum SettleRefused {
     NotHeld(u64),
     #[error("a shared subscription settles by ranges only")]
     NotInOrder,
-    #[error("the subscription is being moved to another place")]
+    #[error("a seek of the subscription is in progress")]
     Seeking,
-    #[error("as many dead letters as may wait for their copy do")]
+    #[error("too many dead letters are waiting to be copied")]
     TooManyDead,
 }
 
-/// What is to be made durable. Answer with [`Core::on_recorded`](super::Core::on_recorded).
+/// A change to make durable. Answer with [`Core::on_recorded`](super::Core::on_recorded).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// Half-open runs.
@@ -184,7 +184,7 @@ pub enum Change {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordFailed;
 
-/// What a read is for.
+/// The purpose of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadOf {
     /// Messages that were never delivered.
@@ -193,7 +193,7 @@ pub enum ReadOf {
     Replay,
 }
 
-/// What is to be done now.
+/// An action that the caller must carry out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action<B> {
     /// Read from this offset on; answer with `on_read`, `on_trimmed` or `on_read_failed`.
@@ -242,14 +242,14 @@ pub struct Delivery<B> {
     pub batch: B,
     /// The offsets of the batch that are delivered, as half-open runs in order.
     pub runs: Vec<(u64, u64)>,
-    /// How many messages are in the runs.
+    /// The number of messages in the runs.
     pub messages: u64,
     pub attempt: u32,
     /// For how long the consumer has them; 0: as long as it is connected.
     pub lease_ms: u64,
 }
 
-/// What happened, for metrics.
+/// Event counts for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
     pub redelivered: u64,

@@ -11,10 +11,10 @@ use super::{
     TOPIC, accept, consumer, dead_letters, delivery, offsets, one, open, publish, records, release,
     reopened, retrying, settle, started,
 };
-use crate::harness::{Cluster, Consumer, PATIENCE, eventually};
+use crate::harness::{Cluster, Consumer, TIMEOUT, eventually};
 
 #[tokio::test]
-async fn what_fails_too_often_or_is_rejected_goes_to_the_dead_letter_topic_once() {
+async fn a_message_that_fails_too_often_or_is_rejected_goes_to_the_dead_letter_topic_once() {
     let (cluster, client) = started().await;
     let twice = retrying(SubscriptionType::Shared, 2);
     let mut consumer = consumer(&client, "one", &twice).await;
@@ -60,7 +60,7 @@ async fn what_fails_too_often_or_is_rejected_goes_to_the_dead_letter_topic_once(
 /// The pauses of a trial grow with the time that a loaded machine takes to replace a worker.
 async fn delivery_after_pause(worker: &mut Consumer) -> Delivery {
     while worker.later.is_empty() {
-        let reply = timeout(10 * PATIENCE, worker.replies.message()).await.expect("in time");
+        let reply = timeout(10 * TIMEOUT, worker.replies.message()).await.expect("in time");
         if let Some(Reply::Delivery(got)) = reply.expect("no refusal").expect("it is open").reply {
             return got;
         }

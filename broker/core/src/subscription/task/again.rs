@@ -1,4 +1,4 @@
-//! Pauses before a failed operation is tried again: each is longer than the one before, until one succeeds.
+//! Backoff for failed operations: each pause is longer than the one before, until an operation succeeds.
 
 use std::{pin::Pin, time::Duration};
 

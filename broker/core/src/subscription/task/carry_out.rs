@@ -13,10 +13,10 @@ use super::{super::durable, Dispatcher, Done, members::ranges, reads::Queued};
 use crate::{dispatchers::Answer, errors::Refusal, spans};
 use geminga_dispatcher::{Action, Change, Delivery, HeldBy, Kind};
 
-/// How often the cause that holds the next message up is looked for.
+/// The interval between checks for the cause that blocks the next message.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Where the outcome of a record goes.
+/// The recipient of a record's outcome.
 pub(super) enum AnswerTo {
     Stream {
         consumer: u64,
@@ -117,7 +117,7 @@ impl Dispatcher {
                     Ok(mark_delete_next) => Reply::Settled(Settled { token, mark_delete_next }),
                     Err(refusal) => Reply::SettleRefused(refusal.settle_refused(token)),
                 });
-                member.set_gate(self.shared.config.limits.settles_in_flight_max);
+                member.set_valve(self.shared.config.limits.settles_in_flight_max);
             }
             AnswerTo::Call(answer, began) => {
                 self.shared.metrics.settle_duration.observe(began.elapsed().as_secs_f64());
@@ -216,7 +216,7 @@ fn held_by(by: HeldBy) -> HeldByProto {
     }
 }
 
-/// What holds up the first message that no consumer has.
+/// Describes the cause that blocks the first undelivered message.
 fn summary(explained: &geminga_dispatcher::Explained) -> String {
     let next = explained.held.iter().filter(|held| held.by != HeldBy::Lease);
     let Some(next) = next.min_by_key(|held| held.first).or_else(|| explained.held.first()) else {
@@ -242,10 +242,10 @@ fn summary(explained: &geminga_dispatcher::Explained) -> String {
         HeldBy::Grace if who.is_empty() => "its consumer may come back".to_owned(),
         HeldBy::Grace => format!("its consumer {who:?} may come back"),
         HeldBy::HolesLimit => {
-            "as many messages as may be wait, or are settled out of order".to_owned()
+            "too many messages are waiting, or are settled out of order".to_owned()
         }
         HeldBy::Order => "an earlier message comes first, and waits".to_owned(),
-        HeldBy::RateLimit if next.until_ms == 0 => "the delivery rate lets nothing go".to_owned(),
+        HeldBy::RateLimit if next.until_ms == 0 => "the delivery rate is 0".to_owned(),
         HeldBy::RateLimit => {
             format!("the delivery rate is used up until {} ms since the epoch", next.until_ms)
         }

@@ -10,8 +10,8 @@ impl Dispatcher {
     /// slow down the reads of other subscriptions.
     pub(super) fn limit_timer_bytes(&mut self) {
         let budget = &self.shared.dispatch_bytes;
-        let has_room = budget.in_use() < budget.total() / 2;
-        self.core.on_timer_bytes_max(if has_room { TIMER_BYTES_MAX } else { 0 });
+        let has_capacity = budget.in_use() < budget.total() / 2;
+        self.core.on_timer_bytes_max(if has_capacity { TIMER_BYTES_MAX } else { 0 });
     }
 
     /// So many messages were delivered before their time. The log says it once for each dispatcher.
@@ -20,7 +20,7 @@ impl Dispatcher {
             return;
         }
         self.shared.metrics.delays_ignored.inc_by(messages);
-        if !std::mem::replace(&mut self.told_ignored_delays, true) {
+        if !std::mem::replace(&mut self.reported_ignored_delays, true) {
             let id = self.segment.id();
             tracing::warn!(
                 topic = %id.topic, segment = id.segment, subscription = %self.name,

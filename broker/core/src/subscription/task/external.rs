@@ -24,7 +24,7 @@ const ADOPT_AGAIN_AFTER: Duration = Duration::from_secs(10);
 pub(super) struct Commits {
     /// Those that go back, by the core's record of the seek that each is.
     back: BTreeMap<u64, Commit>,
-    /// Where the last one goes.
+    /// The target offset of the last commit.
     last: u64,
     /// The highest fence among them.
     fence: u64,
@@ -40,7 +40,7 @@ impl Commits {
         Self { back: BTreeMap::new(), last: 0, fence: 0, subscription, is_of_group }
     }
 
-    /// What is written for a record of the core, if that is a commit.
+    /// The settlement to write for a record of the core, if that record is a commit.
     pub(super) fn settlement_of(&mut self, record: u64) -> Option<Settlement> {
         self.back.remove(&record).map(|commit| Settlement::Commit { commit, back: true })
     }
@@ -115,7 +115,7 @@ impl Dispatcher {
             (self.shared.catalog.clone(), self.commits.subscription.clone());
         self.shared.streams.spawn("adoption", async move {
             while let Err(refusal) = catalog.note_group(&subscription, None).await {
-                tracing::warn!(subscription = %subscription.name, %refusal, "it still expires with its Kafka group, until that can be noted");
+                tracing::warn!(subscription = %subscription.name, %refusal, "failed to mark the subscription as native; it can still expire with its Kafka group");
                 sleep(ADOPT_AGAIN_AFTER).await;
             }
         });

@@ -38,11 +38,11 @@ impl Dispatcher {
                 let wanted = self.parse(settle);
                 self.settle(Some(consumer), wanted, to);
                 if let Some(member) = self.members.get(&consumer) {
-                    member.set_gate(self.shared.config.limits.settles_in_flight_max);
+                    member.set_valve(self.shared.config.limits.settles_in_flight_max);
                 }
             }
             Some(Frame::Leave(_)) => self.ends(consumer, Ending::Left),
-            Some(Frame::Open(_)) => self.out_of_turn(consumer, "the stream is open already"),
+            Some(Frame::Open(_)) => self.out_of_turn(consumer, "the stream is already open"),
             None => self.out_of_turn(consumer, "a frame of an unknown kind"),
         }
     }
@@ -61,10 +61,11 @@ impl Dispatcher {
         let decided = wanted.and_then(|wanted| {
             let (epoch, seeks) = (self.segment.epoch(), self.core.seeks());
             let who = self.signer.check(&wanted.handle, self.id, epoch, seeks)?;
-            let who =
-                who.ok_or_else(|| invalid("the subscription was moved since it was given"))?;
+            let who = who.ok_or_else(|| {
+                invalid("the subscription was moved by a seek since this delivery")
+            })?;
             if of.is_some_and(|consumer| consumer != who.consumer) {
-                return Err(invalid("the handle is of another consumer"));
+                return Err(invalid("the handle belongs to another consumer"));
             }
             self.core.settle(who, wanted.verb).map_err(|refused| refusal(&refused))
         });
@@ -107,7 +108,7 @@ impl Dispatcher {
                     due_ms,
                     suspect: None,
                 });
-                let in_log = self.core.not_told_apart();
+                let in_log = self.core.indistinct();
                 let _gone = answer.send(Ok(DelayedFound { known: found.collect(), in_log }));
             }
             Command::Cancel(runs, known, answer) => match self.core.cancel_delayed(&runs, &known) {

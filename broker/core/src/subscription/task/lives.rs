@@ -1,5 +1,5 @@
-//! Heartbeats of consumers' streams, and their ends. A stream ends well if its consumer leaves, or closes its half and reads the
-//! end; otherwise it is broken, and the consumer has some time to come back.
+//! Heartbeats and endings of consumers' streams. A stream ends cleanly if its consumer leaves, or half-closes and reads the end.
+//! Otherwise it is broken, and the consumer has a grace period to reconnect.
 
 use geminga_proto::v1::{Ping, consume_reply::Reply};
 use tokio::time::Instant;
@@ -14,7 +14,7 @@ pub(super) enum Ending {
     HalfClosed,
     /// The client said that it leaves.
     Left,
-    /// The client was told to go, and its time is over: it may come back.
+    /// The client was asked to reconnect, and its time is over. It may come back.
     TimeOver,
     /// The segment goes to another broker, and the client with it.
     Moved,
@@ -86,7 +86,7 @@ impl Dispatcher {
             }
             (Some(_), _) => {}
         }
-        member.set_gate(self.shared.config.limits.settles_in_flight_max);
+        member.set_valve(self.shared.config.limits.settles_in_flight_max);
         self.leavers.insert(consumer);
         self.core.set_credit(consumer, 0, 0);
         if ending == Ending::Left {

@@ -16,8 +16,8 @@ use geminga_proto::{
 
 use super::{
     super::{
-        gate::{Gate, Gated},
         handle::{Handle, Signer},
+        valve::{Valve, Valved},
     },
     Dispatcher,
     lives::Ending,
@@ -33,7 +33,7 @@ use geminga_dispatcher::{AttachRefused, Claimed, Kind};
 pub(super) struct Member {
     pub(super) outbox: Outbox<ConsumeReply>,
     ended: Answer<()>,
-    gate: Gate,
+    valve: Valve,
     /// Settles that were not answered yet.
     pub(super) settles: usize,
     pub(super) ending: Option<Ending>,
@@ -67,9 +67,9 @@ impl Member {
     }
 
     /// Listens to the consumer while it reads its answers and has not too many settles on their way.
-    pub(super) fn set_gate(&self, settles_max: usize) {
+    pub(super) fn set_valve(&self, settles_max: usize) {
         let hears = !matches!(self.ending, Some(Ending::TimeOver | Ending::Moved));
-        self.gate.set(hears && self.outbox.is_open() && self.settles < settles_max);
+        self.valve.set(hears && self.outbox.is_open() && self.settles < settles_max);
     }
 }
 
@@ -93,7 +93,7 @@ impl Dispatcher {
                 self.core.on_segments(segments);
                 if let Some(earlier) = self.core.named(&name) {
                     self.take_back_unsent(earlier);
-                    self.crowd.leave(earlier);
+                    self.affinity.leave(earlier);
                 }
                 let attached = if open.resumes {
                     self.core.resume(consumer, &name, &claims)
@@ -119,12 +119,12 @@ impl Dispatcher {
         self.adopt();
         let stays_home = open.home() != Home::Unspecified
             && matches!(self.core.kind(), Kind::Shared | Kind::KeyShared)
-            && !self.crowd.join(consumer, segments, open.home() == Home::Stayed);
-        let gate = Gate::default();
+            && !self.affinity.join(consumer, segments, open.home() == Home::Stayed);
+        let valve = Valve::default();
         let member = Member {
             outbox,
             ended,
-            gate: gate.clone(),
+            valve: valve.clone(),
             settles: 0,
             ending: None,
             life,
@@ -149,12 +149,12 @@ impl Dispatcher {
         }));
         self.lives.extend(member.life.next().map(|at| (at, consumer)));
         self.members.insert(consumer, member);
-        self.inbound.push(Gated::new(consumer, gate, frames));
+        self.inbound.push(Valved::new(consumer, valve, frames));
     }
 
-    /// Consumers that stayed at home take the places of roamers that are gone.
-    pub(super) fn send_roamers(&mut self) {
-        while let Some(consumer) = self.crowd.next_roamer(self.passed_ms()) {
+    /// Consumers that stayed on their home segment replace floating consumers that are gone.
+    pub(super) fn send_floating(&mut self) {
+        while let Some(consumer) = self.affinity.next_floating(self.passed_ms()) {
             if let Some(member) = self.members.get(&consumer) {
                 member.push(Reply::Roam(Roam {}));
             }
@@ -170,7 +170,7 @@ impl Dispatcher {
     fn claims(&self, claims: &[Claim]) -> Result<Vec<Claimed>, Refusal> {
         let limits = &self.shared.config.limits;
         if claims.len() > limits.claims_max {
-            let message = format!("an open has at most {} claims", limits.claims_max);
+            let message = format!("an open frame may have at most {} claims", limits.claims_max);
             return Err(Refusal::request(message).with("claims_max", limits.claims_max));
         }
         let mut checked = Vec::with_capacity(claims.len());
@@ -215,7 +215,7 @@ impl Dispatcher {
                 gone.push(*consumer);
                 continue;
             }
-            member.set_gate(settles_max);
+            member.set_valve(settles_max);
             self.core.on_outbox(*consumer, member.outbox.is_open());
         }
         for consumer in gone {
@@ -256,8 +256,8 @@ impl Dispatcher {
                 self.lives.remove(&(at, consumer));
             }
             self.leavers.remove(&consumer);
-            self.crowd.leave(consumer);
-            member.gate.end();
+            self.affinity.leave(consumer);
+            member.valve.end();
             member.outbox.finish(result.clone());
             let _gone = member.ended.send(result);
         }

@@ -1,8 +1,8 @@
-//! The task of one subscription on one segment. It owns the core and the consumers, carries out the actions of the core, and
-//! tells it their results.
+//! The task of one subscription on one segment. It owns the dispatcher's pure core and the consumers, carries out the core's
+//! actions, and reports their results to it.
 //!
-//! - `members`: the streams of consumers; `frames`: their frames; `lives`: their heartbeats and their end; `pulls`: calls that
-//!   wait for messages; `watchers`: callers that wait on all segments at once;
+//! - `members`: the consumers' streams; `frames`: their frames; `lives`: their heartbeats and endings; `pulls`: calls that wait for
+//!   messages; `watchers`: callers that wait on all segments at once;
 //! - `carry_out`: the core's actions; `reads`: batches into memory, within the broker's budget; `again`: pauses after failures;
 //! - `delays`: memory for messages that are due soon, and delays that are ignored;
 //! - `external`: the commits of an external consumer, which excludes native ones.
@@ -47,8 +47,8 @@ use tokio_util::sync::CancellationToken;
 use super::{
     dead_letters::DeadLetters,
     durable,
-    gate::{Framed, Gated},
     handle::Signer,
+    valve::{Framed, Valved},
 };
 use crate::{
     catalog::{Limit, Subscription},
@@ -60,7 +60,7 @@ use crate::{
     ownership::Segment,
     storage_errors,
 };
-use geminga_dispatcher::{Core, CoreLimits, Crowd, Owner, RecordFailed};
+use geminga_dispatcher::{Affinity, Core, CoreLimits, Owner, RecordFailed};
 
 use again::Again;
 use carry_out::AnswerTo;
@@ -74,11 +74,11 @@ use watchers::Watchers;
 const STOP_MAX: Duration = Duration::from_secs(3);
 /// A clock that is off by no more than this was not set.
 const CLOCK_SET_MS: u64 = 2_000;
-/// How long a dispatcher stays that has nothing to do.
+/// The time for which an idle dispatcher keeps running.
 const IDLE_MAX: Duration = Duration::from_secs(5);
-/// How late deferred messages may be, which have no timer of their own, milliseconds (L6).
+/// The most that deferred messages may be late, in milliseconds. They have no timer of their own (L6).
 const RUN_PAUSE_MS: u64 = 1_000;
-/// How often the cursor is checked for messages that policies have settled.
+/// The interval between checks of the cursor for messages that policies have settled.
 const CURSOR_EVERY: Duration = Duration::from_secs(5);
 /// Longest sleep, so that a change of the wall clock is noticed in time.
 const SLEEP_MAX: Duration = Duration::from_secs(10);
@@ -111,24 +111,24 @@ pub(super) struct Dispatcher {
     core: Core<Queued>,
     seen: Arc<Mutex<Seen>>,
     deleted: CancellationToken,
-    settings_told: watch::Receiver<SettingsRead>,
+    settings_updates: watch::Receiver<SettingsRead>,
     consumers_max: Limit,
-    /// When the clock for delivery rates and the crowd began.
+    /// The start of the clock for delivery rates and segment affinity.
     began: Instant,
-    /// The wall-clock time that the core was told last, and when.
-    told_time: (u64, Instant),
+    /// The wall-clock time that was last passed to the core, and the moment of that call.
+    reported_time: (u64, Instant),
     members: BTreeMap<u64, Member>,
-    crowd: Crowd,
-    /// Members whose streams are to end.
+    affinity: Affinity,
+    /// Consumers whose streams must end.
     leavers: BTreeSet<u64>,
-    /// When each member's stream is to be looked at.
+    /// The time of the next check of each consumer's stream.
     lives: BTreeSet<(Instant, u64)>,
     pulls: BTreeMap<u64, Pull>,
     watchers: Watchers,
-    /// Where to send answers, by the record that they wait for.
+    /// The recipients of answers, by the record that they wait for.
     answers: BTreeMap<u64, AnswerTo>,
     commits: external::Commits,
-    inbound: SelectAll<Gated>,
+    inbound: SelectAll<Valved>,
     records: FuturesOrdered<BoxFuture<'static, Done>>,
     reads: FuturesUnordered<BoxFuture<'static, ReadDone>>,
     dead_letters: DeadLetters,
@@ -138,9 +138,9 @@ pub(super) struct Dispatcher {
     cursor_seen: Instant,
     idle_since: Option<Instant>,
     /// The reason that was logged last for a failed record of the dispatcher itself.
-    told_failure: Option<Reason>,
+    reported_failure: Option<Reason>,
     /// The log has said that this subscription ignores delays.
-    told_ignored_delays: bool,
+    reported_ignored_delays: bool,
     /// When the cause that holds the next message up was last looked for.
     looked: Option<Instant>,
     /// Notified when an outbox opened, or its client left.
@@ -169,7 +169,7 @@ impl Dispatcher {
         shared: SharedContext,
         segment: Arc<Segment>,
         subscription: &Subscription,
-        (seen, token, settings_told): (
+        (seen, token, settings_updates): (
             Arc<Mutex<Seen>>,
             CancellationToken,
             watch::Receiver<SettingsRead>,
@@ -203,13 +203,13 @@ impl Dispatcher {
             core,
             seen,
             deleted: token,
-            settings_told,
+            settings_updates,
             consumers_max: Limit::of_server(limits.consumers_max),
             began: Instant::now(),
-            told_time: (now, Instant::now()),
+            reported_time: (now, Instant::now()),
             lives: BTreeSet::new(),
             members: BTreeMap::new(),
-            crowd: Crowd::default(),
+            affinity: Affinity::default(),
             leavers: BTreeSet::new(),
             pulls: BTreeMap::new(),
             watchers: Watchers::default(),
@@ -223,8 +223,8 @@ impl Dispatcher {
             records_again: Again::default(),
             cursor_seen: Instant::now(),
             idle_since: None,
-            told_failure: None,
-            told_ignored_delays: false,
+            reported_failure: None,
+            reported_ignored_delays: false,
             looked: None,
             woken: Arc::default(),
             stopping: None,
@@ -263,8 +263,8 @@ impl Dispatcher {
         let mut is_deleted = Seldom::new(self.deleted.clone().cancelled_owned());
         let mut end = segment.ledger().end();
         let mut ended = Seldom::new(segment.ended());
-        let mut told_to_go = Seldom::new(shared.told_of_stop(&segment));
-        let mut settings = Changed::new(self.settings_told.clone());
+        let mut asked_to_leave = Seldom::new(shared.stop_notice(&segment));
+        let mut settings = Changed::new(self.settings_updates.clone());
         let (mut limits, mut alarm) = (Changed::new(segment.limits()), Alarm::default());
         self.take_limits();
         loop {
@@ -287,7 +287,7 @@ impl Dispatcher {
                 why = &mut ended => return Some(why),
                 () = &mut is_deleted => return Some(deleted()),
                 // As in a move, consumers get no time to finish: they come back with their claims, and all other clients would wait.
-                go_away = &mut told_to_go => {
+                go_away = &mut asked_to_leave => {
                     self.tell_time();
                     self.send_all_away(&go_away);
                     self.write_leases().await;
@@ -317,7 +317,7 @@ impl Dispatcher {
                 },
                 () = alarm.until(Some(next_time)) => Event::Woken,
             };
-            // The event may have been waited for, so the core is told the present time first.
+            // Time may have passed while waiting for the event, so the core gets the current time first.
             self.tell_time();
             self.core.on_rate_time(self.passed_ms());
             if let Err(why) = self.apply(event) {
@@ -329,7 +329,7 @@ impl Dispatcher {
     /// Tells the core the time. If the wall clock differs from the time that passed, it was set.
     fn tell_time(&mut self) {
         let (now_ms, now) = (self.shared.catalog.now_ms(), Instant::now());
-        let (then_ms, then) = std::mem::replace(&mut self.told_time, (now_ms, now));
+        let (then_ms, then) = std::mem::replace(&mut self.reported_time, (now_ms, now));
         let passed = u64::try_from((now - then).as_millis()).unwrap_or(u64::MAX);
         let by_ms = now_ms.cast_signed().saturating_sub_unsigned(then_ms.saturating_add(passed));
         if by_ms.unsigned_abs() > CLOCK_SET_MS {
@@ -338,9 +338,9 @@ impl Dispatcher {
         self.core.on_time(now_ms);
     }
 
-    /// From the dispatcher's start until the core was last told the time.
+    /// The time from the dispatcher's start until the core's clock was last updated.
     fn passed_ms(&self) -> u64 {
-        u64::try_from((self.told_time.1 - self.began).as_millis()).unwrap_or(u64::MAX)
+        u64::try_from((self.reported_time.1 - self.began).as_millis()).unwrap_or(u64::MAX)
     }
 
     /// Policies may settle messages without the dispatcher, so the cursor is checked from time to time.
@@ -374,7 +374,7 @@ impl Dispatcher {
     }
 
     fn take_settings(&mut self) {
-        let settings = self.settings_told.borrow().1.clone();
+        let settings = self.settings_updates.borrow().1.clone();
         // The type never changes, so these settings are known too.
         if let Ok(policy) = policy(&settings) {
             self.core.on_policy(policy);
@@ -400,7 +400,7 @@ impl Dispatcher {
         }
         self.answer_pulls();
         self.let_leavers_go();
-        self.send_roamers();
+        self.send_floating();
         self.ask_hoarders_to_resume();
         self.count();
         if self.records.is_empty()
@@ -437,7 +437,7 @@ impl Dispatcher {
                 }
                 match (self.answers.remove(&id), answer) {
                     (Some(to), answer) => self.answer(to, answer),
-                    (None, Ok(_)) => self.told_failure = None,
+                    (None, Ok(_)) => self.reported_failure = None,
                     (None, Err(refusal)) => self.own_record_failed(&refusal),
                 }
             }
@@ -448,12 +448,12 @@ impl Dispatcher {
     /// A record of the dispatcher itself failed; it is tried again after a pause.
     fn own_record_failed(&mut self, refusal: &Refusal) {
         self.records_again.failed();
-        if self.told_failure != Some(refusal.reason) {
-            self.told_failure = Some(refusal.reason);
+        if self.reported_failure != Some(refusal.reason) {
+            self.reported_failure = Some(refusal.reason);
             let id = self.segment.id();
             tracing::warn!(
                 topic = %id.topic, segment = id.segment, subscription = %self.name, %refusal,
-                "record of a dispatcher is tried again"
+                "failed to write a dispatcher's cursor record; will retry"
             );
         }
     }
@@ -468,8 +468,8 @@ impl Dispatcher {
         let waits = [time, rate, Some(SLEEP_MAX)].into_iter().flatten().min();
         let by_time = Instant::now() + waits.unwrap_or(SLEEP_MAX);
         let life = self.lives.first().map(|(at, _)| *at);
-        let crowd = self.crowd.next_time().map(|at| self.began + Duration::from_millis(at));
-        let next = [pull, life, crowd, Some(by_time)].into_iter().flatten().min();
+        let affinity = self.affinity.next_time().map(|at| self.began + Duration::from_millis(at));
+        let next = [pull, life, affinity, Some(by_time)].into_iter().flatten().min();
         next.unwrap_or(by_time)
     }
 

@@ -49,7 +49,8 @@ impl Dispatcher {
         };
         let waiting = self.core.named(&name).and_then(|known| self.pulls.get(&known));
         if waiting.is_some_and(|pull| !pull.answer.is_closed()) {
-            let message = format!("consumer {name} pulls already; one call at a time");
+            let message =
+                format!("consumer {name} already has a pull in progress; make one call at a time");
             let _gone = answer.send(Err(Refusal::new(Reason::Busy, message)));
             return;
         }

@@ -146,7 +146,7 @@ impl Dispatcher {
             Err(ReadError::Trimmed { first }) => self.core.on_trimmed(of, generation, first.0),
             Err(error @ ReadError::Lost { next }) => {
                 let id = self.segment.id();
-                tracing::warn!(topic = %id.topic, segment = id.segment, subscription = %self.name, %error, "consumers go on behind lost messages");
+                tracing::warn!(topic = %id.topic, segment = id.segment, subscription = %self.name, %error, "consumers are skipping lost messages");
                 self.core.on_lost(of, generation, next.0);
             }
             Err(error) => {
@@ -167,7 +167,7 @@ impl Dispatcher {
         tracing::warn!(topic = %id.topic, segment = id.segment, subscription = %self.name, %refusal, "read for a subscription failed");
         self.shared.metrics.refuse(refusal.reason);
         if matches!(refusal.reason, Reason::ReadDamaged | Reason::NewerVersion) {
-            // The waiting consumers are told the reason; later ones find out for themselves.
+            // The waiting consumers are sent the reason; later ones will meet the error themselves.
             self.end(&refusal);
         }
         Ok(())
@@ -183,7 +183,7 @@ fn queued(
     let part = held.as_mut().map(|held| {
         let bytes = stored.payload.len() as u64;
         let mut part = held.split(bytes);
-        // A batch larger than the read asked for counts in full, if the budget has room.
+        // A batch larger than the read asked for is counted in full, if the budget allows.
         if part.bytes() < bytes
             && let Some(rest) = budget.try_acquire(bytes - part.bytes())
         {

@@ -1,15 +1,15 @@
-//! Which consumer of a failover subscription is the active one, and which one is to be.
+//! The current and the intended active consumer of a failover subscription.
 
 use super::Members;
 use crate::{Owner, failover::Candidates};
 
-/// The active consumer of a failover subscription on this segment. Its epoch rises with each change that is told to a consumer,
-/// so that consumers know which is the latest. On other subscriptions nobody is active.
+/// The active consumer of a failover subscription on this segment. Its epoch rises with each change that is sent to a consumer, so
+/// that consumers can recognize the latest. Other subscription types have no active consumer.
 #[derive(Debug)]
 pub(crate) struct Assignment {
     candidates: Candidates,
     active: Option<u64>,
-    /// Who is to be active, of those who are here. None: not looked for since the consumers changed.
+    /// The attached consumer that should be active. None: not computed since the consumers changed.
     wanted: Option<Option<u64>>,
     epoch: u64,
     /// The active consumer must be rid of what it holds by then, because another one is to be active.
@@ -74,7 +74,7 @@ impl Assignment {
         }
     }
 
-    /// Who is to be active: a function of nothing but the names of those who are here, and the segment.
+    /// The consumer that should be active. It depends only on the names of the attached consumers and on the segment.
     pub(crate) fn wanted(&mut self, members: &Members) -> Option<u64> {
         *self
             .wanted

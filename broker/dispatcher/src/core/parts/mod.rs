@@ -1,18 +1,18 @@
-//! The parts of a core's state. Each keeps its fields to itself, so that nothing but its own methods can break its rule.
+//! The parts of a core's state. Each has private fields, so that only its own methods can break its invariants.
 //!
-//! - `terms`: what every decision goes by: settings, limits, the time;
-//! - `offsets`: what each offset is (`state`), with every index and count that follows from it;
-//! - `members`: the consumers, what each may take and holds, and who may come back;
+//! - `terms`: the inputs of every decision: settings, limits and the time;
+//! - `offsets`: the state of each offset (`state`), with all derived indexes and counts;
+//! - `members`: the consumers with their credit and messages, and those that may reconnect;
 //! - `assignment`: which consumer of a failover subscription is the active one;
-//! - `keys`: which messages of a key-shared subscription may go to whom;
-//! - `reading`: batches in memory, and the reads on their way;
-//! - `records`: what is on its way to the cursor log;
+//! - `keys`: which messages of a key-shared subscription may go to which consumer;
+//! - `reading`: batches in memory, and reads in flight;
+//! - `records`: records in flight to the cursor log;
 //! - `dead_letters`: decisions and copies, each in order;
-//! - `outgoing`: what the core's caller is to do and to know;
-//! - `rate`: how much a policy lets go.
+//! - `outgoing`: actions and notifications for the core's caller;
+//! - `rate`: the delivery rate limit.
 //!
-//! An offset's state changes in one place, [`Core::put`](super::Core::put). It makes a `Changed`, which only `offsets` can
-//! make, and the indexes of members and keys take nothing else: so they cannot differ from the states.
+//! An offset's state changes in one place, [`Core::put`](super::Core::put). It produces a `Changed`, which only `offsets` can
+//! create. The indexes of consumers and keys accept nothing else, so they cannot diverge from the states.
 
 mod assignment;
 mod dead_letters;

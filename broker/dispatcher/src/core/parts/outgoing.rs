@@ -1,4 +1,4 @@
-//! What the core's caller is to do and to know.
+//! Actions and notifications for the core's caller.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -2,9 +2,9 @@
 
 use crate::{Rates, Throttle};
 
-/// What may be given by rate, and what waited for it. What is given is taken from a bucket, and nothing is looked at while the
-/// bucket owes. Its time is not the core's: it is in milliseconds of a clock that nobody sets, so that no delivery waits for one
-/// that was.
+/// The rate limit, and the deliveries that waited for it. Deliveries take tokens from a bucket, and none is considered while the
+/// bucket is in debt. It uses milliseconds of a monotonic clock instead of the core's time, so that setting the wall clock delays
+/// no delivery.
 #[derive(Debug, Default)]
 pub(crate) struct Throttled {
     throttle: Throttle,

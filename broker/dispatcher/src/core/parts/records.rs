@@ -1,4 +1,4 @@
-//! What is on its way to the cursor log.
+//! Records in flight to the cursor log.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +11,12 @@ pub(crate) const RECORD_RUNS_MAX: usize = 4_096;
 /// A record on its way.
 #[derive(Clone, Debug)]
 pub(crate) struct Recording {
-    /// How often the subscription had been moved when the record was made.
+    /// The subscription's number of seeks when the record was created.
     generation: u64,
     pub(crate) what: What,
 }
 
-/// What a record says.
+/// The content of a record.
 #[derive(Clone, Debug)]
 pub(crate) enum What {
     Accept {
@@ -124,7 +124,7 @@ impl Records {
         }
     }
 
-    /// How often the subscription was moved.
+    /// The subscription's number of seeks.
     pub(crate) fn generation(&self) -> u64 {
         self.generation
     }
@@ -157,7 +157,7 @@ impl Records {
         self.again.push(self.recording(what));
     }
 
-    /// What failed and still counts, in order, once the pause is over.
+    /// The failed records that are still relevant, in order, once the backoff is over.
     pub(crate) fn take_failed(&mut self) -> Vec<Recording> {
         if self.failed || self.resetting() {
             return Vec::new();
@@ -167,7 +167,7 @@ impl Records {
         again
     }
 
-    /// How much one record of the core's own may say.
+    /// The maximum number of runs in a record that the core creates by itself.
     pub(crate) fn runs_max(&self) -> usize {
         self.runs_max
     }

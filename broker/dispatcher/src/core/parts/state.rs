@@ -1,4 +1,4 @@
-//! What an offset may be.
+//! The states of an offset.
 
 /// The state of an offset that is neither settled, deferred nor fresh.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

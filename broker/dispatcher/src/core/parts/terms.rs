@@ -1,4 +1,4 @@
-//! What every decision goes by.
+//! The inputs of every decision: settings, limits and the time.
 
 use super::State;
 use crate::{CoreLimits, Kind, Policy};

@@ -1,4 +1,4 @@
-//! Who comes back, and for what.
+//! Consumers that reconnect, and their claims.
 
 use super::*;
 
@@ -20,7 +20,7 @@ fn claim(consumer: u64, runs: Vec<(u64, u64)>, earlier: bool) -> Claimed {
 const KINDS: [Kind; 4] = [Kind::Exclusive, Kind::Failover, Kind::Shared, Kind::KeyShared];
 
 #[test]
-fn what_a_resuming_consumer_does_not_claim_comes_again_uncounted() {
+fn messages_that_a_resuming_consumer_does_not_claim_are_redelivered_uncounted() {
     for kind in KINDS {
         for claims in [vec![], vec![claim(1, vec![(0, 2)], false)]] {
             let mut core = core_of(kind, 4);
@@ -51,7 +51,7 @@ fn a_new_process_under_the_same_name_gets_what_the_former_held_one_by_one() {
 }
 
 #[test]
-fn what_never_reached_a_consumer_that_is_lost_has_not_failed() {
+fn messages_that_never_reached_a_lost_consumer_have_not_failed() {
     for kind in KINDS {
         let mut core = core_of(kind, 4);
         core.on_policy(Policy { attempts_max: 0, ..policy_of(kind) });
@@ -70,7 +70,7 @@ fn what_never_reached_a_consumer_that_is_lost_has_not_failed() {
 /// Offsets 0 and 5 have one key. Offset 0 is given back, so the consumer loses 5 too, and the owner dies. The consumer has not
 /// heard that it lost 5, and claims it from the next owner.
 #[test]
-fn what_comes_after_a_message_that_was_given_back_is_not_claimed_from_the_next_owner() {
+fn messages_after_a_released_one_cannot_be_claimed_from_the_next_owner() {
     assert_eq!(key_of(0), key_of(5));
     let mut core = core_of(Kind::KeyShared, 6);
     assert_eq!(deliveries(&mut core).len(), 6);
@@ -96,7 +96,7 @@ fn what_comes_after_a_message_that_was_given_back_is_not_claimed_from_the_next_o
 
 /// The grace is over, and another consumer has the first message of a key. The former consumer comes for the second one.
 #[test]
-fn what_comes_after_a_message_that_another_consumer_has_is_not_claimed() {
+fn messages_after_one_that_another_consumer_holds_cannot_be_claimed() {
     for of_batch in [1, 6] {
         let run = |core: &mut Core<Stored>| {
             while let Some(action) = core.step() {
@@ -254,7 +254,7 @@ fn a_message_that_was_accepted_twice_comes_again_only_when_both_records_have_fai
 
 /// Offsets 0 and 5 have one key. If the owner died now, the next one would take an accept of 5, and deliver 0 after it.
 #[test]
-fn who_comes_back_does_not_go_on_behind_an_accept_that_it_has_no_answer_to() {
+fn a_resuming_consumer_does_not_continue_past_an_unanswered_accept() {
     let mut core = core_of(Kind::KeyShared, 6);
     assert_eq!(deliveries(&mut core).len(), 6);
     let record = accept_unanswered(&mut core);

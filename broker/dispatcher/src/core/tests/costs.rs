@@ -1,4 +1,4 @@
-//! An event costs by what it touches: counted in runs and consumers that are looked at.
+//! An event's cost depends on what it touches, counted in the runs and consumers that are visited.
 
 use super::{super::super::looked::looked_at, *};
 
@@ -32,7 +32,7 @@ fn a_call_costs_the_same_however_much_waits_for_a_time() {
         looked_at(|| {
             for call in 0..10 {
                 let id = core.attach_pull(call, &format!("{call}"), (1_000, 0, false));
-                let id = id.expect("room");
+                let id = id.expect("capacity");
                 core.set_credit(id, 1, 100);
                 while core.step().is_some() {}
                 core.on_call_over(id);
@@ -49,14 +49,14 @@ fn a_call_by_key_costs_the_same_however_much_waits_for_its_consumer() {
         let mut core = core_of(Kind::KeyShared, waiting);
         let call = |core: &mut Core<Stored>, call: u64| {
             let name = core.name_for_call(call);
-            let id = core.attach_pull(call, &name, (1_000_000, 100, false)).expect("room");
+            let id = core.attach_pull(call, &name, (1_000_000, 100, false)).expect("capacity");
             deliveries(core);
             core.on_call_over(id);
             core.on_time(core.terms.now() + 1);
         };
         // The first call reads all of one batch, and is given one message. The others wait.
         let name = core.name_for_call(1);
-        core.attach_pull(1, &name, (1_000_000, 100, false)).expect("room");
+        core.attach_pull(1, &name, (1_000_000, 100, false)).expect("capacity");
         core.set_credit(1, 1, 1);
         while let Some(action) = core.step() {
             match action {
@@ -81,7 +81,7 @@ fn a_message_costs_the_same_however_many_consumers_there_are() {
         let cost = |consumers: u64| {
             let mut core = core_of(kind, 0);
             for id in 1..=consumers {
-                core.attach(id, &format!("consumer-{id:06}"), &[]).expect("room");
+                core.attach(id, &format!("consumer-{id:06}"), &[]).expect("capacity");
                 core.on_credit(id, MANY, MANY);
             }
             deliveries(&mut core);
@@ -103,14 +103,14 @@ fn a_lost_consumer_costs_what_it_held() {
     for kind in [Kind::Shared, Kind::KeyShared] {
         let cost = |others: u64| {
             let mut core = core_of(kind, others);
-            core.attach(1, "busy", &[]).expect("room");
+            core.attach(1, "busy", &[]).expect("capacity");
             core.on_credit(1, others, MANY);
             assert_eq!(deliveries(&mut core).len() as u64, others);
             let odd = (0..others / 2).map(|n| (2 * n + 1, 2 * n + 2)).collect();
             let who = Presented { consumer: 1, attempt: 1, earlier: false };
             core.settle(who, Verb::Accept { runs: odd }).expect("held");
             deliveries(&mut core);
-            core.attach(2, "lost", &[]).expect("room");
+            core.attach(2, "lost", &[]).expect("capacity");
             core.on_credit(2, 2, MANY);
             core.on_end(others + 2);
             deliveries(&mut core);
@@ -129,7 +129,7 @@ fn a_lost_consumer_costs_what_it_held() {
 fn a_message_delivered_again_costs_the_same_however_many_are_beside_it() {
     let cost = |messages: u32| {
         let mut core = core_of(Kind::Shared, messages.into());
-        core.attach(1, "a", &[]).expect("room");
+        core.attach(1, "a", &[]).expect("capacity");
         core.on_credit(1, messages.into(), MANY);
         let of_batch = |core: &mut Core<Stored>| {
             let mut given = 0;

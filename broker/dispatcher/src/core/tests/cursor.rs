@@ -1,4 +1,4 @@
-//! The cursor has its limits, and others settle too.
+//! The cursor's limits, and settles that come from elsewhere.
 
 use super::*;
 
@@ -22,11 +22,11 @@ fn a_policy_that_settles_by_itself_takes_messages_from_whoever_has_them() {
     assert_eq!(deliveries(&mut core).len(), 25);
     core.on_cursor(10);
     let Some(Action::Revoke { consumer: 1, attempt: 1, runs, .. }) = core.step() else {
-        panic!("told")
+        panic!("reported")
     };
     assert_eq!(runs, [(0, 10)]);
     assert_eq!(core.backlog(), 20);
-    assert_eq!(deliveries(&mut core).len(), 5, "there is room for the rest");
+    assert_eq!(deliveries(&mut core).len(), 5, "the rest fits");
     let who = Presented { consumer: 1, attempt: 1, earlier: false };
     let late = core.settle(who, Verb::Accept { runs: vec![(9, 10)] });
     assert_eq!(late, Err(SettleRefused::NotHeld(9)));

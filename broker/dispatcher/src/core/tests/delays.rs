@@ -31,7 +31,7 @@ fn messages_beyond_the_limit_of_timers_are_deferred_and_hold_up_no_other() {
         delays: (base..(base + 1_000).min(many + 1)).map(due_of).collect(),
     };
     let mut core = Core::new(policy, tight, OWNER, Restored::default(), (many + 1, 1));
-    core.attach(1, "c", &[]).expect("room for one");
+    core.attach(1, "c", &[]).expect("capacity for one");
     core.on_credit(1, u64::MAX, u64::MAX);
     let mut come = vec![false; many as usize + 1];
     let mut now = 1_u64;

@@ -20,7 +20,7 @@ fn what_is_read_ahead_and_waits_for_its_time_is_explained_by_it() {
 }
 
 #[test]
-fn what_is_kept_after_a_crash_is_explained_by_the_name_of_its_consumer() {
+fn messages_reserved_after_a_crash_are_explained_by_the_name_of_their_consumer() {
     let policy = with_one(0).1;
     let lease = Lease {
         consumer: 5,

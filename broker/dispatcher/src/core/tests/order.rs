@@ -1,4 +1,4 @@
-//! In order: what waits comes before everything behind it.
+//! Ordered delivery: a waiting message precedes all later ones.
 
 use super::*;
 
@@ -24,7 +24,7 @@ fn offsets(core: &mut Core<Stored>) -> Vec<u64> {
 }
 
 #[test]
-fn what_a_lost_consumer_held_comes_first_also_after_its_backoff() {
+fn messages_of_a_lost_consumer_come_first_even_after_their_backoff() {
     for kind in ORDERED {
         let mut core = ordered(kind, 10, 100);
         joins(&mut core, 1, "a", 5);
@@ -81,7 +81,7 @@ fn an_accept_of_a_consumer_that_left_is_waited_for() {
 }
 
 #[test]
-fn what_waited_for_its_time_before_a_takeover_holds_back_what_is_behind_it_after() {
+fn a_message_delayed_before_a_takeover_still_blocks_later_ones_after_it() {
     let pending = vec![Redelivery { start: 2, end: 4, attempt: 2, due_ms: 100, suspect: None }];
     let restored = Restored { pending, ..Restored::default() };
     let policy = ordered(Kind::Exclusive, 0, 0).policy();

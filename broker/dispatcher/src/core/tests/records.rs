@@ -1,4 +1,4 @@
-//! What becomes durable: in parts that fit, and never the same thing again at once.
+//! Records are written in parts that fit, and the same record is never repeated at once.
 
 use geminga_proto::offset_set::OffsetSet;
 
@@ -47,7 +47,7 @@ fn run(core: &mut Core<Stored>) -> (u64, Vec<usize>) {
 }
 
 #[test]
-fn what_a_lost_consumer_held_is_recorded_in_parts_that_fit_and_comes_again() {
+fn messages_of_a_lost_consumer_are_recorded_in_parts_that_fit_and_redelivered() {
     let mut core = core_of(Kind::Shared, 0, 60_000);
     assert_eq!(run(&mut core).0, 60_000);
     let odd = (0..30_000).map(|n| (2 * n + 1, 2 * n + 2)).collect();

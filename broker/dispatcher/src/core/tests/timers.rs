@@ -9,7 +9,7 @@ const DAY_MS: u64 = 86_400_000;
 pub(super) struct Run {
     pub(super) core: Core<Stored>,
     log: Vec<Stored>,
-    /// How often each batch was read.
+    /// The number of reads of each batch.
     reads: Vec<u32>,
     records_fail: bool,
 }
@@ -204,7 +204,7 @@ fn a_batch_is_read_once_before_its_messages_come_due_one_by_one() {
 }
 
 #[test]
-fn a_batch_that_finds_no_room_in_memory_gives_all_that_is_due_for_one_read() {
+fn a_batch_that_does_not_fit_in_memory_delivers_all_due_messages_with_one_read() {
     let mut run = Run::new(Kind::Shared, MANY, 20, 100, scattered);
     run.core.on_timer_bytes_max(0);
     assert!(run.take().is_empty());

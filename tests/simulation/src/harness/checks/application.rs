@@ -21,8 +21,8 @@ use crate::harness::application::{
     events::{AppEvent, Exit, Outcome, Terms, WorkerEvent},
 };
 
-/// How long a message may wait although nothing holds it back.
-const PATIENCE_MS: u64 = 3_000;
+/// The time for which a message may wait although nothing blocks it.
+const TIMEOUT_MS: u64 = 3_000;
 /// The time that a lost consumer has to come back.
 const GRACE_MS: u64 = 5_000;
 /// Prefetched work of this length is a backlog.
@@ -71,7 +71,7 @@ struct Message {
     retry_ms: u64,
     /// It was lost alone, so it comes again after pauses of random length (L7).
     is_on_trial: bool,
-    /// How many more times it may be accepted or become a dead letter.
+    /// The number of further times that it may be accepted or dead-lettered.
     open: u32,
     /// Whether a handler still has to get it.
     owed: bool,
@@ -353,7 +353,7 @@ impl Subscription {
 
     fn dead(&mut self, now_ms: u64, number: u64) -> Verdict {
         let (subscription, attempts_max) = (self.number, self.terms.attempts_max);
-        let is_old = self.may_precede_seek(now_ms, PATIENCE_MS) || self.is_replaying;
+        let is_old = self.may_precede_seek(now_ms, TIMEOUT_MS) || self.is_replaying;
         let message = self.message(number);
         let failures = message.failures;
         if message.rejects > 0 {
@@ -426,11 +426,11 @@ impl Subscription {
 
     fn inspect(&self, now_ms: u64) -> Verdict {
         let all_connected = self.workers.values().all(|worker| worker.is_connected);
-        if now_ms < self.calm_ms + PATIENCE_MS || !all_connected {
+        if now_ms < self.calm_ms + TIMEOUT_MS || !all_connected {
             return Ok(());
         }
         let is_idle =
-            |worker: &&Worker| worker.held.is_empty() && worker.active_ms + PATIENCE_MS <= now_ms;
+            |worker: &&Worker| worker.held.is_empty() && worker.active_ms + TIMEOUT_MS <= now_ms;
         let idle = self.workers.values().filter(is_idle).count();
         // On the other types only the broker knows which worker a message is for.
         let is_shared = self.terms.kind == SubscriptionType::Shared;
@@ -447,7 +447,7 @@ impl Subscription {
             let prefetched = worker.held.values().filter(counts).count() as u64;
             must!(
                 "spread",
-                prefetched * self.terms.pace_ms < BACKLOG_MS,
+                prefetched * self.terms.interval_ms < BACKLOG_MS,
                 "a worker of subscription {} is idle, while worker {number} has prefetched {prefetched} messages",
                 self.number
             );
@@ -458,7 +458,7 @@ impl Subscription {
     fn none_waits(&self, now_ms: u64) -> Verdict {
         let held = self.workers.values().flat_map(|worker| worker.held.values());
         let held: BTreeSet<u64> = held.map(|held| held.message).collect();
-        let is_recent = |at_ms: u64| at_ms + PATIENCE_MS > now_ms;
+        let is_recent = |at_ms: u64| at_ms + TIMEOUT_MS > now_ms;
         let may_pause = |message: &Message| message.owed && message.is_on_trial;
         let is_retried = |message: &&Message| is_recent(message.retry_ms) || may_pause(message);
         let retried: Vec<&Message> = self.messages.values().filter(is_retried).collect();

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Verdict, must};
 use crate::harness::history::Event;
 
-/// What a dispatcher was told to be durable.
+/// The changes that were reported to a dispatcher as durable.
 #[derive(Clone, Debug, Default)]
-struct Told {
+struct Reported {
     accepted: BTreeSet<u64>,
-    /// By offset: the owner that was told, the least attempt of the next delivery, and when it is due.
+    /// By offset: the owner that was notified, the lowest attempt of the next delivery, and when it is due.
     failures: BTreeMap<u64, (u32, u32, u64)>,
     /// Dead letters, which are never delivered again.
     dead: BTreeSet<u64>,
@@ -17,13 +17,13 @@ struct Told {
     with: BTreeMap<u64, u64>,
 }
 
-/// What is known of the run's one subscription.
+/// The known state of the run's one subscription.
 #[derive(Default)]
 pub(crate) struct DispatchChecks {
     promises: Promises,
-    told: Told,
-    /// By owner: what was durable when its load began, and what it was told since.
-    of_owner: BTreeMap<u32, Told>,
+    reported: Reported,
+    /// By owner: the state that was durable when its load began, and the changes reported to it since.
+    of_owner: BTreeMap<u32, Reported>,
     /// Deliveries by offset and attempt.
     deliveries: BTreeMap<(u64, u32), u64>,
     /// Deliveries of an offset, and how often it was given back without counting.
@@ -42,7 +42,7 @@ pub(crate) struct DispatchChecks {
     copied: BTreeSet<u64>,
 }
 
-/// What the subscription promises.
+/// The subscription's guarantees.
 #[derive(Clone, Copy, Debug, Default)]
 struct Promises {
     key_order: bool,
@@ -62,7 +62,7 @@ impl DispatchChecks {
                 Ok(())
             }
             Event::LoadBegun { owner, .. } => {
-                self.of_owner.insert(*owner, self.told.clone());
+                self.of_owner.insert(*owner, self.reported.clone());
                 Ok(())
             }
             Event::Dispatched { owner, consumer, attempt, now_ms, messages } => {
@@ -101,16 +101,16 @@ impl DispatchChecks {
                 self.when_asked.insert(*offset, self.highest.get(key).copied());
                 Ok(())
             }
-            Event::AcceptTold { owner, offsets } => {
+            Event::AcceptReported { owner, offsets } => {
                 offsets.iter().try_for_each(|offset| self.accepted(*owner, *offset))
             }
-            Event::FailureTold { owner, items } => {
+            Event::FailureReported { owner, items } => {
                 let own = self.of_owner.entry(*owner).or_default();
-                for told in [own, &mut self.told] {
+                for reported in [own, &mut self.reported] {
                     for (start, end, attempt, due) in items {
                         for offset in *start..*end {
                             // The answer to an earlier owner may come after one to a later owner.
-                            let known = told.failures.entry(offset).or_default();
+                            let known = reported.failures.entry(offset).or_default();
                             if known.0 <= *owner {
                                 *known = (*owner, *attempt, *due);
                             }
@@ -119,7 +119,7 @@ impl DispatchChecks {
                 }
                 Ok(())
             }
-            Event::DeadTold { owner, offsets } => {
+            Event::DeadReported { owner, offsets } => {
                 self.of_owner.entry(*owner).or_default().dead.extend(offsets);
                 Ok(())
             }
@@ -162,18 +162,18 @@ impl DispatchChecks {
         now_ms: u64,
         (offset, key, deliver_at): (u64, u32, u64),
     ) -> Verdict {
-        let told = self.of_owner.entry(owner).or_default();
+        let reported = self.of_owner.entry(owner).or_default();
         must!(
             "I14",
-            !told.accepted.contains(&offset),
+            !reported.accepted.contains(&offset),
             "{offset} is delivered by owner {owner} though its accept was confirmed before"
         );
         must!(
             "I14",
-            !told.dead.contains(&offset),
+            !reported.dead.contains(&offset),
             "{offset} is delivered by owner {owner} though it was a dead letter before"
         );
-        if let Some((_, least, due)) = told.failures.get(&offset) {
+        if let Some((_, least, due)) = reported.failures.get(&offset) {
             must!(
                 "I14",
                 attempt >= *least,
@@ -217,7 +217,7 @@ impl DispatchChecks {
         Ok(())
     }
 
-    /// Whether a message was delivered as this attempt. Losses that did not count at first may count together later (L7).
+    /// Whether a message was delivered as this attempt. Losses that were not counted at first may be counted together later (L7).
     fn has_had(&self, offset: u64, attempt: u32) -> bool {
         let lost = self.given_back.get(&offset).is_some_and(|times| *times > 0);
         let total = self.totals.get(&offset).copied().unwrap_or(0);
@@ -227,7 +227,7 @@ impl DispatchChecks {
     fn accepted(&mut self, owner: u32, offset: u64) -> Verdict {
         let own = self.of_owner.entry(owner).or_default();
         own.accepted.insert(offset);
-        self.told.accepted.insert(offset);
+        self.reported.accepted.insert(offset);
         let Some(key) = self.keys.get(&offset).copied().filter(|_| self.asked.contains(&offset))
         else {
             return Ok(());
@@ -270,7 +270,7 @@ impl DispatchChecks {
             );
         }
         self.copied.insert(offset);
-        self.told.dead.insert(offset);
+        self.reported.dead.insert(offset);
         self.of_owner.entry(owner).or_default().dead.insert(offset);
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! How what is known of keys follows the states of offsets, and the consumers.
+//! Updates the key state when offsets or consumers change.
 
 use super::{
     super::{State, offsets::Changed},

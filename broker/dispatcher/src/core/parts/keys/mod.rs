@@ -1,4 +1,4 @@
-//! Order per key: which messages of a key-shared subscription may go to whom.
+//! Per-key ordering: decides which messages of a key-shared subscription may go to which consumer.
 
 mod follow;
 mod seats;
@@ -14,7 +14,7 @@ use crate::{KeyRange, RangeSet, looked::look};
 /// Messages that are looked past because their consumer or key is not ready.
 const LOOK_PAST_MAX: u64 = 100_000;
 
-/// What is known of keys; empty but for key-shared subscriptions.
+/// The state of keys; empty except on key-shared subscriptions.
 ///
 /// A message is first delivered only when no earlier one of its key hash waits, or is with another consumer than the one that has
 /// the hash. A hash whose range moved goes on once its former consumer holds nothing of it (L5).
@@ -82,13 +82,13 @@ impl Keys {
         (*of == hash).then_some((*offset, *ready))
     }
 
-    /// Who holds messages of this hash.
+    /// The consumer that holds messages with this hash.
     fn holder(&self, hash: u32) -> Option<u64> {
         let ((of, _), by) = self.held.range((hash, 0)..).next()?;
         (*of == hash).then_some(*by)
     }
 
-    /// Who holds messages of this one's key.
+    /// The consumer that holds messages with this message's key.
     pub(crate) fn key_holder(&self, offset: u64) -> Option<u64> {
         self.holder(*self.hash_of.get(&offset)?)
     }
@@ -151,7 +151,7 @@ impl Keys {
         self.doubt
     }
 
-    /// What consumers hold of the keys of these messages, behind the first of each key.
+    /// The held messages that have the keys of these messages and follow the first one of each key.
     pub(crate) fn held_behind(&self, runs: &[StateRun]) -> Vec<u64> {
         let mut firsts: BTreeMap<u32, u64> = BTreeMap::new();
         for (start, end, _) in runs {

@@ -13,7 +13,7 @@ impl Keys {
 
     /// Whether this name is to have keys.
     pub(crate) fn set_candidate(&mut self, name: String, is_one: bool) {
-        // A table outlives its last consumer, so a full one may have room.
+        // A table outlives its last consumer, so a full table may still have a free slot.
         let counts = self.candidates.len() < SLOTS || !self.seats.are_all_before(&name);
         let changed =
             if is_one { self.candidates.insert(name) } else { self.candidates.remove(&name) };

@@ -1,4 +1,4 @@
-//! Whose turn it is, of the consumers that could take a message that has waited.
+//! Takes turns among the consumers that could receive a message that has waited.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! Which messages consumers have accepted, as far as is remembered: a consumer that accepts again, for want of an answer, is
-//! answered with success. Of a consumer that left, a caller for instance, it is remembered for a while.
+//! Remembers which messages consumers recently accepted, so that an accept that is repeated after a lost answer succeeds. This is
+//! also kept for a while after a consumer, such as a caller, has left.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,7 +10,7 @@ const RUNS_MAX: usize = 1_024;
 /// Runs that are remembered of all consumers that left.
 const LEFT_RUNS_MAX: usize = 16_384;
 
-/// What one consumer has accepted: the latest runs, by offset.
+/// The latest runs that one consumer has accepted, by offset.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Accepted(RangeSet);
 
@@ -31,7 +31,7 @@ impl Accepted {
     }
 }
 
-/// What consumers that left had accepted. Whoever left first is forgotten first.
+/// The messages accepted by consumers that have left. The consumer that left first is forgotten first.
 #[derive(Debug, Default)]
 pub(super) struct AcceptedByLeft {
     by: BTreeMap<u64, Accepted>,

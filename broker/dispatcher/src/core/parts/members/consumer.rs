@@ -1,9 +1,9 @@
-//! One consumer: how it is connected, what it may still take, and what it holds.
+//! One consumer: its connection, its remaining credit, and the messages that it holds.
 
 use super::{accepted::Accepted, lot::Lot, window::Window};
 use crate::{ConsumerSeen, Kind, RangeSet};
 
-/// How a consumer is connected.
+/// The way in which a consumer is connected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Link {
     Stream,
@@ -114,18 +114,19 @@ impl Consumer {
         self.granted_bytes.saturating_sub(self.used_bytes)
     }
 
-    /// How many messages it could take now, when it may hold so many.
-    pub(crate) fn room(&self, held_max: u64) -> u64 {
+    /// The number of messages that it could take now, if it may hold `held_max`.
+    pub(crate) fn capacity(&self, held_max: u64) -> u64 {
         if !self.is_here() || !self.outbox_open {
             return 0;
         }
-        self.credit().min(held_max.saturating_sub(self.held.len())).min(self.prefetch_room())
+        self.credit().min(held_max.saturating_sub(self.held.len())).min(self.prefetch_capacity())
     }
 
-    /// Messages that its lot and its window have room for.
-    pub(crate) fn prefetch_room(&self) -> u64 {
-        let window = self.window.as_ref().map_or(u64::MAX, |window| window.room(self.held.len()));
-        self.lot.room().min(window)
+    /// The number of messages that its lot and its window still allow.
+    pub(crate) fn prefetch_capacity(&self) -> u64 {
+        let window =
+            self.window.as_ref().map_or(u64::MAX, |window| window.capacity(self.held.len()));
+        self.lot.capacity().min(window)
     }
 
     /// Whether it gets suspects as any other messages, because it may wait for more before it settles.
@@ -156,7 +157,7 @@ impl Consumer {
     /// A suspect is next, whose holder holds at most `lot` messages. False: the consumer holds too many.
     pub(crate) fn limit_to(&mut self, lot: u64, timeout_ms: u64, now_ms: u64) -> bool {
         self.lot.limit(lot.saturating_sub(self.held.len()), timeout_ms, now_ms);
-        self.lot.room() > 0
+        self.lot.capacity() > 0
     }
 
     pub(crate) fn stop_draining(&mut self) {
@@ -274,7 +275,7 @@ impl Consumer {
         }
     }
 
-    /// What it held, and what it had accepted.
+    /// Returns the messages that it held, and those that it had accepted.
     pub(super) fn leave(self) -> (RangeSet, Accepted) {
         (self.held, self.accepted)
     }

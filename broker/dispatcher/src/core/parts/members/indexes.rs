@@ -1,4 +1,4 @@
-//! What is known of all consumers without looking at each.
+//! Indexes that answer questions about all consumers without visiting each.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ pub(super) struct Indexes {
     pub(super) idle: usize,
     /// Those that hold far more than they settle (L8).
     pub(super) hoarders: BTreeSet<u64>,
-    /// Those whose connection or room changes by time alone, as (when, who).
+    /// Consumers whose connection or capacity changes with time alone, as (time, consumer).
     pub(super) timed: BTreeSet<(u64, u64)>,
     /// Names that may have become candidates, or ceased to be.
     pub(super) changed: BTreeSet<String>,
@@ -28,9 +28,9 @@ impl Indexes {
     /// A consumer or the time changed.
     pub(super) fn follow(&mut self, id: u64, known: &mut Consumer, terms: &Terms) {
         known.follow_window(terms.now());
-        let room = known.room(terms.limits().unacked_per_consumer_max);
-        self.set_wants(id, known, (room, if room > 0 { known.credit_bytes() } else { 0 }));
-        self.set_idle(known, room > 0 && known.held().is_empty());
+        let capacity = known.capacity(terms.limits().unacked_per_consumer_max);
+        self.set_wants(id, known, (capacity, if capacity > 0 { known.credit_bytes() } else { 0 }));
+        self.set_idle(known, capacity > 0 && known.held().is_empty());
         self.set_hoards(id, known.hoards());
         self.set_due(id, known, known.next_due(terms.now(), terms.limits().grace_ms));
         self.set_candidate(known, known.is_candidate(terms.kind(), terms.now()));

@@ -21,7 +21,7 @@ pub(super) struct Timeout {
 }
 
 impl Lot {
-    pub(super) fn room(self) -> u64 {
+    pub(super) fn capacity(self) -> u64 {
         match self {
             Self::Unlimited | Self::Waived(_) => u64::MAX,
             Self::Draining(_) => 0,
@@ -29,13 +29,13 @@ impl Lot {
         }
     }
 
-    /// A suspect is next, whose lot has `room` for further messages.
-    pub(super) fn limit(&mut self, room: u64, length_ms: u64, now_ms: u64) {
+    /// A suspect is next, whose lot has `capacity` for further messages.
+    pub(super) fn limit(&mut self, capacity: u64, length_ms: u64, now_ms: u64) {
         let timeout = Timeout { since: now_ms, length_ms };
         *self = match *self {
-            Self::Unlimited if room == 0 => Self::Draining(timeout),
-            Self::Unlimited => Self::Open { left: room, timeout },
-            Self::Open { left, .. } => Self::Open { left: left.min(room), timeout },
+            Self::Unlimited if capacity == 0 => Self::Draining(timeout),
+            Self::Unlimited => Self::Open { left: capacity, timeout },
+            Self::Open { left, .. } => Self::Open { left: left.min(capacity), timeout },
             unchanged => unchanged,
         };
     }

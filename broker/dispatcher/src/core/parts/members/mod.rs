@@ -15,13 +15,13 @@ use self::{accepted::AcceptedByLeft, indexes::Indexes, suspects::Suspects};
 use super::offsets::Changed;
 use crate::{Batch, Core, RangeSet, looked::look};
 
-/// How the names of callers begin that gave none.
+/// The prefix of the names of callers that gave no name.
 pub(crate) const NAMELESS: &str = "pull#";
 
 /// The consumers that are here or may come back, by their instance.
 ///
-/// What each holds follows the states of offsets: `Core::put` alone changes it, by a [`Changed`]. The indexes
-/// follow each change of a consumer: nobody gets one to change but by [`Core::change_consumer`], which sees to them.
+/// The messages that each consumer holds follow the states of offsets: only `Core::put` changes them, through a [`Changed`].
+/// Consumers can be modified only through [`Core::change_consumer`], which keeps the indexes up to date.
 #[derive(Debug)]
 pub(crate) struct Members {
     consumers: BTreeMap<u64, Consumer>,
@@ -32,16 +32,16 @@ pub(crate) struct Members {
     /// Whether consumers that come get a prefetch window.
     windows: bool,
     pub(crate) suspects: Suspects,
-    /// How often offsets changed their state.
+    /// The number of state changes of offsets.
     changes: u64,
-    /// Who was given something last: on shared subscriptions the next one behind it has its turn.
+    /// The consumer that was served last. On shared subscriptions the one after it is next.
     served: u64,
     accepted_by_left: AcceptedByLeft,
     /// Until then consumers of the owner before may come back for what they held (L4).
     grace_until: u64,
     /// The names of consumers of the owner before.
     earlier_names: BTreeMap<u64, String>,
-    /// What is kept for them, by name.
+    /// The runs that are reserved for them, by name.
     kept: BTreeMap<String, Vec<(u64, u64)>>,
 }
 
@@ -279,7 +279,7 @@ impl<B: Batch> Core<B> {
         self.change_consumer(id, |_| ());
     }
 
-    /// What consumers hold follows the states of offsets, and a message that is settled is no suspect.
+    /// Updates the messages that consumers hold from the states of offsets. A settled message is no longer a suspect.
     pub(crate) fn holders_follow(&mut self, changed: &Changed) {
         self.members.changes += 1;
         if changed.state().is_none() {

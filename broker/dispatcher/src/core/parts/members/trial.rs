@@ -114,7 +114,7 @@ impl Trial {
         }
     }
 
-    /// The message's consumer was lost at this time, and held no other. False: the loss does not count.
+    /// Notes that the message's consumer was lost at this time and held no other message. Returns false if the loss is not counted.
     pub(crate) fn lost_alone(&mut self, lost_ms: u64) -> bool {
         let stage = std::mem::take(&mut self.stage);
         if let Stage::Delivered(Pause { began_ms, length_ms, range_ms }) = stage {

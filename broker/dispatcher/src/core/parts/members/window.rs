@@ -61,7 +61,7 @@ impl Window {
     }
 
     /// Messages that a consumer may get while it holds so many.
-    pub(super) fn room(&self, held: u64) -> u64 {
+    pub(super) fn capacity(&self, held: u64) -> u64 {
         if self.doubles_at.is_some() { 0 } else { self.size().saturating_sub(held) }
     }
 

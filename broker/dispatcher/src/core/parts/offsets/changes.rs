@@ -1,4 +1,4 @@
-//! Every change of what an offset is, and what follows from it in other parts.
+//! All changes of an offset's state, and their effects on other parts.
 
 use geminga_proto::offset_set::OffsetSet;
 
@@ -47,7 +47,7 @@ impl<B: Batch> Core<B> {
         self.offsets.skip_settled();
     }
 
-    /// Mark-delete stands here now, whoever settled what lies below: it may have been a policy (retention, quota).
+    /// Moves mark-delete here. A consumer or a policy (retention, quota) may have settled the messages below.
     pub(crate) fn settle_below(&mut self, mark_delete: u64) {
         if mark_delete > self.offsets.mark_delete {
             self.put(self.offsets.mark_delete, mark_delete, None);

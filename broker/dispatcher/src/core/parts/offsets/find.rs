@@ -1,4 +1,4 @@
-//! What is asked about offsets.
+//! Queries about offsets.
 
 use std::ops::Bound;
 
@@ -130,7 +130,7 @@ impl Offsets {
 
     /// Whether as much is out of order as may be.
     pub(crate) fn full(&self, parked_max: u64) -> bool {
-        // Delayed messages take half of the room at most: further ones are deferred.
+        // Delayed messages use at most half of the capacity; further ones are deferred.
         let parked = match self.kind {
             Kind::Shared => self.timers() / 2,
             Kind::KeyShared => (self.timers() / 2).max(self.ready()),
@@ -156,8 +156,8 @@ impl Offsets {
         self.counts.unacked
     }
 
-    /// How many messages may be given while `most` may be unacked. Where that is none, and the cursor takes no further run, the
-    /// first message that is not settled may still be given: the others cannot be settled before it, and it makes no run.
+    /// The number of messages that may be delivered when at most `most` may be unacked. If that is zero and the cursor accepts no
+    /// further run, the first unsettled message may still be delivered: the others cannot be settled before it, and it adds no run.
     pub(crate) fn unacked_left(&self, most: u64) -> u64 {
         let left = most.saturating_sub(self.counts.unacked);
         let first = || self.state(self.mark_delete);
@@ -196,7 +196,7 @@ impl Offsets {
         Some((*start, *end, self.state(*start)?))
     }
 
-    /// What waits for a time, the next due first, behind this place: (due, start, end, attempt).
+    /// The delayed runs after this position, earliest due first: (due, start, end, attempt).
     pub(crate) fn delayed(
         &self,
         after: (u64, u64),

@@ -1,4 +1,4 @@
-//! What each offset is, and everything that follows from it.
+//! The state of each offset, and everything that is derived from it.
 
 mod changes;
 mod deferred;
@@ -56,7 +56,7 @@ pub(crate) struct Offsets {
     cursor_pending_runs: usize,
 }
 
-/// How many messages are in which states.
+/// The number of messages in each state.
 #[derive(Debug, Default)]
 struct Counts {
     /// Waiting or ready.

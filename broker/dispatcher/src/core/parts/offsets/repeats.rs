@@ -1,5 +1,5 @@
-//! Messages that were accepted again while the record of an earlier accept was on its way. Any of these records settles them, so
-//! they are settling until all have failed.
+//! Messages that were accepted again while the record of an earlier accept was in flight. Any of these records settles them, so
+//! they remain settling until all have failed.
 
 use super::{Offsets, StateRun};
 use crate::{RangeSet, Run};

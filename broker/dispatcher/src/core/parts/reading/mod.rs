@@ -15,8 +15,8 @@ const REPLAY_MESSAGES: u64 = 1_024;
 /// A fresh read asks for so many more messages for each delayed one that was passed since the read before it.
 const PER_DELAYED: u64 = 4;
 
-/// Fresh batches lie in a queue, in the order of the log; those with something to be delivered again lie beside it, each as long
-/// as something of it is ready. For each of the two one read at most is on its way. Reads for timers count as the second kind.
+/// Fresh batches are in a queue, in log order. Batches for redelivery are kept beside it, each as long as any of its messages is
+/// ready. At most one read of each kind is in flight. Reads for timers count as the second kind.
 #[derive(Debug)]
 pub(crate) struct Reading<B> {
     queue: VecDeque<B>,
@@ -24,17 +24,17 @@ pub(crate) struct Reading<B> {
     queued_messages: u64,
     /// Delayed messages that were passed since the last fresh read began. They used no credit, and more are likely to follow.
     passed: u64,
-    /// Where the next fresh read begins, at the earliest: behind the queue.
+    /// The earliest start of the next fresh read: the end of the queue.
     next: u64,
     replay: Replay<B>,
     timed: Timed<B>,
     /// A ready offset whose batch is not in memory.
     missing: Option<u64>,
-    /// Where the fresh read began that is on its way.
+    /// The start of the fresh read in flight.
     fresh_from: Option<u64>,
-    /// Where the read for a redelivery began that is on its way.
+    /// The start of the redelivery read in flight.
     replay_from: Option<u64>,
-    /// Where the last one began.
+    /// The start of the last redelivery read.
     replayed_from: Option<u64>,
     /// A read failed: none begins until the pause after it is over.
     failed: bool,
@@ -102,15 +102,15 @@ impl<B: Batch> Reading<B> {
         self.missing = offset;
     }
 
-    /// Keeps a batch if something of it is ready and there is room.
+    /// Keeps a batch if any of its messages is ready and there is space.
     pub(crate) fn keep(&mut self, batch: B, offsets: &Offsets, bytes_max: u64) {
-        let room = bytes_max.saturating_sub(self.replay.bytes());
-        if has_ready(&batch, offsets) && batch.bytes() <= room {
+        let capacity = bytes_max.saturating_sub(self.replay.bytes());
+        if has_ready(&batch, offsets) && batch.bytes() <= capacity {
             self.replay.put(batch);
         }
     }
 
-    /// Something of these offsets is not ready any more: batches that hold nothing else make room.
+    /// Some of these offsets are no longer ready: drops the batches that hold no other ready message.
     pub(crate) fn drop_replayed(&mut self, run: (u64, u64), offsets: &Offsets) {
         self.replay.drop_unwanted(run, |batch| has_ready(batch, offsets));
     }
@@ -136,7 +136,7 @@ impl<B: Batch> Reading<B> {
         let until = offsets.ready_end_below(from + messages.min(REPLAY_MESSAGES));
         let half = (bytes_max / 2).max(1);
         if self.replay.bytes() > half {
-            self.replay.clear(); // what is not wanted first makes room: it is read again
+            self.replay.clear(); // free the batches that are not needed first; they are read again
         }
         (self.replay_from, self.replayed_from) = (Some(from), Some(from));
         Some(Action::Read {
@@ -164,7 +164,7 @@ impl<B: Batch> Reading<B> {
         Action::Read { of: ReadOf::Replay, generation, from, bytes_max: half, messages_max }
     }
 
-    /// Whether the queue has room for another fresh read, and none is on its way.
+    /// Whether the queue has space for another fresh read, and none is in flight.
     pub(crate) fn may_read_fresh(&self, bytes_max: u64) -> bool {
         self.fresh_from.is_none() && self.queued_bytes * 2 <= bytes_max
     }
@@ -237,7 +237,7 @@ impl<B: Batch> Reading<B> {
         self.failed
     }
 
-    /// Where the last read for a redelivery began.
+    /// The start of the last redelivery read.
     pub(crate) fn replayed_from(&self) -> Option<u64> {
         self.replayed_from
     }

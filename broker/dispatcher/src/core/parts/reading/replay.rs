@@ -1,4 +1,4 @@
-//! Batches in memory for what is delivered again.
+//! Batches that are kept in memory for redeliveries.
 
 use std::collections::BTreeMap;
 

@@ -23,7 +23,7 @@ pub(crate) struct Timed<B> {
     checks: BTreeSet<(u64, u64)>,
     bytes: u64,
     bytes_max: u64,
-    /// The last batch found no room.
+    /// The last batch did not fit.
     full: bool,
     /// The last timer that was read ahead for, as (due, offset).
     last_timer: (u64, u64),
@@ -47,7 +47,7 @@ impl<B: Batch> Timed<B> {
         self.bytes_max = bytes_max;
     }
 
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         !self.full && self.bytes < self.bytes_max
     }
 
@@ -57,7 +57,7 @@ impl<B: Batch> Timed<B> {
         (offset < batch.end()).then_some(batch)
     }
 
-    /// Keeps a batch with delays, if it is needed soon and there is room.
+    /// Keeps a batch with delays, if it is needed soon and fits.
     pub(crate) fn offer(&mut self, batch: &B, now_ms: u64, offsets: &Offsets) {
         if self.batches.contains_key(&batch.base()) {
             return;

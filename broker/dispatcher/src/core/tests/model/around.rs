@@ -1,4 +1,4 @@
-//! The model carries out what the core wants.
+//! The model carries out the core's actions.
 
 use super::*;
 
@@ -23,7 +23,7 @@ impl Model {
                 Action::Record { id, change } => {
                     self.check_attempts(&change)?;
                     if let Change::Redeliver(items) = &change {
-                        // Where an attempt ended without a settle, its consumer was told or is lost.
+                        // If an attempt ended without a settle, its consumer was notified or is lost.
                         for offset in items.iter().flat_map(|item| item.start..item.end) {
                             if !self.settling.contains(&offset) {
                                 self.held.remove(&offset);
@@ -94,10 +94,8 @@ impl Model {
                 Change::Keys(_) => Vec::new(),
                 Change::Reset(_) => (0..self.end).collect(),
             };
-            if std::mem::take(&mut fail)
-                || self.durable.has_no_room(&change, holes_max(self.policy))
-            {
-                // The consumer that asked is told, and holds the messages as before.
+            if std::mem::take(&mut fail) || self.durable.is_full(&change, holes_max(self.policy)) {
+                // The consumer that asked is notified, and still holds the messages.
                 self.core.on_recorded(id, Err(RecordFailed));
                 let core = &self.core;
                 self.settling.retain(|offset| {

@@ -1,4 +1,4 @@
-//! What must hold of each delivery, and whenever the core has nothing to do.
+//! Invariants that must hold for each delivery, and whenever the core is idle.
 
 use super::*;
 
@@ -25,7 +25,7 @@ impl Model {
             if let Some((by, _)) = self.held.get(&offset)
                 && !self.peers.iter().any(|peer| peer.id == *by && peer.here)
             {
-                self.held.remove(&offset); // revoked, and nobody is there to be told
+                self.held.remove(&offset); // revoked, with no consumer to notify
             }
             prop_assert_eq!(self.held.get(&offset), None, "{} is held", offset);
             let (attempt, due) = self.durable.pending.get(&offset).copied().unwrap_or((1, 0));
@@ -113,7 +113,7 @@ impl Model {
         }
     }
 
-    /// Where attempts are limited, a message that can only have been prefetched uses none up (L7).
+    /// If attempts are limited, a message that can only have been prefetched uses no attempt (L7).
     pub(super) fn check_attempts(&self, change: &Change) -> Result<(), TestCaseError> {
         let counted: Vec<u64> = match change {
             Change::Redeliver(items) if self.policy.attempts_max > 0 => {
@@ -154,14 +154,14 @@ impl Model {
                 prop_assert_eq!(self.policy.kind, Kind::KeyShared);
             }
         }
-        let room = |peer: &Peer| {
+        let capacity = |peer: &Peer| {
             let held = self.held.values().filter(|held| held.0 == peer.id).count() as u64;
             peer.here
                 && peer.outbox
                 && peer.used < peer.granted
                 && held < LIMITS.unacked_per_consumer_max
         };
-        let all_free = self.peers.iter().all(room) && !self.peers.is_empty();
+        let all_free = self.peers.iter().all(capacity) && !self.peers.is_empty();
         if all_free && self.policy.kind == Kind::Shared && !self.core.reading.failed() {
             let stuck =
                 |by| matches!(by, HeldBy::NoCredit | HeldBy::NoConsumer | HeldBy::SlowConnection);

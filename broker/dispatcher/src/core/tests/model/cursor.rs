@@ -1,4 +1,4 @@
-//! What becomes of the cursor by each change.
+//! The effect of each change on the cursor.
 
 use super::*;
 
@@ -8,7 +8,7 @@ impl Durable {
     }
 
     /// Whether these accepts would make more runs of settled messages than there may be.
-    pub(super) fn has_no_room(&self, change: &Change, most: usize) -> bool {
+    pub(super) fn is_full(&self, change: &Change, most: usize) -> bool {
         let Change::Accept(runs) = change else { return false };
         let count = |settled: &BTreeSet<u64>| {
             let mark = (0..).find(|offset| !settled.contains(offset)).expect("some");

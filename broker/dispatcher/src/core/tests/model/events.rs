@@ -1,4 +1,4 @@
-//! What may happen, and how the core hears of it.
+//! The possible events, and how they are reported to the core.
 
 use super::*;
 use crate::{Rate, Rates};

@@ -13,7 +13,7 @@ use self::events::{Event, event};
 use super::*;
 use crate::{KeyRange, Throttle};
 
-/// One of two shared and key-shared subscriptions has room for two timers only, and defers other delayed messages.
+/// Half of the shared and key-shared subscriptions have only two timers, and defer other delayed messages.
 fn limits(policy: Policy) -> CoreLimits {
     let tight = policy.kind.is_shared() && policy.attempts_max % 2 == 1;
     CoreLimits { parked_messages_max: if tight { 2 } else { LIMITS.parked_messages_max }, ..LIMITS }
@@ -51,7 +51,7 @@ struct Model {
     records: VecDeque<(u64, Change)>,
     peers: Vec<Peer>,
     next_id: u64,
-    /// Which consumer holds an offset, and under which attempt, as far as consumers know.
+    /// The consumer that holds each offset, and its attempt, as far as consumers know.
     held: BTreeMap<u64, (u64, u32)>,
     /// The settles of these offsets are on their way.
     settling: BTreeSet<u64>,

@@ -39,9 +39,9 @@ impl Batch for Single {
     }
 }
 
-pub(super) struct Crowd {
+pub(super) struct ManyConsumers {
     pub(super) core: Core<Single>,
-    /// What was delivered and is not accepted, as (consumer, offset), the oldest first.
+    /// Delivered messages that are not accepted yet, as (consumer, offset), oldest first.
     pub(super) held: VecDeque<(u64, u64)>,
     /// Reads are not answered.
     pub(super) reads_hang: bool,
@@ -49,7 +49,7 @@ pub(super) struct Crowd {
     parked: u64,
 }
 
-impl Crowd {
+impl ManyConsumers {
     /// Consumers are numbered from 1. Limits are the broker's, but for their number.
     pub(super) fn new(kind: Kind, consumers: u64, parked: u64) -> Self {
         let policy =
@@ -63,16 +63,17 @@ impl Crowd {
             ..LIMITS
         };
         let core = Core::new(policy, limits, OWNER, Restored::default(), (0, 1));
-        let mut crowd = Self { core, held: VecDeque::new(), reads_hang: false, parked };
-        (1..=consumers).for_each(|id| crowd.join(id, &name(id)));
-        crowd.run();
-        crowd.publish(parked);
-        assert_eq!(crowd.core.gauges(), (parked, consumers));
-        crowd
+        let mut consumers_under_test =
+            Self { core, held: VecDeque::new(), reads_hang: false, parked };
+        (1..=consumers).for_each(|id| consumers_under_test.join(id, &name(id)));
+        consumers_under_test.run();
+        consumers_under_test.publish(parked);
+        assert_eq!(consumers_under_test.core.gauges(), (parked, consumers));
+        consumers_under_test
     }
 
     pub(super) fn join(&mut self, id: u64, name: &str) {
-        self.core.attach(id, name, &[]).expect("room");
+        self.core.attach(id, name, &[]).expect("capacity");
         self.core.on_credit(id, CREDIT, FAR);
     }
 

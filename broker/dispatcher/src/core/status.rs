@@ -1,4 +1,4 @@
-//! The state in numbers and names.
+//! Statistics and accessors for the core's state.
 
 use super::{Batch, Core, Kind, Policy, Tally};
 
@@ -9,7 +9,7 @@ impl<B: Batch> Core<B> {
         self.terms.policy()
     }
 
-    /// Who gets messages.
+    /// The subscription type.
     #[must_use]
     pub fn kind(&self) -> Kind {
         self.terms.kind()
@@ -39,18 +39,18 @@ impl<B: Batch> Core<B> {
         (self.offsets.waiting(), self.members.len() as u64)
     }
 
-    /// What was counted since the last call.
+    /// The counts since the last call.
     pub fn take_tally(&mut self) -> Tally {
         self.out.take_tally()
     }
 
-    /// How many dead letters were decided so far.
+    /// The number of dead letters decided so far.
     #[must_use]
     pub fn dead_letters(&self) -> u64 {
         self.dead_letters.last()
     }
 
-    /// How often the subscription was moved, modulo 256: it tells deliveries apart whose attempt is the same.
+    /// The subscription's number of seeks, modulo 256. It distinguishes deliveries that have the same attempt.
     #[must_use]
     pub fn seeks(&self) -> u8 {
         self.records.generation() as u8
@@ -78,8 +78,8 @@ impl<B: Batch> Core<B> {
         self.members.iter().map(|(id, consumer)| (id, consumer.name()))
     }
 
-    /// Whether nobody is there, nobody may come back, and nothing goes on: the task may end. What waits for a time is durable, or
-    /// found again by reading; without consumers it needs no timer.
+    /// Whether the task may end: no consumer is attached or may reconnect, and nothing is in progress. Delays are durable, or found
+    /// again by reading, and need no timer without consumers.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.members.len() == 0
@@ -91,7 +91,7 @@ impl<B: Batch> Core<B> {
             && self.rate.owes_nothing()
     }
 
-    /// Whether something is on its way that may bring more to deliver, without anybody's doing.
+    /// Whether work in flight may make more messages deliverable without further input.
     #[must_use]
     pub fn expects_more(&self) -> bool {
         let ending = self.offsets.any_ending() && !self.records.failed();
@@ -107,7 +107,7 @@ impl<B: Batch> Core<B> {
             || self.offsets.next_fresh(frontier, end).is_some()
     }
 
-    /// What waits for a time: (due, start, end, attempt), the next due first, after this place.
+    /// The delayed runs after this position, earliest due first: (due, start, end, attempt).
     #[must_use]
     pub fn delayed(&self, after: (u64, u64), most: usize) -> Vec<(u64, u64, u64, u32)> {
         self.offsets.delayed(after).take(most).collect()
@@ -115,7 +115,7 @@ impl<B: Batch> Core<B> {
 
     /// Ranges whose delayed messages must be looked for in the log: the deferred ones, and the fresh ones.
     #[must_use]
-    pub fn not_told_apart(&self) -> Vec<(u64, u64)> {
+    pub fn indistinct(&self) -> Vec<(u64, u64)> {
         let mut runs = self.offsets.deferred_ranges();
         runs.push((self.offsets.frontier(), u64::MAX));
         runs
