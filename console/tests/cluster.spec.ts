@@ -31,7 +31,7 @@ test('a broker is drained and taken back, and when it is killed the other shows 
   await expect(row(page, 'Brokers', 'broker-2')).toContainText('drained0 left');
   await expect(page.getByRole('progressbar', { name: 'Drain of broker-2' })).toHaveJSProperty('value', 1);
   await expect(button(page, 'Drain broker-1')).toHaveCount(0);
-  await change(page, 'Cancel the drain of broker-2');
+  await change(page, 'Cancel drain of broker-2');
   await expect(row(page, 'Brokers', 'broker-2')).toContainText(/serving[1-9]/);
 
   await page.goto(first.page(`/topics/${TOPIC}/subscriptions/work`));

@@ -41,7 +41,7 @@ function Drain({ kind, id, draining }: { kind: keyof typeof WORDS; id: string; d
     return draining ? `The drain of ${id} was cancelled.` : `${id} is being drained.`;
   }
   return draining ? (
-    <Change key="back" label="Cancel drain" dismiss="Keep draining" title={`Cancel the drain of ${id}`} small run={run}>
+    <Change key="back" label="Cancel drain" dismiss="Keep draining" title={`Cancel drain of ${id}`} small run={run}>
       <p>The node receives its share of the load again.</p>
     </Change>
   ) : (
