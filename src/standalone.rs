@@ -1,4 +1,5 @@
-//! Everything in one process: metadata store, bookies, broker, health endpoint. A restart is a takeover like any other.
+//! Runs everything in one process: metadata store, bookies, broker and health endpoint. A restart is handled like any other
+//! takeover.
 //!
 //! ```text
 //! DIR/lock           one process at a time
@@ -23,8 +24,8 @@ use std::{
 
 use futures::future::join_all;
 use geminga_bookie::{
-    AutoRecoveryMetrics, Bookie, BookieConfig, BookieMetrics, BookieParts, READ_THREADS,
-    UPKEEP_THREADS,
+    AutoRecoveryMetrics, Bookie, BookieConfig, BookieMetrics, BookieParts, MAINTENANCE_THREADS,
+    READ_THREADS,
     auto_recovery::{AutoRecoveryConfig, AutoRecoveryParts},
     config::{journal_file_bytes, write_cache_bytes},
 };
@@ -38,7 +39,7 @@ use geminga_ledger::{
     bookie_rpc::loopback::Loopback,
 };
 use geminga_metadata::{
-    BUNDLES, EmbeddedStore, MetadataMetrics, MeteredStore, SharedStore, Standing, ensure_cluster,
+    BUNDLES, EmbeddedStore, LeaseStatus, MetadataMetrics, MeteredStore, SharedStore, ensure_cluster,
 };
 use geminga_runtime::{
     clock::{SharedClock, SystemClock},
@@ -58,17 +59,17 @@ use tokio::{
 pub(crate) const BOOKIES_MAX: u32 = 16;
 /// Time for tasks to end after the parts that they belong to.
 const STOP_GRACE: Duration = Duration::from_secs(5);
-/// How long to wait for a directory that is in use.
+/// The time to wait for a directory that is in use.
 const ENDING: Duration = Duration::from_secs(3);
 
-/// What to run, and where.
+/// The components to run, with their directories and addresses.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) data_dir: PathBuf,
     /// None: as many as the directory has, or one.
     pub(crate) bookies: Option<u32>,
     pub(crate) broker: BrokerConfig,
-    /// Whether the user has said who is let in.
+    /// Whether the user has chosen an authentication mode.
     pub(crate) is_auth_chosen: bool,
     pub(crate) health_listen: Option<SocketAddr>,
     /// Object storage for cold ledgers; none: everything stays on bookies.
@@ -89,7 +90,7 @@ pub(crate) enum StartError {
     #[error("the metadata store did not open: {}", with_causes(.0))]
     Metadata(#[from] geminga_metadata::OpenError),
     #[error(
-        "others can reach {0}, so say who is let in: --auth on (only by a grant), or --auth open (everybody may do everything)"
+        "other machines can reach {0}, so choose an access mode: --auth on (access needs a grant), or --auth open (everybody may do everything)"
     )]
     Exposed(SocketAddr),
     #[error("no data directory is named")]
@@ -105,20 +106,21 @@ pub(crate) enum StartError {
 }
 
 impl StartError {
-    /// What brings a bookie back that did not start. A new incarnation gives up its copies, so it is advised only where they are lost.
+    /// The recovery step for a bookie that did not start. A new incarnation discards the bookie's copies, so it is advised only if
+    /// they are already lost.
     fn way_back(&self) -> &'static str {
         use geminga_bookie::StartError::{Cookie, IncarnationLost, Io};
         match self {
             Self::Directory { source, .. } | Self::Bookie { source: Io(source), .. }
                 if source.kind() == io::ErrorKind::StorageFull =>
             {
-                "give the disk more room, and start again"
+                "free some disk space, and start again"
             }
             Self::Directory { .. }
             | Self::Bookie { source: Cookie(_) | IncarnationLost | Io(_), .. } => {
                 "geminga standalone --take-new-incarnation, if its disk is gone for good"
             }
-            _ => "keep its directory, and start again once that is mended",
+            _ => "keep its directory, and start again once the problem is fixed",
         }
     }
 }
@@ -212,7 +214,7 @@ impl Standalone {
             tasks: tasks.child("ledgers"),
             config: LedgerClientConfig::default(),
             metrics: registry.with(ClientMetrics::register),
-            standing: Standing::always(), // an embedded store never fails alone
+            lease_status: LeaseStatus::always(), // an embedded store never fails alone
         });
         let metrics = registry.with(AutoRecoveryMetrics::register);
         for (number, bookie) in &bookies {
@@ -252,7 +254,7 @@ impl Standalone {
         let broker = Broker::start(BrokerParts {
             store: shared,
             managed,
-            standing: None,
+            lease_status: None,
             clock,
             random,
             config: settings.broker,
@@ -284,17 +286,17 @@ impl Standalone {
         })
     }
 
-    /// Where the gRPC listener is bound.
+    /// The bound address of the gRPC listener.
     pub(crate) fn address(&self) -> SocketAddr {
         self.broker.address()
     }
 
-    /// Where it listens for Kafka clients.
+    /// The bound address of the Kafka listener.
     pub(crate) fn kafka_address(&self) -> Option<SocketAddr> {
         self.broker.kafka_address()
     }
 
-    /// Where metrics and health are served.
+    /// The bound address for metrics and health checks.
     pub(crate) fn health(&self) -> Option<SocketAddr> {
         self.health
     }
@@ -349,7 +351,7 @@ impl Standalone {
     }
 }
 
-/// What all bookies of the process share.
+/// The state that all bookies of the process share.
 struct Common<'a> {
     directory: &'a Path,
     store: &'a SharedStore,
@@ -363,8 +365,8 @@ fn bookie_id(number: u32) -> String {
     format!("bookie-{number}")
 }
 
-/// Starts all bookies at once. Where the others are enough for every receipt one may be missing, as after a fault while they run; else
-/// all are ended.
+/// Starts all bookies concurrently. One may fail to start if the others still make an ack quorum, as after a failure at runtime.
+/// Otherwise all are stopped.
 async fn start_bookies(
     count: u32,
     common: &Common<'_>,
@@ -385,7 +387,7 @@ async fn start_bookies(
     }
     for error in failures {
         let next = error.way_back();
-        tracing::error!(%error, next, "the others go on without it, and its copies are missing");
+        tracing::error!(%error, next, "the other bookies continue without it, and its copies are missing");
     }
     Ok(bookies)
 }
@@ -406,7 +408,7 @@ async fn start_bookie(
         disk: Arc::new(disk),
         journal_io: Io::thread(&format!("journal-{number}")),
         read_io: Io::threads(&format!("read-{number}"), READ_THREADS),
-        upkeep_io: Io::threads(&format!("upkeep-{number}"), UPKEEP_THREADS),
+        maintenance_io: Io::threads(&format!("maintenance-{number}"), MAINTENANCE_THREADS),
         store: common.store.clone(),
         clock: common.clock.clone(),
         random: common.random.fork(),
@@ -478,7 +480,7 @@ fn lock(directory: &Path) -> Result<File, StartError> {
     }
 }
 
-/// How many bookies to run: never fewer than the directory has, since their copies would be missing.
+/// The number of bookies to run: never fewer than the directory has, because their copies would be missing.
 fn bookie_count(directory: &Path, asked: Option<u32>) -> Result<u32, StartError> {
     let is_there = |number: &u32| directory.join("bookies").join(number.to_string()).is_dir();
     let found = (0..BOOKIES_MAX).rev().find(is_there).map_or(0, |last| last + 1);
@@ -496,7 +498,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bookie_that_only_lacks_room_is_not_told_to_give_up_its_copies() {
+    fn a_bookie_with_a_full_disk_is_not_advised_to_discard_its_copies() {
         use geminga_bookie::StartError::{IncarnationLost, Io, NoSpace};
         let gives_up = |source| {
             StartError::Bookie { number: 0, source }.way_back().contains("new-incarnation")

@@ -1,4 +1,4 @@
-//! A bookie as a value: start, serve, stop, kill.
+//! The `Bookie` handle: start, serve, stop and kill.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -17,35 +17,35 @@ use crate::{
     journal::writer::JournalWriter,
     journal_mark,
     ledger_storage::checkpointer,
-    limbo,
+    limbo, maintenance,
     metrics::BookieMetrics,
     registration,
     start::{self, StartError},
     state::BookieState,
-    store_changes, unconfirmed, upkeep,
+    store_changes, unconfirmed,
 };
 
 /// Threads that read entries.
 pub const READ_THREADS: usize = 4;
 /// Threads for checkpoints and for moving entries, so that neither waits for the other.
-pub const UPKEEP_THREADS: usize = 2;
+pub const MAINTENANCE_THREADS: usize = 2;
 
-/// What a bookie is made of. The disk is one directory, and belongs to this bookie alone.
+/// The dependencies and settings of a bookie. The disk is one directory, which belongs to this bookie alone.
 #[derive(Debug)]
 pub struct BookieParts {
     pub disk: SharedDisk,
-    /// Where the journal is written: a thread of its own.
+    /// The dedicated thread that writes the journal.
     pub journal_io: Io,
-    /// Where entries are read.
+    /// The threads that read entries.
     pub read_io: Io,
-    /// Where checkpoints are written and entries moved.
-    pub upkeep_io: Io,
+    /// The threads that write checkpoints and move entries.
+    pub maintenance_io: Io,
     pub store: SharedStore,
     pub clock: SharedClock,
     pub random: Random,
     pub config: BookieConfig,
     pub metrics: BookieMetrics,
-    /// Hooks of tests; none by default.
+    /// Test hooks; none by default.
     pub crash_points: CrashPoints,
 }
 
@@ -118,7 +118,7 @@ impl Bookie {
         critical(shared, "store changes", store_changes::run(Arc::clone(shared)));
         critical(shared, "unconfirmed ledgers", unconfirmed::run(Arc::clone(shared)));
         critical(shared, "limbo", limbo::run(Arc::clone(shared)));
-        critical(shared, "upkeep", upkeep::run(Arc::clone(shared)));
+        critical(shared, "maintenance", maintenance::run(Arc::clone(shared)));
         let found = cookie::read_store(store, &shared.config.id).await?;
         let Some(found) = found else {
             return Err(cookie::absent(store, &shared.config.id).await?.into());
@@ -144,14 +144,14 @@ impl Bookie {
         }
     }
 
-    /// Which incarnation this is: every request must be meant for it.
+    /// The bookie's incarnation. Every request must be addressed to it.
     #[must_use]
     pub fn incarnation(&self) -> Incarnation {
         self.shared.identity.incarnation
     }
 
-    /// Resolves with the cause once the bookie has ended by itself: by a failed write or sync (D3), a revoked cookie (D7), or a
-    /// decommission, which [`Self::is_decommissioned`] tells. Pending for ever after `stop` or `kill`. Cancel-safe.
+    /// Resolves with the cause once the bookie has stopped by itself: after a failed write or sync (D3), a revoked cookie (D7), or
+    /// a decommission, which [`Self::is_decommissioned`] reports. Stays pending forever after `stop` or `kill`. Cancel-safe.
     pub fn failed(&self) -> impl Future<Output = String> + Send + 'static {
         let mut failure = self.shared.failure.subscribe();
         async move {
@@ -162,8 +162,8 @@ impl Bookie {
         }
     }
 
-    /// Ends cleanly: takes nothing new, answers what was accepted, deregisters, writes a checkpoint. Waits at most half a
-    /// minute; what is not done then is left to the next start's replay.
+    /// Stops cleanly: accepts no new requests, answers the accepted ones, deregisters, and writes a checkpoint. Waits at most half
+    /// a minute, and leaves unfinished work to the next start's replay.
     pub async fn stop(&self) {
         let shared = &self.shared;
         shared.core().closed = true;
@@ -172,22 +172,22 @@ impl Bookie {
             journal_mark::write(shared).await;
             self.keeper.end().await;
             if let Err(error) = checkpointer::run_once(shared).await {
-                tracing::warn!(bookie_id = shared.config.id, %error, "no checkpoint at the end");
+                tracing::warn!(bookie_id = shared.config.id, %error, "cannot write a checkpoint at shutdown");
             }
         };
         let _in_time = tokio::time::timeout(Duration::from_secs(30), end).await;
         shared.end(None);
     }
 
-    /// As `kill -9`: nothing is flushed, nobody is answered, the lease runs out by itself.
+    /// Stops like `kill -9`: nothing is flushed, no request is answered, and the lease expires by itself.
     pub fn kill(&self) {
         self.shared.end(None);
     }
 
-    /// Writes a checkpoint of everything stored now (tests, tools). False if the disk has no room for it.
+    /// Writes a checkpoint of everything stored now, for tests and tools. Returns false if the disk has no space for it.
     ///
     /// # Errors
-    /// A failed write; the bookie ends by it (D3).
+    /// A write failed, which stops the bookie (D3).
     pub async fn checkpoint(&self) -> io::Result<bool> {
         if self.shared.keeps_rows_by_file() {
             self.shared.seal().await;
@@ -195,13 +195,13 @@ impl Bookie {
         checkpointer::run_once(&self.shared).await
     }
 
-    /// Does once what the bookie does in the background (tests, tools): moves entries that outlived their files, merges tables, compares
-    /// stored bytes with their checksums.
+    /// Runs the background maintenance once, for tests and tools: moves entries that outlived their files, merges tables, and
+    /// verifies checksums.
     ///
     /// # Errors
-    /// A failed write; the bookie ends by it (D3).
+    /// A write failed, which stops the bookie (D3).
     pub async fn tidy(&self) -> io::Result<()> {
-        upkeep::turn(&self.shared, &mut upkeep::Memory::new(&self.shared)).await
+        maintenance::turn(&self.shared, &mut maintenance::Memory::new(&self.shared)).await
     }
 
     /// Compares local ledgers with the store now (tests, tools); returns how many were dropped (G1).
@@ -212,7 +212,7 @@ impl Bookie {
         gc::pass(&self.shared, None).await
     }
 
-    /// Whether the bookie ended because it was decommissioned (DC1): no failure, and no reason to start it again.
+    /// Whether the bookie stopped because it was decommissioned (DC1). That is not a failure, and it should not be restarted.
     #[must_use]
     pub fn is_decommissioned(&self) -> bool {
         self.shared.is_decommissioned()

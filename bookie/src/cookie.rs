@@ -1,4 +1,5 @@
-//! The cookie says which incarnation this directory is. It lies in the directory and in the store, and must be the same (D7).
+//! The cookie identifies the incarnation that a directory belongs to. It is stored in the directory and in the metadata store, and
+//! the two copies must match (D7).
 //!
 //! ```text
 //! empty: part-cookie (uuids, nonce) -> journal, checkpoint, reserve -> store: bookies/<id> -> cookie (rename) -> serve
@@ -32,10 +33,10 @@ use crate::{
     newer::Newer,
 };
 
-/// Why a directory and the store do not fit together. Nothing was changed; an operator decides (D7).
+/// A mismatch between a directory and the metadata store. Nothing was changed, and an operator must decide (D7).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CookieError {
-    /// The store knows this bookie, and the directory is empty: an empty volume behind an old name.
+    /// The store knows this bookie, but the directory is empty, as with a fresh volume under an old name.
     #[error(
         "the directory is empty, but bookie {bookie} is registered as incarnation {incarnation}: its data is missing"
     )]
@@ -48,38 +49,40 @@ pub enum CookieError {
     Damaged,
     /// The local cookie is of another bookie or cluster.
     #[error(
-        "the directory belongs to {field} {found}, not to {expected}; empty it if nobody needs what it has"
+        "the directory belongs to {field} {found}, not to {expected}; empty it if its data is no longer needed"
     )]
     Foreign { field: &'static str, found: String, expected: String },
     /// The store does not know this bookie any more.
     #[error("the store has no cookie of bookie {bookie}")]
     NotInStore { bookie: String },
-    /// The bookie was decommissioned: a full scan found no ledger naming it, and its cookie was removed with that proof (DC1).
-    /// Its volume may go; a new bookie of this name starts on an empty one.
+    /// The bookie was decommissioned: a full scan found no ledger naming it, and its cookie was removed on that evidence (DC1). Its
+    /// volume may be deleted, and a new bookie of this name starts on an empty one.
     #[error("bookie {bookie} was decommissioned")]
     Decommissioned { bookie: String },
     /// The store knows another incarnation of this bookie.
-    #[error("the directory is another incarnation than {in_store}, which the store has")]
+    #[error(
+        "the directory does not belong to incarnation {in_store}, which the metadata store has for this bookie"
+    )]
     OtherIncarnation { in_store: Incarnation },
-    /// A bookie of this name runs, and a new incarnation would end it.
+    /// A bookie of this name is running, and a new incarnation would stop it.
     #[error("bookie {bookie} runs at {address}: stop it first, or give this one another id")]
     Running { bookie: String, address: String },
     /// The incarnation may never serve again.
     #[error("incarnation {0} is revoked")]
     Revoked(Incarnation),
-    /// The metadata store is older than what the directory has been part of: it came back without `geminga restore`.
+    /// The metadata store is of an older generation than the directory: it was restored without `geminga restore`.
     #[error(
         "the directory is of generation {here} of the cluster, and the metadata store of generation {in_store}, from before: run geminga restore --in-place"
     )]
     EarlierGeneration { here: u8, in_store: u8 },
-    /// The metadata store came back from a snapshot of its own, without what was written since.
+    /// The metadata store was restored from its own snapshot, and lacks the later writes.
     #[error(
         "the metadata store is at revision {in_store}, and was at {here}: it came back older than it was; run geminga restore --in-place"
     )]
     OlderStore { here: i64, in_store: i64 },
 }
 
-/// Which incarnation this directory is.
+/// The identity of the directory's incarnation.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Identity {
     pub(crate) incarnation: Incarnation,
@@ -88,13 +91,13 @@ pub(crate) struct Identity {
     pub(crate) nonce: Nonce,
     /// The cluster's generation that this directory is part of: plain adds to ledgers of earlier ones are refused (G4).
     pub(crate) generation: u8,
-    /// Of the restore that made the generation.
+    /// The uuid of the restore that created the generation.
     pub(crate) restore: [u8; 16],
 }
 
 impl std::fmt::Debug for Identity {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Identity").field("incarnation", &self.incarnation).finish_non_exhaustive() // the nonce is told to nobody (D4)
+        f.debug_struct("Identity").field("incarnation", &self.incarnation).finish_non_exhaustive() // the nonce is secret (D4)
     }
 }
 
@@ -116,7 +119,7 @@ struct LocalCookie {
     nonce: Vec<u8>,
     #[prost(uint32, tag = "8")]
     generation: u32,
-    /// Of the restore that made the generation.
+    /// The uuid of the restore that created the generation.
     #[prost(bytes = "vec", tag = "9")]
     restore: Vec<u8>,
 }
@@ -130,7 +133,7 @@ pub(crate) const LOCK: &str = "lock";
 /// The counter that incarnation numbers come from.
 pub const INCARNATION_COUNTER: &str = "incarnations";
 
-/// What lies in the directory.
+/// The state of the directory.
 #[derive(Debug)]
 pub(crate) enum Local {
     /// A cookie.
@@ -261,8 +264,9 @@ pub(crate) fn mint(random: &Random) -> Identity {
     }
 }
 
-/// Makes the provisional cookie durable: the first step of a format. What an interrupted format left goes; what a former incarnation
-/// stored is kept under other names, since other bookies may lack it ([`crate::upkeep`] removes it later). Blocking.
+/// Makes the provisional cookie durable, as the first step of formatting. Leftovers of an interrupted format are deleted. A former
+/// incarnation's files are kept under other names, since other bookies may lack their entries ([`crate::maintenance`] removes them
+/// later). Blocking.
 pub(crate) fn write_provisional(
     disk: &dyn Disk,
     crash: &CrashPoints,
@@ -290,25 +294,25 @@ pub(crate) fn write_provisional(
     crash.pass(CrashPoint::CookieProvisional)
 }
 
-/// What the names of files of former incarnations begin with; a number follows.
+/// The file name prefix of former incarnations. A number follows it.
 const FORMER: &str = "old-";
 
-/// Which former incarnation of the directory a file is of, counted from 1.
+/// The number of the former incarnation that a file belongs to, counted from 1.
 pub(crate) fn former_number(name: &str) -> Option<u16> {
     u16::from_str_radix(name.strip_prefix(FORMER)?.split('-').next()?, 16).ok()
 }
 
-/// Whose the files of a former incarnation are.
+/// The owner of a former incarnation's files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Former {
     Known(Incarnation),
-    /// Its cookie does not tell.
+    /// Its cookie does not identify it.
     Unknown,
-    /// Of another bookie.
+    /// The files belong to another bookie.
     Foreign,
 }
 
-/// Whose a former incarnation's files are. Blocking.
+/// Identifies the owner of a former incarnation's files. Blocking.
 pub(crate) fn former_incarnation(disk: &dyn Disk, former: u16, bookie: &str) -> io::Result<Former> {
     let cookie = match read_cookie(disk, &format!("{FORMER}{former:04x}-{COOKIE}")) {
         Err(error) if is_refusal(&error) => return Err(error),
@@ -321,7 +325,7 @@ pub(crate) fn former_incarnation(disk: &dyn Disk, former: u16, bookie: &str) -> 
     })
 }
 
-/// Names the local cookie: the last step of a format. Blocking.
+/// Renames the local cookie to its final name, as the last step of formatting. Blocking.
 pub(crate) fn write_final(
     disk: &dyn Disk,
     crash: &CrashPoints,
@@ -388,7 +392,7 @@ pub(crate) async fn read_store(
     }
 }
 
-/// While a backup is restored: writes the cookie of a directory that is newer than the backup. The one that the backup has is revoked.
+/// During a restore, writes the cookie of a directory that is newer than the backup, and revokes the incarnation in the backup.
 pub(crate) async fn restate(
     store: &SharedStore,
     clock: &SharedClock,
@@ -424,7 +428,8 @@ pub(crate) async fn restate(
     store.txn(txn.then(Op::put(key, value.encode_to_vec()))).await.map(drop)
 }
 
-/// Why the store has no cookie of a bookie that has one: decommissioned with a proof, or gone without (D7).
+/// Explains why the store lacks the cookie of a formatted bookie: it was decommissioned with evidence, or the cookie disappeared
+/// without (D7).
 pub(crate) async fn absent(store: &SharedStore, bookie: &str) -> Result<CookieError, StoreError> {
     let (_, found) = store.get(&keys::draining_bookie(bookie)).await?;
     let draining = found.and_then(|found| wire::Draining::decode(&found.value[..]).ok());
@@ -435,7 +440,7 @@ pub(crate) async fn absent(store: &SharedStore, bookie: &str) -> Result<CookieEr
     })
 }
 
-/// Which incarnation a new cookie replaces.
+/// The incarnation that a new cookie replaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Replace {
     /// None: the key must be absent.
@@ -452,17 +457,17 @@ pub(crate) async fn intern(
     bookie: &str,
     identity: &Identity,
     replace: Replace,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Result<Identity, CookieError>, StoreError> {
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + timeout;
     loop {
-        let standing = read_store(store, bookie).await?;
-        if let Some(standing) = &standing
-            && *standing.cookie.incarnation_uuid == identity.uuid
+        let stored = read_store(store, bookie).await?;
+        if let Some(stored) = &stored
+            && *stored.cookie.incarnation_uuid == identity.uuid
         {
-            let incarnation = Incarnation(standing.cookie.incarnation);
+            let incarnation = Incarnation(stored.cookie.incarnation);
             let ours = Identity { incarnation, ..identity.clone() };
-            return Ok(standing.check(&ours).map(|()| ours));
+            return Ok(stored.check(&ours).map(|()| ours));
         }
         let next = next_id(
             store,
@@ -483,8 +488,8 @@ pub(crate) async fn intern(
             revoked: Vec::new(),
         };
         let mut txn = next.txn;
-        match (standing, replace) {
-            // A wish under this name was to drain an earlier bookie. It is removed with the new cookie (DC1).
+        match (stored, replace) {
+            // A drain request under this name was meant for an earlier bookie. It is removed when the new cookie is written (DC1).
             (None, _) => {
                 txn = txn.when(Compare::Absent(key.clone()));
                 txn = txn.then(Op::Delete(keys::draining_bookie(bookie)));
@@ -510,7 +515,7 @@ pub(crate) async fn intern(
         txn = txn.then(Op::put(key, value.encode_to_vec()));
         let cancel = CancellationToken::new();
         match tokio::time::timeout_at(deadline, commit(store, &txn, &cancel)).await {
-            Ok(Committed::Done(_) | Committed::Conflict { .. }) => {} // the next round reads which cookie stands
+            Ok(Committed::Done(_) | Committed::Conflict { .. }) => {} // the next round reads the stored cookie
             Ok(Committed::Refused(error) | Committed::Doubtful(error)) => return Err(error),
             Ok(Committed::Undecided) | Err(_) => {
                 return Err(StoreError::Unknown("the cookie was not written in time".to_owned()));

@@ -23,9 +23,9 @@ crash_points! {
     ReserveNamed,
     /// Format: the first journal file holds its first group.
     FormatJournalSynced,
-    /// Format: the first checkpoint stands.
+    /// Format: the first checkpoint is durable.
     FormatCheckpointDone,
-    /// Format: the local cookie lies there under its provisional name.
+    /// Format: the local cookie exists under its provisional name.
     CookieProvisional,
     /// Format: the store has the cookie.
     CookieStored,
@@ -45,7 +45,7 @@ crash_points! {
     StartGroupSynced,
     /// A group was written, not synced.
     GroupWritten,
-    /// A group is synced, and nobody was told.
+    /// A group is synced, and no caller was answered yet.
     GroupSynced,
     /// Checkpoint: the rows of a file are written, not synced.
     RowsWritten,
@@ -59,7 +59,7 @@ crash_points! {
     CheckpointSynced,
     /// Checkpoint: renamed; the directory is not synced.
     CheckpointRenamed,
-    /// Checkpoint: it stands.
+    /// Checkpoint: it is durable.
     CheckpointDone,
     /// Superseded checkpoints and tables were removed; the directory is not synced.
     OldRemoved,
@@ -67,7 +67,7 @@ crash_points! {
     RunWritten,
     /// A run and its rows are synced; no checkpoint names it.
     RunSynced,
-    /// A merged table of extents stands; no checkpoint names it.
+    /// A merged extent table is durable; no checkpoint names it.
     TableMerged,
     /// A journal file got the name of a free or reserve file, or was removed; the directory is not synced.
     FileReleased,
@@ -75,12 +75,12 @@ crash_points! {
     FileDiscarded,
 }
 
-/// Is told of every crash point; an error makes the bookie end there, as by a failed write (D3).
+/// Called at every crash point. An error stops the bookie there, like a failed write (D3).
 pub trait CrashHook: Send + Sync + 'static {
     /// `point` has just been passed.
     ///
     /// # Errors
-    /// Whatever the test wants the bookie to die of.
+    /// The failure that the test wants to inject.
     fn reached(&self, point: CrashPoint) -> io::Result<()>;
 }
 

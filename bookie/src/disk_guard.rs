@@ -1,4 +1,5 @@
-//! Room on the disk (D10): read-only at 90 %, recovery adds until 97 %, writable again below 85 %. Recomputed, not remembered.
+//! Disk space thresholds (D10): read-only at 90 %, recovery adds until 97 %, writable again below 85 %. The state is recomputed,
+//! never persisted.
 
 use std::{io, ops::RangeInclusive, sync::Arc, time::Duration};
 
@@ -8,35 +9,36 @@ use tokio::time::sleep;
 
 use crate::{
     config::DiskLimits,
-    fencing::Room,
+    fencing::DiskLevel,
     journal::queue::Item,
     state::{BookieState, Core},
 };
 
 /// The thresholds with their hysteresis. Pure.
 ///
-/// A write may find no space while the file system reports room, because of a quota or a limit of this process. Then writes are
-/// tried again after a pause, which grows as long as they are refused.
+/// A write may run out of space although the file system reports free space, because of a quota or a process limit. Writes are then
+/// retried after a pause, which grows for as long as they are refused.
 #[derive(Debug)]
 pub struct DiskGuard {
     limits: DiskLimits,
     read_only: bool,
     /// Measurements to come before writes are tried again.
     pause: u32,
-    /// Writes refused in spite of free room, and measurements since the last one.
+    /// The number of writes refused despite free space, and of measurements since the last refusal.
     refusals: u32,
     since: u32,
-    /// Bytes that the journal wrote lately; what is older than [`SPARE_FOR`] fades.
+    /// Bytes that the journal wrote recently. Writes older than [`SPARE_FOR`] decay.
     written: f64,
     measured: u32,
 }
 
-/// Free files are kept for what the journal writes in so long: to write over blocks takes half the time of new ones.
+/// Enough free files are kept for this much time of journal writes, because overwriting blocks takes half as long as allocating new
+/// ones.
 const SPARE_FOR: Duration = Duration::from_secs(600);
 const SPARE_FILES: RangeInclusive<u64> = 2..=64;
-/// And at most this share of the disk.
+/// Free files take at most this share of the disk.
 const SPARE_SHARE_MAX: u64 = 20;
-/// Measurements from one removal of a free file to the next: to free many blocks at once holds up the journal's writes.
+/// Measurements between two removals of a free file. Freeing many blocks at once delays the journal's writes.
 const REMOVE_EVERY: u32 = 5;
 /// The longest pause, measurements.
 const PAUSE_MAX: u32 = 32;
@@ -56,8 +58,9 @@ impl DiskGuard {
         }
     }
 
-    /// Judges a measurement. `own_free` are bytes of files kept for reuse; `ran_full` tells that a write found no space.
-    pub fn measure(&mut self, space: Space, own_free: u64, ran_full: bool) -> Room {
+    /// Evaluates a measurement. `own_free` is the size of the files kept for reuse, and `ran_full` is true if a write ran out of
+    /// space.
+    pub fn measure(&mut self, space: Space, own_free: u64, ran_full: bool) -> DiskLevel {
         let used = used(space, own_free);
         self.since = self.since.saturating_add(1);
         if ran_full && used < self.limits.read_only_at {
@@ -72,18 +75,18 @@ impl DiskGuard {
             self.read_only = false;
         }
         match (self.read_only, used >= self.limits.recovery_stops_at) {
-            (true, true) => Room::Full,
-            (true, false) => Room::RecoveryOnly,
-            (false, _) => Room::Writable,
+            (true, true) => DiskLevel::Full,
+            (true, false) => DiskLevel::RecoveryOnly,
+            (false, _) => DiskLevel::Writable,
         }
     }
 
-    /// How many free files of this size are worth keeping, after so many bytes were written since the last measurement.
+    /// The number of free files of this size worth keeping, given the bytes written since the last measurement.
     fn spare_files(&mut self, written: u64, space: Space, file_bytes: u64) -> usize {
         let fades = self.limits.check_interval.as_secs_f64() / SPARE_FOR.as_secs_f64();
         self.written = self.written * (1.0 - fades.min(1.0)) + written as f64;
-        let room = space.total / SPARE_SHARE_MAX / file_bytes;
-        let most = if self.read_only { 0 } else { room.min(*SPARE_FILES.end()) };
+        let disk_level = space.total / SPARE_SHARE_MAX / file_bytes;
+        let most = if self.read_only { 0 } else { disk_level.min(*SPARE_FILES.end()) };
         let files = (self.written as u64 / file_bytes).min(most).max(*SPARE_FILES.start());
         usize::try_from(files).unwrap_or(usize::MAX)
     }
@@ -103,16 +106,16 @@ fn used(space: Space, own_free: u64) -> f64 {
     1.0 - (space.free.saturating_add(own_free).min(space.total)) as f64 / space.total as f64
 }
 
-/// Measures once, and sets which adds are taken.
+/// Measures once, and sets which adds are accepted.
 pub(crate) async fn check(shared: &Arc<BookieState>, guard: &mut DiskGuard) -> io::Result<()> {
     let space = shared.run(&shared.read_io, |shared| shared.disk.space()).await?;
     let own_free = shared.files.free_bytes();
     let changed = {
         let mut core = shared.core();
         let ran_full = std::mem::take(&mut core.ran_full);
-        let room = guard.measure(space, own_free, ran_full);
-        let changed = room != core.room;
-        set_room(&mut core, room);
+        let disk_level = guard.measure(space, own_free, ran_full);
+        let changed = disk_level != core.disk_level;
+        set_disk_level(&mut core, disk_level);
         core.space = (space.free, space.total);
         core.unseen_bytes = 0;
         core.written_per_second = (guard.written / SPARE_FOR.as_secs_f64()) as u64;
@@ -120,20 +123,20 @@ pub(crate) async fn check(shared: &Arc<BookieState>, guard: &mut DiskGuard) -> i
         let config = &shared.config;
         let spare = guard.spare_files(written, space, config.journal_file_bytes);
         shared.files.set_free_max(spare.min(config.free_files_max));
-        changed.then_some(room)
+        changed.then_some(disk_level)
     };
     shared.metrics.disk_used.set((used(space, own_free) * 1000.0) as i64);
-    if let Some(room) = changed {
-        tell(shared, room, space);
+    if let Some(disk_level) = changed {
+        tell(shared, disk_level, space);
     }
     Ok(())
 }
 
 /// Plain adds that wait when the threshold is reached are refused like those that come later: the queue may hold more than the last
 /// tenth of a small disk.
-fn set_room(core: &mut Core, room: Room) {
-    let before = std::mem::replace(&mut core.room, room);
-    if before != Room::Writable || room == Room::Writable {
+fn set_disk_level(core: &mut Core, disk_level: DiskLevel) {
+    let before = std::mem::replace(&mut core.disk_level, disk_level);
+    if before != DiskLevel::Writable || disk_level == DiskLevel::Writable {
         return;
     }
     let waiting: Vec<Item> = std::iter::from_fn(|| core.queue.pop()).collect();
@@ -152,38 +155,49 @@ fn set_room(core: &mut Core, room: Room) {
 pub(crate) fn headroom(shared: &BookieState, core: &Core) -> u64 {
     let (free, total) = core.space;
     let used = used(Space { total, free }, shared.files.free_bytes());
-    match core.room {
-        Room::Writable => ((shared.config.disk.read_only_at - used).max(0.0) * total as f64) as u64,
-        Room::RecoveryOnly | Room::Full => 0,
+    match core.disk_level {
+        DiskLevel::Writable => {
+            ((shared.config.disk.read_only_at - used).max(0.0) * total as f64) as u64
+        }
+        DiskLevel::RecoveryOnly | DiskLevel::Full => 0,
     }
 }
 
-/// The log and the registration say which adds are taken now.
-fn tell(shared: &BookieState, room: Room, Space { free, total }: Space) {
-    tracing::warn!(bookie_id = shared.config.id, ?room, free, total, "disk room changed");
+/// Reports in the log and in the registration which adds are now accepted.
+fn tell(shared: &BookieState, disk_level: DiskLevel, Space { free, total }: Space) {
+    tracing::warn!(
+        bookie_id = shared.config.id,
+        ?disk_level,
+        free,
+        total,
+        "disk space state changed"
+    );
     shared.status_wake.notify_one();
 }
 
-/// Counts what the journal wrote. Others may fill the same disk, such as bookies beside this one: it is looked at anew as soon as an
-/// eighth of what was left may be gone, since a fast disk fills before the next measurement (D10).
+/// Counts the bytes that the journal wrote. Other writers, such as other bookies, may fill the same disk. So the disk is measured
+/// again as soon as an eighth of the remaining space may be used, since a fast disk fills before the next regular measurement
+/// (D10).
 pub(crate) async fn note_written(shared: &Arc<BookieState>, bytes: u64) {
     if !is_to_be_looked_at(shared, bytes) {
         return;
     }
     let space = shared.run(&shared.journal_io, |shared| shared.disk.space()).await;
-    let Ok(space) = space else { return }; // the next measurement tells
+    let Ok(space) = space else { return }; // the next measurement will catch up
     let (used, limits) = (used(space, shared.files.free_bytes()), shared.config.disk);
     let mut core = shared.core();
     core.space = (space.free, space.total);
     core.unseen_bytes = 0;
-    let room = match core.room {
-        Room::Writable | Room::RecoveryOnly if used >= limits.recovery_stops_at => Room::Full,
-        Room::Writable if used >= limits.read_only_at => Room::RecoveryOnly,
+    let disk_level = match core.disk_level {
+        DiskLevel::Writable | DiskLevel::RecoveryOnly if used >= limits.recovery_stops_at => {
+            DiskLevel::Full
+        }
+        DiskLevel::Writable if used >= limits.read_only_at => DiskLevel::RecoveryOnly,
         _ => return,
     };
-    set_room(&mut core, room);
+    set_disk_level(&mut core, disk_level);
     drop(core);
-    tell(shared, room, space);
+    tell(shared, disk_level, space);
 }
 
 fn is_to_be_looked_at(shared: &BookieState, bytes: u64) -> bool {
@@ -192,10 +206,10 @@ fn is_to_be_looked_at(shared: &BookieState, bytes: u64) -> bool {
     core.written_bytes += bytes;
     core.unseen_bytes += bytes;
     let (free, total) = core.space;
-    let limit = match core.room {
-        Room::Writable => shared.config.disk.read_only_at,
-        Room::RecoveryOnly => shared.config.disk.recovery_stops_at,
-        Room::Full => return false,
+    let limit = match core.disk_level {
+        DiskLevel::Writable => shared.config.disk.read_only_at,
+        DiskLevel::RecoveryOnly => shared.config.disk.recovery_stops_at,
+        DiskLevel::Full => return false,
     };
     let left = (limit - used(Space { total, free }, own_free)) * total as f64;
     total > 0 && core.unseen_bytes as f64 * 8.0 > left
@@ -238,26 +252,26 @@ mod tests {
     fn a_full_disk_takes_adds_again_only_below_85_percent() {
         let mut guard = DiskGuard::new(DiskLimits::default());
         let mut at = |free, full| guard.measure(Space { total: 1000, free }, 0, full);
-        assert_eq!(at(500, false), Room::Writable);
-        assert_eq!(at(101, false), Room::Writable);
-        assert_eq!(at(100, false), Room::RecoveryOnly);
-        assert_eq!(at(140, false), Room::RecoveryOnly);
-        assert_eq!(at(30, false), Room::Full);
-        assert_eq!(at(31, false), Room::RecoveryOnly);
-        assert_eq!(at(151, false), Room::Writable);
-        assert_eq!(at(140, true), Room::RecoveryOnly);
+        assert_eq!(at(500, false), DiskLevel::Writable);
+        assert_eq!(at(101, false), DiskLevel::Writable);
+        assert_eq!(at(100, false), DiskLevel::RecoveryOnly);
+        assert_eq!(at(140, false), DiskLevel::RecoveryOnly);
+        assert_eq!(at(30, false), DiskLevel::Full);
+        assert_eq!(at(31, false), DiskLevel::RecoveryOnly);
+        assert_eq!(at(151, false), DiskLevel::Writable);
+        assert_eq!(at(140, true), DiskLevel::RecoveryOnly);
     }
 
     /// Like the quota of a user, which the file system does not report.
     #[test]
-    fn a_disk_that_refuses_writes_beside_room_is_tried_less_and_less_often() {
+    fn a_disk_that_refuses_writes_despite_free_space_is_retried_less_and_less_often() {
         let mut guard = DiskGuard::new(DiskLimits::default());
         let space = Space { total: 1000, free: 500 };
         let mut tries = Vec::new();
         let mut ran_full = true;
         for second in 0..300 {
-            let room = guard.measure(space, 0, ran_full);
-            ran_full = room == Room::Writable; // the next write meets the quota again
+            let disk_level = guard.measure(space, 0, ran_full);
+            ran_full = disk_level == DiskLevel::Writable; // the next write meets the quota again
             if ran_full {
                 tries.push(second);
             }
@@ -265,14 +279,14 @@ mod tests {
         let pauses: Vec<u32> = tries.windows(2).map(|pair| pair[1] - pair[0]).collect();
         assert!(pauses.is_sorted() && pauses.len() < 16, "{pauses:?}");
         assert_eq!(pauses.last(), Some(&(PAUSE_MAX + 1)));
-        assert_eq!(guard.measure(space, 0, true), Room::RecoveryOnly);
-        let again = (0..=PAUSE_MAX).any(|_| guard.measure(space, 0, false) == Room::Writable);
-        assert!(again, "it has room again");
+        assert_eq!(guard.measure(space, 0, true), DiskLevel::RecoveryOnly);
+        let again = (0..=PAUSE_MAX).any(|_| guard.measure(space, 0, false) == DiskLevel::Writable);
+        assert!(again, "the disk has free space again");
     }
 
     #[test]
     fn files_kept_for_reuse_count_as_free() {
         let mut guard = DiskGuard::new(DiskLimits::default());
-        assert_eq!(guard.measure(Space { total: 1000, free: 50 }, 200, false), Room::Writable);
+        assert_eq!(guard.measure(Space { total: 1000, free: 50 }, 200, false), DiskLevel::Writable);
     }
 }

@@ -1,4 +1,5 @@
-//! What this bookie may say of a ledger: fences, the LAC, accepted and synced entries, limbo, dropped ledgers.
+//! The per-ledger state that determines the bookie's answers: fences, the LAC, accepted and synced entries, limbo and dropped
+//! ledgers.
 //!
 //! Pure: events in, verdicts out. [`Ledgers::accept_add`] checks the fence and makes the entry visible to look-ups under one
 //! lock, so nothing comes between the two (D2).
@@ -22,7 +23,7 @@ use crate::{
     validity::{Place, Validity},
 };
 
-/// Where an entry lies, and the digest that it must have.
+/// An entry's location, and the digest that it must have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Row {
     /// Journal file number.
@@ -45,9 +46,9 @@ pub struct Ledgers {
     tombstones: LedgerSet,
     moved_away: LedgerSet,
     limbo: Option<Bound>,
-    /// What point reads told of ledgers while there is a limbo bound: true if created above it (D8).
+    /// The results of point reads while there is a limbo bound: true if the ledger was created above it (D8).
     judged: BTreeMap<LedgerId, bool>,
-    /// Rows that no checkpoint has, by the file that the entries lie in.
+    /// Rows that are in no checkpoint yet, by the file that holds the entries.
     tables: BTreeMap<u64, MemoryTable>,
     /// Rows that a checkpoint is writing, oldest file first.
     frozen: FrozenRows,
@@ -58,9 +59,9 @@ pub struct Ledgers {
     version: u64,
     /// Ledgers dropped since the start.
     drops: u64,
-    /// Times that a ledger came into doubt since the start.
+    /// The number of times that a ledger became doubtful since the start.
     doubts: u64,
-    /// Ledgers that began here with a copy or a fence, since GC last asked.
+    /// Ledgers that were first created here by a copy or a fence, since GC last asked.
     arrived: BTreeSet<LedgerId>,
     /// Ledgers whose records a rollback of the metadata store could undo unseen (G6).
     unconfirmed: BTreeSet<LedgerId>,
@@ -82,11 +83,11 @@ struct Ledger {
     bytes: u64,
     fresh_bytes: u64,
     lac: Option<EntryId>,
-    /// The highest entry ever stored here. What is above it needs no look-up.
+    /// The highest entry ever stored here. Higher entries need no lookup.
     highest: Option<EntryId>,
-    /// Entries of it were lost, and it is not known which: what is absent is unknown.
+    /// Some of its entries were lost, and it is not known which, so absent entries are unknown.
     doubtful: bool,
-    /// When it is likely to leave the bookies, as GC last read; in memory only.
+    /// The time when it is likely to be deleted from the bookies, as GC last read it; in memory only.
     leaves_at_ms: u64,
     pending: BTreeMap<EntryId, Pending>,
 }
@@ -114,23 +115,23 @@ pub struct AddFacts {
     pub lac: Option<EntryId>,
     pub digest: u32,
     pub recovery: bool,
-    /// It helps to make room.
+    /// The add helps to free disk space.
     pub urgent: bool,
 }
 
-/// What the disk leaves room for (D10).
+/// The writes that the free disk space allows (D10).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Room {
+pub enum DiskLevel {
     /// All adds.
     #[default]
     Writable,
-    /// Recovery adds, adds that help to make room, and fences.
+    /// Recovery adds, adds that help to free disk space, and fences.
     RecoveryOnly,
     /// Fences only.
     Full,
 }
 
-/// What a look-up on disk said, for [`Ledgers::accept_add`].
+/// The result of a lookup on disk, for [`Ledgers::accept_add`].
 #[derive(Clone, Copy, Debug)]
 pub struct Known {
     /// [`Ledgers::version`] when the look-up began.
@@ -152,9 +153,9 @@ pub enum AddVerdict {
     Wait,
     /// A plain add after a fence.
     Fenced,
-    /// A plain add, while the disk is short of room (D10) or the ledger is in limbo (D8).
+    /// A plain add while disk space is low (D10) or the ledger is in limbo (D8).
     ReadOnly,
-    /// No room for a recovery add.
+    /// No space for a recovery add.
     NoSpace,
     /// Another digest under the same id: alarm.
     Refused,
@@ -206,7 +207,7 @@ pub struct LedgerSummary {
 }
 
 impl Ledgers {
-    /// The state a checkpoint describes.
+    /// Restores the state that a checkpoint describes.
     #[must_use]
     pub fn restore(
         summaries: &[LedgerSummary],
@@ -230,7 +231,8 @@ impl Ledgers {
         Self { ledgers: ledgers.collect(), tombstones, moved_away, limbo, ..Self::default() }
     }
 
-    /// From now on ledgers of earlier generations take no plain add: whoever writes them knows a store that is gone (G4).
+    /// From now on, plain adds to ledgers of earlier generations are refused, because their writers use a metadata store that was
+    /// replaced (G4).
     pub fn join(&mut self, generation: u8) {
         self.generation = generation;
     }
@@ -240,14 +242,14 @@ impl Ledgers {
         &mut self,
         add: AddFacts,
         ticket: u64,
-        room: Room,
+        disk_level: DiskLevel,
         known: Option<Known>,
     ) -> AddVerdict {
         if self.tombstones.contains(add.ledger) {
             return AddVerdict::Dropped;
         }
         if add.recovery && self.is_leaving(add.ledger) {
-            return AddVerdict::Dropped; // a copy must not be added to a ledger that is about to go (G1, T51)
+            return AddVerdict::Dropped; // never add a copy to a leaving ledger (G1, T51)
         }
         if !add.recovery && self.is_fenced(add.ledger) {
             return AddVerdict::Fenced; // also if the entry is held: a recovery add may have brought it (T52)
@@ -262,11 +264,11 @@ impl Ledgers {
         if let Some(verdict) = self.held_already(add, known) {
             return verdict;
         }
-        match room {
-            Room::Writable => {}
-            Room::RecoveryOnly if add.recovery || add.urgent => {}
-            Room::Full if add.recovery => return AddVerdict::NoSpace,
-            Room::RecoveryOnly | Room::Full => return AddVerdict::ReadOnly,
+        match disk_level {
+            DiskLevel::Writable => {}
+            DiskLevel::RecoveryOnly if add.recovery || add.urgent => {}
+            DiskLevel::Full if add.recovery => return AddVerdict::NoSpace,
+            DiskLevel::RecoveryOnly | DiskLevel::Full => return AddVerdict::ReadOnly,
         }
         if add.recovery {
             self.note_arrival(add.ledger);
@@ -410,7 +412,7 @@ impl Ledgers {
         self.ledgers.get(&ledger).is_some_and(|ledger| ledger.leaving)
     }
 
-    /// Which rows of the ledger count.
+    /// Determines which rows of the ledger are valid.
     #[must_use]
     pub fn validity(&self, ledger: LedgerId) -> Validity {
         if self.tombstones.contains(ledger) {
@@ -423,26 +425,26 @@ impl Ledgers {
         from.map_or(Validity::Nothing, Validity::From)
     }
 
-    /// Notes when the ledger is likely to go.
+    /// Records when the ledger is likely to be deleted.
     pub fn note_departure(&mut self, ledger: LedgerId, leaves_at_ms: u64) {
         if let Some(state) = self.ledgers.get_mut(&ledger) {
             state.leaves_at_ms = leaves_at_ms;
         }
     }
 
-    /// When the ledger is likely to go; 0 if nothing is known.
+    /// The time when the ledger is likely to be deleted, or 0 if unknown.
     #[must_use]
     pub fn leaves_at_ms(&self, ledger: LedgerId) -> u64 {
         self.ledgers.get(&ledger).map_or(0, |ledger| ledger.leaves_at_ms)
     }
 
-    /// Bytes stored of a ledger, about.
+    /// The approximate stored size of a ledger, in bytes.
     #[must_use]
     pub fn bytes(&self, ledger: LedgerId) -> u64 {
         self.ledgers.get(&ledger).map_or(0, |ledger| ledger.bytes + ledger.fresh_bytes)
     }
 
-    /// A checkpoint has so many of the ledger's bytes now.
+    /// Records that a checkpoint now covers this many of the ledger's bytes.
     pub fn note_stored(&mut self, ledger: LedgerId, bytes: u64) {
         if let Some(state) = self.ledgers.get_mut(&ledger) {
             state.bytes += bytes;
@@ -450,7 +452,7 @@ impl Ledgers {
         }
     }
 
-    /// Remembers a LAC that the writer told; refused after a fence ("Messages and answers").
+    /// Records a LAC that the writer sent. Refused after a fence ("Messages and answers").
     pub fn write_lac(&mut self, ledger: LedgerId, lac: EntryId) {
         if self.tombstones.contains(ledger) || self.is_fenced(ledger) {
             return;
@@ -460,7 +462,7 @@ impl Ledgers {
         }
     }
 
-    /// The highest LAC told; none for a ledger never heard of.
+    /// The highest LAC received, or none for an unknown ledger.
     #[must_use]
     pub fn lac(&self, ledger: LedgerId) -> Option<EntryId> {
         self.ledgers.get(&ledger).and_then(|ledger| ledger.lac)
@@ -546,7 +548,7 @@ impl Ledgers {
         }
     }
 
-    /// Notes that entries of the ledger were lost, and nobody knows which (D8).
+    /// Records that some entries of the ledger were lost, and that it is unknown which (D8).
     pub fn doubt(&mut self, ledger: LedgerId) {
         if let Some(state) = self.ledgers.get_mut(&ledger).filter(|state| !state.doubtful) {
             state.doubtful = true;
@@ -554,13 +556,13 @@ impl Ledgers {
         }
     }
 
-    /// As [`Self::doubt`], of any ledger.
+    /// Like [`Self::doubt`], for all ledgers.
     pub fn doubt_all(&mut self) {
         let ids: Vec<_> = self.ids().collect();
         ids.into_iter().for_each(|ledger| self.doubt(ledger));
     }
 
-    /// Times that a ledger came into doubt since the start.
+    /// The number of times that a ledger became doubtful since the start.
     #[must_use]
     pub fn doubts(&self) -> u64 {
         self.doubts
@@ -587,7 +589,7 @@ impl Ledgers {
         &self.damaged
     }
 
-    /// Takes over what an earlier process found damaged.
+    /// Loads the rows that an earlier process found damaged.
     pub fn restore_damaged(&mut self, rows: MemoryTable) {
         self.damaged = rows;
     }
@@ -637,14 +639,14 @@ impl Ledgers {
         self.ledgers.keys().filter(|ledger| self.judged(**ledger) != Some(true)).count()
     }
 
-    /// A ledger that was not here may be of no use by now, and no later change would tell.
+    /// A newly arrived ledger may already be obsolete, and no later change would reveal that.
     fn note_arrival(&mut self, ledger: LedgerId) {
         if !self.ledgers.contains_key(&ledger) {
             self.arrived.insert(ledger);
         }
     }
 
-    /// Ledgers that began here with a copy or a fence since this was last called.
+    /// Ledgers that were first created here by a copy or a fence since the last call.
     pub fn take_arrived(&mut self) -> BTreeSet<LedgerId> {
         std::mem::take(&mut self.arrived)
     }
@@ -680,7 +682,7 @@ impl Ledgers {
         self.ledgers.keys().copied()
     }
 
-    /// The ledger was Deleted, and its tombstone is synced: everything of it goes (D13, G1).
+    /// Removes all state of a Deleted ledger whose tombstone is synced (D13, G1).
     pub fn drop_deleted(&mut self, ledger: LedgerId) {
         self.tombstones.insert(ledger);
         self.forget(ledger);
@@ -706,7 +708,7 @@ impl Ledgers {
         }
     }
 
-    /// Ledgers dropped since the start: whether bytes on disk may have ceased to count.
+    /// The number of ledgers dropped since the start. A change means that bytes on disk may have become garbage.
     #[must_use]
     pub fn drops(&self) -> u64 {
         self.drops
@@ -768,8 +770,8 @@ impl Ledgers {
         self.version += 1;
     }
 
-    /// The next ledgers after this one, as a checkpoint keeps them. It collects them so, a few at a time: what is newer than its mark
-    /// does no harm, because replay repeats it.
+    /// The next ledgers after this one, in checkpoint form. A checkpoint collects them a few at a time. State that is newer than
+    /// its mark is harmless, because replay repeats it.
     #[must_use]
     pub fn summaries(&self, after: Option<LedgerId>, most: usize) -> Vec<LedgerSummary> {
         let from = after.map_or(ops::Bound::Unbounded, ops::Bound::Excluded);

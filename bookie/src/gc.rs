@@ -1,5 +1,5 @@
-//! Drops ledgers that the cluster does not need here (G1-G3). Only a linearizable point read leads to a drop, and the ledger's id
-//! is durable as a tombstone or in the fenced set before its data goes (D13).
+//! Garbage collection: drops ledgers that the cluster no longer needs on this bookie (G1-G3). Only a linearizable point read leads
+//! to a drop, and the ledger's id is durable as a tombstone or in the fenced set before its data is deleted (D13).
 //!
 //! ```text
 //! Deleted, and the newest backup knows it or is old --------------------> tombstone, at once
@@ -28,28 +28,28 @@ use self::{
     news::News,
 };
 use crate::{
-    fencing::Room,
+    fencing::DiskLevel,
     journal::queue::Item,
-    state::{BookieState, INTERNAL_PATIENCE, until},
+    state::{BookieState, INTERNAL_TIMEOUT, until},
     store_revision,
 };
 
 pub(crate) use judge::Memory;
 
-/// Pause between passes while the disk is read-only for want of room (D10).
+/// The pause between passes while the disk is read-only for lack of space (D10).
 const INTERVAL_WHEN_SHORT: Duration = Duration::from_secs(5);
-/// Ledgers of one read: for each its own key and its listing.
+/// Ledgers per read. Each needs two keys: its record and its listing.
 const LEDGERS_PER_READ: usize = 60;
 
-/// How long deleted ledgers wait for a backup. Where none succeeds somebody has a day to mend that.
-const BACKUP_PATIENCE: Duration = Duration::from_secs(24 * 3600);
-/// Ids that were deleted elsewhere and go into one group of the journal.
+/// The longest time that deleted ledgers wait for a backup. If backups fail, an operator has a day to fix that.
+const BACKUP_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+/// The maximum number of ids of ledgers deleted elsewhere that go into one journal group.
 const TOMBSTONES_AT_ONCE: usize = 256;
 
-/// Pause between two looks at how far the store is.
+/// The pause between two checks of the store's revision.
 const REVISION_PAUSE: Duration = Duration::from_millis(100);
 
-/// Pause between two reads while the disk has room: a million ledgers take six minutes, and the store hardly notices.
+/// The pause between two reads while the disk has free space. A million ledgers take six minutes, with little load on the store.
 const READ_PAUSE: Duration = Duration::from_millis(20);
 
 /// Makes the tombstone durable and drops the ledger. True once that is done.
@@ -79,8 +79,7 @@ async fn push(
     until(deadline, synced).await.is_ok()
 }
 
-/// Compares local ledgers with the store until cancelled: at the interval those that changed, and more often while the disk is short of
-/// room.
+/// Compares changed local ledgers with the store at each interval, and more often while disk space is low, until cancelled.
 pub(crate) async fn run(shared: Arc<BookieState>) -> io::Result<()> {
     let cancelled = shared.tasks.token();
     let interval = shared.config.gc_interval;
@@ -92,7 +91,7 @@ pub(crate) async fn run(shared: Arc<BookieState>) -> io::Result<()> {
             () = tokio::time::sleep(interval.min(INTERVAL_WHEN_SHORT)) => {}
             () = news.listen(&shared) => {}
         }
-        if last.elapsed() < interval && shared.core().room == Room::Writable {
+        if last.elapsed() < interval && shared.core().disk_level == DiskLevel::Writable {
             continue;
         }
         last = Instant::now();
@@ -114,7 +113,7 @@ pub(crate) async fn run(shared: Arc<BookieState>) -> io::Result<()> {
     }
 }
 
-/// Takes note of how far the store is whenever a ledger begins: whoever starts on an older one is told (G6).
+/// Saves the store's revision whenever a ledger is created here, so that a start on an older store is detected (G6).
 pub(crate) async fn follow_revision(shared: Arc<BookieState>) -> io::Result<()> {
     let cancelled = shared.tasks.token();
     loop {
@@ -130,7 +129,7 @@ pub(crate) async fn follow_revision(shared: Arc<BookieState>) -> io::Result<()> 
     }
 }
 
-/// Keeps in the directory how far the store was.
+/// Saves the store's revision in the directory.
 async fn note_revision(shared: &Arc<BookieState>, noted: &mut Revision) {
     let highest = Revision(shared.store_seen.load(Ordering::Relaxed));
     if highest == *noted {
@@ -139,20 +138,20 @@ async fn note_revision(shared: &Arc<BookieState>, noted: &mut Revision) {
     let (disk, restore) = (shared.disk.clone(), shared.identity.restore);
     match shared.read_io.run(move || store_revision::note(&*disk, restore, highest)).await {
         Ok(()) => *noted = highest,
-        Err(error) => tracing::debug!(%error, "the store's revision is not noted"),
+        Err(error) => tracing::debug!(%error, "cannot save the metadata store's revision"),
     }
 }
 
-/// Looks at what changed, or at everything if that is not known or was long ago.
+/// Checks the ledgers that changed, or all ledgers if the changes are unknown or the last full pass was long ago.
 async fn turn(shared: &Arc<BookieState>, news: &mut News) -> Result<usize, StoreError> {
     if news.since().is_none_or(|since| since.elapsed() >= shared.config.gc_all_interval) {
         news.begin(shared).await?;
         return pass(shared, None).await;
     }
     let dropped = pass(shared, Some(news.take_changed())).await?;
-    let elsewhere = news.take_elsewhere(shared, BACKUP_PATIENCE).await?;
+    let elsewhere = news.take_elsewhere(shared, BACKUP_TIMEOUT).await?;
     for some in elsewhere.chunks(TOMBSTONES_AT_ONCE) {
-        let deadline = Instant::now() + INTERNAL_PATIENCE;
+        let deadline = Instant::now() + INTERNAL_TIMEOUT;
         join_all(some.iter().map(|ledger| drop_deleted(shared, *ledger, deadline))).await;
     }
     Ok(dropped)
@@ -168,9 +167,9 @@ pub(crate) async fn pass(
     let limits = Limits {
         absent_for: shared.config.gc_absent_after,
         unnamed_for: shared.config.gc_unnamed_after,
-        backup_for: match shared.core().room {
-            Room::Writable => BACKUP_PATIENCE,
-            Room::RecoveryOnly | Room::Full => Duration::ZERO,
+        backup_for: match shared.core().disk_level {
+            DiskLevel::Writable => BACKUP_TIMEOUT,
+            DiskLevel::RecoveryOnly | DiskLevel::Full => Duration::ZERO,
         },
         share_max: shared.config.gc_share_max,
     };
@@ -189,7 +188,7 @@ pub(crate) async fn pass(
     let mut dropped = 0;
     let mut ripe = Vec::new();
     for (at, chunk) in ledgers.chunks(LEDGERS_PER_READ).enumerate() {
-        if at > 0 && shared.core().room == Room::Writable {
+        if at > 0 && shared.core().disk_level == DiskLevel::Writable {
             tokio::time::sleep(READ_PAUSE).await;
         }
         let states = read(shared, chunk, &mut memory).await?;
@@ -205,7 +204,7 @@ pub(crate) async fn pass(
             match memory.judge(ledger, found, *listed, own, now, &limits) {
                 Verdict::Keep => {}
                 Verdict::Deleted => {
-                    let deadline = Instant::now() + INTERNAL_PATIENCE;
+                    let deadline = Instant::now() + INTERNAL_TIMEOUT;
                     dropped += usize::from(drop_deleted(shared, ledger, deadline).await);
                 }
                 verdict => ripe.push((ledger, verdict)),
@@ -232,7 +231,7 @@ pub(crate) async fn pass(
     for (ledger, verdict) in ripe {
         let gone = match verdict {
             Verdict::Absent => {
-                drop_deleted(shared, ledger, Instant::now() + INTERNAL_PATIENCE).await
+                drop_deleted(shared, ledger, Instant::now() + INTERNAL_TIMEOUT).await
             }
             _ => leave(shared, ledger, &mut memory).await?,
         };
@@ -241,7 +240,7 @@ pub(crate) async fn pass(
     Ok(dropped)
 }
 
-/// Takes the mark back at its end, unless the journal got the record of the drop.
+/// Removes the leaving mark when dropped, unless the journal received the drop record.
 struct Leaving<'a> {
     shared: &'a BookieState,
     ledger: LedgerId,
@@ -275,9 +274,9 @@ async fn leave(
     if !goes {
         return Ok(false);
     }
-    // From here on only the journal decides: the mark stands until the record is synced, or refused for want of room.
+    // From here on only the journal decides: the mark stays until the record is synced, or is refused for lack of space.
     mark.decided = true;
-    let deadline = Instant::now() + INTERNAL_PATIENCE;
+    let deadline = Instant::now() + INTERNAL_TIMEOUT;
     Ok(push(shared, deadline, |answer| Item::MovedAway { ledger, answer }).await)
 }
 

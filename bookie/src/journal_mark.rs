@@ -1,5 +1,5 @@
-//! The store remembers how far the journal got. A directory that ends before that is an old copy: it lacks entries and fences that nobody
-//! else would miss (D4).
+//! Records the journal's progress in the metadata store. A directory that ends before that mark is an old copy, which lacks entries
+//! and fences whose loss would otherwise go unnoticed (D4).
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -22,7 +22,7 @@ pub(crate) async fn read(store: &SharedStore, incarnation: Incarnation) -> Resul
     Ok(mark.map_or(0, |mark| mark.group))
 }
 
-/// Tells the store how far the journal is now. One mark too few only makes an old copy look newer.
+/// Records the journal's current position in the store. A missed mark only makes an old copy look newer.
 pub(crate) async fn write(shared: &BookieState) -> Option<u64> {
     let group = shared.core().last.number;
     let value = wire::JournalMark { format: 1, group }.encode_to_vec();
@@ -30,12 +30,12 @@ pub(crate) async fn write(shared: &BookieState) -> Option<u64> {
     shared.store.txn(txn).await.is_ok().then_some(group)
 }
 
-/// Tells the store now and then, until cancelled.
+/// Records the mark periodically, until cancelled.
 pub(crate) async fn run(shared: Arc<BookieState>) -> io::Result<()> {
-    let (cancelled, mut told) = (shared.tasks.token(), None);
+    let (cancelled, mut reported) = (shared.tasks.token(), None);
     loop {
-        if told != Some(shared.core().last.number) {
-            told = write(&shared).await;
+        if reported != Some(shared.core().last.number) {
+            reported = write(&shared).await;
         }
         if cancelled.run_until_cancelled(tokio::time::sleep(EVERY)).await.is_none() {
             return Ok(());

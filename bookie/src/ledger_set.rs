@@ -3,12 +3,13 @@
 use geminga_ledger::bookie_rpc::{EntryRange, EntrySet};
 use geminga_proto::ids::{EntryId, LedgerId, generation_base_64};
 
-/// Ledger ids as sorted, disjoint, inclusive runs. Ids are handed out in blocks, so neighbours live and die together.
+/// Ledger ids as sorted, disjoint, inclusive ranges. Ids are allocated in blocks, so adjacent ids tend to be created and deleted
+/// together.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LedgerSet(Vec<(u64, u64)>);
 
 impl LedgerSet {
-    /// Adds one.
+    /// Adds an id.
     pub fn insert(&mut self, ledger: LedgerId) {
         let id = ledger.0;
         let at = self.0.partition_point(|run| run.1 < id);
@@ -25,14 +26,14 @@ impl LedgerSet {
         }
     }
 
-    /// Whether it is in.
+    /// Whether the set contains the id.
     #[must_use]
     pub fn contains(&self, ledger: LedgerId) -> bool {
         let at = self.0.partition_point(|run| run.1 < ledger.0);
         self.0.get(at).is_some_and(|run| run.0 <= ledger.0)
     }
 
-    /// Whether every member is in `other`.
+    /// Whether every id is in `other`.
     #[must_use]
     pub fn is_within(&self, other: &Self) -> bool {
         self.0.iter().all(|&(first, last)| {
@@ -41,7 +42,7 @@ impl LedgerSet {
         })
     }
 
-    /// Members of one generation in a range of the rest of their ids.
+    /// The ids of one generation whose remaining bits are in the range.
     #[must_use]
     pub fn of_generation(&self, generation: u8, range: EntryRange) -> EntrySet {
         const COUNTER_MAX: u64 = (1 << 56) - 1;

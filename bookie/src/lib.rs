@@ -1,23 +1,23 @@
-//! The bookie: stores entries of ledgers, durably, and says only what it is certain of.
+//! The bookie: stores ledger entries durably, and gives only answers that it is certain of.
 //!
-//! Promise: OK means synced (D1). A fence, once answered, holds for ever (D2, I7). The explicit no is given only for an entry
-//! that was never acknowledged here (D9, I8); everything doubtful is *unknown*. A damaged journal is found at the start and
-//! puts in limbo what it may have hidden (D8).
+//! Guarantees: OK means synced (D1). A confirmed fence holds forever (D2, I7). An explicit no is given only for an entry that this
+//! bookie never acknowledged (D9, I8), and every doubtful case is *unknown*. Journal damage is detected at the start, and puts the
+//! ledgers that it may affect in limbo (D8).
 //!
 //! Main path of an add:
 //! ```text
-//! rpc.rs            right incarnation? in time? right digest?
+//! rpc.rs            checks the incarnation, the deadline and the digest
 //! fencing.rs        one step: fence checked, entry pending, place in the journal's order taken (D2)
 //! journal/writer.rs group, one write, one sync, and only then OK (D1, D4)
 //! ledger_storage/   write cache for tail readers; memory tables, then tables on disk at a checkpoint (D5)
-//! upkeep/           entries that outlive their journal file move to runs, sorted by ledger; bytes are checked
+//! `maintenance/`         moves entries that outlive their journal file to runs, sorted by ledger; verifies checksums
 //! ```
-//! And of a start: `start.rs`, with the verdict in `journal/replay.rs` (D3, D4).
+//! Startup is in `start.rs`, and the replay plan in `journal/replay.rs` (D3, D4).
 //!
-//! [`auto_recovery`] runs in the same process and shares no state with the bookie. It finds ledgers that lack copies, copies
-//! them, and proves that a bookie may go.
+//! [`auto_recovery`] runs in the same process and shares no state with the bookie. It finds under-replicated ledgers, copies them,
+//! and verifies that a bookie can be decommissioned.
 //!
-//! What the bookie itself deliberately does not know: topics, offsets, cursors, quorums. It never talks to another bookie.
+//! The bookie itself deliberately knows nothing of topics, offsets, cursors or quorums. It never talks to another bookie.
 
 pub mod auto_recovery;
 mod bookie;
@@ -32,21 +32,21 @@ mod journal_mark;
 pub mod ledger_set;
 mod ledger_storage;
 mod limbo;
+mod maintenance;
 pub mod metrics;
 mod newer;
-mod pace;
 mod registration;
 mod rpc;
 mod start;
 mod state;
 mod store_changes;
 mod store_revision;
+mod throttle;
 mod unconfirmed;
-mod upkeep;
 pub mod validity;
 
 pub use auto_recovery::{AutoRecoveryConfig, AutoRecoveryParts};
-pub use bookie::{Bookie, BookieParts, READ_THREADS, UPKEEP_THREADS};
+pub use bookie::{Bookie, BookieParts, MAINTENANCE_THREADS, READ_THREADS};
 pub use config::{BookieConfig, DiskLimits};
 pub use cookie::{CookieError, INCARNATION_COUNTER, is_new};
 pub use metrics::{AutoRecoveryMetrics, BookieMetrics};

@@ -1,5 +1,5 @@
-//! Limbo (D8): point reads of ledger keys tell whether a ledger was created above the bound; a scan tells when nobody waits any more for
-//! what the bookie lost.
+//! Limbo (D8). Point reads of ledger keys show whether a ledger was created above the bound. A scan shows when no recovery can
+//! depend on the bookie's lost entries any more.
 //!
 //! The bound is a revision, which means nothing in a restored store. So the bookie records in the store that its limbo is settled. A
 //! store that is restored with that record has every ledger Closed in which the bookie may have lost entries.
@@ -18,10 +18,10 @@ use tokio::time::Instant;
 
 use crate::{auto_recovery::is_settled, journal::format::Bound, state::BookieState};
 
-/// Pause between two looks, at least; they take a tenth of the time at most.
+/// The minimum pause between two checks. Checks take at most a tenth of the time.
 const SETTLED_EVERY: Duration = Duration::from_secs(60);
 
-/// Looks whether the limbo is settled, until it is.
+/// Checks repeatedly until the limbo is settled.
 pub(crate) async fn run(shared: Arc<BookieState>) -> io::Result<()> {
     let cancelled = shared.tasks.token();
     let (mut took, own) = (Duration::ZERO, shared.identity.incarnation);
@@ -52,7 +52,7 @@ fn encode(bound: Bound) -> Vec<u8> {
     wire::Bound { generation: bound.generation.into(), revision: bound.revision }.encode_to_vec()
 }
 
-/// Only a scan of the store that the bound is a revision of proves it.
+/// The scan is valid only in the store that the bound's revision comes from.
 async fn record_settled(shared: &BookieState, bound: Bound) -> Result<(), StoreError> {
     if bound.generation == shared.identity.generation {
         let put = Op::put(keys::settled_limbo(shared.identity.incarnation), encode(bound));
@@ -61,12 +61,12 @@ async fn record_settled(shared: &BookieState, bound: Bound) -> Result<(), StoreE
     Ok(())
 }
 
-/// What a point read said.
+/// The result of a point read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Judged {
     /// It is known on which side of the bound the ledger is.
     Known,
-    /// The key is absent, or its age cannot be told: as long as that is so the ledger is in limbo.
+    /// The key is absent, or its age cannot be determined. The ledger is in limbo for as long as that lasts.
     Absent,
     /// The key could not be read.
     Unreadable,

@@ -1,4 +1,4 @@
-//! What a bookie counts. Dotted names with units; `register` makes OpenMetrics of them.
+//! The bookie's metrics. Names are dotted and carry units; `register` converts them to OpenMetrics.
 
 use prometheus_client::{
     metrics::{counter::Counter, gauge::Gauge, histogram::Histogram},
@@ -31,7 +31,7 @@ pub const DISK_USED: &str = "bookie.disk.used.permille"; // 1
 pub const CHECKPOINTS: &str = "bookie.checkpoints"; // 1
 /// Files released for reuse or removed.
 pub const FILES_RELEASED: &str = "bookie.journal.files.released"; // 1
-/// Bytes of entries that count, as last counted.
+/// Bytes of live entries at the last count.
 pub const LIVE_BYTES: &str = "bookie.live.bytes"; // B
 /// Bytes of entries that outlived their journal file and were moved to runs.
 pub const MOVED_BYTES: &str = "bookie.moved.bytes"; // B
@@ -121,37 +121,49 @@ impl BookieMetrics {
         let sync = metrics.journal_sync_duration.clone();
         registry.register(
             name(JOURNAL_SYNC_DURATION, "seconds"),
-            "Write and sync of one journal group",
+            "Time to write and sync one journal group",
             sync,
         );
         let bytes = metrics.journal_group_bytes.clone();
         registry.register(name(JOURNAL_GROUP_BYTES, ""), "Bytes of one journal group", bytes);
         for (dotted, help, counter) in [
-            (ADDS, "Adds answered OK", &metrics.adds),
+            (ADDS, "Adds acknowledged", &metrics.adds),
             (ADDS_FAILED, "Adds refused or of unknown outcome", &metrics.adds_failed),
             (BUSY, "Requests refused as busy", &metrics.busy),
             (READS, "Entries read", &metrics.reads),
             (READS_CACHED, "Entries read from the write cache", &metrics.reads_cached),
             (
                 DAMAGE_FOUND,
-                "Stored bytes that failed their check or could not be read",
+                "Reads of stored data that failed or did not match their checksum",
                 &metrics.damage_found,
             ),
-            (DIGEST_CONFLICTS, "Entries refused for another digest", &metrics.digest_conflicts),
+            (
+                DIGEST_CONFLICTS,
+                "Adds refused because the entry is stored with a different digest",
+                &metrics.digest_conflicts,
+            ),
             (CHECKPOINTS, "Checkpoints written", &metrics.checkpoints),
             (FILES_RELEASED, "Journal files released", &metrics.files_released),
             (LEDGERS_DROPPED, "Deleted ledgers dropped", &metrics.ledgers_dropped),
-            (LEDGERS_MOVED, "Ledgers dropped that moved away", &metrics.ledgers_moved),
-            (MOVED_BYTES, "Bytes of entries moved to runs", &metrics.moved_bytes),
-            (CHECKED_BYTES, "Stored bytes compared with their checksums", &metrics.checked_bytes),
-            (GC_REFUSED, "Passes that would have dropped too much", &metrics.gc_refused),
+            (
+                LEDGERS_MOVED,
+                "Ledgers dropped after they moved to other bookies",
+                &metrics.ledgers_moved,
+            ),
+            (MOVED_BYTES, "Bytes of entries compacted into sorted runs", &metrics.moved_bytes),
+            (CHECKED_BYTES, "Stored bytes verified by scrubbing", &metrics.checked_bytes),
+            (
+                GC_REFUSED,
+                "Garbage collection passes stopped because they would have dropped too much",
+                &metrics.gc_refused,
+            ),
         ] {
             registry.register(name(dotted, ""), help, counter.clone());
         }
         for (dotted, help, gauge) in [
             (LIMBO_LEDGERS, "Ledgers in limbo", &metrics.limbo_ledgers),
-            (DISK_USED, "File system in use, thousandths", &metrics.disk_used),
-            (LIVE_BYTES, "Bytes of entries that count", &metrics.live_bytes),
+            (DISK_USED, "File system usage, in thousandths", &metrics.disk_used),
+            (LIVE_BYTES, "Bytes of live entries", &metrics.live_bytes),
             (WRITE_CACHE_BYTES, "Bytes of the write cache", &metrics.write_cache_bytes),
         ] {
             registry.register(name(dotted, ""), help, gauge.clone());
@@ -172,16 +184,16 @@ pub const AUDIT_SCANS: &str = "bookie.audit.scans"; // 1
 pub const AUDIT_CHECKED: &str = "bookie.audit.checked"; // 1
 /// Ledgers that wait for a copy, as listed in the store.
 pub const REPAIR_LISTED: &str = "bookie.repair.listed"; // 1
-/// Payload bytes copied to make ledgers whole.
+/// Payload bytes copied by re-replication.
 pub const REPAIR_BYTES: &str = "bookie.repair.bytes"; // B
-/// Ledgers made whole and unlisted.
+/// Ledgers that were fully re-replicated and unlisted.
 pub const REPAIR_LEDGERS: &str = "bookie.repair.ledgers"; // 1
 /// Slots that got another holder (A2).
 pub const REPAIR_SLOTS: &str = "bookie.repair.slots"; // 1
-/// Ledgers with entries that no peer could give when this bookie last looked (A4): an alarm.
+/// Ledgers with entries that no peer could return at this bookie's last attempt (A4). This is an alarm.
 pub const REPAIR_UNREADABLE: &str = "bookie.repair.unreadable"; // 1
 
-/// What auto-recovery counts. `default()` is not registered anywhere.
+/// The auto-recovery metrics. `default()` is not registered anywhere.
 #[derive(Clone, Debug, Default)]
 pub struct AutoRecoveryMetrics {
     pub lost: Gauge,
@@ -203,20 +215,28 @@ impl AutoRecoveryMetrics {
         let metrics = Self::default();
         let name = |dotted: &str| format!("geminga_{}", dotted.replace('.', "_"));
         for (dotted, help, counter) in [
-            (AUDIT_LISTED, "Ledgers listed for repair", &metrics.listed_by_audit),
+            (AUDIT_LISTED, "Ledgers marked as under-replicated", &metrics.listed_by_audit),
             (AUDIT_SCANS, "Full scans of the ledgers", &metrics.scans),
             (AUDIT_FORGOTTEN, "Records of deleted ledgers removed", &metrics.forgotten),
-            (AUDIT_CHECKED, "Ledgers compared with their copies", &metrics.checked),
-            (REPAIR_BYTES, "Payload bytes copied", &metrics.bytes),
-            (REPAIR_LEDGERS, "Ledgers made whole", &metrics.ledgers),
-            (REPAIR_SLOTS, "Slots that got another holder", &metrics.slots),
+            (
+                AUDIT_CHECKED,
+                "Ledgers whose copies were checked against the metadata",
+                &metrics.checked,
+            ),
+            (REPAIR_BYTES, "Payload bytes re-replicated", &metrics.bytes),
+            (REPAIR_LEDGERS, "Ledgers fully re-replicated", &metrics.ledgers),
+            (REPAIR_SLOTS, "Ensemble slots assigned to another bookie", &metrics.slots),
         ] {
             registry.register(name(dotted), help, counter.clone());
         }
         for (dotted, help, gauge) in [
             (AUDIT_LOST, "Lost incarnations", &metrics.lost),
-            (REPAIR_LISTED, "Ledgers that wait for a copy", &metrics.listed),
-            (REPAIR_UNREADABLE, "Ledgers with entries that no peer gives", &metrics.unreadable),
+            (REPAIR_LISTED, "Under-replicated ledgers", &metrics.listed),
+            (
+                REPAIR_UNREADABLE,
+                "Ledgers with entries that no bookie can return",
+                &metrics.unreadable,
+            ),
         ] {
             registry.register(name(dotted), help, gauge.clone());
         }

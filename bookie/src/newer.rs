@@ -25,8 +25,8 @@ pub(crate) fn is_newer(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|inner| inner.is::<Newer>())
 }
 
-/// The number of a magic word that differs from `ours` in that number alone, as in `GMINDEX2`. None if one flipped bit makes the
-/// difference: that is damage, and no later format gets such a number.
+/// The number in a magic word that differs from `ours` only in that number, as in `GMINDEX2`. None if the difference is a single
+/// flipped bit: that is damage, and no later format gets such a number.
 pub(crate) fn number_of(found: &[u8], ours: &[u8]) -> Option<u32> {
     let ((number, name), (own_number, own_name)) = (found.split_last()?, ours.split_last()?);
     let is_other = (number ^ own_number).count_ones() > 1;
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_magic_word_of_a_later_number_is_told_from_a_damaged_one() {
+    fn a_magic_word_of_a_later_format_is_distinguished_from_a_damaged_one() {
         assert_eq!(number_of(b"GMINDEX2", b"GMINDEX1"), Some(2));
         assert_eq!(number_of(b"GMCHECK2", b"GMINDEX1"), None);
         for bit in 0..64 {

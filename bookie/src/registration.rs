@@ -14,11 +14,11 @@ use tokio::sync::watch;
 use crate::{
     auto_recovery::is_draining,
     cookie::{self, CookieError},
-    fencing::Room,
+    fencing::DiskLevel,
     state::BookieState,
 };
 
-/// The registration as it should stand.
+/// The registration as it should be now.
 fn status(shared: &BookieState, instance: [u8; 16], drains: bool) -> wire::Available {
     let core = shared.core();
     let limbo = core.ledgers.limbo();
@@ -28,7 +28,7 @@ fn status(shared: &BookieState, instance: [u8; 16], drains: bool) -> wire::Avail
         incarnation: shared.identity.incarnation.0,
         instance: instance.to_vec().into(),
         address: shared.config.address.clone(),
-        writable: core.room == Room::Writable,
+        writable: core.disk_level == DiskLevel::Writable,
         draining: shared.config.draining || drains,
         limbo: limbo.map(|bound| wire::Bound {
             generation: bound.generation.into(),
@@ -39,21 +39,21 @@ fn status(shared: &BookieState, instance: [u8; 16], drains: bool) -> wire::Avail
         zone: shared.config.zone.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         feature_level: geminga_proto::FEATURE_LEVEL,
-        takes_urgent: core.room != Room::Full,
+        takes_urgent: core.disk_level != DiskLevel::Full,
         generation: shared.identity.generation.into(),
         limbo_settled: limbo.is_some() && shared.limbo_settled.load(Ordering::Relaxed),
     }
 }
 
-/// Whether a new status is worth a write: disk figures alone only when they moved by a twentieth.
+/// Whether a new status is worth a write. Disk statistics alone are written only when they changed by a twentieth.
 fn differs(old: &wire::Available, new: &wire::Available) -> bool {
     let moved = old.disk_free_bytes.abs_diff(new.disk_free_bytes) > new.disk_total_bytes / 20;
     let disk = wire::Available { disk_free_bytes: new.disk_free_bytes, ..old.clone() };
     moved || disk != *new
 }
 
-/// Keeps the registration until cancelled. It is written again after a lost lease, and when the key differs: a late put of the
-/// process before may have replaced it, and would go with that process's lease. An error means that this incarnation may never
+/// Keeps the registration until cancelled. It is rewritten after a lost lease, and when the key differs, because a late put by the
+/// previous process may have replaced it and would expire with that process's lease. An error means that this incarnation may never
 /// serve again.
 pub(crate) async fn run(
     shared: Arc<BookieState>,
@@ -82,7 +82,7 @@ pub(crate) async fn run(
             if let Some(cluster) = cluster.and_then(|found| Cluster::decode(&found.value).ok()) {
                 shared.feature_level.fetch_max(cluster.feature_level, Ordering::Relaxed);
             }
-            drains = wish.is_some_and(|wish| is_draining(&wish.value)); // after a failed read the last answer stands
+            drains = wish.is_some_and(|wish| is_draining(&wish.value)); // after a failed read, keep the last answer
             let ours = ours.filter(|ours| ours.lease == lease);
             stands = ours.and_then(|ours| wire::Available::decode(&ours.value[..]).ok());
         }

@@ -1,4 +1,4 @@
-//! Answers requests: each must be meant for this incarnation, waits in bounded queues, and ends by its deadline (D12).
+//! Handles requests. Each must be addressed to this incarnation, waits in bounded queues, and ends by its deadline (D12).
 
 use std::{sync::Arc, time::Duration};
 
@@ -31,7 +31,7 @@ use crate::{
 /// Payload bytes after which any READ answer ends, whatever was asked for: with one more entry it still fits a frame.
 const READ_BYTES_MAX: usize = 4 << 20;
 
-/// What an add needs next.
+/// The next step of an add.
 enum Step {
     Answered(AddAnswer),
     /// In the journal's queue.
@@ -273,7 +273,7 @@ fn meant_for(shared: &BookieState, to: Incarnation, deadline: Instant) -> Result
     Ok(())
 }
 
-/// A place among the requests that wait for a look-up (D12).
+/// A permit for a request that waits for a lookup (D12).
 fn lookup(shared: &BookieState) -> Option<OwnedSemaphorePermit> {
     let permit = Arc::clone(&shared.lookups).try_acquire_owned().ok();
     if permit.is_none() {
@@ -322,7 +322,7 @@ fn try_add(shared: &BookieState, request: &AddRequest, known: Option<Known>) -> 
         return Step::Answered(AddAnswer::Unknown(Unknown::Disconnected));
     }
     let entry = &request.entry;
-    if !core.queue.has_room(entry.encoded_len()) {
+    if !core.queue.has_capacity(entry.encoded_len()) {
         return Step::Answered(AddAnswer::Unknown(Unknown::Busy));
     }
     let facts = AddFacts {
@@ -335,7 +335,7 @@ fn try_add(shared: &BookieState, request: &AddRequest, known: Option<Known>) -> 
     };
     let ticket = core.next_ticket;
     let version = core.ledgers.version();
-    match core.ledgers.accept_add(facts, ticket, core.room, known) {
+    match core.ledgers.accept_add(facts, ticket, core.disk_level, known) {
         AddVerdict::Accept => {
             core.next_ticket += 1;
             let (answer, waiting) = oneshot::channel();
@@ -369,7 +369,7 @@ fn refused(shared: &BookieState, request: &AddRequest) -> AddAnswer {
         bookie_id = shared.config.id,
         ledger_id = request.entry.ledger.0,
         entry_id = request.entry.id.0,
-        "entry refused: held with other bytes"
+        "add refused: the entry is already stored with different bytes"
     );
     AddAnswer::Unknown(Unknown::Refused("the entry is held with other bytes".to_owned()))
 }
@@ -444,7 +444,7 @@ fn start_fence(
     if core.closed {
         return Err(Unknown::Disconnected);
     }
-    if !core.queue.has_room(0) {
+    if !core.queue.has_capacity(0) {
         shared.metrics.busy.inc();
         return Err(Unknown::Busy);
     }
@@ -511,7 +511,7 @@ async fn read_range(
     Ok(ReadAnswer { entries })
 }
 
-/// What memory knows of the range, up to the first entry that is accepted and not synced.
+/// Collects the in-memory state of the range, up to the first entry that is accepted but not synced.
 fn collect_synced(core: &Core, request: &ReadRequest, entries_max: u64) -> (Vec<Wanted>, bool) {
     let (ledger, range) = (request.ledger, request.range);
     let mut wanted = read::collect(core, ledger, range, request.bytes_max, entries_max);
@@ -526,7 +526,7 @@ fn collect_synced(core: &Core, request: &ReadRequest, entries_max: u64) -> (Vec<
 
 /// The answer for entries of this ledger that were not found (D9).
 async fn missing(shared: &Arc<BookieState>, ledger: LedgerId, deadline: Instant) -> EntryAnswer {
-    const JUDGE_PATIENCE: Duration = Duration::from_millis(500);
+    const JUDGE_TIMEOUT: Duration = Duration::from_millis(500);
     for _ in 0..2 {
         let verdict = {
             let core = shared.core();
@@ -545,7 +545,7 @@ async fn missing(shared: &Arc<BookieState>, ledger: LedgerId, deadline: Instant)
                 };
                 // Half of the time left, so that the entries that are held are still answered by the deadline.
                 let left = deadline.saturating_duration_since(Instant::now()) / 2;
-                if judge(shared, ledger, Instant::now() + left.min(JUDGE_PATIENCE)).await
+                if judge(shared, ledger, Instant::now() + left.min(JUDGE_TIMEOUT)).await
                     != Judged::Known
                 {
                     return EntryAnswer::Unknown(Unknown::Limbo);
@@ -573,7 +573,7 @@ async fn list(
             return Err(Unknown::Dropped);
         }
         if core.ledgers.is_leaving(ledger) {
-            return Err(Unknown::Dropped); // a ledger that is about to go must not count as a copy (G1)
+            return Err(Unknown::Dropped); // a leaving ledger must not count as a copy (G1)
         }
         let on_disk = core.ledgers.highest(ledger) >= Some(range.first);
         let rows = core.ledgers.rows(ledger, range.first, range.last);

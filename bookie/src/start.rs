@@ -1,4 +1,4 @@
-//! From a directory to a bookie that may serve: lock, cookie, replay, copy forward, first group (D3-D8). In that order.
+//! Bookie startup, in this order: lock, cookie, replay, copy forward, first group (D3-D8).
 //!
 //! ```text
 //! lock -> cookie (format if empty) -> newest readable checkpoint -> scan -> verdict -> limbo bound if damage
@@ -8,7 +8,7 @@
 mod error;
 mod identity;
 mod load;
-mod patience;
+mod retry;
 mod tail;
 
 use std::{
@@ -26,19 +26,19 @@ pub use self::error::StartError;
 use self::{
     identity::{identify, join},
     load::{Loaded, load},
-    patience::{patiently, pause},
+    retry::{pause, with_retries},
     tail::{Taken, take_over},
 };
 use crate::{
     bookie::BookieParts,
     cookie::{self, Identity},
-    fencing::Room,
+    fencing::DiskLevel,
     journal::{format::Bound, queue::Queue, writer::Current},
     journal_mark,
     ledger_storage::write_cache::WriteCache,
+    maintenance::Counted,
     state::{BookieState, Core, Kept, LockGuard, Parts, ROWS_BY_FILE_SINCE},
     store_changes, unconfirmed,
-    upkeep::Counted,
 };
 
 /// A bookie that has not served yet.
@@ -47,7 +47,7 @@ pub(crate) struct Started {
     /// None if a checkpoint comes first: the next group begins another file then.
     pub(crate) current: Option<Current>,
     pub(crate) next: u64,
-    /// A checkpoint must stand before anything is served, so that the next start does not judge the same damage again.
+    /// A checkpoint must be durable before anything is served, so that the next start does not judge the same damage again.
     pub(crate) checkpoint_first: bool,
     pub(crate) cluster: Cluster,
 }
@@ -66,7 +66,7 @@ pub(crate) async fn start(parts: BookieParts) -> Result<Started, StartError> {
     let level = cluster.feature_level;
     let loaded = parts.read_io.run(move || load(&disk, &crash, &config, &nonce, level)).await?;
     let mut loaded = loaded;
-    let mark = patiently(deadline, "the journal's mark", || {
+    let mark = with_retries(deadline, "the journal's mark", || {
         journal_mark::read(&parts.store, identity.incarnation)
     });
     let (mark, ends_at) = (mark.await?, loaded.plan.next - 1);
@@ -96,20 +96,23 @@ pub(crate) async fn start(parts: BookieParts) -> Result<Started, StartError> {
     Ok(started)
 }
 
-/// Refuses a store that lacks the records of the ledgers that were written last, and marks it for all members (G6).
+/// Refuses a store that lacks the records of the most recently written ledgers, and marks it for all nodes (G6).
 async fn knows_newest_ledgers(
     shared: &Arc<BookieState>,
     deadline: Instant,
 ) -> Result<(), StartError> {
     let saved = shared.run(&shared.read_io, |shared| unconfirmed::saved(&*shared.disk)).await?;
     shared.core().ledgers.unconfirm(saved);
-    match patiently(deadline, "the newest ledgers", || unconfirmed::is_rolled_back(shared)).await? {
+    match with_retries(deadline, "the newest ledgers", || unconfirmed::is_rolled_back(shared))
+        .await?
+    {
         true => Err(StartError::Store(ROLLED_BACK.to_owned())),
         false => Ok(()),
     }
 }
 
-/// Refuses a store whose change counter is lower than the directory has seen it, and marks it for all members (G6). Returns that count.
+/// Refuses a store whose change counter is lower than the value saved in the directory, and marks it for all nodes (G6). Returns
+/// that count.
 async fn not_rolled_back(
     parts: &BookieParts,
     cluster: &Cluster,
@@ -120,7 +123,7 @@ async fn not_rolled_back(
     let seen = parts.read_io.run(move || store_changes::saved(&*disk, &wanted)).await?;
     if seen > 0 {
         let verify = || counter.verify(&*parts.store, seen);
-        if patiently(deadline, "the change counter", verify).await? == StoreState::RolledBack {
+        if with_retries(deadline, "the change counter", verify).await? == StoreState::RolledBack {
             return Err(StartError::Store(ROLLED_BACK.to_owned()));
         }
     }
@@ -129,8 +132,8 @@ async fn not_rolled_back(
 
 async fn lock(parts: &BookieParts, deadline: Instant) -> Result<Arc<LockGuard>, StartError> {
     // A killed bookie in this process holds the lock until its last disk call ends.
-    const PATIENCE: std::time::Duration = std::time::Duration::from_millis(500);
-    let deadline = deadline.min(Instant::now() + PATIENCE);
+    const TIMEOUT: std::time::Duration = std::time::Duration::from_millis(500);
+    let deadline = deadline.min(Instant::now() + TIMEOUT);
     loop {
         let disk = parts.disk.clone();
         match parts.read_io.run(move || disk.lock(cookie::LOCK)).await {
@@ -160,7 +163,7 @@ async fn cluster(parts: &BookieParts, deadline: Instant) -> Result<Cluster, Star
     }
 }
 
-/// Takes a limbo bound if anything may have been lost in silence (D8). True if so, or if rows had to be rebuilt.
+/// Takes a limbo bound if anything may have been silently lost (D8). Returns true if so, or if rows had to be rebuilt.
 async fn judge(
     parts: &BookieParts,
     loaded: &mut Loaded,
@@ -176,7 +179,7 @@ async fn judge(
         tracing::error!(
             bookie_id = parts.config.id,
             ?damage,
-            "journal is damaged: everything here goes to limbo"
+            "journal is damaged: this bookie's ledgers enter limbo, and missing entries are answered as unknown"
         );
     }
     for reason in &loaded.lost {
@@ -184,7 +187,7 @@ async fn judge(
         tracing::error!(
             bookie_id = parts.config.id,
             reason,
-            "rows are lost: everything here goes to limbo"
+            "index rows are lost: this bookie's ledgers enter limbo, and missing entries are answered as unknown"
         );
     }
     if loaded.plan.damage.is_empty() && loaded.lost.is_empty() {
@@ -192,7 +195,7 @@ async fn judge(
     }
     let key = keys::cluster();
     let (revision, _) =
-        patiently(deadline, "the store's revision", || parts.store.get(&key)).await?;
+        with_retries(deadline, "the store's revision", || parts.store.get(&key)).await?;
     loaded.bound = Some(Bound { generation: cluster.generation, revision: revision.0 });
     Ok(true)
 }
@@ -215,13 +218,13 @@ fn assemble(
     taken.ledgers.join(identity.generation);
     let config = parts.config;
     let by_file = loaded.feature_level >= ROWS_BY_FILE_SINCE;
-    let ends_file = checkpoint_first && by_file; // its mark must stand at the end of a file
+    let ends_file = checkpoint_first && by_file; // its mark must be at the end of a file
     let core = Core {
         ledgers: taken.ledgers,
         cache: WriteCache::new(config.write_cache_bytes),
         queue: Queue::new(config.queue_bytes_max, config.queue_requests_max),
         next_ticket: 0,
-        room: Room::Writable,
+        disk_level: DiskLevel::Writable,
         written_bytes: 0,
         unseen_bytes: 0,
         ran_full: false,
@@ -249,7 +252,7 @@ fn assemble(
         crash: parts.crash_points,
         journal_io: parts.journal_io,
         read_io: parts.read_io,
-        upkeep_io: parts.upkeep_io,
+        maintenance_io: parts.maintenance_io,
         clock: parts.clock,
         store: parts.store,
         counter: ChangeCounter::of(&cluster),

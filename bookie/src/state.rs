@@ -1,4 +1,4 @@
-//! State that the parts of one bookie share: one core behind one lock, never held across an await or a disk call.
+//! The state shared by the parts of one bookie: one core behind one lock, which is never held across an await or a disk call.
 //!
 //! While it is held an add is checked against the fence, becomes visible as pending, and gets its place in the journal's order:
 //! that is one step (D2). The journal's task takes requests out of the core and puts their outcome back.
@@ -31,7 +31,7 @@ use crate::{
     config::BookieConfig,
     cookie::Identity,
     crash_points::CrashPoints,
-    fencing::{Ledgers, Room},
+    fencing::{DiskLevel, Ledgers},
     gc,
     journal::{
         files::Files,
@@ -43,8 +43,8 @@ use crate::{
         table::Table,
         write_cache::WriteCache,
     },
+    maintenance::{Counted, Move},
     metrics::BookieMetrics,
-    upkeep::{Counted, Move},
 };
 
 /// The index files, newest first. Replaced whole.
@@ -58,13 +58,13 @@ pub(crate) struct Kept {
     pub(crate) format: u32,
     pub(crate) sequence: u64,
     pub(crate) mark: u64,
-    /// The file that the mark lies in.
+    /// The file that contains the mark.
     pub(crate) mark_file: u64,
     pub(crate) indexes: Vec<u64>,
     pub(crate) extents: Vec<u64>,
     /// Its length; 0 if an earlier process wrote it.
     pub(crate) bytes: u64,
-    /// How many doubts it knows of.
+    /// The value of the doubt counter that it covers.
     pub(crate) doubts: u64,
 }
 
@@ -90,7 +90,7 @@ pub(crate) struct Core {
     pub(crate) cache: WriteCache,
     pub(crate) queue: Queue,
     pub(crate) next_ticket: u64,
-    pub(crate) room: Room,
+    pub(crate) disk_level: DiskLevel,
     /// The journal ran out of space since the disk was last measured.
     pub(crate) ran_full: bool,
     pub(crate) files: BTreeMap<u64, FileInfo>,
@@ -98,7 +98,7 @@ pub(crate) struct Core {
     pub(crate) extents: ExtentTables,
     /// The sequence of the next table of extents.
     pub(crate) next_table: u64,
-    /// Entries that lie in runs now, as the next checkpoint will say.
+    /// Entries that are now in runs, as the next checkpoint will record.
     pub(crate) moves: Vec<Arc<Move>>,
     pub(crate) counted: Counted,
     /// The newest synced group.
@@ -109,7 +109,7 @@ pub(crate) struct Core {
     pub(crate) kept: (Kept, Option<Kept>),
     /// The highest sequence that a checkpoint file ever had here, readable or not.
     pub(crate) sequence_max: u64,
-    /// The next checkpoint is written though nothing changed: an old one may rot.
+    /// Forces the next checkpoint even if nothing changed, because an old one may suffer bit rot.
     pub(crate) rewrite: bool,
     /// Bytes that the journal wrote lately in a second.
     pub(crate) written_per_second: u64,
@@ -119,13 +119,13 @@ pub(crate) struct Core {
     pub(crate) ended: bool,
     /// Free and total bytes of the file system, as last measured.
     pub(crate) space: (u64, u64),
-    /// What the journal wrote since then.
+    /// Bytes that the journal wrote since that measurement.
     pub(crate) written_bytes: u64,
-    /// And since the disk was last looked at.
+    /// Bytes that the journal wrote since the last check of the disk.
     pub(crate) unseen_bytes: u64,
 }
 
-/// What a bookie is made of: it stays as it was at the start.
+/// The parts of a bookie that do not change after the start.
 #[derive(Debug)]
 pub(crate) struct Parts {
     pub(crate) config: BookieConfig,
@@ -134,7 +134,7 @@ pub(crate) struct Parts {
     pub(crate) crash: CrashPoints,
     pub(crate) journal_io: Io,
     pub(crate) read_io: Io,
-    pub(crate) upkeep_io: Io,
+    pub(crate) maintenance_io: Io,
     pub(crate) clock: SharedClock,
     pub(crate) store: SharedStore,
     pub(crate) counter: ChangeCounter,
@@ -171,7 +171,7 @@ pub(crate) struct BookieState {
     pub(crate) changes_seen: AtomicU64,
     /// The value that the directory has; held while it is written.
     pub(crate) changes_saved: tokio::sync::Mutex<u64>,
-    /// What GC saw in earlier passes; one pass at a time.
+    /// The observations of earlier GC passes. The lock allows one pass at a time.
     pub(crate) gc: tokio::sync::Mutex<gc::Memory>,
     pub(crate) failure: watch::Sender<Option<String>>,
     /// The end was no failure: the bookie was decommissioned (DC1).
@@ -250,8 +250,8 @@ impl BookieState {
         .await
     }
 
-    /// Ends the bookie at once (D3): nothing more is written or answered. Only the first end counts, because an error after a
-    /// kill is no failure.
+    /// Stops the bookie at once (D3): nothing more is written or answered. Only the first cause is recorded, because an error after
+    /// a kill is not a failure.
     pub(crate) fn end(&self, cause: Option<&str>) {
         {
             let mut core = self.core();
@@ -273,7 +273,7 @@ impl BookieState {
         self.tasks.abort();
     }
 
-    /// Ends the bookie since its cookie is gone with a proof that no ledger names it (DC1).
+    /// Stops the bookie because its cookie was removed on evidence that no ledger names it (DC1).
     pub(crate) fn end_decommissioned(&self) {
         self.decommissioned.store(true, Ordering::Release);
         self.end(Some("the bookie was decommissioned: no ledger names it any more"));
@@ -290,7 +290,8 @@ impl BookieState {
         self.journal_wake.notify_one();
     }
 
-    /// Whether the rows of each file lie beside it, and entries move on to runs: once every member of the cluster reads that (U2).
+    /// Whether each file has its own row table and entries move to runs. True once every node of the cluster can read that format
+    /// (U2).
     pub(crate) fn keeps_rows_by_file(&self) -> bool {
         self.feature_level.load(Ordering::Relaxed) >= ROWS_BY_FILE_SINCE
     }
@@ -313,7 +314,7 @@ impl BookieState {
             self.push(&mut core, Item::Seal { answer });
             sealed
         };
-        until(Instant::now() + INTERNAL_PATIENCE, sealed).await.is_ok()
+        until(Instant::now() + INTERNAL_TIMEOUT, sealed).await.is_ok()
     }
 
     /// Waits until everything accepted so far is synced; busy when the queue is full (D12).
@@ -323,7 +324,7 @@ impl BookieState {
             if core.closed {
                 return Err(Unknown::Disconnected);
             }
-            if !core.queue.has_room(0) {
+            if !core.queue.has_capacity(0) {
                 self.metrics.busy.inc();
                 return Err(Unknown::Busy);
             }
@@ -350,5 +351,5 @@ pub(crate) async fn until(
 /// The feature level since which every version reads rows by file.
 pub(crate) const ROWS_BY_FILE_SINCE: u32 = 3;
 
-/// How long an internal request may wait for the journal.
-pub(crate) const INTERNAL_PATIENCE: Duration = Duration::from_secs(30);
+/// The time that an internal request may wait for the journal.
+pub(crate) const INTERNAL_TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,5 +1,5 @@
-//! The highest revision of the metadata store that a directory has seen. A store that came back older, from a snapshot of its own, would
-//! have the bookie give ids twice and drop what came after the snapshot: it is refused until a restore has dealt with it (G4).
+//! The highest metadata store revision that a directory has seen. A store that was rolled back to its own snapshot would reuse ids
+//! and make the bookie drop data written after the snapshot, so it is refused until a restore has handled it (G4).
 
 use std::io;
 
@@ -12,7 +12,7 @@ use crate::{journal::format::crc32c, ledger_storage::checkpoint::remove_if_there
 const NAME: &str = "store-revision";
 const BYTES: usize = 16 + 8 + 4;
 
-/// Notes the revision, of the store that this restore made. Blocking.
+/// Saves the revision of the store that this restore created. Blocking.
 pub(crate) fn note(disk: &dyn Disk, restore: [u8; 16], revision: Revision) -> io::Result<()> {
     let mut bytes = Vec::with_capacity(BYTES);
     bytes.extend_from_slice(&restore);
@@ -32,7 +32,7 @@ pub(crate) fn replace_file(disk: &dyn Disk, name: &str, bytes: &[u8]) -> io::Res
     disk.sync_dir()
 }
 
-/// What was noted of the store as this cluster's record has it; 0 if nothing was. Blocking.
+/// The saved revision of the store that this cluster record describes, or 0 if none was saved. Blocking.
 pub(crate) fn noted(disk: &dyn Disk, cluster: &Cluster) -> io::Result<Revision> {
     if !disk.list()?.iter().any(|name| name == NAME) {
         return Ok(Revision(0));

@@ -1,9 +1,9 @@
-//! Reveals a rollback of the metadata store that undid only changes which its change counter did not cover yet (G6).
+//! Detects a rollback of the metadata store that undid only changes which the change counter did not cover yet (G6).
 //!
-//! A writer sends entries only to bookies that the ledger's record names. So the entries here are evidence of that record, and they are
-//! durable before any receipt. A ledger is *unconfirmed* from its first plain add until this bookie has saved a count that is newer than the
-//! record; until then it looks at the record every second. After a start, all ledgers that were written since the last checkpoint are
-//! unconfirmed, and those that were so at that checkpoint.
+//! A writer sends entries only to bookies that the ledger's record names. So the entries on this bookie are evidence of that
+//! record, and they are durable before any receipt. A ledger is *unconfirmed* from its first plain add until this bookie has saved
+//! a count that is newer than the record. Until then the bookie checks the record every second. After a start, the unconfirmed
+//! ledgers are those written since the last checkpoint, and those that were unconfirmed at that checkpoint.
 
 use std::{
     io,
@@ -21,14 +21,14 @@ use crate::{
     journal::format::crc32c, state::BookieState, store_changes, store_revision::replace_file,
 };
 
-/// The feature level since which every member counts its changes, and retires the ids of the records that it removes.
+/// The feature level since which every node counts its changes, and retires the ids of the records that it removes.
 const CONFIRMED_SINCE: u32 = 11;
 /// Ledger ids, and a checksum.
 const NAME: &str = "store-unconfirmed";
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const LEDGERS_PER_READ: usize = 100;
 
-/// The unconfirmed ledgers, each with its LAC here. There are none where nobody counts changes, as in a standalone.
+/// The unconfirmed ledgers, each with its local LAC. Empty if changes are not counted, as in a standalone.
 fn unconfirmed(shared: &BookieState) -> Vec<(LedgerId, Option<EntryId>)> {
     let is_counted = shared.changes_seen.load(Ordering::Relaxed) > 0
         && shared.feature_level.load(Ordering::Relaxed) >= CONFIRMED_SINCE;
@@ -36,18 +36,18 @@ fn unconfirmed(shared: &BookieState) -> Vec<(LedgerId, Option<EntryId>)> {
     shared.core().ledgers.unconfirmed(|ledger| is_counted && ledger.0 >= first)
 }
 
-/// Saves them, before a checkpoint hides which ledgers were written lately. Blocking.
+/// Saves the unconfirmed ledgers, before a checkpoint hides which ledgers were written recently. Blocking.
 pub(crate) fn save(shared: &BookieState) -> io::Result<()> {
     let mut bytes = Vec::new();
     unconfirmed(shared).iter().for_each(|(ledger, _)| bytes.put_u64_le(ledger.0));
     if bytes.is_empty() {
-        return Ok(()); // an older list costs one look after a start
+        return Ok(()); // an older list costs one check after a start
     }
     bytes.put_u32_le(crc32c(&bytes));
     replace_file(&*shared.disk, NAME, &bytes)
 }
 
-/// The saved ones; none if the file is damaged. Blocking.
+/// The saved unconfirmed ledgers, or none if the file is damaged. Blocking.
 pub(crate) fn saved(disk: &dyn Disk) -> io::Result<Vec<LedgerId>> {
     if !disk.list()?.iter().any(|name| name == NAME) {
         return Ok(Vec::new());
@@ -60,7 +60,7 @@ pub(crate) fn saved(disk: &dyn Disk) -> io::Result<Vec<LedgerId>> {
     Ok(ids.iter().map(|id| LedgerId(u64::from_le_bytes(*id))).collect())
 }
 
-/// Looks at them until cancelled.
+/// Checks the unconfirmed ledgers until cancelled.
 pub(crate) async fn run(shared: Arc<BookieState>) -> io::Result<()> {
     let keep_looking = async {
         loop {
@@ -74,7 +74,8 @@ pub(crate) async fn run(shared: Arc<BookieState>) -> io::Result<()> {
     Ok(())
 }
 
-/// Compares them with the store. Marks a store that is older, and confirms the ledgers that the change counter covers.
+/// Compares the unconfirmed ledgers with the store. Marks a store that is older, and confirms the ledgers that the change counter
+/// covers.
 pub(crate) async fn is_rolled_back(shared: &Arc<BookieState>) -> Result<bool, StoreError> {
     let (store, counter, ledgers) = (&*shared.store, &shared.counter, unconfirmed(shared));
     if ledgers.is_empty() {

@@ -1,25 +1,25 @@
-//! Which rows of a ledger count after it moved away and came back (D13). Rows of the dropped copy may still stand in index files
-//! and journal files, and count for nothing.
+//! Determines which rows of a ledger are valid after it moved away and came back (D13). Rows of the dropped copy may remain in
+//! index files and journal files, and are ignored.
 
 use crate::fencing::Row;
 
-/// Where a record lies: journal file, then position. Later records have higher places, also after a copy forward.
+/// A record's location: journal file, then position. Later records have higher locations, even after a copy forward.
 pub type Place = (u64, u64);
 
-/// Which rows of a ledger count: none of a ledger that moved away, unless it came back after that (D13).
+/// The valid rows of a ledger. A ledger that moved away has none, unless it came back afterwards (D13).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Validity {
     /// It never moved away.
     All,
-    /// It came back: rows in front of this place are of the dropped copy.
+    /// It came back. Rows before this location belong to the dropped copy.
     From(Place),
     /// It moved away, or was Deleted.
     Nothing,
 }
 
 impl Validity {
-    /// Whether a file may have rows that count. A run is known by the journal file that was written when it was made: what it holds
-    /// counted then, and counts no more if the ledger left and came back since.
+    /// Whether a file may have valid rows. A run is judged by the journal file that was current when the run was created: its rows
+    /// were valid then, and are invalid if the ledger has since left and come back.
     #[must_use]
     pub fn reaches(self, file: u64, copied_at: Option<u64>) -> bool {
         match self {
@@ -29,7 +29,7 @@ impl Validity {
         }
     }
 
-    /// Whether the row counts.
+    /// Whether the row is valid.
     #[must_use]
     pub fn admits(self, row: &Row) -> bool {
         match self {

@@ -8,7 +8,7 @@ pub use geminga_core::{
     config::{BackupConfig, BrokerConfig, Limits},
     internals::{presence, restore},
 };
-/// What a broker's segments are made of, for the code that starts a broker.
+/// The building blocks of a broker's segments, for the code that starts a broker.
 pub use geminga_managed_ledger::{
     ColdStorage, ColdStorageConfig, ColdStorageError, ManagedLedgerConfig, ManagedLedgerMetrics,
     ManagedLedgers, ManagedLedgersParts, backups as backup_files, salvage,

@@ -1,4 +1,4 @@
-//! Where a server listens.
+//! Parses server addresses.
 
 use std::{fmt, net::Ipv6Addr};
 
@@ -6,7 +6,7 @@ use tonic::transport::Uri;
 
 use crate::error::Error;
 
-/// Where servers listen unless they are told otherwise.
+/// A server's default port.
 pub(crate) const DEFAULT_PORT: u16 = 8650;
 
 /// A host and a port.
@@ -21,7 +21,9 @@ pub(crate) struct Address {
 impl Address {
     /// Accepts `host`, where servers listen by default, `host:port` and `http://host:port` or `https://host:port`.
     pub(crate) fn parse(text: &str) -> Result<Self, Error> {
-        let wrong = |why: &str| Error::Unavailable(format!("{text:?} is no server address: {why}"));
+        let wrong = |why: &str| {
+            Error::Unavailable(format!("{text:?} is not a valid server address: {why}"))
+        };
         let expected = || wrong("expected http://host:port");
         let (authority, port) = match text.split_once("://") {
             // A URL has its own default.
@@ -40,7 +42,7 @@ impl Address {
         match (url.port_u16(), authority.strip_prefix(host)) {
             (None, Some("")) => Ok(Self { host: host.to_owned(), port, is_https }),
             (Some(port), Some(_)) if port > 0 => Ok(Self { host: host.to_owned(), port, is_https }),
-            (_, Some(port)) => Err(wrong(&format!("{port:?} is no port"))),
+            (_, Some(port)) => Err(wrong(&format!("{port:?} is not a valid port"))),
             (_, None) => Err(expected()),
         }
     }
@@ -80,15 +82,15 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_says_why() {
+    fn an_invalid_address_is_refused_with_the_reason() {
         for (text, why) in [
             ("", "expected http://host:port"),
             ("http://", "expected http://host:port"),
             ("ftp://h", "expected http://host:port"),
             ("a b", "expected http://host:port"),
             ("user@h", "expected http://host:port"),
-            ("h:", "no port"),
-            ("h:0", "no port"),
+            ("h:", "not a valid port"),
+            ("h:0", "not a valid port"),
             ("h:99999", "port"),
             ("h:http", "port"),
         ] {

@@ -1,4 +1,4 @@
-//! Administration: typed names in, plain descriptions out.
+//! The administration API. Calls take typed names and return the generated description types.
 
 use std::time::Duration;
 
@@ -16,8 +16,8 @@ use crate::{
     error::Error,
 };
 
-/// Administrative calls. Each create is idempotent for equal parameters. Every call ends within the client's open
-/// timeout; a change whose call timed out may still happen, and may be repeated.
+/// Administrative calls. Each create is idempotent for equal parameters. Every call ends within the client's open timeout; a change
+/// whose call timed out may still take effect, and may be retried.
 #[derive(Clone, Debug)]
 pub struct Admin {
     connections: Connections,
@@ -26,7 +26,7 @@ pub struct Admin {
 
 /// Items asked for in one page of a listing.
 const PAGE_ITEMS: u32 = 500;
-/// Most pages one listing reads: a listing is bounded, whatever a server answers.
+/// The maximum number of pages that one listing reads, so that it ends whatever the server answers.
 const PAGES_MAX: u32 = 2_000;
 
 macro_rules! call {
@@ -64,7 +64,7 @@ mod dead_letters;
 pub use cluster::TierWalk;
 
 /// # Errors
-/// Every call gives the server's refusal, or that there is no server.
+/// Every call fails if the server refuses it or cannot be reached.
 impl Admin {
     pub(crate) fn new(connections: Connections, timeout: Duration) -> Self {
         Self { connections, timeout }
@@ -141,8 +141,8 @@ impl Admin {
         self.create_topic_as(name, segments, Partitioner::Unspecified).await
     }
 
-    /// Creates a topic whose keys find their segments in this way. With [`Partitioner::Kafka`] they lie where Kafka's Java client
-    /// puts them, and the topic can [grow](Self::grow_topic).
+    /// Creates a topic with the given partitioner. With [`Partitioner::Kafka`], keys go to the same segments as with Kafka's Java
+    /// client, and the topic can [grow](Self::grow_topic).
     pub async fn create_topic_as(
         &self,
         name: &TopicName,
@@ -153,7 +153,9 @@ impl Admin {
         let request = pb::CreateTopicRequest { name: name.to_string(), segments, partitioner };
         let topic = call!(self, create_topic, request)?;
         if topic.layout.as_ref().is_some_and(|layout| layout.partitioner != partitioner) {
-            let words = format!("the server knows no partitioners: it made {name} with key ranges");
+            let words = format!(
+                "the server does not support partitioners: it created {name} with key ranges"
+            );
             return Err(Error::refused(Reason::InvalidRequest, words));
         }
         Ok(topic)
@@ -183,7 +185,7 @@ impl Admin {
         call!(self, describe_topic, pb::DescribeTopicRequest { name: name.to_string() })
     }
 
-    /// Deletes a topic with everything in it.
+    /// Deletes a topic with its messages and subscriptions.
     pub async fn delete_topic(&self, name: &TopicName) -> Result<(), Error> {
         call!(self, delete_topic, pb::DeleteTopicRequest { name: name.to_string() }).map(drop)
     }
@@ -215,7 +217,7 @@ impl Admin {
         call!(self, create_subscription, request)
     }
 
-    /// Replaces the retry policy and the lease of a subscription; its type stays. In force within seconds.
+    /// Replaces a subscription's retry policy and lease, but not its type. Takes effect within seconds.
     pub async fn update_subscription(
         &self,
         topic: &TopicName,
@@ -298,7 +300,7 @@ impl Admin {
         call!(self, describe_subscription, request)
     }
 
-    /// Deletes a subscription; what it had not settled is forgotten.
+    /// Deletes a subscription with its backlog.
     pub async fn delete_subscription(
         &self,
         topic: &TopicName,

@@ -1,4 +1,4 @@
-//! Pauses between attempts: they double up to a bound, with jitter, so that many clients do not come back at once.
+//! Exponential backoff with a cap and jitter, so that many clients do not retry at once.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ impl Backoff {
         self.failures = 0;
     }
 
-    /// The pause before going where the server said: none, unless nothing has worked since the last one.
+    /// The pause before following a redirect: none, unless nothing has succeeded since the last redirect.
     pub(crate) fn pause_if_repeated(&mut self) -> Duration {
         let (repeated, pause) = (self.failures > 0, self.pause(None));
         if repeated { pause } else { Duration::ZERO }
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_sent_elsewhere_goes_at_once_but_does_not_spin() {
+    fn first_redirect_is_immediate_and_repeats_back_off() {
         let mut backoff = Backoff::new(Random::from_seed(1));
         assert_eq!(backoff.pause_if_repeated(), Duration::ZERO);
         assert!(backoff.pause_if_repeated() >= FIRST);

@@ -1,4 +1,4 @@
-//! The client: where the server is, and what producers and consumers share.
+//! The client: the server's address, and the state that producers and consumers share.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -22,10 +22,10 @@ use crate::{
     table::TableBuilder,
 };
 
-/// Where a client looks for a server unless told otherwise.
+/// The default server address.
 const DEFAULT_SERVER: &str = "http://127.0.0.1:8650";
 
-/// A handle to one server or cluster; clones share its connections. Connections are made when first used.
+/// A handle to one server or cluster; clones share its connections. Connections are opened on first use.
 #[derive(Clone, Debug)]
 pub struct Client(Arc<ClientState>);
 
@@ -44,7 +44,7 @@ impl Drop for ClientState {
     }
 }
 
-/// What producers and consumers need of their client. Holding it keeps the client's connections.
+/// The parts of a client that producers and consumers need. Holding them keeps the client's connections open.
 #[derive(Clone, Debug)]
 pub(crate) struct Parts {
     pub(crate) connections: Connections,
@@ -85,7 +85,7 @@ impl Client {
     /// Checks server addresses as [`ClientBuilder::server`] takes them. Nothing is connected.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// An address is invalid; the error says why.
     pub fn check_server(server: &str) -> Result<(), Error> {
         Connections::new(server, None, &Credentials::default()).map(drop)
     }
@@ -106,7 +106,7 @@ impl Client {
         ConsumerBuilder::new(self.parts("consumer"), topic.into(), subscription.into())
     }
 
-    /// A reader of a topic: no subscription, nothing is settled.
+    /// A reader of a topic. It needs no subscription, and settles nothing.
     #[must_use]
     pub fn reader(&self, topic: impl Into<String>) -> ReaderBuilder {
         ReaderBuilder::new(self.parts("reader"), topic.into())
@@ -129,8 +129,8 @@ impl Client {
         TableBuilder::new(self.clone(), topic.into())
     }
 
-    /// A subscription on every topic of a namespace whose name matches a regular expression, as a whole; also on those
-    /// that are created later.
+    /// A subscription on every topic of a namespace whose whole name matches a regular expression, including topics that are
+    /// created later.
     #[must_use]
     pub fn pattern(
         &self,
@@ -153,18 +153,18 @@ impl Client {
         self.0.open_timeout
     }
 
-    /// Some messages of a subscription at once, without a stream: for jobs that run now and then.
+    /// Fetches a subscription's messages in one call, without a stream. Meant for jobs that run occasionally.
     #[must_use]
     pub fn pull(&self, topic: impl Into<String>, subscription: impl Into<String>) -> PullBuilder {
         PullBuilder::new(self.parts("pull"), topic.into(), subscription.into())
     }
 
-    /// At most `messages_max` messages of a segment as they are stored (0: one). No subscription changes by it. The result
-    /// ends before messages that cannot be decoded.
+    /// Reads at most `messages_max` stored messages of a segment (0 means one), without affecting any subscription. The result
+    /// stops before any message that cannot be decoded.
     ///
     /// # Errors
-    /// A refusal, or that the server does not answer within the open timeout. [`Error::Damaged`] if the first messages cannot be
-    /// decoded: it says where to go on.
+    /// The server refused, or did not answer within the open timeout. [`Error::Damaged`] if the first messages cannot be decoded;
+    /// it gives the offset to continue from.
     pub async fn peek(
         &self,
         topic: &str,
@@ -183,10 +183,10 @@ impl Client {
         }
     }
 
-    /// As [`Self::peek`], with null values and all headers. Messages that cannot be decoded are named and passed by.
+    /// Like [`Self::peek`], with null values and all headers. Messages that cannot be decoded are listed and skipped.
     ///
     /// # Errors
-    /// A refusal, or that the server does not answer within the open timeout.
+    /// The server refused, or did not answer within the open timeout.
     pub async fn peek_records(
         &self,
         topic: &str,
@@ -197,11 +197,11 @@ impl Client {
         calls::peek(&self.parts("peek"), topic, segment, from, messages_max).await
     }
 
-    /// Moves a subscription, on all segments or one, and returns its new places. The server takes back what consumers hold,
-    /// and delivers from there on.
+    /// Moves a subscription, on all segments or one, and returns its new positions. The server revokes the messages that consumers
+    /// hold, and delivers from the new position.
     ///
     /// # Errors
-    /// A refusal, or that the server does not answer within the open timeout: it may have moved then.
+    /// The server refused, or did not answer within the open timeout. After a timeout the subscription may have moved.
     pub async fn seek(
         &self,
         topic: &str,
@@ -212,10 +212,10 @@ impl Client {
         calls::seek(&self.parts("seek"), topic, subscription, segment, to).await
     }
 
-    /// Tells for each segment why messages of a subscription are not delivered.
+    /// Explains for each segment why a subscription's messages are not being delivered.
     ///
     /// # Errors
-    /// A refusal, or that the server does not answer within the open timeout.
+    /// The server refused, or did not answer within the open timeout.
     pub async fn explain(
         &self,
         topic: &str,
@@ -225,7 +225,7 @@ impl Client {
         calls::explain(&self.parts("explain"), topic, subscription, segment).await
     }
 
-    /// Tenants, namespaces, topics, subscriptions.
+    /// The administration API: tenants, namespaces, topics and subscriptions.
     #[must_use]
     pub fn admin(&self) -> Admin {
         Admin::new(self.0.connections.clone(), self.0.open_timeout)
@@ -244,14 +244,15 @@ impl Client {
 }
 
 impl ClientBuilder {
-    /// `http://host:port` of any broker, or `https://` for TLS; 8650 where there is no port; several, separated by commas, are tried in turn.
+    /// The address of any broker: `http://host:port`, or `https://` for TLS. The default port is 8650. Several addresses, separated
+    /// by commas, are tried in turn.
     #[must_use]
     pub fn server(mut self, server: impl Into<String>) -> Self {
         self.server = server.into();
         self
     }
 
-    /// The source of the server's address, such as `GEMINGA_SERVER` or `the context prod`: errors of connections name it.
+    /// The source of the server's address, such as `GEMINGA_SERVER` or `the context prod`. Connection errors name it.
     #[must_use]
     pub fn server_from(mut self, whence: impl Into<String>) -> Self {
         self.named_by = Some(whence.into());
@@ -265,21 +266,21 @@ impl ClientBuilder {
         self.token_from(move || token.clone())
     }
 
-    /// A file with the token, read for each call and each new stream: whoever renews it need tell nobody.
+    /// A file with the token. It is read for each call and each new stream, so a renewed token is used automatically.
     #[must_use]
     pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.credentials.token = Some(Token::File(path.into()));
         self
     }
 
-    /// Asked for the token at each call and each new stream. It must not block: renew the token elsewhere.
+    /// A function that supplies the token for each call and each new stream. It must not block, so renew the token elsewhere.
     #[must_use]
     pub fn token_from(mut self, source: impl Fn() -> String + Send + Sync + 'static) -> Self {
         self.credentials.token = Some(Token::From(Arc::new(source)));
         self
     }
 
-    /// The CAs (PEM) that servers' certificates may be of, read for each connection. Default: those of the system.
+    /// The CA certificates (PEM) that verify servers, read for each connection. Default: the system's CAs.
     #[must_use]
     pub fn ca_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.credentials.files.trust = Trust::File(path.into());
@@ -293,7 +294,7 @@ impl ClientBuilder {
         self
     }
 
-    /// The client's own certificate and its key (PEM), read for each connection.
+    /// The client certificate and its key (PEM) for mTLS, read for each connection.
     #[must_use]
     pub fn certificate(
         mut self,
@@ -304,48 +305,48 @@ impl ClientBuilder {
         self
     }
 
-    /// The name that servers' certificates have, where it is not the one in their address.
+    /// The name to expect in servers' certificates, if it differs from the host in their address.
     #[must_use]
     pub fn server_name(mut self, name: impl Into<String>) -> Self {
         self.credentials.server_name = Some(name.into());
         self
     }
 
-    /// The source of random numbers; for tests that repeat by a seed.
+    /// The source of random numbers, for tests that are reproducible from a seed.
     #[must_use]
     pub fn random(mut self, random: Random) -> Self {
         self.random = Some(random);
         self
     }
 
-    /// How long opening a producer or consumer, and an administrative call, may take. Default 30 s.
+    /// The timeout for opening a producer or consumer, and for an administrative call. Default 30 s.
     #[must_use]
     pub fn open_timeout(mut self, timeout: Duration) -> Self {
         self.open_timeout = timeout;
         self
     }
 
-    /// Connects when the client is built, and tries again for so long: the server may be starting at the same time. Default
-    /// zero: connections are made when first used.
+    /// Connects when the client is built, and retries for this long, since the server may still be starting. Default zero:
+    /// connections are opened on first use.
     #[must_use]
     pub fn wait_for_server(mut self, time: Duration) -> Self {
         self.wait_for_server = time;
         self
     }
 
-    /// How often both sides of a producer's or consumer's stream give a sign of life. A stream that is silent for three times
-    /// that is ended, and opened again: a client leaves a server that hangs, and a consumer that hangs gives its messages
-    /// back. Held between a second and a day; zero: neither side promises any. Default 10 s.
+    /// The heartbeat interval for both sides of a producer's or consumer's stream. A stream that is silent for three intervals is
+    /// closed and reopened, so a client leaves a hung server, and a hung consumer gives up its messages. Clamped to between a
+    /// second and a day; zero turns heartbeats off. Default 10 s.
     #[must_use]
     pub fn heartbeat(mut self, interval: Duration) -> Self {
         self.heartbeat = Interval::new(interval);
         self
     }
 
-    /// Makes the client.
+    /// Builds the client.
     ///
     /// # Errors
-    /// When the server's address is none, or a token or a certificate cannot be used; when the server was waited for in vain.
+    /// The server's address is invalid, a token or certificate is unusable, or the wait for the server timed out.
     pub async fn build(self) -> Result<Client, Error> {
         let connections = Connections::new(&self.server, self.named_by.clone(), &self.credentials)?;
         let random = self.random.clone().unwrap_or_else(Random::from_os);

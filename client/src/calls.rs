@@ -1,5 +1,5 @@
-//! Single calls beside the streams: pull once, peek, seek, explain. The server that is asked forwards them, or names the
-//! owner, which is asked next. A refusal that allows it is followed by another try until the client's open timeout is over.
+//! Unary calls: pull, peek, seek, explain. The server either forwards them or names the owner, which is called next. Retryable
+//! refusals are retried until the client's open timeout.
 
 use std::{future::Future, sync::Arc, time::Duration};
 
@@ -30,31 +30,31 @@ use crate::{
 /// Longest that a pull waits at the server.
 const PULL_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// Makes one call of the subscriber service until it is answered for good.
+/// Calls the subscriber service, retrying until the answer is final.
 ///
-/// Not for calls that must not happen twice: a call of unknown outcome is made again.
+/// Only for idempotent calls: a call with an unknown outcome is retried.
 async fn call<T, F>(
     parts: &Parts,
-    patience: Duration,
+    timeout: Duration,
     make: impl Fn(SubscriberClient<Channel>, Duration) -> F,
 ) -> Result<T, Error>
 where
     F: Future<Output = Result<Response<T>, Status>>,
 {
-    call_until(parts, patience, |_| false, make).await
+    call_until(parts, timeout, |_| false, make).await
 }
 
 /// As [`call`], but a refusal that `is_final` ends it too.
 async fn call_until<T, F>(
     parts: &Parts,
-    patience: Duration,
+    timeout: Duration,
     is_final: fn(&Error) -> bool,
     make: impl Fn(SubscriberClient<Channel>, Duration) -> F,
 ) -> Result<T, Error>
 where
     F: Future<Output = Result<Response<T>, Status>>,
 {
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + timeout;
     let mut backoff = Backoff::new(parts.random.clone());
     let mut owner: Option<String> = None;
     loop {
@@ -81,7 +81,7 @@ fn timed<T>(message: T, limit: Duration) -> Request<T> {
     request
 }
 
-/// Where a subscription stands on a segment.
+/// A subscription's position in a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
     /// The segment.
@@ -90,7 +90,7 @@ pub struct Place {
     pub mark_delete_next: u64,
 }
 
-/// What a peek found.
+/// The result of a peek.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peeked {
     /// In the order of their offsets.
@@ -101,7 +101,7 @@ pub struct Peeked {
     pub next_offset: u64,
 }
 
-/// What a peek found, with null values and all headers.
+/// The result of a peek, with null values and all headers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PeekedRecords {
@@ -204,7 +204,7 @@ pub(crate) async fn explain(
     Ok(answer.segments)
 }
 
-/// A pull: some messages at once, without a stream.
+/// A pull, which fetches messages in one call without a stream.
 #[derive(Clone, Debug)]
 pub struct PullBuilder {
     parts: Parts,
@@ -240,49 +240,49 @@ impl PullBuilder {
         self
     }
 
-    /// Only from this segment. Default: the server takes one that has messages.
+    /// Pulls only from this segment. Default: the server chooses one that has messages.
     #[must_use]
     pub fn segment(mut self, segment: u32) -> Self {
         self.segment = Some(segment);
         self
     }
 
-    /// Most messages. Default 100.
+    /// The maximum number of messages. Default 100.
     #[must_use]
     pub fn messages_max(mut self, messages: u32) -> Self {
         self.messages_max = messages;
         self
     }
 
-    /// Most bytes; a single batch may exceed it. Default 1 MiB.
+    /// The maximum number of bytes; a single batch may exceed it. Default 1 MiB.
     #[must_use]
     pub fn bytes_max(mut self, bytes: u64) -> Self {
         self.bytes_max = bytes;
         self
     }
 
-    /// How long to wait for the first message; at most 30 s. Default not at all.
+    /// The time to wait for the first message, at most 30 s. Default: no wait.
     #[must_use]
     pub fn wait(mut self, wait: Duration) -> Self {
         self.wait = wait.min(PULL_WAIT_MAX);
         self
     }
 
-    /// How long the messages belong to the caller. Default: the subscription's lease.
+    /// The time for which the caller holds the messages. Default: the subscription's lease.
     #[must_use]
     pub fn lease(mut self, lease: Duration) -> Self {
         self.lease = lease;
         self
     }
 
-    /// Asks once. The answer is empty if no message came in time.
+    /// Sends the pull. The result is empty if no message arrived in time.
     ///
-    /// Messages that cannot be decoded are rejected: they go to the dead letters.
+    /// Messages that cannot be decoded are rejected, and go to the dead-letter topic.
     ///
-    /// Not cancel-safe: messages that were leased to a dropped call come again when their lease is over.
+    /// Not cancel-safe: messages that were leased to a dropped call are redelivered when their lease expires.
     ///
     /// # Errors
-    /// A refusal, or that the server does not answer. What it had leased then comes again when the lease is over.
+    /// The server refused or did not answer. Any messages that it had leased are redelivered when their lease expires.
     pub async fn send(self) -> Result<Vec<Pulled>, Error> {
         let topic = topic_name(&self.topic)?;
         let subscription = SubscriptionName::parse(&self.subscription)?;
@@ -326,7 +326,7 @@ impl PullBuilder {
     }
 }
 
-/// Where pulled messages come from, and go back to.
+/// The subscription that pulled messages come from and are settled with.
 #[derive(Debug)]
 struct Pull {
     parts: Parts,
@@ -367,8 +367,7 @@ impl Pull {
     }
 }
 
-/// A pulled message. It belongs to the caller until it is settled or its lease is over; nothing extends the lease by
-/// itself.
+/// A pulled message. The caller holds it until it is settled or its lease expires. The lease is not extended automatically.
 #[derive(Clone, Debug)]
 pub struct Pulled {
     /// The message.
@@ -381,7 +380,7 @@ pub struct Pulled {
 }
 
 impl Pulled {
-    /// All that the message says, as [`Received::record`].
+    /// The complete message, like [`Received::record`].
     ///
     /// [`Received::record`]: crate::Received::record
     #[must_use]
@@ -391,15 +390,16 @@ impl Pulled {
 }
 
 /// # Errors
-/// [`Error::NotHeld`] when the message is not the caller's any more; that the server refused, or did not answer.
+/// [`Error::NotHeld`] if the caller no longer holds the message. Also fails if the server refused or did not answer.
 impl Pulled {
-    /// The message is processed: it does not come again.
+    /// Acknowledges the message, so that it is not redelivered.
     pub async fn accept(&self) -> Result<(), Error> {
         let (ranges, handle) = self.place();
         self.from.settle(Verb::Accept(Accept { ranges, handle })).await
     }
 
-    /// Processing failed: the message comes again after `delay` or the subscription's backoff. Counts as an attempt.
+    /// Reports that processing failed (a nack). The message is redelivered after `delay` or the subscription's backoff. Counts as
+    /// an attempt.
     pub async fn release(&self, delay: Option<Duration>) -> Result<(), Error> {
         self.release_with("", delay).await
     }
@@ -417,7 +417,7 @@ impl Pulled {
         self.from.settle(Verb::Release(release)).await
     }
 
-    /// The message can never be processed: it goes to the dead-letter topic now.
+    /// Sends the message to the dead-letter topic now, because it can never be processed.
     pub async fn reject(&self, reason: &str) -> Result<(), Error> {
         if reason.len() > REASON_BYTES_MAX {
             let words = format!(
@@ -430,7 +430,7 @@ impl Pulled {
         self.from.settle(Verb::Reject(Reject { ranges, handle, reason: reason.to_owned() })).await
     }
 
-    /// Extends the lease to this time from now on; zero: the subscription's lease.
+    /// Extends the lease to this long from now; zero means the subscription's lease.
     pub async fn extend(&self, time: Duration) -> Result<(), Error> {
         let (ranges, handle) = self.place();
         let lease_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);

@@ -1,5 +1,4 @@
-//! Records and batches as bytes: records, and compression. Batches are taken apart by the format's own code
-//! (`geminga_proto::records`).
+//! Encodes, decodes and compresses records. `geminga_proto::records` splits batches into records.
 
 use std::collections::BTreeSet;
 
@@ -20,15 +19,15 @@ use crate::record::Record;
 const HEADERS: u32 = 3;
 const MORE_HEADERS: u32 = 5;
 
-/// How a producer compresses its batches.
+/// The compression that a producer applies to its batches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Compression {
-    /// Not at all.
+    /// No compression.
     #[default]
     None,
-    /// lz4: cheap.
+    /// lz4, which uses little CPU.
     Lz4,
-    /// zstd level 1: smaller, dearer.
+    /// zstd level 1, which compresses better and uses more CPU.
     Zstd,
 }
 
@@ -203,7 +202,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_encoded_is_decoded_with_every_codec(
+        fn records_round_trip_with_every_codec(
             records in records(),
             compression in compressions(),
         ) {

@@ -1,5 +1,5 @@
-//! Connections: gRPC channels by server address, made when first used and shared by streams: one is enough for most clients,
-//! one more for each so many streams.
+//! A pool of gRPC channels by server address. They are opened on first use and shared by streams. One is enough for most clients;
+//! another is added when the existing ones reach their stream limit.
 
 use std::{
     collections::BTreeMap,
@@ -45,19 +45,19 @@ use crate::{
 
 /// A silent connection is pinged this often, and given up when a ping is not answered for as long.
 const KEEPALIVE: Duration = Duration::from_secs(10);
-/// The same for connections of watches. They tell where topics went when a host was lost, so they must have left that host before its
-/// lease has run out; and to give one up in vain costs no message anything.
+/// The same for the connections of watches. Watches report where topics moved after a host was lost, so they must leave that host
+/// before its lease expires. Dropping such a connection needlessly delays no message.
 const WATCH_KEEPALIVE: Duration = Duration::from_secs(2);
-/// Largest gRPC message in either direction, bytes.
+/// The largest gRPC message in either direction, in bytes.
 const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// HTTP/2 flow control, bytes: a batch of the largest size fits.
 const STREAM_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 /// Addresses whose channels are kept. Servers name new ones for as long as a client lives, so there is a limit.
 const ADDRESSES_MAX: usize = 256;
-/// Time for a connection to stand and to take a stream; then the stream goes over another one.
+/// The time for a connection to be established and accept a stream. After it, the stream uses another connection.
 const TAKEN_WITHIN: Duration = Duration::from_secs(5);
-/// New connections are tried with at least so many streams: one that took fewer may only have been slow.
+/// New connections are given at least this many streams, because one that accepted fewer may only have been slow.
 const STREAMS_LEAST: usize = 16;
 
 pub(crate) type Channel = InterceptedService<transport::Channel, Bearer>;
@@ -71,14 +71,14 @@ struct Inner {
     /// The configured servers.
     dialer: Dialer,
     bearer: Bearer,
-    /// The one with which the channels were made.
+    /// The version of the client certificate with which the channels were opened.
     certificate: AtomicU64,
     channels: Mutex<BTreeMap<To, Vec<Pooled>>>,
     /// Streams on a new connection: fewer once a connection did not take as many.
     streams_max: AtomicUsize,
 }
 
-/// Where a channel leads.
+/// A channel's destination.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum To {
     /// To any of the configured servers.
@@ -140,8 +140,8 @@ impl Connections {
         Pooled { channel, places: Places::new(self.0.streams_max.load(Ordering::Relaxed)) }
     }
 
-    /// Looks at the channels to this address, of which at least one has room; it is given with its place among them.
-    fn with_room<T>(&self, to: &To, look: impl FnOnce(&mut Vec<Pooled>, usize) -> T) -> T {
+    /// Calls `look` with the channels to this address, and the index of one that has capacity for a stream.
+    fn with_pool<T>(&self, to: &To, look: impl FnOnce(&mut Vec<Pooled>, usize) -> T) -> T {
         let certificate = self.0.dialer.certificate();
         let mut channels = self.0.channels.lock();
         if self.0.certificate.swap(certificate, Ordering::Relaxed) != certificate {
@@ -152,7 +152,7 @@ impl Connections {
             channels.retain(|to, _| !matches!(to, To::Owner(_)));
         }
         let shared = channels.entry(to.clone()).or_default();
-        let at = shared.iter().position(|one| one.places.has_room()).unwrap_or_else(|| {
+        let at = shared.iter().position(|one| one.places.has_capacity()).unwrap_or_else(|| {
             shared.push(self.connect(to));
             shared.len() - 1
         });
@@ -161,12 +161,12 @@ impl Connections {
 
     /// The channel for a call.
     fn channel(&self, owner: Option<&str>) -> Channel {
-        self.with_room(&To::of(owner), |shared, at| shared[at].channel.clone())
+        self.with_pool(&To::of(owner), |shared, at| shared[at].channel.clone())
     }
 
-    /// A channel with room for a stream, and the stream's place on it.
+    /// Returns a channel with capacity for a stream, and the stream's slot on it.
     fn for_stream(&self, to: &To) -> (Channel, Place) {
-        self.with_room(to, |shared, at| {
+        self.with_pool(to, |shared, at| {
             let place = (shared[at].channel.clone(), Place::on(&shared[at].places));
             // The first one stays for calls.
             let mut first = true;
@@ -175,8 +175,8 @@ impl Connections {
         })
     }
 
-    /// Opens a stream with its first frame, and room for so many others. A connection that does not take it gets no more
-    /// streams, and this one goes over another connection.
+    /// Opens a stream with its first frame and a queue of the given capacity. If a connection does not accept the stream, it gets
+    /// no more streams, and this one uses another connection.
     async fn open<T: Clone, R>(
         &self,
         owner: Option<&str>,
@@ -186,7 +186,7 @@ impl Connections {
         loop {
             let (channel, place) = self.for_stream(&To::of(owner));
             let (frames, outgoing) = mpsc::channel(frames_max);
-            frames.try_send(first.clone()).expect("a new queue has room");
+            frames.try_send(first.clone()).expect("a new queue has capacity");
             let (taking, outgoing) = place.with(ReceiverStream::new(outgoing));
             let mut opening = call(channel, outgoing);
             let pending = async {
@@ -243,7 +243,7 @@ impl Connections {
 
     /// The error of a call, whether a server of ours answered or something else in its place.
     pub(crate) fn error(&self, status: Status) -> Error {
-        // An HTTP server that knows nothing of gRPC: tonic says so in words only.
+        // An HTTP server that does not speak gRPC. tonic reports that only in the message text.
         let stranger = status.code() == Code::Unimplemented
             && status.message().starts_with("grpc-status header missing");
         if !stranger {
@@ -257,7 +257,7 @@ impl Connections {
         Error::Unavailable(format!("{names} answers HTTP and no gRPC; {}", where_servers_are()))
     }
 
-    /// Whether the same call will fail again, however often it is made.
+    /// Whether retrying the call can never succeed.
     pub(crate) fn is_hopeless(&self, error: &Error) -> bool {
         let mistaken = matches!(error, Error::Unavailable(_)) && self.0.dialer.is_mistaken();
         mistaken || error.retry() == Retry::Never
@@ -296,7 +296,7 @@ impl Connections {
         subscriber(self.channel(owner))
     }
 
-    /// Opens a watch; it keeps its place for as long as it is held.
+    /// Opens a watch, which occupies its stream slot until it is dropped.
     pub(crate) async fn watch<R>(
         &self,
         within: Duration,
@@ -364,7 +364,7 @@ mod tests {
             assert!(known() <= ADDRESSES_MAX);
         }
         assert_eq!(known(), 2, "the owners known before went");
-        let open = connections.with_room(&To::Any, |shared, _| shared[0].places.open());
+        let open = connections.with_pool(&To::Any, |shared, _| shared[0].places.open());
         assert_eq!(open, 1, "the stream is still on the channel that new calls take");
     }
 

@@ -1,4 +1,4 @@
-//! How a client knows its servers, and they know it.
+//! The client's TLS configuration and token.
 
 use std::{fmt, path::PathBuf, sync::Arc};
 

@@ -1,10 +1,10 @@
-//! Messages that cannot be decoded: named, and passed by.
+//! Describes messages that cannot be decoded and are skipped.
 
 use geminga_proto::records::Damaged;
 
 use crate::error::Error;
 
-/// Messages of a segment that cannot be decoded. What lies behind them can be read.
+/// A range of messages in a segment that cannot be decoded. Later messages can still be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("segment {segment}, offsets {first} to {last}: {why}; go on from {}", last.saturating_add(1))]
 #[non_exhaustive]
@@ -15,7 +15,7 @@ pub struct Damage {
     pub first: u64,
     /// The last one, inclusive.
     pub last: u64,
-    /// What is wrong with them.
+    /// The reason why they cannot be decoded.
     pub why: String,
 }
 

@@ -1,4 +1,4 @@
-//! Reaches servers, and says in words what stands in the way: the address, who named it, and the likely mistake.
+//! Dials servers, and explains failures with the address, its source, and the likely mistake.
 
 use std::{
     collections::BTreeMap,
@@ -28,16 +28,17 @@ use crate::{
     error::Error,
 };
 
-/// Time for a connection to stand: a server that does not answer the dial of a redirect is reached through another one.
+/// The connect timeout. If a redirect's target does not answer, it is reached through another server.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 /// The part of it that the dials of all servers have together.
 const DIALS_TIMEOUT: Duration = Duration::from_millis(3_800);
-/// A connection that ends after its server has said nothing for so long may have led to a lost host: others are dialed first for a while.
+/// If a connection ends after its server was silent for this long, the host may be lost, so other servers are dialed first for a
+/// while.
 const SILENT_AFTER: Duration = Duration::from_millis(1_500);
 const SHUNNED_FOR: Duration = Duration::from_secs(30);
 
-/// One or several servers. Each new connection goes to the next one that can be dialed, so that a client leaves a server
-/// that is gone, or silent, without being told where to go.
+/// One or several servers. Each new connection goes to the next reachable one, so a client moves away from a dead or silent server
+/// without needing a redirect.
 #[derive(Clone, Debug)]
 pub(crate) struct Dialer(Arc<Servers>);
 
@@ -52,7 +53,7 @@ struct Servers {
     /// The source of the addresses, in words.
     named_by: Option<String>,
     next: AtomicUsize,
-    /// Connections since the last good one whose other side is no server of ours.
+    /// The number of connections since the last good one whose peer was not a Geminga server.
     strangers: AtomicUsize,
     /// Why handshakes were refused.
     distrust: Mutex<BTreeMap<Address, String>>,
@@ -143,7 +144,7 @@ impl Dialer {
     /// A connection to the next server, or to one after it.
     ///
     /// # Errors
-    /// What each of them said.
+    /// The error from each server.
     pub(crate) async fn dial(self) -> io::Result<TokioIo<Wire>> {
         let addresses = &self.0.addresses;
         let first = self.0.next.fetch_add(1, Ordering::Relaxed);
@@ -179,7 +180,7 @@ impl Dialer {
         Err(io::Error::new(kind, failures.join("; ")))
     }
 
-    /// Something answered that is no server of ours.
+    /// Records that a peer was not a Geminga server.
     pub(crate) fn on_stranger(&self) {
         self.0.strangers.fetch_add(1, Ordering::Relaxed);
     }
@@ -189,7 +190,7 @@ impl Dialer {
         self.0.distrust.lock().insert(server.clone(), words);
     }
 
-    /// The error, if it is TLS that stands between this client and every address. Where it has gone well before, that may be a renewal under way.
+    /// Returns the error if TLS fails for every address. If it worked earlier, a certificate renewal may be in progress.
     pub(crate) fn distrust(&self) -> Option<Error> {
         let distrust = self.0.distrust.lock();
         let words: Vec<_> = self
@@ -203,7 +204,7 @@ impl Dialer {
         .then(|| Error::refused(Reason::Unauthenticated, words.join("; ")))
     }
 
-    /// Whether every address leads to something that is no server of ours: then waiting does not help.
+    /// Whether no address leads to a Geminga server, so that waiting cannot help.
     pub(crate) fn is_mistaken(&self) -> bool {
         self.0.strangers.load(Ordering::Relaxed) >= self.0.addresses.len()
     }
@@ -212,7 +213,7 @@ impl Dialer {
 fn hint(server: &Address, kind: io::ErrorKind) -> String {
     match kind {
         io::ErrorKind::ConnectionRefused if server.port() != DEFAULT_PORT => {
-            format!("; servers listen on port {DEFAULT_PORT} unless they are told otherwise")
+            format!("; servers listen on port {DEFAULT_PORT} by default")
         }
         _ => String::new(),
     }
@@ -272,9 +273,7 @@ impl Wire {
 /// A hint for users whose address leads to something else.
 pub(crate) fn where_servers_are() -> String {
     let health = DEFAULT_PORT + 1;
-    format!(
-        "servers listen on port {DEFAULT_PORT} unless they are told otherwise, {health} is for health and metrics"
-    )
+    format!("servers listen on port {DEFAULT_PORT} by default, {health} is for health and metrics")
 }
 
 impl AsyncRead for Wire {

@@ -11,36 +11,35 @@ use geminga_proto::{
 use tonic::{Code, Status};
 use tonic_types::StatusExt;
 
-/// What went wrong.
+/// An error from the SDK.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The server, or this SDK in its place, refused the request; nothing of it happened unless the reason says so.
+    /// The server, or the SDK on its behalf, refused the request. It had no effect, unless the reason says otherwise.
     #[error("{0}")]
     Refused(Box<Refused>),
     /// No server answered. Nothing is known to have happened; opening and reading may be retried.
     #[error("no connection to the server: {0}")]
     Unavailable(String),
-    /// Not sent before its time was over: it did not happen and will not.
+    /// The request timed out before it was sent. It had no effect, and never will.
     #[error("not sent within {within:?}, nothing was stored{}", because(trouble.as_deref()))]
     NotSent {
-        /// The time it had.
+        /// The timeout.
         within: Duration,
-        /// What the server, or the connection to it, last refused.
+        /// The last error from the server or the connection.
         trouble: Option<String>,
     },
-    /// Sent, but not answered in time or across a break: it may have been stored, and it may not. Sending the same again
-    /// as a new message can store it twice.
+    /// The request was sent, but it timed out or the connection broke, so it may or may not have been stored. Sending it again as a
+    /// new message can store it twice.
     #[error("the outcome is indeterminate, it may or may not have been stored: {0}")]
     Indeterminate(String),
-    /// The message is not this consumer's any more: its lease ran out, the server took it back, it was not granted after a
-    /// break, or it was settled already. Nothing of this settle happened; where the message is not settled it is delivered
-    /// again, to somebody.
+    /// This consumer no longer holds the message: its lease expired, the server revoked it, it was not granted after a reconnect,
+    /// or it was already settled. This settle had no effect. An unsettled message is redelivered to some consumer.
     #[error("{0}")]
     NotHeld(String),
     /// This producer, consumer or client was closed.
     #[error("closed")]
     Closed,
-    /// What the server sent cannot be decoded, or is larger than it declared.
+    /// Data from the server cannot be decoded, or is larger than declared.
     #[error("a delivered batch cannot be decoded: {0}")]
     Damaged(String),
 }
@@ -51,9 +50,9 @@ pub enum Error {
 pub struct Refused {
     /// The reason, one of the documented enum.
     pub reason: Reason,
-    /// The case in words.
+    /// A description for people.
     pub message: String,
-    /// When the server suggests to come back.
+    /// The delay that the server suggests before a retry.
     pub retry_after: Option<Duration>,
     /// `host:port` of the broker that serves the segment, where the refusal names one.
     pub owner: Option<String>,
@@ -65,7 +64,7 @@ pub(crate) fn because(trouble: Option<&str>) -> String {
 }
 
 impl Error {
-    /// The least grant with which a request that was denied would be allowed.
+    /// The smallest grant that would allow a denied request.
     #[must_use]
     pub fn missing_grant(&self) -> Option<Grant> {
         Grant::of_text(self.to_string().rsplit_once(MISSING_GRANT)?.1)
@@ -96,7 +95,7 @@ impl Error {
         }
     }
 
-    /// What may be done with the same request.
+    /// Whether the same request may be retried.
     #[must_use]
     pub fn retry(&self) -> Retry {
         match self {
@@ -174,7 +173,7 @@ impl From<NameError> for Error {
     }
 }
 
-/// What the transport says: its innermost cause, since "transport error" alone explains nothing.
+/// The innermost cause of a transport error, since "transport error" alone explains nothing.
 fn transport_words(status: &Status) -> String {
     match std::error::Error::source(status) {
         Some(source) => innermost(source),

@@ -1,8 +1,8 @@
-//! Signs of life on a stream, both ways. Pure: the time comes in.
+//! Heartbeats in both directions of a stream. Pure: the caller supplies the time.
 //!
-//! With a heartbeat both sides promise a frame at least every interval, and each ends the stream after three without one. The
-//! client sends its own a little early. Without a heartbeat nothing is promised; a silent server is pinged, and given up when
-//! it does not answer.
+//! With a heartbeat, both sides send a frame at least once per interval, and each ends the stream after three intervals without
+//! one. The client sends its own slightly early. Without a heartbeat, a silent server is pinged, and abandoned if it does not
+//! answer.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ const INTERVAL_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Without a heartbeat: silence after which the server is asked, and after which it is given up.
 const ASK_AFTER: Duration = Duration::from_secs(15);
 
-/// How often both sides of a client's streams give a sign of life.
+/// The heartbeat interval of a client's streams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Interval(Option<Duration>);
 
@@ -47,7 +47,7 @@ pub(crate) struct Heartbeat {
     asked_at: Option<Instant>,
 }
 
-/// What to do about silence.
+/// The action that a silent stream requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Due {
     Nothing,
@@ -93,8 +93,8 @@ impl Heartbeat {
         }
     }
 
-    /// When the server is given up unless it is heard. Not before it was asked: a process that was stopped for a while has
-    /// perhaps not yet looked at what came.
+    /// The time at which a silent server is abandoned. That is never before it was pinged, because a process that was suspended may
+    /// not have read its input yet.
     fn give_up_at(&self) -> Option<Instant> {
         let asked_at = self.asked_at?;
         Some(match self.interval.0 {

@@ -32,7 +32,7 @@ pub(crate) struct Known {
 }
 
 impl Known {
-    /// Where this segment was last known to be served; a hint.
+    /// The segment's last known owner, as a hint.
     pub(crate) fn owner(&self, segment: u32) -> Option<&str> {
         self.owners.get(&segment).map(String::as_str).filter(|address| !address.is_empty())
     }

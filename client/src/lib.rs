@@ -19,21 +19,21 @@
 //! # Ok(()) }
 //! ```
 //!
-//! What it promises:
-//! - [`Producer::send`] waits for room and returns a future of the [`Receipt`]. A receipt means: synced, at the level it
-//!   names. Messages of one key keep their order; a message is stored at most once, also over reconnects.
-//! - [`Consumer`] is a stream over all segments of a topic. Each message comes at least once until it is settled. What was
-//!   handed out stays this consumer's over breaks, if the server grants its claim, and its lease is kept from running
-//!   out for as long as the application asks; what is not ours any more is [`Error::NotHeld`].
+//! Guarantees:
+//! - [`Producer::send`] waits for buffer space and returns a future of the [`Receipt`]. A receipt means that the message is synced
+//!   to disk, at the level that it names. Messages with the same key keep their order, and a message is stored at most once, even
+//!   across reconnects.
+//! - [`Consumer`] is a stream over all segments of a topic. Each message is delivered at least once until it is settled. The
+//!   consumer keeps received messages across reconnects if the server grants its claim, and extends their leases for as long as the
+//!   application requests. Settling a message that it no longer holds fails with [`Error::NotHeld`].
 //! - [`ProcessorBuilder`] stores each output of an input exactly once, under the conditions it names.
-//! - [`Reader`], [`Client::peek`] and [`Table`] leave no trace in any subscription.
+//! - [`Reader`], [`Client::peek`] and [`Table`] do not affect any subscription.
 //! - Everything is bounded: a producer by its byte budget, a consumer by its credit; every wait has a deadline.
 //! - An [`Error`] says what the caller may do next ([`Error::retry`]).
 //!
-//! The main path: [`Producer`] routes a message by the watched layout ([`routing`]) to the one task that owns the stream
-//! of its segment; the task cuts batches (`producer/batcher.rs`) and keeps the chain of sequences (`producer/chain.rs`).
-//! Both are plain synchronous code. What the SDK deliberately does not know: ledgers, brokers, bookies; it sees segments
-//! and offsets.
+//! The main path: [`Producer`] uses the watched layout ([`routing`]) to pass a message to the task that owns its segment's stream.
+//! That task forms batches (`producer/batcher.rs`) and tracks their sequence numbers (`producer/chain.rs`); both are plain
+//! synchronous code. The SDK deliberately knows nothing of ledgers, brokers or bookies: it sees segments and offsets.
 
 mod address;
 mod admin;

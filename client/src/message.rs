@@ -1,4 +1,4 @@
-//! What an application sends and gets back.
+//! The message and receipt types that applications use.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -9,12 +9,12 @@ use geminga_proto::{
 };
 use geminga_runtime::clock::{Clock, SystemClock};
 
-/// A message to publish. One whose value is null, or whose headers repeat or are no text, is a [`Record`].
+/// A message to publish. Use a [`Record`] for a null value, or for repeated or binary headers.
 ///
 /// [`Record`]: crate::Record
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Message {
-    /// Places the message: equal keys go to one segment and keep their order.
+    /// Selects the segment: messages with equal keys go to the same segment and keep their order.
     pub key: Option<Bytes>,
     /// The payload.
     pub value: Bytes,
@@ -22,8 +22,8 @@ pub struct Message {
     pub headers: BTreeMap<String, String>,
     /// Set by the application; milliseconds since the Unix epoch.
     pub event_time_ms: Option<u64>,
-    /// Shared and key-shared subscriptions do not get it before this time; milliseconds since the Unix epoch. Exclusive
-    /// and failover subscriptions, which promise order, get it in its turn.
+    /// Shared and key-shared subscriptions do not get the message before this time, in milliseconds since the Unix epoch. Exclusive
+    /// and failover subscriptions guarantee order, and ignore the delay.
     pub deliver_at_ms: Option<u64>,
 }
 
@@ -55,13 +55,13 @@ impl Message {
         self
     }
 
-    /// As [`Self::with_deliver_at_ms`], so long after now by this machine's clock.
+    /// Like [`Self::with_deliver_at_ms`], with a delay from now on this machine's clock.
     #[must_use]
     pub fn with_delay(self, delay: Duration) -> Self {
         self.with_deliver_at_ms(after(delay))
     }
 
-    /// Bytes of key, value and headers. The message limit counts a few more: what frames them.
+    /// The size of key, value and headers in bytes. The message size limit also counts a few bytes of framing.
     #[must_use]
     pub fn bytes(&self) -> usize {
         let headers: usize =
@@ -81,7 +81,7 @@ pub(crate) fn after(delay: Duration) -> u64 {
 pub struct MessageId {
     /// The segment.
     pub segment: u32,
-    /// The place in the segment, from 0.
+    /// The position in the segment, from 0.
     pub offset: u64,
 }
 
@@ -91,35 +91,35 @@ impl std::fmt::Display for MessageId {
     }
 }
 
-/// A message as it is stored: read without a subscription. [`StoredRecord`] has all that it says.
+/// A stored message, read without a subscription. [`StoredRecord`] is the complete form.
 ///
 /// [`StoredRecord`]: crate::StoredRecord
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stored {
-    /// Where it lies.
+    /// The message's segment and offset.
     pub id: MessageId,
     /// The key, which decided its segment.
     pub key: Option<Bytes>,
-    /// The payload; empty where it is null.
+    /// The payload; empty if it is null.
     pub value: Bytes,
-    /// Application headers by name, of each the first that is text.
+    /// Application headers: the first text value of each name.
     pub headers: BTreeMap<String, String>,
     /// Set by the producer; milliseconds since the Unix epoch.
     pub event_time_ms: Option<u64>,
-    /// When the server took it; milliseconds since the Unix epoch.
+    /// The time at which the server accepted it, in milliseconds since the Unix epoch.
     pub publish_time_ms: u64,
     /// The name of its producer.
     pub producer: Arc<str>,
 }
 
-/// What a receipt promises about the stored copies.
+/// The durability that a receipt guarantees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
     /// One synced copy; standalone with a single bookie only.
     OneCopy,
     /// Synced on at least the ack quorum, two or more distinct bookies.
     Quorum,
-    /// Not told: the server answered on resume that the message is stored, without its level.
+    /// After a reconnect, the server reported that the message is stored, but not its level.
     Unknown,
 }
 
@@ -143,18 +143,19 @@ impl Level {
     }
 }
 
-/// The message is stored.
+/// The confirmation that a message is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Receipt {
     /// The segment it went to.
     pub segment: u32,
-    /// Where it lies. None where the server remembers only that it is stored (after a resume, or of a duplicate).
+    /// The message's segment and offset. `None` if the server remembers only that it is stored (after a reconnect, or for a
+    /// duplicate).
     pub id: Option<MessageId>,
-    /// How safe it is.
+    /// The message's durability level.
     pub level: Level,
-    /// The ownership epoch it was written under; 0 where that is not told.
+    /// The ownership epoch that it was written under; 0 if the server did not report it.
     pub epoch: u64,
-    /// The server had stored it already: a retry met its first attempt.
+    /// The server had already stored the message in an earlier attempt.
     pub duplicate: bool,
 }
 

@@ -1,7 +1,7 @@
 //! Pattern subscriptions: one subscription name on every topic of a namespace whose name matches.
 //!
-//! The server pushes topics as they come and go. A topic that appears is consumed from its first message; one that is deleted
-//! leaves; one that is created again under its name is another topic, and is consumed anew.
+//! The server reports topics as they are created and deleted. A new topic is consumed from its first message, and a deleted one is
+//! dropped. A topic that is recreated under the same name is a different topic, and is consumed from the start.
 //!
 //! ```text
 //! WatchTopics -> topics.rs: what comes and goes, over breaks too -> discovery.rs: a consumer for each -> PatternConsumer
@@ -48,7 +48,7 @@ pub struct PatternBuilder {
     opener: Opener,
 }
 
-/// How a consumer of one topic is opened.
+/// The settings for opening the consumer of one topic.
 #[derive(Clone, Debug)]
 struct Opener {
     client: Client,
@@ -97,18 +97,19 @@ impl PatternBuilder {
         self
     }
 
-    /// The credit a segment of each topic. Default: up to 1,000 messages and 1 MiB, and fewer while shared work is slow.
+    /// The prefetch window (credit) per segment of each topic. Default: up to 1,000 messages and 1 MiB, and less while a shared
+    /// subscription's consumer is slow.
     #[must_use]
     pub fn window(mut self, messages: u64, bytes: u64) -> Self {
         self.opener.window = Window::new(messages, bytes);
         self
     }
 
-    /// Opens a consumer on every topic that matches now, and follows what comes and goes. At most 10,000 topics at a time.
+    /// Opens a consumer on every topic that matches now, and tracks later creations and deletions. At most 10,000 topics at a time.
     ///
     /// # Errors
-    /// A pattern that is none; a refusal of the namespace or of a topic; that the server does not tell the topics within the
-    /// client's open timeout.
+    /// The pattern is invalid, the server refused the namespace or a topic, or it did not list the topics within the client's open
+    /// timeout.
     pub async fn build(mut self) -> Result<PatternConsumer, Error> {
         self.opener.name = format!("pattern-{:016x}", self.client.random().u64());
         let namespace = namespace_name(&self.namespace)?;
@@ -150,7 +151,7 @@ impl PatternConsumer {
     /// As [`Consumer::close`], of all topics.
     ///
     /// # Errors
-    /// The first one that could not confirm its settles.
+    /// The error of the first consumer that could not confirm its settles.
     pub async fn close(mut self) -> Result<(), Error> {
         let consumers = std::mem::take(&mut self.consumers);
         let closed = futures::future::join_all(consumers.into_values().map(Consumer::close)).await;

@@ -1,8 +1,8 @@
-//! Places of streams on connections.
+//! Stream slots on connections.
 //!
-//! HTTP/2 lets the other side limit the streams of a connection. One beyond the limit is not refused: it stays pending, and with
-//! it everything that is called behind it. So a connection gets fewer streams than common proxies allow, and one that does not
-//! take a stream in time gets no more.
+//! HTTP/2 lets the peer limit the streams of a connection. A stream over the limit is not refused: it stays pending, and blocks
+//! every later call. So a connection gets fewer streams than common proxies allow, and one that does not accept a stream in time
+//! gets no more.
 
 use std::{
     pin::Pin,
@@ -15,7 +15,8 @@ use std::{
 
 use futures::Stream;
 
-/// Streams on one connection. Servers allow 1,000 by default, proxies in front of them often 100 to 128, and calls need room too.
+/// The maximum streams on one connection. Servers allow 1,000 by default, proxies in front of them often 100 to 128, and unary
+/// calls need capacity too.
 pub(crate) const STREAMS_MAX: usize = 100;
 
 /// The places on one connection.
@@ -44,12 +45,12 @@ impl Places {
     }
 
     /// Whether another stream may be opened.
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         self.open() < self.most.load(Ordering::Relaxed)
     }
 }
 
-/// The place of a stream on its connection, free again when dropped.
+/// A stream's slot on its connection, released when dropped.
 #[derive(Debug)]
 pub(crate) struct Place {
     places: Arc<Places>,
@@ -111,8 +112,8 @@ impl Drop for Place {
     }
 }
 
-/// A stream that is being opened. Dropped before the connection takes it, nothing of it is sent any more: a late open would
-/// take the place of the one after it.
+/// A stream that is being opened. If it is dropped before the connection accepts it, none of it is sent, because a late open would
+/// replace the stream that follows it.
 #[derive(Debug)]
 pub(crate) struct Taking {
     places: Arc<Places>,
@@ -138,8 +139,8 @@ impl Drop for Taking {
 
 /// The frames of one stream.
 ///
-/// A connection takes the first one at once, also where the stream stays pending, and asks for more when that is sent. It asks
-/// twice for the first, to see whether another one goes with it: so the third time it asks the stream is open.
+/// A connection takes the first frame at once, even if the stream stays pending, and polls for more once that frame is sent. It
+/// polls twice for the first frame, to see whether another can be sent with it. So the third poll means that the stream is open.
 #[derive(Debug)]
 pub(crate) struct Frames<S> {
     frames: S,
@@ -186,13 +187,13 @@ mod tests {
         let places = Places::new(2);
         let (taking, mut frames) = Place::on(&places).with(stream::iter([1]));
         let other = Place::on(&places);
-        assert!(!places.has_room() && !taking.is_taken());
+        assert!(!places.has_capacity() && !taking.is_taken());
         assert_eq!(frames.next().await, Some(1));
         assert!(!taking.is_taken(), "it may be pending");
         assert_eq!(frames.next().await, None);
         assert!(taking.is_taken());
         drop(other);
-        assert!(places.has_room());
+        assert!(places.has_capacity());
         drop(taking);
         assert_eq!(places.open(), 1);
         drop(frames);
@@ -205,9 +206,9 @@ mod tests {
         let (taking, mut frames) = Place::on(&places).with(stream::iter([1]));
         assert_eq!(taking.places().close(), 1);
         drop(taking);
-        assert!(!places.has_room(), "it gets no more");
+        assert!(!places.has_capacity(), "it gets no more");
         assert_eq!(frames.next().await, None);
         drop(frames);
-        assert!(places.has_room(), "until one of its streams ends");
+        assert!(places.has_capacity(), "until one of its streams ends");
     }
 }

@@ -5,14 +5,15 @@
 //!    outputs: named producer "<subscription>~<id of the input topic>~3", to segments that depend on the input only
 //!    all stored -> accept up to 41                            a crash in between: 41 comes again, its outputs are known
 //! ```
-//! The guarantee: every accepted input has each of its outputs in the output topic once, whatever crashes, moves and
-//! repeats in between. Its conditions:
+//! The guarantee: each output of an accepted input is in the output topic exactly once, despite crashes, failovers and retries. It
+//! holds under these conditions:
 //! - The subscription is exclusive or failover, and only processors with one output topic use it.
 //! - The function gives the same outputs for the same input, in the same order, at most [`OUTPUTS_MAX`].
-//! - An output's segment follows from its key, or from the key or place of its input. When the output topic grows, a run finishes
-//!   what it has and begins again. An input that comes again across a growth, as after a crash, may have its outputs twice.
-//! - Two jobs with one input and one output topic have subscriptions of different names, or different
-//!   [`ProcessorBuilder::producer_name`]s. Different inputs never meet: not even a topic that was deleted and created again.
+//! - An output's segment is determined by its key, or by its input's key or position. When the output topic gains segments, a run
+//!   finishes its pending work and restarts. An input that is redelivered across such a change, for example after a crash, may have
+//!   duplicate outputs.
+//! - Two jobs with the same input and output topics use different subscription names, or different
+//!   [`ProcessorBuilder::producer_name`]s. Different inputs never collide, even if a topic is deleted and recreated.
 //! - Readers of the output topic see an output as soon as it is stored, before its input is accepted.
 
 use std::{collections::BTreeMap, future::Future, time::Duration};
@@ -42,11 +43,11 @@ const INPUTS_IN_FLIGHT_MAX: usize = 1_000;
 /// Credit for inputs: what waits is processed by this instance, so it is not much.
 const WINDOW: (u64, u64) = (2_000, 8 << 20);
 
-/// How often a run takes its place back from a consumer of its name: an open of an earlier run of this instance may reach
-/// the server late. Another instance of the same name, which is a mistake, ends one of the two.
+/// The number of times that a run reconnects after a consumer with its own name replaced it. An open from an earlier run of this
+/// instance may reach the server late. If another instance has the same name by mistake, one of the two ends.
 const REPLACED_MAX: u32 = 3;
 
-/// What places an output without a key: its input's key, else its input's place.
+/// The hash that routes an output without a key: of its input's key, else of its input's position.
 fn hash(input: &Received) -> u32 {
     outputs::hash(input.key.as_deref(), input.id.segment, input.id.offset)
 }
@@ -64,14 +65,14 @@ pub struct ProcessorBuilder {
     stop: CancellationToken,
 }
 
-/// What a processor did until it ended.
+/// A processor's totals at the end of its run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Processed {
     /// Inputs accepted, each with all its outputs stored.
     pub inputs: u64,
     /// Outputs stored, or found to be stored before.
     pub outputs: u64,
-    /// Times that it began again after a break, a takeover by another instance, or a growth of the output topic.
+    /// The number of restarts after a broken stream, a takeover by another instance, or new segments in the output topic.
     pub restarts: u64,
 }
 
@@ -89,44 +90,44 @@ impl ProcessorBuilder {
         }
     }
 
-    /// A name for the consumer of this instance; by default a random one. Instances of a failover subscription share the
-    /// input segments out by these names.
+    /// A name for this instance's consumer; by default a random one. A failover subscription assigns the input segments to
+    /// instances by these names.
     #[must_use]
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
         self
     }
 
-    /// What the named producers begin with, followed by `~`, the id of the input topic, `~` and the input segment. All
-    /// instances of one job must agree on it, and no other job with these topics may have it. Default: the subscription.
+    /// The prefix of the producer names. It is followed by `~`, the input topic's id, `~` and the input segment. All instances of a
+    /// job must use the same prefix, and no other job with these topics may use it. Default: the subscription's name.
     #[must_use]
     pub fn producer_name(mut self, name: impl Into<String>) -> Self {
         self.producer_name = Some(name.into());
         self
     }
 
-    /// Creates the subscription here, failover, when it is missing.
+    /// Creates a failover subscription at this position if it is missing.
     #[must_use]
     pub fn start(mut self, start: Start) -> Self {
         self.create_at = Some(start);
         self
     }
 
-    /// Ends the run when it is cancelled: what is on its way is finished.
+    /// Ends the run when the token is cancelled, after finishing the work in flight.
     #[must_use]
     pub fn stop(mut self, stop: CancellationToken) -> Self {
         self.stop = stop;
         self
     }
 
-    /// Runs until it is stopped. `transform` gives the outputs of an input; it is called again for the same input after a
-    /// break, a takeover or a crash, and must give the same ones then.
+    /// Runs until it is stopped. `transform` returns the outputs of an input. It is called again for the same input after a broken
+    /// stream, a takeover or a crash, and must then return the same outputs.
     ///
-    /// Cancel-safe: dropped, inputs that were not accepted come again, and outputs that were stored are known.
+    /// Cancel-safe: if the future is dropped, unaccepted inputs are redelivered, and stored outputs are deduplicated.
     ///
     /// # Errors
-    /// What `transform` gave: it ends the run, and the input comes again in the next one. A refusal: names, a missing
-    /// topic, a subscription that is shared, more outputs than [`OUTPUTS_MAX`].
+    /// An error from `transform` ends the run, and its input is redelivered in the next run. Also fails for an invalid name, a
+    /// missing topic, a shared subscription, or more outputs than [`OUTPUTS_MAX`].
     pub async fn run<F, R>(self, mut transform: F) -> Result<Processed, Error>
     where
         F: FnMut(Received) -> R,
@@ -136,7 +137,7 @@ impl ProcessorBuilder {
         self.run_records(|input| transform(input).map_ok(whole)).await
     }
 
-    /// As [`Self::run`], with outputs that a [`Message`] cannot say: null values, headers that repeat or are no text.
+    /// Like [`Self::run`], for outputs that a [`Message`] cannot represent: null values, and repeated or binary headers.
     ///
     /// # Errors
     /// As [`Self::run`].
@@ -271,7 +272,7 @@ impl Run<'_> {
         let mut in_flight: FuturesOrdered<BoxFuture<'static, Stored>> = FuturesOrdered::new();
         let stop = self.builder.stop.clone();
         let ended = loop {
-            let room = in_flight.len() < INPUTS_IN_FLIGHT_MAX;
+            let capacity = in_flight.len() < INPUTS_IN_FLIGHT_MAX;
             tokio::select! {
                 biased;
                 Some(stored) = in_flight.next(), if !in_flight.is_empty() => {
@@ -285,7 +286,7 @@ impl Run<'_> {
                     }
                 }
                 () = stop.cancelled() => break Ok(()),
-                input = consumer.next(), if room => match input {
+                input = consumer.next(), if capacity => match input {
                     None => break Ok(()),
                     Some(Err(error)) => break Err(End::Broken(error)),
                     Some(Ok(_)) if consumer.topic_id() != self.input_id => {
@@ -305,7 +306,7 @@ impl Run<'_> {
                 },
             }
         };
-        // What was sent is finished: its inputs need not come again.
+        // Finish the outputs that were sent, so that their inputs need not be redelivered.
         let finished = loop {
             match in_flight.next().await {
                 Some(Ok((id, outputs))) => self.accept(&consumer, id, outputs),
@@ -326,8 +327,8 @@ impl Run<'_> {
         self.done.outputs += outputs;
     }
 
-    /// Outputs that are sent make those of every earlier input pass for stored, since sequences rise. So nothing is sent for an
-    /// input that has overtaken one before it.
+    /// Sequences increase, so sending an input's outputs makes those of every earlier input look stored. Nothing is therefore sent
+    /// for an input that has overtaken an earlier one.
     async fn check_order(&self, consumer: &Consumer, id: MessageId) -> Result<(), End> {
         let next = self.last.get(&id.segment).map(|last| last + 1);
         let next = next.unwrap_or_else(|| consumer.opened_at(id.segment));

@@ -1,4 +1,5 @@
-//! A message whole: what [`Message`] and [`Stored`] leave out, a null value and headers that repeat or are no text.
+//! The complete form of a message, including the parts that [`Message`] and [`Stored`] omit: null values, and repeated or binary
+//! headers.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -6,7 +7,7 @@ use bytes::Bytes;
 
 use crate::message::{Message, MessageId, Stored, after};
 
-/// All that a message can say. A [`Message`] is one whose value is there and whose headers are text, one of each name:
+/// The complete form of a message. A [`Message`] is the special case with a non-null value and one text header per name:
 /// `Record::from(message)`.
 ///
 /// ```
@@ -21,15 +22,15 @@ use crate::message::{Message, MessageId, Stored, after};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Record {
-    /// Places the message: equal keys go to one segment and keep their order.
+    /// Selects the segment: messages with equal keys go to the same segment and keep their order.
     pub key: Option<Bytes>,
     /// The payload. None: null, which is not an empty value. In a compacted topic both delete the key.
     pub value: Option<Bytes>,
-    /// Application headers, in order. A name may come again, and a value is any bytes.
+    /// Application headers, in order. Names may repeat, and values may be any bytes.
     pub headers: Vec<(String, Bytes)>,
     /// Set by the application; milliseconds since the Unix epoch.
     pub event_time_ms: Option<u64>,
-    /// As [`Message::deliver_at_ms`]; none on what was received.
+    /// Like [`Message::deliver_at_ms`]; `None` in received messages.
     pub deliver_at_ms: Option<u64>,
 }
 
@@ -53,7 +54,7 @@ impl Record {
         self
     }
 
-    /// Adds a header behind the others, also one of a name that is there.
+    /// Appends a header, even if one with this name exists.
     #[must_use]
     pub fn with_header(mut self, name: impl Into<String>, value: impl Into<Bytes>) -> Self {
         self.headers.push((name.into(), value.into()));
@@ -110,7 +111,7 @@ impl Record {
         texts
     }
 
-    /// As far as a [`Message`] can say it: null becomes an empty value, and of each name the first header that is text stays.
+    /// Converts to a [`Message`], with loss: null becomes an empty value, and only the first text header of each name is kept.
     #[must_use]
     pub fn to_message(&self) -> Message {
         Message {
@@ -131,22 +132,22 @@ impl From<Message> for Record {
     }
 }
 
-/// A message as it is stored, whole.
+/// The complete form of a stored message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StoredRecord {
-    /// Where it lies.
+    /// The message's segment and offset.
     pub id: MessageId,
-    /// What it says.
+    /// The message's content.
     pub record: Record,
-    /// When the server took it; milliseconds since the Unix epoch.
+    /// The time at which the server accepted it, in milliseconds since the Unix epoch.
     pub publish_time_ms: u64,
     /// The name of its producer.
     pub producer: Arc<str>,
 }
 
 impl StoredRecord {
-    /// As far as a [`Stored`] can say it: as [`Record::to_message`].
+    /// Converts to a [`Stored`], with the same loss as [`Record::to_message`].
     #[must_use]
     pub fn to_stored(&self) -> Stored {
         let Self { id, record, publish_time_ms, producer } = self;

@@ -1,4 +1,4 @@
-//! Which segment a message goes to: pure, over the layout as it is known now.
+//! Chooses a message's segment from the currently known layout. Pure.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,18 +10,19 @@ use tokio::time::Instant;
 
 use crate::{message::Message, record::Record};
 
-/// How a producer spreads its messages. Only [`Self::KeyHash`] (and a custom way that does) keeps the order of a key.
+/// The strategy by which a producer spreads messages over segments. Only [`Self::KeyHash`] (or a custom strategy that routes by
+/// key) keeps the order per key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Routing {
     /// Equal keys to one segment by the topic's partitioner: ranges of murmur3 hashes (x86_32, seed 0), or Kafka's. Messages
     /// without a key as [`Self::StickyBatch`].
     #[default]
     KeyHash,
-    /// To one segment until a batch of it is full or the time for one is over, then to the next, whatever the key.
+    /// Sends to one segment until a batch is full or its linger time is over, then to the next, regardless of the key.
     StickyBatch,
     /// Every message to the next segment in turn, whatever its key. Batches are small.
     RoundRobin,
-    /// Every message to a segment drawn for it.
+    /// Sends every message to a random segment.
     Random,
     /// Every message to this segment.
     Segment(u32),
@@ -29,8 +30,8 @@ pub enum Routing {
     Custom(Custom),
 }
 
-/// A way of the application's own to choose a segment: of a message, and the segments there are, in order of their key
-/// ranges. A message for a segment that is none of them is refused.
+/// An application's own routing function. It gets a message and the segments, in order of their key ranges. A message is refused if
+/// the function returns an unknown segment.
 #[derive(Clone)]
 pub struct Custom(Arc<Choose>);
 
@@ -85,7 +86,7 @@ impl Table {
         Self { epoch: layout.epoch, ranges, partitioner: layout.partitioner }
     }
 
-    /// How keys find their segments; none if this version does not know the way.
+    /// The topic's partitioner; `None` if this version does not know it.
     #[must_use]
     pub fn partitioner(&self) -> Option<Partitioner> {
         Partitioner::try_from(self.partitioner).ok()
@@ -96,7 +97,7 @@ impl Table {
         self.partitioner() == Some(Partitioner::Kafka) && self.epoch > 1
     }
 
-    /// Where a message with this key goes. The server is told its murmur3 hash whatever the partitioner.
+    /// The route of a message with this key. The server always gets the key's murmur3 hash, whatever the partitioner.
     #[must_use]
     pub fn of_key(&self, key: &[u8]) -> Option<Route> {
         let (hash, segments) = (key_hash(key), self.ranges.len() as u32);
@@ -121,7 +122,7 @@ impl Table {
         self.ranges.iter().map(|(_, _, segment)| *segment)
     }
 
-    /// Where a message with this hash goes.
+    /// The route of a message with this hash.
     pub(crate) fn place(&self, hash: u32) -> Option<Route> {
         Some(Route { segment: self.of_hash(hash)?, hash })
     }
@@ -132,7 +133,7 @@ impl Table {
     }
 }
 
-/// Where a message goes, and the hash the server is told.
+/// A message's segment, and the hash that is sent to the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Route {
     /// The segment.
@@ -371,7 +372,7 @@ mod tests {
             let mut seen: BTreeMap<u32, u32> = BTreeMap::new();
             for _ in 0..400 {
                 let route = router.route(&table, &message(Some(b"k")), 1, now).expect("a segment");
-                assert_eq!(route.hash, key_hash(b"k"), "the server is told the key's hash");
+                assert_eq!(route.hash, key_hash(b"k"), "the server gets the key's hash");
                 *seen.entry(route.segment).or_default() += 1;
             }
             let even = if routing == Routing::RoundRobin { 100..=100 } else { 60..=140 };

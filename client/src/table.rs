@@ -1,8 +1,8 @@
-//! The table view: the latest value of each key of a topic, from a reader; first what is there, then every change.
+//! The table view: the latest value of each key of a topic. A reader loads the existing messages, then follows every change.
 //!
-//! Compacted segments are read from their compacted view, which is shorter and makes the same table: what it leaves out is
-//! followed by a later message of its key, or is gone. Since the last messages of a view may be left out, the reader asks the
-//! server how far it has read to know that all is there.
+//! Compacted segments are read from their compacted view, which is shorter and yields the same table: an omitted message is either
+//! superseded by a later one with its key, or deleted. Because a view may omit its last messages, the reader asks the server for
+//! its read position to know when the table is complete.
 
 use std::{collections::BTreeMap, future::poll_fn, task::Poll, time::Duration};
 
@@ -19,7 +19,7 @@ use crate::{
     record::StoredRecord,
 };
 
-/// What a table may hold unless it is told otherwise.
+/// The default limit on a table's keys.
 const KEYS_MAX: usize = 10_000_000;
 /// A table that is being read and gets nothing for so long gives up.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -43,7 +43,8 @@ impl TableBuilder {
         Self { client, topic, keys_max: KEYS_MAX }
     }
 
-    /// Most keys it may hold; past that it ends with an error, since a table with holes would lie. Default 10 million.
+    /// The maximum number of keys. Beyond it the table fails, because an incomplete table would give wrong answers. Default 10
+    /// million.
     #[must_use]
     pub fn keys_max(mut self, keys: usize) -> Self {
         self.keys_max = keys;
@@ -53,8 +54,8 @@ impl TableBuilder {
     /// Reads everything that is in the topic now.
     ///
     /// # Errors
-    /// A refusal; that the server does not answer, or sends nothing for a minute while there is more; too many keys; more than a
-    /// thousand places that cannot be decoded.
+    /// The server refused, did not answer, or sent nothing for a minute although more messages exist. Also fails with too many
+    /// keys, or with more than a thousand ranges that cannot be decoded.
     pub async fn build(self) -> Result<Table, Error> {
         match self.read(true).await? {
             Some(table) => Ok(table),
@@ -84,7 +85,7 @@ impl TableBuilder {
                 return Ok(Some(table));
             }
             let unknowable = |segment| {
-                reader.compacted_to(segment) > 0 && reader.reached(segment) == Reached::NotTold
+                reader.compacted_to(segment) > 0 && reader.reached(segment) == Reached::NotReported
             };
             if missing.keys().any(|segment| unknowable(*segment)) {
                 return Ok(None);
@@ -119,7 +120,7 @@ impl TableBuilder {
     }
 }
 
-/// Where a segment ended when the table was begun.
+/// A segment's end offset when the table started loading.
 #[derive(Clone, Copy, Debug)]
 struct End {
     offset: u64,
@@ -133,7 +134,7 @@ impl End {
         self.offset == 0
             || match reader.reached(segment) {
                 Reached::Upto(next) => next >= self.offset,
-                Reached::NotTold => !self.kept && reader.compacted_to(segment) == 0,
+                Reached::NotReported => !self.kept && reader.compacted_to(segment) == 0,
                 Reached::Unknown => false,
             }
     }
@@ -154,10 +155,10 @@ async fn next_or_end(
     .await
 }
 
-/// The latest value of each key. Messages without a key are passed by; one whose value is empty or null removes its key.
+/// The latest value of each key. Messages without a key are skipped, and a message with an empty or null value removes its key.
 ///
-/// Which of two messages of a key is the later one: within a segment the one behind the other; over segments, as after the
-/// topic has grown, the one that the server took later.
+/// Within a segment, the message with the higher offset is the later one. Across segments, for example after the topic has grown,
+/// it is the one with the later publish time.
 #[derive(Debug)]
 pub struct Table {
     reader: Reader,
@@ -186,7 +187,7 @@ impl Table {
         self.latest.entries.iter()
     }
 
-    /// How many keys there are.
+    /// The number of keys.
     #[must_use]
     pub fn len(&self) -> usize {
         self.latest.entries.len()
@@ -198,13 +199,13 @@ impl Table {
         self.latest.entries.is_empty()
     }
 
-    /// The topic it is of.
+    /// The table's topic.
     #[must_use]
     pub fn topic(&self) -> &TopicName {
         self.reader.topic()
     }
 
-    /// The messages that cannot be decoded, as they were met: their keys have the values of before.
+    /// The messages that could not be decoded, in the order in which they were found. Their keys keep their earlier values.
     #[must_use]
     pub fn damaged(&self) -> &[Damage] {
         &self.damaged
@@ -226,11 +227,11 @@ impl Table {
         Ok(())
     }
 
-    /// Waits for the next change and takes it in. Cancel-safe.
+    /// Waits for the next change and applies it. Cancel-safe.
     ///
     /// # Errors
-    /// [`Error::Damaged`] of messages that cannot be decoded: the next call goes on behind them. What else the reader met, or too
-    /// many keys: the table does not change any more then.
+    /// [`Error::Damaged`] for messages that cannot be decoded; the next call continues after them. After any other reader error, or
+    /// too many keys, the table stops updating.
     pub async fn next_update(&mut self) -> Result<Update, Error> {
         loop {
             let next = poll_fn(|context| self.reader.poll_record(context)).await;

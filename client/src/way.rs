@@ -1,4 +1,5 @@
-//! Where a segment's next stream is opened, and when the present one is left because the segment has another owner. Pure.
+//! Chooses the broker for a segment's next stream, and decides when to leave the current stream because the segment has a new
+//! owner. Pure.
 
 use std::time::Duration;
 
@@ -54,8 +55,8 @@ impl Way {
         self.owner = go_away.owner.map(|owner| owner.address).filter(|address| !address.is_empty());
     }
 
-    /// The layout has changed. True if it names a new owner, and not the one that was tried: a pause ends, and a stream asks for a sign
-    /// of life. The layout is a hint, so a server that gives one is not left (O3).
+    /// Handles a layout change. Returns true if the layout names a new owner other than the one that was tried: a backoff pause
+    /// then ends, and an open stream sends a ping. The layout is only a hint, so a server that answers the ping is not left (O3).
     pub(crate) fn on_layout(&mut self, known: Option<&str>, now: Instant) -> bool {
         if known.is_none() || known == self.known.as_deref() {
             return false;
@@ -90,7 +91,7 @@ impl Way {
         self.doubt_ends
     }
 
-    /// What the present attempt is given up for by now, if it is.
+    /// The reason for abandoning the current attempt, if it must be abandoned by now.
     pub(crate) fn is_lost(&self, now: Instant) -> Option<Error> {
         let silent =
             || Error::Unavailable("the server is silent, and the segment has another owner".into());
@@ -123,7 +124,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_has_reached_owners_only_through_a_relay_does_not_dial_the_new_one() {
+    async fn a_client_that_has_only_used_relays_does_not_dial_the_new_owner() {
         let (mut way, lost) = (Way::default(), Error::Unavailable("silent".into()));
         way.next(Some("a:1"));
         way.on_broken(&lost);

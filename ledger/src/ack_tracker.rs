@@ -1,4 +1,4 @@
-//! Which entries are acknowledged: the record of acks and the last-add-confirmed that follows from it. Pure.
+//! Tracks the acks of each entry, and derives the last add confirmed (LAC) from them. Pure.
 //!
 //! ```text
 //! entries  0 1 2 3 4 5 6 7 8
@@ -21,7 +21,7 @@ use crate::{
 /// Acks of one entry, by position in its write set, with the incarnation that gave them (W4).
 type Acks = Vec<Holder>;
 
-/// See the module's text.
+/// The acks of a ledger's entries and the resulting LAC; see the module documentation.
 #[derive(Clone, Debug)]
 pub struct AckTracker {
     quorum: Quorum,
@@ -33,7 +33,7 @@ pub struct AckTracker {
     short: BTreeSet<EntryId>,
     /// An ensemble change runs: acks are recorded, nothing is acknowledged (EC2).
     changing: bool,
-    /// Poisoned or sealed: nothing is acknowledged ever after (W6).
+    /// Poisoned or sealed, so nothing is ever acknowledged again (W6).
     stopped: bool,
 }
 
@@ -54,7 +54,7 @@ impl AckTracker {
         }
     }
 
-    /// Takes up the next entry (ids are dense, W1).
+    /// Registers the next entry (ids are dense, W1).
     pub fn push(&mut self) -> EntryId {
         let entry = self.next;
         self.entries.insert(entry, vec![None; self.quorum.write()]);
@@ -102,7 +102,7 @@ impl AckTracker {
         self.confirm()
     }
 
-    /// Nothing is acknowledged ever after (W6).
+    /// Stops acknowledging permanently (W6).
     pub fn stop(&mut self) {
         self.stopped = true;
     }
@@ -177,7 +177,7 @@ impl AckTracker {
         self.first_unconfirmed() == self.next
     }
 
-    /// The fragments acks are judged by.
+    /// The fragments against which acks are checked.
     #[must_use]
     pub fn fragments(&self) -> &[Fragment] {
         &self.fragments

@@ -1,5 +1,5 @@
-//! Whole ledgers through bad networks, failing bookies and an uncertain store, by seed. The checker knows only what callers
-//! were told, what bookies hold, and what the store says.
+//! Whole ledgers under faulty networks, failing bookies and an unreliable store, by seed. The checker knows only the answers that
+//! callers received, the entries that bookies hold, and the store's contents.
 
 use std::{sync::Arc, time::Duration};
 
@@ -144,7 +144,7 @@ async fn whatever_fails_acknowledged_entries_stay() {
             world.client_with(Some(bookies), |config| {
                 config.add_timeout = Duration::from_millis(300);
                 config.read_timeout = Duration::from_millis(300);
-                config.short_patience = Duration::from_secs(3);
+                config.short_quorum_timeout = Duration::from_secs(3);
                 config.resend_for = Duration::from_secs(2);
             })
         };
@@ -202,14 +202,14 @@ async fn whatever_fails_acknowledged_entries_stay() {
         };
         let tailing = async {
             let reader = world.client.reader(LEDGER);
-            let mut told = None;
+            let mut reported = None;
             for _ in 0..30 {
                 pass(random.below(300) as f64 / 1_000.0).await;
-                told = told.max(reader.read_lac(&writer.metadata().value).await);
+                reported = reported.max(reader.read_lac(&writer.metadata().value).await);
             }
-            told
+            reported
         };
-        let (acked, (), mut ends, told) = tokio::join!(writing, failing, rivals, tailing);
+        let (acked, (), mut ends, seen) = tokio::join!(writing, failing, rivals, tailing);
         if let Ok(Ok(mut sealed)) = timeout(Duration::from_secs(60), writer.seal()).await {
             let token = world.tasks.token();
             loop {
@@ -238,7 +238,7 @@ async fn whatever_fails_acknowledged_entries_stay() {
         let metadata = world.metadata().await.value;
         assert!(matches!(metadata.state, LedgerState::Closed { last, .. } if last == end), "I2");
         assert!(ends.iter().all(|last| *last == end), "I2: seed {seed}: {ends:?} {end:?}");
-        assert!(end >= told, "I3: seed {seed}: a reader was told {told:?}, it ends at {end:?}");
+        assert!(end >= seen, "I3: seed {seed}: a reader saw LAC {seen:?}, it ends at {end:?}");
         let kept = end.map_or(0, |last| last.0 + 1);
         assert!(kept >= acked, "I1: seed {seed}: {acked} acknowledged, {kept} kept");
         assert_eq!(world.read_all().await, names(kept), "seed {seed}");

@@ -1,9 +1,9 @@
-//! The handle everything starts from: creates, writes, recovers and reads ledgers.
+//! `LedgerClient`, the crate's entry point: creates, writes, recovers and reads ledgers.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use geminga_metadata::{
-    Compare, Op, RangeRequest, Revision, SharedStore, Standing, StoreError, Txn, commit, keys,
+    Compare, LeaseStatus, Op, RangeRequest, Revision, SharedStore, StoreError, Txn, commit, keys,
 };
 use geminga_proto::ids::{EntryId, Epoch, LedgerId};
 use geminga_runtime::{clock::SharedClock, random::Random, tasks::Tasks};
@@ -26,7 +26,7 @@ use crate::{
     writer::{ClientMemory, LedgerWriter},
 };
 
-/// What a client is made of.
+/// The dependencies and settings of a client.
 #[derive(Debug)]
 pub struct LedgerClientParts {
     pub store: SharedStore,
@@ -38,7 +38,7 @@ pub struct LedgerClientParts {
     pub config: LedgerClientConfig,
     pub metrics: ClientMetrics,
     /// While the claim is provisional no metadata change is started (O3, EC7).
-    pub standing: Standing,
+    pub lease_status: LeaseStatus,
 }
 
 /// Handle to ledgers. Clones share everything.
@@ -49,7 +49,7 @@ pub struct LedgerClient {
     pub(crate) silent: SharedSilent,
     pub(crate) read_times: Arc<ReadTimes>,
     hint: Arc<Mutex<Option<Hint>>>,
-    /// How long the client's last recovery took (R1).
+    /// The duration of the client's last recovery (R1).
     last_recovery: Arc<Mutex<Duration>>,
     /// Ledgers reported for repair in this process.
     reported: Arc<Mutex<BTreeSet<LedgerId>>>,
@@ -58,15 +58,15 @@ pub struct LedgerClient {
 /// Ledgers that are remembered as reported. Past that the set starts afresh, and a ledger may be reported once more.
 const REPORTED_MAX: usize = 10_000;
 
-/// Registrations as read a little while ago.
+/// A recently read copy of the registrations.
 #[derive(Clone, Debug)]
 struct Hint {
     at: Instant,
     available: Arc<Vec<Available>>,
 }
 
-/// A ledger to be: the caller merges `txn` with the change of a key that is never deleted (MD3, M4), commits it, and asks
-/// for its writer with the revision of that transaction.
+/// A planned ledger. The caller merges `txn` with a change to a key that is never deleted (MD3, M4), commits it, and then asks for
+/// the writer with that transaction's revision.
 #[derive(Clone, Debug)]
 pub struct NewLedger {
     pub id: LedgerId,
@@ -93,8 +93,8 @@ impl LedgerClient {
 
     /// Whether metadata changes may be started now (O3).
     #[must_use]
-    pub fn standing(&self) -> &Standing {
-        &self.parts.standing
+    pub fn lease_status(&self) -> &LeaseStatus {
+        &self.parts.lease_status
     }
 
     /// Chooses the slots of a new ledger (W0, EC6), by a linearizable read of the registrations (MD2). Writes nothing.
@@ -110,7 +110,8 @@ impl LedgerClient {
         self.plan(id, quorum, owner, false).await
     }
 
-    /// As [`Self::plan_create`], of a ledger whose entries help to make room: bookies take them on disks where they take no others (D10).
+    /// Like [`Self::plan_create`], for a ledger whose entries help to free disk space. Bookies accept them on disks that refuse
+    /// other adds (D10).
     ///
     /// # Errors
     /// As [`Self::plan_create`].
@@ -130,7 +131,7 @@ impl LedgerClient {
         owner: LedgerOwner,
         urgent: bool,
     ) -> Result<NewLedger, EnsembleError> {
-        if !self.parts.standing.confirmed() {
+        if !self.parts.lease_status.confirmed() {
             let why = "the claim is provisional, no ledger is created".to_owned();
             return Err(StoreError::Unavailable(why).into());
         }
@@ -168,8 +169,8 @@ impl LedgerClient {
         LedgerWriter::start(self, Versioned::created(new.metadata, revision), new.urgent)
     }
 
-    /// The step of an owner into recovery, from Open or InRecovery (R1). None if the ledger is Closed or Deleted: there is
-    /// nothing to recover, accept what stands.
+    /// An owner's transition into recovery, from Open or InRecovery (R1). None if the ledger is Closed or Deleted, in which case
+    /// there is nothing to recover and the stored state is accepted.
     #[must_use]
     pub fn begin_recovery(
         &self,
@@ -185,11 +186,11 @@ impl LedgerClient {
         Some(RecoveryStart { id: metadata.id, nonce, txn, metadata })
     }
 
-    /// Finds the end of a ledger that stands InRecovery by `nonce`, as of `started`, and writes its last entries back (R2 to
-    /// R6). Writes nothing to the store: the caller's transaction alone publishes the end (R7, T5).
+    /// Finds the end of a ledger that is InRecovery under `nonce`, as of `started`, and writes its last entries back (R2 to R6).
+    /// Writes nothing to the store: only the caller's transaction publishes the end (R7, T5).
     ///
     /// # Errors
-    /// [`RecoveryError::Incomplete`] may be repeated with the same arguments while the nonce stands.
+    /// After [`RecoveryError::Incomplete`], the call may be repeated with the same arguments while the nonce is unchanged.
     pub async fn recover(
         &self,
         started: Versioned<LedgerMetadata>,
@@ -198,7 +199,7 @@ impl LedgerClient {
         crate::recovery::recover(self, started, nonce).await
     }
 
-    /// Recovers a ledger and closes it, with patience towards rivals (R1 to R8). `epoch` is 0 for helpers.
+    /// Recovers a ledger and closes it, waiting for rival recoveries where required (R1 to R8). `epoch` is 0 for helpers.
     ///
     /// # Errors
     /// [`RecoveryError`].
@@ -210,7 +211,7 @@ impl LedgerClient {
         crate::recovery::recover_and_close(self, id, epoch).await
     }
 
-    /// Connects to the registered bookies, by a question about this ledger whose answer does not matter.
+    /// Connects to the registered bookies, by sending a request about this ledger and ignoring the answer.
     pub async fn connect(&self, ledger: LedgerId, deadline: Instant) {
         let Ok(available) = self.available_hint().await else { return };
         let ask = |to| self.parts.bookies.bookie(to).read_lac(to, ledger, deadline);
@@ -250,8 +251,8 @@ impl LedgerClient {
         });
     }
 
-    /// Registrations as they stood at most `look_interval / 2` ago: one read serves all writers. A hint, for no decision
-    /// (MD2).
+    /// The registrations as of at most `look_interval / 2` ago, so that one read serves all writers. Only a hint, never the basis
+    /// of a decision (MD2).
     pub(crate) async fn available_hint(&self) -> Result<Arc<Vec<Available>>, StoreError> {
         let fresh = |hint: &Hint| hint.at + self.parts.config.look_interval / 2 > Instant::now();
         if let Some(hint) = self.hint.lock().as_ref().filter(|hint| fresh(hint)) {

@@ -1,4 +1,4 @@
-//! The choice of incarnations for a new ledger (W0) and for a slot that failed (EC6). Pure. Zones: see [`zones`].
+//! Ensemble placement: chooses incarnations for a new ledger (W0) and for a failed slot (EC6). Pure. For zones, see [`zones`].
 
 pub mod zones;
 
@@ -24,7 +24,7 @@ pub struct LimboBound {
 pub struct Available {
     pub incarnation: Incarnation,
     pub writable: bool,
-    /// Takes what helps to make room (D10).
+    /// Accepts adds that help to free disk space (D10).
     pub takes_urgent: bool,
     pub draining: bool,
     pub limbo: Option<LimboBound>,
@@ -85,7 +85,7 @@ impl Available {
         })
     }
 
-    /// As it stands for a ledger whose adds are urgent.
+    /// The registration as it applies to a ledger whose adds are urgent.
     #[must_use]
     pub fn for_urgent(&self) -> Self {
         Self { writable: self.writable || self.takes_urgent, ..self.clone() }
@@ -109,8 +109,8 @@ impl Available {
 /// Free space counts in steps of this, and as one step at least, bytes: no sum of weights overflows.
 const WEIGHT_BYTES: u64 = 1 << 20;
 
-/// Candidates for `ledger`, drawn one after the other, each with the chance of its free space: a bookie with twice as much
-/// room gets twice as many ledgers, and the emptiest one does not get them all.
+/// Candidates for `ledger`, drawn one after another with probability proportional to free space. A bookie with twice the free space
+/// gets twice as many ledgers, and the emptiest one does not get them all.
 fn ranked<'a>(
     available: &'a [Available],
     ledger: LedgerAge,
@@ -132,8 +132,8 @@ fn ranked<'a>(
     candidates
 }
 
-/// The slots of a new ledger (W0): E writable incarnations, or vacant slots, at most Qw-Qa in any write set. Every write set
-/// spans as many zones as it can; among choices that are alike in that, chance decides, by free space.
+/// Chooses the slots of a new ledger (W0): E writable incarnations, or vacant slots, at most Qw-Qa in any write set. Every write
+/// set spans as many zones as possible. Among equally good choices the selection is random, weighted by free space.
 ///
 /// # Errors
 /// [`EnsembleError::NotEnoughBookies`].
@@ -152,7 +152,7 @@ pub fn choose(
     let wanted: Vec<usize> = (0..size).filter(|slot| !vacates(*slot)).collect();
     let mut slots = vec![None; size];
     let chosen = zones::assign(quorum, &vec![None; size], &wanted, &candidates);
-    // Slot 0 must not always get the emptiest bookie. A turn, or a swap within a zone, leaves the spread as it is.
+    // Slot 0 must not always get the emptiest bookie. A rotation, or a swap within a zone, leaves the spread unchanged.
     let turn = random.below(size as u64) as usize;
     let mut order: Vec<usize> = (0..chosen.len()).collect();
     random.shuffle(&mut order);
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_read_only_draining_or_in_limbo_is_not_chosen() {
+    fn read_only_draining_and_limbo_bookies_are_not_chosen() {
         let random = Random::from_seed(1);
         let bound = LimboBound { generation: 0, revision: Revision(10) };
         let bookies = [
@@ -253,7 +253,7 @@ mod tests {
         assert!(bookies[2].takes(later), "a later generation is above the bound");
     }
 
-    /// The chance of each bookie to be among the first `left` of those drawn one after the other by their weights.
+    /// The probability of each bookie to be among the first `left` that are drawn one after another by weight.
     fn expected(weights: &[f64], left: usize) -> Vec<f64> {
         let sum: f64 = weights.iter().sum();
         let mut all = vec![0.0; weights.len()];
@@ -270,7 +270,7 @@ mod tests {
         all
     }
 
-    /// How many of 4,000 new ledgers each bookie gets a copy of, as a share.
+    /// The share of 4,000 new ledgers of which each bookie gets a copy.
     fn drawn(bookies: &[Available], seed: u64) -> Vec<f64> {
         const LEDGERS: usize = 4_000;
         let random = Random::from_seed(seed);
@@ -295,7 +295,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
 
-        /// Six standard deviations: one run in a hundred million is wrong by chance.
+        /// Six standard deviations: one run in a hundred million fails at random.
         #[test]
         fn each_bookie_gets_the_share_of_ledgers_that_its_free_space_gives_it(
             free in prop::collection::vec(1u64..10_000, 3..9), seed: u64,

@@ -1,4 +1,5 @@
-//! An entry as it travels and lies on disks: frozen at its first send, checked wherever it arrives ("Frozen bytes").
+//! The format of an entry, on the wire and on disk. Its bytes are fixed at the first send, and checked wherever it arrives ("Frozen
+//! bytes").
 //!
 //! ```text
 //! 0        8        16       24           32        36           40

@@ -1,12 +1,12 @@
-//! The ledger client: one writer per ledger, readers, and recovery, over bookies it reaches through one seam.
+//! The ledger client: one writer per ledger, readers, and recovery. It reaches bookies through one RPC interface.
 //!
-//! Promise: an entry this crate reports as acknowledged is synced on Qa bookies of its write set, in order, and every
+//! Guarantee: an entry that this crate reports as acknowledged is synced on Qa bookies of its write set, in order, and every
 //! recovery keeps it (I1 to I6). Codes like these are the rules in docs/internals/protocol.md.
 //!
-//! Main path: [`writer`] gives an entry its id and write set, [`bookie_rpc`] carries it, [`ack_tracker`] moves the LAC.
-//! The decisions are synchronous code without clock or socket: [`ack_tracker`], [`ensemble`], [`writer::core`],
-//! [`recovery::core`]; the tasks around them only carry their actions out.
-//! What it deliberately does not know: topics, offsets, cursors; it treats payloads as bytes.
+//! Main path: [`writer`] gives an entry its id and write set, [`bookie_rpc`] sends it, and [`ack_tracker`] advances the LAC.
+//! Decisions are made by synchronous code without a clock or socket: [`ack_tracker`], [`ensemble`], [`writer::core`] and
+//! [`recovery::core`]. The tasks around them only execute their actions. The crate deliberately knows nothing of topics, offsets or
+//! cursors, and treats payloads as bytes.
 
 pub mod ack_tracker;
 pub mod bookie_rpc;

@@ -1,4 +1,5 @@
-//! `ledgers/<id>`, typed: what a ledger is, which transitions are legal (MD4), and the shape every value keeps (I9).
+//! Ledger metadata, the typed value of `ledgers/<id>`: its fields, its legal transitions (MD4), and the invariants of every value
+//! (I9).
 
 use bytes::Bytes;
 use geminga_metadata::{KeyValue, Revision};
@@ -16,21 +17,21 @@ const FORMAT: u32 = 1;
 /// The most fragments of one ledger; a writer rolls long before.
 pub const FRAGMENTS_MAX: usize = 1_000;
 
-/// Who holds a slot; `None` is a vacant slot, which acknowledges nothing (W0).
+/// The holder of a slot. `None` is a vacant slot, which acknowledges nothing (W0).
 pub type Holder = Option<Incarnation>;
 
 /// 16 random bytes by which a caller finds its own change again (MD3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Nonce(pub [u8; 16]);
 
-/// Who recovers: the owner's epoch, or 0 for a helper, and a nonce of the attempt (R1).
+/// Identifies a recovery: the owner's epoch, or 0 for a helper, and a nonce of the attempt (R1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecoveryNonce {
     pub epoch: Epoch,
     pub nonce: Nonce,
 }
 
-/// Where a ledger stands (MD4).
+/// The state of a ledger (MD4).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LedgerState {
     /// Its writer adds to it.
@@ -52,17 +53,17 @@ pub enum LedgerState {
     },
 }
 
-/// From `first_entry` on (to the next fragment), entries lie on these slots.
+/// The ensemble that stores the entries from `first_entry` up to the next fragment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fragment {
     pub first_entry: EntryId,
-    /// Of the creation, ensemble change or recovery that made it.
+    /// The nonce of the creation, ensemble change or recovery that created it.
     pub nonce: Nonce,
     pub slots: Vec<Holder>,
 }
 
 impl Fragment {
-    /// Who holds this slot.
+    /// The holder of this slot.
     #[must_use]
     pub fn holder(&self, slot: Slot) -> Holder {
         self.slots.get(slot.0).copied().flatten()
@@ -102,12 +103,12 @@ pub struct LedgerMetadata {
     /// Never empty; `first_entry` strictly increases, the first is 0 (I9).
     pub fragments: Vec<Fragment>,
     pub owner: LedgerOwner,
-    /// When it is likely to leave the bookies, in milliseconds since 1970; 0 if nothing is known. A hint for bookies, never a reason to
-    /// drop it.
+    /// The time when the ledger is likely to be deleted from the bookies, in milliseconds since 1970; 0 if unknown. A hint for
+    /// bookies, never a reason to drop it.
     pub leaves_at_ms: u64,
 }
 
-/// A value as it stood at a revision of its key.
+/// A value as of a revision of its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Versioned<T> {
     pub value: T,
@@ -387,7 +388,7 @@ pub(crate) fn cut(fragments: &mut Vec<Fragment>, last: Option<EntryId>) {
 /// Checks the slots of one fragment: E of them, no incarnation twice, at most Qw-Qa vacant ones per write set (I9).
 ///
 /// # Errors
-/// What is wrong.
+/// A description of the violation.
 pub(crate) fn check_slots(quorum: Quorum, slots: &[Holder]) -> Result<(), String> {
     if slots.len() != quorum.ensemble() {
         return Err(format!("{} slots where E is {}", slots.len(), quorum.ensemble()));

@@ -21,12 +21,12 @@ pub const LEDGER_WRITERS_POISONED: &str = "ledger.writers.poisoned";
 pub const LEDGER_RECOVERIES: &str = "ledger.recoveries";
 /// `ledger.recovery.aborts`: attempts that met neither a positive nor enough explicit noes (R3).
 pub const LEDGER_RECOVERY_ABORTS: &str = "ledger.recovery.aborts";
-/// `ledger.read.damage`: copies at or below the end that a bookie could not show (RD4).
+/// `ledger.read.damage`: copies at or below the end that a bookie could not return (RD4).
 pub const LEDGER_READ_DAMAGE: &str = "ledger.read.damage";
 
 /// `bookie.rpc.<side>.connections`: open connections, past their handshake. `<side>` is `client` or `server`, here and below.
 pub const BOOKIE_RPC_CONNECTIONS: &str = "connections";
-/// `bookie.rpc.<side>.connects.failed`: connections that did not come about.
+/// `bookie.rpc.<side>.connects.failed`: failed connection attempts.
 pub const BOOKIE_RPC_CONNECTS_FAILED: &str = "connects.failed";
 /// `bookie.rpc.<side>.handshakes.refused`: peers of another cluster or version, or beyond the limit.
 pub const BOOKIE_RPC_HANDSHAKES_REFUSED: &str = "handshakes.refused";
@@ -36,7 +36,7 @@ pub const BOOKIE_RPC_BUSY: &str = "busy";
 pub const BOOKIE_RPC_FRAMES: &str = "frames";
 /// `bookie.rpc.<side>.bytes.in` and `.out`: bytes on the connections.
 pub const BOOKIE_RPC_BYTES: &str = "bytes";
-/// `bookie.rpc.<side>.in.flight.bytes`: what requests hold that are not answered yet; on the server's side only.
+/// `bookie.rpc.<side>.in.flight.bytes`: bytes held by unanswered requests; on the server's side only.
 pub const BOOKIE_RPC_IN_FLIGHT_BYTES: &str = "in.flight.bytes";
 
 /// The crate's metrics; `default()` is unregistered, for tests.
@@ -77,24 +77,36 @@ impl ClientMetrics {
         let name = |dotted: &str| format!("geminga_{}", dotted.replace('.', "_"));
         registry.register_with_unit(
             name(LEDGER_APPEND_DURATION),
-            "From append to acknowledgement",
+            "Time from append to acknowledgement",
             Unit::Seconds,
             metrics.append_duration.clone(),
         );
         for (dotted, help, counter) in [
             (LEDGER_APPEND_BYTES, "Payload bytes acknowledged", &metrics.append_bytes),
             (LEDGER_ENSEMBLE_CHANGES, "Ensemble changes by writers", &metrics.ensemble_changes),
-            (LEDGER_SLOTS_GIVEN_UP, "Slots without a replacement", &metrics.slots_given_up),
-            (LEDGER_WRITERS_POISONED, "Writers that ended early", &metrics.writers_poisoned),
+            (
+                LEDGER_SLOTS_GIVEN_UP,
+                "Ensemble slots given up for lack of a replacement bookie",
+                &metrics.slots_given_up,
+            ),
+            (LEDGER_WRITERS_POISONED, "Ledger writers that ended early", &metrics.writers_poisoned),
             (LEDGER_RECOVERIES, "Ledgers recovered", &metrics.recoveries),
-            (LEDGER_RECOVERY_ABORTS, "Recovery attempts to be repeated", &metrics.recovery_aborts),
-            (LEDGER_READ_DAMAGE, "Copies a bookie could not show", &metrics.read_damage),
+            (
+                LEDGER_RECOVERY_ABORTS,
+                "Ledger recovery attempts that were aborted and must be repeated",
+                &metrics.recovery_aborts,
+            ),
+            (
+                LEDGER_READ_DAMAGE,
+                "Entry copies that a reader found missing or damaged on a bookie",
+                &metrics.read_damage,
+            ),
         ] {
             registry.register(name(dotted), help, counter.clone());
         }
         registry.register(
             name(LEDGER_HELD_BYTES),
-            "Payload bytes held",
+            "Payload bytes held in memory until every bookie has answered",
             metrics.held_bytes.clone(),
         );
         metrics
@@ -122,7 +134,7 @@ impl RpcMetrics {
         let name = |dotted: &str| format!("geminga_bookie_rpc_{side}_{}", dotted.replace('.', "_"));
         for (dotted, help, gauge) in [
             (BOOKIE_RPC_CONNECTIONS, "Open connections", &metrics.connections),
-            (BOOKIE_RPC_IN_FLIGHT_BYTES, "Bytes not answered yet", &metrics.in_flight_bytes),
+            (BOOKIE_RPC_IN_FLIGHT_BYTES, "Bytes of requests in flight", &metrics.in_flight_bytes),
         ] {
             registry.register(name(dotted), help, gauge.clone());
         }
@@ -130,7 +142,7 @@ impl RpcMetrics {
         for (dotted, help, counter) in [
             (
                 BOOKIE_RPC_CONNECTS_FAILED.to_owned(),
-                "Connections that did not come about",
+                "Failed connection attempts",
                 &metrics.connects_failed,
             ),
             (
@@ -138,7 +150,11 @@ impl RpcMetrics {
                 "Peers refused by the handshake",
                 &metrics.handshakes_refused,
             ),
-            (BOOKIE_RPC_BUSY.to_owned(), "Requests refused for lack of room", &metrics.busy),
+            (
+                BOOKIE_RPC_BUSY.to_owned(),
+                "Requests refused because too many bytes were queued",
+                &metrics.busy,
+            ),
             (way(BOOKIE_RPC_FRAMES, "in"), "Frames received", &metrics.frames_in),
             (way(BOOKIE_RPC_FRAMES, "out"), "Frames sent", &metrics.frames_out),
             (way(BOOKIE_RPC_BYTES, "in"), "Bytes received", &metrics.bytes_in),

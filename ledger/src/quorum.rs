@@ -55,7 +55,7 @@ impl Quorum {
         self.ack
     }
 
-    /// `Qw - Qa + 1`: as many slots of a write set leave no `Qa` among the others.
+    /// `Qw - Qa + 1`: the number of slots in a write set that leaves fewer than `Qa` others.
     #[must_use]
     pub fn cover(self) -> usize {
         self.write - self.ack + 1
@@ -73,7 +73,7 @@ impl Quorum {
         (0..self.write).map(move |i| Slot((start + i) % self.ensemble))
     }
 
-    /// Where `slot` stands in the write set of `entry`, if it is part of it.
+    /// The position of `slot` in the write set of `entry`, if it is part of it.
     #[must_use]
     pub fn position(self, entry: EntryId, slot: Slot) -> Option<usize> {
         if slot.0 >= self.ensemble {

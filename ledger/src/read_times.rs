@@ -1,4 +1,4 @@
-//! Read times of each bookie, by which a reader decides when to ask a second one (RD5).
+//! Read latencies per bookie, from which a reader decides when to send a speculative read (RD5).
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -61,8 +61,8 @@ impl ReadTimes {
         windows.entry(bookie).or_default().note(time);
     }
 
-    /// How long to wait before a second bookie is asked: this one's p95, at least `floor`; `unknown` while it has none (RD5).
-    pub(crate) fn patience(
+    /// The delay before a second bookie is asked: this bookie's p95, at least `floor`, or `unknown` while it has none (RD5).
+    pub(crate) fn timeout(
         &self,
         bookie: Incarnation,
         floor: Duration,
@@ -84,40 +84,40 @@ mod tests {
     const FLOOR: Duration = Duration::from_millis(5);
     const UNKNOWN: Duration = Duration::from_millis(200);
 
-    fn patience(times: &ReadTimes) -> Duration {
-        times.patience(BOOKIE, FLOOR, UNKNOWN)
+    fn timeout(times: &ReadTimes) -> Duration {
+        times.timeout(BOOKIE, FLOOR, UNKNOWN)
     }
 
     proptest! {
         #[test]
-        fn one_read_in_twenty_takes_longer_than_the_patience(ms in prop::collection::vec(6u64..1_000, 1..200)) {
+        fn one_read_in_twenty_takes_longer_than_the_speculative_read_delay(ms in prop::collection::vec(6u64..1_000, 1..200)) {
             let times = ReadTimes::default();
             for ms in &ms {
                 times.note(BOOKIE, Duration::from_millis(*ms));
             }
             let last = &ms[ms.len().saturating_sub(WINDOW)..];
-            let patience = patience(&times);
+            let timeout = timeout(&times);
             if last.len() < NEEDED {
-                prop_assert_eq!(patience, UNKNOWN);
+                prop_assert_eq!(timeout, UNKNOWN);
             } else {
-                let longer = last.iter().filter(|ms| u128::from(**ms) > patience.as_millis()).count();
+                let longer = last.iter().filter(|ms| u128::from(**ms) > timeout.as_millis()).count();
                 prop_assert!(longer * 20 <= last.len(), "{} of {}", longer, last.len());
-                prop_assert!(last.iter().any(|ms| u128::from(*ms) == patience.as_millis()));
+                prop_assert!(last.iter().any(|ms| u128::from(*ms) == timeout.as_millis()));
             }
         }
     }
 
     #[test]
-    fn a_fast_bookie_gets_the_floor_and_a_slow_one_its_own_time() {
+    fn a_fast_bookie_gets_the_minimum_delay_and_a_slow_one_its_own_p95() {
         let times = ReadTimes::default();
         for _ in 0..WINDOW {
             times.note(BOOKIE, Duration::from_micros(100));
         }
-        assert_eq!(patience(&times), FLOOR);
+        assert_eq!(timeout(&times), FLOOR);
         for _ in 0..WINDOW {
             times.note(BOOKIE, Duration::from_millis(700));
         }
-        assert_eq!(patience(&times), Duration::from_millis(700), "asking twice would not help it");
+        assert_eq!(timeout(&times), Duration::from_millis(700), "asking twice would not help it");
     }
 
     /// Reads whose answers were not waited for count too: else more and more reads would be sent twice.
@@ -126,7 +126,7 @@ mod tests {
         let (times, random) = (ReadTimes::default(), Random::from_seed(1));
         let mut twice = 0;
         for _ in 0..10_000 {
-            let (time, limit) = (Duration::from_millis(10 + random.below(101)), patience(&times));
+            let (time, limit) = (Duration::from_millis(10 + random.below(101)), timeout(&times));
             if time > limit {
                 times.note_unanswered(BOOKIE, limit);
                 twice += 1;

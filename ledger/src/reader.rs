@@ -24,7 +24,7 @@ pub struct LedgerReader {
 /// Why entries could not be read. None of these ever means "end of ledger" (RD4).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// No bookie of the write set could show it now; at least one did not answer. Try again later.
+    /// No bookie of the write set could return the entry now, and at least one did not answer. Try again later.
     #[error("ledger {ledger} entry {entry} cannot be read now: {why}")]
     Unavailable { ledger: LedgerId, entry: EntryId, why: String },
     /// Every bookie of the write set answered, and none has a good copy: damage, for repair (RD4).
@@ -42,7 +42,7 @@ pub enum ReadError {
 #[derive(Debug, Default)]
 pub(crate) struct Silent(Mutex<BTreeMap<Incarnation, Instant>>);
 
-/// How long a bookie that did not answer is asked last.
+/// The time for which a bookie that did not answer is asked last.
 const SILENT_FOR: Duration = Duration::from_secs(5);
 
 impl Silent {
@@ -96,7 +96,7 @@ impl LedgerReader {
                 let Some((slot, to)) = rest.pop() else { break };
                 let now = Instant::now();
                 asked.push((to, now));
-                next_ask = now + self.patience(to);
+                next_ask = now + self.timeout(to);
                 wait.push(self.ask(metadata, range, bytes_max, slot, to));
             }
             let (from, answer) = tokio::select! {
@@ -143,10 +143,10 @@ impl LedgerReader {
         }
     }
 
-    fn patience(&self, bookie: Incarnation) -> Duration {
+    fn timeout(&self, bookie: Incarnation) -> Duration {
         let config = &self.client.parts.config;
         let (floor, unknown) = (config.speculative_min, config.speculative_after);
-        self.client.read_times.patience(bookie, floor, unknown)
+        self.client.read_times.timeout(bookie, floor, unknown)
     }
 
     /// Takes a bookie that answered out of `asked`, and notes its time. A refusal says nothing of how long reads take.
@@ -163,18 +163,18 @@ impl LedgerReader {
         }
     }
 
-    /// The largest LAC that the bookies of the last fragment tell (RD2). A hint: a larger one may be acknowledged.
+    /// The highest LAC that the bookies of the last fragment report (RD2). A hint: a higher entry may be acknowledged.
     pub async fn read_lac(&self, metadata: &LedgerMetadata) -> Option<EntryId> {
         let parts = &self.client.parts;
         let deadline = Instant::now() + parts.config.read_timeout;
         let asked = metadata.last_fragment().holders();
         let answers = asked.map(|(_, to)| parts.bookies.bookie(to).read_lac(to, self.id, deadline));
         let answers = futures::future::join_all(answers).await;
-        let told = answers.into_iter().filter_map(|answer| match answer {
+        let reported = answers.into_iter().filter_map(|answer| match answer {
             crate::bookie_rpc::LacAnswer::Known(lac) => lac,
             crate::bookie_rpc::LacAnswer::Unknown(_) => None,
         });
-        told.max()
+        reported.max()
     }
 
     /// The bookies to ask, in order: spread over the write set by the entry, silent ones last.

@@ -1,4 +1,4 @@
-//! Readers find a good copy if there is one, and never take trouble for the end.
+//! Readers find a good copy if there is one, and never mistake a failure for the end of the ledger.
 
 use super::*;
 use crate::testing::{LEDGER, World, append, names, payload};

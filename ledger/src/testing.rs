@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use geminga_metadata::{MemoryStore, Op, SharedStore, Standing, Txn, TxnOutcome, keys};
+use geminga_metadata::{LeaseStatus, MemoryStore, Op, SharedStore, Txn, TxnOutcome, keys};
 use geminga_proto::{
     ids::{EntryId, Epoch, Incarnation, LedgerId, SegmentId, TopicId},
     storage::v1 as wire,
@@ -66,10 +66,10 @@ impl World {
     }
 
     /// The same world seen by a client whose claims are confirmed, or not.
-    pub(crate) fn client_standing(&self, standing: Standing) -> LedgerClient {
+    pub(crate) fn client_lease_status(&self, lease_status: LeaseStatus) -> LedgerClient {
         let bookies: SharedBookies = Arc::new(self.loopback.clone());
         let parts = parts(&self.store, &bookies, &self.tasks, &self.random, &self.config);
-        LedgerClient::new(LedgerClientParts { standing, ..parts })
+        LedgerClient::new(LedgerClientParts { lease_status, ..parts })
     }
 
     pub(crate) async fn add_bookie(&mut self, bookie: u32) {
@@ -143,7 +143,7 @@ impl World {
         self.store.get(&key).await.expect("the store answers").1.is_some()
     }
 
-    /// How many bookies hold these very bytes of the entry.
+    /// The number of bookies that hold exactly these bytes of the entry.
     pub(crate) fn copies(&self, entry: u64) -> usize {
         self.bookies.values().filter(|b| b.held(LEDGER).contains_key(&EntryId(entry))).count()
     }
@@ -189,7 +189,7 @@ fn parts(
         tasks: tasks.clone(),
         config: config.clone(),
         metrics: crate::ClientMetrics::default(),
-        standing: Standing::always(),
+        lease_status: LeaseStatus::always(),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Judges the conflict of a close: whose close stands (MD3, R7, "Closing by the writer").
+//! Resolves a CAS conflict of a close, by finding out whose close is stored (MD3, R7, "Closing by the writer").
 
 use geminga_metadata::{Compare, KeyValue, Op, Txn, keys};
 use geminga_proto::{ids::LedgerId, storage::v1 as wire};
@@ -10,14 +10,15 @@ use crate::{
     writer::Sealed,
 };
 
-/// What a conflict of a close means.
+/// The meaning of a close's conflict.
 #[derive(Clone, Debug)]
 pub enum CloseVerdict<T> {
-    /// The very value that was to be written stands: an earlier try landed.
+    /// The stored value is the one that was to be written, so an earlier attempt committed.
     Ours,
-    /// Another close with the same end stands: as good as ours.
+    /// Another close with the same end is stored, which is equivalent.
     SameEnd,
-    /// Another end, a recovery, or a deletion: what was not acknowledged is indeterminate, load the segment anew.
+    /// Another end, a recovery, or a deletion is stored. Unacknowledged entries are indeterminate, and the segment must be
+    /// reloaded.
     Lost,
     /// Nothing but earlier fragments moved (the replicator), or this key did not conflict at all: send this one instead.
     Rebuild(Box<T>),
@@ -79,7 +80,7 @@ fn same_end<T>(found: &LedgerMetadata, ours: &LedgerMetadata) -> CloseVerdict<T>
     }
 }
 
-/// The fragments as they now stand, if only earlier ones differ from what was known; none if the last one moved (EC4).
+/// The current fragments, if only earlier ones differ from the known ones. None if the last fragment changed (EC4).
 pub(crate) fn merge_earlier<'a>(
     known: &LedgerMetadata,
     now: &'a LedgerMetadata,

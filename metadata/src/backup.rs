@@ -31,11 +31,11 @@ pub enum BackupError {
     Cluster(#[from] ClusterError),
 }
 
-/// Reads a store page by page, and gives a backup's records.
+/// Reads a store page by page, and produces a backup's records.
 #[derive(Debug)]
 pub struct BackupReader {
     store: SharedStore,
-    /// What it is of.
+    /// The backup's header: its format, revision, time and cluster record.
     pub head: BackupHead,
     after: Option<Key>,
     keys: u64,
@@ -71,7 +71,7 @@ impl BackupReader {
         Ok(Self { store, head, after: None, keys: 0, digest: Crc::new(), ended: false })
     }
 
-    /// How many keys it has so far.
+    /// The number of keys read so far.
     #[must_use]
     pub fn keys(&self) -> u64 {
         self.keys
@@ -116,8 +116,8 @@ impl BackupReader {
     }
 }
 
-/// Whether a key is restored. What is under a lease is of a process that ends, and a generation has its own keys.
-/// The members of a Kafka group would be outdated.
+/// Whether a key is restored. Leased keys belong to processes that end, a generation has its own keys, and the members of a Kafka
+/// group would be outdated.
 fn belongs(item: &KeyValue) -> bool {
     let own = |key| {
         matches!(

@@ -1,9 +1,9 @@
-//! The store as one generation of a cluster may use it (G4, G6). A store that was lost, restored from a backup or rolled back to a
-//! snapshot answers like any other: ids, epochs and offsets would be given twice.
+//! Binds a store to one generation of a cluster (G4, G6). A store that was lost, restored from a backup or rolled back to a
+//! snapshot answers like any other, so without this check ids, epochs and offsets would be assigned twice.
 //!
-//! Every transaction compares the key of the generation and the [`ChangeCounter`], so none lands in another store or in an
-//! older one. Reads are refused while the store is marked as rolled back, or its revision is lower than it was. All this counts as a store
-//! that is unavailable: what needs it waits, and what does not goes on (O3).
+//! Every transaction compares the generation's key and the [`ChangeCounter`], so none commits in another store or in an older one.
+//! Reads are refused while the store is marked as rolled back, or its revision is lower than before. In all these cases the store
+//! counts as unavailable: work that needs it waits, and other work continues (O3).
 
 use std::{
     fmt,
@@ -27,14 +27,15 @@ use crate::{
 
 const LOST: &str = "the metadata store is not that of this cluster's generation any more: \
     if it came back empty run `geminga restore latest`, if as an old copy `geminga restore --in-place`";
-/// How often the log says so.
+/// The interval at which the refusal is logged.
 const SAY_EVERY: Duration = Duration::from_secs(60);
-/// A member raises the change counter only after it has stood still for so long: one write a second, whatever the cluster's size.
+/// A node raises the change counter only after it has been unchanged for this long. That costs one write a second, whatever the
+/// cluster's size.
 const COUNT_EVERY: Duration = Duration::from_secs(1);
 /// A change that is not counted after so long was followed by an outage, in which the store may have been rolled back.
 const COUNT_OVERDUE: Duration = Duration::from_millis(1_500);
 
-/// See the module's text.
+/// A store bound to one generation of a cluster; see the module documentation.
 pub struct BoundStore {
     inner: SharedStore,
     generation: Key,
@@ -112,7 +113,8 @@ impl fmt::Debug for BoundStore {
 }
 
 impl BoundStore {
-    /// The store of the generation that this record is of. Its user calls [`Self::check`] first, and runs [`Self::count_changes`].
+    /// Binds the store to the generation of this cluster record. The caller must call [`Self::check`] first, and run
+    /// [`Self::count_changes`].
     #[must_use]
     pub fn new(inner: SharedStore, cluster: &Cluster) -> Self {
         Self {
@@ -145,7 +147,7 @@ impl BoundStore {
         }
     }
 
-    /// Raises the change counter after changes of this process, unless another member has done so since. Runs until it is dropped.
+    /// Raises the change counter after changes by this process, unless another node has done so since. Runs until it is dropped.
     pub async fn count_changes(&self) {
         loop {
             self.changed.notified().await;
@@ -168,8 +170,8 @@ impl BoundStore {
         if !is_due {
             return Ok(());
         }
-        // Bookies remember the counter over restarts. While all are down nobody may know that the store is old, and the counter must not
-        // catch up with what they will expect.
+        // Bookies remember the counter across restarts. While all of them are down, no node may know that the store is old, and the
+        // counter must not catch up with the value that they expect.
         let bookies = RangeRequest { prefix: keys::availables(), after: None, limit: 1, at: None };
         if self.inner.range(bookies).await?.items.is_empty() {
             return Err(StoreError::Unavailable("no bookie is registered".to_owned()));
@@ -222,7 +224,7 @@ impl BoundStore {
         }
     }
 
-    /// Believes an answer at this revision, unless an earlier one was newer: reads are linearizable.
+    /// Accepts an answer at this revision unless an earlier answer was newer, since reads are linearizable.
     fn believe(&self, revision: Revision, before: i64) -> Result<(), StoreError> {
         self.not_rolled_back()?;
         self.highest.fetch_max(revision.0, Ordering::Relaxed);
@@ -276,7 +278,7 @@ impl MetadataStore for BoundStore {
         let (is_counted, replaced) = (counted_keys(&txn).next().is_some(), replaced_key(&txn));
         let (asked, count) = (txn.compares.len(), self.seen.lock().count);
         let mut guarded = txn.when(Compare::Present(self.generation.clone()));
-        // Only a full batch of claims has no room for it, and claims are hints (O1).
+        // Only a full batch of claims has no capacity for this condition, and claims are hints (O1).
         if guarded.compares.len() < TXN_OPS_MAX {
             guarded.compares.extend(self.counter.at_least(count));
         }

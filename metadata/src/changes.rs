@@ -1,10 +1,11 @@
-//! The change counter, by which members detect that etcd was rolled back to a snapshot (G6).
+//! The change counter, with which nodes detect that etcd was rolled back to a snapshot (G6).
 //!
-//! etcd's revision cannot tell that: `etcdutl snapshot restore --bump-revision` raises it, and so does any other user of the same etcd.
-//! The counter is a value of the cluster's own that rises after its metadata has changed. Members remember the highest one.
+//! etcd's revision cannot show that: `etcdutl snapshot restore --bump-revision` raises it, and so does any other user of the same
+//! etcd. The counter is the cluster's own value, which rises after its metadata has changed. Nodes remember the highest value.
 //!
-//! A member that finds a lower one marks the store as rolled back, by emptying the counter. So members that remember nothing refuse the
-//! store too, and nobody can raise the counter to where it was. Each generation has its own counter, so a restore ends the refusal.
+//! A node that finds a lower value marks the store as rolled back, by emptying the counter. So nodes that remember nothing refuse
+//! the store too, and no node can raise the counter back to its old value. Each generation has its own counter, so a restore ends
+//! the refusal.
 
 use bytes::Bytes;
 
@@ -23,10 +24,10 @@ pub struct ChangeCounter {
     key: Key,
 }
 
-/// The result of comparing a store with what a member remembers.
+/// The result of comparing a store with what a node remembers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoreState {
-    /// It lacks nothing that the member knows of.
+    /// It lacks nothing that the node knows of.
     Current(Count),
     /// It is marked as rolled back.
     RolledBack,

@@ -1,4 +1,4 @@
-//! The cluster's own record, made once by the first process that comes.
+//! The cluster record, which the first process to start creates.
 
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ use crate::{Committed, Compare, Key, KeyValue, Op, SharedStore, StoreError, Txn,
 const FORMAT: u32 = 1;
 /// Bundles of a new cluster, whichever process makes it ("Words").
 pub const BUNDLES: u32 = 1_024;
-/// How long [`ensure_cluster`] repeats its transaction while the store does not answer.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// The time for which [`ensure_cluster`] retries its transaction while the store does not answer.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// `cluster`: identity, generation, and what is fixed for the cluster's life.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,11 +30,11 @@ pub struct Cluster {
     pub generation: u8,
     /// The generation that an operator has confirmed.
     pub confirmed: u8,
-    /// The format level that all members write (U2).
+    /// The format level that all nodes write (U2).
     pub feature_level: u32,
     /// Bundles that segments are hashed into; fixed when the cluster is made.
     pub bundles: u32,
-    /// Of the restore that made this generation; zeros in the first one.
+    /// The uuid of the restore that created this generation; zeros in the first generation.
     pub restore: [u8; 16],
     /// The restore is under way: only bookies work.
     pub restoring: bool,
@@ -43,19 +43,19 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// What is added to 64-bit ids and epochs.
+    /// The base that is added to 64-bit ids and epochs.
     #[must_use]
     pub fn generation_base_64(&self) -> u64 {
         ids::generation_base_64(self.generation)
     }
 
-    /// What is added to incarnation numbers.
+    /// The base that is added to incarnation numbers.
     #[must_use]
     pub fn generation_base_32(&self) -> u32 {
         ids::generation_base_32(self.generation)
     }
 
-    /// A key that is there as long as the store is that of this generation (G4).
+    /// A key that exists as long as the store belongs to this generation (G4).
     #[must_use]
     pub fn generation_key(&self) -> Key {
         keys::generation(&self.generation_uuid())
@@ -154,7 +154,7 @@ pub enum ClusterError {
     /// The store failed; `Unavailable` and `Unknown` are worth another call, which does no harm.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// Members store what this version would misread (U3).
+    /// Other nodes store data that this version would misread (U3).
     #[error(
         "the cluster is at feature level {level}, this version reads up to {FEATURE_LEVEL}: start the version that the others run"
     )]
@@ -171,9 +171,9 @@ fn put_generation(key: Key) -> Op {
     Op::put(key, storage::Generation { format: FORMAT }.encode_to_vec())
 }
 
-/// The cluster's record; makes it, the tenant `public` and the namespace `public/default` in one transaction if there is
-/// none. Idempotent: any number of nodes may call it at once, and all get the same record. `bundles` (1,024 by default)
-/// counts only for the one that makes it. The transaction is repeated for up to 30 s. Cancel-safe.
+/// Returns the cluster record. If there is none, creates it, the tenant `public` and the namespace `public/default` in one
+/// transaction. Idempotent: any number of nodes may call it at once, and all get the same record. `bundles` (1,024 by default)
+/// matters only for the node that creates it. The transaction is retried for up to 30 s. Cancel-safe.
 ///
 /// # Errors
 /// [`ClusterError`].
@@ -218,7 +218,7 @@ pub async fn ensure_cluster(
         .then(Op::put(keys::tenant(&public), tenant.encode_to_vec()))
         .then(Op::put(keys::namespace(&default), namespace.encode_to_vec()));
     let cancel = CancellationToken::new();
-    let committed = tokio::time::timeout(PATIENCE, commit(store, &txn, &cancel)).await;
+    let committed = tokio::time::timeout(TIMEOUT, commit(store, &txn, &cancel)).await;
     match committed {
         Ok(Committed::Done(_)) => Ok(cluster),
         // Another process made the record, or an earlier try of this one did: it is the cluster's either way.

@@ -9,24 +9,25 @@ use crate::{KeyValue, Revision, SharedStore, StoreError, Txn, TxnOutcome};
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// How [`commit`] ended.
+/// The outcome of [`commit`].
 #[derive(Clone, Debug)]
 pub enum Committed {
-    /// The changes stand, at this revision.
+    /// The changes are committed at this revision.
     Done(Revision),
-    /// A condition does not hold. An *earlier try of this same call may be the reason*: look for your nonce in what was
-    /// found (MD3) before you take it for somebody else's.
+    /// A condition does not hold. An *earlier attempt of this same call may be the reason*, so look for your nonce in the found
+    /// values (MD3) before you attribute them to another writer.
     Conflict {
         /// The revision of the comparison.
         revision: Revision,
-        /// Every compared key as it stood, in the order of the conditions.
+        /// The value of every compared key, in the order of the conditions.
         found: Vec<Option<KeyValue>>,
     },
     /// Cancelled while a try was under way or after one without an answer: it may have happened, or may still. This
     /// caller will never know; it must not clean up, acknowledge, or reuse what the transaction was about.
     Undecided,
-    /// The store refuses the last try for good, but an earlier one had no answer: it may have happened, or may still. A caller
-    /// that goes on reads what stands, and uses conditions that the open try would break. Always [`StoreError::Unknown`].
+    /// The store permanently refused the last attempt, but an earlier one was unanswered and may have committed, or may still. A
+    /// caller that continues must read the current state, and use conditions that the open attempt would break. Always
+    /// [`StoreError::Unknown`].
     Doubtful(StoreError),
     /// The transaction did not happen and will not: the store refuses it for good (limits, a lease that is gone), or the
     /// caller cancelled before any try could have reached it (`Unavailable`). With `LeaseGone`, an earlier try may have
@@ -34,7 +35,7 @@ pub enum Committed {
     Refused(StoreError),
 }
 
-/// Carries out a transaction until it succeeds or conflicts. One without an answer is never taken for failed (MD3).
+/// Executes a transaction until it succeeds or conflicts. An unanswered attempt is never treated as failed (MD3).
 ///
 /// Repeats after `Unavailable` and `Unknown`, with pauses of 10 ms, doubling up to 1 s, for as long as `cancel` lets it.
 /// A transaction must therefore carry conditions that its own success breaks (a modify revision, an absence).

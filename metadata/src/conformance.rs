@@ -1,4 +1,4 @@
-//! One exam for every form of the store. The right answers are etcd's, and the rest of Geminga relies on them.
+//! The conformance suite for every store implementation. The expected answers are etcd's, and the rest of Geminga relies on them.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,12 +10,12 @@ use crate::{
     TXN_BYTES_MAX, TXN_OPS_MAX, Txn, TxnOutcome, Watch, WatchError,
 };
 
-/// Length of the leases that [`Examinee::run_out`] is asked to end.
-pub const EXAM_LEASE_TTL: Duration = Duration::from_secs(5);
+/// Length of the leases that [`Subject::run_out`] is asked to end.
+pub const SUITE_LEASE_TTL: Duration = Duration::from_secs(5);
 
-/// What a form of the store must offer to the exam, besides the store's own calls.
-pub trait Examinee: Send + Sync {
-    /// A store without any key below `exam/`; called once for each question.
+/// The hooks that a store implementation must provide for the conformance suite, besides the store's own calls.
+pub trait Subject: Send + Sync {
+    /// A store without any key below `run_suite/`. Called once for each test.
     fn store(&self) -> BoxFuture<'_, SharedStore>;
 
     /// Lets a lease of this store run out, and returns when it has: by waiting, or by a hook.
@@ -25,26 +25,26 @@ pub trait Examinee: Send + Sync {
     fn compact<'a>(&'a self, store: &'a SharedStore, revision: Revision) -> BoxFuture<'a, bool>;
 }
 
-/// Asks every question.
+/// Runs every test of the suite.
 ///
 /// # Panics
-/// With the first wrong answer.
-pub async fn exam(examinee: &dyn Examinee) {
-    conditions(&examinee.store().await).await;
-    revisions(&examinee.store().await).await;
-    atomicity(&examinee.store().await).await;
-    limits(&examinee.store().await).await;
-    paging(&examinee.store().await).await;
-    watching(&examinee.store().await).await;
-    waiting(&examinee.store().await).await;
-    leases(examinee, &examinee.store().await).await;
-    leased_keys_move(&examinee.store().await).await;
-    compaction(examinee, &examinee.store().await).await;
-    racing(&examinee.store().await).await;
+/// On the first wrong answer.
+pub async fn run_suite(subject: &dyn Subject) {
+    conditions(&subject.store().await).await;
+    revisions(&subject.store().await).await;
+    atomicity(&subject.store().await).await;
+    limits(&subject.store().await).await;
+    paging(&subject.store().await).await;
+    watching(&subject.store().await).await;
+    waiting(&subject.store().await).await;
+    leases(subject, &subject.store().await).await;
+    leased_keys_move(&subject.store().await).await;
+    compaction(subject, &subject.store().await).await;
+    racing(&subject.store().await).await;
 }
 
 fn key(name: &str) -> Key {
-    Key(Bytes::from(format!("exam/{name}")))
+    Key(Bytes::from(format!("suite/{name}")))
 }
 
 async fn done(store: &SharedStore, txn: Txn) -> Revision {
@@ -115,7 +115,7 @@ async fn conditions(store: &SharedStore) {
     assert_eq!(found[1].as_ref().map(|found| found.value.clone()), Some(Bytes::from("2")));
 }
 
-/// What counts as a change, and what the revisions of a key say.
+/// The operations that count as a change, and the meaning of a key's revisions.
 async fn revisions(store: &SharedStore) {
     let first = put(store, "a", "1").await;
     let second = put(store, "a", "1").await;
@@ -162,7 +162,7 @@ async fn refused(store: &SharedStore, txn: Txn) {
     assert_eq!(store.get(&key("a")).await.expect("read"), before, "a refusal changed something");
 }
 
-/// What every form refuses, and what it takes at the very limit.
+/// Requests that every implementation refuses, and those that it accepts exactly at the limit.
 async fn limits(store: &SharedStore) {
     put(store, "a", "1").await;
     refused(store, Txn::new().then(Op::put(key("a"), "2")).then(Op::put(key("a"), "3"))).await;
@@ -195,7 +195,7 @@ async fn page(
 }
 
 fn names(page: &Page) -> Vec<String> {
-    let text = |key: &Key| String::from_utf8_lossy(&key.0).replace("exam/p/", "");
+    let text = |key: &Key| String::from_utf8_lossy(&key.0).replace("suite/p/", "");
     page.items.iter().map(|found| text(&found.key)).collect()
 }
 
@@ -265,15 +265,15 @@ async fn watching(store: &SharedStore) {
     let mut replayed: Vec<String> = collect(&mut *watch, 3).await.iter().map(describe).collect();
     replayed[1..].sort(); // within one revision the order is free
     let expected = [
-        format!("exam/w/a=1@{}", a.0),
-        format!("exam/w/a-@{}", both.0),
-        format!("exam/w/b=2@{}", both.0),
+        format!("suite/w/a=1@{}", a.0),
+        format!("suite/w/a-@{}", both.0),
+        format!("suite/w/b=2@{}", both.0),
     ];
     assert_eq!(replayed, expected);
     let mut live = Vec::new();
     for n in 0..20 {
         let revision = put(store, "w/live", &n.to_string()).await;
-        live.push(format!("exam/w/live={n}@{}", revision.0));
+        live.push(format!("suite/w/live={n}@{}", revision.0));
     }
     for watch in [&mut watch, &mut late] {
         let seen: Vec<String> = collect(&mut **watch, 20).await.iter().map(describe).collect();
@@ -295,7 +295,7 @@ async fn waiting(store: &SharedStore) {
         tokio::task::yield_now().await;
         put(store, "w/b", "2").await
     });
-    assert_eq!(describe(&changes[0]), format!("exam/w/b=2@{}", revision.0));
+    assert_eq!(describe(&changes[0]), format!("suite/w/b=2@{}", revision.0));
 }
 
 fn leased(name: &str, lease: LeaseId) -> Op {
@@ -303,9 +303,9 @@ fn leased(name: &str, lease: LeaseId) -> Op {
 }
 
 /// Keys live and die with their lease, in one revision, and watches see it.
-async fn leases(examinee: &dyn Examinee, store: &SharedStore) {
+async fn leases(subject: &dyn Subject, store: &SharedStore) {
     for by_time in [true, false] {
-        let lease = store.grant_lease(EXAM_LEASE_TTL).await.expect("granted");
+        let lease = store.grant_lease(SUITE_LEASE_TTL).await.expect("granted");
         let other = store.grant_lease(Duration::from_secs(600)).await.expect("granted");
         assert_ne!(lease, other);
         let txn = Txn::new()
@@ -319,14 +319,14 @@ async fn leases(examinee: &dyn Examinee, store: &SharedStore) {
         store.keep_alive(lease).await.expect("alive");
         let mut watch = store.watch(&key("l/"), Revision(made.0 + 1)).await.expect("watch");
         if by_time {
-            examinee.run_out(store, lease).await;
+            subject.run_out(store, lease).await;
         } else {
             store.revoke_lease(lease).await.expect("revoked");
         }
         let mut gone: Vec<String> = collect(&mut *watch, 2).await.iter().map(describe).collect();
         gone.sort();
         let at = made.0 + 1;
-        assert_eq!(gone, [format!("exam/l/a-@{at}"), format!("exam/l/b-@{at}")]);
+        assert_eq!(gone, [format!("suite/l/a-@{at}"), format!("suite/l/b-@{at}")]);
         assert_eq!(value(store, "l/a").await, None);
         assert!(value(store, "l/other").await.is_some() && value(store, "l/free").await.is_some());
         let is_gone = |error: StoreError| matches!(error, StoreError::LeaseGone(id) if id == lease);
@@ -358,14 +358,14 @@ async fn leased_keys_move(store: &SharedStore) {
 }
 
 /// After a compaction, reads of the past are refused, and the present is as before.
-async fn compaction(examinee: &dyn Examinee, store: &SharedStore) {
+async fn compaction(subject: &dyn Subject, store: &SharedStore) {
     let first = put(store, "p/a", "1").await;
     for n in 0..5 {
         put(store, "p/a", &n.to_string()).await;
     }
     let (now, _) = store.get(&key("p/a")).await.expect("read");
     let mut stale = store.watch(&key("p/"), first).await.expect("watch");
-    if !examinee.compact(store, now).await {
+    if !subject.compact(store, now).await {
         return;
     }
     let old = page(store, None, 0, Some(first)).await;
@@ -384,13 +384,13 @@ async fn compaction(examinee: &dyn Examinee, store: &SharedStore) {
         "a watch gives the whole past or says that it is gone: {replay:?}"
     );
     if let Ok(changes) = replay {
-        assert_eq!(changes.first().map(describe), Some(format!("exam/p/a=1@{}", first.0)));
+        assert_eq!(changes.first().map(describe), Some(format!("suite/p/a=1@{}", first.0)));
     }
     let present = page(store, None, 0, Some(now)).await.expect("the present is kept");
     assert_eq!(present.items[0].value, "4");
     let mut watch = store.watch(&key("p/"), Revision(now.0 + 1)).await.expect("resumed");
     let next = put(store, "p/b", "x").await;
-    assert_eq!(describe(&collect(&mut *watch, 1).await[0]), format!("exam/p/b=x@{}", next.0));
+    assert_eq!(describe(&collect(&mut *watch, 1).await[0]), format!("suite/p/b=x@{}", next.0));
 }
 
 /// When many change a counter at once, each revision has one winner, and no increment is lost.

@@ -32,7 +32,7 @@ impl Applied {
     }
 }
 
-/// How much history is kept for watches and for reads at an older revision; the tighter bound counts.
+/// The amount of history kept for watches and for reads at an older revision. The tighter limit applies.
 #[derive(Clone, Copy, Debug)]
 pub struct HistoryLimits {
     /// Revisions, at least 1.
@@ -54,7 +54,7 @@ pub(crate) const PAGE_KEYS: usize = 1_000;
 /// Changes after which a watch's batch is handed out (whole revisions, so it may be a little longer).
 const BATCH_CHANGES: usize = 1_000;
 
-/// The keys as they stand, with the history that is kept.
+/// The current keys, with the retained history.
 #[derive(Clone, Debug)]
 pub(crate) struct Data {
     revision: Revision,

@@ -1,4 +1,4 @@
-//! Chooses the one process that does the work of a role. This only saves work.
+//! Leader election: chooses the one process that does the work of a role. It only avoids duplicate work.
 
 use std::{fmt, time::Duration};
 
@@ -18,7 +18,7 @@ use crate::{
 const FORMAT: u32 = 1;
 /// The key is read again after this long, or a third of the lease if that is shorter, whatever its watch says.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
-/// Pause after a failed look.
+/// The pause after a failed check.
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// Handle to a candidacy for a role: the holder of `elections/<role>` leads. Clones share it.
@@ -39,8 +39,8 @@ impl fmt::Debug for Election {
 }
 
 impl Election {
-    /// Stands for a role in a task of `tasks`, under the lease of `lease`, until either ends. `holder` and `instance` are
-    /// what others read; the instance must differ from that of every other process.
+    /// Runs for a role in a task of `tasks`, under the lease of `lease`, until either ends. `holder` and `instance` are published
+    /// for other nodes; the instance must differ from that of every other process.
     #[must_use]
     pub fn start(
         store: SharedStore,
@@ -120,7 +120,7 @@ impl Candidate {
                     (Some(seen), LOOK_AGAIN.min(self.lease.ttl() / 3))
                 }
                 Err(error) => {
-                    tracing::debug!(%error, role = %self.key, "election is looked at again");
+                    tracing::debug!(%error, role = %self.key, "election check failed; will retry");
                     if !self.lease.confirmed_within(self.lease.ttl()) {
                         leads.set(false, &self.key);
                     }
@@ -240,8 +240,8 @@ mod tests {
         let mut watch = only.election.watch();
         watch.mark_unchanged();
         store.expire_lease(only.keeper.current().expect("held"));
-        let told = tokio::time::timeout(TTL * 20, watch.changed()).await;
-        told.expect("told").expect("let go, and perhaps won again already");
+        let updates = tokio::time::timeout(TTL * 20, watch.changed()).await;
+        updates.expect("reported").expect("let go, and perhaps won again already");
         leads(&only.election, true).await;
         let found = store.get(&keys::election("auditor")).await.expect("read").1.expect("held");
         assert_eq!(found.lease, only.keeper.current());

@@ -1,5 +1,5 @@
-//! The faulty form: any store, behind a network that loses, delays, and lets things land late (T49). All chance comes from one
-//! seed, all waiting is on tokio's clock, so a run can be repeated.
+//! The faulty store: wraps any store in a network that loses requests, delays them, and lets them commit late (T49). All randomness
+//! comes from one seed, and all waiting uses tokio's clock, so a run is repeatable.
 
 use std::{
     collections::VecDeque,
@@ -21,7 +21,7 @@ use crate::{
     StoreError, Txn, TxnOutcome, Watch, WatchError,
 };
 
-/// How often each fault strikes, as probabilities from 0.0 to 1.0. The default has none.
+/// The probability of each fault, from 0.0 to 1.0. The default has no faults.
 #[derive(Clone, Debug, Default)]
 pub struct FaultPlan {
     /// Any call: refused before anything is done.
@@ -38,13 +38,13 @@ pub struct FaultPlan {
     pub refused: f64,
     /// Any call: takes time before the work, or after it, evenly.
     pub delay: f64,
-    /// A delayed call takes up to this long.
+    /// The maximum delay of a delayed call.
     pub delay_max: Duration,
     /// A batch of a watch: the watch is cut instead.
     pub watch_lost: f64,
 }
 
-/// What happens to one transaction, for scripted tests.
+/// The fault of one transaction, for scripted tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// Refused before anything is done.

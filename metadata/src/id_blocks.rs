@@ -1,7 +1,7 @@
-//! Ids from counters in the store, never used again ("Metadata").
+//! Allocates ids from counters in the store, and never reuses one ("Metadata").
 //!
-//! A counter's value is the next number, 8 bytes big-endian; a missing counter stands at 1, so 0 is never handed out.
-//! The cluster generation goes into the high bits, so that a store restored from a backup cannot repeat an id.
+//! A counter's value is the next number, 8 bytes big-endian. A missing counter counts as 1, so 0 is never allocated. The cluster
+//! generation goes into the high bits, so that a store restored from a backup cannot repeat an id.
 
 use std::{fmt, ops::Range, sync::Arc, time::Duration};
 

@@ -15,7 +15,7 @@ use geminga_proto::{
 
 use crate::Key;
 
-/// What a key stands for.
+/// The meaning of a key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ParsedKey {
     /// `cluster`
@@ -102,7 +102,7 @@ pub fn counter(name: &str) -> Key {
     key(format!("counters/{}", escape(name)))
 }
 
-/// All that says who may do what.
+/// The prefix of all access control keys.
 #[must_use]
 pub fn access() -> Key {
     key("access/".to_owned())
@@ -130,7 +130,7 @@ pub fn grant(Grant { principal, role, scope }: &Grant) -> Key {
     ))
 }
 
-/// By this secret brokers know each other where they have no certificates (S2). It is in no backup.
+/// The secret with which brokers authenticate each other when they have no certificates (S2). It is in no backup.
 #[must_use]
 pub fn relay_key() -> Key {
     key("secrets/relay".to_owned())
@@ -148,19 +148,19 @@ pub fn ledgers() -> Key {
     key("ledgers/".to_owned())
 }
 
-/// The list value of a segment.
+/// The ledger list of a segment.
 #[must_use]
 pub fn segment_list(segment: SegmentId) -> Key {
     key(format!("segments/{:016x}/{:08x}/ledgers", segment.topic.0, segment.segment))
 }
 
-/// The list values of all segments.
+/// The ledger lists of all segments.
 #[must_use]
 pub fn segment_lists() -> Key {
     key("segments/".to_owned())
 }
 
-/// The list values of a topic's segments, in the order of their numbers.
+/// The ledger lists of a topic's segments, in the order of their numbers.
 #[must_use]
 pub fn segment_lists_of(topic: TopicId) -> Key {
     key(format!("segments/{:016x}/", topic.0))
@@ -196,7 +196,7 @@ pub fn lost(incarnation: Incarnation) -> Key {
     key(format!("lost/{:08x}", incarnation.0))
 }
 
-/// How far an incarnation's journal got (D4).
+/// The progress of an incarnation's journal (D4).
 #[must_use]
 pub fn journal_mark(incarnation: Incarnation) -> Key {
     key(format!("marks/{:08x}", incarnation.0))
@@ -340,7 +340,7 @@ pub fn kafka_groups() -> Key {
     key("groups/".to_owned())
 }
 
-/// The wish to drain a broker: it gives its bundles away.
+/// The request to drain a broker, which then gives up its bundles.
 #[must_use]
 pub fn draining_broker(broker: &str) -> Key {
     key(format!("draining/brokers/{}", escape(broker)))
@@ -352,7 +352,7 @@ pub fn draining_brokers() -> Key {
     key("draining/brokers/".to_owned())
 }
 
-/// The wish to drain a bookie, and how far that is (DC1).
+/// The request to drain a bookie, with its progress (DC1).
 #[must_use]
 pub fn draining_bookie(bookie: &str) -> Key {
     key(format!("draining/bookies/{}", escape(bookie)))
@@ -388,7 +388,7 @@ pub fn cluster_policies() -> Key {
     key("policies/cluster".to_owned())
 }
 
-/// There as long as the store is that of one generation of the cluster (G4).
+/// Exists as long as the store belongs to one generation of the cluster (G4).
 #[must_use]
 pub fn generation(uuid: &str) -> Key {
     key(format!("generation/{}", escape(uuid)))
@@ -418,7 +418,7 @@ pub fn backup() -> Key {
     key("backup".to_owned())
 }
 
-/// What a key stands for. None for bytes that no builder here makes.
+/// Parses a key. None for bytes that no builder in this module produces.
 #[must_use]
 pub fn parse(key: &Key) -> Option<ParsedKey> {
     let text = std::str::from_utf8(&key.0).ok()?;

@@ -12,7 +12,7 @@ use crate::{LeaseId, SharedStore, StoreError};
 /// Handle to a task that grants a lease and renews it every third of its length. Clones share it.
 ///
 /// The lease is a hint (O1): it is *lost* when the store says so. While the store does not answer, the lease counts as held, and
-/// [`Self::renewed_at`] tells when it was confirmed last.
+/// [`Self::renewed_at`] returns the time of its last confirmation.
 #[derive(Clone)]
 pub struct LeaseKeeper {
     shared: Arc<LeaseState>,
@@ -109,7 +109,7 @@ impl LeaseKeeper {
             }
         };
         if tokio::time::timeout(self.shared.ttl, revoke).await.is_err() {
-            tracing::warn!(lease = lease.0, "lease could not be revoked and is left to run out");
+            tracing::warn!(lease = lease.0, "cannot revoke the lease; it will expire");
         }
     }
 }
@@ -156,7 +156,7 @@ async fn keep(shared: Arc<LeaseState>, current: Current) {
                 Duration::ZERO
             }
             Ok(Err(error)) => {
-                tracing::debug!(%error, "lease renewal is tried again");
+                tracing::debug!(%error, "lease renewal failed; will retry");
                 shared.ttl / 12
             }
             Err(_late) => Duration::from_millis(10),
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_lost_lease_is_told_and_replaced() {
+    async fn a_lost_lease_is_reported_and_replaced() {
         let (store, _tasks, keeper) = parts();
         let first = keeper.held().await.expect("granted");
         store.expire_lease(first);

@@ -1,11 +1,12 @@
 //! The interface of the metadata store, with etcd's semantics: revisions, multi-key transactions, leases, watches.
 //!
-//! The store holds little: which broker owns what, which ledgers exist, where their entries lie. Never anything per message or
-//! per acknowledgement. Forms: etcd (a cluster), embedded (one process, on disk), in-memory (tests), faulty (does the work and
-//! then times out, or lands it late). All pass one conformance suite, and this trait's docs are the contract.
+//! The store holds little: which broker owns what, which ledgers exist, and which bookies hold their entries. It holds nothing per
+//! message or per acknowledgement. The implementations are etcd (for a cluster), embedded (one process, on disk), in-memory (for
+//! tests), and faulty (executes a request and then times out, or commits it late). All pass one conformance suite, and this trait's
+//! docs are the contract.
 //!
-//! The way of a change: [`commit()`] repeats a [`Txn`] on a [`MetadataStore`] until it is settled (MD3); the in-memory
-//! and the embedded form carry it out in one pure state machine (`state.rs` over `data.rs`).
+//! Path of a change: [`commit()`] repeats a [`Txn`] on a [`MetadataStore`] until its outcome is known (MD3). The in-memory and
+//! embedded stores execute it in one pure state machine (`state.rs` over `data.rs`).
 //!
 //! It deliberately does not know what the values mean, besides the cluster's own.
 
@@ -23,11 +24,11 @@ mod faulty;
 mod id_blocks;
 pub mod keys;
 mod lease;
+mod lease_status;
 mod memory;
 pub mod metrics;
 mod retired_ids;
 mod space;
-mod standing;
 mod state;
 mod store;
 
@@ -45,9 +46,9 @@ pub use etcd::{
 pub use faulty::{Fault, FaultPlan, FaultyStore};
 pub use id_blocks::{IdBlocks, NextId, next_id};
 pub use lease::LeaseKeeper;
+pub use lease_status::{LeaseStatus, LeaseStatusSetter};
 pub use memory::MemoryStore;
 pub use metrics::{MetadataMetrics, MeteredStore};
 pub use retired_ids::RetiredIds;
 pub use space::{StoreSpace, watch_space};
-pub use standing::{Standing, StandingSetter};
 pub use store::*;

@@ -1,4 +1,4 @@
-//! The in-memory form, for tests and simulations: the pure state machine behind a lock, on tokio's clock.
+//! The in-memory store, for tests and simulations: the pure state machine behind a lock, on tokio's clock.
 
 use std::{fmt, sync::Arc, time::Duration};
 

@@ -1,4 +1,4 @@
-//! Metrics of the store, measured around any form of it.
+//! Metadata store metrics, measured by a wrapper around any implementation.
 
 use std::{fmt, time::Duration};
 
@@ -28,7 +28,7 @@ pub const TXN_DURATION: &str = "metadata.txn.duration";
 pub const READ_DURATION: &str = "metadata.read.duration";
 /// Bytes that the store uses, as its quota counts them; 0 where it does not tell.
 pub const SPACE_USED: &str = "metadata.space.used";
-/// Of these, bytes that hold something.
+/// The used bytes that hold live data.
 pub const SPACE_LIVE: &str = "metadata.space.live";
 /// The store's quota, bytes.
 pub const SPACE_QUOTA: &str = "metadata.space.quota";
@@ -85,8 +85,11 @@ impl MetadataMetrics {
         );
         let spaces = [
             (SPACE_USED, "Size of the metadata store, as its quota counts it"),
-            (SPACE_LIVE, "Of this, what holds something: the rest comes back by defragmenting"),
-            (SPACE_QUOTA, "Size at which the metadata store takes no more changes"),
+            (
+                SPACE_LIVE,
+                "Live data in the metadata store; defragmenting reclaims the rest of its size",
+            ),
+            (SPACE_QUOTA, "Size at which the metadata store refuses changes"),
         ];
         for ((dotted, help), gauge) in spaces.into_iter().zip(&metrics.space) {
             registry.register_with_unit(name(dotted), help, Unit::Bytes, gauge.clone());

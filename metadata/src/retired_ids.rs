@@ -1,8 +1,8 @@
-//! The *retired* ledger ids: those up to a mark in the store. No ledger is created with one any more, and only a ledger with one can have
-//! lost its record. So a ledger above the mark that the store has no record of is newer than the store (G5, G6).
+//! The *retired* ledger ids are those up to a mark in the store. No ledger is created with a retired id, and only a ledger with a
+//! retired id can have had its record removed. So a ledger above the mark that has no record is newer than the store (G5, G6).
 //!
-//! Ids alone do not tell that: each broker takes them from a block of its own. The mark rises when records are removed, a day after their
-//! ledgers were deleted. All blocks below it have expired by then (see [`crate::IdBlocks`]).
+//! Ids alone do not show that, because each broker takes them from its own block. The mark rises when records are removed, a day
+//! after their ledgers were deleted. All blocks below it have expired by then (see [`crate::IdBlocks`]).
 
 use geminga_proto::ids::LedgerId;
 

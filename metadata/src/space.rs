@@ -1,4 +1,4 @@
-//! How full the store is. When it is full every change of the cluster waits for an operator, so it is said early.
+//! Monitors the store's size. A full store blocks every metadata change until an operator acts, so the warning comes early.
 
 use std::time::Duration;
 
@@ -7,21 +7,21 @@ use tokio_util::sync::CancellationToken;
 
 use crate::SharedStore;
 
-/// Pause between two looks.
+/// The pause between two checks.
 const EVERY: Duration = Duration::from_secs(60);
 
-/// How much room the store has. All are 0 where it does not tell.
+/// The store's size and quota. All fields are 0 if the store does not report them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreSpace {
     /// Bytes of the member that answered, as the quota counts them.
     pub used: u64,
-    /// Of these, bytes that hold something.
+    /// The used bytes that hold live data.
     pub live: u64,
     pub quota: u64,
 }
 
 impl StoreSpace {
-    /// What an operator should do before the store is full, from four fifths on.
+    /// Advice for the operator, once the store is four fifths full.
     #[must_use]
     pub fn advice(&self) -> Option<&'static str> {
         let is_much = |bytes: u64| self.quota > 0 && bytes >= self.quota / 5 * 4;
@@ -35,7 +35,7 @@ impl StoreSpace {
     }
 }
 
-/// Looks now and then, and warns when there is something to do, until cancelled.
+/// Checks the size periodically, and warns when an operator should act, until cancelled.
 pub async fn watch_space(store: SharedStore, cancelled: CancellationToken) {
     let mut said = None;
     loop {
@@ -43,7 +43,7 @@ pub async fn watch_space(store: SharedStore, cancelled: CancellationToken) {
             let advice = space.advice();
             if let Some(next) = advice.filter(|_| advice != said) {
                 let StoreSpace { used, live, quota } = space;
-                tracing::warn!(used, live, quota, next, "the metadata store fills up");
+                tracing::warn!(used, live, quota, next, "the metadata store is filling up");
             }
             said = advice;
         }
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_to_do_is_said_from_four_fifths_on() {
+    fn advice_is_given_from_four_fifths_on() {
         let advice = |used, live, quota| StoreSpace { used, live, quota }.advice();
         assert_eq!(advice(79, 79, 100), None);
         assert_eq!(advice(1 << 40, 1 << 40, 0), None, "without a quota");

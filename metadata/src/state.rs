@@ -1,5 +1,5 @@
-//! The store as one pure state machine: transactions and leases over [`Data`]. No clock inside: time is a monotonic
-//! duration that the caller passes in. Shared by the in-memory and the embedded form.
+//! The store as one pure state machine: transactions and leases over [`Data`]. It has no clock; the caller passes time in as a
+//! monotonic duration. The in-memory and embedded stores share it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -193,7 +193,7 @@ impl State {
     }
 }
 
-/// What every form refuses before it looks at any key.
+/// Checks the limits that every implementation enforces before it reads any key.
 pub(crate) fn check_limits(txn: &Txn) -> Result<(), StoreError> {
     let refused = |reason: String| Err(StoreError::Refused(reason));
     if txn.compares.len() > TXN_OPS_MAX || txn.changes.len() > TXN_OPS_MAX {

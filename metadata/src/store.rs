@@ -31,7 +31,7 @@ pub struct Revision(pub i64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeaseId(pub i64);
 
-/// A key as it stood at some revision.
+/// A key and its value as of some revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyValue {
     pub key: Key,
@@ -140,12 +140,12 @@ pub const TXN_OPS_MAX: usize = 128;
 /// The most bytes of keys and values in one transaction (below etcd's 1.5 MiB).
 pub const TXN_BYTES_MAX: usize = 1_400_000;
 
-/// How a transaction ended.
+/// The outcome of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TxnOutcome {
-    /// All conditions held; the changes stand at this revision.
+    /// All conditions held, and the changes are committed at this revision.
     Done(Revision),
-    /// A condition failed; nothing changed. Every compared key as it stood, in the order of the conditions.
+    /// A condition failed, and nothing changed. Holds the value of every compared key, in the order of the conditions.
     Conflict { revision: Revision, found: Vec<Option<KeyValue>> },
 }
 
@@ -158,7 +158,7 @@ pub struct Page {
     pub more: bool,
 }
 
-/// Which keys a range read returns.
+/// The parameters of a range read.
 #[derive(Clone, Debug)]
 pub struct RangeRequest {
     /// Keys that start with this.
@@ -200,7 +200,7 @@ pub enum WatchError {
     Lost,
 }
 
-/// What an operator does about a full store.
+/// The instructions for an operator when the store is full.
 pub(crate) const NO_SPACE: &str = "etcd is out of space: compact its history, defragment each \
     member, raise --quota-backend-bytes if the data needs it, then disarm the NOSPACE alarm";
 
@@ -225,7 +225,7 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    /// The answer of a store without space: nothing is changed until an operator makes room.
+    /// The error of a full store. Nothing can be changed until an operator frees space.
     #[must_use]
     pub fn full() -> Self {
         Self::Refused(NO_SPACE.to_owned())
@@ -293,7 +293,7 @@ pub trait MetadataStore: Send + Sync + fmt::Debug + 'static {
     /// [`StoreError::Compacted`], `Unavailable`.
     async fn watch(&self, prefix: &Key, from: Revision) -> Result<Box<dyn Watch>, StoreError>;
 
-    /// How much room there is, as far as the store tells.
+    /// The store's size and quota, as far as it reports them.
     ///
     /// # Errors
     /// [`StoreError::Unavailable`].

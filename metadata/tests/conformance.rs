@@ -1,11 +1,11 @@
-//! Every form of the store sits the same exam.
+//! Every store implementation runs the same conformance suite.
 
 use std::sync::Arc;
 
 use futures::{FutureExt, future::BoxFuture};
 use geminga_metadata::{
     EmbeddedStore, FaultPlan, FaultyStore, LeaseId, MemoryStore, Revision, SharedStore,
-    conformance::{EXAM_LEASE_TTL, Examinee, exam},
+    conformance::{SUITE_LEASE_TTL, Subject, run_suite},
 };
 use geminga_runtime::{io::Io, random::Random, tasks::Tasks};
 use parking_lot::Mutex;
@@ -23,7 +23,7 @@ impl Memory {
     }
 }
 
-impl Examinee for Memory {
+impl Subject for Memory {
     fn store(&self) -> BoxFuture<'_, SharedStore> {
         let store = MemoryStore::new();
         *self.latest.lock() = store.clone();
@@ -37,7 +37,7 @@ impl Examinee for Memory {
     }
 
     fn run_out<'a>(&'a self, _: &'a SharedStore, _: LeaseId) -> BoxFuture<'a, ()> {
-        tokio::time::sleep(EXAM_LEASE_TTL).boxed()
+        tokio::time::sleep(SUITE_LEASE_TTL).boxed()
     }
 
     fn compact<'a>(&'a self, _: &'a SharedStore, revision: Revision) -> BoxFuture<'a, bool> {
@@ -47,13 +47,13 @@ impl Examinee for Memory {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_in_memory_store_passes_the_exam() {
-    exam(&Memory::new(false)).await;
+async fn the_in_memory_store_passes_the_conformance_suite() {
+    run_suite(&Memory::new(false)).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_faulty_store_without_faults_passes_the_exam() {
-    exam(&Memory::new(true)).await;
+async fn the_faulty_store_without_faults_passes_the_conformance_suite() {
+    run_suite(&Memory::new(true)).await;
 }
 
 /// On disk; a directory for each question.
@@ -68,7 +68,7 @@ impl Embedded {
     }
 }
 
-impl Examinee for Embedded {
+impl Subject for Embedded {
     fn store(&self) -> BoxFuture<'_, SharedStore> {
         async {
             let directory = TempDir::new().expect("made");
@@ -92,6 +92,6 @@ impl Examinee for Embedded {
 }
 
 #[tokio::test]
-async fn the_embedded_store_passes_the_exam() {
-    exam(&Embedded::default()).await;
+async fn the_embedded_store_passes_the_conformance_suite() {
+    run_suite(&Embedded::default()).await;
 }

@@ -1,4 +1,4 @@
-//! What Grants and Principals describe, apart from Kubernetes: rules, each of which a server has or has not.
+//! Grants and Principals, independent of Kubernetes: a set of rules, each of which is present on a server or not.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -7,7 +7,7 @@ use kube::core::object::HasStatus;
 
 use crate::crd::{self, AccessStatus, ClusterRef};
 
-/// In the order in which they are taken back: nobody is enabled while a token that is to go still counts.
+/// Ordered as they are removed, so that no principal is enabled while a token that should be revoked is still valid.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rule {
     /// A principal has a role on a scope.
@@ -56,16 +56,16 @@ pub trait Ruling:
     + Send
     + Sync
 {
-    /// What it asks for.
+    /// The rules that the object requests.
     ///
     /// # Errors
-    /// What the schema lets through and the server would refuse.
+    /// Input that the schema accepts but the server would refuse.
     fn wish(&self) -> Result<Rules, String>;
     /// The cluster it names.
     fn cluster_ref(&self) -> &ClusterRef;
-    /// Whom it is about.
+    /// The principal that the object refers to.
     fn principal(&self) -> &str;
-    /// What it may have put on the server.
+    /// The rules that the object may have added on the server.
     fn held(&self) -> Rules {
         let noted = self.status().into_iter().flat_map(|status| &status.held);
         noted.filter_map(|text| Rule::parse(text)).collect()

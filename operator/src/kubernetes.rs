@@ -1,5 +1,5 @@
-//! The few things that we ask of the Kubernetes API. Every change of ours is a server-side apply under one field manager,
-//! except deletions, claims that grow, and finalizers.
+//! The operator's calls to the Kubernetes API. Every change is a server-side apply under one field manager, except deletions,
+//! volume claim expansions and finalizers.
 
 use std::future::Future;
 
@@ -25,7 +25,7 @@ pub const FIELD_MANAGER: &str = "geminga-operator";
 /// The way to the Kubernetes API: of the pod that this runs in, else of KUBECONFIG. Nothing is connected yet.
 ///
 /// # Errors
-/// What is missing, in words.
+/// A message that describes the missing configuration.
 pub async fn connect() -> Result<Client, String> {
     connect_counted(&Metrics::default()).await
 }
@@ -33,7 +33,7 @@ pub async fn connect() -> Result<Client, String> {
 /// As [`connect`]; every answer is counted.
 ///
 /// # Errors
-/// What is missing, in words.
+/// A message that describes the missing configuration.
 pub async fn connect_counted(metrics: &Metrics) -> Result<Client, String> {
     let config = Config::infer().await.map_err(|error| error.to_string())?;
     let builder = ClientBuilder::try_from(config).map_err(|error| error.to_string())?;

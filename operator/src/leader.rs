@@ -1,7 +1,8 @@
-//! Which of several operators works: the holder of a Lease. [`Election`] decides, purely; [`Lease`] is the object.
+//! Leader election: the operator that holds a Lease is the active one. [`Election`] is the pure decision logic; [`Lease`] is the
+//! Kubernetes object.
 //!
-//! A follower takes the lease when it has not changed for its whole length *on the follower's own clock*, so that clocks need
-//! not agree. A holder that cannot renew it stops after two thirds of that length: before anybody else may begin.
+//! A follower takes the lease when it has not changed for its whole duration *on the follower's own clock*, so clocks need not
+//! agree. A holder that cannot renew it stops after two thirds of that duration, before any other candidate may start.
 
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ pub struct Record {
     pub length: Duration,
 }
 
-/// What a look at the lease leads to.
+/// The action to take after reading the lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// There is no such object: make it.
@@ -71,7 +72,7 @@ impl Election {
     }
 }
 
-/// How long after its last renewal a holder goes on.
+/// The time for which a holder stays leader after its last renewal.
 #[must_use]
 pub fn holds_for(length: Duration) -> Duration {
     length * 2 / 3
@@ -102,7 +103,7 @@ impl Lease {
     /// One attempt to have or keep it; whether it is ours now.
     ///
     /// # Errors
-    /// What the Kubernetes API answered. It may be ours all the same: only the time of the last success counts.
+    /// The Kubernetes API's error. This process may still hold the lease: only the time of the last success matters.
     pub async fn attempt(
         &self,
         election: &mut Election,
@@ -134,7 +135,7 @@ impl Lease {
     /// Gives it back, so that the next one need not wait.
     ///
     /// # Errors
-    /// What the Kubernetes API answered; it runs out by itself then.
+    /// The Kubernetes API's error. The lease then expires by itself.
     pub async fn release(&self, election: &Election, now: Timestamp) -> Result<(), kube::Error> {
         let found = self.api.get_opt(&self.name).await?;
         let Some(found) = found.filter(|found| record(found).holder == election.me) else {

@@ -1,18 +1,21 @@
-//! The Kubernetes operator: custom resources in, a cluster that matches them out, and data never at risk.
+//! The Kubernetes operator: reconciles clusters with their custom resources, without putting data at risk.
 //!
-//! What it promises:
-//! - A bookie's volume goes only after a proof that no ledger names the bookie (DC1); a bookie is replaced only while every
-//!   copy is whole (U1). Both gates are pure functions with a table of cases (`tests/plans/`).
-//! - `spec` is never written. Finalizers exist only where a deletion deletes something, and let go at the latest with their cluster.
-//! - It reads no Secret and lends no power: at a server it acts as a service account of the object's own namespace.
-//! - Level-triggered: every turn reads the object anew, reads what there is, decides, acts; a restart between any two steps
-//!   loses nothing, since what must not be forgotten is written to the status before it is acted upon.
+//! Guarantees:
+//! - A bookie's volume is deleted only after a drain has confirmed that no ledger references the bookie (DC1), and a bookie is
+//!   replaced only while all data is fully replicated (U1). Both checks are pure functions with a table of test cases
+//!   (`tests/plans/`).
+//! - `spec` is never written. Finalizers exist only where a deletion deletes something on the server, and are removed at the latest
+//!   when their cluster is deleted.
+//! - The operator reads no Secret and lends out none of its privileges: it authenticates to a server as a service account of the
+//!   object's own namespace.
+//! - Level-triggered: every reconciliation re-reads the object, observes the current state, plans and acts. A restart between any
+//!   two steps loses nothing, because anything that must be remembered is written to the status before it is acted on.
 //!
-//! The main path: [`operator::run`] holds the lease and starts [`controllers`]; `controllers/cycle.rs` is one turn of any
-//! kind; `controllers/<kind>/plan.rs` decides, `observe.rs` reads. [`workloads`] makes manifests from specs.
+//! The main path: [`operator::run`] holds the lease and starts [`controllers`]; `controllers/cycle.rs` is one reconciliation of any
+//! kind; `controllers/<kind>/plan.rs` decides, `observe.rs` reads. [`workloads`] builds manifests from specs.
 //!
-//! What it deliberately does not know: ledgers, metadata keys, etcd. It asks a Geminga cluster through the admin API only
-//! ([`server`]).
+//! The operator deliberately knows nothing of ledgers, metadata keys or etcd. It talks to a Geminga cluster only through the admin
+//! API ([`server`]).
 
 pub mod access_rule;
 pub mod controllers;

@@ -1,4 +1,4 @@
-//! Objects that the operator applies, as JSON; and whether what is there still is what was applied.
+//! The objects that the operator applies, as JSON, and the detection of drift from them.
 
 use std::collections::BTreeMap;
 
@@ -119,7 +119,7 @@ fn are_as_much(live: &Value, wanted: &Value) -> bool {
     })
 }
 
-/// What the API server leaves out when it stores it.
+/// Whether the API server omits this value when it stores an object.
 fn is_nothing(value: &Value) -> bool {
     match value {
         Value::Null => true,

@@ -1,4 +1,4 @@
-//! Figures of the operator; their number is bounded by kinds, states, reasons and bookie pools.
+//! The operator's metrics. Their cardinality is bounded by the kinds, states, reasons and bookie pools.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -29,12 +29,12 @@ pub const WORKERS_BUSY: &str = "operator.workers.busy";
 pub const API_REQUESTS: &str = "operator.api.requests";
 /// Calls to Geminga servers that failed, by `reason`; `UNREACHABLE` where no server answered.
 pub const SERVER_CALLS_FAILED: &str = "operator.server.calls.failed";
-/// What is still to be moved off bookies that are drained, by `namespace` and `pool`, bytes; a pool without a drain has none.
+/// Bytes still to be moved off draining bookies, by `namespace` and `pool`. A pool without a drain has no value.
 pub const DRAIN_BYTES_LEFT: &str = "operator.drain.bytes.left";
 /// 1 while this process holds the lease.
 pub const LEADER: &str = "operator.leader";
 
-/// What the conditions of an object say, in one word.
+/// A one-word summary of an object's conditions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     /// Ready, and nothing is under way.
@@ -99,7 +99,7 @@ struct Pool {
 /// Kind, namespace, name.
 type Name = (String, String, String);
 
-/// Handles to the figures; clones share them.
+/// Handles to the metrics; clones share them.
 #[derive(Clone, Debug)]
 pub struct Metrics {
     reconciles: Family<Outcome, Counter>,
@@ -138,43 +138,43 @@ impl Metrics {
         let metrics = Self::default();
         registry.register(
             metric_name(RECONCILES),
-            "Objects compared with their spec, by kind and by what their status says then",
+            "Reconciliations, by kind and by resulting state",
             metrics.reconciles.clone(),
         );
         registry.register_with_unit(
             metric_name(RECONCILE_DURATION),
-            "Time of one comparison, with what it did",
+            "Duration of a reconciliation, including its actions",
             Unit::Seconds,
             metrics.duration.clone(),
         );
         registry.register(
             metric_name(ACTIONS),
-            "Steps that were taken, by kind of the object that they were taken for",
+            "Actions taken, by the kind of the reconciled object",
             metrics.actions.clone(),
         );
         registry.register(
             metric_name(OBJECTS),
-            "Objects there are, by kind and by what their conditions say; only where the controllers run",
+            "Objects, by kind and state; reported only by the leader",
             metrics.objects.clone(),
         );
         registry.register(
             metric_name(WORKERS_BUSY),
-            "Objects that are being worked on now, by kind",
+            "Objects being reconciled now, by kind",
             metrics.busy.clone(),
         );
         registry.register(
             metric_name(API_REQUESTS),
-            "Answers of the Kubernetes API, by status code; none where there was no answer",
+            "Kubernetes API requests, by status code; none if there was no response",
             metrics.api_requests.clone(),
         );
         registry.register(
             metric_name(SERVER_CALLS_FAILED),
-            "Calls to Geminga servers that failed, by reason; UNREACHABLE where nobody answered",
+            "Failed calls to Geminga servers, by reason; UNREACHABLE if no server answered",
             metrics.server_calls_failed.clone(),
         );
         registry.register(
             metric_name(DRAIN_BYTES_LEFT),
-            "Bytes still to be moved off bookies that are drained, by pool",
+            "Bytes still to be moved off draining bookies, by pool",
             metrics.drain_bytes_left.clone(),
         );
         registry.register(
@@ -224,7 +224,7 @@ impl Metrics {
         Busy(gauge)
     }
 
-    /// Gives every family a value, without which it is not served: for a page of all that there are.
+    /// Gives every metric a value, because metrics without one are not exported. Used to generate the page that lists them all.
     pub fn fill(&self) {
         let kind = "GemingaCluster";
         self.on_reconcile(kind, State::Ready.as_str(), Duration::ZERO);
@@ -247,7 +247,7 @@ impl Metrics {
         self.server_calls_failed.get_or_create(&Reason { reason }).inc();
     }
 
-    /// What is left of a pool's drains; none: it has none, or is gone.
+    /// Records the bytes left in a pool's drains; `None` if the pool has no drain, or is gone.
     pub fn on_drain(&self, namespace: &str, pool: &str, bytes_left: Option<i64>) {
         let label = Pool { namespace: namespace.to_owned(), pool: pool.to_owned() };
         match bytes_left {

@@ -1,4 +1,4 @@
-//! The operator as a whole: waits for the lease, runs the controllers while it holds it, and again.
+//! The operator's main loop: waits for the lease, runs the controllers while it holds it, and repeats.
 
 use std::time::Duration;
 
@@ -31,24 +31,24 @@ pub struct OperatorConfig {
     pub namespace: Option<String>,
     /// Its name; a random suffix makes it one of a kind.
     pub id: String,
-    /// Where the Lease is.
+    /// The namespace of the Lease.
     pub lease_namespace: String,
     /// The Lease's name.
     pub lease_name: String,
     /// Its length; another operator takes over after this much silence.
     pub lease_length: Duration,
-    /// How often everything is compared with its spec, without any event.
+    /// The interval at which every object is reconciled, even without an event.
     pub resync: Duration,
 }
 
-/// What an operator is made of.
+/// An operator's dependencies.
 #[derive(Clone)]
 pub struct OperatorParts {
     /// The Kubernetes API.
     pub client: Client,
     /// The way to Geminga clusters.
     pub servers: SharedServers,
-    /// Where a GemingaCluster's brokers are.
+    /// Resolves the address of a GemingaCluster's brokers.
     pub address: Address,
     /// Wall time.
     pub clock: SharedClock,
@@ -126,7 +126,7 @@ async fn lead_until(parts: OperatorParts, stop: CancellationToken) {
             Event::Lost(why) => end(&parts, &lease, &mut leading, why).await,
             Event::Unknown(why) => {
                 if why != trouble {
-                    tracing::warn!(error = why, "the lease cannot be asked for or renewed");
+                    tracing::warn!(error = why, "the lease cannot be acquired or renewed");
                 }
                 trouble = why;
             }
@@ -141,12 +141,12 @@ async fn lead_until(parts: OperatorParts, stop: CancellationToken) {
     if leading.is_some() {
         end(&parts, &lease, &mut leading, "the operator stops").await;
         if let Err(error) = lease.release(&election, parts.clock.now()).await {
-            tracing::warn!(%error, "the lease is not given back and runs out");
+            tracing::warn!(%error, "the lease could not be released, and will expire");
         }
     }
 }
 
-/// What a round of the election gave.
+/// The result of an election round.
 enum Event {
     /// The lease is ours.
     Held,

@@ -1,4 +1,5 @@
-//! The seam to a Geminga cluster: what controllers ask of it, typed. [`Clients`] is the real form; tests script their own.
+//! The typed interface through which controllers call a Geminga cluster. [`Clients`] is the real implementation; tests script their
+//! own.
 
 mod rules;
 mod way;
@@ -92,11 +93,11 @@ pub struct BookieFacts {
     pub limbo: bool,
     /// It is to give its ledgers away.
     pub draining: bool,
-    /// How far that is.
+    /// The progress of its drain.
     pub drain: Option<DrainFacts>,
 }
 
-/// How far a drain is.
+/// The progress of a drain.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DrainFacts {
@@ -104,7 +105,7 @@ pub struct DrainFacts {
     pub bytes_left: u64,
     /// Ledgers that still name it.
     pub ledgers_left: u64,
-    /// What keeps it; empty: nothing does.
+    /// The reason why the drain is blocked; empty if it is not.
     pub blocked: String,
     /// No ledger names it, by full scans (DC1).
     pub proven: bool,
@@ -117,7 +118,7 @@ pub trait Server: Send + Sync {
     async fn cluster(&self) -> Result<ClusterFacts, ServerError>;
     /// Asks that a bookie's ledgers are moved away for good, or takes that back (DC1).
     async fn drain_bookie(&self, id: &str, cancel: bool) -> Result<(), ServerError>;
-    /// What exists on the server under the name of this resource.
+    /// Returns the resource that exists on the server under this resource's name.
     async fn find(&self, resource: &ServerResource) -> Result<Option<Found>, ServerError>;
     /// Creates it. Idempotent for equal parameters.
     async fn create(&self, resource: &ServerResource) -> Result<(), ServerError>;
@@ -125,7 +126,7 @@ pub trait Server: Send + Sync {
     async fn update(&self, resource: &ServerResource) -> Result<(), ServerError>;
     /// Deletes it with everything in it; one that is gone is no error.
     async fn delete(&self, resource: &ServerResource) -> Result<(), ServerError>;
-    /// What a level has set.
+    /// Returns the policies that a level sets itself.
     async fn policies(&self, scope: &str) -> Result<PolicyValues, ServerError>;
     /// Sets and un-sets fields of a level.
     async fn set_policies(
@@ -140,7 +141,7 @@ pub trait Server: Send + Sync {
     async fn set_rule(&self, rule: &Rule, present: bool) -> Result<(), ServerError>;
 }
 
-/// How a server is reached.
+/// Connects to servers.
 #[async_trait]
 pub trait Servers: Send + Sync {
     /// A handle to the cluster, good for a turn. Nothing is connected.
@@ -155,8 +156,8 @@ pub type SharedServers = Arc<dyn Servers>;
 
 /// Most clusters whose connections are kept; beyond it, all are made anew.
 const CLIENTS_MAX: usize = 256;
-/// While a cluster does not answer, one call in so long finds out whether it is back. All others get the error of that one at
-/// once, so that a thousand objects of a silent cluster do not block the workers.
+/// While a cluster is unreachable, one call per interval checks whether it is back. All other calls fail at once with that call's
+/// error, so that a thousand objects of an unreachable cluster do not block the workers.
 const SILENCE: Duration = Duration::from_secs(5);
 
 /// Real servers by the SDK; connections of one way are shared.
@@ -189,7 +190,7 @@ impl Clients {
     /// A handle with the caller's own address and credentials; it is shared with nobody.
     ///
     /// # Errors
-    /// What cannot be used of them.
+    /// The address or the credentials are unusable.
     pub async fn connect_with(
         &self,
         builder: ClientBuilder,
@@ -250,7 +251,7 @@ impl Servers for Clients {
     }
 }
 
-/// What is shared of the way to one cluster.
+/// The shared connection state for one cluster.
 #[derive(Debug)]
 struct Line {
     admin: Admin,
@@ -543,13 +544,13 @@ mod tests {
         let start = Instant::now();
         let gone = Err::<(), _>(Error::Unavailable("refused".into()));
         let refused = Err::<(), _>(Error::refused(ServerReason::Busy, "later"));
-        let told = Err(gone.as_ref().expect_err("an error").to_string());
+        let reported = Err(gone.as_ref().expect_err("an error").to_string());
         assert_eq!(silent.ask(start), Ok(()));
         silent.heard(&gone, start);
-        assert_eq!(silent.ask(start), told, "nobody asks again at once");
+        assert_eq!(silent.ask(start), reported, "nobody asks again at once");
         let later = start + SILENCE;
         assert_eq!(silent.ask(later), Ok(()), "one finds out");
-        assert_eq!(silent.ask(later), told, "the others are told");
+        assert_eq!(silent.ask(later), reported, "the other callers get the same error");
         silent.heard(&refused, later);
         assert_eq!(silent.ask(later), Ok(()), "a refusal is an answer");
     }

@@ -1,4 +1,4 @@
-//! What the four server kinds describe, apart from Kubernetes: a tenant, a namespace, a topic, a subscription.
+//! The four server-side resources, independent of Kubernetes: tenant, namespace, topic and subscription.
 
 use std::fmt;
 
@@ -16,7 +16,7 @@ const BACKOFF_MS_MAX: u64 = 600_000;
 /// The lease of a delivered message where a subscription names none.
 const LEASE_MS: u64 = 300_000;
 
-/// What should be on the server.
+/// The desired resource on the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ServerResource {
     /// A tenant.
@@ -46,7 +46,7 @@ pub enum ServerResource {
         topic: TopicName,
         /// Its name.
         name: SubscriptionName,
-        /// Where a new one begins.
+        /// The start position of a new subscription.
         start: StartAt,
         /// Type, retry policy and lease.
         settings: Settings,
@@ -57,7 +57,7 @@ pub enum ServerResource {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Settings {
-    /// Who gets a message.
+    /// The subscription type.
     pub kind: SubscriptionKind,
     /// Deliveries before the dead-letter topic.
     pub attempts_max: u32,
@@ -67,7 +67,7 @@ pub struct Settings {
     pub backoff_ms_max: u64,
     /// Full name; empty: the topic's own.
     pub dead_letter_topic: String,
-    /// How long a delivered message belongs to its consumer.
+    /// The time that a consumer holds a delivered message.
     pub lease_ms: u64,
 }
 
@@ -83,7 +83,7 @@ impl Settings {
     }
 }
 
-/// What is on the server.
+/// The resource as it exists on the server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Found {
@@ -99,7 +99,7 @@ pub enum Found {
     Topic {
         /// As many segments.
         segments: u32,
-        /// How a key finds one of them.
+        /// The mapping from keys to segments.
         #[serde(default)]
         partitioner: Partitioner,
     },
@@ -107,7 +107,7 @@ pub enum Found {
     Subscription(Settings),
 }
 
-/// How what is there compares with what should be.
+/// The result of comparing the existing resource with the desired one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Compared {
     Same,
@@ -142,7 +142,7 @@ impl ServerResource {
         }
     }
 
-    /// Where its policies are set; a subscription has none.
+    /// The scope of its policies; a subscription has none.
     #[must_use]
     pub fn policy_scope(&self) -> Option<String> {
         match self {
@@ -219,14 +219,14 @@ impl fmt::Display for ServerResource {
     }
 }
 
-/// What an object of the four kinds asks for.
+/// The desired state that an object of the four kinds describes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wish {
-    /// What should be there.
+    /// The desired resource.
     pub resource: ServerResource,
     /// Policies of its level.
     pub policies: PolicyValues,
-    /// What the object's deletion does.
+    /// The effect of deleting the object.
     pub deletion: DeletionPolicy,
 }
 
@@ -242,14 +242,14 @@ pub trait Described:
     + Sync
     + 'static
 {
-    /// What it asks for.
+    /// The object's desired state.
     ///
     /// # Errors
     /// A name that is not allowed: what the schema lets through and the server would refuse.
     fn wish(&self) -> Result<Wish, NameError>;
     /// The cluster it names.
     fn cluster_ref(&self) -> &ClusterRef;
-    /// What was last known.
+    /// The last written status.
     fn last_status(&self) -> ResourceStatus {
         self.status().cloned().unwrap_or_default()
     }

@@ -1,4 +1,4 @@
-//! The objects that a cluster consists of: pure functions from specs to manifests.
+//! The Kubernetes objects that make up a cluster: pure functions from specs to manifests.
 //!
 //! Every pod passes the restricted Pod Security level: not root, a read-only root, no capabilities, no privilege escalation,
 //! seccomp. Settings travel as environment variables of the roles' own table; nothing is templated into files.
@@ -23,12 +23,12 @@ pub const HEALTH_PORT: u16 = 8651;
 const BOOKIE_PORT: u16 = 8660;
 /// The user and group of the image.
 const USER: i64 = 65_532;
-/// What a bookie gets to finish what it accepted.
+/// The time that a bookie gets to finish accepted requests.
 const BOOKIE_GRACE_S: i64 = 45;
 /// Beyond a broker's own drain grace: to close its last ledgers.
 const BROKER_GRACE_MARGIN_S: i64 = 15;
-/// Time for the nodes to learn that a broker comes or goes: a new one is ready for so long before an old one is told to go,
-/// and the old one serves on for so long. So no new connection reaches a broker that is gone.
+/// The time that Kubernetes nodes need to learn that a broker was added or removed. A new broker is ready for this long before an
+/// old one is stopped, and the old one keeps serving for this long, so no new connection reaches a broker that is gone.
 const BROKER_NEWS_S: i64 = 5;
 
 /// Label of every object of a cluster: its name.
@@ -38,7 +38,7 @@ pub(crate) const POOL_LABEL: &str = "geminga.io/pool";
 /// Label that tells brokers from bookies.
 pub const COMPONENT_LABEL: &str = "app.kubernetes.io/component";
 
-/// Whose objects these are.
+/// The custom resource that owns these objects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owner {
     /// The kind of the custom resource.
@@ -91,17 +91,17 @@ fn selector_text(selector: &Value) -> String {
     pairs.join(",")
 }
 
-/// What selects a cluster's brokers.
+/// The label selector for a cluster's brokers.
 pub(crate) fn broker_selector(cluster: &str) -> String {
     selector_text(&selector(cluster, "broker", None))
 }
 
-/// What selects a pool's bookies.
+/// The label selector for a pool's bookies.
 pub(crate) fn pool_selector(cluster: &str, pool: &str) -> String {
     selector_text(&selector(cluster, "bookie", Some(pool)))
 }
 
-/// What selects all bookies of a cluster.
+/// The label selector for all bookies of a cluster.
 pub(crate) fn bookie_selector(cluster: &str) -> String {
     selector_text(&selector(cluster, "bookie", None))
 }
@@ -116,7 +116,7 @@ pub(crate) fn broker_name(cluster: &str) -> String {
     format!("{cluster}-broker")
 }
 
-/// Where the operator and everybody inside Kubernetes reach the brokers.
+/// The brokers' address for the operator and other clients inside Kubernetes.
 #[must_use]
 pub fn broker_address(namespace: &str, cluster: &str) -> String {
     format!("http://{}:{CLIENT_PORT}", broker_host(namespace, cluster))
@@ -337,7 +337,7 @@ pub fn broker_deployment(owner: &Owner, spec: &GemingaClusterSpec, image: &str) 
     }))
 }
 
-/// What clients connect to.
+/// The Service that clients connect to.
 #[must_use]
 pub fn broker_service(owner: &Owner, spec: &GemingaClusterSpec) -> Manifest {
     let labels = labels(&owner.name, "broker", None);

@@ -49,15 +49,15 @@ struct Case {
     expect: Expect,
 }
 
-/// What there is of a pool or a cluster; maps say what differs, by name, and null is what is not there.
+/// The current state of a pool or a cluster. Maps list the differences by name, and null marks something absent.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 struct World {
     /// Bookies that the StatefulSet has; none: there is no StatefulSet.
     running: Option<i32>,
-    /// What the cluster was when the pods were made.
+    /// The cluster's spec when the pods were created.
     old_cluster: Option<Value>,
-    /// What the pool was when the StatefulSet was applied.
+    /// The pool's spec when the StatefulSet was applied.
     old_spec: Option<Value>,
     pods: BTreeMap<String, Value>,
     claims: BTreeMap<String, Value>,
@@ -315,7 +315,7 @@ fn ruling<K: Ruling>(case: &Case) -> (Vec<String>, StatusReport, Value) {
     (words(&plan.actions), plan.report, json!({"held": words(&Vec::from_iter(plan.held))}))
 }
 
-/// What is expected of a status is a part of it.
+/// Checks that the status contains the expected fields.
 fn holds(status: &Value, expected: &Value) -> bool {
     match expected {
         Value::Object(fields) => fields.iter().all(|(key, value)| {
@@ -423,10 +423,10 @@ fn a_listener_has_its_port_in_the_pod_its_addresses_and_both_services() {
 }
 
 #[test]
-fn kafka_clients_are_told_an_address_that_they_reach_and_can_verify() {
+fn kafka_clients_get_an_address_that_they_can_reach_and_verify() {
     let tls = json!({"brokerSecret": "a", "bookieSecret": "b", "caConfigMap": "c"});
     let balancer = json!({"addressing": "front", "advertise": "kafka.example:443"});
-    for (over, told) in [
+    for (over, reported) in [
         (json!({"kafka": {}}), None),
         (json!({"kafka": {}, "tls": tls}), Some("{ip}.demo-broker-pods.ns.svc:9092")),
         (json!({"kafka": {"addressing": "front"}}), Some("demo-kafka.ns.svc:9092")),
@@ -437,7 +437,7 @@ fn kafka_clients_are_told_an_address_that_they_reach_and_can_verify() {
         let env = brokers.object().pointer("/spec/template/spec/containers/0/env");
         let mut env = env.and_then(Value::as_array).expect("variables").iter();
         let found = env.find(|one| one["name"] == "GEMINGA_KAFKA_ADVERTISE");
-        assert_eq!(found.and_then(|one| one["value"].as_str()), told, "{over}");
+        assert_eq!(found.and_then(|one| one["value"].as_str()), reported, "{over}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Headers that a dead letter has beside its message's own: where the message was, and why it is a dead letter.
+//! The headers that are added to a dead letter: the message's origin, and the reason why it was dead-lettered.
 
 use crate::names::SubscriptionName;
 

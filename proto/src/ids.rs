@@ -1,4 +1,4 @@
-//! Newtypes for every number that names something.
+//! Newtypes for every numeric id.
 
 use std::fmt;
 

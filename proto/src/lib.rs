@@ -1,10 +1,10 @@
 //! Geminga's wire and storage formats, ids and names. No I/O happens here.
 //!
-//! - [`v1`] is what clients speak, [`admin`] what administrators speak, [`storage`] what lies in the metadata store and
-//!   in ledger entries.
+//! - [`v1`] is the client API, [`admin`] the administration API, and [`storage`] the format of values in the metadata store and of
+//!   ledger entries.
 //! - [`ids`] holds the newtypes that keep a ledger id from being taken for an offset.
-//! - [`names`] parses `tenant/namespace/topic` once, into types that cannot hold a name that escapes (S3).
-//! - [`access`] has the words of permission: principals, roles, scopes, actions.
+//! - [`names`] parses `tenant/namespace/topic` once, into types that rule out path traversal (S3).
+//! - [`access`] defines the permission model: principals, roles, scopes, actions.
 //! - [`offset_set`] keeps millions of runs of offsets in a few bytes each.
 //! - [`key_hash`] has the hashes that place keys on segments, with test vectors for every SDK.
 
@@ -36,7 +36,7 @@ pub mod admin {
 
 #[allow(clippy::all, clippy::pedantic, missing_docs, unreachable_pub)]
 pub mod internal {
-    //! Generated from `proto/geminga/internal/v1`: what brokers ask each other.
+    //! Generated from `proto/geminga/internal/v1`: the broker-to-broker API.
     pub mod v1 {
         tonic::include_proto!("geminga.internal.v1");
     }
@@ -50,8 +50,9 @@ pub mod storage {
     }
 }
 
-/// The newest frames, fields and stored values that this version knows (U2, docs/reference/compatibility.md). Both ends of a stream tell
-/// theirs when it opens, members when they register; nothing is sent or stored that the other side does not know.
+/// The newest frames, fields and stored values that this version supports (U2, docs/reference/compatibility.md). Both ends of a
+/// stream announce their level when it opens, and nodes when they register. Nothing is sent or stored that the other side does not
+/// support.
 pub const FEATURE_LEVEL: u32 = 11;
 
 /// The feature level since which Kafka's batches and commits are stored, and topics may have its partitioner.

@@ -1,4 +1,4 @@
-//! Names, parsed once into types that cannot hold one that escapes (S3).
+//! Names, parsed once into types that rule out path traversal (S3).
 
 use std::fmt;
 
@@ -169,8 +169,8 @@ impl TopicName {
         &self.topic
     }
 
-    /// Where the dead letters of a subscription go unless it names another topic: TENANT/NAMESPACE/TOPIC~SUBSCRIPTION~dlq. Where
-    /// that is too long for a name, its parts are cut and the subscription's id keeps it apart from others.
+    /// A subscription's default dead-letter topic: TENANT/NAMESPACE/TOPIC~SUBSCRIPTION~dlq. If that name is too long, its parts are
+    /// truncated and the subscription's id keeps it unique.
     #[must_use]
     pub fn of_dead_letters(&self, subscription: &SubscriptionName, id: u64) -> Self {
         let mut topic = format!("{}~{subscription}~dlq", self.topic);

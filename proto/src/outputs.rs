@@ -1,4 +1,4 @@
-//! How a job that turns one topic into another names, numbers and places its outputs, so that each is stored once (TX8).
+//! The producer names, sequences and routing with which a topic-to-topic job stores each output exactly once (TX8).
 
 use crate::key_hash::key_hash;
 
@@ -22,14 +22,15 @@ pub fn producer_name(job: &str, input: u64, segment: u32) -> String {
     format!("{job}~{input}~{segment}")
 }
 
-/// The name under which a producer's sequences are stored where its keys choose the segment. Once a topic has grown, a repeat may go to a
-/// segment that has later sequences and would take it for stored: so each layout has names of its own, and a repeat is stored again.
+/// The name under which a producer's sequences are stored when keys choose the segment. After a topic has grown, a retried message
+/// may go to a segment that has later sequences and would treat it as stored. So each layout has its own names, and the retry is
+/// stored again.
 #[must_use]
 pub fn name_in_layout(name: &str, layout_epoch: u64) -> String {
     if layout_epoch > 1 { format!("{name}~layout{layout_epoch}") } else { name.to_owned() }
 }
 
-/// What places an output: a key, else its input's place.
+/// The hash that routes an output: of its key, else of its input's position.
 #[must_use]
 pub fn hash(key: Option<&[u8]>, segment: u32, offset: u64) -> u32 {
     key.map_or_else(|| key_hash(format!("{segment}:{offset}").as_bytes()), key_hash)
@@ -54,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_has_no_sequence() {
+    fn an_offset_or_index_out_of_range_has_no_sequence() {
         assert_eq!(sequence(0, OUTPUTS_MAX), None);
         assert_eq!(sequence(u64::MAX, 0), None);
         assert_eq!(sequence(1 << 47, 0), None);

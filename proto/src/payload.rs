@@ -1,8 +1,8 @@
-//! Cheap checks of a payload against what its batch says, for the server that takes it in. [`check`] copies, inflates and
+//! Cheap checks that a payload matches its batch header, for the server that receives it. [`check`] copies, decompresses and
 //! allocates nothing.
 //!
-//! Every reader can read an uncompressed payload that passes: it has as many records as it says, and each can be decoded. Of a
-//! compressed one only the frames are checked: that they are whole, and the size that they declare.
+//! Every reader can read an uncompressed payload that passes: it has the declared number of records, and each can be decoded. For a
+//! compressed payload only the frames are checked: their completeness, and their declared size.
 
 use bytes::Bytes;
 
@@ -50,8 +50,7 @@ pub fn check_inflated(
 pub const MORE_HEADERS_SINCE: u32 = 2;
 
 /// Why a payload is refused that needs a higher feature level than the cluster has.
-pub const NEEDS_UPGRADE: &str = "headers whose names repeat or whose values are no text can be stored once every broker and bookie \
-                                 of the cluster is upgraded";
+pub const NEEDS_UPGRADE: &str = "headers whose names repeat or whose values are not text can be stored once every broker and bookie of the cluster is upgraded";
 
 /// The feature level that a reader needs to read all of a payload, or to pass its messages on whole. The payload is inflated for
 /// that; one that cannot be taken apart needs level 1.
@@ -71,7 +70,7 @@ pub fn feature_level(codec: Codec, declared: u32, count: u32, payload: Bytes) ->
     1
 }
 
-/// What is wrong with a message: cheap to carry, since every field of every message is looked at.
+/// A defect in a message. It is cheap to pass around, because every field of every message is checked.
 type Flaw = &'static str;
 
 fn records(payload: &[u8], count: u32) -> Result<(), Damaged> {
@@ -85,7 +84,7 @@ fn records(payload: &[u8], count: u32) -> Result<(), Damaged> {
                 found += 1; // it has two bytes at least: no overflow
             }
             Ok(_) => {}
-            Err(flaw) => return Err(damaged(format!("it is no encoded RecordBatch: {flaw}"))),
+            Err(flaw) => return Err(damaged(format!("it is not an encoded RecordBatch: {flaw}"))),
         }
     }
     match found == count {
@@ -100,7 +99,7 @@ fn record_of(mut rest: &[u8]) -> Result<(), Flaw> {
             (1 | 2, Value::Bytes(_)) | (4, Value::Varint) | (6.., _) => {}
             (3, Value::Bytes(bytes)) => header(bytes, true)?,
             (5, Value::Bytes(bytes)) => header(bytes, false)?,
-            _ => return Err("a field is of another type"),
+            _ => return Err("a field has the wrong type"),
         }
     }
     Ok(())
@@ -112,11 +111,11 @@ fn header(mut rest: &[u8], text: bool) -> Result<(), Flaw> {
         match field(&mut rest)? {
             (tag @ (1 | 2), Value::Bytes(bytes)) => {
                 if (tag == 1 || text) && !bytes.is_ascii() && str::from_utf8(bytes).is_err() {
-                    return Err("a header is no text");
+                    return Err("a header is not valid text");
                 }
             }
             (3.., _) => {}
-            _ => return Err("a field of a header is of another type"),
+            _ => return Err("a header field has the wrong type"),
         }
     }
     Ok(())
@@ -144,7 +143,7 @@ fn field<'a>(rest: &mut &'a [u8]) -> Result<(u64, Value<'a>), Flaw> {
             Value::Bytes(split(rest, usize::try_from(length).unwrap_or(usize::MAX))?)
         }
         5 => split(rest, 4).map(|_| Value::Fixed)?,
-        _ => return Err("a field is of no type that is in use"),
+        _ => return Err("a field has an unsupported wire type"),
     };
     Ok((tag, value))
 }
@@ -170,12 +169,12 @@ fn long_varint(rest: &mut &[u8]) -> Result<u64, Flaw> {
             return Ok(number);
         }
     }
-    Err("a number has no end")
+    Err("a varint is not terminated")
 }
 
 #[inline]
 fn split<'a>(rest: &mut &'a [u8], length: usize) -> Result<&'a [u8], Flaw> {
-    let (taken, after) = rest.split_at_checked(length).ok_or("it ends in the middle")?;
+    let (taken, after) = rest.split_at_checked(length).ok_or("it is truncated")?;
     *rest = after;
     Ok(taken)
 }
@@ -192,7 +191,7 @@ fn frames(
 ) -> Result<(), Damaged> {
     let (mut rest, mut content) = (payload, Some(0u64));
     if rest.is_empty() {
-        return Err(damaged(format!("it is empty, and no {codec} frame")));
+        return Err(damaged(format!("it is empty, and not a valid {codec} frame")));
     }
     while !rest.is_empty() {
         let found = number(&mut rest, 4)? as u32;
@@ -203,12 +202,12 @@ fn frames(
             let size = frame(&mut rest)?;
             content = content.zip(size).map(|(before, size)| before.saturating_add(size));
         } else {
-            return Err(damaged(format!("it is no {codec} frame")));
+            return Err(damaged(format!("it is not a valid {codec} frame")));
         }
     }
     match content {
         Some(bytes) if bytes != u64::from(declared) => Err(damaged(format!(
-            "it says to have {bytes} bytes when it is inflated, and uncompressed_size is {declared}"
+            "its frames declare {bytes} decompressed bytes, and uncompressed_size is {declared}"
         ))),
         _ => Ok(()),
     }
@@ -311,7 +310,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_passes_is_read_to_its_end_and_what_was_encoded_passes(
+        fn encoded_payloads_pass_and_payloads_that_pass_can_be_read_to_the_end(
             (count, payload) in some_batch(),
             changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..3),
             cut in prop::option::of(any::<prop::sample::Index>()),
@@ -392,7 +391,7 @@ mod tests {
         let text = br#"{"order": 7}"#;
         for codec in [Codec::Unspecified, Codec::Zstd, Codec::Lz4] {
             let Damaged(why) = check(codec, text.len() as u32, 1, text).expect_err("no batch");
-            assert!(why.starts_with("it is no "), "{why}");
+            assert!(why.starts_with("it is not "), "{why}");
         }
     }
 

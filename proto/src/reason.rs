@@ -1,4 +1,4 @@
-//! Why a call was refused: one enum for servers, SDKs, docs and `geminga explain`.
+//! The error reasons: one enum for servers, SDKs, docs and `geminga explain`.
 //!
 //! It travels as `google.rpc.ErrorInfo{reason, domain = "geminga.io"}` beside the canonical gRPC code.
 
@@ -37,13 +37,13 @@ macro_rules! reasons {
                 match self { $(Self::$variant => Retry::$retry,)* }
             }
 
-            /// What it means, one sentence.
+            /// The reason's meaning, in one sentence.
             #[must_use]
             pub fn meaning(self) -> &'static str {
                 match self { $(Self::$variant => $meaning,)* }
             }
 
-            /// What the caller can do next, one sentence.
+            /// The caller's next step, in one sentence.
             #[must_use]
             pub fn advice(self) -> &'static str {
                 match self { $(Self::$variant => $advice,)* }
@@ -52,7 +52,7 @@ macro_rules! reasons {
     };
 }
 
-/// What may be done with the refused request.
+/// Whether a refused request may be retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retry {
     /// Nothing happened; the same request may be sent again, after a pause.
@@ -65,13 +65,13 @@ pub enum Retry {
 
 reasons! {
     InvalidName, "INVALID_NAME", InvalidArgument, Never,
-        "A tenant, namespace, topic, subscription, producer or consumer name is not allowed.",
+        "A tenant, namespace, topic, subscription, producer or consumer name is invalid.",
         "Use 1 to 200 characters of A-Z a-z 0-9 . _ ~ - in each part.";
     InvalidRequest, "INVALID_REQUEST", InvalidArgument, Never,
         "A field of the request is missing, out of range, or contradicts another.",
         "Correct the field that the message names.";
     UnexpectedFrame, "UNEXPECTED_FRAME", FailedPrecondition, Never,
-        "A stream frame came out of turn, for instance a batch before the open frame was answered.",
+        "A stream frame arrived out of order, for example a batch before the open frame was answered.",
         "Open the stream first; use an SDK that follows the protocol.";
     TenantNotFound, "TENANT_NOT_FOUND", NotFound, Never,
         "The tenant does not exist.",
@@ -86,122 +86,122 @@ reasons! {
         "The subscription does not exist.",
         "Create it: geminga sub create TOPIC NAME.";
     SegmentNotFound, "SEGMENT_NOT_FOUND", NotFound, Never,
-        "The topic has no segment of this number.",
+        "The topic has no segment with this number.",
         "Read the layout again: it may have changed.";
     AlreadyExists, "ALREADY_EXISTS", AlreadyExists, Never,
-        "Something of this name exists with other parameters.",
-        "Describe it and compare, or choose another name.";
+        "A resource with this name already exists with different parameters.",
+        "Describe the existing resource and compare its parameters, or choose another name.";
     NotEmpty, "NOT_EMPTY", FailedPrecondition, Never,
-        "It still contains something and is not deleted.",
-        "Delete what is inside first.";
+        "The resource is not empty, so it was not deleted.",
+        "Delete its contents first.";
     LayoutChanged, "LAYOUT_CHANGED", FailedPrecondition, Safe,
         "The topic's layout is newer than the one the request was routed by.",
-        "Read the layout again and reopen.";
+        "Read the layout again and reopen the stream.";
     NotOwner, "NOT_OWNER", Unavailable, Safe,
-        "This broker does not own the segment; the details carry the owner where it is known.",
-        "Reconnect to the owner in the details.";
+        "This broker does not own the segment; the error details name the owner if it is known.",
+        "Reconnect to the owner named in the error details.";
     SegmentLoading, "SEGMENT_LOADING", Unavailable, Safe,
         "The segment is being recovered and will be served soon.",
         "Retry after the given delay.";
     SegmentFenced, "SEGMENT_FENCED", Unavailable, SameSequence,
-        "Another owner took the segment, or its ledger could not be closed; what was in flight is of unknown outcome.",
-        "Reconnect and resume with the same producer; the server answers what was stored.";
+        "Another broker took over the segment, or its ledger could not be closed; the outcome of in-flight requests is unknown.",
+        "Reconnect and resume with the same producer; the server reports what was stored.";
     NotEnoughBookies, "NOT_ENOUGH_BOOKIES", Unavailable, Safe,
         "Fewer bookies are writable than a new ledger needs.",
-        "Bring bookies back or free disk space; the request can be retried.";
+        "Restart bookies or free disk space; the request can be retried.";
     MetadataUnavailable, "METADATA_UNAVAILABLE", Unavailable, Safe,
-        "The metadata store does not answer; changes wait, traffic on open ledgers goes on.",
+        "The metadata store is unreachable; metadata changes must wait, but traffic on open ledgers continues.",
         "Retry after the given delay.";
     OutOfSequence, "OUT_OF_SEQUENCE", FailedPrecondition, Safe,
-        "The batch does not follow the last one accepted of this producer.",
-        "Send again from the sequence after the one given, in order.";
+        "The batch does not follow the last batch accepted from this producer.",
+        "Resend in order, starting after the sequence number given in the error.";
     SequenceConflict, "SEQUENCE_CONFLICT", InvalidArgument, Never,
-        "The batch overlaps stored or pending sequences with other bounds.",
-        "Never re-cut a batch: repeat it as it was first sent.";
+        "The batch overlaps stored or pending sequence numbers, but has different bounds.",
+        "Never split or merge a batch on retry: resend it exactly as it was first sent.";
     ProducerFenced, "PRODUCER_FENCED", FailedPrecondition, Never,
         "A newer stream of the same producer was opened.",
-        "Close this producer; give each its own name.";
+        "Close this producer, and give each producer its own name.";
     ProducerExists, "PRODUCER_EXISTS", FailedPrecondition, Safe,
-        "Another producer has the segment for itself, or is there while this one wants it for itself.",
-        "Wait until it has closed, or open with the access mode exclusive-with-fencing.";
+        "Another producer has exclusive access to the segment, or this producer requested exclusive access while another is connected.",
+        "Wait until the other producer has closed, or open with the access mode exclusive-with-fencing.";
     UnexpectedOffset, "UNEXPECTED_OFFSET", FailedPrecondition, Never,
-        "The batch would not get the offset it was to be stored at; the details carry the one it would get.",
-        "Read what was stored meanwhile, and decide again.";
+        "The batch would not be stored at its expected offset; the error details give the offset that it would get.",
+        "Read the messages stored in the meantime, and decide whether to send again.";
     ProducerExpired, "PRODUCER_EXPIRED", FailedPrecondition, Never,
-        "The session producer to resume is no longer remembered; what was in flight is of unknown outcome.",
+        "The server no longer remembers the producer session to resume; the outcome of in-flight batches is unknown.",
         "Open a new producer, and check the last messages before sending them again.";
     TooManyProducers, "TOO_MANY_PRODUCERS", ResourceExhausted, Safe,
-        "The segment has as many producers as it may, or remembers as many.",
+        "The segment has reached its limit of connected or remembered producers.",
         "Close unused producers, wait until idle sessions expire, or change the policy: geminga policy set.";
     MessageTooLarge, "MESSAGE_TOO_LARGE", InvalidArgument, Never,
-        "A message or batch is larger than the limit in the details.",
+        "A message or batch exceeds the size limit given in the error details.",
         "Send smaller messages, or put the payload elsewhere and send a reference.";
     CreditExceeded, "CREDIT_EXCEEDED", ResourceExhausted, Never,
-        "More was sent than the granted totals allow.",
+        "The client sent more than its flow-control credit allows.",
         "Wait for credit; use an SDK that follows the protocol.";
     Busy, "BUSY", ResourceExhausted, Safe,
-        "A byte or request budget of the server is used up.",
+        "The server is overloaded: one of its byte or request budgets is exhausted.",
         "Retry after the given delay.";
     BacklogQuota, "BACKLOG_QUOTA", ResourceExhausted, Safe,
-        "More waits for the slowest subscription of the segment than its quota allows; nothing of the batch was stored.",
+        "The backlog of the segment's slowest subscription exceeds its quota; nothing of the batch was stored.",
         "Let the subscription catch up, delete it, or change the policy: geminga sub explain, geminga policy set.";
     RateLimited, "RATE_LIMITED", ResourceExhausted, Safe,
-        "The topic's publish rate is used up; nothing of the batch was stored.",
-        "Retry after the given delay, publish on a stream (it is slowed instead), or change the policy: geminga policy set.";
+        "The topic's publish rate limit is exceeded; nothing of the batch was stored.",
+        "Retry after the given delay, publish on a stream (which is throttled instead), or change the policy: geminga policy set.";
     TooManyTopics, "TOO_MANY_TOPICS", ResourceExhausted, Safe,
-        "The namespace has as many topics as it may.",
+        "The namespace has reached its limit of topics.",
         "Delete unused topics, or change the policy: geminga policy set.";
     TooManySubscriptions, "TOO_MANY_SUBSCRIPTIONS", ResourceExhausted, Safe,
-        "The topic has as many subscriptions as it may.",
+        "The topic has reached its limit of subscriptions.",
         "Delete unused subscriptions, or change the policy: geminga policy set.";
     TooManyStreams, "TOO_MANY_STREAMS", ResourceExhausted, Safe,
-        "The connection or the server has as many streams as it may.",
+        "The connection or the server has reached its limit of streams.",
         "Close unused streams.";
     ConsumerExists, "CONSUMER_EXISTS", FailedPrecondition, Safe,
-        "An exclusive subscription is already being consumed.",
+        "The exclusive subscription already has a consumer.",
         "Stop the other consumer, or use another subscription.";
     ConsumerReplaced, "CONSUMER_REPLACED", FailedPrecondition, Never,
-        "Another consumer of the same name attached; it goes on in this one's place.",
+        "Another consumer with the same name connected and replaced this one.",
         "Give each consumer its own name, or stop this one.";
     TooManyConsumers, "TOO_MANY_CONSUMERS", ResourceExhausted, Safe,
-        "The subscription has as many consumers on the segment as it may.",
-        "Stop some of them, spread them over the segments as a crowd, or change the policy: geminga policy set.";
+        "The subscription has reached its limit of consumers on this segment.",
+        "Stop some consumers, spread them over the segments with segment affinity (`--crowd`), or change the policy: geminga policy set.";
     InvalidHandle, "INVALID_HANDLE", FailedPrecondition, Never,
-        "The handle was never given, or its messages are no longer held under it: settled, released, or delivered again.",
-        "Consume again: a message that is not settled is delivered with a new handle.";
+        "The delivery handle is unknown or stale: its messages were settled, released or redelivered.",
+        "Keep consuming: an unsettled message is redelivered with a new handle.";
     CursorLimit, "CURSOR_LIMIT", ResourceExhausted, Safe,
-        "The subscription has as many holes in its acknowledgements as it may.",
+        "The subscription has reached its limit of gaps between acknowledged messages.",
         "Settle the oldest unsettled messages.";
     NoColdStorage, "NO_COLD_STORAGE", FailedPrecondition, Never,
-        "The segment's broker has no cold storage to offload to or to read from.",
+        "The segment's broker has no object storage configured to offload to or read from.",
         "Start every broker of the cluster with the same tier.url.";
     ReadDamaged, "READ_DAMAGED", DataLoss, Safe,
-        "No readable copy of a stored entry was found; its ledger and entry are in the message.",
-        "Bring the bookies that hold it back; the server goes on trying.";
+        "No readable copy of a stored entry was found; the message names its ledger and entry.",
+        "Bring back the bookies that hold it; the server keeps retrying.";
     PermissionDenied, "PERMISSION_DENIED", PermissionDenied, Never,
-        "The principal may not do this.",
+        "The principal is not authorized for this action.",
         "Ask an administrator for the grant that the message names.";
     NewerVersion, "NEWER_VERSION", FailedPrecondition, Safe,
-        "A newer version of the server stored this, and the one that was asked does not know it.",
-        "Upgrade every server of the cluster; until then ask one that is newer.";
+        "The data was stored by a newer server version, and this server cannot read it.",
+        "Upgrade every server of the cluster; until then, connect to an upgraded one.";
     StreamSilent, "STREAM_SILENT", Unavailable, Safe,
-        "Nothing came on the stream for three of the heartbeat intervals that its open frame promised.",
-        "Open it again: a producer sends again what it has no receipt for, a consumer presents its claims.";
+        "No frame arrived on the stream for three of the heartbeat intervals declared in its open frame.",
+        "Reopen the stream: a producer resends batches that have no receipt, and a consumer presents its claims.";
     ShuttingDown, "SHUTTING_DOWN", Unavailable, SameSequence,
-        "The server is stopping; what was in flight is of unknown outcome.",
-        "Reconnect, to another server where there is one.";
+        "The server is shutting down; the outcome of in-flight requests is unknown.",
+        "Reconnect, to another server if there is one.";
     DeadlineExceeded, "DEADLINE_EXCEEDED", DeadlineExceeded, SameSequence,
-        "The request was not finished in time and may still take effect.",
+        "The request timed out and may still take effect.",
         "Retry under the same producer name and sequences.";
     Internal, "INTERNAL", Internal, SameSequence,
-        "The server met a defect in itself.",
+        "The server hit an internal error.",
         "Report it with the server's log.";
     Unauthenticated, "UNAUTHENTICATED", Unauthenticated, Never,
-        "No token or certificate was shown, it does not count, or the connection lacks TLS; the message says which.",
+        "Authentication failed: the token or certificate is missing or invalid, or the connection lacks TLS; the message says which.",
         "Correct what the message names: the token, a certificate, the CA or the server's address.";
     AccessEnded, "ACCESS_ENDED", Unavailable, SameSequence,
-        "The token or the grant under which the stream was opened has ended; what was in flight is of unknown outcome.",
-        "Open the stream again with the current token: it goes on, or the refusal says what is missing.";
+        "The token or grant used to open the stream expired or was revoked; the outcome of in-flight requests is unknown.",
+        "Reopen the stream with the current token: it either resumes, or the error names the missing grant.";
 }
 
 impl Reason {

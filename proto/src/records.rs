@@ -1,4 +1,4 @@
-//! The native payload format, read so that it cannot be made to allocate without bound (S5).
+//! Reads the native payload format, with bounded allocation even for hostile input (S5).
 
 use std::{io::Read, ops::Range};
 
@@ -16,7 +16,7 @@ pub const BATCH_BYTES_MAX: usize = 11 * 1024 * 1024;
 /// A record without key, value and headers, in a payload: field 1, no bytes.
 const EMPTY_RECORD: [u8; 2] = [0x0a, 0];
 
-/// A payload that is not what it says.
+/// A payload that does not match its declared size, count or format.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Damaged(pub String);

@@ -9,7 +9,7 @@ use std::{
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
-/// What codes begin with; one or two digits follow.
+/// The prefixes of rule codes; one or two digits follow.
 const PREFIXES: [&str; 21] = [
     "A", "C", "D", "DC", "DD", "EC", "G", "I", "L", "M", "MD", "O", "R", "RD", "S", "T", "TK",
     "TX", "U", "W", "X",
@@ -27,7 +27,8 @@ fn codes(text: &str) -> impl Iterator<Item = &str> {
     text.split(ends_word).filter(|word| is_code(word))
 }
 
-/// What begins a comment in files of this kind: nothing on a page, where all is text. None: a file without citations.
+/// The comment marker for this kind of file. It is empty for documentation pages, where everything is text, and `None` for files
+/// without citations.
 fn mark(file: &Path) -> Option<&'static str> {
     match file.extension()?.to_str()? {
         "md" => Some(""),

@@ -1,4 +1,4 @@
-//! The wire contract stays: the packages are compared with `proto/baseline.txt`, which has a line for each part of them.
+//! Guards the wire contract: the packages are compared with `proto/baseline.txt`, which has one line for each of their elements.
 //!
 //! - Something removed, renamed, renumbered or retyped fails, and nothing updates the baseline for it.
 //! - Something new fails until the baseline has it, so that every change of the contract is seen in a diff:

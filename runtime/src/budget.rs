@@ -1,4 +1,4 @@
-//! A bounded number of bytes: taken when work is accepted, given back when it is settled.
+//! A byte budget for backpressure: bytes are taken when work is accepted, and released when it completes.
 
 use std::sync::Arc;
 
@@ -140,7 +140,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_taken_and_split_always_adds_up(takes in prop::collection::vec((0u64..50, 0u64..50), 1..40)) {
+        fn taken_and_split_permits_always_add_up(takes in prop::collection::vec((0u64..50, 0u64..50), 1..40)) {
             let budget = ByteBudget::new(400);
             let mut held = Vec::new();
             for (bytes, part) in takes {

@@ -1,4 +1,4 @@
-//! Wall time. It decides about liveness and is shown to users; safety never depends on it ("Faults and promise").
+//! Wall-clock time. It affects liveness and is shown to users, but safety never depends on it ("Faults and promise").
 
 use std::{
     sync::Arc,
@@ -15,7 +15,7 @@ use crate::random::Random;
 pub struct Timestamp(pub u64);
 
 impl Timestamp {
-    /// This much later, at most the last time that can be told.
+    /// Adds a duration, saturating at the largest timestamp.
     #[must_use]
     pub fn plus(self, duration: Duration) -> Self {
         Self(self.0.saturating_add(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)))
@@ -104,29 +104,34 @@ impl Clock for ManualClock {
     }
 }
 
-/// The faulty form: a clock that is set wrong by chance now and then.
+/// A faulty clock, which jumps to a wrong time at random.
 #[derive(Debug)]
 pub struct JumpyClock {
     inner: SharedClock,
     random: Random,
-    jump_chance: f64,
+    jump_probability: f64,
     jump_ms_max: u64,
     offset_ms: Mutex<i64>,
 }
 
 impl JumpyClock {
-    /// At each look, with probability `jump_chance`, the clock is set anew: up to `jump_ms_max` before or after `inner`.
+    /// At each look, with probability `jump_probability`, the clock is set anew: up to `jump_ms_max` before or after `inner`.
     #[must_use]
-    pub fn new(inner: SharedClock, random: Random, jump_chance: f64, jump_ms_max: u64) -> Self {
+    pub fn new(
+        inner: SharedClock,
+        random: Random,
+        jump_probability: f64,
+        jump_ms_max: u64,
+    ) -> Self {
         let jump_ms_max = jump_ms_max.min(i64::MAX as u64 / 4);
-        Self { inner, random, jump_chance, jump_ms_max, offset_ms: Mutex::new(0) }
+        Self { inner, random, jump_probability, jump_ms_max, offset_ms: Mutex::new(0) }
     }
 }
 
 impl Clock for JumpyClock {
     fn now(&self) -> Timestamp {
         let mut offset_ms = self.offset_ms.lock();
-        if self.random.chance(self.jump_chance) {
+        if self.random.chance(self.jump_probability) {
             *offset_ms =
                 self.random.below(2 * self.jump_ms_max + 1) as i64 - self.jump_ms_max as i64;
         }
@@ -148,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn what_passed_never_gets_less() {
+    fn elapsed_time_never_decreases() {
         let looks: Vec<_> = (0..100).map(|_| SystemClock.passed()).collect();
         assert!(looks.is_sorted(), "{looks:?}");
     }

@@ -1,4 +1,4 @@
-//! Where blocking disk work runs.
+//! Executors for blocking disk work.
 
 use std::{
     any::Any,

@@ -1,17 +1,17 @@
-//! What every role runs on: the interfaces to the machine, and nothing that knows a ledger or a topic.
+//! The runtime that every role shares: interfaces to the machine, without any knowledge of ledgers or topics.
 //!
-//! - [`clock`] and [`random`]: wall time and chance. Monotonic time is `tokio::time`, which tests pause.
-//! - [`disk`]: one directory of files behind a trait; real, in-memory (with power cuts) and faulty forms.
-//! - [`io`]: where blocking disk work runs: a thread of its own, or inline in the simulation.
+//! - [`clock`] and [`random`]: wall-clock time and randomness. Monotonic time is `tokio::time`, which tests pause.
+//! - [`disk`]: one directory of files behind a trait, with real, in-memory (with power cuts) and faulty implementations.
+//! - [`io`]: runs blocking disk work on a dedicated thread, or inline in the simulation.
 //! - [`limits`]: how many files the process may open.
 //! - [`tasks`]: every task has an owner that cancels it, waits for it and learns of its failure.
 //! - [`waits`]: timers and rare events that cost a busy loop next to nothing.
-//! - [`budget`]: a bounded number of bytes, taken when work is accepted and given back when it is settled.
+//! - [`budget`]: a byte budget, taken when work is accepted and released when it completes.
 //! - [`telemetry`]: logs, the metrics registry, the health endpoint, trace context.
 //! - [`tls`] and [`secret`]: certificates and tokens, from files that are [`reread`] while the process runs.
 //! - [`units`]: sizes and times in configuration.
 //!
-//! What it deliberately does not know: messages, ledgers, metadata keys.
+//! The crate deliberately knows nothing of messages, ledgers or metadata keys.
 
 pub mod budget;
 pub mod clock;

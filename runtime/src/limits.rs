@@ -22,14 +22,14 @@ pub fn raise() {
         Some(files) if files < FILES_FEW => {
             tracing::warn!(
                 files,
-                "few files may be open: raise the hard limit (ulimit -Hn, LimitNOFILE)"
+                "the limit of open files is low: raise the hard limit (ulimit -Hn, LimitNOFILE)"
             );
         }
         files => tracing::debug!(files, "limit of open files"),
     }
     // By default this signal ends the process; once there is a listener it does not, even after the listener is gone.
     if let Err(error) = signal(SignalKind::from_raw(Signal::XFSZ.as_raw())) {
-        tracing::warn!(%error, "a limit of the size of files would end this process");
+        tracing::warn!(%error, "cannot handle SIGXFSZ: a write beyond the file size limit would kill this process");
     }
 }
 

@@ -1,5 +1,5 @@
-//! What is made from small files, and made anew when they change. They are compared when the value is used, which also sees the swap of a
-//! link by which Kubernetes renews a volume.
+//! Values that are built from small files, and rebuilt when the files change. The files are compared when the value is used, which
+//! also detects the symlink swap with which Kubernetes updates a volume.
 
 use std::{
     fmt,
@@ -59,7 +59,7 @@ pub fn read_text(path: &Path) -> Result<String, FileError> {
 type Make<T> = Box<dyn Fn() -> Result<T, FileError> + Send + Sync>;
 type Contents = Vec<Option<String>>;
 
-/// The last value that could be made: files that are half written or gone change nothing.
+/// The last value that could be built. Files that are half written or missing do not change it.
 pub struct Reread<T> {
     files: Vec<PathBuf>,
     make: Make<T>,
@@ -85,7 +85,7 @@ fn contents(files: &[PathBuf]) -> Contents {
 
 impl<T> Reread<T> {
     /// # Errors
-    /// What `make` says the first time.
+    /// The error that `make` returns the first time.
     pub fn new(
         files: Vec<PathBuf>,
         make: impl Fn() -> Result<T, FileError> + Send + Sync + 'static,
@@ -121,11 +121,11 @@ impl<T> Reread<T> {
                 (state.contents, state.has_failed) = (now, made.is_err());
                 match made {
                     Ok(value) => {
-                        tracing::info!(files = ?self.files, "changed files are taken up");
+                        tracing::info!(files = ?self.files, "reloaded changed files");
                         state.value = Arc::new(value);
                     }
                     Err(error) if is_news => {
-                        tracing::warn!(%error, "what was read before stays in use")
+                        tracing::warn!(%error, "cannot reload changed files; keeping the previous contents")
                     }
                     Err(_) => {}
                 }

@@ -5,8 +5,8 @@
 //!      |                        shutdown: cancel the token, wait, abort the rest
 //!      +--child--> Tasks("broker") ...    abort: as kill -9, nothing runs on
 //! ```
-//! An owner's cancel, shutdown and abort reach its children; a child's reach no other owner. A failed critical task is heard by
-//! its owner and by all owners above.
+//! Cancel, shutdown and abort propagate from an owner to its children, but never from a child to another owner. The failure of a
+//! critical task is reported to its owner and to all owners above.
 
 use std::{
     any::Any,
@@ -346,8 +346,8 @@ impl Drop for Entry {
     }
 }
 
-/// Runs the future; a panic in it becomes an error. The future is not polled again after a panic. It comes in a box, because
-/// each `async` around it would keep room for another copy of it.
+/// Runs the future, and turns a panic into an error. The future is not polled again after a panic. It is boxed, because each
+/// enclosing `async` would otherwise reserve space for another copy of it.
 async fn caught<T>(
     mut future: Pin<Box<dyn Future<Output = T> + Send>>,
 ) -> Result<T, Box<dyn Any + Send>> {

@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_refused() {
+    fn an_invalid_size_or_time_is_refused() {
         for text in [
             "",
             "MiB",
@@ -190,7 +190,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read_back(value: u64) {
+        fn a_formatted_value_parses_back(value: u64) {
             prop_assert_eq!(ByteSize(value).to_string().parse(), Ok(ByteSize(value)));
             let period = Period(Duration::from_micros(value));
             prop_assert_eq!(period.to_string().parse(), Ok(period));

@@ -1,5 +1,6 @@
-//! Waits for loops that turn once a message. A `select!` makes and polls all its branches in every turn, and a branch that waits for a
-//! timer, a token or a `watch` takes a lock each time, often one that all tasks share. These are kept over the turns.
+//! Cheap waits for loops that iterate once per message. A `select!` creates and polls all its branches in every iteration, and a
+//! branch that waits for a timer, a token or a `watch` takes a lock each time, often one that all tasks share. These types are kept
+//! across iterations instead.
 
 use std::{
     future::poll_fn,
@@ -109,18 +110,18 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[tokio::test(start_paused = true)]
-    async fn what_seldom_happens_is_polled_when_it_asks_and_when_another_task_waits_for_it() {
-        let (polls, (tell, mut told)) = (AtomicU32::new(0), oneshot::channel());
+    async fn a_rare_future_is_polled_when_it_wakes_and_when_another_task_waits_for_it() {
+        let (polls, (sender, mut receiver)) = (AtomicU32::new(0), oneshot::channel());
         let mut seldom = Seldom::new(poll_fn(|context| {
             polls.fetch_add(1, Ordering::Relaxed);
-            Pin::new(&mut told).poll(context)
+            Pin::new(&mut receiver).poll(context)
         }));
         assert!(Pin::new(&mut seldom).poll(&mut Context::from_waker(Waker::noop())).is_pending());
         for _ in 0..100 {
             assert!(timeout(SECOND, &mut seldom).await.is_err());
         }
         assert_eq!(polls.load(Ordering::Relaxed), 2);
-        let (heard, _) = tokio::join!(timeout(SECOND, seldom), async { tell.send(7) });
+        let (heard, _) = tokio::join!(timeout(SECOND, seldom), async { sender.send(7) });
         assert_eq!(heard, Ok(Ok(7)));
     }
 

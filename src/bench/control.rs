@@ -1,5 +1,5 @@
-//! The controls: the same bytes through a bare journal (append + sync) and a bare socket, without any code of Geminga. A figure
-//! of the product is worth quoting only beside these, taken in the same run on the same disk.
+//! The baselines: the same bytes through a bare journal (append + sync) and a bare socket, without any Geminga code. Quote a
+//! benchmark result only next to these, measured in the same run on the same disk.
 
 use std::{
     fs::File,

@@ -1,4 +1,4 @@
-//! Signals that end a bench. They are caught, so that it removes what it made.
+//! Catches the signals that end a benchmark, so that it can delete its topics and files.
 
 use std::io;
 

@@ -25,12 +25,12 @@ const SUBSCRIPTION: &str = "bench";
 const ACCEPT_EVERY: u64 = 1_000;
 /// Messages of one producer that wait for their receipts at a time; bounds the bench's own memory.
 pub(super) const IN_FLIGHT_MAX: usize = 50_000;
-/// How long a bench waits for the next message before it gives up.
+/// The timeout for the next message; after it the benchmark fails.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The end-to-end bench's rate when none is given, messages a second.
 const END_TO_END_RATE: u64 = 10_000;
 
-/// What the producers measured.
+/// The producers' measurements.
 struct Published {
     messages: u64,
     elapsed: Duration,
@@ -76,7 +76,7 @@ pub(super) async fn next_message(
     let why = match next {
         Ok(Some(message)) => return Ok(message?),
         Ok(None) => "the consumers ended".to_owned(),
-        Err(_) => format!("nothing came for {} s", SILENCE_MAX.as_secs()),
+        Err(_) => format!("no message arrived for {} s", SILENCE_MAX.as_secs()),
     };
     Err(Failure::failed(format!("{why}; {received} of {expected} received")))
 }

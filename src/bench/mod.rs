@@ -1,4 +1,4 @@
-//! `geminga bench`: measures a running server from outside, and the bare disk and socket beside it.
+//! `geminga bench`: benchmarks a running server from outside, and the bare disk and socket as a baseline.
 
 mod control;
 mod interrupt;
@@ -24,39 +24,39 @@ use report::Report;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Publish as fast as the server takes it, or at a rate.
+    /// Measure publish throughput and latency, at full speed or at a fixed rate.
     Produce(LoadArgs),
-    /// Publish, then measure reading all of it from the start.
+    /// Publish, then measure the throughput of consuming everything from the start.
     Consume(LoadArgs),
-    /// Publish at a rate and measure the time from send to receive.
+    /// Measure end-to-end latency, from send to receive, at a fixed rate.
     E2e(LoadArgs),
-    /// Many topics at a steady rate each; every message is published, received and accepted by itself.
+    /// Load many topics at a steady rate each; every message is published, received and accepted individually.
     Topics(TopicsArgs),
     /// Build a backlog, then measure how fast one consumer reads and accepts it.
     CatchUp(CatchUpArgs),
-    /// The same bytes through a bare journal (append + sync) and a bare socket.
+    /// Measure a baseline: the same bytes through a bare journal (append + sync) and a bare socket.
     Control(ControlArgs),
 }
 
-/// The load. All benches use topics of their own, bench-<id>-<n> in public/default, and delete them at their end.
+/// The load. Each benchmark creates its own topics, bench-<id>-<n> in public/default, and deletes them when it ends.
 #[derive(Clone, Debug, clap::Args, serde::Serialize)]
 pub(crate) struct LoadArgs {
-    /// Messages a second over all producers; 0 = as fast as possible. End to end: 10,000 when left out.
+    /// Messages per second over all producers; 0 = as fast as possible. Default for e2e: 10,000.
     #[arg(long)]
     rate: Option<u64>,
-    /// Messages in all.
+    /// Total number of messages.
     #[arg(long, default_value_t = 1_000_000)]
     count: u64,
-    /// Stop after so long, such as 30s, whatever the count; a bare number is of seconds.
+    /// Stop after this time, such as 30s, even if --count is not reached; a bare number means seconds.
     #[arg(long, value_name = "TIME", value_parser = args::seconds)]
     duration: Option<u64>,
-    /// Topics.
+    /// Number of topics.
     #[arg(long, default_value_t = 1)]
     topics: u32,
-    /// Segments of each topic.
+    /// Segments (partitions) per topic.
     #[arg(long, default_value_t = 1)]
     segments: u32,
-    /// Producers of each topic.
+    /// Producers per topic.
     #[arg(long, default_value_t = 1)]
     producers: u32,
     #[command(flatten)]
@@ -66,16 +66,16 @@ pub(crate) struct LoadArgs {
 
 #[derive(Clone, Debug, clap::Args, serde::Serialize)]
 pub(crate) struct TopicsArgs {
-    /// Topics, each with one producer and one consumer.
+    /// Number of topics, each with one producer and one consumer.
     #[arg(long, default_value_t = 1_000, value_parser = value_parser!(u32).range(1..=1_000_000))]
     topics: u32,
-    /// Messages a second on each topic.
+    /// Messages per second on each topic.
     #[arg(long, default_value_t = 10, value_parser = value_parser!(u32).range(1..=1_000_000))]
     topic_rate: u32,
-    /// How long the load runs before anything is counted; a bare number is of seconds.
+    /// Warm-up time before the measurement starts; a bare number means seconds.
     #[arg(long, default_value = "5s", value_name = "TIME", value_parser = seconds_from::<0>)]
     warmup: u64,
-    /// How long it is measured; a bare number is of seconds.
+    /// Duration of the measurement; a bare number means seconds.
     #[arg(long, default_value = "20s", value_name = "TIME", value_parser = seconds_from::<1>)]
     duration: u64,
     #[command(flatten)]
@@ -85,13 +85,13 @@ pub(crate) struct TopicsArgs {
 
 #[derive(Clone, Debug, clap::Args, serde::Serialize)]
 pub(crate) struct CatchUpArgs {
-    /// The values of the backlog together, such as 2GiB; a bare number is of bytes.
+    /// Total size of the values in the backlog, such as 2GiB; a bare number means bytes.
     #[arg(long, default_value = "2GiB", value_name = "SIZE", value_parser = args::bytes)]
     backlog: usize,
-    /// Segments of the topic.
+    /// Number of segments (partitions) of the topic.
     #[arg(long, default_value_t = 1, value_parser = value_parser!(u32).range(1..))]
     segments: u32,
-    /// Time between publishing and reading, in which the server finishes its writing; a bare number is of seconds.
+    /// Pause between publishing and reading, which lets the server finish its writes; a bare number means seconds.
     #[arg(long, default_value = "2s", value_name = "TIME", value_parser = seconds_from::<0>)]
     rest: u64,
     #[command(flatten)]
@@ -108,45 +108,46 @@ fn seconds_from<const LEAST: u64>(text: &str) -> Result<u64, String> {
 
 #[derive(Clone, Debug, clap::Args, serde::Serialize)]
 struct CommonArgs {
-    /// A message's value, such as 1KiB; a bare number is of bytes.
+    /// Size of a message's value, such as 1KiB; a bare number means bytes.
     #[arg(long, default_value = "1KiB", value_name = "SIZE", value_parser = args::bytes)]
     size: usize,
-    /// Subscriptions of each topic that no consumer is attached to.
+    /// Number of subscriptions without a consumer on each topic.
     #[arg(long, default_value_t = 0, value_name = "COUNT")]
     idle_subscriptions: u32,
-    /// A batch is sent when it has so much, such as 64KiB; a bare number is of bytes.
+    /// Size at which a batch is sent, such as 64KiB; a bare number means bytes.
     #[arg(long, default_value = "64KiB", value_name = "SIZE", value_parser = args::bytes)]
     batch_bytes: usize,
-    /// How long a batch may wait for more messages, such as 5ms; a bare number is of milliseconds.
+    /// Longest time that a batch waits for more messages, such as 5ms; a bare number means milliseconds.
     #[arg(long, default_value = "1ms", value_name = "TIME", value_parser = args::milliseconds)]
     linger_ms: u64,
-    /// How batches are compressed.
+    /// Compression codec for batches.
     #[arg(long, value_enum, default_value_t = CompressionArg::None)]
     compression: CompressionArg,
-    /// Leave the topics in place.
+    /// Keep the topics after the benchmark.
     #[arg(long)]
     #[serde(skip)]
     keep: bool,
-    /// Where the server's metrics are, for its CPU time and memory; empty: not asked. With http:// or https:// the credentials are shown there.
+    /// Address of the server's metrics, for its CPU time and memory; empty: do not read them. Credentials are sent only if it
+    /// starts with http:// or https://.
     #[arg(long, default_value = "127.0.0.1:8651", env = "GEMINGA_METRICS")]
     metrics: String,
 }
 
 #[derive(Clone, Debug, clap::Args, serde::Serialize)]
 pub(crate) struct ControlArgs {
-    /// One message, such as 1KiB; a bare number is of bytes.
+    /// Size of a message, such as 1KiB; a bare number means bytes.
     #[arg(long, default_value = "1KiB", value_name = "SIZE", value_parser = args::bytes)]
     size: usize,
-    /// Messages in all.
+    /// Total number of messages.
     #[arg(long, default_value_t = 1_000_000)]
     count: u64,
-    /// One write + sync, and one send, such as 64KiB; a bare number is of bytes.
+    /// Size of each write + sync, and of each send, such as 64KiB; a bare number means bytes.
     #[arg(long, default_value = "64KiB", value_name = "SIZE", value_parser = args::bytes)]
     batch_bytes: usize,
-    /// Files written and synced for each batch.
+    /// Number of files to write and sync for each batch.
     #[arg(long, default_value_t = 1)]
     copies: usize,
-    /// The directory whose disk is measured.
+    /// A directory on the disk to measure.
     #[arg(long, default_value = ".")]
     dir: PathBuf,
 }

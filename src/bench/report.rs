@@ -1,4 +1,4 @@
-//! What a benchmark prints: one JSON document with fixed field names, or a table.
+//! A benchmark's output: one JSON document with fixed field names, or a table.
 
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ impl Latencies {
     }
 }
 
-/// The document. A figure that a benchmark does not measure is left out.
+/// The output document. Values that a benchmark does not measure are omitted.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Report {
     pub(crate) benchmark: &'static str,
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn unmeasured_figures_are_left_out_of_the_document() {
+    fn unmeasured_values_are_omitted_from_the_document() {
         let report = Report::new(
             "control",
             10,

@@ -1,4 +1,4 @@
-//! What the server used, from its own metrics.
+//! The server's CPU and memory use, read from its metrics.
 
 use std::time::Duration;
 
@@ -56,7 +56,7 @@ struct Usage {
 /// Largest metrics page that is read.
 const PAGE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// Asks `address`; none when there is no answer within 5 s, or the figures are missing.
+/// Reads the metrics at `address`. Returns `None` if there is no answer within 5 s, or the metrics are missing.
 async fn usage(address: &str, credentials: &Credentials) -> Option<Usage> {
     let ask = async {
         let (scheme, address) =
@@ -66,7 +66,7 @@ async fn usage(address: &str, credentials: &Credentials) -> Option<Usage> {
             "https" => credentials.secure(stream, address.rsplit_once(':')?.0).await?,
             _ => Stream::plain(stream),
         };
-        // Whoever listens at the default address gets no token.
+        // The token is not sent to the default address, where any process may be listening.
         let token = credentials.token().filter(|_| !scheme.is_empty());
         let shown = token
             .map(|token| format!("Authorization: Bearer {}\r\n", token.reveal()))

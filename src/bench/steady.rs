@@ -1,5 +1,5 @@
-//! `bench topics`, an open loop: every message has a moment at which it is due, whatever became of those before it. Latency
-//! counts from that moment, so a server that stalls is charged for all that had to wait.
+//! `bench topics`, an open-loop load: every message has a scheduled send time, independent of earlier messages. Latency is measured
+//! from that time, so a stall is charged to every message that had to wait.
 
 use std::{
     sync::{
@@ -131,7 +131,7 @@ type Sent = mpsc::Receiver<(u64, Result<Pending, Error>)>;
 fn send(producers: Vec<Producer>, values: Values, schedule: Schedule) -> Result<Sent, Failure> {
     let (sender, sent) = mpsc::channel(IN_FLIGHT_MAX);
     let runtime = Handle::current();
-    thread::Builder::new().name("pace".to_owned()).spawn(move || {
+    thread::Builder::new().name("throttle".to_owned()).spawn(move || {
         for (number, producer) in (0..schedule.end).zip(producers.iter().cycle()) {
             let due = schedule.due(number);
             thread::sleep(due.saturating_duration_since(Instant::now()));
@@ -178,10 +178,12 @@ async fn receive(
         let number = Stamp::of(&message.value).number;
         let next = &mut next_of_topic[(number % topics) as usize];
         if number > *next {
-            let words = format!("message {number} came, and {next} of the same topic did not");
-            return Err(Failure::new(Code::ProofFailed, words, "geminga policy get"));
+            let words = format!(
+                "message {number} arrived, but message {next} of the same topic is missing"
+            );
+            return Err(Failure::new(Code::CheckFailed, words, "geminga policy get"));
         }
-        // What comes again after a broken stream counts once.
+        // A redelivery after a broken stream is counted only once.
         if number == *next {
             schedule.record(number, &mut latencies);
             *next += topics;

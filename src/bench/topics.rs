@@ -1,4 +1,4 @@
-//! The topics of one bench: made before it, and deleted after it however it ends.
+//! The topics of one benchmark: created before it, and deleted after it however it ends.
 
 use std::{cell::OnceCell, future::ready};
 
@@ -69,7 +69,7 @@ async fn create(client: &Client, topic: &str, segments: u32) -> Result<(), Error
     client.admin().create_topic(&topic_name(topic)?, segments).await.map(drop)
 }
 
-/// Goes on past a refusal, but does not wait for a missing server once a topic.
+/// Continues after a refusal, but does not wait for an unreachable server once per topic.
 async fn delete(client: &Client, topics: &[String]) -> Result<(), String> {
     let deletions = topics.iter().map(async |topic| {
         match client.admin().delete_topic(&topic_name(topic)?).await {

@@ -1,4 +1,4 @@
-//! What a bench sends: values that begin with a moment and a number.
+//! The values that a benchmark sends: each starts with a timestamp and a message number.
 
 use std::time::Duration;
 

@@ -14,11 +14,11 @@ use super::{
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AuthCommand {
-    /// Show whom the server takes you for, and your grants.
+    /// Show the principal that the server authenticates you as, and your grants.
     Whoami,
-    /// Say whether somebody may do something once auth.mode is on, and why. Exit code 4: no.
+    /// Check whether a principal may perform an action when auth.mode is on, and show why. Exit code 4 means no.
     Can {
-        /// A principal, or `i`.
+        /// A principal, or `i` for yourself.
         who: String,
         /// publish, consume, subscribe, lookup, list, describe, create, delete, configure, operate or grant.
         #[arg(value_parser = Action::parse)]
@@ -26,7 +26,7 @@ pub(crate) enum AuthCommand {
         /// A scope, as in geminga grant add.
         #[arg(value_parser = Scope::parse)]
         what: Scope,
-        /// A group that the principal's tokens name, as group:ISSUER:NAME; may be repeated.
+        /// A group listed in the principal's tokens, as group:ISSUER:NAME; may be repeated.
         #[arg(long, value_parser = Principal::parse)]
         group: Vec<Principal>,
     },
@@ -34,17 +34,17 @@ pub(crate) enum AuthCommand {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum GrantCommand {
-    /// Give a principal a role on a scope.
+    /// Grant a principal a role on a scope.
     Add(GrantArgs),
-    /// Take a grant back, also from streams that are open.
+    /// Revoke a grant. This also affects open streams.
     #[command(alias = "remove")]
     Rm(GrantArgs),
-    /// List the grants within a scope that you are admin of; geminga auth whoami has your own.
+    /// List the grants within a scope that you administer; geminga auth whoami shows your own.
     #[command(alias = "list")]
     Ls {
         #[arg(default_value = "/", value_parser = Scope::parse)]
         scope: Scope,
-        /// Only those of this principal.
+        /// Only the grants of this principal.
         #[arg(long, value_parser = Principal::parse)]
         principal: Option<Principal>,
     },
@@ -62,20 +62,20 @@ pub(crate) struct GrantArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenCommand {
-    /// Make a token and print it, this once.
+    /// Create a token and print it. It is shown only once.
     Create {
         /// user:NAME, or user:TENANT/NAME: a user that the tenant's admins manage, with rights only in that tenant.
         #[arg(value_parser = Principal::parse)]
         user: Principal,
-        /// How long it counts, such as 90d. Default: until it is revoked.
+        /// Lifetime of the token, such as 90d. Default: valid until it is revoked.
         #[arg(long, value_name = "TIME")]
         valid: Option<Period>,
     },
-    /// End a token and its streams.
+    /// Revoke a token and close its streams.
     Revoke {
         #[arg(value_parser = Principal::parse)]
         user: Principal,
-        /// As geminga token ls shows it.
+        /// The token's hash, as geminga token ls shows it.
         hash: String,
     },
     /// List tokens by their hashes.
@@ -83,7 +83,7 @@ pub(crate) enum TokenCommand {
     Ls {
         #[arg(value_parser = Principal::parse)]
         user: Option<Principal>,
-        /// Only those of this tenant's users; that tenant's admins may list them.
+        /// Only the tokens of this tenant's users; the tenant's admins may list them.
         #[arg(long, value_parser = TenantName::parse, conflicts_with = "user")]
         tenant: Option<TenantName>,
     },
@@ -91,20 +91,20 @@ pub(crate) enum TokenCommand {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PrincipalCommand {
-    /// List users, and other principals about which something is stored.
+    /// List users, and other principals that have a stored record.
     #[command(alias = "list")]
     Ls {
         /// Only this tenant's users; that tenant's admins may list them.
         #[arg(long, value_parser = TenantName::parse)]
         tenant: Option<TenantName>,
     },
-    /// Lock a principal out, whatever it shows; of a group, switch its grants off.
+    /// Disable a principal, whatever credentials it presents. For a group, disable its grants.
     Disable(Named),
-    /// Let it in again.
+    /// Enable a disabled principal.
     Enable(Named),
-    /// Make void all its tokens and certificates that were issued until now.
+    /// Invalidate all tokens and certificates issued to a principal until now.
     Void(Named),
-    /// Forget it, with its tokens and grants.
+    /// Delete a principal with its tokens and grants.
     #[command(alias = "delete")]
     Rm(Named),
 }
@@ -130,7 +130,7 @@ fn principal_row(principal: &pb::Principal) -> Value {
     json!({"name": principal.name, "disabled": principal.disabled, "tokens": principal.tokens.len(), "void_before": void_before})
 }
 
-/// A mistyped name must not pass for a right that was taken back.
+/// Fails if nothing was removed, so that a mistyped name does not look like a successful revocation.
 fn removed(existed: bool, kind: &str, name: impl std::fmt::Display) -> Result<(), Failure> {
     if !existed {
         return Err(Failure::new(
@@ -156,7 +156,7 @@ pub(crate) async fn auth(command: AuthCommand, global: &Global) -> Result<(), Fa
                 output::list(global.output, &GRANT_COLUMNS, &grants)?;
             }
             if !me.problem.is_empty() {
-                output::note(&format!("what you showed does not count: {}", me.problem));
+                output::note(&format!("your credentials are invalid: {}", me.problem));
             }
             Ok(())
         }

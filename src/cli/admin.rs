@@ -1,4 +1,4 @@
-//! `geminga tenant|namespace|topic create|ls|describe|update|delete`, and a look into a topic.
+//! `geminga tenant|namespace|topic create|ls|describe|update|delete`, and commands that inspect a topic.
 
 use clap::{Subcommand, ValueEnum};
 use geminga_client::{Partitioner, Position, StoredRecord, TenantName, namespace_name, topic_name};
@@ -22,22 +22,22 @@ const TOPIC: [&str; 6] = ["name", "segments", "partitioner", "created_at", "id",
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TenantCommand {
-    /// Create a tenant; created twice is no error.
+    /// Create a tenant. Succeeds if it already exists.
     Create { name: String },
     /// List tenants.
     #[command(alias = "list")]
     Ls,
     /// Show one tenant.
     Describe { name: String },
-    /// Delete an empty tenant, with the grants within it and its users.
+    /// Delete an empty tenant, with its grants and users.
     Delete { name: String },
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum NamespaceCommand {
-    /// Create a namespace; created twice alike is no error.
+    /// Create a namespace. Succeeds if it already exists with the same settings.
     Create {
-        /// tenant/namespace, or a namespace of public.
+        /// TENANT/NAMESPACE, or a namespace in the tenant public.
         name: String,
         /// Whether a missing topic is created on first use.
         #[arg(long)]
@@ -57,24 +57,25 @@ pub(crate) enum NamespaceCommand {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TopicCommand {
-    /// Create a topic; created twice alike is no error.
+    /// Create a topic. Succeeds if it already exists with the same settings.
     Create {
-        /// tenant/namespace/topic, or a topic of public/default.
+        /// TENANT/NAMESPACE/TOPIC, or a topic in public/default.
         name: String,
-        /// The number of segments (partitions). Each has an equal share of the keys, and is an ordered log of its own.
+        /// The number of segments (partitions). Each is an ordered log with an equal share of the keys.
         #[arg(long, visible_alias = "partitions", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
         segments: u32,
-        /// How a key finds its segment.
+        /// The partitioner, which maps keys to segments.
         #[arg(long, value_enum, default_value_t = PartitionerArg::Ranges)]
         partitioner: PartitionerArg,
     },
-    /// Switch a topic to Kafka's partitioner, or give such a topic more segments. Keys move: order per key does not hold across the change.
+    /// Switch a topic to Kafka's partitioner, or add segments (partitions) to such a topic. Keys move: order per key does not hold
+    /// across the change.
     ///
-    /// What is stored stays where it is, so a key's new messages may be consumed before its old ones. Where that matters, stop the
-    /// producers and let the subscriptions finish first. Segments cannot be taken away again.
+    /// Stored messages do not move, so a key's new messages may be consumed before its old ones. If that matters, stop the
+    /// producers and let the subscriptions catch up first. Segments cannot be removed later.
     Update {
         name: String,
-        /// How many there are to be in all.
+        /// The new total number of segments.
         #[arg(long, visible_alias = "partitions", value_parser = clap::value_parser!(u32).range(1..))]
         #[arg(required_unless_present = "partitioner")]
         segments: Option<u32>,
@@ -85,34 +86,35 @@ pub(crate) enum TopicCommand {
     /// List the topics of a namespace.
     #[command(alias = "list")]
     Ls {
-        /// Default: public/default; if you may not list that, the namespaces that you may list.
+        /// Default: public/default; if you may not list that, all namespaces that you may list.
         namespace: Option<String>,
     },
     /// Show one topic with its segments.
     Describe { name: String },
     /// Show which broker serves each segment.
     Where { name: String },
-    /// Print messages as they are stored, without a subscription and without a trace in any.
+    /// Print stored messages without a subscription. No subscription is affected.
     Peek {
         name: String,
-        /// earliest, latest, an offset, a time such as 2026-01-31T12:00:00Z, or a span back such as 15m-ago.
+        /// earliest, latest, an offset, a time such as 2026-01-31T12:00:00Z, or a relative time such as 15m-ago.
         #[arg(long, default_value = "earliest", value_parser = args::position)]
         from: Position,
         /// Only this segment. Default: all of them.
         #[arg(long)]
         segment: Option<u32>,
-        /// At most so many a segment.
+        /// Maximum messages per segment.
         #[arg(short = 'n', long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
         count: u32,
     },
-    /// Keep the latest message of each key for compacted readers: what is stored by now, on every segment.
+    /// Compact every segment up to its current end: compacted readers then get only the latest message of each key.
     ///
-    /// Messages stay where they are for everybody else. A key whose latest message is empty is gone for compacted readers.
+    /// Other readers and consumers still get every message. If a key's latest message is empty (a tombstone), compacted readers no
+    /// longer see the key.
     Compact { name: String },
-    /// Delete a topic with its messages and subscriptions. Typed in a terminal, it asks first; in a script it does not.
+    /// Delete a topic with its messages and subscriptions. Asks for confirmation when typed in a terminal, but not in a script.
     Delete {
         name: String,
-        /// Do not ask.
+        /// Do not ask for confirmation.
         #[arg(short, long)]
         yes: bool,
     },
@@ -120,9 +122,9 @@ pub(crate) enum TopicCommand {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum PartitionerArg {
-    /// By ranges of its murmur3 hash.
+    /// By ranges of the key's murmur3 hash.
     Ranges,
-    /// As Kafka's Java client does. Such a topic can gain segments.
+    /// Like Kafka's Java client. Segments can be added to such a topic later.
     Kafka,
 }
 
@@ -221,7 +223,7 @@ pub(crate) async fn topic(command: TopicCommand, global: &Global) -> Result<(), 
             };
             output::page(global.output, &TOPIC, &topic_row(&updated, false))?;
             output::note(
-                "keys move and what is stored stays: order per key does not hold across the change",
+                "keys move to other segments and stored messages stay: order per key does not hold across the change",
             );
         }
         TopicCommand::Ls { namespace } => {

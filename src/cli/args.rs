@@ -1,4 +1,4 @@
-//! Values of flags that several commands have.
+//! Parsers for flag values that several commands share.
 
 use clap::ValueEnum;
 use geminga_client::{Client, Position, Start, topic_name};
@@ -9,7 +9,7 @@ use geminga_runtime::{
 
 use super::{exit::Failure, output};
 
-/// Where a new subscription begins.
+/// The start position of a new subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum From {
     Earliest,
@@ -40,17 +40,17 @@ fn counted(text: &str, unit_ms: u64) -> Result<u64, String> {
     }
 }
 
-/// `90s`, `2m`; a bare number is of seconds.
+/// `90s`, `2m`; a bare number means seconds.
 pub(crate) fn seconds(text: &str) -> Result<u64, String> {
     counted(text, 1_000)
 }
 
-/// `5ms`, `1s`; a bare number is of milliseconds.
+/// `5ms`, `1s`; a bare number means milliseconds.
 pub(crate) fn milliseconds(text: &str) -> Result<u64, String> {
     counted(text, 1)
 }
 
-/// `64KiB`, `1MB`; a bare number is of bytes.
+/// `64KiB`, `1MB`; a bare number means bytes.
 pub(crate) fn bytes(text: &str) -> Result<usize, String> {
     let size: ByteSize = text.parse().map_err(|error| format!("{error}"))?;
     usize::try_from(size.0).map_err(|_| format!("{text:?} is too large"))
@@ -68,7 +68,9 @@ pub(crate) fn position(text: &str) -> Result<Position, String> {
         return match since_1970(offset) {
             Some((ms, unit)) => {
                 let time = output::time(ms);
-                Err(format!("this is no offset but a time in {unit} since 1970: write {time}"))
+                Err(format!(
+                    "this looks like a time in {unit} since 1970, not an offset: write {time}"
+                ))
             }
             None => Ok(Position::Offset(offset)),
         };
@@ -93,8 +95,8 @@ fn since_1970(number: u64) -> Option<(u64, &'static str)> {
     }
 }
 
-/// Checks that an offset exists in the topic, or is the next one. From one beyond the end a reader would wait, and a subscription
-/// would skip messages, without a word.
+/// Checks that an offset exists in the topic, or is the next one. Given an offset beyond the end, a reader would silently wait, and
+/// a subscription would silently skip messages.
 ///
 /// # Errors
 /// An offset beyond the end of every segment; a refusal.
@@ -136,7 +138,7 @@ pub(crate) fn time_ms(text: &str) -> Result<u64, String> {
         let example = meant.as_deref().unwrap_or("2026-01-31T12:00:00Z");
         format!("expected a time such as {example}")
     })?;
-    u64::try_from(time.as_millisecond()).map_err(|_| "a time before 1970".to_owned())
+    u64::try_from(time.as_millisecond()).map_err(|_| "the time must not be before 1970".to_owned())
 }
 
 /// `NAME=VALUE`; the value may be empty, and may contain `=`.
@@ -165,7 +167,7 @@ pub(crate) fn backoff(text: &str) -> Result<Backoff, String> {
     };
     let backoff = Backoff { first_ms: parse(first)?, max_ms: parse(max)? };
     if backoff.max_ms < backoff.first_ms {
-        return Err("the longest pause is shorter than the first one".into());
+        return Err("the maximum backoff must not be shorter than the initial backoff".into());
     }
     Ok(backoff)
 }

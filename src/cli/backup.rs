@@ -1,5 +1,5 @@
-//! `geminga backup` and `geminga restore`: the metadata store's backups, and the way back when it was lost. They work on the store itself,
-//! with a broker's settings, since without it no broker answers.
+//! `geminga backup` and `geminga restore`: backups of the metadata store, and disaster recovery when it is lost. Both access the
+//! store directly, with a broker's settings, because brokers cannot serve without it.
 
 mod in_place;
 
@@ -41,9 +41,9 @@ use crate::{
     settings::{BrokerFlags, Effective, Reader},
 };
 
-/// Pause between two looks at which bookies are there.
+/// The interval between checks for registered bookies.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// How long bookies are waited for without which nothing is lost: nobody serves meanwhile.
+/// The time to wait for bookies that are not needed to avoid data loss. The cluster does not serve meanwhile.
 const SPARE_AWAITED: Duration = Duration::from_secs(15);
 
 #[derive(Debug, clap::Args)]
@@ -54,20 +54,20 @@ pub(crate) struct BackupArgs {
 
 #[derive(Debug, Subcommand)]
 enum BackupCommand {
-    /// Write a backup of the metadata store now, to object storage or into a file.
+    /// Back up the metadata store now, to object storage or to a file.
     Now {
-        /// The file to write; none: where brokers write theirs.
+        /// The file to write. Default: the object storage that brokers write their backups to.
         file: Option<PathBuf>,
         #[command(flatten)]
         flags: BrokerFlags,
     },
-    /// List the backups in object storage, the newest first.
+    /// List the backups in object storage, newest first.
     #[command(alias = "list")]
     Ls {
         #[command(flatten)]
         flags: BrokerFlags,
     },
-    /// Read a backup whole, and say what it has.
+    /// Read a whole backup, check it, and summarize its contents.
     Verify {
         /// A file, a name from `geminga backup ls`, or `latest`.
         #[arg(default_value = "latest")]
@@ -85,19 +85,19 @@ pub(crate) struct RestoreArgs {
     /// A file, a name from `geminga backup ls`, or `latest`.
     #[arg(required_unless_present = "in_place")]
     backup: Option<String>,
-    /// The metadata store was restored by its own tools: make what is there fit to the bookies.
+    /// The metadata store was restored with its own tools: reconcile its contents with the bookies.
     #[arg(long, conflicts_with = "backup")]
     in_place: bool,
-    /// Restore in place although no bookie says that the metadata store is old: all brokers and bookies start again.
+    /// Restore in place even though no bookie reports that the metadata store is out of date. All brokers and bookies restart.
     #[arg(long, conflicts_with = "backup")]
     yes: bool,
-    /// Only say what the backup has.
+    /// Only show the backup's contents.
     #[arg(long)]
     dry_run: bool,
-    /// How long to wait for bookies without which messages could be lost, such as 10m; a bare number is of seconds.
+    /// Time to wait for bookies that may hold the only copy of messages, such as 10m; a bare number means seconds.
     #[arg(long, default_value = "5m", value_name = "TIME", value_parser = args::seconds)]
     wait: u64,
-    /// Go on where acknowledged messages may be lost, since too many bookies are gone for good.
+    /// Continue although acknowledged messages may be lost, because too many bookies are permanently gone.
     #[arg(long)]
     accept_loss: bool,
     #[command(flatten)]
@@ -106,12 +106,12 @@ pub(crate) struct RestoreArgs {
 
 #[derive(Debug, Subcommand)]
 enum RestoreCommand {
-    /// Let deleted data go again: what the restore reported is as it should be.
+    /// Confirm the result of the restore, so that deleted data can be removed again.
     Confirm {
         #[command(flatten)]
         flags: BrokerFlags,
     },
-    /// Show how far a restore is.
+    /// Show the progress of a restore.
     Status {
         #[command(flatten)]
         flags: BrokerFlags,
@@ -131,7 +131,7 @@ fn failed(error: &BackupFileError) -> Failure {
         BackupFileError::Url(_) => (Code::Usage, SHOW),
         BackupFileError::Refused { .. } => (Code::Refused, SHOW),
         BackupFileError::NotFound { .. } => (Code::NotFound, LS),
-        BackupFileError::Unusable(_) => (Code::ProofFailed, LS),
+        BackupFileError::Unusable(_) => (Code::CheckFailed, LS),
     };
     Failure::new(code, error.to_string(), next)
 }
@@ -156,7 +156,7 @@ fn unanswered(error: &StoreError) -> Failure {
     Failure::new(Code::Unavailable, error.to_string(), SHOW)
 }
 
-/// Where the backups of this cluster lie; without an id that of the only one there is.
+/// The location of this cluster's backups. Without a cluster id, that of the only cluster that has backups.
 async fn storage(
     settings: &Effective,
     store: &SharedStore,
@@ -176,7 +176,7 @@ async fn storage(
             match &all[..] {
                 [only] => only.clone(),
                 [] => {
-                    let why = format!("there is no cluster's backup at {url}");
+                    let why = format!("no cluster has a backup at {url}");
                     return Err(Failure::new(Code::NotFound, why, SHOW));
                 }
                 several => {
@@ -305,7 +305,7 @@ async fn write_file(file: &Path, reader: BackupReader) -> Result<(), Failure> {
     let mut start = Vec::new();
     let found = File::open(file).and_then(|there| there.take(4).read_to_end(&mut start));
     if found.is_ok_and(|bytes| bytes > 0) && start != zstd::zstd_safe::MAGICNUMBER.to_le_bytes() {
-        let why = format!("{} is there, and is no backup: name another file", file.display());
+        let why = format!("{} exists and is not a backup: name another file", file.display());
         return Err(Failure::new(Code::Refused, why, "geminga backup now --help"));
     }
     let part = file.with_extension("part");
@@ -351,7 +351,7 @@ pub(crate) async fn restore(args: RestoreArgs, global: &Global) -> Result<(), Fa
         }
         None => None,
     };
-    // Whatever can be refused is so before the cluster stops for it.
+    // Run every check that can fail before the restore stops the cluster.
     let quorum = roles::quorum(&settings)?;
     must_exist(&settings, settings.text("tier.url").map(|url| ("tier.url", url)))?;
     let random = Random::from_os();
@@ -361,7 +361,7 @@ pub(crate) async fn restore(args: RestoreArgs, global: &Global) -> Result<(), Fa
     let begun = restore::begin(&store, &random, backup.as_ref()).await;
     let cluster = begun.map_err(|error| not_restored(&error))?;
     output::note(&format!(
-        "the cluster becomes generation {}; bookies start again by themselves, and join it",
+        "the cluster moves to generation {}; bookies restart automatically and join it",
         cluster.generation
     ));
     let cold = roles::broker::cold_storage(&settings, &cluster.id)?;
@@ -410,13 +410,15 @@ fn show(report: &Report, global: &Global) -> Result<(), Failure> {
     }
     if report.problems.is_empty() {
         if !is_known {
-            output::note("messages may be lost that the restore cannot count");
+            output::note("messages may have been lost, and the restore cannot count them");
         }
-        output::note("the cluster serves; once all is as it should be: geminga restore confirm");
+        output::note(
+            "the cluster is serving; after you have checked it, run: geminga restore confirm",
+        );
         return Ok(());
     }
-    let why = format!("{} segments could not be brought back yet", report.problems.len());
-    Err(Failure::new(Code::NotReady, why, "the same command again, once more bookies are there"))
+    let why = format!("{} segments could not be restored yet", report.problems.len());
+    Err(Failure::new(Code::NotReady, why, "the same command again, once more bookies are running"))
 }
 
 /// Waits until all bookies are part of the generation, or the time is over and few enough are missing. Returns how many are.
@@ -428,7 +430,7 @@ async fn wait_for_bookies(
     let wait = Duration::from_secs(args.wait);
     let needed = quorum.ensemble() - quorum.vacant_max();
     let began = Instant::now();
-    let (mut deadline, mut told) = (began + wait, Vec::new());
+    let (mut deadline, mut reported) = (began + wait, Vec::new());
     loop {
         let Away { missing, lost, there } =
             restore::away(store).await.map_err(|error| not_restored(&error))?;
@@ -437,15 +439,15 @@ async fn wait_for_bookies(
         if missing.is_empty() && may_go_on && there >= needed {
             return Ok(away);
         }
-        if missing != told {
+        if missing != reported {
             let whom = match missing.is_empty() {
                 true => format!("{} more bookies", needed.saturating_sub(there)),
                 false => missing.join(", "),
             };
             output::note(&format!(
-                "waits for {whom}, at most {wait:?} (--wait); nothing is served meanwhile"
+                "waiting for {whom}, at most {wait:?} (--wait); nothing is served meanwhile"
             ));
-            told.clone_from(&missing);
+            reported.clone_from(&missing);
         }
         let are_spare = away < quorum.ack() && there >= needed && !args.accept_loss;
         if Instant::now() < if are_spare { deadline.min(began + SPARE_AWAITED) } else { deadline } {
@@ -455,13 +457,13 @@ async fn wait_for_bookies(
         let missing_ones = missing.join(", ");
         if !may_go_on {
             let why = format!(
-                "{away} bookies are missing or have lost their disks, and may have what nobody else has: start them ({missing_ones}); if they are gone for good, --accept-loss goes on without them"
+                "{away} bookies are missing or have lost their disks, and may hold the only copy of some messages: start them ({missing_ones}); if they are permanently gone, --accept-loss continues without them"
             );
             return Err(Failure::new(Code::NotReady, why, "the same command again"));
         }
         if args.accept_loss && !missing.is_empty() {
             output::note(&format!(
-                "gives up {missing_ones}: new bookies may take their names; if one returns after all, only another restore into an empty metadata store brings its messages back"
+                "giving up {missing_ones}: new bookies may reuse their names; if one returns later, only another restore into an empty metadata store recovers its messages"
             ));
             let given_up = restore::give_up(store, &missing, SystemClock.now().0).await;
             given_up.map_err(|error| not_restored(&error))?;
@@ -469,10 +471,10 @@ async fn wait_for_bookies(
             continue;
         }
         if there < needed {
-            let why = format!("{there} bookies are there, and {needed} are needed: start more");
+            let why = format!("{there} bookies are running, and {needed} are needed: start more");
             return Err(Failure::new(Code::NotReady, why, "the same command again"));
         }
-        output::note(&format!("goes on without {missing_ones}"));
+        output::note(&format!("continuing without {missing_ones}"));
         return Ok(away);
     }
 }

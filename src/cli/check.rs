@@ -1,4 +1,4 @@
-//! `geminga cluster check`: messages through the server and back, as proof that it works end to end.
+//! `geminga cluster check`: an end-to-end health check that publishes messages and consumes them again.
 //!
 //! ```text
 //! connect ─► topic ─► subscription ─► publish ─► consume ─► accept ─► clean up (always, once a subscription was asked for)
@@ -35,13 +35,13 @@ const TOPIC: &str = "geminga-check";
 const HEADER: &str = "geminga-check";
 /// TTL of messages on the check's own topic: it settles what the subscription of a killed run left.
 const TTL_MS: u64 = 3_600_000;
-/// How long settled messages are kept on the check's own topic.
+/// The retention of settled messages on the check's own topic.
 const RETENTION_MS: u64 = 60_000;
 /// Time for one attempt of a call.
 const ATTEMPT: Duration = Duration::from_secs(10);
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(250);
-/// How often a step that takes long reports what it waits for.
+/// The interval between progress notes of a slow step.
 const WORD_EVERY: Duration = Duration::from_secs(5);
 /// Time for cleaning up, beyond the timeout.
 const CLEAN_UP: Duration = Duration::from_secs(10);
@@ -53,14 +53,14 @@ repeated, 3 and 4 the topic is missing or the server refused";
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct CheckArgs {
-    /// An existing topic to publish to; whoever else consumes it gets these messages too. Default: a topic for checks,
-    /// public/default/geminga-check, created if it is missing, whose messages go within the hour.
+    /// An existing topic to publish to; its other consumers also get the test messages. Default: public/default/geminga-check,
+    /// which is created if it is missing and whose messages expire within an hour.
     #[arg(long)]
     topic: Option<String>,
-    /// How many messages go through.
+    /// Number of test messages.
     #[arg(long, default_value_t = 10, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=100_000))]
     messages: u32,
-    /// How long all of it may take. A cluster that is still starting is asked again until then.
+    /// Timeout for the whole check. Requests to a cluster that is still starting are retried until then.
     #[arg(long, default_value = "1m", value_name = "TIME")]
     timeout: Period,
 }
@@ -246,7 +246,7 @@ impl Check {
         let verdict = judge.verdict();
         let peek = format!("geminga topic peek {topic} --from latest");
         if verdict.is_wrong() {
-            return Err(Failure::new(Code::ProofFailed, verdict.to_string(), peek));
+            return Err(Failure::new(Code::CheckFailed, verdict.to_string(), peek));
         }
         if verdict.missing > 0 {
             let words = format!("{verdict} within {}", Period(self.timeout));
@@ -278,16 +278,16 @@ impl Check {
             let next = cursor.map_or(0, |cursor| cursor.mark_delete_next);
             if next <= received.id.offset {
                 let words = format!(
-                    "segment {segment} was accepted up to offset {}, but its cursor stands at {next}",
+                    "segment {segment} was accepted up to offset {}, but its cursor is at {next}",
                     received.id.offset
                 );
-                return Err(Failure::new(Code::ProofFailed, words, bookies));
+                return Err(Failure::new(Code::CheckFailed, words, bookies));
             }
         }
         Ok(((), "durable on the server".into()))
     }
 
-    /// Deletes the subscription. If that fails the user is told, but the cluster is not called unhealthy.
+    /// Deletes the subscription. A failure is reported to the user, but does not make the check fail.
     async fn clean_up(&self, client: &Client, steps: &mut Steps) {
         let (topic, name) = (&self.topic, &self.subscription);
         let admin = client.admin();
@@ -303,7 +303,7 @@ impl Check {
         let deleted = timeout(CLEAN_UP, steps.take("clean up", deleted)).await;
         if !matches!(deleted, Ok(Ok(()))) {
             output::note(&format!(
-                "the subscription stays; delete it: geminga sub delete {topic} {name}"
+                "the subscription was not deleted; delete it: geminga sub delete {topic} {name}"
             ));
         }
     }
@@ -314,21 +314,21 @@ impl Check {
 
     /// Repeats a question until it has an answer that another attempt would not change, or the time is over.
     async fn again<T>(&self, ask: impl AsyncFn() -> Result<T, Error>) -> Result<T, Failure> {
-        let mut told = String::new();
+        let mut reported = String::new();
         loop {
             let error = match timeout_at(self.deadline, ask()).await {
                 Ok(Ok(answer)) => return Ok(answer),
                 Ok(Err(error)) if error.retry() == Retry::Never => return Err(error.into()),
                 Ok(Err(error)) => error,
-                Err(_) => return Err(self.late(&told)),
+                Err(_) => return Err(self.late(&reported)),
             };
             let words = error.to_string();
             if Instant::now() + PAUSE >= self.deadline {
                 return Err(self.late(&words));
             }
-            if words != told {
-                output::note(&format!("not yet, asking again: {words}"));
-                told = words;
+            if words != reported {
+                output::note(&format!("not yet available, retrying: {words}"));
+                reported = words;
             }
             sleep(PAUSE).await;
         }

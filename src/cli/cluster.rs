@@ -1,4 +1,4 @@
-//! `geminga broker|bookie|cluster|ledger`: runs the roles, and answers an operator's questions about them.
+//! `geminga broker|bookie|cluster|ledger`: runs the roles, and lets an operator inspect and drain them.
 
 use std::time::Duration;
 
@@ -32,10 +32,10 @@ pub(crate) enum BrokerCommand {
     /// List the registered brokers.
     #[command(alias = "list")]
     Ls,
-    /// Have a broker give its topics to the others, without an error at any client.
+    /// Drain a broker: move its topics to the other brokers, without client errors.
     Drain {
         id: String,
-        /// Take the wish back: it gets its share again.
+        /// Cancel the drain: the broker gets its share of topics again.
         #[arg(long)]
         cancel: bool,
     },
@@ -51,14 +51,14 @@ pub(crate) struct BookieArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BookieCommand {
-    /// List every bookie that has ever joined and was not removed.
+    /// List every bookie that has joined the cluster and was not removed.
     #[command(alias = "list")]
     Ls,
-    /// Move a bookie's ledgers away for good; shows how far that is. Its volume may go when it is proven that no ledger
-    /// names it any more.
+    /// Drain (decommission) a bookie: move its ledgers to other bookies, and show the progress. Keep its volume until the drain has
+    /// confirmed that no ledger references it.
     Drain {
         id: String,
-        /// Take the wish back.
+        /// Cancel the drain.
         #[arg(long)]
         cancel: bool,
     },
@@ -72,21 +72,21 @@ pub(crate) struct OperatorArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Show the cluster in figures.
+    /// Show the cluster's status and statistics.
     Status,
-    /// Wait until so many members are there.
+    /// Wait until the given numbers of brokers and bookies are available.
     Wait {
-        /// Registered brokers.
+        /// Number of registered brokers to wait for.
         #[arg(long, default_value_t = 1)]
         brokers: u32,
-        /// Bookies that take entries.
+        /// Number of writable bookies to wait for.
         #[arg(long, default_value_t = 3)]
         bookies: u32,
-        /// How long to wait, such as 2m; a bare number is of seconds.
+        /// Timeout, such as 2m; a bare number means seconds.
         #[arg(long, default_value = "60s", value_name = "TIME", value_parser = args::seconds)]
         timeout: u64,
     },
-    /// Publish, consume and accept messages through the server, and say how long each step took.
+    /// Check the cluster end to end: publish, consume and accept messages, and show how long each step took.
     Check(check::CheckArgs),
 }
 
@@ -95,10 +95,10 @@ pub(crate) enum LedgerCommand {
     /// List ledgers.
     #[command(alias = "list")]
     Ls {
-        /// Only those of a topic.
+        /// Only the ledgers of this topic.
         #[arg(long)]
         topic: Option<String>,
-        /// Only those that lack copies.
+        /// Only under-replicated ledgers.
         #[arg(long)]
         under_replicated: bool,
     },
@@ -192,15 +192,15 @@ pub(crate) async fn cluster(command: ClusterCommand, global: &Global) -> Result<
     Ok(output::page(global.output, &fields, &cluster_row(&status))?)
 }
 
-/// Asks until the cluster has so many members.
+/// Polls until the cluster has this many brokers and bookies.
 async fn wait(
     brokers: u32,
     bookies: u32,
-    patience: Duration,
+    timeout: Duration,
     global: &Global,
 ) -> Result<pb::Cluster, Failure> {
-    let deadline = Instant::now() + patience;
-    let builder = global.builder_for(&global.server()?)?.wait_for_server(patience);
+    let deadline = Instant::now() + timeout;
+    let builder = global.builder_for(&global.server()?)?.wait_for_server(timeout);
     let admin = builder.build().await.map_err(|error| global.failure(error))?.admin();
     loop {
         let last = match admin.cluster().await {
@@ -294,17 +294,17 @@ fn broker_row(broker: &pb::Broker) -> Value {
     })
 }
 
-/// How far a drain is, and what comes next, for people.
+/// Describes a drain's progress and the next step.
 fn drain_words(drain: &pb::bookie::Drain) -> String {
     let pb::bookie::Drain { bytes_total, bytes_left, ledgers_left, blocked, .. } = drain;
     if drain.proven {
-        return "done: no ledger names it, its volume may go".to_owned();
+        return "done: no ledger references it, its volume can be deleted".to_owned();
     }
     let (left, total) = (output::size(*bytes_left), output::size(*bytes_total));
     let progress = match (ledgers_left, bytes_total) {
         _ if !blocked.is_empty() => blocked.clone(),
-        (0, 0) => "no ledger of it was found so far, and that is being checked".to_owned(),
-        (0, _) => format!("all {total} are copied, and that is being checked"),
+        (0, 0) => "no ledger found on it so far; verifying".to_owned(),
+        (0, _) => format!("all {total} are copied; verifying"),
         (1, _) => format!("1 ledger with {left} of {total} is left to copy"),
         _ => format!("{ledgers_left} ledgers with {left} of {total} are left to copy"),
     };
@@ -397,9 +397,12 @@ mod tests {
         );
         assert_eq!(
             shown(0, 0, false, Format::Table),
-            "all 4.0MiB are copied, and that is being checked; keep its volume"
+            "all 4.0MiB are copied; verifying; keep its volume"
         );
-        assert_eq!(shown(0, 0, true, Format::Table), "done: no ledger names it, its volume may go");
+        assert_eq!(
+            shown(0, 0, true, Format::Table),
+            "done: no ledger references it, its volume can be deleted"
+        );
         assert_eq!(shown(3, 1, false, Format::Json)["ledgers_left"], 3);
     }
 

@@ -1,4 +1,4 @@
-//! `geminga completion`: what a shell needs to complete commands and flags.
+//! `geminga completion`: prints a shell completion script.
 
 use std::io::{self, Write};
 

@@ -1,4 +1,4 @@
-//! `geminga config show`: the settings in force, and where each value comes from.
+//! `geminga config show`: the effective settings, and the source of each value.
 
 use clap::{Subcommand, ValueEnum};
 use serde_json::{Value, json};
@@ -15,7 +15,7 @@ use crate::settings::{AllFlags, Effective, Reader};
 pub(crate) enum ConfigCommand {
     /// Print every setting with its value and its source.
     Show {
-        /// Only those of one role.
+        /// Only the settings of this role.
         #[arg(value_enum)]
         role: Option<Role>,
         #[command(flatten)]

@@ -10,7 +10,7 @@ use super::{
 };
 
 /// Whether a person typed this command. An interactive shell makes it the leader of a process group; a script, even one that runs
-/// on a terminal, does not. `ssh -t` and `kubectl exec -t`, which scripts use too, make it the leader of a session.
+/// on a terminal, does not. `ssh -t` and `kubectl exec -t`, which scripts also use, make it the leader of a session.
 fn is_typed() -> bool {
     let is_job = getpgrp() == getpid() && getsid(None).is_ok_and(|leader| leader != getpid());
     is_job && io::stdin().is_terminal() && io::stderr().is_terminal()

@@ -1,4 +1,4 @@
-//! `geminga consume`: the messages of a subscription, or of a topic without one, one a line.
+//! `geminga consume`: prints the messages of a subscription, or of a topic without one, one per line.
 
 mod pattern;
 mod pipe;
@@ -36,43 +36,44 @@ const QUIET: Duration = Duration::from_millis(300);
 /// Credit per segment for a consumer that stops after some messages.
 const WINDOW_MESSAGES: u64 = 20_000;
 const WINDOW_BYTES: u64 = 8 * 1024 * 1024;
-/// How long a missing dead-letter topic is waited for: it is created a moment after the first reject.
+/// The time to wait for a missing dead-letter topic, which is created shortly after the first reject.
 const DEAD_LETTERS_WAIT: Duration = Duration::from_secs(5);
-/// Silence after which the user is told what `--exit-when-empty` still waits for.
+/// The idle time after which `--exit-when-empty` reports what it is still waiting for.
 const TELL_AFTER: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ConsumeArgs {
-    /// tenant/namespace/topic, or a topic of public/default.
+    /// TENANT/NAMESPACE/TOPIC, or a topic in public/default.
     #[arg(required_unless_present = "pattern")]
     topic: Option<String>,
-    /// The subscription: it remembers what was accepted.
+    /// The subscription, which records the messages that were accepted (acknowledged).
     #[arg(short, long, value_name = "NAME", required_unless_present = "reader")]
     subscription: Option<String>,
-    /// Read without a subscription: nothing is settled, nothing is remembered.
+    /// Read without a subscription: no message is acknowledged, and no position is stored.
     #[arg(long, conflicts_with_all = ["subscription", "kind", "then", "no_ack", "name"])]
     reader: bool,
-    /// With --reader: below the compaction horizon only the latest message of each key, then everything.
+    /// With --reader: read only the latest message of each key up to the compaction horizon, and every message after it.
     #[arg(long, requires = "reader", conflicts_with = "subscription")]
     compacted: bool,
-    /// Instead of a topic: all topics of the namespace whose whole name matches this regular expression, from their first
-    /// message on; also those that come later.
+    /// Instead of one topic, consume all topics in the namespace whose whole name matches this regular expression, from their first
+    /// message. Includes topics that are created later.
     #[arg(long, value_name = "REGEX", conflicts_with_all = ["topic", "reader", "from", "name", "exit_when_empty", "segments"])]
     pattern: Option<String>,
-    /// Of the pattern: tenant/namespace, or a namespace of public.
+    /// The namespace for --pattern: TENANT/NAMESPACE, or a namespace in the tenant public.
     #[arg(long, default_value = "public/default", value_name = "NAMESPACE")]
     namespace: String,
-    /// Create the subscription here if it is missing: earliest or latest. A reader begins here: it also takes an offset, a
-    /// time such as 2026-01-31T12:00:00Z, or a span back such as 15m-ago.
+    /// Create a missing subscription at this position: earliest or latest. With --reader, the start position, which may also be an
+    /// offset, a time such as 2026-01-31T12:00:00Z, or a relative time such as 15m-ago.
     #[arg(long, value_name = "WHERE", value_parser = args::position)]
     from: Option<Position>,
-    /// Create a missing topic without a note. By default --from creates it, where its namespace allows that, and says so.
+    /// Create a missing topic without printing a note. By default --from creates it, if its namespace allows that, and prints a
+    /// note.
     #[arg(long, requires = "from")]
     create_topic: bool,
-    /// Fail if the topic is missing, such as when its name is mistyped.
+    /// Fail if the topic is missing, for example because its name is mistyped.
     #[arg(long, conflicts_with = "create_topic")]
     no_create_topic: bool,
-    /// The type of a subscription that is created.
+    /// The subscription's type, if it has to be created.
     #[arg(long = "type", value_enum)]
     kind: Option<Kind>,
     /// A name for this consumer; it replaces another one of the same name.
@@ -81,48 +82,49 @@ pub(crate) struct ConsumeArgs {
     /// Stop after this many messages.
     #[arg(short = 'n', long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
-    /// What becomes of a message that was printed.
+    /// The action to take on each printed message.
     #[arg(long, value_enum, default_value_t = Then::Accept)]
     then: Then,
-    /// The reason of `--then reject`.
+    /// The reason to record with `--then reject`.
     #[arg(long, default_value = "rejected by geminga consume", value_name = "TEXT")]
     reason: String,
-    /// Do not accept: the messages stay in the backlog. As `--then leave`.
+    /// Do not accept messages: they stay in the backlog. The same as `--then leave`.
     #[arg(long, conflicts_with = "then")]
     no_ack: bool,
-    /// Stop when everything published so far is consumed; of a reader: when everything published before it began is read.
+    /// Stop when everything published so far is consumed. With --reader: when everything published before the start is read.
     #[arg(long)]
     exit_when_empty: bool,
-    /// Stop when nothing came for so long, such as 5s.
+    /// Stop when no message arrives for this long, such as 5s.
     #[arg(long, value_name = "TIME")]
     idle_timeout: Option<Period>,
     /// Only these segments.
     #[arg(long, value_delimiter = ',')]
     segments: Option<Vec<u32>>,
-    /// As one of hundreds or thousands on a shared or key-shared subscription: most of them consume one segment each.
+    /// Use segment affinity, for hundreds or thousands of consumers on a shared or key-shared subscription: most consumers then
+    /// read only one segment each.
     #[arg(long, conflicts_with_all = ["reader", "pattern", "segments"])]
     crowd: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Then {
-    /// It is done.
+    /// Acknowledge the message.
     Accept,
-    /// It stays in the backlog; its attempt does not count.
+    /// Leave the message in the backlog, without counting a delivery attempt.
     Leave,
-    /// It failed: it comes again after the subscription's backoff, until its attempts are over.
+    /// Nack the message: it is redelivered after the subscription's backoff, until it has no attempts left.
     Release,
-    /// It goes to the dead-letter topic.
+    /// Send the message to the dead-letter topic.
     Reject,
 }
 
 pub(crate) async fn run(args: ConsumeArgs, global: &Global) -> Result<(), Failure> {
     if args.kind.is_some() && args.from.is_none() && args.pattern.is_none() {
-        let words = "--type is of a subscription that is created: say where it begins, with --from";
+        let words = "--type applies only when the subscription is created: add --from with its start position";
         return Err(Failure::usage(words, "consume"));
     }
     if args.crowd && args.from.is_some() && args.kind.is_none() {
-        let words = "--from would create an exclusive subscription, which takes no crowd: add --type shared or --type key-shared";
+        let words = "--from would create an exclusive subscription, which does not support `--crowd`: add --type shared or --type key-shared";
         return Err(Failure::usage(words, "consume"));
     }
     // The SDK warns of what it waits out, such as damaged messages.
@@ -143,7 +145,7 @@ pub(crate) async fn run(args: ConsumeArgs, global: &Global) -> Result<(), Failur
             Position::Latest => Start::Latest,
             Position::Offset(_) | Position::TimeMs(_) => {
                 let words =
-                    "a subscription begins at earliest or latest; move it by geminga sub seek";
+                    "a subscription begins at earliest or latest; move it with geminga sub seek";
                 return Err(Failure::usage(words, "consume"));
             }
         };
@@ -215,7 +217,7 @@ impl Source for Subscribed<'_> {
     async fn wait(&mut self, count: u64) -> Result<Next, Failure> {
         let Self { args, subscription, client, consumer } = self;
         let mut idle = Duration::ZERO;
-        let mut told = false;
+        let mut notified = false;
         loop {
             let limit = args.idle_timeout.as_ref().map(|period| period.0.saturating_sub(idle));
             let pause = match (args.exit_when_empty, limit) {
@@ -235,7 +237,8 @@ impl Source for Subscribed<'_> {
             {
                 return Ok(Next::End);
             }
-            if args.exit_when_empty && idle >= TELL_AFTER && !std::mem::replace(&mut told, true) {
+            if args.exit_when_empty && idle >= TELL_AFTER && !std::mem::replace(&mut notified, true)
+            {
                 let segments =
                     client.explain(&consumer.topic().to_string(), subscription, None).await?;
                 output::note(&format!("still waiting: {}", sub::held(&segments)));

@@ -1,4 +1,4 @@
-//! `geminga context`: named servers, kept in a file, so that nobody types addresses.
+//! `geminga context`: named server connections, saved in a file, so that users need not type addresses.
 
 use std::{
     collections::BTreeMap,
@@ -20,23 +20,23 @@ use super::{
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ContextCommand {
-    /// Remember a server and the files of its credentials under a name, or change it; the first one is used from then on.
+    /// Save a server and its credential files under a name, or change them. The first context becomes the current one.
     Set {
         name: String,
         /// http://host:port or https://host:port of any broker; several are separated by commas.
         #[arg(value_name = "URLS")]
         servers: String,
     },
-    /// Use this context from now on.
+    /// Make this context the current one.
     Use { name: String },
     /// List contexts.
     #[command(alias = "list")]
     Ls,
-    /// Forget a context.
+    /// Delete a context.
     Rm { name: String },
 }
 
-/// What the file holds.
+/// The contents of the contexts file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Contexts {
@@ -75,7 +75,7 @@ pub(super) fn current() -> Result<Option<(String, Context)>, Failure> {
 
 pub(crate) fn run(command: ContextCommand, global: &Global) -> Result<(), Failure> {
     let file = file_name(|name| std::env::var_os(name).map(PathBuf::from)).ok_or_else(|| {
-        let words = "there is no place for contexts: neither XDG_CONFIG_HOME nor HOME is set";
+        let words = "cannot locate the contexts file: neither XDG_CONFIG_HOME nor HOME is set";
         Failure::new(Code::Failed, words, "export XDG_CONFIG_HOME=...")
     })?;
     let mut known = load(&file)?;
@@ -89,7 +89,7 @@ pub(crate) fn run(command: ContextCommand, global: &Global) -> Result<(), Failur
             );
             known.current.get_or_insert_with(|| name.clone());
             save(&file, &known)?;
-            output::note(&format!("context {name} is kept in {}", file.display()));
+            output::note(&format!("context {name} is saved in {}", file.display()));
         }
         ContextCommand::Use { name } => {
             if !known.contexts.contains_key(&name) {
@@ -119,7 +119,7 @@ pub(crate) fn run(command: ContextCommand, global: &Global) -> Result<(), Failur
                 known.current = None;
             }
             save(&file, &known)?;
-            output::note(&format!("forgot context {name}"));
+            output::note(&format!("deleted context {name}"));
         }
     }
     Ok(())
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_saved_is_loaded_and_what_is_not_ours_is_an_error() {
+    fn saved_contexts_are_loaded_and_a_foreign_file_is_an_error() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let file = directory.path().join("deep").join("contexts.yaml");
         assert_eq!(load(&file).expect("missing is empty"), Contexts::default());

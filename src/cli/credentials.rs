@@ -1,4 +1,4 @@
-//! How client commands prove who they are. A token is never a flag's value: the list of processes would show it.
+//! Credentials for client commands. A token is never a flag's value, because the process list would show it.
 
 use std::{io, path::PathBuf};
 
@@ -19,19 +19,19 @@ const HEADING: &str = "Credentials, for client commands";
 #[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Credentials {
-    /// File with the token. A token in GEMINGA_TOKEN wins over this flag's variable.
+    /// File with the token. GEMINGA_TOKEN takes precedence over this flag's environment variable.
     #[arg(long, global = true, env = TOKEN_FILE_VARIABLE, value_name = "FILE", help_heading = HEADING)]
     token_file: Option<PathBuf>,
-    /// CAs (PEM) that the certificate of an https:// server may be of. Default: those of the system.
+    /// CA certificates (PEM) that verify an https:// server. Default: the system's CAs.
     #[arg(long, global = true, env = "GEMINGA_CA_FILE", value_name = "FILE", help_heading = HEADING)]
     ca_file: Option<PathBuf>,
-    /// The client's own certificate (PEM).
+    /// Client certificate (PEM) for mTLS.
     #[arg(long, global = true, env = "GEMINGA_CERT_FILE", value_name = "FILE", help_heading = HEADING)]
     cert_file: Option<PathBuf>,
-    /// Its key. Default: in the same file.
+    /// Private key of the client certificate. Default: read from the certificate's file.
     #[arg(long, global = true, env = "GEMINGA_KEY_FILE", value_name = "FILE", help_heading = HEADING)]
     key_file: Option<PathBuf>,
-    /// The name that the server's certificate has, if not that of its address.
+    /// The name to expect in the server's certificate, if it differs from the host in its address.
     #[arg(long, global = true, env = "GEMINGA_SERVER_NAME", value_name = "NAME", help_heading = HEADING)]
     server_name: Option<String>,
 }
@@ -57,7 +57,7 @@ impl Credentials {
         Ok(self)
     }
 
-    /// Completed by those of a context. Who shows anything of his own shows nothing of the context's.
+    /// Fills in missing values from a context. If the user gives any credentials, none of the context's are sent.
     pub(super) fn or(self, kept: Self) -> Self {
         let has_own = self.token_file.is_some()
             || self.cert_file.is_some()

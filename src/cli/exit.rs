@@ -1,4 +1,4 @@
-//! How a command ends: an exit code that scripts can use, the error, and the next command to try.
+//! The result of a failed command: an exit code for scripts, the error, and the next command to try.
 
 use std::{io, process::ExitCode};
 
@@ -23,8 +23,8 @@ pub(crate) enum Code {
     /// No server, or not now: the same command may work later.
     Unavailable = 5,
     /// The data was not what it must be: lost, repeated, changed or reordered.
-    ProofFailed = 6,
-    /// The state that was asked for is not reached: look again later, or help.
+    CheckFailed = 6,
+    /// The requested state was not reached: check again later, or intervene.
     NotReady = 7,
 }
 
@@ -35,7 +35,7 @@ pub(crate) struct Failure {
     pub(crate) message: String,
     /// The next command to try.
     pub(crate) next: String,
-    /// What failed may have happened all the same.
+    /// The failed operation may have taken effect anyway.
     pub(crate) is_uncertain: bool,
     /// Nobody reads the output any more: end without a message.
     quiet: bool,

@@ -10,7 +10,7 @@ use super::{
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ExplainArgs {
-    /// A reason, as errors print it; upper or lower case.
+    /// An error reason, as errors print it; upper or lower case.
     reason: Option<String>,
 }
 
@@ -22,7 +22,7 @@ pub(crate) fn run(args: &ExplainArgs, format: Format) -> Result<(), Failure> {
     let wanted = text.trim().to_uppercase().replace('-', "_");
     let reason = Reason::parse(&wanted).ok_or_else(|| {
         let shown: String = text.chars().take(60).flat_map(char::escape_default).collect();
-        let mut failure = Failure::usage(format!("{shown} is not a reason"), "explain");
+        let mut failure = Failure::usage(format!("{shown} is not a known error reason"), "explain");
         failure.next = "geminga explain".into();
         failure
     })?;

@@ -1,4 +1,4 @@
-//! Reads standard input in chunks of lines: the line of a slow writer is there at once, those of a fast one come by the thousand.
+//! Reads standard input in chunks of lines: a slow writer's line is returned at once, and a fast writer's lines by the thousand.
 //!
 //! Lines end with LF or CR LF, the last one also without; text whose lines end with CR alone is refused. A byte order mark at the
 //! beginning is ignored.
@@ -44,7 +44,7 @@ pub(crate) enum Unreadable {
     )]
     CarriageReturns,
     #[error(
-        "line {number}: it has more than {} MiB, and no message is so large",
+        "line {number}: it has more than {} MiB, which exceeds the message size limit",
         LINE_BYTES_MAX >> 20
     )]
     TooLong { number: u64 },

@@ -1,4 +1,4 @@
-//! The command line: arguments in, one of the commands, an exit code out.
+//! The command line: parses the arguments, runs one command, and returns an exit code.
 //!
 //! Data goes to standard output, everything else to standard error; progress only to a terminal. Exit codes: see
 //! [`exit::Code`].
@@ -61,14 +61,14 @@ Start here:  geminga demo
 Exit codes:  0 ok, 1 failed, 2 wrong usage, 3 not found, 4 refused, 5 server unavailable (retry), 6 data proof failed,
              7 not ready yet";
 
-/// What every command knows.
+/// The options that every command accepts.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Global {
-    /// The server, for client commands; several brokers of a cluster are separated by commas. Default: that of the current
-    /// context, else http://127.0.0.1:8650.
+    /// The server for client commands; separate several brokers of a cluster with commas. Default: the current context's server,
+    /// else http://127.0.0.1:8650.
     #[arg(long, global = true, env = "GEMINGA_SERVER", value_name = "URLS")]
     server: Option<String>,
-    /// How data is printed.
+    /// Output format.
     #[arg(short, long, global = true, value_enum, default_value_t = Format::Table)]
     pub(crate) output: Format,
     #[command(flatten)]
@@ -79,38 +79,38 @@ pub(crate) struct Global {
 pub(crate) enum Command {
     /// Run a broker, bookies and the metadata store in one process.
     Standalone(serve::StandaloneArgs),
-    /// Run a broker of a cluster, or look at the brokers there are.
+    /// Run a broker of a cluster, or list and drain brokers.
     #[command(args_conflicts_with_subcommands = true)]
     Broker(cluster::BrokerArgs),
-    /// Run a bookie of a cluster, or look at the bookies there are.
+    /// Run a bookie (storage node) of a cluster, or list and drain bookies.
     #[command(args_conflicts_with_subcommands = true)]
     Bookie(cluster::BookieArgs),
-    /// Run the Kubernetes operator: custom resources in, a cluster that matches them out.
+    /// Run the Kubernetes operator, which manages clusters from custom resources.
     #[cfg(feature = "kubernetes")]
     Operator(cluster::OperatorArgs),
-    /// Look at the cluster as a whole.
+    /// Show the cluster's status, or check its health.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Look at ledgers.
+    /// Inspect ledgers.
     #[command(subcommand)]
     Ledger(cluster::LedgerCommand),
-    /// Retention, limits, offload, compaction: show and change what holds for topics.
+    /// Show and change topic policies: retention, limits, offload and compaction.
     #[command(subcommand)]
     Policy(policy::PolicyCommand),
-    /// Cold data in object storage: show, offload, check.
+    /// Manage tiered storage: show, offload and verify the data in object storage.
     #[command(subcommand)]
     Tier(tier::TierCommand),
-    /// Backups of the metadata store.
+    /// Create, list and verify backups of the metadata store.
     Backup(backup::BackupArgs),
-    /// Bring a cluster back whose metadata store was lost.
+    /// Restore a cluster whose metadata store was lost.
     Restore(Box<backup::RestoreArgs>),
-    /// Clusters on Kubernetes: their state, what the operator would do, drains, a report for whoever helps.
+    /// Manage clusters on Kubernetes: status, the operator's plan, drains and support bundles.
     #[cfg(feature = "kubernetes")]
     Kube(kube::KubeArgs),
     /// Show the settings that a broker, bookie or operator would run with.
     #[command(subcommand)]
     Config(config::ConfigCommand),
-    /// Publish 336,776 real flights, kill a bookie half way, consume, and prove that nothing was lost.
+    /// Publish 336,776 real flights, kill a bookie halfway, consume, and verify that nothing was lost.
     Demo(crate::demo::Args),
     /// Publish the lines of standard input to a topic.
     Produce(produce::ProduceArgs),
@@ -128,32 +128,32 @@ pub(crate) enum Command {
     /// Manage subscriptions.
     #[command(subcommand, visible_alias = "subscription")]
     Sub(sub::SubCommand),
-    /// Who you are to the server, and who may do what.
+    /// Show your identity, and check permissions.
     #[command(subcommand)]
     Auth(access::AuthCommand),
-    /// Give principals roles, and take them back.
+    /// Grant roles to principals, and revoke them (RBAC).
     #[command(subcommand)]
     Grant(access::GrantCommand),
     /// Manage the static tokens of users.
     #[command(subcommand)]
     Token(access::TokenCommand),
-    /// Lock principals out, and let them in again.
+    /// List, disable, enable and delete principals.
     #[command(subcommand)]
     Principal(access::PrincipalCommand),
-    /// Make certificates.
+    /// Create TLS certificates.
     #[command(subcommand)]
     Tls(tls::TlsCommand),
-    /// Watch what goes in and out of topics and subscriptions.
+    /// Watch the message rates and backlogs of topics and subscriptions.
     Top(top::TopArgs),
-    /// Named servers.
+    /// Manage saved server connections.
     #[command(subcommand)]
     Context(context::ContextCommand),
-    /// Print what a shell needs to complete commands.
+    /// Print a shell completion script.
     Completion(completion::CompletionArgs),
-    /// Measure a server, or the machine below it.
+    /// Benchmark a server, or the machine's disk and network.
     #[command(subcommand)]
     Bench(crate::bench::Command),
-    /// Say what an error reason means and what to do; without one, list all.
+    /// Explain an error reason and what to do about it; without an argument, list all reasons.
     Explain(explain::ExplainArgs),
 }
 
@@ -191,7 +191,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
     let done = runtime.block_on(Box::pin(dispatch(cli))).map_err(|failure| global.named(failure));
     flush_spans();
     if spans_are_lost() {
-        output::note("the collector of spans took none: they are lost");
+        output::note("the trace collector accepted no spans: they are lost");
     }
     // A blocking read of standard input must not keep the process alive.
     runtime.shutdown_timeout(Duration::from_millis(100));
@@ -235,11 +235,12 @@ async fn dispatch(cli: Cli) -> Result<(), Failure> {
     }
 }
 
-/// How long opening a producer, a consumer or an administrative call may take.
+/// The timeout for opening a producer or a consumer, and for an administrative call.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a server that refuses connections may still be starting, and when the user is told of the wait.
-const START_PATIENCE: Duration = Duration::from_secs(5);
-const TOLD_AFTER: Duration = Duration::from_millis(500);
+/// The time to wait for a server that refuses connections and may still be starting, and the delay before the user is notified of
+/// the wait.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
+const REPORT_AFTER: Duration = Duration::from_millis(500);
 
 /// Exports spans if the environment names a collector, as the roles do.
 pub(crate) fn init_client_spans() -> Result<(), Failure> {
@@ -254,7 +255,7 @@ pub(crate) fn init_client_spans() -> Result<(), Failure> {
 
 /// Stands before the context's name where an error names a server that comes from it.
 const OF_CONTEXT: &str = "\n  The server is that of the context ";
-/// Where a server listens by default.
+/// A server's default address.
 const DEFAULT_SERVER: &str = "http://127.0.0.1:8650";
 
 impl Global {
@@ -298,17 +299,17 @@ impl Global {
             let builder = self.builder_for(&server)?.open_timeout(OPEN_TIMEOUT);
             builder.wait_for_server(time).build().await.map_err(|error| self.failure(error))
         };
-        match wait(TOLD_AFTER).await {
+        match wait(REPORT_AFTER).await {
             Err(failure) if failure.code == Code::Unavailable => {
                 output::note(&failure.message);
-                output::note("  It may be starting: it is waited for.");
-                wait(START_PATIENCE).await
+                output::note("  It may still be starting: waiting for it.");
+                wait(START_TIMEOUT).await
             }
             done => done,
         }
     }
 
-    /// As [`Self::named`], for an error of the client.
+    /// Like [`Self::named`], for an error of the client.
     pub(crate) fn failure(&self, error: Error) -> Failure {
         self.named(error.into())
     }

@@ -1,6 +1,6 @@
 //! Data on standard output: a table for people, JSON or YAML for programs.
 //!
-//! Users' text must not steer a terminal: control characters are written out ([`printable`]), in tables always, elsewhere if the
+//! User data must not control a terminal, so control characters are escaped ([`printable`]): always in tables, and elsewhere if the
 //! output is a terminal. A pipe or a file gets messages byte for byte.
 
 use std::{
@@ -16,15 +16,15 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 use serde_json::Value;
 
-/// How data is printed.
+/// The output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// For people.
+    /// A table, for people.
     #[default]
     Table,
-    /// One document, or one object a line where there is a stream of them.
+    /// One document, or one object per line for a stream.
     Json,
-    /// One document, or a list where there is a stream.
+    /// One document, or a list for a stream.
     Yaml,
 }
 
@@ -76,7 +76,7 @@ pub(crate) fn page(format: Format, fields: &[&str], object: &Value) -> io::Resul
     line(&text)
 }
 
-/// Named figures for people, a line each.
+/// Prints named values for people, one per line.
 pub(crate) fn fields(rows: &[(&str, String)]) -> io::Result<()> {
     line(&fields_table(rows.iter().map(|(name, value)| ((*name).to_owned(), value.as_str()))))
 }

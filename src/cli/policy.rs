@@ -1,4 +1,4 @@
-//! `geminga policy`: the policies of topics, at the levels where they are set.
+//! `geminga policy`: shows and sets topic policies at each level.
 
 use clap::{
     Arg, ArgMatches, Args, Command, Error, FromArgMatches, Subcommand,
@@ -21,23 +21,23 @@ use super::{
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PolicyCommand {
-    /// Show a scope's own values, what holds for it, and from which level each value comes.
+    /// Show a scope's own values, its effective values, and the level that each comes from.
     Get {
-        /// A tenant, tenant/namespace or tenant/namespace/topic; without one, the cluster.
+        /// TENANT, TENANT/NAMESPACE or TENANT/NAMESPACE/TOPIC. Default: the cluster.
         scope: Option<String>,
-        /// Only what holds: values that some level sets, or that have a default.
+        /// Show only effective values: those that some level sets, or that have a default.
         #[arg(long)]
         effective: bool,
     },
     /// Change a scope's own values.
     ///
-    /// Times take a unit (30s, 12h, 7d) or are milliseconds; sizes take one (10MiB, 2GB) or are bytes.
+    /// Times take a unit (30s, 12h, 7d) or mean milliseconds; sizes take a unit (10MiB, 2GB) or mean bytes.
     Set {
-        /// A tenant, tenant/namespace or tenant/namespace/topic; without one, the cluster.
+        /// TENANT, TENANT/NAMESPACE or TENANT/NAMESPACE/TOPIC. Default: the cluster.
         scope: Option<String>,
         #[command(flatten)]
         values: Values,
-        /// Take a value from the level above again; may be repeated.
+        /// Inherit this value from the level above again; may be repeated.
         #[arg(long, value_name = "NAME", value_parser = field_names(), hide_possible_values = true)]
         unset: Vec<String>,
     },
@@ -47,7 +47,7 @@ pub(crate) enum PolicyCommand {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Values(Box<Policies>);
 
-/// What a field counts, which its name says.
+/// A field's unit, derived from its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Unit {
     Time,
@@ -71,32 +71,40 @@ fn unit(field: &Field) -> Unit {
     }
 }
 
-/// What a field does, in a line.
+/// The help line of a field.
 fn help(name: &str) -> &'static str {
     match name {
         "offload_after_ms" => "Closed ledgers older than this are offloaded",
         "offload_above_bytes" => {
-            "Closed ledgers are offloaded, oldest first, while more than this lies on bookies"
+            "Closed ledgers are offloaded, oldest first, while bookies hold more than this"
         }
-        "delete_lag_ms" => "Time from an upload to the deletion of the ledger on bookies",
+        "delete_lag_ms" => "Delay between offloading a ledger and deleting it from the bookies",
         "retention_ms" => "Messages that every subscription has settled are kept this long",
         "retention_bytes" => {
             "Messages that every subscription has settled are kept up to this size"
         }
-        "ttl_ms" => "Messages older than this count as settled for every subscription",
-        "backlog_quota_bytes" => "So much may wait for the slowest subscription of a segment",
-        "backlog_quota_ms" => "The oldest message that waits may be so old",
-        "backlog_action" => "What happens when more waits",
-        "publish_messages_per_s" => "Messages a second that a topic takes; more wait",
-        "publish_bytes_per_s" => "Payload a second that a topic takes; more waits",
-        "deliver_messages_per_s" => "Messages a second that a subscription delivers",
-        "deliver_bytes_per_s" => "Payload a second that a subscription delivers",
-        "producers_max" => "Producers of a segment at a time",
-        "consumers_max" => "Consumers of a subscription on a segment at a time",
-        "subscriptions_max" => "Subscriptions of a topic",
-        "topics_max" => "Topics of each namespace",
+        "ttl_ms" => {
+            "Time to live: messages older than this count as settled for every subscription"
+        }
+        "backlog_quota_bytes" => "Maximum backlog size of a segment's slowest subscription",
+        "backlog_quota_ms" => "Maximum age of the oldest message in the backlog",
+        "backlog_action" => "Action to take when a backlog quota is exceeded",
+        "publish_messages_per_s" => {
+            "Publish rate limit of a topic, in messages per second; producers are throttled above it"
+        }
+        "publish_bytes_per_s" => {
+            "Publish rate limit of a topic, in payload bytes per second; producers are throttled above it"
+        }
+        "deliver_messages_per_s" => "Delivery rate limit of a subscription, in messages per second",
+        "deliver_bytes_per_s" => {
+            "Delivery rate limit of a subscription, in payload bytes per second"
+        }
+        "producers_max" => "Maximum concurrent producers per segment",
+        "consumers_max" => "Maximum concurrent consumers of a subscription per segment",
+        "subscriptions_max" => "Maximum subscriptions per topic",
+        "topics_max" => "Maximum topics per namespace",
         "compact_after_bytes" => {
-            "A segment is compacted when so much was published since it was last"
+            "A segment is compacted when this much has been published since its last compaction"
         }
         _ => "",
     }

@@ -1,6 +1,6 @@
 //! `geminga produce`: publishes standard input to a topic, and prints receipts in the order of the input.
 //!
-//! A load that fails says which lines are stored, and where to go on.
+//! A failed load reports which lines are stored, and the line to resume from.
 
 mod delays;
 mod stored;
@@ -29,24 +29,24 @@ const AWAITED_MAX: usize = 100_000;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ProduceArgs {
-    /// tenant/namespace/topic, or a topic of public/default.
+    /// TENANT/NAMESPACE/TOPIC, or a topic in public/default.
     topic: String,
-    /// Each line is an object {"key": ..., "value": ..., "headers": {...}}, as `consume -o json` prints it: a value that is no text
-    /// is stored as its JSON, byte for byte, null deletes the key of a compacted topic, "key_base64" and "value_base64" are bytes.
-    /// Blank lines are passed by. Without this flag each line is a message, also an empty one.
+    /// Read each line as an object {"key": ..., "value": ..., "headers": {...}}, as `consume -o json` prints it. A value that is
+    /// not a string is stored as its JSON, byte for byte; null deletes the key in a compacted topic; "key_base64" and
+    /// "value_base64" hold binary data. Blank lines are skipped. Without this flag every line is a message, even an empty line.
     #[arg(long)]
     ndjson: bool,
-    /// The key of all messages.
+    /// The key for all messages.
     #[arg(short, long, conflicts_with = "ndjson")]
     key: Option<String>,
-    /// A header of all messages; may be repeated.
+    /// A header for all messages; may be repeated.
     #[arg(short = 'H', long = "header", value_name = "NAME=VALUE", value_parser = args::header)]
     headers: Vec<(String, String)>,
-    /// A producer name: the server goes on where this name stopped.
+    /// A producer name. Sequence numbers continue where the last producer of this name stopped.
     #[arg(long)]
     name: Option<String>,
-    /// Store each message of the input once under this --name: a load that failed is simply run again, and what is stored is passed
-    /// by. Another load needs another name. If the topic has gained segments in between, all is stored again.
+    /// Store each input message only once under this --name: run a failed load again, and stored messages are skipped. Use another
+    /// name for different input. If the topic has gained segments in between, everything is stored again.
     #[arg(long, requires = "name", conflicts_with_all = ["segment", "routing", "expected_offset"])]
     once: bool,
     #[arg(long, value_enum, default_value_t = CompressionArg::None)]
@@ -54,25 +54,25 @@ pub(crate) struct ProduceArgs {
     /// Publish to this segment only.
     #[arg(long)]
     segment: Option<u32>,
-    /// How messages are spread over segments.
+    /// The strategy that spreads messages over segments.
     #[arg(long, value_enum, default_value_t = RoutingArg::KeyHash, conflicts_with = "segment")]
     routing: RoutingArg,
-    /// Shared and key-shared subscriptions get the messages so long after now, such as 30s.
+    /// Delay delivery to shared and key-shared subscriptions by this long, such as 30s.
     #[arg(long, value_name = "TIME")]
     delay: Option<Period>,
-    /// Shared and key-shared subscriptions get the messages at this time, such as 2026-01-31T12:00:00Z.
+    /// Deliver to shared and key-shared subscriptions at this time, such as 2026-01-31T12:00:00Z.
     #[arg(long, value_name = "WHEN", value_parser = args::time_ms, conflicts_with = "delay")]
     deliver_at: Option<u64>,
-    /// Publish only if the first message gets this offset, the next one the one behind it, and so on.
+    /// Publish only if the first message gets this offset, the second the next offset, and so on.
     #[arg(long, value_name = "OFFSET", requires = "segment")]
     expected_offset: Option<u64>,
-    /// Who else may publish to the segments meanwhile.
+    /// Whether other producers may publish to the same segments meanwhile.
     #[arg(long, value_enum, default_value_t = AccessArg::Shared)]
     access: AccessArg,
-    /// How long a message waits for others while batches are in flight.
+    /// Longest time that a message waits for a batch to fill while other batches are in flight.
     #[arg(long, default_value = "1ms", value_name = "TIME")]
     linger: Period,
-    /// How long one message may take until its receipt; what was not sent by then was not stored.
+    /// Timeout for each message's receipt. A message that was not sent by then is not stored.
     #[arg(long, default_value = "60s", value_name = "TIME")]
     timeout: Period,
     /// Add a W3C traceparent header to each message that has none.
@@ -90,13 +90,13 @@ pub(crate) enum CompressionArg {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum RoutingArg {
-    /// Equal keys to one segment; messages without a key as sticky-batch.
+    /// Send equal keys to the same segment; route messages without a key like sticky-batch.
     KeyHash,
-    /// To one segment until a batch of it is full, then to the next.
+    /// Send to one segment until a batch is full, then to the next.
     StickyBatch,
-    /// Each message to the next segment.
+    /// Send each message to the next segment.
     RoundRobin,
-    /// Each message to a segment drawn for it.
+    /// Send each message to a random segment.
     Random,
 }
 
@@ -113,11 +113,11 @@ impl From<RoutingArg> for Routing {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum AccessArg {
-    /// Anybody.
+    /// Allow other producers.
     Shared,
-    /// Nobody: refused while another producer is there.
+    /// Allow no other producer; fail if one is already connected.
     Exclusive,
-    /// Nobody: producers that are there are fenced. Needs --name.
+    /// Allow no other producer; fence those that are already connected. Needs --name.
     ExclusiveWithFencing,
 }
 

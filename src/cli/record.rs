@@ -26,7 +26,7 @@ const SHOWN_MAX: usize = 60;
 /// Reads a line.
 ///
 /// # Errors
-/// What is wrong with it, and what to write.
+/// A message that says what is wrong with the line, and what to write instead.
 pub(crate) fn read(line: &[u8]) -> Result<Record, String> {
     let Pairs(fields) = serde_json::from_slice(line).map_err(|error| no_object(line, &error))?;
     let mut record = Record::null();
@@ -58,7 +58,7 @@ pub(crate) fn read(line: &[u8]) -> Result<Record, String> {
             | "handle" | "lease_ms" => {}
             _ => {
                 let known = "key, value, headers, more_headers, event_time_ms, deliver_at_ms";
-                return Err(format!("the field {name:?} is unknown; there are {known}"));
+                return Err(format!("the field {name:?} is unknown; the fields are {known}"));
             }
         }
     }
@@ -74,7 +74,7 @@ fn no_object(line: &[u8], error: &serde_json::Error) -> String {
         return "it has zero bytes: is it UTF-16? Write UTF-8".into();
     }
     if std::str::from_utf8(line).is_err() {
-        return "it is no UTF-8 text: save the file as UTF-8".into();
+        return "it is not UTF-8 text: save the file as UTF-8".into();
     }
     if line.contains(&b'\r') {
         return "its lines end with CR alone: save them with LF".into();
@@ -134,7 +134,7 @@ fn headers(raw: &RawValue, record: &mut Record) -> Result<(), String> {
     if raw.get() == "null" {
         return Ok(());
     }
-    let wrong = |_| "headers are an object of texts, such as {\"kind\":\"order\"}".to_owned();
+    let wrong = |_| "headers must be an object of strings, such as {\"kind\":\"order\"}".to_owned();
     let Pairs(headers) = serde_json::from_str(raw.get()).map_err(wrong)?;
     for (name, raw) in headers {
         let value = text(&name, raw).map_err(|error| format!("header {error}"))?;
@@ -146,7 +146,7 @@ fn headers(raw: &RawValue, record: &mut Record) -> Result<(), String> {
 
 fn more_headers(raw: &RawValue, record: &mut Record) -> Result<(), String> {
     let wrong =
-        "more_headers are a list of {\"name\":...,\"value\":...}, or of name and value_base64";
+        "more_headers must be a list of {\"name\":...,\"value\":...}, or of name and value_base64";
     let headers: Option<Vec<Pairs<'_>>> = serde_json::from_str(raw.get()).map_err(|_| wrong)?;
     for Pairs(fields) in headers.into_iter().flatten() {
         let (mut name, mut value) = (None, None);
@@ -305,7 +305,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_consumed_can_be_published_as_it_was(
+        fn a_consumed_line_can_be_published_unchanged(
             key in prop::option::of(bytes()),
             value in prop::option::of(bytes()),
             headers in prop::collection::vec(("[ab]{0,2}", bytes()), 0..5),
@@ -370,7 +370,7 @@ mod tests {
             (br#"{"value":"v","value_base64":"AA=="}"#, "two values"),
             (br#"{"value":"v","headers":{"a":1}}"#, r#"write "a":"1""#),
             (br#"{"value":"v","headers":{"a":null}}"#, "null"),
-            (br#"{"value":"v","headers":["a"]}"#, "object of texts"),
+            (br#"{"value":"v","headers":["a"]}"#, "object of strings"),
             (br#"{"value":"v","more_headers":[{"name":"a"}]}"#, "more_headers"),
             (br#"{"value":"v","event_time_ms":"7"}"#, "without quotes"),
             (br#"{"value":"v","deliver_at_ms":1.5}"#, "whole milliseconds"),

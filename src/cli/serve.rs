@@ -1,4 +1,4 @@
-//! `geminga standalone`: start, say that it is ready, run until a signal, drain.
+//! `geminga standalone`: starts, reports readiness, runs until a signal, and drains.
 
 use std::{convert::Infallible, net::SocketAddr, path::PathBuf, time::Duration};
 
@@ -24,14 +24,14 @@ const DRAIN: Duration = Duration::from_secs(5);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct StandaloneArgs {
-    /// Where everything is kept; made if it is missing.
+    /// The data directory; created if it is missing.
     #[arg(long, env = "GEMINGA_DATA_DIR", default_value = "./geminga-data", value_name = "DIR", value_parser = path)]
     data_dir: PathBuf,
-    /// Bookies in this process: with 1 a receipt means one synced copy, with 3 two of three. Default: as many as the
-    /// directory has, or 1.
+    /// Number of bookies in this process. With 1, a receipt means one synced copy; with 3, two of three. Default: as many as the
+    /// data directory has, or 1.
     #[arg(long, env = "GEMINGA_BOOKIES", value_name = "N", value_parser = bookies)]
     bookies: Option<u32>,
-    /// Where metrics and health are served.
+    /// Listen address for metrics and health checks.
     #[arg(
         long,
         env = "GEMINGA_HEALTH_LISTEN",
@@ -40,16 +40,17 @@ pub(crate) struct StandaloneArgs {
         value_parser = address
     )]
     health_listen: SocketAddr,
-    /// Object storage for cold ledgers: s3://bucket/prefix, gs://, az:// or file:///dir; see geminga tier and geminga policy.
+    /// Object storage for tiered storage: s3://bucket/prefix, gs://, az:// or file:///dir; see geminga tier and geminga policy.
     #[arg(long, env = "GEMINGA_TIER_URL", value_name = "URL", value_parser = text)]
     tier_url: Option<String>,
-    /// Names under which browsers reach it, separated by commas: pages of other sites are refused by them.
+    /// Host names under which browsers may reach this server, separated by commas. Requests from pages of other sites are refused.
     #[arg(long, env = "GEMINGA_BROKER_HTTP_HOSTS", value_name = "NAMES", value_delimiter = ',', value_parser = text)]
     http_hosts: Vec<String>,
-    /// Let empty directories take the place of bookies whose disks are gone for good: their copies are made anew from the others.
+    /// Allow empty directories to replace bookies whose disks are permanently lost. Their data is re-replicated from the other
+    /// bookies.
     #[arg(long, env = "GEMINGA_TAKE_NEW_INCARNATION")]
     take_new_incarnation: bool,
-    /// How log lines look, on standard error.
+    /// Format of the log on standard error.
     #[arg(long, env = "GEMINGA_LOG_FORMAT", value_enum, default_value_t = LogFormatArg::Pretty)]
     log_format: LogFormatArg,
     #[command(flatten)]
@@ -125,7 +126,7 @@ pub(crate) async fn run(args: StandaloneArgs, global: &Global) -> Result<(), Fai
         _ = interrupt.recv() => None,
         failure = standalone.failed() => Some(failure),
     };
-    tracing::info!("stopping: streams drain, a second signal ends at once");
+    tracing::info!("stopping: draining streams; a second signal exits at once");
     tokio::select! {
         biased;
         () = standalone.shutdown(DRAIN) => {}

@@ -1,4 +1,4 @@
-//! `geminga tier`: the data in object storage.
+//! `geminga tier`: tiered storage, the ledgers that are offloaded to object storage.
 
 use clap::Subcommand;
 use geminga_client::{TierWalk, topic_name};
@@ -13,16 +13,16 @@ use super::{
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TierCommand {
-    /// Show where a topic's closed ledgers lie.
+    /// Show which tier holds a topic's closed ledgers.
     Status { topic: String },
     /// Offload every closed ledger of a topic now, and repair damaged objects of ledgers that bookies still hold.
     Offload {
         topic: String,
-        /// Close the open ledger first, so that all that is stored by now goes.
+        /// Close the open ledger first, so that everything stored so far is offloaded.
         #[arg(long)]
         roll: bool,
     },
-    /// Read every object of a topic and check it.
+    /// Read and verify every offloaded object of a topic.
     Verify { topic: String },
 }
 
@@ -70,7 +70,7 @@ async fn follow(
     }
     let message = format!("{what} found {} problems", problems.len());
     let (code, next) = match what {
-        "verify" => (Code::ProofFailed, "offload"),
+        "verify" => (Code::CheckFailed, "offload"),
         _ => (Code::Failed, "status"),
     };
     Err(Failure::new(code, message, format!("geminga tier {next} {topic}")))

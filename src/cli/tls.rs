@@ -1,4 +1,4 @@
-//! `geminga tls`: certificates for those who have no CA.
+//! `geminga tls`: issues certificates for users who have no CA of their own.
 
 use std::{
     collections::BTreeSet,
@@ -24,20 +24,22 @@ use super::{
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TlsCommand {
-    /// Write broker.crt and bookie.crt with their keys, or a client's. The first call makes a CA in the directory; later ones renew.
+    /// Write broker.crt and bookie.crt with their keys, or a client certificate. The first run creates a CA in the directory; later
+    /// runs renew certificates.
     Issue {
-        /// Made if it is missing. Its ca.key belongs on no server.
+        /// The output directory; created if it is missing. Do not copy its ca.key to any server.
         directory: PathBuf,
-        /// A name or an address under which clients reach brokers, beside localhost; may be repeated. Default: as before.
+        /// A host name or address under which clients reach brokers, in addition to localhost; may be repeated. Default: as in the
+        /// previous run.
         #[arg(long, value_parser = host)]
         host: Vec<String>,
-        /// Members know each other by this name. Default: as before, or geminga.
+        /// The cluster name by which brokers and bookies authenticate each other. Default: as in the previous run, or geminga.
         #[arg(long, value_parser = name)]
         cluster: Option<String>,
         /// Write only client-NAME.crt and its key, for the principal cert:NAME.
         #[arg(long, value_name = "NAME", conflicts_with_all = ["host", "cluster"], value_parser = name)]
         client: Option<String>,
-        /// How long they count.
+        /// Lifetime of the certificates.
         #[arg(long, default_value = "365d", value_name = "TIME")]
         valid: Period,
     },
@@ -49,7 +51,7 @@ fn name(text: &str) -> Result<String, &'static str> {
             && label.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'))
     };
     let is_sound = text.split('.').all(is_label) && text.parse::<std::net::IpAddr>().is_err();
-    is_sound.then(|| text.to_owned()).ok_or("expected a name as hosts have them, without a port")
+    is_sound.then(|| text.to_owned()).ok_or("expected a host name, without a port")
 }
 
 fn host(text: &str) -> Result<String, &'static str> {

@@ -1,4 +1,4 @@
-//! `geminga top`: the rates of topics and subscriptions, again and again.
+//! `geminga top`: a live view of the rates of topics and subscriptions.
 
 mod screen;
 
@@ -34,32 +34,32 @@ const TOPICS_MAX: usize = 1_000;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct TopArgs {
-    /// Only these topics. Default: all of the namespace.
+    /// Only these topics. Default: all topics in the namespace.
     topics: Vec<String>,
-    /// Default: public/default; if you may not list that, the namespaces that you may list.
+    /// Default: public/default; if you may not list that, all namespaces that you may list.
     #[arg(long)]
     namespace: Option<String>,
-    /// The time between two looks; rates are taken over it.
+    /// The refresh interval, over which rates are measured.
     #[arg(long, default_value = "2s", value_name = "TIME")]
     interval: Period,
-    /// Look twice, print once, and stop.
+    /// Measure one interval, print the result, and exit.
     #[arg(long)]
     once: bool,
-    /// What comes first; a topic and its subscriptions stay together. Default: the busiest on a terminal, else by name. Its first
-    /// letter is the key that changes it there; q quits.
+    /// The sort order; a topic and its subscriptions stay together. Default: the busiest first on a terminal, else by name. On a
+    /// terminal, press an order's first letter to switch to it, or q to quit.
     #[arg(long, value_enum)]
     sort: Option<Sort>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Sort {
-    /// In the order of their names.
+    /// By name.
     Name,
-    /// Most messages a second first.
+    /// Highest message rate first.
     Rate,
-    /// Most messages waiting first.
+    /// Largest backlog first.
     Backlog,
-    /// Most bytes first.
+    /// Most stored bytes first.
     Stored,
 }
 
@@ -101,7 +101,7 @@ struct Look {
 
 pub(crate) async fn run(args: TopArgs, global: &Global) -> Result<(), Failure> {
     if args.interval.0.is_zero() {
-        return Err(Failure::usage("the interval is zero", "top"));
+        return Err(Failure::usage("the interval must be greater than zero", "top"));
     }
     if !args.once && global.output == Format::Yaml {
         return Err(Failure::usage("-o yaml needs --once", "top"));
@@ -187,8 +187,8 @@ fn sorted(rows: &[Value], sort: Sort) -> Vec<Value> {
     topics.concat()
 }
 
-/// The rows that fit a window of so many lines and columns, and a last line that counts them. Long names lose their beginning, so
-/// that the figures stay.
+/// The rows that fit a window of this many lines and columns, and a last line that counts them. Long names are cut at the start, so
+/// that the numbers stay visible.
 fn fit(rows: &[Value], sort: Sort, (lines, width): (usize, usize)) -> Vec<String> {
     const NAMES: [&str; 2] = ["topic", "subscription"];
     const NAME_MIN: usize = 8;
@@ -210,13 +210,13 @@ fn fit(rows: &[Value], sort: Sort, (lines, width): (usize, usize)) -> Vec<String
         let length = |row: &Value, name: &str| row[name].as_str().map_or(0, str::len);
         let longest = |name: &&str| shown.iter().map(|row| length(row, name)).max();
         let name = NAMES.into_iter().max_by_key(longest).unwrap_or(NAMES[0]);
-        let room = longest(&name).unwrap_or_default().saturating_sub(over + 1);
-        if room < NAME_MIN {
+        let capacity = longest(&name).unwrap_or_default().saturating_sub(over + 1);
+        if capacity < NAME_MIN {
             break;
         }
         for row in &mut shown {
-            if let Some(long) = row[name].as_str().filter(|text| text.len() > room) {
-                row[name] = format!("~{}", &long[long.len() + 1 - room..]).into(); // names are ASCII
+            if let Some(long) = row[name].as_str().filter(|text| text.len() > capacity) {
+                row[name] = format!("~{}", &long[long.len() + 1 - capacity..]).into(); // names are ASCII
             }
         }
         drawn = table(&shown);
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_drawn_fits_the_window_and_keeps_its_figures() {
+    fn the_output_fits_the_window_and_keeps_its_numbers() {
         let long = format!("public/default/{}", "x".repeat(150));
         let rows: Vec<Value> =
             (0..40).flat_map(|_| topic(&long, 12.5, &[("billing", 77)])).collect();

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 const COMPRESSED: &[u8] = include_bytes!("flights.tsv.zst");
 
-/// How many flights there are.
+/// The number of flights.
 pub(crate) const FLIGHTS: usize = 336_776;
 /// The column that is the message key.
 const TAIL_NUMBER_COLUMN: usize = 6;

@@ -1,4 +1,4 @@
-//! `geminga demo`: publishes and consumes real data, kills a bookie half way, and proves that nothing was lost.
+//! `geminga demo`: publishes and consumes real data, kills a bookie halfway, and verifies that nothing was lost.
 
 mod flights;
 mod proof;
@@ -28,11 +28,11 @@ use proof::{Seen, Sent, Verdict};
 const TOPIC: &str = "public/default/flights";
 const SEGMENTS: u32 = 4;
 const BOOKIES: u32 = 3;
-/// The header with a flight's place in the input: with it the proof can tell lost from repeated.
+/// The header with a flight's position in the input, which lets the check distinguish lost from duplicated messages.
 const NUMBER_HEADER: &str = "n";
 /// Receipts that are waited for at a time.
 const IN_FLIGHT_MAX: usize = 20_000;
-/// If no message comes for so long, something is stuck.
+/// The demo fails if no message arrives for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// Time for streams to end.
 const DRAIN: Duration = Duration::from_secs(5);
@@ -41,14 +41,14 @@ const ACCEPT_EVERY: u64 = 2_000;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Leave the data directory in place and print where it is.
+    /// Keep the data directory, and print its path.
     #[arg(long)]
     keep: bool,
 }
 
-/// What is printed at the end.
+/// The results that are printed at the end.
 #[derive(Serialize)]
-struct Figures {
+struct Statistics {
     flights: u64,
     publish_seconds: f64,
     publish_messages_per_second: f64,
@@ -86,20 +86,23 @@ pub(crate) async fn run(args: Args, global: &Global) -> Result<(), Failure> {
     } else {
         std::fs::remove_dir_all(&directory)?;
     }
-    let figures = outcome?;
-    report(&figures, global.output)?;
-    if figures.proof.holds() && figures.checksum_sent == figures.checksum_received {
+    let statistics = outcome?;
+    report(&statistics, global.output)?;
+    if statistics.proof.holds() && statistics.checksum_sent == statistics.checksum_received {
         note(&format!(
             "proved: nothing lost, nothing twice, order kept per key; one of {BOOKIES} bookies was killed half way"
         ));
         Ok(())
     } else {
-        let message = format!("the proof failed: {:?}", figures.proof);
-        Err(Failure::new(Code::ProofFailed, message, "GEMINGA_LOG=debug geminga demo --keep"))
+        let message = format!("verification failed: {:?}", statistics.proof);
+        Err(Failure::new(Code::CheckFailed, message, "GEMINGA_LOG=debug geminga demo --keep"))
     }
 }
 
-async fn fly(server: &mut Standalone, flights: Vec<flights::Flight>) -> Result<Figures, Failure> {
+async fn fly(
+    server: &mut Standalone,
+    flights: Vec<flights::Flight>,
+) -> Result<Statistics, Failure> {
     let client = Client::builder().server(format!("http://{}", server.address())).build().await?;
     client.admin().create_topic(&topic_name(TOPIC)?, SEGMENTS).await?;
 
@@ -127,7 +130,7 @@ async fn fly(server: &mut Standalone, flights: Vec<flights::Flight>) -> Result<F
     let sum_of = |numbered: &mut dyn Iterator<Item = (usize, &[u8])>| {
         format!("{:016x}", proof::checksum(numbered))
     };
-    Ok(Figures {
+    Ok(Statistics {
         flights: total as u64,
         publish_seconds: published.as_secs_f64(),
         publish_messages_per_second: total as f64 / published.as_secs_f64(),
@@ -212,7 +215,7 @@ async fn consume(
             let message = format!(
                 "segment {segment} gave {count} of {expected} messages, then nothing for {silence} s"
             );
-            Failure::new(Code::ProofFailed, message, "GEMINGA_LOG=debug geminga demo --keep")
+            Failure::new(Code::CheckFailed, message, "GEMINGA_LOG=debug geminga demo --keep")
         };
         let Some(message) = timeout(SILENCE_MAX, consumer.next()).await.map_err(|_| stuck())?
         else {
@@ -239,24 +242,24 @@ async fn consume(
     Ok(seen)
 }
 
-fn report(figures: &Figures, format: Format) -> Result<(), Failure> {
+fn report(statistics: &Statistics, format: Format) -> Result<(), Failure> {
     if format != Format::Table {
-        return Ok(output::document(format, figures)?);
+        return Ok(output::document(format, statistics)?);
     }
-    let proof = &figures.proof;
+    let proof = &statistics.proof;
     let rate = |messages: f64, seconds: f64| format!("{messages:.0} messages/s, {seconds:.2} s");
     Ok(output::fields(&[
-        ("flights published", figures.flights.to_string()),
-        ("publish", rate(figures.publish_messages_per_second, figures.publish_seconds)),
-        ("bookie killed after", format!("{} receipts", figures.bookie_killed_after)),
-        ("consume", rate(figures.consume_messages_per_second, figures.consume_seconds)),
+        ("flights published", statistics.flights.to_string()),
+        ("publish", rate(statistics.publish_messages_per_second, statistics.publish_seconds)),
+        ("bookie killed after", format!("{} receipts", statistics.bookie_killed_after)),
+        ("consume", rate(statistics.consume_messages_per_second, statistics.consume_seconds)),
         ("lost", proof.lost.to_string()),
         ("twice", proof.repeated.to_string()),
         ("changed", proof.changed.to_string()),
         ("out of order within a key", proof.reordered.to_string()),
         (
             "checksum sent / received",
-            format!("{} / {}", figures.checksum_sent, figures.checksum_received),
+            format!("{} / {}", statistics.checksum_sent, statistics.checksum_received),
         ),
     ])?)
 }

@@ -1,14 +1,14 @@
-//! Judges the demo by what was sent and what was received; it does not know how.
+//! Verifies the demo by comparing sent and received messages, without knowing how they were transported.
 //!
-//! Lost and repeated: every flight has a number, its place in the input; the consumer must see each number once, at one
-//! message id, with the same bytes (a checksum over all of them). Order: per key, numbers must rise along the offsets of
-//! the segment; without a key there is no promise of order. Offsets of a segment must be dense.
+//! Loss and duplicates: every flight is numbered by its position in the input, and the consumer must see each number once, at one
+//! message id, with the same bytes (a checksum over all of them). Ordering: per key, numbers must increase along the segment's
+//! offsets; messages without a key have no ordering guarantee. A segment's offsets must be dense.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-/// What went wrong, by count; all zero is the proof.
+/// Counts of each kind of fault. The demo passes if all are zero.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub(crate) struct Verdict {
     pub(crate) sent: u64,

@@ -1,4 +1,4 @@
-//! The settings of TLS, identities and shares.
+//! Reads the settings for TLS, authentication and tenants' fair shares.
 
 use geminga_broker::{
     BrokerConfig,
@@ -18,7 +18,7 @@ const FILES: [&str; 6] = [
     "tls.public_key_file",
 ];
 
-/// How a process is linked to others; `member`: what it is to a cluster.
+/// The TLS configuration of a process's connections; `member` is its role in the cluster.
 pub(crate) fn links(settings: &Effective, member: Option<Member>) -> Result<Links, SettingsError> {
     let requires = |key| match settings.is_given(key).then(|| settings.text(key)) {
         None | Some(Some("require")) => Ok(true),
@@ -36,7 +36,7 @@ pub(crate) fn links(settings: &Effective, member: Option<Member>) -> Result<Link
     }
     let needed = |key| {
         settings.path(key).ok_or_else(|| {
-            settings.invalid(key, "TLS needs it; geminga tls issue makes such files")
+            settings.invalid(key, "required for TLS; geminga tls issue creates such files")
         })
     };
     let public = match (settings.path("tls.public_cert_file"), settings.path("tls.public_key_file"))
@@ -66,15 +66,14 @@ pub(crate) fn links(settings: &Effective, member: Option<Member>) -> Result<Link
     Ok(Links { tls: Some(tls), members_need_tls, clients_need_tls })
 }
 
-/// Sets whom a broker lets in, and what each tenant gets.
+/// Configures a broker's authentication, and each tenant's share.
 pub(crate) fn configure_access(
     settings: &Effective,
     config: &mut BrokerConfig,
 ) -> Result<(), SettingsError> {
     let admin = |name| match Principal::parse(name) {
-        Ok(name) if name.is_anonymous() => {
-            Err(settings.invalid("auth.admins", "for anonymous there is auth.mode = open"))
-        }
+        Ok(name) if name.is_anonymous() => Err(settings
+            .invalid("auth.admins", "anonymous cannot be an admin; use auth.mode = open instead")),
         Ok(name) if name.tenant().is_some() => Err(settings.invalid(
             "auth.admins",
             format!("{name} is a tenant's user, and can have rights only within that tenant"),
@@ -104,7 +103,7 @@ pub(crate) fn configure_access(
     Ok(())
 }
 
-/// There must be an administrator who does not depend on the store, as users and the members of groups do.
+/// Checks that some administrator does not depend on the store, as users and group members do.
 pub(super) fn check_way_in(settings: &Effective, auth: &AuthConfig) -> Result<(), SettingsError> {
     let of_clients = settings.path("tls.client_ca_file").map(|_| "cert".to_owned());
     let prefixes: Vec<_> =
@@ -132,7 +131,7 @@ fn issuers(settings: &Effective) -> Result<Vec<IssuerConfig>, SettingsError> {
             .map_err(|why| settings.invalid("auth.issuers", why))?;
         if issuers.iter().any(|other| other.url == issuer.url || other.prefix() == issuer.prefix())
         {
-            return Err(settings.invalid("auth.issuers", "two have the same name or URL"));
+            return Err(settings.invalid("auth.issuers", "two issuers have the same name or URL"));
         }
         issuers.push(issuer);
     }

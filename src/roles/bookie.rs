@@ -1,10 +1,10 @@
-//! `geminga bookie`: keeps ledgers on its disk, and takes part in copying those that lack copies.
+//! `geminga bookie`: stores ledgers on its disk, and helps to re-replicate under-replicated ledgers.
 
 use std::{io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use geminga_bookie::{
     AutoRecoveryMetrics, Bookie, BookieConfig, BookieMetrics, BookieParts, CookieError,
-    READ_THREADS, StartError, UPKEEP_THREADS,
+    MAINTENANCE_THREADS, READ_THREADS, StartError,
     auto_recovery::{AutoRecoveryConfig, AutoRecoveryParts},
     config::{journal_file_bytes, write_cache_bytes},
 };
@@ -12,7 +12,7 @@ use geminga_ledger::{
     ClientMetrics, LedgerClient, LedgerClientConfig, LedgerClientParts, RpcMetrics,
     bookie_rpc::serve::{ServeConfig, serve},
 };
-use geminga_metadata::{Cluster, SharedStore, Standing, keys};
+use geminga_metadata::{Cluster, LeaseStatus, SharedStore, keys};
 use geminga_runtime::{
     disk::{Disk, RealDisk},
     io::Io,
@@ -77,7 +77,7 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
     };
     let stop = async {
         if tokio::time::timeout(grace, bookie.stop()).await.is_err() {
-            tracing::warn!("not everything was finished within the grace");
+            tracing::warn!("the shutdown grace period ended before all work was finished");
         }
     };
     process.drain(stop).await;
@@ -136,7 +136,7 @@ fn parts(
         disk: Arc::new(disk),
         journal_io: Io::thread("journal"),
         read_io: Io::threads("read", READ_THREADS),
-        upkeep_io: Io::threads("upkeep", UPKEEP_THREADS),
+        maintenance_io: Io::threads("maintenance", MAINTENANCE_THREADS),
         store: process.store.clone(),
         clock: process.clock.clone(),
         random: process.random.fork(),
@@ -196,14 +196,14 @@ fn start_auto_recovery(
         tasks: tasks.child("ledgers"),
         config: LedgerClientConfig::default(),
         metrics: process.registry.with(ClientMetrics::register),
-        standing: Standing::always(),
+        lease_status: LeaseStatus::always(),
     });
     let scan = process.settings.time("bookie.scan_ms")?;
     let config = AutoRecoveryConfig {
         ensemble_size: quorum(&process.settings)?.ensemble(),
         lost_after: process.settings.time("bookie.lost_after_ms")?,
         scan_interval: scan,
-        proof_apart: scan,
+        recheck_after: scan,
         bytes_per_second: process.settings.bytes("bookie.copy_bytes_per_second")?,
         ..AutoRecoveryConfig::default()
     };
@@ -221,7 +221,8 @@ fn start_auto_recovery(
         metrics: process.registry.with(AutoRecoveryMetrics::register),
     };
     if cluster.restoring {
-        // What a restored store says of open ledgers is old: a repair would cut off what came after it.
+        // A restored store has stale metadata for open ledgers: a repair would cut off the entries that were written after the
+        // backup.
         process.tasks.spawn("auto-recovery", async move {
             until_restored(&parts.store).await;
             parts.start();

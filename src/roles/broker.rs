@@ -1,4 +1,4 @@
-//! `geminga broker`: owns segments under its lease, keeps nothing on disk.
+//! `geminga broker`: owns segments under its lease, and stores nothing on disk.
 
 use std::{net::SocketAddr, pin::pin, time::Duration};
 
@@ -11,7 +11,7 @@ use geminga_broker::{
 };
 use geminga_ledger::{ClientMetrics, LedgerClient, LedgerClientConfig, LedgerClientParts};
 use geminga_metadata::{
-    Cluster, ClusterError, ROLLED_BACK, RangeRequest, Standing, StoreError, keys,
+    Cluster, ClusterError, LeaseStatus, ROLLED_BACK, RangeRequest, StoreError, keys,
 };
 use geminga_proto::FEATURE_LEVEL;
 use geminga_runtime::tls;
@@ -29,13 +29,14 @@ use crate::{
     settings::{Effective, SettingsError},
 };
 
-/// How long a broker that stops serves on without a successor: the pod that replaces it takes a few seconds.
+/// The time for which a stopping broker keeps serving while it has no successor. The pod that replaces it takes a few seconds to
+/// start.
 const SUCCESSOR_WAIT: Duration = Duration::from_secs(10);
 
 /// The feature level since which every bookie says what it holds, and how new the store was.
 const LEDGERS_SINCE: u32 = 6;
-const BOOKIE_PATIENCE: Duration = Duration::from_secs(2);
-/// How long a broker that starts waits for the first bookie.
+const BOOKIE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time that a starting broker waits for the first bookie.
 const BOOKIES_AWAITED: Duration = Duration::from_secs(30);
 
 /// Runs until a signal, or until it cannot do its work any more.
@@ -58,7 +59,7 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
     config.backups = backups(&process.settings, &cluster.id)?;
     segments.generation = cluster.generation;
     let cold = cold_storage(&process.settings, &cluster.id)?;
-    let (standing_setter, standing) = Standing::new();
+    let (lease_status_setter, lease_status) = LeaseStatus::new();
 
     let bookies = remote_bookies(&process, &cluster, &process.tasks);
     let client = LedgerClient::new(LedgerClientParts {
@@ -69,7 +70,7 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
         tasks: process.tasks.child("ledgers"),
         config: LedgerClientConfig::default(),
         metrics: process.registry.with(ClientMetrics::register),
-        standing,
+        lease_status,
     });
     let managed = ManagedLedgers::new(ManagedLedgersParts {
         client,
@@ -88,7 +89,7 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
         random: process.random.fork(),
         config,
         metrics: process.registry.with(geminga_broker::register_metrics),
-        standing: Some(standing_setter),
+        lease_status: Some(lease_status_setter),
     };
     let started = process
         .wait_for("lease", async |process| {
@@ -136,8 +137,8 @@ async fn member(process: &Process) -> Member {
     }
 }
 
-/// Whether the metadata store is as new as any bookie has seen it. On one that came back from an old snapshot this broker would give ids
-/// twice; those that ran already know better.
+/// Checks that no bookie has seen a newer state of the metadata store. On a store that was restored from an old snapshot, a new
+/// broker would assign ids twice; brokers that were already running can detect the rollback.
 async fn as_new(process: &Process, cluster: &Cluster, begun: Instant) -> Result<(), Missing> {
     if cluster.feature_level < LEDGERS_SINCE {
         return Ok(());
@@ -150,12 +151,14 @@ async fn as_new(process: &Process, cluster: &Cluster, begun: Instant) -> Result<
     let all = |prefix| RangeRequest { prefix, after: None, limit: 0, at: None };
     let known = process.store.range(all(keys::cookies())).await.map_err(not_yet)?.items;
     let there = process.store.range(all(keys::availables())).await.map_err(not_yet)?.items;
-    let seen = store_seen(&bookies, &there, cluster, BOOKIE_PATIENCE).await;
+    let seen = store_seen(&bookies, &there, cluster, BOOKIE_TIMEOUT).await;
     tasks.abort();
     match seen {
         // Without bookies there is nothing to harm yet, and they judge for themselves when they come.
         None if known.is_empty() || begun.elapsed() > BOOKIES_AWAITED => Ok(()),
-        None => Err(Missing::NotYet("no bookie says how new it should be".to_owned())),
+        None => Err(Missing::NotYet(
+            "no bookie has reported the latest state that it has seen of the store".to_owned(),
+        )),
         Some(seen) => match seen.is_newer_than(&process.store, cluster).await.map_err(not_yet)? {
             true => Err(Missing::NotYet(ROLLED_BACK.to_owned())),
             false => Ok(()),
@@ -239,7 +242,7 @@ fn managed_ledger_config(settings: &Effective) -> Result<ManagedLedgerConfig, Se
 /// Bookies keep what was deleted for a day, until a backup knows of it.
 const INTERVAL_MAX: Duration = Duration::from_secs(12 * 3600);
 
-/// Where backups of the metadata store go.
+/// The location for backups of the metadata store.
 pub(crate) fn backup_url(settings: &Effective) -> Option<(&'static str, &str)> {
     let of = |key| settings.text(key).map(|url| (key, url));
     of("backup.url").or_else(|| of("tier.url"))

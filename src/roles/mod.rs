@@ -1,8 +1,8 @@
-//! The roles of a cluster as processes: what a broker and a bookie have in common.
+//! The startup and shutdown code that broker and bookie processes share.
 //!
-//! Order of a start: health endpoint (alive, not ready), metadata store, the role itself, ready. Processes may start in any
-//! order: each waits for what is missing, and says what. On SIGTERM or SIGINT it is not ready any more, drains within its grace,
-//! and ends; a second signal ends it at once.
+//! The start order is: health endpoint (alive, not ready), metadata store, the role itself, ready. Processes may start in any
+//! order: each waits for its missing dependencies, and logs them. On SIGTERM or SIGINT a process becomes unready, drains within its
+//! grace period, and exits; a second signal ends it at once.
 
 mod access;
 pub(crate) mod bookie;
@@ -61,7 +61,7 @@ pub(crate) use broker::feature_level_max;
 pub(crate) use kafka::{kafka_config, segments_max};
 pub(crate) use listeners::listeners;
 
-/// How often a waiting process says what it waits for.
+/// The interval at which a waiting process logs what it is waiting for.
 const WAIT_NOTE: Duration = Duration::from_secs(5);
 /// Pause between two attempts to reach what is missing.
 const WAIT_PAUSE: Duration = Duration::from_millis(500);
@@ -70,7 +70,7 @@ const GENERATION_LOOK: Duration = Duration::from_secs(3);
 /// Time for the process's own tasks to end after the role has.
 const STOP_GRACE: Duration = Duration::from_secs(5);
 
-/// What the processes of brokers and bookies have in common.
+/// The state that broker and bookie processes have in common.
 pub(crate) struct Process {
     pub(crate) settings: Effective,
     pub(crate) tasks: Tasks,
@@ -81,7 +81,7 @@ pub(crate) struct Process {
     pub(crate) access: MetricsAccess,
     waiting: Family<[(&'static str, &'static str); 1], Gauge>,
     ready: watch::Sender<bool>,
-    /// The metadata store was restored from a backup: this process knows what is not true any more (G4).
+    /// The metadata store was restored from a backup, so this process's state is stale (G4).
     outdated: watch::Sender<bool>,
     health: SocketAddr,
     terminate: Signal,
@@ -185,7 +185,7 @@ impl Process {
             .wait_for("metadata", async |process| {
                 let (store, now) = (&process.store, process.clock.now());
                 if !member.may_be_first() && matches!(store.get(&keys::cluster()).await, Ok((_, None))) {
-                    let why = "it has no cluster: the first bookie of a new one makes it; if it was lost, run geminga restore latest";
+                    let why = "it has no cluster: the first bookie of a new cluster creates the record; if the store was lost, run geminga restore latest";
                     return Err(Missing::NotYet(why.to_owned()));
                 }
                 match ensure_cluster(store, &process.random, now, BUNDLES).await {
@@ -271,7 +271,7 @@ impl Process {
     /// Runs `drain`; a second signal ends it at once.
     pub(crate) async fn drain(mut self, drain: impl Future<Output = ()>) {
         self.ready.send_replace(false);
-        tracing::info!("draining: a second signal ends at once");
+        tracing::info!("draining: a second signal exits at once");
         tokio::select! {
             biased;
             () = drain => {}
@@ -281,7 +281,7 @@ impl Process {
     }
 }
 
-/// What a process is to its cluster.
+/// A process's role in creating or joining a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Member {
     Broker,
@@ -303,8 +303,8 @@ impl Member {
     }
 }
 
-/// Looks whether the store is still that of the cluster's generation. What a restore put in its place may be another etcd, which the
-/// process's own connection does not believe: it is asked by a new one.
+/// Checks that the store still belongs to the cluster's generation. A restore may have replaced it with another etcd, which the
+/// process's existing connection rejects, so the check uses a new connection.
 async fn watch_generation(
     store: Arc<BoundStore>,
     config: EtcdConfig,
@@ -415,7 +415,7 @@ pub(crate) fn check(role: Reader, settings: &Effective) -> Result<(), Failure> {
     Ok(())
 }
 
-/// How log lines look.
+/// The log format.
 pub(crate) fn log_format(settings: &Effective) -> Result<LogFormat, SettingsError> {
     match settings.text("log.format") {
         Some("json") => Ok(LogFormat::Json),
@@ -438,7 +438,7 @@ pub(crate) fn quorum(settings: &Effective) -> Result<Quorum, SettingsError> {
     if ack < 2 {
         return Err(settings.invalid(
             "ledger.ack_quorum",
-            "a receipt of a cluster means at least 2 synced copies",
+            "a cluster needs at least 2 synced copies before a receipt",
         ));
     }
     Quorum::new(ensemble, write, ack)
@@ -505,7 +505,7 @@ fn etcd_config(settings: &Effective) -> Result<EtcdConfig, Failure> {
     Ok(config)
 }
 
-/// Connections to the bookies that are registered now, for who asks them a few things; they end with `tasks`.
+/// Short-lived connections to the currently registered bookies; they end with `tasks`.
 pub(crate) async fn registered_bookies(
     store: SharedStore,
     cluster: &str,
@@ -544,11 +544,11 @@ pub(crate) async fn store_seen(
     bookies: &RemoteBookies,
     registered: &[KeyValue],
     cluster: &Cluster,
-    patience: Duration,
+    timeout: Duration,
 ) -> Option<StoreSeen> {
     let none = EntryRange { first: EntryId(0), last: EntryId(0) };
     let asked = registered.iter().filter_map(Available::from_key_value).map(async |one| {
-        let (to, deadline) = (one.incarnation, tokio::time::Instant::now() + patience);
+        let (to, deadline) = (one.incarnation, tokio::time::Instant::now() + timeout);
         match bookies.bookie(to).ledgers(to, cluster.generation, none, deadline).await {
             LedgersAnswer::Known { revision, changes, .. } => {
                 Some(StoreSeen { revision: Revision(revision), changes })

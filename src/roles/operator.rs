@@ -1,4 +1,4 @@
-//! `geminga operator`: makes clusters match their custom resources. It keeps nothing.
+//! `geminga operator`: reconciles clusters with their custom resources. It is stateless.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -32,7 +32,7 @@ use crate::{
     settings::{Effective, SettingsError},
 };
 
-/// How long a Geminga server may take to answer.
+/// The timeout for a call to a Geminga server.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The shortest lease: the lease object counts whole seconds.
 const LEASE_MIN: Duration = Duration::from_secs(1);
@@ -52,7 +52,9 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
     let client = geminga_operator::connect_counted(&metrics).await.map_err(|why| {
         Failure::new(
             Code::Usage,
-            format!("there is no way to Kubernetes, neither in a pod nor by KUBECONFIG: {why}"),
+            format!(
+                "cannot connect to Kubernetes, either from inside a pod or with KUBECONFIG: {why}"
+            ),
             "KUBECONFIG=FILE geminga operator",
         )
     })?;

@@ -6,7 +6,7 @@ use clap::{Arg, ArgMatches, Args, Command, Error, FromArgMatches, value_parser};
 
 use super::table::{Reader, spellings};
 
-/// What was given on the command line.
+/// The settings that were given on the command line.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Flags {
     /// The configuration file.

@@ -1,4 +1,4 @@
-//! The settings of the roles, from four layers: default, file, environment, flags; the later one wins.
+//! The settings of the roles, merged from four layers: default, file, environment, flags. Later layers take precedence.
 
 mod flags;
 #[cfg(test)]
@@ -19,7 +19,7 @@ pub(crate) use table::{Reader, SETTINGS, Setting};
 
 use crate::cli::exit::{Code, Failure};
 
-/// Where a value comes from.
+/// The source of a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
     Default,
@@ -66,7 +66,7 @@ pub(crate) struct Effective {
 pub(crate) enum SettingsError {
     #[error("the configuration file {} cannot be read: {why}", path.display())]
     Unreadable { path: PathBuf, why: String },
-    #[error("the configuration file {} has {key:?}, which is no setting{near}", path.display())]
+    #[error("the configuration file {} has {key:?}, which is not a known setting{near}", path.display())]
     Unknown { path: PathBuf, key: String, near: String },
     #[error("{key} = {text:?} ({from}): {why}")]
     Invalid { key: &'static str, text: String, from: String, why: String },
@@ -226,7 +226,7 @@ fn read_file(path: &Path) -> Result<BTreeMap<String, String>, SettingsError> {
                     let key = format!("{section}.{name}");
                     let text = plain(value).ok_or_else(|| {
                         unreadable(format!(
-                            "{key} is neither text, a number, a truth value nor a list of text"
+                            "{key} must be a string, a number, a boolean or a list of strings"
                         ))
                     })?;
                     flat.insert(key, text);
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_setting_is_refused_with_those_that_are_like_it() {
+    fn an_unknown_setting_is_refused_with_similar_ones_suggested() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let file = directory.path().join("geminga.toml");
         fs::write(&file, "[broker]\nlisten_address = \"127.0.0.1:1\"\n").expect("written");

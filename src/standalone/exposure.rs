@@ -1,5 +1,5 @@
-//! On loopback a standalone asks for nothing. Where others can reach it, its user must say who is let in; but data that an earlier release
-//! served goes on, since that user was never asked.
+//! On loopback, a standalone requires no authentication. If other machines can reach it, the user must choose an access mode. Data
+//! that an earlier release served is exempt, because that release never asked for this choice.
 
 use std::{fs, path::Path};
 
@@ -32,13 +32,15 @@ pub(super) fn settle(
         tracing::warn!(%listen, "everybody who reaches this address may do everything: it runs with --auth observe until you choose on or open");
     }
     if !is_chosen && auth.mode == Mode::Open && directory.join(ADMIN_TOKEN).exists() {
-        tracing::warn!("this data has run with --auth before; without it no grant is asked for");
+        tracing::warn!(
+            "this data directory was used with --auth before; without it, grants are not enforced"
+        );
     }
-    // In a container even its own user comes from afar.
+    // In a container, even the owner's connections do not come from loopback.
     auth.admin_token_from_afar = true;
     if auth.mode != Mode::Open {
         let file = auth.admin_token_file.get_or_insert_with(|| directory.join(ADMIN_TOKEN));
-        tracing::info!(file = %file.display(), "the admin's token is in this file: name it with --token-file");
+        tracing::info!(file = %file.display(), "the admin's token is in this file: pass it with --token-file");
     }
     if auth.mode == Mode::On && is_exposed && broker.links.tls.is_none() {
         tracing::warn!("tokens cross the network in plain text: see geminga tls issue --help");
@@ -51,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn beyond_loopback_it_must_be_told_unless_an_earlier_release_served_the_data() {
+    fn listening_beyond_loopback_needs_an_auth_mode_unless_an_earlier_release_served_the_data() {
         let (new, old) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         fs::create_dir(old.path().join("metadata")).unwrap();
         let start = |directory: &Path, listen: &str, chosen: Option<Mode>| {

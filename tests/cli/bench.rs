@@ -12,7 +12,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tokio::time::Instant;
 
-use crate::harness::{PATIENCE, Standalone, geminga, text};
+use crate::harness::{Standalone, TIMEOUT, geminga, text};
 
 struct Server {
     standalone: Standalone,
@@ -61,7 +61,7 @@ impl Server {
 fn until(what: &str, condition: impl Fn() -> bool) {
     let begun = Instant::now();
     while !condition() {
-        assert!(begun.elapsed() < PATIENCE, "not in time: {what}");
+        assert!(begun.elapsed() < TIMEOUT, "not in time: {what}");
         thread::sleep(Duration::from_millis(10));
     }
 }

@@ -41,7 +41,7 @@ fn a_context_is_used_until_a_flag_or_the_environment_says_otherwise() {
     assert!(error.contains("geminga context ls"), "{error}");
     assert_eq!(run(home, &["context", "rm", "nowhere"]).0, Some(0));
     assert_eq!(run(home, &["context", "rm", "nowhere"]).0, Some(3));
-    assert_eq!(run(home, &["context", "set", "bad", "ftp://x"]).0, Some(5), "told at once");
+    assert_eq!(run(home, &["context", "set", "bad", "ftp://x"]).0, Some(5), "reported at once");
     std::fs::write(home.join("geminga/contexts.yaml"), "current: prdo\n").expect("written");
     let (code, _, error) = run(home, &["topic", "ls"]);
     assert_eq!(code, Some(3), "the command does not go to the default server: {error}");

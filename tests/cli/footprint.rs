@@ -1,4 +1,4 @@
-//! What a topic takes in the metadata store, as docs/reference/limits.md has it.
+//! A topic's size in the metadata store, as docs/reference/limits.md states it.
 
 use std::path::Path;
 

@@ -11,8 +11,8 @@ use std::{
 
 use serde_json::Value;
 
-/// How long a test waits for something that must happen, before it fails loudly.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+/// The timeout for something that must happen, after which the test fails.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The command, without inherited configuration.
 pub(crate) fn geminga() -> Command {
@@ -38,7 +38,7 @@ pub(crate) struct Standalone {
     log: mpsc::Receiver<String>,
     pub(crate) server: String,
     pub(crate) health: String,
-    /// Where it listens for Kafka clients: nowhere, unless a variable says so.
+    /// Its address for Kafka clients; none unless a variable sets one.
     pub(crate) kafka: Option<String>,
 }
 
@@ -167,7 +167,7 @@ impl Standalone {
 
     /// Waits for a line with this text on standard error, and returns it.
     pub(crate) fn logs(&self, text: &str) -> String {
-        let mut lines = std::iter::from_fn(|| self.log.recv_timeout(PATIENCE).ok());
+        let mut lines = std::iter::from_fn(|| self.log.recv_timeout(TIMEOUT).ok());
         lines.find(|line| line.contains(text)).unwrap_or_else(|| panic!("not logged: {text}"))
     }
 
@@ -212,7 +212,7 @@ pub(crate) fn json_lines(text: &str) -> Vec<Value> {
 pub(crate) fn http_get(address: &str, path: &str) -> String {
     use std::io::Read;
     let mut stream = std::net::TcpStream::connect(address).expect("the health port answers");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a socket option");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a socket option");
     write!(stream, "GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")
         .expect("writable");
     let mut answer = String::new();

@@ -1,4 +1,4 @@
-//! The standalone's listener for Kafka clients: where it is, and what is said when it cannot be there.
+//! The standalone's Kafka listener: its address, and the error when it cannot bind.
 
 use std::{
     io::{Read, Write},
@@ -6,7 +6,7 @@ use std::{
     path::Path,
 };
 
-use crate::harness::{PATIENCE, Standalone, geminga, text};
+use crate::harness::{Standalone, TIMEOUT, geminga, text};
 
 fn start(data: &Path, kafka_listen: &str) -> Standalone {
     Standalone::try_start_at(data, 1, "127.0.0.1:0", &[("GEMINGA_KAFKA_LISTEN", kafka_listen)])
@@ -18,7 +18,7 @@ fn the_ready_line_names_an_address_that_answers_kafka_clients() {
     let data = tempfile::tempdir().expect("a temporary directory");
     let server = start(data.path(), "127.0.0.1:0");
     let mut stream = TcpStream::connect(server.kafka.as_ref().expect("named")).expect("it listens");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a socket option");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a socket option");
     // Length, ApiVersions, version 0, correlation id 7, no client id.
     stream.write_all(&[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 7, 0xff, 0xff]).expect("writable");
     let mut answer = [0; 10];

@@ -29,12 +29,12 @@ fn policies_are_set_with_units_and_each_value_names_its_source() {
     server.ok(&["policy", "set", "public/default/orders", "--backlog-action", "evict-oldest"]);
     let get = ["policy", "get", "--effective", "public/default/orders", "-o", "json"];
     let rows = document(&server.ok(&get));
-    let told = |policy| of(&rows, policy);
-    assert_eq!(told("ttl_ms"), Some((3_600_000.into(), "namespace".into())));
-    assert_eq!(told("retention_ms"), Some((604_800_000.into(), "namespace".into())));
-    assert_eq!(told("backlog_quota_bytes"), Some((10_485_760.into(), "cluster".into())));
-    assert_eq!(told("backlog_action"), Some(("evict-oldest".into(), "topic".into())));
-    assert_eq!(told("retention_bytes"), None, "nothing sets it");
+    let reported = |policy| of(&rows, policy);
+    assert_eq!(reported("ttl_ms"), Some((3_600_000.into(), "namespace".into())));
+    assert_eq!(reported("retention_ms"), Some((604_800_000.into(), "namespace".into())));
+    assert_eq!(reported("backlog_quota_bytes"), Some((10_485_760.into(), "cluster".into())));
+    assert_eq!(reported("backlog_action"), Some(("evict-oldest".into(), "topic".into())));
+    assert_eq!(reported("retention_bytes"), None, "nothing sets it");
     let shown = server.ok(&["policy", "get", "public/default"]);
     assert!(shown.contains("7d") && shown.contains("10MiB"), "people read units: {shown}");
     server.ok(&["policy", "set", "public/default", "--unset", "ttl-ms"]);

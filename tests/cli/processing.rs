@@ -7,16 +7,16 @@ use geminga_client::{Client, Error, Message, Start};
 use geminga_runtime::random::Random;
 use tokio_util::sync::CancellationToken;
 
-use crate::harness::{PATIENCE, Standalone};
+use crate::harness::{Standalone, TIMEOUT};
 
 const INPUTS: u64 = 4_000;
 const KILLS: u32 = 4;
-/// How often the job is started and killed between two kills of the server.
+/// The number of times that the job is started and killed between two kills of the server.
 const LIVES: u32 = 3;
 
 async fn client(server: &str) -> Client {
-    let patience = Duration::from_secs(20);
-    let builder = Client::builder().server(server).wait_for_server(patience);
+    let timeout = Duration::from_secs(20);
+    let builder = Client::builder().server(server).wait_for_server(timeout);
     builder.build().await.expect("it listens")
 }
 
@@ -72,7 +72,7 @@ async fn a_job_that_is_killed_again_and_again_leaves_one_output_per_input() {
     let reading = async {
         let mut reader = client.reader("out").build().await.expect("it opens");
         while (counts.len() as u64) < INPUTS {
-            let next = tokio::time::timeout(PATIENCE, reader.next()).await.unwrap_or_else(|_| {
+            let next = tokio::time::timeout(TIMEOUT, reader.next()).await.unwrap_or_else(|_| {
                 panic!("{} of {INPUTS} outputs came", counts.len());
             });
             let stored = next.expect("it does not end").expect("readable");

@@ -24,7 +24,7 @@ fn values(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn what_fails_comes_again_and_what_is_rejected_can_be_played_back_once() {
+fn failed_messages_are_redelivered_and_rejected_ones_can_be_replayed_once() {
     let (_data, server) = server();
     server.ok_with(&["produce", "jobs"], "a\nb\nc\n");
     server.ok(&[
@@ -93,7 +93,7 @@ fn dead_letters_are_picked_discarded_and_replayed_to_all_on_request() {
     let said =
         |verb: &str, more: &[&str]| document(&String::from_utf8_lossy(&dlq(verb, more).stdout));
     assert_eq!(said("ls", &["--reason", "declined"]).as_array().map(Vec::len), Some(2));
-    assert_eq!(dlq("discard", &[]).status.code(), Some(2), "it must be told which");
+    assert_eq!(dlq("discard", &[]).status.code(), Some(2), "the messages must be named");
     assert_eq!(said("discard", &["--key", "c"])["discarded"], 1);
     assert_eq!(dlq("replay", &["0:2"]).status.code(), Some(3), "it is off the list");
     assert_eq!(said("replay", &["0:1", "--all-subscriptions"])["replayed"], 1);
@@ -166,7 +166,7 @@ fn a_topic_is_looked_at_without_a_trace_and_a_subscription_moved() {
 }
 
 #[test]
-fn a_crowd_creates_no_exclusive_subscription_unasked() {
+fn many_consumers_create_no_exclusive_subscription_unasked() {
     let (_data, server) = server();
     server.ok_with(&["produce", "jobs"], "one\n");
     let crowd = ["consume", "jobs", "-s", "work", "--from", "earliest", "--crowd", "-n", "1"];

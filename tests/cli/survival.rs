@@ -242,7 +242,7 @@ fn a_full_disk_refuses_what_is_new_keeps_what_is_stored_and_recovers_with_its_sp
     let data = disk.0.path().join("data");
     let mut server = Standalone::start(&data, 1);
     server.ok_with(&["produce", "small"], "stays\n");
-    // 400 MB into a disk that has room for about 310.
+    // 400 MB onto a disk that has space for about 310.
     let line = format!("{}\n", "x".repeat(1_000_000));
     let output = server.run_with(&["produce", "large", "--timeout", "12s"], &line.repeat(400));
     assert!(!output.status.success());
@@ -259,7 +259,7 @@ fn a_full_disk_refuses_what_is_new_keeps_what_is_stored_and_recovers_with_its_sp
 }
 
 #[test]
-fn three_bookies_leave_room_on_a_small_disk_and_all_start_again() {
+fn three_bookies_leave_free_space_on_a_small_disk_and_all_start_again() {
     let disk = SmallDisk::mount(200);
     let data = disk.0.path().join("data");
     let mut server = Standalone::start(&data, 3);

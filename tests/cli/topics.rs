@@ -16,7 +16,7 @@ fn fields(listed: &str, names: &[&str]) -> Value {
 }
 
 #[test]
-fn consume_from_creates_a_missing_topic_with_a_note_unless_it_is_told_not_to() {
+fn consume_from_creates_a_missing_topic_with_a_note_unless_that_is_turned_off() {
     let data = tempfile::tempdir().expect("a temporary directory");
     let server = Standalone::start(data.path(), 1);
     let consume = ["consume", "new", "-s", "billing", "--from", "earliest", "--exit-when-empty"];

@@ -1,4 +1,4 @@
-//! The way back when etcd has lost everything.
+//! Disaster recovery after etcd has lost all its data.
 
 use std::{io::Write, ops::Range, process::Stdio, time::Duration};
 
@@ -76,7 +76,7 @@ async fn produce(cluster: &Cluster, topic: &str, lines: Range<u32>) {
     assert!(status.success());
 }
 
-/// What a subscription gets, up to so many messages.
+/// The messages that a subscription gets, up to `count`.
 async fn consume(cluster: &Cluster, topic: &str, count: usize) -> Vec<u32> {
     let count = count.to_string();
     let args = [
@@ -158,7 +158,7 @@ async fn without_etcd_and_any_old_bookie_what_was_offloaded_is_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_starts_on_an_older_copy_of_etcd_waits_for_the_restore_and_nothing_is_lost() {
+async fn a_node_that_starts_on_an_older_copy_of_etcd_waits_for_the_restore_and_nothing_is_lost() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let url = format!("file://{}", directory.path().display());
     let mut cluster = Cluster::start(ClusterSpec::default()).await;
@@ -269,10 +269,14 @@ async fn a_sound_cluster_is_restored_in_place_only_when_one_insists() {
     let url = format!("file://{}", directory.path().display());
     let cluster = Cluster::start(ClusterSpec::default()).await;
     let generation = async || {
-        on_store(&cluster, &url, &["restore", "status"]).await.expect("told")["generation"].clone()
+        on_store(&cluster, &url, &["restore", "status"]).await.expect("reported")["generation"]
+            .clone()
     };
     let refused = on_store(&cluster, &url, &["restore", "--in-place"]).await.expect_err("sound");
-    assert!(refused.contains("as new as the bookies") && refused.contains("--yes"), "{refused}");
+    assert!(
+        refused.contains("no bookie has seen a newer state") && refused.contains("--yes"),
+        "{refused}"
+    );
     assert_eq!(generation().await, 0);
     on_store(&cluster, &url, &["restore", "--in-place", "--yes"]).await.expect("restored");
     assert_eq!(generation().await, 1);

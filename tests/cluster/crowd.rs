@@ -7,7 +7,7 @@ use geminga_client::{Client, Consumer, Message, Start, topic_name};
 use geminga_proto::v1::{SubscriptionSettings, SubscriptionType};
 use tokio::time::timeout;
 
-use crate::harness::{Cluster, ClusterSpec, PATIENCE, client, eventually};
+use crate::harness::{Cluster, ClusterSpec, TIMEOUT, client, eventually};
 
 const SEGMENTS: usize = 8;
 const CONSUMERS: usize = 240;
@@ -23,7 +23,7 @@ async fn all_arrive(client: &Client, consumers: &mut [Consumer], round: &str) {
     producer.close().await.expect("stored");
     let mut messages = stream::select_all(consumers);
     while !missing.is_empty() {
-        let next = timeout(PATIENCE, messages.next()).await.expect("none is stuck");
+        let next = timeout(TIMEOUT, messages.next()).await.expect("none is stuck");
         let message = next.expect("goes on").expect("no error");
         // One that a broken stream has cost its holder comes again.
         if message.accept().await.is_ok() {
@@ -33,7 +33,8 @@ async fn all_arrive(client: &Client, consumers: &mut [Consumer], round: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_crowd_serves_every_segment_with_few_streams_through_a_crash_and_to_its_last_consumer() {
+async fn many_consumers_serve_every_segment_with_few_streams_through_a_crash_and_down_to_the_last()
+{
     let mut cluster = Cluster::start(ClusterSpec::default()).await;
     let client = client(&cluster).await;
     let topic = topic_name("jobs").expect("a name");
@@ -54,7 +55,7 @@ async fn a_crowd_serves_every_segment_with_few_streams_through_a_crash_and_to_it
     cluster.kill(&owner);
     all_arrive(&client, &mut consumers, "crash").await;
     let streams = (CONSUMERS + ROAMERS * (SEGMENTS - 1)) as f64;
-    eventually("one stream each, but for the roamers", async || {
+    eventually("one stream each, except for the floating consumers", async || {
         (cluster.metric(&other, "geminga_broker_consumers").await? == streams).then_some(())
     })
     .await;

@@ -1,4 +1,4 @@
-//! Members that join, leave, are replaced, and are refused.
+//! Nodes that join, leave, are replaced, and are refused.
 
 use rustix::process::Signal;
 
@@ -42,7 +42,7 @@ async fn the_only_broker_serves_on_until_the_next_one_takes_over() {
     let load = Load::start(&cluster, "orders", 4).await;
     cluster.process("broker-0").signal(Signal::TERM);
     cluster.process("broker-0").wrote("no other broker is there").await;
-    load.goes_on("the only broker was told to stop").await;
+    load.goes_on("the only broker was asked to stop").await;
     cluster.add_broker("broker-1").await;
     assert_eq!(cluster.process("broker-0").ended().await, Some(0));
     let log = cluster.process("broker-0").log();
@@ -93,7 +93,7 @@ async fn a_wiped_bookie_is_refused_and_a_new_incarnation_gets_its_copies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bookie_is_added_and_another_one_drained_with_proof() {
+async fn a_bookie_is_added_and_another_one_is_verifiably_drained() {
     let mut cluster = Cluster::start(ClusterSpec {
         settings: vec![("bookie-scan-ms", "5000".into())],
         ..ClusterSpec::default()

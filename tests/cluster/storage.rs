@@ -60,7 +60,7 @@ async fn a_full_disk_at_one_bookie_stops_nothing_and_space_comes_back() {
         (bookies[2]["state"] == "writable").then_some(())
     })
     .await;
-    load.goes_on("the disk has room again").await;
+    load.goes_on("the disk has free space again").await;
     load.finish(&cluster).await;
     drop(cluster);
 }

@@ -25,10 +25,10 @@ use tonic::{
 
 use crate::harness::{Cluster, ClusterSpec, Load, Process, eventually, free_port, geminga};
 
-/// Type and help text of each family, by its name.
+/// The type and help text of each metric, by name.
 type Families = BTreeMap<String, (String, String)>;
 
-/// All families of a metrics page.
+/// All metrics of a metrics page.
 fn families(page: &str) -> Families {
     let mut found = Families::new();
     for line in page.lines() {
@@ -51,7 +51,8 @@ fn families(page: &str) -> Families {
     found
 }
 
-/// Checks that a page is OpenMetrics: an end mark, and every sample of a declared family with a suffix of its type.
+/// Checks that a page is OpenMetrics: it has an end mark, and every sample belongs to a declared metric and has a suffix of its
+/// type.
 fn assert_open_metrics(page: &str) {
     assert!(page.ends_with("# EOF\n"), "it ends with its end mark");
     let families = families(page);
@@ -73,7 +74,7 @@ fn assert_open_metrics(page: &str) {
                     .is_some_and(|family| family.0 == *kind)
             })
         });
-        assert!(declared, "of no declared family: {line}");
+        assert!(declared, "belongs to no declared metric: {line}");
     }
 }
 

@@ -5,7 +5,7 @@ use std::{
     net::TcpStream,
 };
 
-use crate::harness::PATIENCE;
+use crate::harness::TIMEOUT;
 
 /// The body of a successful answer.
 ///
@@ -14,7 +14,7 @@ use crate::harness::PATIENCE;
 pub(crate) fn call(address: &str, method: &str, path: &str, body: &str) -> Result<String, String> {
     let exchange = || -> io::Result<String> {
         let mut stream = TcpStream::connect(address)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         write!(
             stream,
             "{method} {path} HTTP/1.0\r\nHost: {address}\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",

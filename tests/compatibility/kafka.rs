@@ -1,4 +1,5 @@
-//! What only a Kafka client sees of a sample. The requests are written by hand, so that the test needs no other language.
+//! Checks the parts of a sample that only a Kafka client sees. The requests are written by hand, so that the test needs no other
+//! language.
 
 use std::{
     io::{Read, Write},
@@ -6,7 +7,7 @@ use std::{
 };
 
 use crate::{
-    harness::{PATIENCE, eventually_ok},
+    harness::{TIMEOUT, eventually_ok},
     samples::{APPLICATIONS, KAFKA, KEYS},
     servers::Server,
 };
@@ -29,7 +30,7 @@ fn partition(topic: &str) -> Vec<u8> {
 fn call(address: &str, key: i16, body: &[u8]) -> Vec<u8> {
     let frame = [&key.to_be_bytes()[..], &[0, 1], &[0; 4], &text("test"), body].concat();
     let mut stream = TcpStream::connect(address).expect("it listens");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a socket option");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a socket option");
     let length = u32::try_from(frame.len()).expect("short").to_be_bytes();
     stream.write_all(&[&length, &frame[..]].concat()).expect("writable");
     let mut length = [0; 4];

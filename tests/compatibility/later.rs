@@ -41,7 +41,7 @@ async fn a_later_format_is_refused_by_its_number_and_left_as_it_is() {
     for (key, says) in [
         (keys::cluster(), "format 2"),
         (keys::topic(topic), "format 2"),
-        (keys::segment_list(SegmentId { topic, segment: 0 }), "list values 2"),
+        (keys::segment_list(SegmentId { topic, segment: 0 }), "ledger list format 2"),
         (keys::ledger(LedgerId(1)), "format 2"),
     ] {
         set_format(directory.path(), &key, 2).await;

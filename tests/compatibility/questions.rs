@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::{
-    harness::{PATIENCE, geminga},
+    harness::{TIMEOUT, geminga},
     http,
     servers::{ADMIN_TOKEN, Server},
 };
@@ -56,9 +56,9 @@ impl Question {
     /// Asks the server, and compares.
     ///
     /// # Errors
-    /// What was asked, and what is different.
+    /// Reports the question and the difference between the answers.
     pub(crate) fn differs(&self, server: &Server) -> Result<(), String> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let judged = self.ask(server).and_then(|found| self.compare(found));
             match judged {
@@ -107,7 +107,7 @@ impl Question {
         let pid = Pid::from_child(&child);
         let (sender, ended) = mpsc::channel();
         let waiting = thread::spawn(move || sender.send(child.wait_with_output()));
-        let output = ended.recv_timeout(PATIENCE).or_else(|_timeout| {
+        let output = ended.recv_timeout(TIMEOUT).or_else(|_timeout| {
             kill_process(pid, Signal::TERM).expect("it still runs, and was not waited for");
             ended.recv()
         });

@@ -43,7 +43,7 @@ macro_rules! version {
 /// Each version that changed a stored format, oldest first.
 pub(crate) const VERSIONS: &[Version] = &[version!("dca1d43"), version!("3c4e9a2")];
 
-/// What Kafka clients wrote with the first version that served them.
+/// Data that Kafka clients wrote with the first version that served them.
 pub(crate) const KAFKA: Sample = sample!("5f641cd", "kafka");
 
 /// A cluster of the second release, with tokens, grants and a backup.

@@ -32,7 +32,7 @@ impl Server {
     /// Starts a standalone on the data in `directory`.
     ///
     /// # Errors
-    /// What it wrote, if it ended before it served.
+    /// Returns its output if it exited before it served.
     pub(crate) async fn standalone(directory: &Path) -> Result<Self, String> {
         let [address, kafka] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
         let data = directory.join("data");
@@ -50,7 +50,7 @@ impl Server {
     /// Starts etcd, three bookies and a broker on the data in `directory`.
     ///
     /// # Errors
-    /// What a process wrote that ended before it served.
+    /// Returns the output of a process that exited before it served.
     pub(crate) async fn cluster(directory: &Path) -> Result<Self, String> {
         let etcd = Etcd::start(directory, 1).await;
         load_keys(&etcd.address(0), &directory.join("etcd.jsonl"));
@@ -89,7 +89,7 @@ impl Server {
     /// Waits until every process serves.
     ///
     /// # Errors
-    /// What a process wrote that ended before it served.
+    /// Returns the output of a process that exited before it served.
     pub(crate) async fn ready(mut self) -> Result<Self, String> {
         for (process, health) in &mut self.processes {
             let serves = eventually("it serves or ends", async || {

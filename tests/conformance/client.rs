@@ -23,7 +23,7 @@ use tonic::{Status, transport::Channel};
 use tonic_types::StatusExt;
 
 use crate::{
-    harness::{PATIENCE, eventually},
+    harness::{TIMEOUT, eventually},
     world::{self, World},
 };
 
@@ -134,15 +134,15 @@ impl Client {
         .await
     }
 
-    /// What holds up a subscription's messages on segment 0. An owner that is slow to answer passes for moving, and is asked again.
+    /// The reasons that block a subscription's messages on segment 0. A slow owner is reported as moving, and is asked again.
     pub(crate) async fn explain(&self, topic: &str, subscription: &str) -> SegmentExplained {
         eventually("the owner explains its segment", async || {
             let (topic, subscription) = (topic.to_owned(), subscription.to_owned());
             let request = ExplainRequest { topic, subscription, segment: Some(0) };
-            let told =
+            let answered =
                 retrying("explain", async || self.subscriber().explain(request.clone()).await)
                     .await;
-            told.segments.into_iter().find(|segment| !segment.broker.is_empty())
+            answered.segments.into_iter().find(|segment| !segment.broker.is_empty())
         })
         .await
     }
@@ -168,9 +168,9 @@ impl Client {
     pub(crate) async fn in_force(&self, topic: &str, wanted: impl Fn(&Policies) -> bool) {
         eventually("the policy is in force", async || {
             let request = TierStatusRequest { topic: topic.to_owned() };
-            let told = self.admin().tier_status(request).await.ok()?.into_inner().segments;
-            let all = told.iter().all(|of| of.in_force.as_ref().is_some_and(&wanted));
-            (all && !told.is_empty()).then_some(())
+            let answered = self.admin().tier_status(request).await.ok()?.into_inner().segments;
+            let all = answered.iter().all(|of| of.in_force.as_ref().is_some_and(&wanted));
+            (all && !answered.is_empty()).then_some(())
         })
         .await;
     }
@@ -313,9 +313,9 @@ pub(crate) async fn retrying<T>(
 
 /// Fails after some time, instead of waiting for ever.
 pub(crate) async fn in_time<T>(what: &str, work: impl Future<Output = T>) -> T {
-    let patience = PATIENCE.min(Duration::from_secs(30));
-    match tokio::time::timeout(patience, work).await {
+    let time_limit = TIMEOUT.min(Duration::from_secs(30));
+    match tokio::time::timeout(time_limit, work).await {
         Ok(done) => done,
-        Err(_) => panic!("not within {patience:?}: {what}"),
+        Err(_) => panic!("not within {time_limit:?}: {what}"),
     }
 }

@@ -21,7 +21,7 @@ use tonic::{Status, Streaming};
 
 use crate::{
     client::{Client, in_time, passing, reason},
-    pace::Missed,
+    timing::Missed,
 };
 
 /// A message of a delivery.
@@ -101,7 +101,7 @@ pub(crate) struct Consumer {
     pub(crate) revoked: Vec<Revoked>,
     pub(crate) assigned: Option<Assigned>,
     /// Whether the server has asked to leave the stream.
-    pub(crate) told_to_go: bool,
+    pub(crate) asked_to_leave: bool,
     /// Number of frames that came over this stream.
     pub(crate) frames_heard: u64,
     /// Number of messages that came over this stream.
@@ -110,7 +110,7 @@ pub(crate) struct Consumer {
     token: u64,
     pong: u64,
     answers: Vec<(u64, Result<u64, SettleRefused>)>,
-    /// How the stream ended; none while it is open.
+    /// The stream's final status; none while it is open.
     pub(crate) ended: Option<Result<(), Status>>,
 }
 
@@ -141,7 +141,7 @@ impl Client {
         }
         let (frames, outbound) = mpsc::channel(64);
         let first = ConsumeFrame { frame: Some(Frame::Open(open)) };
-        frames.send(first).await.expect("there is room");
+        frames.send(first).await.expect("the channel has capacity");
         let outbound = ReceiverStream::new(outbound);
         let mut replies =
             in_time("headers", self.subscriber().consume(outbound)).await?.into_inner();
@@ -156,7 +156,7 @@ impl Client {
             inbox: VecDeque::new(),
             revoked: Vec::new(),
             assigned: None,
-            told_to_go: false,
+            asked_to_leave: false,
             frames_heard: 0,
             received: 0,
             granted: (0, 0),
@@ -227,7 +227,7 @@ impl Consumer {
                     self.revoked.push(revoked);
                 }
                 Reply::Pong(pong) => self.pong = self.pong.max(pong.token),
-                Reply::GoAway(_) => self.told_to_go = true,
+                Reply::GoAway(_) => self.asked_to_leave = true,
                 Reply::ReaderAt(_) | Reply::Roam(_) => {}
                 Reply::Opened(_) => panic!("opened twice"),
             },

@@ -1,10 +1,10 @@
-//! What the clients of one subscription saw, and the judgement whether that is allowed.
+//! The history that the clients of one subscription saw, and the check whether it is allowed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{client::Outgoing, consumer::Got};
 
-/// What order a subscription promises.
+/// The ordering that a subscription guarantees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
     None,

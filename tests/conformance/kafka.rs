@@ -11,7 +11,7 @@ use tokio::{
 };
 
 use crate::{
-    harness::{PATIENCE, eventually_ok, program},
+    harness::{TIMEOUT, eventually_ok, program},
     message::{Message, Stored},
     world::World,
 };
@@ -44,7 +44,7 @@ pub(crate) fn driver() -> &'static str {
     program(SCRIPT)
 }
 
-/// How a member joins.
+/// The options with which a group member joins.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Joining {
     /// By KIP-848; else by the classic protocol.
@@ -53,7 +53,7 @@ pub(crate) struct Joining {
     pub(crate) commits: bool,
 }
 
-/// What a member tells.
+/// The observations that a group member reports.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Seen {
     /// Those that it has now.
@@ -107,9 +107,9 @@ impl Kafka {
     async fn try_order(&mut self, op: &str, mut fields: Value) -> Result<Value, String> {
         (fields["op"], fields["topic"]) = (op.into(), self.topic.as_str().into());
         self.orders.write_all(format!("{fields}\n").as_bytes()).await.expect("the driver reads");
-        let line = timeout(PATIENCE, self.answers.next_line()).await;
+        let line = timeout(TIMEOUT, self.answers.next_line()).await;
         let line =
-            line.unwrap_or_else(|_| panic!("not within {PATIENCE:?}: {:.300}", fields.to_string()));
+            line.unwrap_or_else(|_| panic!("not within {TIMEOUT:?}: {:.300}", fields.to_string()));
         let mut answer: Value =
             serde_json::from_str(&line.expect("text").expect("the driver lives")).expect("JSON");
         match answer["error"].as_str() {
@@ -169,10 +169,10 @@ impl Kafka {
         let body =
             json!({"Group": group, "Topics": [{"Topic": self.topic, "Partitions": [partition]}]});
         let answer = self.request(key::OFFSET_FETCH, body).await;
-        let told = &answer["Topics"][0]["Partitions"][0];
+        let answered = &answer["Topics"][0]["Partitions"][0];
         (
-            told["Offset"].as_i64().expect("an offset"),
-            told["Metadata"].as_str().unwrap_or_default().to_owned(),
+            answered["Offset"].as_i64().expect("an offset"),
+            answered["Metadata"].as_str().unwrap_or_default().to_owned(),
         )
     }
 

@@ -8,8 +8,8 @@
 //!
 //! The rows speak the protocol frame by frame, so that they see what any client may see, and say nothing of the SDK.
 //!
-//! Any step may stall for seconds. A row asserts that something is not early, never that it is in time; what must not come lies an
-//! hour ahead; and a row that needs a step within a window goes through `pace`.
+//! Any step may stall for seconds. A row asserts that something is not early, never that it is in time. Anything that must not
+//! happen is scheduled an hour ahead, and a row that needs a step within a window uses `timing`.
 
 #![allow(
     clippy::disallowed_methods,
@@ -26,11 +26,11 @@ mod http;
 mod judge;
 mod kafka;
 mod message;
-mod pace;
 mod page;
 mod producer;
 mod rows;
 mod run;
+mod timing;
 mod world;
 
 use world::Shape;

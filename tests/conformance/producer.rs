@@ -49,7 +49,10 @@ impl Client {
             open.route = Route::Relay.into(); // so that this connection will do, whichever broker owns the segment
         }
         let (frames, outbound) = mpsc::channel(1_024);
-        frames.send(PublishFrame { frame: Some(Frame::Open(open)) }).await.expect("there is room");
+        frames
+            .send(PublishFrame { frame: Some(Frame::Open(open)) })
+            .await
+            .expect("the channel has capacity");
         let outbound = ReceiverStream::new(outbound);
         let mut replies =
             in_time("headers", self.publisher().publish_stream(outbound)).await?.into_inner();

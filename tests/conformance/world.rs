@@ -15,7 +15,7 @@ use tonic::transport::Channel;
 use crate::{
     client::{Client, retrying},
     harness::{
-        Addressing, Balancer, Cluster, ClusterSpec, PATIENCE, Standalone, eventually, free_port,
+        Addressing, Balancer, Cluster, ClusterSpec, Standalone, TIMEOUT, eventually, free_port,
         geminga,
     },
     http::{self, Answer},
@@ -30,7 +30,7 @@ pub(crate) enum Shape {
     Cluster,
 }
 
-/// What the processes offer Kafka clients.
+/// The processes' setup for Kafka clients.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Setup {
     /// None: nothing.
@@ -151,7 +151,7 @@ impl World {
 
     /// A connection to a server that answers.
     pub(crate) async fn client(&self) -> Client {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             for address in self.addresses().await {
                 let Some(client) = Client::connect(&address).await else { continue };
@@ -167,7 +167,7 @@ impl World {
     /// A connection to the owner of a segment, so that nothing is relayed.
     pub(crate) async fn owner(&self, topic: &str, segment: u32) -> Client {
         let client = self.client().await;
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let request = LocateTopicRequest { name: topic.to_owned() };
             if let Ok(located) = client.admin().locate_topic(request).await {
@@ -268,7 +268,7 @@ impl World {
 
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);
-/// How long a connection may take.
+/// The connection timeout.
 const CONNECT: Duration = Duration::from_secs(5);
 
 /// A channel to an address.

@@ -1,4 +1,4 @@
-//! Who is let in at a secure release: tokens of the real API server, Grants, Principals and connections.
+//! Access to a secure release: tokens of the real API server, Grants, Principals and connections.
 
 use std::{fs, io::Read};
 
@@ -158,7 +158,7 @@ async fn a_connection_acts_only_as_its_account(release: &Release) {
         )
         .await;
     release.fails(KIND, "out", by("geminga-operator"), "connectionAccounts").await;
-    release.fails(KIND, "out", by(CLUSTER_ACCOUNT), "go to no connection").await;
+    release.fails(KIND, "out", by(CLUSTER_ACCOUNT), "never sent through a connection").await;
     let plain = json!({"servers": [format!("http://127.0.0.1:{}", release.port)], "serviceAccount": "team"});
     let refusal = release.kubernetes.apply(KIND, "out", plain).await.expect_err("no TLS");
     assert!(refusal.contains("only to servers with https"), "{refusal}");
@@ -205,7 +205,7 @@ async fn the_command_line_sees_a_secure_cluster_and_shows_no_secret(
     let mut report = flate2::read::GzDecoder::new(fs::File::open(file).expect("there"));
     report.read_to_string(&mut shown).expect("text");
     assert!(shown.contains("grant k8s:messaging:team admin public"));
-    // How a static token, a JWT, a key, and PEM in a Secret begin.
+    // The prefixes of a static token, a JWT, a key, and PEM in a Secret.
     for secret in ["gmt_", "eyJhbGci", "PRIVATE KEY", "LS0tLS1CRUdJTi"] {
         assert!(!shown.contains(secret), "{secret}");
     }

@@ -34,7 +34,7 @@ pub(crate) async fn published(kubernetes: &Kubernetes, release: &str) -> String 
     map.data.expect("data").remove("ca.crt").expect("a CA")
 }
 
-/// What a run did to the Secrets of bookies, brokers and etcd, and to the ConfigMap.
+/// The changes that a run made to the Secrets of bookies, brokers and etcd, and to the ConfigMap.
 async fn done(job: &Container, more: &[&str]) -> Vec<Value> {
     let mut command = job.command();
     command.args(["-o", "json"]).args(more);

@@ -103,7 +103,7 @@ fn without_empty_lines(text: &str) -> String {
 }
 
 #[test]
-fn what_is_rendered_is_what_the_snapshots_show() {
+fn rendered_charts_match_the_snapshots() {
     for case in Case::all() {
         case.compare("yaml", &case.rendered());
         case.compare("notes", &case.notes());
@@ -195,7 +195,7 @@ const REFUSED: &[(&str, &[&str], &str)] = &[
 ];
 
 #[test]
-fn what_cannot_be_meant_is_refused_with_words_that_help() {
+fn invalid_values_are_refused_with_a_helpful_message() {
     for (chart, values, words) in REFUSED {
         let mut args = Vec::new();
         if *chart == CLUSTER {

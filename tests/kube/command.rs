@@ -204,10 +204,10 @@ async fn a_drain_is_followed_to_its_end_left_at_its_timeout_taken_back_and_refus
     drain.wrote("main-bookie-4: 5 ledgers").await;
     world.server.bookie("main-bookie-4", |bookie| {
         if let Some(drain) = &mut bookie.drain {
-            drain.blocked = "no bookie has room".into();
+            drain.blocked = "no bookie has space".into();
         }
     });
-    drain.wrote("blocked: no bookie has room").await;
+    drain.wrote("blocked: no bookie has space").await;
     assert!(!drain.has_ended(), "{}", drain.log());
     world.prove("main-bookie-4");
     world.until("the command ends", async || drain.has_ended().then_some(())).await;
@@ -217,7 +217,7 @@ async fn a_drain_is_followed_to_its_end_left_at_its_timeout_taken_back_and_refus
     let timed = ["drain", "main", "--timeout", "2s", "-o", "json"];
     let timed = ran(kube(kubernetes, &timed)).await.exits(NOT_READY);
     assert_eq!(timed.json()["done"], false);
-    assert!(timed.err.contains("goes on"), "{}", timed.err);
+    assert!(timed.err.contains("still running"), "{}", timed.err);
     assert_eq!(wanted().await, Some(3));
 
     let mut back = Process::start(
@@ -299,7 +299,7 @@ async fn a_plan_says_what_would_be_done_and_does_nothing_and_a_report_has_no_sec
     );
     let topic = eventually("the server answers", async || {
         let planned = plan(&["-f", path]).await.exits(0);
-        assert!(planned.err.contains("ConfigMap other is not of our kinds"), "{}", planned.err);
+        assert!(planned.err.contains("ConfigMap other is not a Geminga object"), "{}", planned.err);
         (planned.json()[0]["reason"] != "ServerUnreachable").then(|| planned.json())
     })
     .await;

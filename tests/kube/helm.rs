@@ -13,7 +13,7 @@ use crate::{apiserver::NAMESPACE, harness::tool};
 pub(crate) const CLUSTER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/charts/geminga-cluster");
 pub(crate) const OPERATOR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/charts/geminga-operator");
 
-/// What helm wrote.
+/// The output of helm.
 #[derive(Debug)]
 pub(crate) struct Said {
     pub(crate) stdout: String,
@@ -23,7 +23,7 @@ pub(crate) struct Said {
 /// Runs helm in the tests' namespace, without the user's own settings. Without a kubeconfig it reaches no cluster.
 ///
 /// # Errors
-/// What it wrote to standard error, when it fails.
+/// Returns its standard error when it fails.
 pub(crate) fn helm(kubeconfig: Option<&Path>, args: &[&str]) -> Result<Said, String> {
     let home = Path::new(env!("CARGO_TARGET_TMPDIR")).join("helm");
     let output = Command::new(tool("helm"))
@@ -41,7 +41,7 @@ pub(crate) fn helm(kubeconfig: Option<&Path>, args: &[&str]) -> Result<Said, Str
     if output.status.success() { Ok(said) } else { Err(said.stderr) }
 }
 
-/// What a chart renders, as text.
+/// The rendered chart, as text.
 ///
 /// # Errors
 /// Why it does not.

@@ -15,8 +15,8 @@ use crate::{certificates::published, harness::eventually, secure::Release};
 /// Metadata, version 1, of no topic: length, kind, version, number of the request, no client id, count of topics.
 const METADATA: [u8; 18] = [0, 0, 0, 14, 0, 3, 0, 1, 0, 0, 0, 7, 255, 255, 0, 0, 0, 0];
 
-/// The first broker that a client hears of who believes that he has reached this host.
-async fn told(release: &Release, host: &str) -> io::Result<(String, u32)> {
+/// The first broker that is advertised to a client that believes it has reached this host.
+async fn reported(release: &Release, host: &str) -> io::Result<(String, u32)> {
     let trust = Trust::Pem(published(&release.kubernetes, "demo").await);
     let tls = ClientTls::new(ClientFiles { trust, identity: None }).expect("a sound CA");
     let stream = TcpStream::connect(("127.0.0.1", release.kafka)).await?;
@@ -40,7 +40,7 @@ async fn has_services(release: &Release, expected: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn kafka_clients_verify_every_name_they_are_told_and_the_services_follow_the_values() {
+async fn kafka_clients_verify_every_advertised_name_and_the_services_follow_the_values() {
     const TLS: &str = "tls.internal=require,tls.hosts={127.0.0.1}";
     const BOOTSTRAP: &str = "demo-kafka.messaging.svc";
     let mut release = Release::new().await;
@@ -57,9 +57,9 @@ async fn kafka_clients_verify_every_name_they_are_told_and_the_services_follow_t
         release.set(&format!("{TLS},kafka.enabled=true{more}")).await;
         release.roll().await;
         for reached in [BOOTSTRAP, host] {
-            assert_eq!(told(&release, reached).await.expect(reached), (host.to_owned(), port));
+            assert_eq!(reported(&release, reached).await.expect(reached), (host.to_owned(), port));
         }
-        assert!(told(&release, "other.messaging.svc").await.is_err(), "names are verified");
+        assert!(reported(&release, "other.messaging.svc").await.is_err(), "names are verified");
         has_services(&release, services).await;
     }
     release.start_bookies().await;
@@ -67,6 +67,6 @@ async fn kafka_clients_verify_every_name_they_are_told_and_the_services_follow_t
 
     release.set(TLS).await;
     release.roll().await;
-    assert!(told(&release, "demo-broker.messaging.svc").await.is_err(), "nothing listens");
+    assert!(reported(&release, "demo-broker.messaging.svc").await.is_err(), "nothing listens");
     has_services(&release, &["demo-broker"]).await;
 }

@@ -65,7 +65,7 @@ impl Container {
         };
         let mut env: Vec<_> = items(&container["env"])
             .map(|one| match text(&one["name"]) {
-                // Only told to clients: nothing listens there, and the broker does not go there.
+                // Only advertised to clients: nothing listens there, and the broker does not connect to it.
                 name @ "GEMINGA_KAFKA_ADVERTISE" => (name.into(), text(&one["value"]).into()),
                 name => (name.to_owned(), here(&one["value"])),
             })
@@ -82,7 +82,7 @@ impl Container {
         }
     }
 
-    /// What the container runs.
+    /// The command that the container runs.
     pub(crate) fn command(&self) -> Command {
         let mut command = self.exec(&[]);
         command.args(&self.args);

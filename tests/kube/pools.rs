@@ -1,4 +1,5 @@
-//! Clusters and bookie pools: drains with proof, rolls behind a gate, volumes. The test plays the StatefulSet's controller.
+//! Clusters and bookie pools: verified drains, rolling upgrades behind a health check, and volumes. The test plays the
+//! StatefulSet's controller.
 
 use std::collections::BTreeSet;
 
@@ -198,7 +199,7 @@ impl World {
         }
     }
 
-    /// Removes the bookie from the server's list: the proof that its drain is done.
+    /// Removes the bookie from the server's list, which is the evidence that its drain is done.
     pub(crate) fn prove(&self, bookie: &str) {
         self.server.say(|facts| facts.bookies.retain(|known| known.id != bookie));
     }
@@ -209,7 +210,8 @@ fn names(prefix: &str, ordinals: std::ops::Range<u32>) -> BTreeSet<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn fewer_bookies_drain_one_by_one_over_a_restart_and_volumes_go_only_with_the_proof() {
+async fn fewer_bookies_drain_one_by_one_over_a_restart_and_volumes_are_deleted_only_with_evidence()
+{
     let (world, operator) = World::start(5).await;
     world.pool(3, "10Gi").await;
     world
@@ -234,7 +236,7 @@ async fn fewer_bookies_drain_one_by_one_over_a_restart_and_volumes_go_only_with_
             (says && ready["reason"] == "DrainBlocked").then_some(())
         })
         .await;
-    assert_eq!(world.pods().await, names("", 0..5), "nothing goes without the proof");
+    assert_eq!(world.pods().await, names("", 0..5), "nothing is deleted without the evidence");
     assert_eq!(world.claims().await, names("data-", 0..5));
     assert_eq!(world.server.calls(), ["drain main-bookie-4"], "asked once");
 
@@ -258,7 +260,7 @@ async fn fewer_bookies_drain_one_by_one_over_a_restart_and_volumes_go_only_with_
     assert!(world.server.calls().contains(&"cancel main-bookie-3".to_owned()));
     assert_eq!(world.status().await["drains"], Value::Null);
 
-    // The number is lowered again: the bookie that came back needs a new proof.
+    // The number is lowered again: the bookie that came back needs new evidence.
     let asked = world.server.calls().len();
     world.pool(3, "10Gi").await;
     for (ordinal, left) in [(4, 4), (3, 3)] {
@@ -268,7 +270,7 @@ async fn fewer_bookies_drain_one_by_one_over_a_restart_and_volumes_go_only_with_
                 (world.server.calls().last() == Some(&format!("drain {bookie}"))).then_some(())
             })
             .await;
-        assert_eq!(world.claims().await, names("data-", 0..left + 1), "not before the proof");
+        assert_eq!(world.claims().await, names("data-", 0..left + 1), "not before the evidence");
         world.prove(&bookie);
         world
             .until("its volume goes", async || {
@@ -340,7 +342,7 @@ async fn a_turn_that_panics_hurts_no_other_object_and_is_tried_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upgrade_replaces_one_bookie_at_a_time_behind_the_gate_and_brokers_last() {
+async fn an_upgrade_replaces_one_bookie_at_a_time_when_that_is_safe_and_brokers_last() {
     let (world, _operator) = World::start(3).await;
     let deployments: Api<Deployment> = world.kubernetes.api();
     let image = async || {
@@ -362,7 +364,7 @@ async fn an_upgrade_replaces_one_bookie_at_a_time_behind_the_gate_and_brokers_la
         if ready["reason"] == "RollBlocked" {
             Ok(())
         } else {
-            Err(format!("the gate is shut: {ready}"))
+            Err(format!("the upgrade is paused: {ready}"))
         }
     })
     .await;

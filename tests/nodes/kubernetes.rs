@@ -11,8 +11,8 @@ use serde_json::Value;
 
 use crate::harness::within;
 
-/// How long a step may take before the test fails loudly. Two drains with proof take some four minutes.
-const PATIENCE: Duration = Duration::from_secs(600);
+/// The time that a step may take before the test fails. Two verified drains take about four minutes.
+const TIMEOUT: Duration = Duration::from_secs(600);
 /// Number of nodes.
 pub(crate) const NODES: u32 = 3;
 
@@ -58,7 +58,7 @@ impl Kubernetes {
         script(&["up"]);
     }
 
-    /// Ends a pod's geminga process with `kill -9`, from its node, so that Kubernetes is not told.
+    /// Ends a pod's geminga process with `kill -9`, from its node, so that Kubernetes is not notified.
     pub(crate) fn kill_process(&self, namespace: &str, pod: &str) {
         let seen = self.object(namespace, &["pod", pod]);
         let uid = seen["metadata"]["uid"].as_str().expect("a uid");
@@ -197,5 +197,5 @@ pub(crate) fn executable(folder: &Path) -> PathBuf {
 /// # Panics
 /// When it does not in time.
 pub(crate) async fn until<T>(condition: impl AsyncFnMut() -> Result<T, String>) -> T {
-    within(PATIENCE, Duration::from_millis(500), condition).await
+    within(TIMEOUT, Duration::from_millis(500), condition).await
 }

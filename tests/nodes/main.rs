@@ -5,7 +5,7 @@
 //! history checker judges what clients saw. `NODES_KEEP=1` leaves the cluster up, `NODES_IMAGE=FILE` takes another executable (a
 //! release build, to measure), and every step prints its time.
 
-#![allow(clippy::print_stdout, reason = "its figures are its result")]
+#![allow(clippy::print_stdout, reason = "the printed measurements are its result")]
 #![allow(
     clippy::disallowed_methods,
     reason = "real tasks on a real runtime, outside the processes under test"

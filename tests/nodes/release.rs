@@ -51,7 +51,8 @@ fn condition<'a>(object: &'a Value, type_: &str) -> Option<&'a Value> {
     object["status"]["conditions"].as_array()?.iter().find(|condition| condition["type"] == type_)
 }
 
-/// What is not settled yet: the cluster and its pools must be Ready for their present spec, with nothing under way.
+/// The reason why the release has not settled yet, if any. The cluster and its pools must be Ready for their present spec, with
+/// nothing in progress.
 pub(crate) fn unsettled(kubernetes: &Kubernetes) -> Option<String> {
     for kind in ["gemingaclusters", "bookiepools"] {
         let list = kubernetes.object(NAMESPACE, &[kind]);

@@ -125,14 +125,14 @@ impl Story {
     }
 
     /// The longest time without a receipt, and the messages not acknowledged, of both loads since the last call.
-    fn told(&self) -> String {
+    fn reported(&self) -> String {
         let pause = self.loads.iter().map(Load::longest_pause).max().expect("loads");
         let failed: usize = self.loads.iter().map(Load::failed).sum();
         format!("longest pause {:.1} s, {failed} messages not acknowledged", pause.as_secs_f64())
     }
 
     async fn processes_die(&self) {
-        self.told();
+        self.reported();
         let step = Step::begin("kill -9 of a bookie's process, then of the broker's");
         let bookie = &self.kubernetes.pods(NAMESPACE, BOOKIES)[0];
         self.kubernetes.kill_process(NAMESPACE, bookie);
@@ -142,7 +142,7 @@ impl Story {
         self.kubernetes.kill_process(NAMESPACE, broker);
         self.goes_on("the broker's process was killed").await;
         settled(&self.kubernetes).await;
-        step.end(&self.told());
+        step.end(&self.reported());
     }
 
     async fn pods_are_deleted(&self) {
@@ -153,7 +153,7 @@ impl Story {
         self.kubernetes.kubectl(&["-n", NAMESPACE, "delete", "pod", bookie, broker, operator]);
         self.goes_on("pods were deleted").await;
         settled(&self.kubernetes).await;
-        step.end(&self.told());
+        step.end(&self.reported());
     }
 
     async fn brokers_scale(&self) {
@@ -162,7 +162,7 @@ impl Story {
         self.goes_on("three brokers").await;
         self.scale("gemingacluster/demo", 1).await;
         self.goes_on("one broker").await;
-        step.end(&self.told());
+        step.end(&self.reported());
         assert_eq!(self.kubernetes.pods(NAMESPACE, BROKERS).len(), 1);
     }
 
@@ -193,7 +193,7 @@ impl Story {
         })
         .await;
         self.goes_on("the node is lost").await;
-        step.end(&self.told());
+        step.end(&self.reported());
         let step = Step::begin("and comes back with its disks");
         self.kubernetes.power_on();
         self.kubernetes.kubectl(&[
@@ -205,16 +205,16 @@ impl Story {
         ]);
         settled(&self.kubernetes).await;
         self.goes_on("the node is back").await;
-        step.end(&self.told());
+        step.end(&self.reported());
         self.scale("gemingacluster/demo", 1).await;
     }
 
-    /// Scales to five bookies and back to three: the two that go are drained with proof, through a restart of the operator.
+    /// Scales to five bookies and back to three. The two that leave are verifiably drained, through a restart of the operator.
     async fn bookies_scale(&self) {
         let step = Step::begin("bookies 3 -> 5");
         self.scale("bookiepool/demo-main", 5).await;
         self.goes_on("five bookies").await;
-        step.end(&self.told());
+        step.end(&self.reported());
         // New owners make new ledgers, so that the new bookies hold some that must be moved.
         self.kubernetes.kubectl(&["-n", NAMESPACE, "delete", "pod", "-l", BROKERS, "--wait=false"]);
         self.goes_on("ledgers over five bookies").await;
@@ -237,7 +237,11 @@ impl Story {
         })
         .await;
         let claims = self.claims();
-        assert_eq!(claims.len(), 5, "no volume goes before the proof: {claims:?}");
+        assert_eq!(
+            claims.len(),
+            5,
+            "no volume is deleted before the drain is verified: {claims:?}"
+        );
         self.kubernetes.kubectl(&[
             "-n",
             NAMESPACE,
@@ -249,7 +253,7 @@ impl Story {
         ]);
         let drains = self.drains_end().await;
         self.goes_on("three bookies").await;
-        step.end(&format!("{}; {drains}", self.told()));
+        step.end(&format!("{}; {drains}", self.reported()));
         assert_eq!(self.kubernetes.pods(NAMESPACE, BOOKIES).len(), 3);
         until(async || {
             let claims = self.claims();
@@ -260,7 +264,7 @@ impl Story {
         .await;
     }
 
-    /// Follows the drains to their end; returns how much each moved, and the time to its proof.
+    /// Follows the drains to their end; returns the amount that each moved, and the time until it was verified.
     async fn drains_end(&self) -> String {
         let mut seen: BTreeMap<String, (Instant, f64, Option<Duration>)> = BTreeMap::new();
         until(async || {
@@ -278,15 +282,15 @@ impl Story {
             unsettled(&self.kubernetes).map_or(Ok(()), Err)
         })
         .await;
-        let told = seen.iter().map(|(bookie, (_, most, proven))| {
+        let reported = seen.iter().map(|(bookie, (_, most, proven))| {
             let took = proven
                 .map_or_else(|| "?".to_owned(), |proven| format!("{:.0}", proven.as_secs_f64()));
             format!("{bookie} moved {:.0} MB, proven after {took} s", most / 1e6)
         });
-        told.collect::<Vec<_>>().join(", ")
+        reported.collect::<Vec<_>>().join(", ")
     }
 
-    /// Publishes `NODES_FILL_MB` megabytes, when figures are taken.
+    /// Publishes `NODES_FILL_MB` megabytes, when measurements are taken.
     fn fill(&self) {
         let Ok(megabytes) = std::env::var("NODES_FILL_MB") else { return };
         let messages = (megabytes.parse::<u64>().expect("a number") * 1_000).to_string();
@@ -315,7 +319,7 @@ impl Story {
     /// Replaces the bookies one at a time, then the brokers; clients see no error.
     async fn the_image_changes(&self) {
         self.scale("gemingacluster/demo", 2).await;
-        self.told();
+        self.reported();
         let before: usize = self.loads.iter().map(Load::failed).sum();
         let step = Step::begin("a rolling upgrade under load");
         let (_, tag) = NEXT_IMAGE.split_once(':').expect("a tag");
@@ -327,7 +331,7 @@ impl Story {
         );
         settled(&self.kubernetes).await;
         self.goes_on("every pod has the next image").await;
-        step.end(&self.told());
+        step.end(&self.reported());
         let after: usize = self.loads.iter().map(Load::failed).sum();
         assert_eq!(after, before, "messages that clients had to handle");
         let pods = self.kubernetes.object(NAMESPACE, &["pods", "-l", "geminga.io/cluster=demo"]);
@@ -384,7 +388,7 @@ impl Story {
         })
         .await;
         self.goes_on("ledgers were offloaded").await;
-        step.end(&format!("{}; {bytes} bytes verified", self.told()));
+        step.end(&format!("{}; {bytes} bytes verified", self.reported()));
     }
 
     fn apply(&self, objects: &Value) {

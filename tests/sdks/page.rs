@@ -34,7 +34,7 @@ impl Marks {
         true
     }
 
-    /// What did not run keeps the mark that it has.
+    /// A row that did not run keeps its previous mark.
     fn table(&self, before: &str) -> String {
         let mut text =
             "| scenario | against | Rust | Python | Go |\n|---|---|---|---|---|\n".to_owned();

@@ -20,7 +20,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{harness::PATIENCE, language::Language};
+use crate::{harness::TIMEOUT, language::Language};
 
 /// Requests that a row may ask ahead of the driver.
 const REQUESTS_MAX: usize = 100_000;
@@ -148,7 +148,7 @@ impl Sdk {
         let process = format!("/proc/{}", self.pid());
         let status = std::fs::read_to_string(format!("{process}/status")).expect("it runs");
         let number = |name: &str| {
-            let line = status.lines().find_map(|line| line.strip_prefix(name)).expect("told");
+            let line = status.lines().find_map(|line| line.strip_prefix(name)).expect("reported");
             line.trim().trim_end_matches(" kB").parse().expect("a number")
         };
         let descriptors = std::fs::read_dir(format!("{process}/fd")).expect("it runs").count();
@@ -157,7 +157,7 @@ impl Sdk {
     }
 }
 
-/// What a driver's process holds.
+/// The resources that a driver's process holds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Usage {
     pub(crate) memory_kib: u64,
@@ -176,7 +176,7 @@ pub(crate) struct Request {
 impl Request {
     pub(crate) async fn answer(self) -> Result<Value, Failure> {
         let Self { op, answered, .. } = self;
-        let answer = timeout(2 * PATIENCE, answered).await.unwrap_or_else(|_| panic!("{op} hangs"));
+        let answer = timeout(2 * TIMEOUT, answered).await.unwrap_or_else(|_| panic!("{op} hangs"));
         let mut answer = answer.unwrap_or_else(|_| panic!("the driver ended in {op}"));
         match answer.get_mut("ok") {
             Some(ok) => Ok(ok.take()),

@@ -12,7 +12,7 @@ use tokio::{
 };
 
 use crate::{
-    harness::{PATIENCE, Standalone},
+    harness::{Standalone, TIMEOUT},
     language::Language,
     sdk::Sdk,
 };
@@ -47,7 +47,7 @@ pub(crate) async fn the_worker_of_the_page_shuts_down_gracefully() {
     let mut lines = BufReader::new(worker.stdout.take().expect("piped")).lines();
     let (mut started, mut finished) = (BTreeSet::new(), BTreeSet::new());
     while let Some(line) =
-        timeout(PATIENCE, lines.next_line()).await.expect("in time").expect("text")
+        timeout(TIMEOUT, lines.next_line()).await.expect("in time").expect("text")
     {
         if started.is_empty() {
             kill_process(pid, Signal::TERM).expect("it runs");

@@ -1,4 +1,4 @@
-//! Incarnations that are not registered, and since when this auditor has seen them missing (A1, T16). Pure.
+//! Tracks unregistered incarnations, and since when this auditor has seen each one missing (A1, T16). Pure.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,8 +8,8 @@ use std::{
 use geminga_proto::ids::Incarnation;
 use tokio::time::Instant;
 
-/// Known incarnations that are not registered. Each auditor starts with an empty table: what an earlier one saw does not count,
-/// so that a restart of the whole cluster does not make every bookie lost.
+/// Known incarnations that are not registered. Each auditor starts with an empty table and ignores what an earlier auditor saw, so
+/// that a restart of the whole cluster does not mark every bookie as lost.
 #[derive(Debug, Default)]
 pub(crate) struct Absences(BTreeMap<Incarnation, Instant>);
 

@@ -1,7 +1,8 @@
-//! The auditor: one loop that declares incarnations lost, lists ledgers that lack copies, and proves that a bookie is drained
-//! (A1, DC1). Its decisions are in the store, so another auditor goes on where this one ended.
+//! The auditor: one loop that declares incarnations lost, lists under-replicated ledgers, and verifies that a bookie is drained
+//! (A1, DC1). Its decisions are kept in the metadata store, so the next auditor continues where this one stopped.
 //!
-//! It reads all ledgers when it begins, when it has somebody new to look for, and for proofs. In between it follows their changes.
+//! It scans all ledgers when it starts, when it has a new bookie to look for, and to verify that no ledger names a bookie. Between
+//! scans it watches ledgers for changes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,14 +35,14 @@ pub(crate) struct Auditor {
     limbo_listed: BTreeMap<Incarnation, LimboBound>,
     /// The widest ensemble that the draining bookie was found in.
     ensemble: usize,
-    /// The first of two scans that found no ledger naming this incarnation.
+    /// The first of the two scans that must find no ledger naming this incarnation.
     unnamed: Option<(Incarnation, Instant)>,
     check: Check,
 }
 
-/// Where the periodic check of all copies is.
+/// The progress of the periodic check of all copies.
 struct Check {
-    /// When the next one starts.
+    /// The start time of the next check.
     due: Instant,
     /// The last ledger checked; none between two checks.
     after: Option<Key>,
@@ -65,7 +66,7 @@ impl Auditor {
         }
     }
 
-    /// Stands for the role and audits while it has it, until cancelled.
+    /// Runs for election as auditor, and audits while elected, until cancelled.
     pub(crate) async fn run(mut self) {
         let cancelled = self.parts.tasks.token();
         let mut news = News::default();
@@ -78,7 +79,7 @@ impl Auditor {
         }
     }
 
-    /// Takes note of what changes until the next turn.
+    /// Records ledger changes until the next audit.
     async fn listen(&mut self, news: &mut News) {
         let mut next_turn = pin!(sleep(self.parts.config.audit_interval));
         let Some(picture) = &mut self.picture else { return next_turn.await };
@@ -98,7 +99,7 @@ impl Auditor {
             return Ok(());
         }
         if !self.leads {
-            // Absences seen in an earlier term do not count: the bookies may have been back in between (T16).
+            // Absences seen in an earlier term are ignored, because the bookies may have been back in between (T16).
             let (parts, election) = (self.parts.clone(), self.election.clone());
             *self = Self { leads: true, ..Self::new(parts, election) };
             tracing::info!(bookie_id = self.parts.bookie_id, "bookie audits");
@@ -131,7 +132,7 @@ impl Auditor {
         self.check_copies().await
     }
 
-    /// Reads all ledgers if their changes do not tell enough. True if it did.
+    /// Scans all ledgers if the watched changes are not enough. Returns true if it scanned.
     async fn scan_if_due(
         &mut self,
         view: &View,
@@ -154,7 +155,7 @@ impl Auditor {
         Ok(true)
     }
 
-    /// Whether a scan would prove something, or find what the picture lacks.
+    /// Whether a scan is needed, either as evidence or to find ledgers that the `Picture` lacks.
     fn is_scan_due(&self, view: &View, has_gap: bool) -> bool {
         let Some(Picture { scan, scanned, candidates, dues, .. }) = &self.picture else {
             return true;
@@ -164,7 +165,7 @@ impl Auditor {
             may_go(view, going) && !candidates.need(going) && !self.is_between_proofs(going)
         });
         if scanned.elapsed() < config.scan_interval {
-            return proves_drain && scan.unreadable == 0; // somebody waits for it
+            return proves_drain && scan.unreadable == 0; // the drain waits for this scan
         }
         proves_drain
             || view.lost.keys().any(|lost| !view.is_registered(*lost) && !candidates.need(*lost))
@@ -174,9 +175,9 @@ impl Auditor {
             || scanned.elapsed() >= config.idle_scan_interval
     }
 
-    /// Whether the first scan of a drain's proof is done, and it is too early for the second.
+    /// Whether the first of a drain's two verifying scans is done, and it is too early for the second.
     fn is_between_proofs(&self, going: Incarnation) -> bool {
-        let apart = self.parts.config.proof_apart;
+        let apart = self.parts.config.recheck_after;
         self.unnamed.is_some_and(|(first, at)| first == going && at.elapsed() < apart)
     }
 
@@ -199,10 +200,10 @@ impl Auditor {
         let key = keys::lost(lost);
         let txn =
             Txn::new().when(Compare::ModRevision(key.clone(), revision)).then(Op::Delete(key));
-        self.parts.store.txn(txn).await.map(drop) // a late change of `lost/` does no harm (MD3)
+        self.parts.store.txn(txn).await.map(drop) // a late change of `lost/` is harmless (MD3)
     }
 
-    /// Writes into each wish whether its drain may go on (DC1).
+    /// Records in each drain request whether the drain may proceed (DC1).
     async fn admit(&mut self, view: &mut View) -> Result<(), StoreError> {
         for at in 0..view.wishes.len() {
             let wish = view.wishes[at].clone();
@@ -214,7 +215,7 @@ impl Auditor {
                 None => continue,
             };
             if blocked != wish.value.blocked {
-                tracing::info!(bookie_id = wish.bookie, blocked, "drain waits or goes on");
+                tracing::info!(bookie_id = wish.bookie, blocked, "drain was blocked or unblocked");
                 let value = wire::Draining { format: 1, blocked, ..wish.value };
                 self.write_wish(view, at, value).await?;
             }
@@ -222,7 +223,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// Writes a wish's value, unless the operator changed or withdrew it meanwhile.
+    /// Updates a drain request, unless the operator changed or withdrew it in the meantime.
     async fn write_wish(
         &self,
         view: &mut View,
@@ -250,7 +251,8 @@ impl Auditor {
             .collect()
     }
 
-    /// Gives a `lost/` key to each missing incarnation that a ledger names, and removes those of which a later scan found none (A1).
+    /// Creates a `lost/` key for each missing incarnation that a ledger names, and removes the keys of incarnations that a later
+    /// scan found in no ledger (A1).
     async fn judge_losses(&self, view: &View, missing: &[Incarnation]) -> Result<(), StoreError> {
         let Some(picture) = &self.picture else { return Ok(()) };
         for lost in missing {
@@ -274,17 +276,17 @@ impl Auditor {
         if view.lost.contains_key(&lost) {
             return Ok(());
         }
-        tracing::warn!(incarnation = lost.0, "incarnation is lost: its ledgers are copied");
+        tracing::warn!(incarnation = lost.0, "incarnation is lost: re-replicating its ledgers");
         let value = wire::Lost { format: 1, at_ms: self.parts.clock.now().0 };
         let key = keys::lost(lost);
         let txn =
             Txn::new().when(Compare::Absent(key.clone())).then(Op::put(key, value.encode_to_vec()));
-        self.parts.store.txn(txn).await.map(drop) // a late change of `lost/` does no harm (MD3)
+        self.parts.store.txn(txn).await.map(drop) // a late change of `lost/` is harmless (MD3)
     }
 
-    /// Writes how far the drain is. It ends once two scans, a while apart, found no ledger naming the incarnation while it was
-    /// out of service (DC1). One scan alone could miss a ledger that was planned before the bookie left service, and is created
-    /// after the scan. `scanned`: there was one since this view was read.
+    /// Records the drain's progress. The drain ends once two scans, some time apart, found no ledger naming the incarnation while
+    /// it was out of service (DC1). A single scan could miss a ledger that was planned before the bookie left service and is
+    /// created after the scan. `scanned` is true if a scan ran since this view was read.
     async fn drain(&mut self, mut view: View, scanned: bool) -> Result<(), StoreError> {
         let Some(picture) = &self.picture else { return Ok(()) };
         let Some((wish, incarnation)) = view.draining() else {
@@ -317,7 +319,7 @@ impl Auditor {
         self.finish(&view, at, &picture.scan).await
     }
 
-    /// Removes the cookie, with the proof, in one transaction; only then may the volume go (DC1, D7, T17).
+    /// Removes the cookie and records the evidence in one transaction. Only then may the volume be deleted (DC1, D7, T17).
     async fn finish(&self, view: &View, at: usize, scan: &Scan) -> Result<(), StoreError> {
         let wish = &view.wishes[at];
         let Some(cookie) = view.cookies.get(&wish.bookie) else { return Ok(()) };
@@ -338,17 +340,17 @@ impl Auditor {
         let token = self.parts.tasks.token();
         match commit(&self.parts.store, &txn, &token).await {
             Committed::Done(_) => {
-                let proof = scan.revision.0;
-                tracing::info!(bookie_id = wish.bookie, proof, "bookie is drained");
+                let evidence = scan.revision.0;
+                tracing::info!(bookie_id = wish.bookie, evidence, "bookie is drained");
                 Ok(())
             }
             Committed::Refused(error) | Committed::Doubtful(error) => Err(error),
-            // The operator withdrew the wish, or an earlier try landed: the next audit reads which.
+            // The operator withdrew the request, or an earlier attempt committed. The next audit finds out which.
             Committed::Conflict { .. } | Committed::Undecided => Ok(()),
         }
     }
 
-    /// Compares what LIST shows with the metadata, a few ledgers at a time: the periodic check (A1).
+    /// The periodic check (A1): compares LIST answers with the metadata, a few ledgers at a time.
     async fn check_copies(&mut self) -> Result<(), StoreError> {
         let now = Instant::now();
         if self.check.after.is_none() && self.check.due > now {
@@ -379,7 +381,8 @@ impl Auditor {
     }
 }
 
-/// Whether a scan counts for the proof of this incarnation's drain: it is out of service, and no restore is in doubt (DC1, G3).
+/// Whether a scan is valid evidence for this incarnation's drain: the bookie is out of service, and no restore is unconfirmed (DC1,
+/// G3).
 fn may_go(view: &View, going: Incarnation) -> bool {
     view.confirmed && view.registered.get(&going).is_none_or(|found| found.available.draining)
 }

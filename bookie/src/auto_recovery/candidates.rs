@@ -1,5 +1,5 @@
-//! The ledgers that need another holder: a full scan finds them, and each change of a ledger keeps them up to date. Of all other ledgers
-//! only the incarnations that they name are kept. Pure.
+//! The ledgers that need a replacement bookie. A full scan finds them, and each ledger change keeps the set up to date. For all
+//! other ledgers, only the incarnations that they name are kept. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use super::drain::Left;
 pub(crate) struct Wanted {
     /// Every ledger that names one of these is a candidate.
     pub(crate) condemned: BTreeSet<Incarnation>,
-    /// The one of them whose ledgers are counted (DC1).
+    /// The condemned incarnation whose ledgers are counted (DC1).
     pub(crate) draining: Option<Incarnation>,
 }
 
@@ -31,15 +31,15 @@ impl Candidate {
     }
 }
 
-/// See the module's text.
+/// The ledgers that need a replacement bookie; see the module documentation.
 #[derive(Debug, Default)]
 pub(crate) struct Candidates {
     wanted: Wanted,
     kept: BTreeMap<LedgerId, Candidate>,
     kept_max: usize,
-    /// The sum of those for which there was no room: another scan finds them.
+    /// Totals of the candidates that exceeded the capacity. Another scan finds them.
     beyond: Option<Left>,
-    /// Every incarnation that a ledger named at the scan or since; Deleted ledgers do not count.
+    /// Every incarnation that a ledger named at the scan or since, ignoring Deleted ledgers.
     named: BTreeSet<Incarnation>,
 }
 
@@ -48,7 +48,7 @@ impl Candidates {
         Self { wanted, kept_max, ..Self::default() }
     }
 
-    /// Takes note of a ledger that a scan found.
+    /// Records a ledger that a scan found.
     pub(crate) fn on_found(&mut self, metadata: &LedgerMetadata) {
         let Some(candidate) = self.judge(metadata) else { return };
         if self.kept.len() < self.kept_max {
@@ -58,12 +58,12 @@ impl Candidates {
         }
     }
 
-    /// Takes note of what a ledger has become.
+    /// Records a ledger's new state.
     pub(crate) fn on_changed(&mut self, metadata: &LedgerMetadata) {
         if self.kept.remove(&metadata.id).is_some() || self.beyond.is_none() {
             self.on_found(metadata);
         } else {
-            self.judge(metadata); // it may be in the sum already
+            self.judge(metadata); // it may be in the totals already
         }
     }
 
@@ -86,12 +86,13 @@ impl Candidates {
         if let Some(draining) = self.wanted.draining {
             left.take(metadata, draining);
         }
-        // Also of an open ledger: its writer may be gone, or have no bookie that takes its adds. Listed, it is rolled (A3).
+        // Open ledgers qualify too: the writer may be gone, or have no bookie that accepts its adds. Once listed, the ledger is
+        // rolled (A3).
         let has_vacancy = metadata.has_vacancy();
         Some(Candidate { condemned, has_vacancy, left }).filter(Candidate::stands)
     }
 
-    /// Looks for this from now on. False if it is more than before: that takes a full scan.
+    /// Switches to these criteria. Returns false if they are wider than before, which requires a full scan.
     pub(crate) fn narrow_to(&mut self, wanted: &Wanted) -> bool {
         let is_counted = wanted.draining.is_none() || wanted.draining == self.wanted.draining;
         if !is_counted || !wanted.condemned.is_subset(&self.wanted.condemned) {
@@ -126,14 +127,14 @@ impl Candidates {
                 || self.kept.values().any(|kept| kept.condemned.contains(&incarnation)))
     }
 
-    /// What still names the draining incarnation.
+    /// Totals of the ledgers that still name the draining incarnation.
     pub(crate) fn left(&self) -> Left {
         let mut left = self.beyond.unwrap_or_default();
         self.kept.values().for_each(|kept| left.add(kept.left));
         left
     }
 
-    /// Whether some were left out, and there is room for enough of them to be worth a scan.
+    /// Whether candidates were left out, and enough capacity is free to justify another scan.
     pub(crate) fn wants_more(&self) -> bool {
         self.beyond.is_some() && self.kept.len() <= self.kept_max * 9 / 10
     }

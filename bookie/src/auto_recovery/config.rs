@@ -1,19 +1,21 @@
-//! Settings of auto-recovery, as data. Defaults are those of the protocol.
+//! Auto-recovery settings. The defaults are those of the replication protocol.
 
 use std::time::Duration;
 
 /// Settings of auditor and replicator.
 #[derive(Clone, Debug)]
 pub struct AutoRecoveryConfig {
-    /// How often the auditor looks at registrations and wishes.
+    /// The interval at which the auditor checks registrations and drain requests.
     pub audit_interval: Duration,
-    /// An incarnation is lost when the auditor itself saw it missing for so long (A1).
+    /// An incarnation is lost when this auditor has seen it missing for this long (A1).
     pub lost_after: Duration,
-    /// Pause between two looks at the listings of ledgers that need another holder, and before a full scan that is not urgent.
+    /// The interval between checks that ledgers which need a replacement bookie are listed. Also the delay before a full scan that
+    /// is not urgent.
     pub scan_interval: Duration,
-    /// Pause between full scans that nothing asks for: they find what the store's changes did not tell (MD2).
+    /// The interval between routine full scans, which find changes that the watch missed (MD2).
     pub idle_scan_interval: Duration,
-    /// Ledgers that need another holder, and records of deleted ones, that the auditor remembers: so many of each.
+    /// The maximum number of ledgers needing a replacement bookie, and of deleted ledgers' records, that the auditor remembers. The
+    /// limit applies to each kind separately.
     pub remembered_max: usize,
     /// Pause between two transactions that list up to 32 ledgers each: it avoids a storm of copies (T16).
     pub listing_pause: Duration,
@@ -21,15 +23,15 @@ pub struct AutoRecoveryConfig {
     pub check_interval: Duration,
     /// Ledgers checked in one audit.
     pub check_batch: usize,
-    /// A drain is done when two full scans so far apart find no ledger that names the bookie (DC1).
-    pub proof_apart: Duration,
-    /// The record of a deleted ledger stays so long, for bookies that were away (MD4).
+    /// A drain is done when two full scans, this far apart, find no ledger that names the bookie (DC1).
+    pub recheck_after: Duration,
+    /// The record of a deleted ledger is kept this long, for bookies that were absent (MD4).
     pub forget_after: Duration,
-    /// Slots of new ledgers: a drain must leave as many writable bookies (DC1).
+    /// The ensemble size of new ledgers. A drain must leave at least this many writable bookies (DC1).
     pub ensemble_size: usize,
-    /// How often the replicator looks for listed ledgers.
+    /// The interval at which the replicator looks for listed ledgers.
     pub repair_interval: Duration,
-    /// Nobody must have claimed a ledger's bundle for so long before the replicator fences it (A3).
+    /// A ledger's bundle must be unclaimed for this long before the replicator fences the ledger (A3).
     pub unclaimed_for: Duration,
     /// Bytes per second that one bookie's replicator copies.
     pub bytes_per_second: u64,
@@ -50,7 +52,7 @@ impl Default for AutoRecoveryConfig {
             listing_pause: Duration::from_millis(100),
             check_interval: Duration::from_secs(7 * 24 * 3600),
             check_batch: 100,
-            proof_apart: Duration::from_secs(60),
+            recheck_after: Duration::from_secs(60),
             forget_after: Duration::from_secs(24 * 3600),
             ensemble_size: 3,
             repair_interval: Duration::from_secs(5),

@@ -13,12 +13,12 @@ use super::{
     AutoRecoveryParts,
     plan::{Lists, Part, sources},
 };
-use crate::pace::Pace;
+use crate::throttle::Throttle;
 
 /// Entries of one READ.
 const ENTRIES_PER_READ: u64 = 256;
 
-/// What is to be copied where.
+/// The source and target of one copy.
 pub(crate) struct Copy<'a> {
     pub(crate) metadata: &'a LedgerMetadata,
     pub(crate) part: (usize, &'a Part),
@@ -29,20 +29,24 @@ pub(crate) struct Copy<'a> {
     pub(crate) to: Incarnation,
 }
 
-/// How a copy went.
+/// The outcome of a copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Copied {
     /// Every entry of the slot is durable at the target.
     All,
-    /// All but these, which no peer could give (A4).
+    /// All entries were copied except these, which no peer could return (A4).
     Without { entries: u64, first: EntryId },
     /// The target refused an entry.
     Refused(AddAnswer),
 }
 
-/// Copies the entries that the target lacks. At most a chunk and one entry are in flight; `pace` bounds the bytes per second.
+/// Copies the entries that the target lacks. At most a chunk and one entry are in flight; `throttle` bounds the bytes per second.
 /// After a cancelled call the copied entries stay, and the next call may copy them again.
-pub(crate) async fn copy(parts: &AutoRecoveryParts, pace: &mut Pace, copy: Copy<'_>) -> Copied {
+pub(crate) async fn copy(
+    parts: &AutoRecoveryParts,
+    throttle: &mut Throttle,
+    copy: Copy<'_>,
+) -> Copied {
     let quorum = copy.metadata.quorum;
     let (_, part) = copy.part;
     let wanted = |id: EntryId| quorum.position(id, copy.slot).is_some() && !copy.held.contains(id);
@@ -69,7 +73,7 @@ pub(crate) async fn copy(parts: &AutoRecoveryParts, pace: &mut Pace, copy: Copy<
             return Copied::Refused(refused);
         }
         parts.metrics.bytes.inc_by(bytes as u64);
-        pace.spend(bytes as u64).await;
+        throttle.spend(bytes as u64).await;
     }
     match missing {
         None => Copied::All,
@@ -77,7 +81,7 @@ pub(crate) async fn copy(parts: &AutoRecoveryParts, pace: &mut Pace, copy: Copy<
     }
 }
 
-/// Entries from the start of the range on, from the first peer that gives a verified one. Empty if no peer does.
+/// Reads entries from the start of the range, from the first peer that returns a verified one. Empty if no peer does.
 async fn fetch(parts: &AutoRecoveryParts, copy: &Copy<'_>, range: EntryRange) -> Vec<Entry> {
     let metadata = copy.metadata;
     let mut peers = sources(metadata.quorum, copy.part, copy.lists, range.first);
@@ -100,7 +104,7 @@ async fn fetch(parts: &AutoRecoveryParts, copy: &Copy<'_>, range: EntryRange) ->
     Vec::new()
 }
 
-/// The answers in front of the first that is no verified entry. Misplaced bytes are as bad as flipped ones ("Frozen bytes").
+/// The answers before the first one that is not a verified entry. Misplaced bytes are treated like corrupt ones ("Frozen bytes").
 fn good_part(ledger: LedgerId, range: EntryRange, verdicts: Vec<EntryAnswer>) -> Vec<Entry> {
     let expected = (range.first.0..=range.last.0).map(EntryId);
     expected

@@ -1,4 +1,4 @@
-//! When a drain may start, and how far it is (DC1). Pure.
+//! Decides when a drain may start, and reports its progress (DC1). Pure.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use super::{
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Left {
     pub(crate) ledgers: u64,
-    /// Those that are not Closed: their writers have to move off, or their owners to close them (A3).
+    /// Ledgers that are not Closed. Their writers must move off the bookie, or their owners must close them (A3).
     pub(crate) open: u64,
     /// Payload bytes, from the lengths of Closed ledgers.
     pub(crate) bytes: u64,
@@ -60,7 +60,7 @@ impl Left {
     }
 }
 
-/// Why this drain has to wait; none if it may go on. Only the oldest wish is carried out.
+/// The reason why this drain must wait, or none if it may proceed. Only the oldest request is carried out.
 pub(crate) fn refusal(view: &View, wish: &Wish, ensemble: usize) -> Option<String> {
     let Some(going) = view.cookies.get(&wish.bookie).map(|cookie| cookie.incarnation) else {
         return Some(format!("{WAITS}there is no cookie of bookie {}", wish.bookie));
@@ -96,7 +96,7 @@ pub(crate) fn refusal(view: &View, wish: &Wish, ensemble: usize) -> Option<Strin
     }
 }
 
-/// The wish with its progress.
+/// The drain request, updated with its progress.
 pub(crate) fn progress(wish: &wire::Draining, left: Left) -> wire::Draining {
     let all_open = left.ledgers > 0 && left.open == left.ledgers;
     let blocked = if all_open {
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_counts_the_share_of_closed_ledgers_and_the_open_ones() {
+    fn remaining_totals_count_the_share_of_closed_ledgers_and_the_open_ones() {
         let fragment = |first, slots: [u32; 3]| Fragment {
             first_entry: EntryId(first),
             nonce: Nonce([0; 16]),

@@ -1,4 +1,5 @@
-//! Removes the records of deleted ledgers a day after their deletion, so that the store holds what exists (MD4), and retires their ids.
+//! Removes the records of deleted ledgers a day after their deletion, so that the metadata store holds only existing ledgers (MD4),
+//! and retires their ids.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -11,7 +12,7 @@ use tokio::time::Instant;
 
 use super::scan::{self, LEDGERS_AT_ONCE};
 
-/// However long a bookie is away that a record names, the record goes after this many times the usual time.
+/// A record is removed after this multiple of the usual delay, even if a bookie that it names is still absent.
 const AWAY_TIMES: u64 = 30;
 
 /// The record of a deleted ledger.
@@ -19,7 +20,7 @@ const AWAY_TIMES: u64 = 30;
 struct Record {
     ledger: LedgerId,
     revision: Revision,
-    /// 0: whoever deleted the ledger did not say when.
+    /// The deletion time, or 0 if the deleter did not record it.
     at_ms: u64,
     /// A bookie that it names is away, and may come back with the ledger.
     is_awaited: bool,
@@ -40,7 +41,7 @@ impl Record {
     }
 }
 
-/// A scan some time ago: what it found deleted was so since then at least.
+/// An earlier scan. The ledgers that it found deleted have been deleted at least since then.
 #[derive(Clone, Copy, Debug)]
 struct Scanned {
     revision: Revision,
@@ -55,7 +56,7 @@ pub(crate) struct Scans {
 }
 
 impl Scans {
-    /// The scans so far, this one included; every so often one is remembered.
+    /// Adds this scan to the earlier ones. Only some scans are remembered.
     pub(crate) fn with(before: Option<Self>, revision: Revision, after: Duration) -> Self {
         let now = Scanned { revision, at: Instant::now() };
         match before {
@@ -66,8 +67,8 @@ impl Scans {
     }
 }
 
-/// From when on the record is of no use; none: a later scan tells. A wrong clock only makes it go early or late: who meets an absent key
-/// waits longer (G1).
+/// The time from which the record is no longer needed, or none if only a later scan can tell. A wrong clock only removes the record
+/// early or late, and a bookie that finds a key absent waits longer (G1).
 fn due_ms(record: &Record, scans: &Scans, after: Duration) -> Option<u64> {
     let after = match record.is_awaited {
         true => after.saturating_mul(AWAY_TIMES as u32),
@@ -84,16 +85,16 @@ fn is_over(record: &Record, scans: &Scans, now_ms: u64, after: Duration) -> bool
     due_ms(record, scans, after).is_some_and(|due_ms| due_ms <= now_ms)
 }
 
-/// The records that are to go next, by their time. Each is read again before it goes (MD2).
+/// The records to be removed next, ordered by due time. Each is read again before it is removed (MD2).
 #[derive(Debug)]
 pub(crate) struct Dues {
     pub(crate) scans: Scans,
-    /// Incarnations that are not here and may come back.
+    /// Incarnations that are absent and may come back.
     pub(crate) away: BTreeSet<Incarnation>,
     after: Duration,
     kept: BTreeSet<(u64, LedgerId)>,
     kept_max: usize,
-    /// When the first one is due for which there was no room.
+    /// The earliest due time among the records that exceeded the capacity.
     beyond_ms: u64,
 }
 
@@ -107,7 +108,7 @@ impl Dues {
         Self { scans, away, after, kept: BTreeSet::new(), kept_max, beyond_ms: u64::MAX }
     }
 
-    /// Takes note of the ledger, if it was deleted.
+    /// Remembers the ledger if it was deleted.
     pub(crate) fn note(&mut self, ledger: &Versioned<LedgerMetadata>) {
         if let Some(record) = Record::of(ledger, &self.away) {
             self.keep(&record);
@@ -128,8 +129,8 @@ impl Dues {
         self.beyond_ms <= now_ms
     }
 
-    /// Removes some records that are due, each as it was read, while nobody changes the cluster's own (G3). Returns how many went; none if
-    /// nothing more can be done now.
+    /// Removes some due records, on condition that neither they nor the cluster's record have changed (G3). Returns the number
+    /// removed, or none if nothing more can be done now.
     pub(crate) async fn remove_some(
         &mut self,
         store: &SharedStore,
@@ -142,7 +143,7 @@ impl Dues {
         if taken == 0 {
             return Ok(None);
         }
-        // One may be due twice, and a transaction changes a key once.
+        // A ledger may be due twice, and a transaction may change a key only once.
         ledgers.sort_unstable();
         ledgers.dedup();
         let found = scan::some(store, &ledgers).await?;
@@ -161,7 +162,7 @@ impl Dues {
             txn =
                 txn.when(Compare::ModRevision(key.clone(), record.revision)).then(Op::Delete(key));
         }
-        // A late removal does no harm: no ledger comes back under its id (MD3).
+        // A late removal is harmless, because ledger ids are never reused (MD3).
         if !over.is_empty() && !matches!(store.txn(txn).await?, TxnOutcome::Done(_)) {
             return Ok(None);
         }
@@ -192,7 +193,7 @@ mod tests {
         assert_eq!((over(record(1_000, false), 0), over(record(1_000, false), 1)), (false, true));
         assert_eq!((over(record(1_000, true), 29), over(record(1_000, true), 30)), (false, true));
         assert!(!over(record(1 << 50, false), 9), "a clock that was ahead");
-        // One of the first release does not say when it was.
+        // A record from the first release has no deletion time.
         assert!(!over(record(0, false), 9));
         for days in 0..3 {
             assert!(!is_over(&record(0, false), &scans, 0, DAY), "{days}");

@@ -9,7 +9,7 @@ use prost::Message;
 
 use super::scan::LEDGERS_AT_ONCE;
 
-/// Those of these ledgers, at most [`LEDGERS_AT_ONCE`], that are not listed.
+/// The unlisted ones among these ledgers, of which there are at most [`LEDGERS_AT_ONCE`].
 pub(crate) async fn unlisted(
     store: &SharedStore,
     ledgers: &[LedgerId],
@@ -19,8 +19,8 @@ pub(crate) async fn unlisted(
     Ok(ledgers.iter().zip(found).filter(|(_, found)| found.is_none()).map(|(id, _)| *id).collect())
 }
 
-/// Lists the ledgers that are not listed yet, at a bounded pace (T16). Returns how many those were. A standing listing is not
-/// touched, because a change would void the proof of a running repair (A2).
+/// Lists the ledgers that are not listed yet, at a limited rate (T16), and returns their number. An existing listing is left
+/// unchanged, because a change would invalidate the evidence of a running repair (A2).
 ///
 /// # Errors
 /// [`StoreError`]; some may be listed.
@@ -48,7 +48,7 @@ pub(crate) async fn list(
                 listed += left.len() as u64;
                 break;
             }
-            left = unlisted(store, &left).await?; // somebody else listed one of them
+            left = unlisted(store, &left).await?; // another node listed one of them
         }
     }
     Ok(listed)

@@ -1,18 +1,18 @@
-//! Keeps every ledger at its full number of copies (A1-A4), and lets bookies go (DC1).
+//! Auto-recovery: keeps every ledger fully replicated (A1-A4), and decommissions bookies (DC1).
 //!
 //! ```text
-//! auditor (one, elected)      view.rs    who is registered, lost, revoked, draining
-//!                             absences.rs, drain.rs   what follows from it (pure)
-//!                             scan.rs    all ledgers at one revision, seldom: for a beginning, and for proofs
-//!                             news.rs    their changes since then; picture.rs has both
-//!                             candidates.rs (pure), listing.rs   who needs another holder -> underreplicated/
-//!                             forget.rs  records of deleted ledgers go
-//! replicator (every bookie)   plan.rs    which slots lack what (pure)
+//! auditor (one, elected)      view.rs    bookies that are registered, lost, revoked or draining
+//!                             absences.rs, drain.rs   decisions based on the view (pure)
+//!                             scan.rs    all ledgers at one revision; rare: at the start, and for evidence
+//!                             news.rs    ledger changes since the scan; picture.rs combines both
+//!                             candidates.rs (pure), listing.rs   ledgers that need a replacement -> underreplicated/
+//!                             forget.rs  removes the records of deleted ledgers
+//! replicator (every bookie)   plan.rs    finds the missing entries of each slot (pure)
 //!                             repair.rs  survey, copy, swap one slot, survey again, unlist
 //! ```
-//! Auto-recovery runs in the process of a bookie, but reaches every bookie, its own too, through the ledger client's interface.
-//! Locks and the election only save work. Two auditors or replicators at once do no harm, because every change of a ledger
-//! compares what was read (A2).
+//! Auto-recovery runs in a bookie's process, but reaches every bookie, including its own, through the ledger client's interface.
+//! Locks and the election only avoid duplicate work. Two auditors or replicators at once are harmless, because every ledger change
+//! is a CAS on what was read (A2).
 
 mod absences;
 mod auditor;
@@ -44,23 +44,23 @@ use prost::Message;
 pub use self::config::AutoRecoveryConfig;
 use crate::{journal::format::Bound, metrics::AutoRecoveryMetrics};
 
-/// What auto-recovery is made of.
+/// The dependencies and settings of auto-recovery.
 #[derive(Clone, Debug)]
 pub struct AutoRecoveryParts {
     pub store: SharedStore,
-    /// Recovers ledgers that nobody owns (A3).
+    /// Recovers ledgers that have no owner (A3).
     pub client: LedgerClient,
-    /// The way to all bookies; the same as the client's.
+    /// The connections to all bookies, shared with the client.
     pub bookies: SharedBookies,
     pub clock: SharedClock,
     pub random: Random,
     /// Owner of the auto-recovery tasks: they end with it.
     pub tasks: Tasks,
-    /// Election and locks live under this lease: that of the bookie's registration.
+    /// The lease of the bookie's registration, which also holds the election key and the locks.
     pub keeper: LeaseKeeper,
     /// The bookie this process runs.
     pub bookie_id: String,
-    /// A uuid of this process: what an earlier process won in the election is not its own.
+    /// The uuid of this process, so that it does not inherit an election that an earlier process won.
     pub instance: [u8; 16],
     pub config: AutoRecoveryConfig,
     pub metrics: AutoRecoveryMetrics,
@@ -87,10 +87,11 @@ impl AutoRecoveryParts {
     }
 }
 
-/// Whether every ledger that names this incarnation and was created below its bound is Closed: then nobody's recovery waits for what a
-/// bookie in limbo cannot tell (D8). It stays so, since the incarnation gets no slot of older ledgers.
+/// Whether every ledger that names this incarnation and was created below its bound is Closed. Then no recovery waits for an answer
+/// that a bookie in limbo cannot give (D8). The result stays true, since the incarnation gets no slots of older ledgers.
 ///
-/// `open` keeps some that were not Closed for the next call: while one of them stays so, no others are read.
+/// `open` carries some ledgers that were not Closed over to the next call. While one of them is still not Closed, no others are
+/// read.
 pub(crate) async fn is_settled(
     store: &SharedStore,
     incarnation: Incarnation,
@@ -127,7 +128,8 @@ pub(crate) async fn list_ledgers(
     listing::list(store, clock, ledgers, reason, pause).await
 }
 
-/// What a wish's `blocked` begins with while its drain has not started; that long the bookie stays in service (DC1).
+/// The prefix of a drain request's `blocked` field while the drain has not started. Until it starts, the bookie stays in service
+/// (DC1).
 pub const WAITS: &str = "waits: ";
 
 /// Whether a bookie with this value of `draining/bookies/<id>` leaves service: its drain neither waits nor is done.

@@ -1,33 +1,33 @@
-//! The changes of ledgers since a full scan, as the store tells them. They are hints about where to look, and prove nothing (MD2).
+//! Watches ledger changes since a full scan. The changes are only hints about where to look, and prove nothing (MD2).
 
 use geminga_metadata::{Change, Revision, SharedStore, StoreError, Watch, WatchError, keys};
 
-/// A watch on all ledgers that goes on where it was cut off.
+/// A watch on all ledgers that resumes where it was interrupted.
 #[derive(Default)]
 pub(crate) struct News {
     watch: Option<Box<dyn Watch>>,
-    /// Every change up to this revision was told. None: some never will be.
-    told: Option<Revision>,
+    /// Every change up to this revision was received. None means that some changes were lost.
+    reported: Option<Revision>,
 }
 
 impl News {
-    /// What comes after this revision, once [`Self::connect`] was called.
+    /// Reports the changes after this revision, once [`Self::connect`] was called.
     pub(crate) fn after(revision: Revision) -> Self {
-        Self { watch: None, told: Some(revision) }
+        Self { watch: None, reported: Some(revision) }
     }
 
-    /// Whether changes are missing for good: only a full scan helps then.
+    /// Whether changes were permanently missed, so that a full scan is needed.
     pub(crate) fn has_gap(&self) -> bool {
-        self.told.is_none()
+        self.reported.is_none()
     }
 
-    /// Makes the watch, unless it stands. If the store does not answer, the next call tries again.
+    /// Creates the watch, unless it exists. If the store does not answer, the next call retries.
     pub(crate) async fn connect(&mut self, store: &SharedStore) {
-        let (None, Some(told)) = (&self.watch, self.told) else { return };
-        match store.watch(&keys::ledgers(), Revision(told.0 + 1)).await {
+        let (None, Some(reported)) = (&self.watch, self.reported) else { return };
+        match store.watch(&keys::ledgers(), Revision(reported.0 + 1)).await {
             Ok(watch) => self.watch = Some(watch),
-            Err(StoreError::Compacted { .. }) => self.told = None,
-            Err(error) => tracing::debug!(%error, "ledgers are watched later"),
+            Err(StoreError::Compacted { .. }) => self.reported = None,
+            Err(error) => tracing::debug!(%error, "cannot watch ledgers; will retry"),
         }
     }
 
@@ -36,7 +36,7 @@ impl News {
         while let Some(watch) = &mut self.watch {
             match watch.next().await {
                 Ok(changes) => {
-                    self.told = changes.last().map(revision).or(self.told);
+                    self.reported = changes.last().map(revision).or(self.reported);
                     return changes;
                 }
                 Err(WatchError::Lost) => self.watch = None,

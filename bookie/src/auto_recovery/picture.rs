@@ -1,4 +1,4 @@
-//! What the auditor knows of the ledgers: what its last full scan found, with the changes since then.
+//! The auditor's knowledge of the ledgers: the result of its last full scan, plus the changes since then.
 
 use std::collections::BTreeMap;
 
@@ -22,14 +22,14 @@ use super::{
 /// Ledgers of bookies in limbo that one scan lists; the periodic check finds others.
 const IN_LIMBO_MAX: usize = 100_000;
 
-/// See the module's text.
+/// The auditor's knowledge of the ledgers; see the module documentation.
 #[derive(Debug)]
 pub(crate) struct Picture {
     pub(crate) scan: Scan,
     pub(crate) scanned: Instant,
     pub(crate) candidates: Candidates,
     pub(crate) dues: Dues,
-    /// When listings and records were last seen to.
+    /// The time when listings and deleted records were last processed.
     tended: Option<Instant>,
 }
 
@@ -67,7 +67,7 @@ impl Picture {
     pub(crate) fn note(&mut self, change: &Change) {
         match change {
             Change::Put(put) => {
-                // Scans tell of what cannot be read.
+                // Scans report unreadable ledgers.
                 let Ok(ledger) = LedgerMetadata::from_key_value(put) else { return };
                 self.candidates.on_changed(&ledger.value);
                 self.dues.note(&ledger);
@@ -80,7 +80,7 @@ impl Picture {
         }
     }
 
-    /// Whether the scan proved that no ledger named this incarnation, and nothing says that one did since.
+    /// Whether the scan found no ledger naming this incarnation, and no later change has named it.
     pub(crate) fn proves_unnamed(&self, incarnation: Incarnation) -> bool {
         self.scan.unreadable == 0 && !self.candidates.named().contains(&incarnation)
     }
@@ -107,8 +107,8 @@ impl Picture {
         Ok(())
     }
 
-    /// Lists each candidate that is not listed, also a second time: a replicator that has not heard of a loss yet finds the ledger whole.
-    /// It is read first, so that no listing rests on the watch (MD2).
+    /// Lists each unlisted candidate, repeatedly if necessary, because a replicator that has not yet learned of a loss considers
+    /// the ledger complete. Each candidate is read first, so that no listing depends on the watch (MD2).
     async fn list(&mut self, parts: &AutoRecoveryParts) -> Result<(), StoreError> {
         let AutoRecoveryParts { store, clock, config, metrics, .. } = parts;
         let reason = "a holder is lost, revoked or leaves, or a slot is vacant";

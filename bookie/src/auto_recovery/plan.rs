@@ -1,4 +1,4 @@
-//! What a ledger lacks (A2-A4): which slots need another holder, and which holders lack entries. Pure.
+//! Plans a ledger's repair (A2-A4): finds the slots that need another holder, and the holders that lack entries. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,7 +48,7 @@ impl Part {
     }
 }
 
-/// What LIST showed, by part and slot; none where the holder gave no answer that counts.
+/// The LIST answers, by part and slot. None if the holder gave no usable answer.
 pub(crate) type Lists = BTreeMap<(usize, usize), Option<EntrySet>>;
 
 /// Holders in an entry's write set whose LIST showed it. A draining holder counts, for its own slot too: it may have the only
@@ -67,7 +67,7 @@ pub(crate) fn sources(
     quorum.write_set(entry).filter(shows).filter_map(holder).collect()
 }
 
-/// One slot to be made whole.
+/// One slot to be repaired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Task {
     /// Index of the part.
@@ -78,11 +78,11 @@ pub(crate) struct Task {
     pub(crate) replace: bool,
 }
 
-/// What is to be done for a ledger's final fragments.
+/// The repair work for a ledger's final fragments.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Plan {
     pub(crate) tasks: Vec<Task>,
-    /// Slots whose holder is not condemned and gave no answer to LIST that counts.
+    /// Slots whose holder is not condemned and gave no usable answer to LIST.
     pub(crate) unknown: usize,
 }
 

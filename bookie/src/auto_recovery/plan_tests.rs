@@ -1,4 +1,4 @@
-//! Properties of the plan, against plain counting.
+//! Property tests of the repair plan, against simple counting.
 
 use geminga_ledger::{Fragment, LedgerOwner, RecoveryNonce};
 use geminga_proto::ids::{Epoch, LedgerId, SegmentId, TopicId};

@@ -1,4 +1,4 @@
-//! Makes one listed ledger whole (A2-A4).
+//! Re-replicates one listed ledger (A2-A4).
 //!
 //! ```text
 //! read ledger + listing -> LIST every holder -> plan -> per slot: copy, all durable -> CAS of the one slot
@@ -26,23 +26,23 @@ use super::{
     copy::{Copied, Copy, copy},
     plan::{self, Lists, Part, Task},
 };
-use crate::pace::Pace;
+use crate::throttle::Throttle;
 
-/// Surveys of one call: one finds what is missing, one proves the copies, one more follows a change in between.
+/// Surveys per call: one finds the missing entries, one verifies the copies, and one more allows for a concurrent change.
 const ROUNDS: usize = 3;
-/// Tries of one slot's CAS while other parts of the ledger move.
+/// The maximum number of attempts at one slot's CAS while other parts of the ledger change.
 const SWAPS_MAX: usize = 10;
 
-/// How [`repair`] ended.
+/// The outcome of [`repair`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Repaired {
     /// Every copy is there, and the listing is removed.
     Whole,
     /// The ledger is not listed, or deleted.
     Gone,
-    /// All final fragments are whole; the last one waits for the ledger to be closed (A3).
+    /// All final fragments are complete. The last fragment waits for the ledger to be closed (A3).
     Open(LedgerMetadata),
-    /// Copies are still missing, and the ledger stays listed. No peer could give `lost` of its entries (A4).
+    /// Copies are still missing, and the ledger stays listed. No peer could return `lost` of its entries (A4).
     Short { lost: u64 },
 }
 
@@ -53,19 +53,19 @@ struct Listed {
     listing: (Revision, Revision),
 }
 
-/// What the caller knows of the cluster: incarnations whose slots need other holders, and bookies that may take them.
+/// The caller's view of the cluster: incarnations whose slots need other holders, and bookies that may take those slots.
 pub(crate) struct Bookies {
     pub(crate) condemned: BTreeSet<Incarnation>,
     pub(crate) candidates: Vec<Available>,
 }
 
-/// Makes a ledger whole as far as possible. Copies are made only while it is listed (A2).
+/// Repairs a ledger as far as possible. Copies are made only while it is listed (A2).
 ///
 /// # Errors
 /// [`StoreError`]; the ledger stays listed.
 pub(crate) async fn repair(
     parts: &AutoRecoveryParts,
-    pace: &mut Pace,
+    throttle: &mut Throttle,
     id: LedgerId,
     bookies: &Bookies,
 ) -> Result<Repaired, StoreError> {
@@ -90,7 +90,7 @@ pub(crate) async fn repair(
         let (mut lost, mut progress) = (0, false);
         for task in plan.tasks {
             let part = &finals[task.part];
-            match carry_out(parts, pace, &mut listed, (part, &lists), task, bookies).await? {
+            match carry_out(parts, throttle, &mut listed, (part, &lists), task, bookies).await? {
                 Done::Yes => progress = true,
                 Done::Not => {}
                 Done::Without(entries) => lost += entries,
@@ -104,7 +104,8 @@ pub(crate) async fn repair(
     Ok(short)
 }
 
-/// Whether a copy in a final fragment is short, for the periodic check (A1). A holder without an answer is not taken for short.
+/// Whether a copy in a final fragment is incomplete, for the periodic check (A1). A holder that does not answer is not considered
+/// incomplete.
 pub(crate) async fn lacks_copies(parts: &AutoRecoveryParts, found: &KeyValue) -> bool {
     let Ok(ledger) = LedgerMetadata::from_key_value(found) else { return false };
     let finals = plan::parts(&ledger.value);
@@ -170,18 +171,18 @@ async fn survey(parts: &AutoRecoveryParts, metadata: &LedgerMetadata, finals: &[
     lists
 }
 
-/// How the work on one slot ended.
+/// The outcome of repairing one slot.
 enum Done {
     Yes,
     /// Not done: no bookie can take the copy, the target refused it, or another replicator was faster.
     Not,
-    /// No peer could give so many of its entries (A4).
+    /// No peer could return this many of the slot's entries (A4).
     Without(u64),
 }
 
 async fn carry_out(
     parts: &AutoRecoveryParts,
-    pace: &mut Pace,
+    throttle: &mut Throttle,
     listed: &mut Listed,
     (part, lists): (&Part, &Lists),
     task: Task,
@@ -194,7 +195,7 @@ async fn carry_out(
         tracing::info!(
             ledger_id = metadata.id.0,
             slot = task.slot.0,
-            "no bookie can take the copy"
+            "no bookie is available for the new copy"
         );
         return Ok(Done::Not);
     };
@@ -213,14 +214,14 @@ async fn carry_out(
         _ => &none,
     };
     let work = Copy { metadata: &metadata, part: source, slot: task.slot, lists, held, to };
-    match copy(parts, pace, work).await {
+    match copy(parts, throttle, work).await {
         Copied::All if task.replace => swap(parts, listed, part, task, to).await,
         Copied::All => Ok(Done::Yes),
         Copied::Without { entries, first } => {
             tracing::debug!(
                 ledger_id = metadata.id.0,
                 entry_id = first.0,
-                "no peer gives an entry"
+                "no peer can return an entry"
             );
             Ok(Done::Without(entries))
         }
@@ -229,14 +230,14 @@ async fn carry_out(
                 ledger_id = metadata.id.0,
                 incarnation = to.0,
                 ?answer,
-                "a copy was not taken"
+                "the target bookie refused a copy"
             );
             Ok(Done::Not)
         }
     }
 }
 
-/// Chooses a new holder for the slot, with the fragment as it stands (EC6).
+/// Chooses a new holder for the slot, given the current fragment (EC6).
 fn choose(
     parts: &AutoRecoveryParts,
     listed: &Listed,
@@ -253,8 +254,8 @@ fn choose(
     found.into_iter().find(|found| found.0 == slot).map(|found| found.1)
 }
 
-/// Gives the slot to its new holder by one CAS, after all copies are durable (A2). The CAS also compares the creation of the
-/// listing under which the copies were made: while that listing stands, the target's GC keeps them (G1, T51).
+/// Assigns the slot to its new holder by one CAS, after all copies are durable (A2). The CAS also compares the creation of the
+/// listing under which the copies were made, because the target's GC keeps them while that listing exists (G1, T51).
 async fn swap(
     parts: &AutoRecoveryParts,
     listed: &mut Listed,
@@ -279,14 +280,14 @@ async fn swap(
                     ledger_id = id.0,
                     slot = task.slot.0,
                     incarnation = to.0,
-                    "slot has another holder"
+                    "slot was assigned to another bookie"
                 );
                 listed.ledger = listed.ledger.changed(next, revision);
                 parts.metrics.slots.inc();
                 return Ok(Done::Yes);
             }
             Committed::Conflict { found, .. } => {
-                // An earlier try landed (MD3), or another part of the ledger changed: decide on the ledger as it stands.
+                // An earlier attempt committed (MD3), or another part of the ledger changed. Decide based on the current ledger.
                 let [Some(ledger), Some(listing)] = &found[..] else { return Ok(Done::Not) };
                 let Ok(ledger) = LedgerMetadata::from_key_value(ledger) else {
                     return Ok(Done::Not);

@@ -1,4 +1,5 @@
-//! Walks the listed ledgers and makes them whole (A2-A4): one at a time per bookie, under a lock that only saves work.
+//! The replicator: goes through the listed ledgers and repairs them (A2-A4). Each bookie repairs one at a time, under a lock that
+//! only avoids duplicate work.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,28 +19,28 @@ use super::{
     repair::{Bookies, Repaired, repair},
     view::View,
 };
-use crate::pace::Pace;
+use crate::throttle::Throttle;
 
-/// Listed ledgers of one page; the view of the cluster is read anew for each.
+/// Listed ledgers per page. The cluster view is reread for each page.
 const PAGE: usize = 100;
-/// Longest pause before a ledger is looked at again.
+/// The longest pause before a ledger is retried.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-/// Listed ledgers of which something is remembered.
+/// The maximum number of listed ledgers for which state is kept.
 const REMEMBERED_MAX: usize = 100_000;
 
 /// State of the replicator's task. It may be lost with the process.
 pub(crate) struct Replicator {
     parts: AutoRecoveryParts,
-    pace: Pace,
-    /// Since when the bundle of a ledger that is not Closed was seen without a claim (A3).
+    throttle: Throttle,
+    /// For each ledger that is not Closed, the time since which its bundle has been seen unclaimed (A3).
     unclaimed: BTreeMap<LedgerId, Instant>,
-    /// Ledgers with entries that no peer gave at this bookie's last try (A4); the alarm is logged once.
+    /// Ledgers with entries that no peer returned at this bookie's last attempt (A4). The alarm is logged once.
     alarmed: BTreeSet<LedgerId>,
-    /// Ledgers that could not be made whole, and are left alone for a while.
+    /// Ledgers that could not be repaired, and are skipped for a while.
     later: BTreeMap<LedgerId, Later>,
 }
 
-/// When to look at a ledger again, and the pause before that, which doubles each time.
+/// The time of a ledger's next retry, and the pause before it, which doubles each time.
 #[derive(Clone, Copy)]
 struct Later {
     at: Instant,
@@ -48,10 +49,10 @@ struct Later {
 
 impl Replicator {
     pub(crate) fn new(parts: AutoRecoveryParts) -> Self {
-        let pace = Pace::new(parts.config.bytes_per_second);
+        let throttle = Throttle::new(parts.config.bytes_per_second);
         Self {
             parts,
-            pace,
+            throttle,
             unclaimed: BTreeMap::new(),
             alarmed: BTreeSet::new(),
             later: BTreeMap::new(),
@@ -72,7 +73,7 @@ impl Replicator {
         }
     }
 
-    /// One walk over all listed ledgers, page by page. Pages are shuffled, so that bookies seldom meet at one ledger.
+    /// One pass over all listed ledgers, page by page. Pages are shuffled, so that bookies rarely contend for the same ledger.
     async fn walk(&mut self) -> Result<(), StoreError> {
         let (mut after, mut listed) = (None, BTreeSet::new());
         loop {
@@ -101,7 +102,7 @@ impl Replicator {
                 let done = match self.locked(ledger, &bookies, view.bundles).await {
                     Ok(done) => done,
                     Err(error) => {
-                        tracing::info!(ledger_id = ledger.0, %error, "ledger is repaired later");
+                        tracing::info!(ledger_id = ledger.0, %error, "ledger repair failed; will retry");
                         false
                     }
                 };
@@ -119,7 +120,7 @@ impl Replicator {
         Ok(())
     }
 
-    /// Leaves an unfinished ledger alone for a while, because each look asks every holder for LIST.
+    /// Backs off from an unfinished ledger, because each attempt sends LIST to every holder.
     fn note(&mut self, ledger: LedgerId, done: bool) {
         if done {
             self.later.remove(&ledger);
@@ -146,8 +147,8 @@ impl Replicator {
         result
     }
 
-    /// Takes the lock of a ledger; returns its revision, or none if another bookie holds it. A lock under this process's own
-    /// lease, left by a try without an answer or a failed unlocking, is taken over: it would stand as long as the process.
+    /// Takes a ledger's lock and returns its revision, or none if another bookie holds it. A lock under this process's own lease,
+    /// left by an unanswered attempt or a failed unlock, is adopted, because it would otherwise last as long as the process.
     async fn lock(&self, ledger: LedgerId) -> Result<Option<Revision>, StoreError> {
         let lease = self.parts.keeper.current();
         if lease.is_none() {
@@ -172,13 +173,13 @@ impl Replicator {
         bookies: &Bookies,
         bundles: u32,
     ) -> Result<bool, StoreError> {
-        let repaired = repair(&self.parts, &mut self.pace, ledger, bookies).await?;
+        let repaired = repair(&self.parts, &mut self.throttle, ledger, bookies).await?;
         if !matches!(repaired, Repaired::Short { lost: 1.. }) {
             self.alarmed.remove(&ledger);
         }
         match repaired {
             Repaired::Whole => {
-                tracing::info!(ledger_id = ledger.0, "ledger is whole again");
+                tracing::info!(ledger_id = ledger.0, "ledger is fully replicated again");
                 Ok(true)
             }
             Repaired::Gone => Ok(true),
@@ -200,7 +201,7 @@ impl Replicator {
                     tracing::error!(
                         ledger_id = ledger.0,
                         entries = lost,
-                        "no bookie gives some entries: the ledger stays listed"
+                        "no bookie can return some entries: the ledger stays under-replicated"
                     );
                 }
                 Ok(false)
@@ -224,7 +225,7 @@ impl Replicator {
         if since.elapsed() < self.parts.config.unclaimed_for {
             return Ok(());
         }
-        // The time without a claim starts anew before the next try, since an owner may have come and gone in between.
+        // Restart the unclaimed timer before the next attempt, since an owner may have come and gone in between.
         self.unclaimed.remove(&metadata.id);
         match self.parts.client.recover_and_close(metadata.id, Epoch(0)).await {
             Ok(closed) => {
@@ -234,7 +235,7 @@ impl Replicator {
                 );
             }
             Err(error) => {
-                tracing::info!(ledger_id = metadata.id.0, %error, "ledger is recovered later");
+                tracing::info!(ledger_id = metadata.id.0, %error, "ledger recovery failed; will retry");
             }
         }
         Ok(())

@@ -10,7 +10,7 @@ use geminga_proto::ids::{Incarnation, LedgerId};
 /// Ledgers that one request reads, lists or removes.
 pub(crate) const LEDGERS_AT_ONCE: usize = 32;
 
-/// How a full scan went.
+/// The result of a full scan.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Scan {
     /// The revision at which all ledgers were read.
@@ -19,7 +19,7 @@ pub(crate) struct Scan {
     pub(crate) unreadable: u64,
 }
 
-/// Shows `each` all ledgers as of one revision.
+/// Calls `each` for every ledger, as of one revision.
 ///
 /// # Errors
 /// [`StoreError`], `Compacted` among them when it took too long: scan again.
@@ -50,7 +50,7 @@ pub(crate) async fn all(
     }
 }
 
-/// These ledgers, at most [`LEDGERS_AT_ONCE`]; none for one that is absent or cannot be read.
+/// Reads these ledgers, at most [`LEDGERS_AT_ONCE`]. An absent or unreadable ledger yields none.
 pub(crate) async fn some(
     store: &SharedStore,
     ledgers: &[LedgerId],

@@ -1,4 +1,4 @@
-//! The bookies as the store has them at one revision: cookies, registrations, `lost/` keys, and wishes for drains.
+//! The state of all bookies in the metadata store at one revision: cookies, registrations, `lost/` keys and drain requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use prost::Message;
 use super::in_progress;
 use crate::newer::Newer;
 
-/// The last format of these values that is known here.
+/// The newest format of these values that this version knows.
 const FORMAT: u32 = 1;
 
 /// A registration.
@@ -31,7 +31,7 @@ pub(crate) struct Known {
     pub(crate) revision: Revision,
 }
 
-/// An operator's wish to drain a bookie (DC1).
+/// An operator's request to drain a bookie (DC1).
 #[derive(Clone, Debug)]
 pub(crate) struct Wish {
     pub(crate) bookie: String,
@@ -39,7 +39,7 @@ pub(crate) struct Wish {
     pub(crate) revision: Revision,
 }
 
-/// The bookies of the cluster as the store has them.
+/// The state of the cluster's bookies in the metadata store.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct View {
     pub(crate) revision: Revision,
@@ -87,7 +87,8 @@ impl View {
         Ok(view)
     }
 
-    /// Adds a key to the view. A value of a later format is an error: a bookie that cannot be read must not be taken for gone.
+    /// Adds a key to the view. A value in a newer format is an error, because a bookie whose record is unreadable must not be
+    /// treated as gone.
     fn take(&mut self, item: &KeyValue) -> Result<(), StoreError> {
         let known = |format: u32| match format {
             0..=FORMAT => Ok(()),
@@ -155,7 +156,7 @@ impl View {
         lost.chain(revoked).chain(self.draining().map(|draining| draining.1)).collect()
     }
 
-    /// Bookies that may take a copy, as far as this view tells. The choice among them follows EC6 as well, except for limbo: that
+    /// Bookies that may receive a copy, according to this view. The choice among them also follows EC6, except for limbo, which
     /// refuses only plain adds, and no writer adds to a final fragment (A2).
     pub(crate) fn candidates(&self) -> Vec<Available> {
         let condemned = self.condemned();

@@ -64,7 +64,7 @@ proptest! {
                     let version = ledgers.version();
                     let known = in_index.contains(&entry).then(|| row(entry as u32));
                     let known = Some(Known { version, row: known, damaged: false });
-                    let verdict = ledgers.accept_add(facts(entry, entry as u32, recovery), ticket, Room::Writable, known);
+                    let verdict = ledgers.accept_add(facts(entry, entry as u32, recovery), ticket, DiskLevel::Writable, known);
                     if fenced && !recovery {
                         prop_assert_eq!(verdict, AddVerdict::Fenced);
                     } else if pending.iter().any(|p| p.0 == entry) {
@@ -121,10 +121,13 @@ fn a_fenced_ledger_does_not_confirm_an_entry_that_a_recovery_add_brought() {
     let mut ledgers = Ledgers::default();
     ledgers.accept_fence(LEDGER);
     ledgers.on_fence_synced(LEDGER);
-    assert_eq!(ledgers.accept_add(facts(0, 7, true), 1, Room::Writable, None), AddVerdict::Accept);
+    assert_eq!(
+        ledgers.accept_add(facts(0, 7, true), 1, DiskLevel::Writable, None),
+        AddVerdict::Accept
+    );
     ledgers.on_synced(LEDGER, EntryId(0), None, row(7));
     assert_eq!(
-        ledgers.accept_add(facts(0, 7, false), 2, Room::Writable, None),
+        ledgers.accept_add(facts(0, 7, false), 2, DiskLevel::Writable, None),
         AddVerdict::Fenced,
         "T52"
     );
@@ -133,24 +136,24 @@ fn a_fenced_ledger_does_not_confirm_an_entry_that_a_recovery_add_brought() {
 #[test]
 fn another_digest_is_refused_unless_the_held_copy_is_damaged() {
     let mut ledgers = Ledgers::default();
-    ledgers.accept_add(facts(0, 7, false), 1, Room::Writable, None);
+    ledgers.accept_add(facts(0, 7, false), 1, DiskLevel::Writable, None);
     assert_eq!(
-        ledgers.accept_add(facts(0, 8, false), 2, Room::Writable, None),
+        ledgers.accept_add(facts(0, 8, false), 2, DiskLevel::Writable, None),
         AddVerdict::Refused
     );
     ledgers.on_synced(LEDGER, EntryId(0), None, row(7));
     assert_eq!(
-        ledgers.accept_add(facts(0, 8, false), 3, Room::Writable, None),
+        ledgers.accept_add(facts(0, 8, false), 3, DiskLevel::Writable, None),
         AddVerdict::Inspect(row(7))
     );
     let known = |damaged| Some(Known { version: ledgers.version(), row: Some(row(7)), damaged });
     let (sound, damaged) = (known(false), known(true));
     assert_eq!(
-        ledgers.accept_add(facts(0, 8, false), 4, Room::Writable, sound),
+        ledgers.accept_add(facts(0, 8, false), 4, DiskLevel::Writable, sound),
         AddVerdict::Refused
     );
     assert_eq!(
-        ledgers.accept_add(facts(0, 8, false), 5, Room::Writable, damaged),
+        ledgers.accept_add(facts(0, 8, false), 5, DiskLevel::Writable, damaged),
         AddVerdict::Accept
     );
 }
@@ -159,16 +162,19 @@ fn another_digest_is_refused_unless_the_held_copy_is_damaged() {
 fn limbo_takes_no_plain_add_and_gives_no_explicit_no() {
     let mut ledgers = Ledgers::default();
     ledgers.set_limbo(Bound { generation: 0, revision: 10 });
-    assert_eq!(ledgers.accept_add(facts(0, 7, false), 1, Room::Writable, None), AddVerdict::Judge);
+    assert_eq!(
+        ledgers.accept_add(facts(0, 7, false), 1, DiskLevel::Writable, None),
+        AddVerdict::Judge
+    );
     assert_eq!(ledgers.absent(LEDGER), AbsentVerdict::Judge);
     ledgers.judge(LEDGER, 10);
     assert_eq!(
-        ledgers.accept_add(facts(0, 7, false), 1, Room::Writable, None),
+        ledgers.accept_add(facts(0, 7, false), 1, DiskLevel::Writable, None),
         AddVerdict::ReadOnly
     );
     assert_eq!(ledgers.absent(LEDGER), AbsentVerdict::Limbo);
     assert_eq!(
-        ledgers.accept_add(facts(0, 7, true), 1, Room::Writable, None),
+        ledgers.accept_add(facts(0, 7, true), 1, DiskLevel::Writable, None),
         AddVerdict::Accept,
         "recovery adds pass"
     );
@@ -183,17 +189,20 @@ fn limbo_takes_no_plain_add_and_gives_no_explicit_no() {
 #[test]
 fn a_dropped_ledger_is_refused_for_ever_and_a_moved_one_stays_fenced() {
     let mut ledgers = Ledgers::default();
-    ledgers.accept_add(facts(0, 7, false), 1, Room::Writable, None);
+    ledgers.accept_add(facts(0, 7, false), 1, DiskLevel::Writable, None);
     ledgers.drop_deleted(LEDGER);
     ledgers.on_synced(LEDGER, EntryId(0), None, row(7));
     assert_eq!(ledgers.row(LEDGER, EntryId(0)), None, "a late group revives nothing");
-    assert_eq!(ledgers.accept_add(facts(0, 7, true), 2, Room::Writable, None), AddVerdict::Dropped);
+    assert_eq!(
+        ledgers.accept_add(facts(0, 7, true), 2, DiskLevel::Writable, None),
+        AddVerdict::Dropped
+    );
     assert_eq!(ledgers.accept_fence(LEDGER), FenceVerdict::Dropped);
     let moved = LedgerId(9);
     ledgers.drop_moved_away(moved);
     let add = |recovery| AddFacts { ledger: moved, ..facts(0, 7, recovery) };
-    assert_eq!(ledgers.accept_add(add(false), 3, Room::Writable, None), AddVerdict::Fenced);
-    assert_eq!(ledgers.accept_add(add(true), 4, Room::Writable, None), AddVerdict::Accept);
+    assert_eq!(ledgers.accept_add(add(false), 3, DiskLevel::Writable, None), AddVerdict::Fenced);
+    assert_eq!(ledgers.accept_add(add(true), 4, DiskLevel::Writable, None), AddVerdict::Accept);
     assert_eq!(ledgers.absent(moved), AbsentVerdict::Dropped);
 }
 
@@ -201,10 +210,13 @@ fn a_dropped_ledger_is_refused_for_ever_and_a_moved_one_stays_fenced() {
 fn a_full_disk_refuses_adds_but_not_fences() {
     let mut ledgers = Ledgers::default();
     assert_eq!(
-        ledgers.accept_add(facts(0, 7, false), 1, Room::RecoveryOnly, None),
+        ledgers.accept_add(facts(0, 7, false), 1, DiskLevel::RecoveryOnly, None),
         AddVerdict::ReadOnly
     );
-    assert_eq!(ledgers.accept_add(facts(0, 7, true), 1, Room::Full, None), AddVerdict::NoSpace);
+    assert_eq!(
+        ledgers.accept_add(facts(0, 7, true), 1, DiskLevel::Full, None),
+        AddVerdict::NoSpace
+    );
     assert_eq!(ledgers.accept_fence(LEDGER), FenceVerdict::Journal);
 }
 
@@ -215,7 +227,7 @@ fn damage_found_in_a_copy_says_nothing_of_the_copy_that_replaced_it() {
     ledgers.on_synced(LEDGER, EntryId(0), None, old);
     ledgers.note_damaged(LEDGER, EntryId(0), old);
     let add = |ticket, digest, ledgers: &mut Ledgers| {
-        ledgers.accept_add(facts(0, digest, false), ticket, Room::Writable, None)
+        ledgers.accept_add(facts(0, digest, false), ticket, DiskLevel::Writable, None)
     };
     assert_eq!(add(1, 7, &mut ledgers), AddVerdict::Accept);
     ledgers.on_synced(LEDGER, EntryId(0), None, new);

@@ -1,4 +1,4 @@
-//! Which local ledgers may go, and why (G1, G2). Pure: what the store said in, verdicts out.
+//! Decides which local ledgers may be dropped, and why (G1, G2). Pure: takes the store's answers and returns verdicts.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -7,38 +7,38 @@ use geminga_metadata::Revision;
 use geminga_proto::ids::{Incarnation, LedgerId};
 use tokio::time::Instant;
 
-/// How sure GC must be.
+/// The safety limits of GC.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
-    /// A key must be absent twice, at least so far apart.
+    /// A key must be absent twice, at least this far apart.
     pub(crate) absent_for: Duration,
-    /// No fragment may have named this incarnation for so long.
+    /// No fragment may have named this incarnation for this long.
     pub(crate) unnamed_for: Duration,
-    /// What was deleted waits so long for a backup that knows of it.
+    /// A deleted ledger waits this long for a backup that includes the deletion.
     pub(crate) backup_for: Duration,
     /// The largest share of ledgers or bytes that one pass drops on grounds other than Deleted (G2), 0.0 to 1.0.
     pub(crate) share_max: f64,
 }
 
-/// What becomes of a local ledger in this pass.
+/// The decision for a local ledger in this pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     /// It stays.
     Keep,
-    /// Deleted: it goes at once.
+    /// Deleted, so it is dropped at once.
     Deleted,
     /// Absent at two reads, far enough apart.
     Absent,
-    /// Closed, and nobody has counted on this copy for long: it may be marked leaving and judged once more.
+    /// Closed, and no fragment has named this copy for a long time. It may be marked leaving and judged once more.
     MovedAway,
 }
 
-/// What earlier passes saw. Lost with the process, which only makes GC later.
+/// The observations of earlier passes. They are lost with the process, which only delays GC.
 #[derive(Debug, Default)]
 pub(crate) struct Memory {
     /// The highest revision of the store that this process knows (G3).
     pub(crate) highest: Revision,
-    /// The revision of the newest backup; none: there are none.
+    /// The revision of the newest backup, or none if there is no backup.
     pub(crate) backup: Option<Revision>,
     absent: BTreeMap<LedgerId, Instant>,
     /// Since when a ledger is known to be deleted.
@@ -76,7 +76,7 @@ impl Memory {
             return Verdict::Keep; // damaged metadata proves nothing
         };
         if matches!(found.value.state, LedgerState::Deleted { .. }) {
-            // Whoever restores the newest backup finds all that it names.
+            // A restore of the newest backup must find every ledger that the backup names.
             let is_new = self.backup.is_some_and(|backup| backup < found.mod_revision);
             let since = *self.deleted.entry(ledger).or_insert(now);
             let waits = is_new && now.duration_since(since) < limits.backup_for;
@@ -97,7 +97,7 @@ impl Memory {
         }
     }
 
-    /// Ledgers that wait for their time.
+    /// Ledgers whose waiting period is still running.
     pub(crate) fn pending(&self) -> impl Iterator<Item = LedgerId> + '_ {
         self.absent.keys().chain(self.unnamed.keys()).chain(self.deleted.keys()).copied()
     }
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_was_deleted_after_the_newest_backup_waits_for_the_next_one_and_not_for_ever() {
+    async fn a_ledger_deleted_after_the_newest_backup_waits_a_limited_time_for_the_next_backup() {
         let start = Instant::now();
         let deleted = found(State::Deleted { nonce: Nonce([0; 16]), at_ms: 0 }, [1, 2, OWN.0], 8);
         let judge = |memory: &mut Memory, after: Duration| {

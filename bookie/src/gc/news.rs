@@ -1,5 +1,5 @@
-//! Which ledgers GC looks at: those of which the store tells that they changed, instead of each that is here. The watch is only a hint about
-//! where to look. All are looked at after a start, after the watch was cut off, and once in some hours.
+//! Selects the ledgers that GC checks: those that the metadata store reports as changed, instead of all local ones. The watch is
+//! only a hint. All ledgers are checked after a start, after the watch was interrupted, and every few hours.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,22 +18,22 @@ use tokio::time::Instant;
 
 use crate::state::BookieState;
 
-/// What the store told since the last pass.
+/// The changes that the store reported since the last pass.
 #[derive(Default)]
 pub(crate) struct News {
-    /// None: nobody listens, so all ledgers are to be looked at.
+    /// None if there is no watch, in which case all ledgers must be checked.
     watch: Option<Box<dyn Watch>>,
-    /// Since when all that changed is known.
+    /// The time since which all changes are known.
     since: Option<Instant>,
     /// Ledgers of this bookie that changed, other than by being written.
     changed: BTreeSet<LedgerId>,
-    /// Ledgers that were deleted and are not here. Their ids go to the tombstones all the same, which are few runs then (D13).
-    /// Each has the revision of its deletion, and the time when that became known.
+    /// Deleted ledgers that this bookie does not hold. Their ids still become tombstones, which keeps that set to a few ranges
+    /// (D13). Each has the revision of its deletion, and the time when that became known.
     elsewhere: BTreeMap<LedgerId, (Revision, Instant)>,
 }
 
 impl News {
-    /// Listens from now on; all ledgers are to be looked at once after this.
+    /// Starts the watch. All ledgers must be checked once after this.
     pub(crate) async fn begin(&mut self, shared: &BookieState) -> Result<(), StoreError> {
         self.forget();
         let (revision, _) = shared.store.get(&keys::cluster()).await?;
@@ -44,17 +44,17 @@ impl News {
         Ok(())
     }
 
-    /// Since when all that changed is known; none: it is not.
+    /// The time since which all changes are known, or none if they are not.
     pub(crate) fn since(&self) -> Option<Instant> {
         self.since
     }
 
-    /// Some of what changed is not known any more.
+    /// Records that some changes were missed.
     pub(crate) fn forget(&mut self) {
         *self = Self { elsewhere: std::mem::take(&mut self.elsewhere), ..Self::default() };
     }
 
-    /// Takes note of what changes, until it is dropped or the watch is cut off. Cancel-safe.
+    /// Records changes until the future is dropped or the watch is interrupted. Cancel-safe.
     pub(crate) async fn listen(&mut self, shared: &Arc<BookieState>) {
         loop {
             let Some(watch) = &mut self.watch else { return std::future::pending().await };
@@ -116,7 +116,7 @@ impl News {
     }
 }
 
-/// Written, or closed and to stay here.
+/// Whether the ledger is being written, or is closed and stays on this bookie.
 fn is_in_use(ledger: &LedgerMetadata, shared: &BookieState) -> bool {
     let own = shared.identity.incarnation;
     let is_named = ledger.fragments.iter().any(|fragment| fragment.names(own));

@@ -1,11 +1,11 @@
-//! The files of groups by number: taking, reusing, releasing, and the reserve (D5, D10).
+//! Manages journal and run files by number: allocation, reuse, release, and the reserve (D5, D10).
 //!
 //! ```text
 //! free-<old number> or reserve-<k> or nothing  --take-->  journal-<number>, run-<number>  --release-->  reserve-<k>, free-<n>, gone
 //! ```
-//! All have one sequence of numbers, and no number comes twice: a row that names an old number finds no file (T47). Beside each lies
-//! `rows-<number>`, the table of its rows. Files are opened when they are used, and few are kept open: a directory may have more of
-//! them than a process may open. All calls block; they run on I/O threads.
+//! All files share one sequence of numbers, and no number is reused, so a row that names an old number finds no file (T47). Each
+//! file has a companion `rows-<number>`, the table of its rows. Files are opened on use, and few are kept open, because a directory
+//! may hold more files than a process may open. All calls block, and run on I/O threads.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,12 +27,14 @@ use crate::{
 
 /// Reserve files of a directory (D10).
 pub(crate) const RESERVE_FILES: usize = 2;
-/// Files that are kept open for the next read, and as many tables of rows. To open one costs far less than to read from it.
+/// The number of files, and of row tables, that are kept open for the next read. Opening a file costs far less than reading from
+/// it.
 const OPEN_FILES_MAX: usize = 24;
-/// Bytes of a reserve file beyond a full journal file: room for the first groups of starts that copied one forward.
+/// The size of a reserve file beyond a full journal file. It leaves space for the first groups of starts that copied a file
+/// forward.
 const RESERVE_SLACK_BYTES: u64 = 256 << 10;
 
-/// What a file is taken for.
+/// The purpose for which a file is allocated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     /// The journal: a free file, else a new one.
@@ -85,7 +87,7 @@ struct State {
     next: u64,
 }
 
-/// Finds what is kept open under a number, and makes it the one used last.
+/// Finds the open handle with this number, and marks it as most recently used.
 fn kept_open<T: Clone>(open: &mut Vec<(u64, T)>, number: u64) -> Option<T> {
     let at = open.iter().position(|(known, _)| *known == number)?;
     let used = open.remove(at);
@@ -94,7 +96,7 @@ fn kept_open<T: Clone>(open: &mut Vec<(u64, T)>, number: u64) -> Option<T> {
     Some(found)
 }
 
-/// Keeps one open, in place of one that nobody uses.
+/// Keeps a handle open, evicting an unused one.
 fn keep_open<T: ?Sized>(open: &mut Vec<(u64, Arc<T>)>, number: u64, one: Arc<T>) {
     open.push((number, one));
     if open.len() > OPEN_FILES_MAX
@@ -104,13 +106,13 @@ fn keep_open<T: ?Sized>(open: &mut Vec<(u64, Arc<T>)>, number: u64, one: Arc<T>)
     }
 }
 
-/// Whether somebody holds the handle: then the file is not released (D5(b)).
+/// Whether the handle is in use. If so, the file is not released (D5(b)).
 fn is_used<T: ?Sized>(one: &Arc<T>) -> bool {
     Arc::strong_count(one) > 1
 }
 
 impl State {
-    /// Whether somebody reads or writes the file.
+    /// Whether the file is being read or written.
     fn is_pinned(&self, number: u64) -> bool {
         self.open.iter().any(|(open, file)| *open == number && is_used(file))
     }
@@ -140,8 +142,8 @@ fn number(name: &str, prefix: &str) -> Option<u64> {
 }
 
 impl Files {
-    /// Lists what the directory has. No number comes again, also that of a file which became a reserve: groups that were
-    /// written under it may still lie there.
+    /// Lists the directory's files. No number is reused, not even that of a file which became a reserve, because the file may still
+    /// hold groups written under it.
     pub(crate) fn open(
         disk: SharedDisk,
         crash: CrashPoints,
@@ -164,7 +166,7 @@ impl Files {
                 let mut first = [0; GROUP_HEADER_BYTES];
                 if let Err(error) = disk.open(&name, OpenMode::Read)?.read_at(&mut first, 0) {
                     tracing::warn!(name, %error, "reserve file cannot be read and is removed");
-                    disk.remove(&name)?; // with it go the groups that its number is for
+                    disk.remove(&name)?; // this also deletes the groups with its number
                     continue;
                 }
                 state.next = state.next.max(file_of(&first, nonce).map_or(1, |number| number + 1));
@@ -183,7 +185,8 @@ impl Files {
         Ok(files)
     }
 
-    /// Lengthens reserve files from when the disk, and so each file, was smaller. Where there is no room they stay as they are.
+    /// Extends reserve files that were created when the disk, and so each file, was smaller. They stay unchanged if there is no
+    /// space.
     fn lengthen_reserve(&self) -> io::Result<()> {
         let space = self.disk.space()?;
         if space.free <= space.total / 10 {
@@ -216,13 +219,13 @@ impl Files {
         self.state.lock().next
     }
 
-    /// No number below this one comes again: a checkpoint remembers it, as the files that had it may be gone.
+    /// Prevents reuse of numbers below this one. A checkpoint stores the number, because the files that had it may be gone.
     pub(crate) fn begin_at(&self, next: u64) {
         let mut state = self.state.lock();
         state.next = state.next.max(next);
     }
 
-    /// The file of this number, for reading. It is not released while somebody holds the handle (D5(b)).
+    /// Opens the file with this number for reading. It is not released while the handle is held (D5(b)).
     ///
     /// # Errors
     /// `NotFound` if there is none; a refusal for want of a descriptor; any I/O error.
@@ -257,7 +260,7 @@ impl Files {
         Ok(rows)
     }
 
-    /// Removes tables of rows whose file is gone, unless somebody still wants to know what it had.
+    /// Removes row tables whose file is gone, unless they are still wanted as a record of its contents.
     pub(crate) fn remove_rows_except(&self, is_wanted: impl Fn(u64) -> bool) -> io::Result<()> {
         for name in self.disk.list()? {
             let file = number(&name, "rows-");
@@ -296,7 +299,7 @@ impl Files {
         self.state.lock().free.len() as u64 * self.file_bytes
     }
 
-    /// So many free files are worth their room from now on.
+    /// Sets the number of free files to keep.
     pub(crate) fn set_free_max(&self, files: usize) {
         self.free_max.store(files, Ordering::Relaxed);
     }
@@ -304,7 +307,7 @@ impl Files {
     /// Removes one free file, if there are more than are kept.
     ///
     /// # Errors
-    /// A refusal, and the file is kept; anything else is D3.
+    /// A refusal, in which case the file is kept. Any other error is fatal (D3).
     pub(crate) fn remove_one(&self) -> io::Result<()> {
         let last = {
             let mut state = self.state.lock();
@@ -323,13 +326,13 @@ impl Files {
     /// Takes a file under the next number and makes its name durable (D1).
     ///
     /// # Errors
-    /// A refusal: there is no room, or no descriptor, and only the number is used up. Anything else is D3.
+    /// A refusal for lack of space or of file descriptors, which only uses up the number. Any other error is fatal (D3).
     pub(crate) fn take(&self, purpose: Purpose) -> io::Result<(u64, Arc<dyn DiskFile>)> {
         let naming = self.naming.lock();
         let (number, old) = {
             let mut state = self.state.lock();
             let old = match purpose {
-                // To write over blocks is fast, and the journal is in more of a hurry.
+                // Overwriting blocks is fast, and the journal needs that speed more than a run does.
                 Purpose::Run if state.free.len() < self.free_max.load(Ordering::Relaxed) => None,
                 Purpose::Normal | Purpose::Run => state.free.pop_first(),
                 Purpose::Reserve => state.reserve.pop_first().or_else(|| state.free.pop_first()),
@@ -383,11 +386,11 @@ impl Files {
         }
     }
 
-    /// Releases a file that nobody needs (D5(b)): it refills the reserve first, then the free files. Its rows go. False if a reader
-    /// holds it.
+    /// Releases a file that is no longer needed (D5(b)). It refills the reserve first, then the free files, and its rows are
+    /// deleted. Returns false if a reader holds it.
     ///
     /// # Errors
-    /// A refusal, and the file is still there to be given back; anything else is D3.
+    /// A refusal, in which case the file remains to be released later. Any other error is fatal (D3).
     pub(crate) fn release(&self, number: u64) -> io::Result<bool> {
         let (kind, reserve_slot, keep) = {
             let mut state = self.state.lock();
@@ -430,7 +433,7 @@ impl Files {
         let name = file_name(kind, number);
         let file = self.open_file(&name, OpenMode::ReadWrite)?;
         let length = file.len()?;
-        // One from before files became smaller, or with one huge entry, would waste its room.
+        // A file from before files became smaller, or with one huge entry, would waste space.
         let is_usual = length <= 2 * (self.file_bytes + RESERVE_SLACK_BYTES);
         let reserve = match reserve_slot {
             Some(slot) if is_usual => self.fill(&*file, length)?.then_some(slot),
@@ -447,7 +450,7 @@ impl Files {
         Ok((kept, is_reserve))
     }
 
-    /// Drops a file that was taken and then could not be filled for want of space: nothing in it counts.
+    /// Discards a file that was allocated but could not be filled for lack of space. Nothing in it is valid.
     pub(crate) fn discard(&self, number: u64) -> io::Result<()> {
         let Some(kind) = self.state.lock().forget(number) else { return Ok(()) };
         self.disk.remove(&file_name(kind, number))?;
@@ -456,8 +459,8 @@ impl Files {
         self.disk.sync_dir()
     }
 
-    /// Gives the file system the room of a free file, so that a checkpoint can be written. False if there is none.
-    pub(crate) fn make_room(&self) -> io::Result<bool> {
+    /// Deletes a free file, so that a checkpoint can be written. Returns false if there is none.
+    pub(crate) fn make_space(&self) -> io::Result<bool> {
         let Some(name) = self.state.lock().free.pop_last() else { return Ok(false) };
         self.disk.remove(&name).map(|()| true)
     }
@@ -488,7 +491,7 @@ impl Files {
         Ok(())
     }
 
-    /// Writes and syncs a file from `position` up to the length of a reserve file. False when there is no room for it.
+    /// Writes and syncs a file from `position` up to the length of a reserve file. Returns false if there is no space.
     fn fill(&self, file: &dyn DiskFile, mut position: u64) -> io::Result<bool> {
         let zeroes = vec![0u8; 256 << 10];
         let end = self.file_bytes + RESERVE_SLACK_BYTES;
@@ -541,7 +544,7 @@ mod tests {
 
     /// The journal takes a reserve file on its thread while a checkpoint releases a file on another: on a full disk both happen.
     #[test]
-    fn what_is_written_to_a_reserve_file_is_there_whatever_is_released_meanwhile() {
+    fn writes_to_a_reserve_file_survive_a_concurrent_release() {
         let nonce = [7; 16];
         let memory = MemoryDisk::new(1 << 24, Random::from_seed(1));
         let meanwhile = Arc::new(Mutex::new(None::<Hook>));
@@ -554,13 +557,13 @@ mod tests {
         });
         let files = Files::open(Arc::new(disk), CrashPoints::default(), &nonce, (64 << 10, 4));
         let files = Arc::new(files.expect("opened"));
-        files.fill_reserve().expect("room");
-        let (dead, file) = files.take(Purpose::Normal).expect("room");
+        files.fill_reserve().expect("capacity");
+        let (dead, file) = files.take(Purpose::Normal).expect("capacity");
         drop(file);
         let releasing = Arc::clone(&files);
         *meanwhile.lock() = Some(Box::new(move || {
             let (done, released) = std::sync::mpsc::channel();
-            std::thread::spawn(move || done.send(releasing.release(dead).expect("room")));
+            std::thread::spawn(move || done.send(releasing.release(dead).expect("capacity")));
             let _perhaps_it_has_to_wait = released.recv_timeout(std::time::Duration::from_secs(1));
         }));
         let (number, file) = files.take(Purpose::Reserve).expect("a reserve is there");

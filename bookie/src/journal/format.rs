@@ -1,4 +1,4 @@
-//! Groups and records as bytes (D4). Pure: no file is touched here.
+//! The on-disk encoding of journal groups and records (D4). Pure: it does no file I/O.
 //!
 //! ```text
 //! | header 64 bytes                                                        | records ...        | zeroes |
@@ -6,9 +6,9 @@
 //!   u32     u32   16 B    u64    u64      u64          u32      u32     u64
 //! record: | kind u8 | flags u8 | 0 u16 | length u32 | body |
 //! ```
-//! `crc` is CRC32C over everything from the nonce to the end of the records. A group starts on a device block and fills it
-//! with zeroes, so that no later write touches a block that holds synced bytes. `first_live` is the number of the file's
-//! first group that is not a copy: older files end in front of it, whatever they hold (T46).
+//! `crc` is CRC32C over everything from the nonce to the end of the records. A group starts on a device block and is padded with
+//! zeroes to a block boundary, so that no later write touches a block that holds synced bytes. `first_live` is the number of the
+//! file's first group that is not a copy. Older files end just before that group, whatever else they hold (T46).
 //!
 //! Runs, which hold entries that outlived their journal file, have the same groups under another magic word. They are numbered from
 //! 1 in each run.
@@ -28,11 +28,11 @@ pub const GROUP_HEADER_BYTES: usize = 64;
 pub const RECORD_HEADER_BYTES: usize = 8;
 /// No group is larger, bytes; a length beyond is damage, checked before anything is allocated (S4).
 pub const GROUP_BYTES_MAX: usize = 64 << 20;
-/// The last kind of record, and all flags that there are: an add may be a recovery add.
+/// The highest record kind, and all known flags. The only flag marks a recovery add.
 const KIND_MAX: u8 = 5;
 const FLAGS_MAX: u8 = 1;
 
-/// What a file of groups is.
+/// The kind of a file of groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// Entries in the order in which they came.
@@ -51,7 +51,7 @@ impl Kind {
     }
 }
 
-/// The directory's nonce: 128 random bits, kept in its cookie and told to nobody (D4).
+/// The directory's nonce: 128 random bits, kept in its cookie and never revealed (D4).
 pub type Nonce = [u8; 16];
 
 /// A group's header: where the group belongs, and how large it is.
@@ -122,7 +122,7 @@ pub struct GroupBuilder {
 }
 
 impl GroupBuilder {
-    /// Starts an empty group in `buffer`, keeping its room.
+    /// Starts an empty group in `buffer`, keeping its capacity.
     #[must_use]
     pub fn new(mut buffer: BlockBuffer) -> Self {
         buffer.clear();
@@ -172,7 +172,7 @@ impl GroupBuilder {
         });
     }
 
-    /// Appends a member of the fenced set.
+    /// Appends an id to the fenced set.
     pub fn moved_away(&mut self, ledger: LedgerId) {
         self.record(5, 0, 8, |out| out.put_u64_le(ledger.0));
     }
@@ -263,7 +263,7 @@ pub fn file_of(bytes: &[u8], nonce: &Nonce) -> Option<u64> {
     ours.then(|| (&bytes[24..]).get_u64_le())
 }
 
-/// The number of these bytes' format, if they start a group of this directory in a later one.
+/// The format number of these bytes, if they start a group of this directory in a newer format.
 #[must_use]
 pub fn later_format(kind: Kind, bytes: &[u8], nonce: &Nonce) -> Option<Newer> {
     let ours = bytes.len() >= GROUP_HEADER_BYTES && bytes[8..24] == nonce[..];
@@ -271,14 +271,14 @@ pub fn later_format(kind: Kind, bytes: &[u8], nonce: &Nonce) -> Option<Newer> {
     found.map(|found| Newer { what: "a journal group", found })
 }
 
-/// Whether the bytes are the group that its header promises.
+/// Whether the group's CRC matches its header.
 #[must_use]
 pub fn crc_fits(group: &[u8], header: &GroupHeader) -> bool {
     let end = GROUP_HEADER_BYTES + header.length as usize;
     group.len() >= end && group[4..8] == crc32c(&group[8..end]).to_le_bytes()
 }
 
-/// The records of a group whose crc fits. None if they do not parse.
+/// The records of a group whose CRC matches. None if they do not parse.
 ///
 /// # Errors
 /// [`Newer`]: a record of a kind, or with a flag, that this version does not know. It must not be passed over.
@@ -353,7 +353,7 @@ pub(crate) fn crc32c(bytes: &[u8]) -> u32 {
 /// Reads the entry at a record's position out of a group's bytes.
 ///
 /// # Errors
-/// The entry's own digest does not fit.
+/// The entry's own digest does not match.
 pub fn entry_at(
     group: &Bytes,
     position: u32,
@@ -433,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_newer_version_wrote_is_named_by_its_number() {
+    fn data_of_a_newer_version_is_reported_with_its_format_number() {
         let of = |at: usize, byte: u8| {
             let mut bytes = group(&[vec![1]], &[1]);
             let header = peek(Kind::Journal, &bytes, &NONCE, 4).expect("a group");

@@ -1,4 +1,4 @@
-//! The journal: groups of records, one write and one sync each; and the verdict on what a start finds.
+//! The journal: groups of records, each with one write and one sync, and their replay at a start.
 
 pub(crate) mod files;
 pub mod format;

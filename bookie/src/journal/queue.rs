@@ -9,7 +9,7 @@ use geminga_ledger::{
 use geminga_proto::ids::{EntryId, LedgerId};
 use tokio::{sync::oneshot, time::Instant};
 
-/// Told when everything accepted before is synced.
+/// Notified when everything accepted earlier is synced.
 pub(crate) type Synced = oneshot::Sender<Result<(), Unknown>>;
 
 /// One request in the queue.
@@ -19,7 +19,7 @@ pub(crate) enum Item {
     Add {
         entry: Entry,
         recovery: bool,
-        /// A recovery add, or one that helps to make room: written also where space is short (D10).
+        /// A recovery add, or an add that helps to free space. It is written even when space is low (D10).
         urgent: bool,
         deadline: Instant,
         ticket: u64,
@@ -35,7 +35,7 @@ pub(crate) enum Item {
     MovedAway { ledger: LedgerId, answer: Synced },
     /// Nothing to write: wait for what was accepted before.
     Barrier { answer: Synced },
-    /// As a barrier; what comes after it goes to another file.
+    /// Like a barrier, but later items go to another file.
     Seal { answer: Synced },
 }
 
@@ -63,7 +63,7 @@ impl Queue {
     }
 
     /// Whether an add of this size still fits. A single one always fits an empty queue.
-    pub(crate) fn has_room(&self, bytes: usize) -> bool {
+    pub(crate) fn has_capacity(&self, bytes: usize) -> bool {
         self.items.len() < self.items_max
             && (self.bytes == 0 || self.bytes + bytes <= self.bytes_max)
     }

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use super::format::{Bound, GroupHeader};
 
-/// A valid group, and where it lies.
+/// A valid group and its location.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Found {
     pub header: GroupHeader,
@@ -22,7 +22,7 @@ pub struct Found {
     pub limbo: Option<Bound>,
 }
 
-/// Damage that may have lost rows or flags in silence (D8).
+/// Damage that may have silently lost rows or flags (D8).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Damage {
     /// Groups missing between the mark and the highest valid one: first and last number.
@@ -33,18 +33,18 @@ pub enum Damage {
     Unreadable(u64),
 }
 
-/// What a start does with the groups.
+/// The replay plan of a start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     /// Groups after the mark, in order of their numbers.
     pub take: Vec<Found>,
-    /// Which of them must be copied forward before serving (D3): indexes into `take`.
+    /// The index into `take` from which groups must be copied forward before serving (D3).
     pub copy_from: usize,
     /// Every reason for limbo that no earlier start has judged.
     pub damage: Vec<Damage>,
     /// The number of the next group.
     pub next: u64,
-    /// Files whose groups all lie in a newer, synced file too: on a full disk they are used again.
+    /// Files whose groups are all in a newer, synced file too. They are reused on a full disk.
     pub superseded: Vec<u64>,
 }
 
@@ -132,7 +132,7 @@ fn damage(mark: u64, highest: u64, take: &[Found], judged: u64, unreadable: &[u6
     damage
 }
 
-/// Files whose every group lies, readable, in a newer file that was served from, hence synced.
+/// Files whose groups are all readable in a newer file that was served from, and is therefore synced.
 fn superseded(mark: u64, found: &[Found], chosen: &BTreeMap<u64, Found>) -> Vec<u64> {
     let sealed: Vec<u64> = found
         .iter()

@@ -16,7 +16,7 @@ pub(crate) struct Scanned {
     pub(crate) records: Vec<Record>,
 }
 
-/// What a file holds from a position on.
+/// The contents of a file from a given position on.
 #[derive(Debug, Default)]
 pub(crate) struct FileScan {
     pub(crate) groups: Vec<Scanned>,
@@ -27,8 +27,8 @@ pub(crate) struct FileScan {
 /// Bytes read at once while looking for the next group.
 const WINDOW_BYTES: usize = 1 << 20;
 
-/// Finds all valid groups of file `number` from `from` on. After bytes that are no group it goes on block by block, so that a
-/// hole is told from the end (T46). A group that a newer version wrote is an error.
+/// Finds all valid groups of file `number` from `from` on. After invalid bytes it continues block by block, to distinguish a hole
+/// from the end (T46). A group that a newer version wrote is an error.
 pub(crate) fn scan(
     file: &dyn DiskFile,
     kind: Kind,

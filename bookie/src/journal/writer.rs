@@ -1,4 +1,5 @@
-//! The task that writes the journal by group commit (D1, D4). One group is outstanding; what queues meanwhile is the next.
+//! The task that writes the journal by group commit (D1, D4). One group is outstanding at a time, and the requests that queue up
+//! meanwhile form the next group.
 //!
 //! ```text
 //! queue --take--> [ group: one buffer, one write, one sync ] --complete--> rows, flags, answers
@@ -18,7 +19,7 @@ use super::{
 use crate::{
     crash_points::CrashPoint,
     disk_guard,
-    fencing::{Room, Row},
+    fencing::{DiskLevel, Row},
     ledger_storage::checkpoint::{INDEXED, Mark},
     state::BookieState,
 };
@@ -52,8 +53,14 @@ type Batch = Vec<(Item, u32)>;
 
 impl JournalWriter {
     pub(crate) fn new(shared: Arc<BookieState>, current: Option<Current>, next: u64) -> Self {
-        let room = shared.config.group_bytes_max + (64 << 10);
-        Self { shared, current, next, buffer: BlockBuffer::with_capacity(room), owes_empty: true }
+        let disk_level = shared.config.group_bytes_max + (64 << 10);
+        Self {
+            shared,
+            current,
+            next,
+            buffer: BlockBuffer::with_capacity(disk_level),
+            owes_empty: true,
+        }
     }
 
     /// Runs until cancelled or until a write or sync fails (D3).
@@ -87,7 +94,7 @@ impl JournalWriter {
         let bytes_max = self.shared.config.group_bytes_max.min(GROUP_BYTES_MAX);
         let mut core = self.shared.core();
         let on_reserve = self.current.as_ref().is_some_and(|current| current.reserve);
-        let urgent_only = on_reserve && core.room != Room::Writable;
+        let urgent_only = on_reserve && core.disk_level != DiskLevel::Writable;
         let mut batch = Vec::new();
         let mut bytes = GROUP_HEADER_BYTES;
         while let Some(next) = core.queue.next_bytes() {
@@ -174,7 +181,7 @@ impl JournalWriter {
         {
             let mut core = self.shared.core();
             core.ran_full = true;
-            core.room = core.room.max(Room::RecoveryOnly);
+            core.disk_level = core.disk_level.max(DiskLevel::RecoveryOnly);
             for (item, place) in batch {
                 match item {
                     Item::Add { entry, urgent: false, ticket, answer, .. } => {
@@ -199,7 +206,7 @@ impl JournalWriter {
                 complete(&self.shared, urgent, Some(place));
             }
             Err(error) if error.kind() == io::ErrorKind::StorageFull => {
-                self.shared.core().room = Room::Full; // not even the reserve has room
+                self.shared.core().disk_level = DiskLevel::Full; // even the reserve has no space
                 let full = Unknown::Io("no space".to_owned());
                 refuse(&self.shared, urgent, &AddAnswer::NoSpace, &full);
             }
@@ -279,7 +286,8 @@ impl JournalWriter {
     }
 }
 
-/// Applies a synced group: entries are held, flags stand, callers are answered. `place` is none for a batch without records.
+/// Applies a synced group: its entries become held, its flags take effect, and its callers are answered. `place` is none for a
+/// batch without records.
 fn complete(shared: &BookieState, batch: Batch, place: Option<Mark>) {
     let by_file = shared.keeps_rows_by_file();
     let now = shared.clock.now().0;

@@ -1,4 +1,5 @@
-//! A checkpoint as bytes, and its files (D5(a)): rows are in tables; flags, limbo, sets and the list of files are in here.
+//! The encoding and files of a checkpoint (D5(a)). Rows are in separate tables; a checkpoint holds the flags, the limbo bound, the
+//! ledger sets and the list of files.
 //!
 //! ```text
 //! | magic u64 | crc u32 | length u32 | protobuf body |     checkpoint-<sequence>, named by atomic rename
@@ -24,10 +25,10 @@ const HEADER_BYTES: usize = 16;
 const BODY_BYTES_MAX: usize = 1 << 30;
 /// The format number of a body whose rows are in index files, for all journal files together.
 pub(crate) const INDEXED: u32 = 1;
-/// The format number of a body whose rows lie beside each file.
+/// The format number of a body whose rows are in one table per file.
 pub(crate) const BY_FILE: u32 = 2;
 
-/// What is known of a file of groups.
+/// The metadata of a file of groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FileInfo {
     pub(crate) kind: Kind,
@@ -38,25 +39,25 @@ pub(crate) struct FileInfo {
     pub(crate) ledgers: LedgerSet,
     /// It has a table of its own rows.
     pub(crate) has_rows: bool,
-    /// The checkpoint since which nothing in it counts.
+    /// The checkpoint since which the file has no live data.
     pub(crate) dead_at: Option<u64>,
-    /// Of a run: the journal file that was written when it was made.
+    /// For a run: the journal file that was current when the run was created.
     pub(crate) copied_at: Option<u64>,
-    /// Of a run: it was made of many, so that a ledger's entries lie together.
+    /// For a run: it was merged from many runs, so that each ledger's entries are contiguous.
     pub(crate) joined: bool,
     /// When it took its last entry, and when its entries were last compared with their checksums, in milliseconds since 1970.
     pub(crate) sealed_ms: u64,
     pub(crate) checked_ms: u64,
-    /// Nothing in it counts any more: the next checkpoint says so. Found anew after a start.
+    /// The file has no live data, which the next checkpoint will record. Recomputed after a start.
     pub(crate) dead: bool,
-    /// Bytes of entries that counted when they were last counted, and those among them that are likely to go soon; in memory only.
+    /// Bytes of live entries at the last count, and of those among them that are likely to be deleted soon; in memory only.
     pub(crate) live: u64,
     pub(crate) leaving: u64,
-    /// Ledgers of the entries that counted then.
+    /// The number of ledgers with live entries at the last count.
     pub(crate) ledgers_live: u64,
 }
 
-/// Where the newest group lies that the checkpoint covers: replay starts there.
+/// The position of the newest group that the checkpoint covers. Replay starts there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Mark {
     pub(crate) number: u64,
@@ -369,7 +370,7 @@ fn name(sequence: u64) -> String {
     format!("checkpoint-{sequence:016x}")
 }
 
-/// The name under which a file is written before it counts.
+/// The temporary name of a checkpoint while it is written.
 pub(crate) const PART: &str = "part-checkpoint";
 
 /// Makes a checkpoint durable: written, synced, read back, renamed, directory synced (D5(a)). Returns its length. On a full disk the
@@ -443,9 +444,10 @@ fn read(disk: &dyn Disk, name: &str) -> io::Result<Checkpoint> {
     Checkpoint::decode(&bytes)?.ok_or_else(damaged)
 }
 
-/// What was written cannot be read back, so nothing relies on it: a refusal, since the next try may succeed.
+/// The error for written data that cannot be read back. Nothing relies on that data yet, so this is only a refusal, and the next
+/// attempt may succeed.
 pub(crate) fn unread(what: &str) -> io::Error {
-    tracing::error!(what, "what was written cannot be read back");
+    tracing::error!(what, "written data cannot be read back");
     io::Error::new(io::ErrorKind::ResourceBusy, format!("{what} cannot be read back"))
 }
 
@@ -586,7 +588,7 @@ mod tests {
     fn a_checkpoint_too_large_to_be_read_is_refused_and_the_one_before_stands() {
         let disk: SharedDisk = std::sync::Arc::new(MemoryDisk::new(1 << 20, Random::from_seed(1)));
         let crash = CrashPoints::default();
-        write(&disk, &crash, &sample()).expect("room");
+        write(&disk, &crash, &sample()).expect("capacity");
         let huge = vec![0; HEADER_BYTES + BODY_BYTES_MAX + 1]; // never touched, so it takes no memory
         let error = write_bytes(&disk, &crash, 8, &huge).expect_err("too large");
         assert!(geminga_runtime::disk::is_refusal(&error), "it ends no bookie");

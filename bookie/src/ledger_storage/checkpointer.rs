@@ -1,10 +1,10 @@
-//! Writes checkpoints, removes what they supersede, and gives files back (D5).
+//! Writes checkpoints, removes the ones that they supersede, and releases files (D5).
 //!
 //! ```text
 //! freeze the rows of full files -> rows-<file> each, one table of extents -> checkpoint file -> install -> remove old -> release
 //! ```
-//! The mark stands at the end of a file, so what is replayed is at most what was written since. A checkpoint that finds no space or no
-//! descriptor is dropped and tried later (D10); any other failure ends the bookie (D3).
+//! The mark is at the end of a file, so replay covers at most what was written since. A checkpoint that runs out of space or file
+//! descriptors is dropped and retried later (D10). Any other failure stops the bookie (D3).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,17 +27,18 @@ use super::{
 };
 use crate::{
     crash_points::{CrashPoint, CrashPoints},
-    fencing::{FrozenRows, Ledgers, MemoryTable, Room},
+    fencing::{DiskLevel, FrozenRows, Ledgers, MemoryTable},
     journal::format::Kind,
     ledger_set::LedgerSet,
+    maintenance::{self, Move},
     state::{BookieState, Core, ExtentTables, Indexes, Kept},
     unconfirmed,
-    upkeep::{self, Move},
 };
 
-/// Pause between checkpoints while the disk is short of room and files wait for their release.
+/// The pause between checkpoints while disk space is low and files wait to be released.
 const INTERVAL_WHEN_SHORT: Duration = Duration::from_secs(1);
-/// A checkpoint follows when the journal has grown by so many times its size: with a million ledgers it has 40 MB.
+/// A checkpoint is written when the journal has grown by this multiple of the checkpoint's size, which is 40 MB for a million
+/// ledgers.
 const JOURNAL_PER_CHECKPOINT: u64 = 8;
 /// Ledgers or files that are copied under one lock.
 const PER_LOCK: usize = 1_000;
@@ -67,15 +68,15 @@ fn is_due(shared: &BookieState) -> bool {
         || !core.moves.is_empty()
         || core.rewrite
         || newest.doubts != core.ledgers.doubts()
-        || core.room != Room::Writable
+        || core.disk_level != DiskLevel::Writable
         || core.ledgers.memory_rows() >= shared.config.checkpoint_rows_max
         || files * shared.config.journal_file_bytes >= JOURNAL_PER_CHECKPOINT * newest.bytes
 }
 
-/// Pause before the next checkpoint: short if the disk lacks room and files wait for their release (D5, D10).
+/// The pause before the next checkpoint. It is short if disk space is low and files wait to be released (D5, D10).
 fn pause(shared: &BookieState) -> Duration {
     let core = shared.core();
-    if core.room != Room::Writable && awaits_release(&core) {
+    if core.disk_level != DiskLevel::Writable && awaits_release(&core) {
         shared.config.checkpoint_interval.min(INTERVAL_WHEN_SHORT)
     } else {
         shared.config.checkpoint_interval
@@ -91,13 +92,13 @@ pub(crate) async fn run_once(shared: &Arc<BookieState>) -> io::Result<bool> {
 
 async fn attempt(shared: &Arc<BookieState>) -> io::Result<bool> {
     let by_file = shared.keeps_rows_by_file();
-    // What index files have must end with a journal file.
+    // The rows in index files must end at a journal file boundary.
     if by_file && is_last_of_first_format(shared) && !shared.seal().await {
         return Ok(false);
     }
-    let counted = shared.run(&shared.upkeep_io, upkeep::find_dead);
+    let counted = shared.run(&shared.maintenance_io, maintenance::find_dead);
     if let Err(error) = counted.await {
-        if !upkeep::goes_on_later(&error) {
+        if !maintenance::goes_on_later(&error) {
             return Err(error);
         }
         tracing::warn!(bookie_id = shared.config.id, %error, "live bytes cannot be counted now");
@@ -106,7 +107,7 @@ async fn attempt(shared: &Arc<BookieState>) -> io::Result<bool> {
         tidy_up(shared).await?;
         return Ok(true);
     };
-    let work = shared.run(&shared.upkeep_io, move |shared| write(shared, draft));
+    let work = shared.run(&shared.maintenance_io, move |shared| write(shared, draft));
     match work.await {
         Ok(written) => {
             install(shared, written);
@@ -118,7 +119,7 @@ async fn attempt(shared: &Arc<BookieState>) -> io::Result<bool> {
             tracing::warn!(bookie_id = shared.config.id, %error, "no checkpoint can be written now");
             shared.core().ledgers.thaw_back();
             if error.kind() == io::ErrorKind::StorageFull {
-                shared.run(&shared.upkeep_io, |shared| shared.files.make_room()).await?;
+                shared.run(&shared.maintenance_io, |shared| shared.files.make_space()).await?;
             }
             Ok(false)
         }
@@ -134,16 +135,16 @@ fn is_last_of_first_format(shared: &BookieState) -> bool {
 
 /// Removes and releases old files. If the disk refuses that, it is done after the next checkpoint.
 async fn tidy_up(shared: &Arc<BookieState>) -> io::Result<()> {
-    match shared.run(&shared.upkeep_io, tidy).await {
+    match shared.run(&shared.maintenance_io, tidy).await {
         Err(error) if is_refusal(&error) => {
-            tracing::warn!(bookie_id = shared.config.id, %error, "old files stay for now");
+            tracing::warn!(bookie_id = shared.config.id, %error, "cannot remove old files; will retry");
             Ok(())
         }
         done => done,
     }
 }
 
-/// What a checkpoint is made of.
+/// The inputs of a checkpoint.
 struct Draft {
     /// Without ledgers and files, which are collected a few at a time.
     checkpoint: Checkpoint,
@@ -152,7 +153,7 @@ struct Draft {
     doubts: u64,
 }
 
-/// Freezes the rows up to the mark. None if nothing changed and two readable checkpoints stand (D5).
+/// Freezes the rows up to the mark. None if nothing changed and two readable checkpoints exist (D5).
 fn begin(shared: &BookieState, by_file: bool) -> Option<Draft> {
     let mut core = shared.core();
     let core = &mut *core;
@@ -191,7 +192,7 @@ fn awaits_release(core: &Core) -> bool {
     core.files.values().any(|info| info.dead && info.dead_at.is_none_or(|at| at > known))
 }
 
-/// Whether no row counts that index files have of this journal file. A ledger that came back lives in later files only.
+/// Whether the index files have no live row for this journal file. A ledger that came back has entries only in later files.
 pub(crate) fn is_dead(file: u64, there: &LedgerSet, ledgers: &Ledgers) -> bool {
     there.is_within(ledgers.dropped().0)
         || there.runs().iter().all(|&(first, last)| {
@@ -199,7 +200,7 @@ pub(crate) fn is_dead(file: u64, there: &LedgerSet, ledgers: &Ledgers) -> bool {
         })
 }
 
-/// A checkpoint that stands on the disk.
+/// A checkpoint that is durable on disk.
 struct Written {
     checkpoint: Checkpoint,
     bytes: u64,
@@ -241,7 +242,8 @@ fn write(shared: &BookieState, draft: Draft) -> io::Result<Written> {
         found.0.extend(moves.iter().flat_map(|moved| &moved.extents));
         found.0.sort_by_key(TableRow::key);
         if !found.0.is_empty() {
-            merged = upkeep::small_tables(found.0.len(), &tables, shared.config.small_table_rows);
+            merged =
+                maintenance::small_tables(found.0.len(), &tables, shared.config.small_table_rows);
             let runs = moves.iter().flat_map(|moved| moved.runs.iter().map(|run| run.0)).collect();
             let write = |old: &[Arc<Table<Extent>>]| {
                 let new = found.0.iter().map(|extent| Ok(*extent));
@@ -250,12 +252,12 @@ fn write(shared: &BookieState, draft: Draft) -> io::Result<Written> {
                     sources.push(Box::new(table.iter()));
                 }
                 write_extents(&shared.disk, &shared.crash, shared.next_table(), |writer| {
-                    upkeep::write_counting(shared, sources, &runs, writer)
+                    maintenance::write_counting(shared, sources, &runs, writer)
                 })
             };
             let mut written = write(&tables[..merged]);
             if written.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidData) {
-                merged = 0; // a damaged table is made anew by itself
+                merged = 0; // a damaged table is rebuilt separately
                 written = write(&[]);
             }
             extents = Some(Arc::new(written?));
@@ -290,8 +292,8 @@ fn write(shared: &BookieState, draft: Draft) -> io::Result<Written> {
     })
 }
 
-/// Adds ledgers and files, a few at a time: what is newer than the mark does no harm, since replay repeats it. Returns the files that
-/// are called dead for the first time.
+/// Adds ledgers and files, a few at a time. State that is newer than the mark is harmless, since replay repeats it. Returns the
+/// files that are marked dead for the first time.
 fn collect(
     shared: &BookieState,
     checkpoint: &mut Checkpoint,
@@ -336,7 +338,7 @@ fn collect(
     dead
 }
 
-/// Writes the rows of a file that count, and adds their extents. False if there are none.
+/// Writes the live rows of a file, and adds their extents. Returns false if there are none.
 pub(crate) fn write_rows(
     shared: &BookieState,
     file: u64,
@@ -456,8 +458,8 @@ fn is_releasable(info: &FileInfo, newest: &Kept, older: &Kept) -> bool {
         && (info.kind == Kind::Run || info.last <= older.mark.min(newest.mark))
 }
 
-/// Removes what neither kept checkpoint names, then releases the files that nobody needs and no reader holds; never the one with the
-/// newest group (D5(b)). Blocking.
+/// Removes what neither kept checkpoint names, then releases the files that are no longer needed and that no reader holds. The file
+/// with the newest group is never released (D5(b)). Blocking.
 fn tidy(shared: &BookieState) -> io::Result<()> {
     let (sequences, indexes, extents, releasable) = {
         let core = shared.core();
@@ -475,7 +477,7 @@ fn tidy(shared: &BookieState) -> io::Result<()> {
     };
     checkpoint::remove_old(&shared.disk, &shared.crash, &sequences, &indexes, &extents)?;
     for number in releasable {
-        // Nobody looks for an entry in it from here on.
+        // From here on, no lookup uses this file.
         let Some(info) = shared.core().files.remove(&number) else { continue };
         let released = shared.files.release(number);
         if !matches!(released, Ok(true)) {
@@ -486,7 +488,7 @@ fn tidy(shared: &BookieState) -> io::Result<()> {
             shared.metrics.files_released.inc();
         }
     }
-    if shared.core().room == Room::Writable {
+    if shared.core().disk_level == DiskLevel::Writable {
         shared.files.fill_reserve()?;
     }
     Ok(())

@@ -1,5 +1,5 @@
-//! Index files: the first format, with a row an entry for all journal files together. They are written until every member of the
-//! cluster reads the later one (U2), and read as long as a journal file has rows in them.
+//! Index files: the first format, with one row per entry for all journal files together. They are written until every node of the
+//! cluster can read the newer format (U2), and are read as long as a journal file has rows in them.
 
 use std::{io, sync::Arc};
 
@@ -16,7 +16,7 @@ use crate::{
     state::{BookieState, Indexes},
 };
 
-/// Writes the rows, merged with the smaller of the newest index files. Returns the files that count then. Blocking.
+/// Writes the rows, merged with the smaller of the newest index files. Returns the index files that are then current. Blocking.
 pub(crate) fn write(
     shared: &BookieState,
     sequence: u64,

@@ -1,7 +1,7 @@
-//! Finds the rows of a range on disk: extents name the files, each file's own rows the places. Blocking.
+//! Finds the rows of an entry range on disk. Extents identify the files, and each file's row table gives the positions. Blocking.
 //!
-//! An entry may lie in several files: in a run and in the file that it was copied from, or again after a copy was damaged. The newest
-//! file wins, unless its copy is known to be damaged.
+//! An entry may be in several files: in a run and in the file that it was copied from, or rewritten after a copy was damaged. The
+//! newest file wins, unless its copy is known to be damaged.
 
 use std::{collections::BTreeMap, io, sync::Arc};
 
@@ -24,7 +24,7 @@ use crate::{
     validity::Validity,
 };
 
-/// The tables as they were when memory was asked.
+/// The tables as of the in-memory lookup.
 #[derive(Clone, Debug)]
 pub(crate) struct View {
     version: u64,
@@ -43,13 +43,13 @@ impl View {
     }
 }
 
-/// Tries of one look-up while checkpoints move what it looks for.
+/// The maximum number of attempts of one lookup while checkpoints move its rows.
 const TRIES_MAX: usize = 100;
 
-/// The rows of a range that count.
+/// The valid rows of a range.
 ///
 /// # Errors
-/// `InvalidData` for damage that cannot be mended; a refusal; any I/O error. Never an empty answer instead (D9).
+/// `InvalidData` for damage that cannot be repaired, a refusal, or any I/O error. A failure never becomes an empty answer (D9).
 pub(crate) fn look_up(
     shared: &BookieState,
     mut view: View,
@@ -105,7 +105,7 @@ fn attempt(
     for extent in extents {
         let Some(found) = rows_of(shared, extent.file, |rows| rows.range(ledger, first, last))?
         else {
-            return Ok(None); // released, so its entries lie elsewhere now
+            return Ok(None); // released, so its entries are elsewhere now
         };
         found.into_iter().for_each(|row| take(row.entry, row.within(extent.file)));
     }
@@ -113,7 +113,7 @@ fn attempt(
     Ok(Some(rows))
 }
 
-/// Asks the rows of a file, which are rebuilt from the file if they are damaged. None if it was released.
+/// Queries the rows of a file, and rebuilds them from the file if they are damaged. None if the file was released.
 pub(crate) fn rows_of<T>(
     shared: &BookieState,
     file: u64,
@@ -141,8 +141,9 @@ pub(crate) fn rows_of<T>(
     if rebuild(shared, file)? { read().map(Some) } else { Ok(None) }
 }
 
-/// Reads the rows of a file out of the file itself. Where it is damaged too, the ledgers that had entries there are in doubt (D8): a
-/// checkpoint must say so before rows without those entries stand. False if the file was released meanwhile.
+/// Rebuilds the rows of a file from the file itself. If that is damaged too, the ledgers that had entries in it become doubtful
+/// (D8), and a checkpoint must record that before rows without those entries take effect. Returns false if the file was released in
+/// the meantime.
 fn rebuild(shared: &BookieState, file: u64) -> io::Result<bool> {
     let Some(info) = shared.core().files.get(&file).cloned() else { return Ok(false) };
     let rows = scan_rows(shared, file, &info)?.rows;
@@ -156,7 +157,7 @@ fn rebuild(shared: &BookieState, file: u64) -> io::Result<bool> {
                 Ok(_) => continue,
                 Err(error) if is_refusal(&error) => return Err(error),
                 Err(_) => {
-                    shared.core().ledgers.doubt_all(); // nothing tells what the file had
+                    shared.core().ledgers.doubt_all(); // the file's contents are unknown
                     break;
                 }
             };
@@ -186,9 +187,9 @@ fn rebuild(shared: &BookieState, file: u64) -> io::Result<bool> {
     Ok(true)
 }
 
-/// What a file has, as it tells itself.
+/// The contents of a file, as read from the file itself.
 pub(crate) struct Scan {
-    /// Ascending; of two with one key the later.
+    /// In ascending order. Of two rows with the same key, the later one is kept.
     pub(crate) rows: Vec<EntryRow>,
     /// All groups are there.
     pub(crate) is_whole: bool,
@@ -223,7 +224,7 @@ pub(crate) fn scan_rows(shared: &BookieState, file: u64, info: &FileInfo) -> io:
     Ok(Scan { rows: rows.into_values().collect(), is_whole })
 }
 
-/// Whether any row of a file counts still.
+/// Whether a file still has a live row.
 pub(crate) fn any_counts(shared: &BookieState, file: u64) -> io::Result<bool> {
     let counts = rows_of(shared, file, |rows| {
         let mut known: Option<(LedgerId, Validity)> = None;

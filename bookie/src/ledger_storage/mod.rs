@@ -1,4 +1,4 @@
-//! Where entries are found again: memory tables, tables on disk, checkpoints, recent entries.
+//! Ledger storage, which locates entries: memory tables, tables on disk, checkpoints and the write cache.
 
 pub(crate) mod checkpoint;
 pub(crate) mod checkpointer;

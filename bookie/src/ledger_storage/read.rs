@@ -29,7 +29,7 @@ pub(crate) enum Wanted {
     Missing,
 }
 
-/// What the disk says of one entry.
+/// The result of reading one entry from disk.
 #[derive(Debug)]
 pub(crate) enum Got {
     Held(Entry),
@@ -133,7 +133,7 @@ pub(crate) fn fetch(
     got
 }
 
-/// Reads an entry whose file went since its row was looked up: it lies in a run now.
+/// Reads an entry whose file was released after its row was looked up. The entry is now in a run.
 fn read_moved(
     shared: &BookieState,
     ledger: LedgerId,
@@ -157,7 +157,7 @@ fn read_moved(
     }
 }
 
-/// Reads neighbours of one file together.
+/// Reads adjacent entries of one file together.
 #[derive(Debug, Default)]
 struct Together {
     file: u64,
@@ -166,7 +166,7 @@ struct Together {
 }
 
 impl Together {
-    /// The bytes of the first row. Those behind it that lie close are read along, up to about `bytes_max`.
+    /// Returns the bytes of the first row. Nearby later rows are read along with it, up to about `bytes_max`.
     fn read(
         &mut self,
         shared: &BookieState,
@@ -254,7 +254,7 @@ fn check_entry(
     }
 }
 
-/// Whether the file went, and the entry with it since its bytes were damaged.
+/// Whether the file was released, and the entry with it because its bytes were damaged.
 fn is_gone(shared: &BookieState, ledger: LedgerId, id: EntryId, row: Row) -> bool {
     let core = shared.core();
     core.ledgers.is_damaged(ledger, id, &row) && !core.files.contains_key(&row.file)
@@ -263,7 +263,7 @@ fn is_gone(shared: &BookieState, ledger: LedgerId, id: EntryId, row: Row) -> boo
 /// Counts and logs a look-up on disk that failed; its entries are unknown (D9).
 pub(crate) fn look_up_error(shared: &BookieState, ledger: LedgerId, error: &io::Error) -> Unknown {
     if is_refusal(error) {
-        tracing::warn!(bookie_id = shared.config.id, ledger_id = ledger.0, %error, "nothing can be looked up now");
+        tracing::warn!(bookie_id = shared.config.id, ledger_id = ledger.0, %error, "cannot look up entries now");
         return Unknown::Busy;
     }
     shared.metrics.damage_found.inc();
@@ -289,7 +289,7 @@ pub(crate) fn list(
     rows.retain(|_, row| {
         let there = known.filter(|(file, _)| *file == row.file);
         let (_, there) = *known.insert(there.unwrap_or((row.file, shared.files.has(row.file))));
-        there // what lay in a file that is gone is copied anew (A2)
+        there // entries of a missing file are copied again (A2)
     });
     Ok(rows)
 }

@@ -1,10 +1,10 @@
 //! The kinds of rows that tables have.
 //!
 //! ```text
-//! extents-*  which files have entries of a ledger     -> rows-<file>  where in that file
-//! index-*    the first format: a row an entry, for all journal files together
+//! extents-*  the files with entries of a ledger       -> rows-<file>  the positions in that file
+//! index-*    the first format: one row per entry, for all journal files together
 //! ```
-//! Two steps to an entry: moving data to another file changes one row per ledger and file, not one per entry.
+//! A lookup takes two steps, so that moving data to another file changes one row per ledger and file, not one per entry.
 
 use bytes::{Buf, BufMut};
 use geminga_proto::ids::{EntryId, LedgerId};
@@ -12,7 +12,7 @@ use geminga_proto::ids::{EntryId, LedgerId};
 use super::table::{RowKey, TableRow};
 use crate::fencing::Row;
 
-/// Where an entry lies, in whichever journal file (first format).
+/// An entry's location in any journal file (first format).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct IndexRow {
     pub(crate) ledger: LedgerId,
@@ -51,7 +51,7 @@ impl TableRow for IndexRow {
     }
 }
 
-/// Where an entry lies in the file that the table is for.
+/// An entry's position in the file that the table belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EntryRow {
     pub(crate) ledger: LedgerId,
@@ -107,7 +107,7 @@ impl TableRow for EntryRow {
     }
 }
 
-/// That a file has entries of a ledger: some of `first` to `last`. It tells where to look, not what is held.
+/// Records that a file has some of the entries `first` to `last` of a ledger. It shows where to look, not which entries are held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Extent {
     pub(crate) ledger: LedgerId,

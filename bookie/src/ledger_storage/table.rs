@@ -5,8 +5,8 @@
 //! block:   | crc u32 | rows u32 | row ... |
 //! trailer: | magic u64 | blocks u64 | rows u64 | crc u32 of first keys and trailer | 0 u32 |
 //! ```
-//! A block that fails its checksum is an error of the look-up, never an empty answer (D9). A table whose rows nothing else has is
-//! written in two copies: a bad block is then read from the other one.
+//! A block that fails its checksum makes the lookup fail, and never yields an empty answer (D9). A table whose rows exist nowhere
+//! else is written in two copies, so that a bad block can be read from the other copy.
 
 use std::{
     fmt, io,
@@ -38,7 +38,7 @@ pub(crate) type RowKey = (LedgerId, EntryId);
 pub(crate) trait TableRow: Copy + fmt::Debug + Send + Sync + 'static {
     /// Begins the trailer; its last digit is the number of the format.
     const MAGIC: &'static [u8; 8];
-    /// What a table of such rows is called in errors.
+    /// The name of such a table in error messages.
     const WHAT: &'static str;
     /// Bytes of a row.
     const BYTES: usize;
@@ -46,7 +46,7 @@ pub(crate) trait TableRow: Copy + fmt::Debug + Send + Sync + 'static {
     type Key: Ord + Copy;
 
     fn key(&self) -> Self::Key;
-    /// What the key begins with.
+    /// The ledger and entry that the key begins with.
     fn place(&self) -> RowKey;
     fn put(&self, out: &mut Vec<u8>);
     fn take(input: &mut &[u8]) -> Self;
@@ -58,7 +58,7 @@ pub(crate) struct Table<R> {
     pub(crate) rows: u64,
     copies: Vec<Arc<dyn DiskFile>>,
     first_keys: Vec<RowKey>,
-    /// A block of one copy was bad: the table is worth writing anew.
+    /// A block of one copy was bad, so the table should be rewritten.
     damaged: AtomicBool,
     /// A block is bad in every copy.
     lost: AtomicBool,
@@ -265,7 +265,7 @@ fn trailer_crc(keys: &[u8], trailer: &[u8]) -> u32 {
     crc.finalize() as u32
 }
 
-/// Writes a table from rows in ascending order of their keys, into each of its copies. Nothing counts before `finish` and a sync.
+/// Writes a table into each of its copies, from rows in ascending key order. The table is valid only after `finish` and a sync.
 #[derive(Debug)]
 pub(crate) struct TableWriter<R> {
     copies: Vec<Arc<dyn DiskFile>>,
@@ -280,7 +280,7 @@ pub(crate) struct TableWriter<R> {
     kind: PhantomData<fn() -> R>,
 }
 
-/// Bytes after which a long table is synced: a sync of much at once holds up the journal's.
+/// A long table is synced after this many bytes, because one large sync would delay the journal's syncs.
 const SYNC_BYTES: usize = 8 << 20;
 
 impl<R: TableRow> TableWriter<R> {
@@ -382,8 +382,8 @@ pub(crate) fn merge<'a, R: TableRow>(
     }
 }
 
-/// How many of the newest tables to merge, given their rows, newest first: as long as the next one is less than twice what is merged
-/// already. So each row is rewritten a logarithmic number of times, and the number of tables stays logarithmic.
+/// The number of newest tables to merge, given their row counts, newest first. A table is included while it has less than twice the
+/// rows merged so far. So each row is rewritten a logarithmic number of times, and the number of tables stays logarithmic.
 pub(crate) fn mergeable(mut rows: u64, newest_first: impl Iterator<Item = u64>) -> usize {
     newest_first
         .take_while(|&next| {
@@ -415,8 +415,8 @@ mod tests {
         let open = |name: &&str| disk.open(name, OpenMode::CreateNew).expect("a new file");
         let copies: Vec<Arc<dyn DiskFile>> = ["table-a", "table-b"].iter().map(open).collect();
         let mut writer = TableWriter::new(copies.clone());
-        rows.values().for_each(|row| writer.push(row).expect("room"));
-        writer.finish().expect("room");
+        rows.values().for_each(|row| writer.push(row).expect("capacity"));
+        writer.finish().expect("capacity");
         Table::open(1, copies).expect("sound")
     }
 

@@ -1,11 +1,11 @@
-//! Recent entries for tail readers, bounded in bytes, oldest out first. Only synced entries go in.
+//! The write cache: recent entries for tail readers, bounded in bytes, with the oldest evicted first. It holds only synced entries.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use geminga_ledger::entry::Entry;
 use geminga_proto::ids::{EntryId, LedgerId};
 
-/// What an entry costs beyond its bytes: its places in both collections and the buffers that it came in.
+/// The memory cost of an entry beyond its bytes: its slots in both collections and the buffers that it arrived in.
 const OVERHEAD_BYTES: usize = 512;
 
 /// The cache.
@@ -46,7 +46,7 @@ impl WriteCache {
         self.entries.get(&(ledger, entry)).cloned()
     }
 
-    /// Forgets a ledger. Its places in the order of age stay until their turn comes.
+    /// Evicts a ledger. Its slots in the eviction queue stay until they reach the front.
     pub(crate) fn forget(&mut self, ledger: LedgerId) {
         let range = (ledger, EntryId(0))..=(ledger, EntryId(u64::MAX));
         let keys: Vec<_> = self.entries.range(range).map(|(key, _)| *key).collect();

@@ -1,4 +1,4 @@
-//! Why a bookie did not start.
+//! The errors of a bookie's startup.
 
 use std::io;
 
@@ -12,7 +12,7 @@ pub enum StartError {
     /// Another process, or another bookie of this one, holds the directory: stop it first.
     #[error("the bookie's directory is in use by another process")]
     Locked,
-    /// Directory and store do not fit together: an operator decides (D7).
+    /// The directory and the metadata store do not match, and an operator must decide (D7).
     #[error(transparent)]
     Cookie(#[from] CookieError),
     /// Both checkpoints are unreadable: flags and sets are lost, and with them the incarnation (D5(c)). Start with
@@ -22,8 +22,10 @@ pub enum StartError {
     /// The metadata store did not answer in time: try again.
     #[error("the metadata store is needed to start: {0}")]
     Store(String),
-    /// No room for the first group of this start: free some space, and start again.
-    #[error("no space for the first journal group: give the disk more room, and start again")]
+    /// There is no space for the first group of this start. Free some space and start again.
+    #[error(
+        "no space for the first journal group: free some disk space or enlarge the disk, then start again"
+    )]
     NoSpace,
     /// This process, or the machine, has as many files open as it may: raise the limit, or try again.
     #[error("no file can be opened now: {0}")]

@@ -1,4 +1,4 @@
-//! Which incarnation a directory is, and of which generation of the cluster; a new one is formatted (D7, G4).
+//! Determines a directory's incarnation and cluster generation, and formats a new directory (D7, G4).
 
 use std::io;
 
@@ -8,7 +8,7 @@ use geminga_runtime::disk::{BlockBuffer, SharedDisk};
 use prost::Message;
 use tokio::time::Instant;
 
-use super::{StartError, patience::patiently};
+use super::{StartError, retry::with_retries};
 use crate::{
     bookie::BookieParts,
     config::BookieConfig,
@@ -23,8 +23,8 @@ use crate::{
     store_revision,
 };
 
-/// Makes the directory part of the cluster's generation, durably and before anything is served: from then on owners of an earlier one
-/// get no acknowledgement here (G4).
+/// Joins the directory to the cluster's generation, durably and before anything is served. From then on, owners of an earlier
+/// generation get no acknowledgement here (G4).
 pub(super) async fn join(
     parts: &BookieParts,
     cluster: &Cluster,
@@ -46,14 +46,14 @@ pub(super) async fn join(
         let (cluster, id, joined) = (cluster.clone(), parts.config.id.clone(), identity.clone());
         let work = move || cookie::write_final(&*disk, &crash, &cluster, &id, &joined);
         parts.read_io.run(work).await?;
-        tracing::info!(bookie_id = parts.config.id, generation, "part of the restored cluster");
+        tracing::info!(bookie_id = parts.config.id, generation, "joined the restored cluster");
         return Ok(identity);
     }
     if !cluster.restoring {
         let (here, in_store) = (identity.generation, generation);
         return Err(CookieError::EarlierGeneration { here, in_store }.into());
     }
-    // An earlier restore had this number, and its ids are in use: the next one is taken. Everybody starts again.
+    // An earlier restore had this number, and its ids are in use, so the next number is taken. All nodes restart.
     let (_, found) = parts.store.get(&keys::cluster()).await?;
     let Some(next) = identity.generation.checked_add(1) else {
         return Err(StartError::Store("the cluster's generations are used up".to_owned()));
@@ -73,7 +73,7 @@ pub(super) async fn identify(
     let (disk, wanted, name) = (parts.disk.clone(), cluster.clone(), id.clone());
     let mut local = parts.read_io.run(move || cookie::read_local(&*disk, &wanted, &name)).await?;
     let in_store =
-        patiently(deadline, "the cookie", || cookie::read_store(&parts.store, &id)).await?;
+        with_retries(deadline, "the cookie", || cookie::read_store(&parts.store, &id)).await?;
     let repair = parts.config.take_new_incarnation;
     if let Ok(Local::Known(identity)) = &local
         && cluster.restoring
@@ -86,7 +86,8 @@ pub(super) async fn identify(
     if let Ok(Local::Known(identity)) = &local {
         let fits = match &in_store {
             None => {
-                let absent = patiently(deadline, "the drain", || cookie::absent(&parts.store, &id));
+                let absent =
+                    with_retries(deadline, "the drain", || cookie::absent(&parts.store, &id));
                 Err(absent.await?)
             }
             Some(found) => found.check(identity),
@@ -106,7 +107,7 @@ pub(super) async fn identify(
         }
     }
     if let Err(foreign @ CookieError::Foreign { .. }) = &local {
-        return Err(foreign.clone().into()); // whoever it belongs to may need what it has
+        return Err(foreign.clone().into()); // its owner may still need the data
     }
     let (identity, replace) = match (local, repair) {
         (Ok(Local::Empty), _) => {
@@ -145,7 +146,7 @@ pub(super) async fn identify(
             .run(move || format_directory(&disk, &crash, &config, &cluster, &identity));
         formatted.await?;
     }
-    let identity = patiently(deadline, "the cookie", || {
+    let identity = with_retries(deadline, "the cookie", || {
         cookie::intern(
             &parts.store,
             &parts.clock,
@@ -172,7 +173,7 @@ pub(super) async fn identify(
     Ok(identity)
 }
 
-/// Waits until the incarnation that is to be replaced is not registered any more: after a kill its lease stands for a while.
+/// Waits until the incarnation to be replaced is no longer registered. After a kill, its lease lasts for a while.
 async fn until_gone(
     parts: &BookieParts,
     bookie: &str,
@@ -181,7 +182,8 @@ async fn until_gone(
 ) -> Result<(), StartError> {
     let key = keys::available(bookie);
     loop {
-        let (_, found) = patiently(deadline, "the registration", || parts.store.get(&key)).await?;
+        let (_, found) =
+            with_retries(deadline, "the registration", || parts.store.get(&key)).await?;
         let found = found.and_then(|found| wire::Available::decode(found.value).ok());
         let Some(found) = found.filter(|found| found.incarnation == old.0) else { return Ok(()) };
         if Instant::now() >= deadline {
@@ -192,7 +194,8 @@ async fn until_gone(
     }
 }
 
-/// Writes what a directory needs before its cookie counts: provisional cookie, first journal file, checkpoints, reserve.
+/// Writes the files that a directory needs before its cookie becomes valid: provisional cookie, first journal file, checkpoints and
+/// reserve.
 fn format_directory(
     disk: &SharedDisk,
     crash: &CrashPoints,

@@ -1,4 +1,4 @@
-//! Reads a directory: the newest readable checkpoint, its tables, and the journal behind its mark. Damaged tables are made anew (D5).
+//! Loads a directory: the newest readable checkpoint, its tables, and the journal after its mark. Damaged tables are rebuilt (D5).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -45,13 +45,12 @@ pub(super) struct Loaded {
     pub(super) plan: Plan,
     /// Reasons for limbo beyond the plan's.
     pub(super) lost: Vec<String>,
-    /// Journal files that rows name and the directory does not have. The rows stand: reads of them are unknown, never
-    /// absent (D9).
+    /// Journal files that rows name but the directory lacks. The rows are kept, so reads of them are unknown, never absent (D9).
     pub(super) missing: Vec<u64>,
     pub(super) bound: Option<Bound>,
-    /// What the bookie writes from now on.
+    /// The feature level that determines the formats written from now on.
     pub(super) feature_level: u32,
-    /// The tables of extents were damaged in both copies, and made anew.
+    /// The extent tables were damaged in both copies, and were rebuilt.
     pub(super) new_extents: bool,
 }
 
@@ -161,8 +160,8 @@ fn open_indexes(disk: &SharedDisk, sequences: &[u64]) -> io::Result<Vec<Arc<Tabl
     sequences.iter().map(open).collect()
 }
 
-/// Opens the tables of extents, without reading their blocks. If one is damaged in both copies, all are made anew from the rows of
-/// the files. Returns them, the sequence of the next one, and whether they are new.
+/// Opens the extent tables, without reading their blocks. If one is damaged in both copies, all are rebuilt from the files' rows.
+/// Returns the tables, the sequence of the next one, and whether they were rebuilt.
 #[expect(clippy::type_complexity, reason = "three parts of one answer")]
 fn open_extents(
     disk: &SharedDisk,
@@ -188,7 +187,7 @@ fn open_extents(
         Ok(tables) => return Ok((tables, next, false)),
         Err(error) if is_refusal(&error) || is_newer(&error) => return Err(error),
         Err(error) => {
-            tracing::error!(%error, "a table of extents is damaged in both copies: all are made anew");
+            tracing::error!(%error, "a table of extents is damaged in both copies: rebuilding all of them");
         }
     }
     let mut extents = Extents::default();

@@ -58,7 +58,7 @@ pub(super) fn take_over(
     Ok(apply(loaded, current, &places))
 }
 
-/// Where the groups of the plan lie after the copy.
+/// The positions of the plan's groups after the copy.
 type Places = Vec<Mark>;
 
 fn write_tail(
@@ -172,7 +172,7 @@ fn apply(loaded: &mut Loaded, current: Current, places: &[Mark]) -> Taken {
     Taken { current, ledgers, files, last, sealed }
 }
 
-/// Whether a rebuilt row counts: its ledger may have moved away since it was written (D13).
+/// Whether a rebuilt row is valid. Its ledger may have moved away since it was written (D13).
 fn counts(ledgers: &Ledgers, record: &Record, place: Mark) -> bool {
     match *record {
         Record::Add { ledger, position, length, digest, .. } => {

@@ -1,4 +1,4 @@
-//! The auditor hears of the ledgers that concern it, and reads all of them only for a reason (A1, DC1, MD2).
+//! The auditor watches the ledgers that concern it, and scans all ledgers only when it has a reason (A1, DC1, MD2).
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -81,7 +81,7 @@ async fn only_ledgers_that_need_something_are_read() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bookie_that_stays_away_costs_one_scan_to_find_its_ledgers_and_one_for_the_proof() {
+async fn an_absent_bookie_costs_one_scan_to_find_its_ledgers_and_one_to_verify() {
     let cluster = audited(|_| ()).await;
     put_on(&cluster, 900, [2, 3, 4]).await;
     cluster.kill(4);
@@ -94,7 +94,7 @@ async fn a_bookie_that_stays_away_costs_one_scan_to_find_its_ledgers_and_one_for
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_drain_costs_one_scan_to_find_its_ledgers_and_two_for_the_proof() {
+async fn a_drain_costs_one_scan_to_find_its_ledgers_and_two_to_verify() {
     let cluster = audited(|_| ()).await;
     put_on(&cluster, 900, [2, 3, 4]).await;
     cluster.drain(4, 1).await;
@@ -118,7 +118,7 @@ async fn a_watch_that_was_cut_goes_on_and_lost_history_costs_one_scan() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_no_watch_told_is_found_by_the_rare_scan() {
+async fn the_routine_scan_finds_changes_that_the_watch_missed() {
     let cluster = audited(|config| config.idle_scan_interval = Duration::from_secs(HOUR)).await;
     mute(&cluster);
     put_on(&cluster, 900, [1, 2, 0]).await;

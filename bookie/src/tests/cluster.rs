@@ -10,7 +10,7 @@ use geminga_ledger::{
     entry::Payload,
 };
 use geminga_metadata::{
-    Key, MemoryStore, MetadataStore, Op, SharedStore, Standing, Txn, TxnOutcome, keys,
+    Key, LeaseStatus, MemoryStore, MetadataStore, Op, SharedStore, Txn, TxnOutcome, keys,
 };
 use geminga_proto::{
     ids::{EntryId, Epoch, Incarnation, LedgerId, SegmentId, TopicId},
@@ -248,7 +248,7 @@ impl Cluster {
         wire::Draining::decode(&value.expect("it stands")[..]).expect("valid")
     }
 
-    /// Writes an operator's wish to drain the bookie.
+    /// Writes an operator's request to drain the bookie.
     pub(super) async fn drain(&self, bookie: u32, at_ms: u64) {
         let wish = wire::Draining { format: 1, at_ms, ..Default::default() };
         self.put(keys::draining_bookie(&format!("b{bookie}")), wish.encode_to_vec()).await;
@@ -282,7 +282,7 @@ fn client(
         tasks: tasks.clone(),
         config: LedgerClientConfig::default(),
         metrics: ClientMetrics::default(),
-        standing: Standing::always(),
+        lease_status: LeaseStatus::always(),
     })
 }
 

@@ -1,4 +1,4 @@
-//! Which directory may serve as which incarnation (D7).
+//! Cookies decide which incarnation a directory may serve as (D7).
 
 use std::{sync::Arc, time::Duration};
 
@@ -38,7 +38,7 @@ async fn an_empty_volume_behind_an_old_name_is_refused_and_repair_revokes_the_ol
     let cookie = wire::Cookie::decode(&cookie.expect("there").value[..]).expect("decodes");
     assert_eq!(cookie.revoked, [old_number.0]);
     let (_, lost) = world.store.get(&keys::lost(old_number)).await.expect("the store answers");
-    assert!(lost.is_some(), "the auditor is told");
+    assert!(lost.is_some(), "the auditor is notified");
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,4 +1,4 @@
-//! What a bookie costs beside its data stays bounded: memory of a move, descriptors, files left by cut-off steps.
+//! A bookie's overhead stays bounded: the memory of a move, file descriptors, and files left by interrupted steps.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -26,7 +26,7 @@ async fn with_one_descriptor_left() {
     let mut world = World::quiet(4);
     world.seen_disk = Some(Arc::new(RealDisk::open(directory.path()).expect("open")));
     world.config.checkpoint_interval = Duration::from_secs(3_600);
-    world.config.upkeep_interval = Duration::from_secs(3_600);
+    world.config.maintenance_interval = Duration::from_secs(3_600);
     let bookie = world.started().await;
     fill(&bookie, 1, 0..3).await;
     let mut hogs = Vec::new();
@@ -111,7 +111,7 @@ async fn rows_without_their_file_do_not_pile_up() {
         world.crash_points = CrashPoints::new(hook.clone());
         let bookie = world.started().await;
         fill(&bookie, 1, 0..60).await;
-        bookie.checkpoint().await.expect("room");
+        bookie.checkpoint().await.expect("capacity");
         world.put_ledger(1, true).await;
         assert_eq!(bookie.collect_garbage().await.expect("the store answers"), 1);
         while bookie.checkpoint().await.is_ok() {}
@@ -119,7 +119,7 @@ async fn rows_without_their_file_do_not_pile_up() {
         let bookie = world.started().await;
         for id in 0..4 {
             fill(&bookie, 2, id..id + 1).await;
-            bookie.checkpoint().await.expect("room");
+            bookie.checkpoint().await.expect("capacity");
         }
         let files = [world.names("journal-"), world.names("run-")].concat();
         let mut rows = world.names("rows-");
@@ -174,7 +174,7 @@ async fn a_directory_of_the_first_format_that_is_nearly_full_frees_itself_once_i
         fill_group(&bookie, 1, first).await;
         fill_group(&bookie, 2, first).await;
     }
-    bookie.checkpoint().await.expect("room");
+    bookie.checkpoint().await.expect("capacity");
     world.disk.set_capacity(world.used() * 100 / 92);
     world.put_ledger(2, true).await;
     world.at_level(3).await;
@@ -194,7 +194,7 @@ async fn a_checkpoint_grows_with_files_plus_ledgers_and_not_with_their_product()
     for id in 0..40 {
         let adds: Vec<_> = ledgers().map(|ledger| add(&bookie, ledger, id)).collect();
         assert!(join_all(adds).await.iter().all(|answer| *answer == AddAnswer::Ok));
-        assert!(bookie.checkpoint().await.expect("room"));
+        assert!(bookie.checkpoint().await.expect("capacity"));
         let core = bookie.shared().core();
         sizes.push((core.files.len() as u64, core.kept.0.bytes));
     }

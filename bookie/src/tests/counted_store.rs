@@ -1,4 +1,4 @@
-//! The store as auto-recovery has it in tests: it counts the ledgers that are read.
+//! A metadata store for auto-recovery tests that counts the ledgers read.
 
 use std::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
@@ -15,7 +15,7 @@ use geminga_metadata::{
 pub(super) struct CountedStore {
     store: MemoryStore,
     ledgers_read: AtomicU64,
-    /// New watches of ledgers stand, and tell nothing.
+    /// New ledger watches succeed but report nothing.
     pub(super) is_mute: AtomicBool,
 }
 

@@ -1,4 +1,4 @@
-//! Power cuts at every durable step: what was answered holds (I7, I8).
+//! Power cuts at every durable step: every answer that was given stays true (I7, I8).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,9 +14,9 @@ use crate::{
     crash_points::{CrashPoint, CrashPoints},
 };
 
-/// What the callers were told.
+/// The answers that the callers received.
 #[derive(Default)]
-struct Told {
+struct Acknowledged {
     held: BTreeSet<(u64, u64)>,
     fenced: BTreeSet<u64>,
     sent: BTreeSet<(u64, u64)>,
@@ -26,16 +26,21 @@ struct Told {
 const LEDGERS: u64 = 6;
 
 /// Adds, fences, checkpoints, deletions, kills and restarts, until the power is cut or the script ends.
-async fn live(world: &World, random: &Random, told: &mut Told, rounds: u64) -> Option<()> {
+async fn live(
+    world: &World,
+    random: &Random,
+    acknowledged: &mut Acknowledged,
+    rounds: u64,
+) -> Option<()> {
     for _ in 0..rounds {
         let bookie = world.start().await.ok()?;
         for _ in 0..6 {
             let mut adds = Vec::new();
             for _ in 0..random.below(12) {
                 let ledger = 1 + random.below(LEDGERS);
-                let id = told.next.entry(ledger).or_insert(0);
-                told.sent.insert((ledger, *id));
-                let recovery = told.fenced.contains(&ledger);
+                let id = acknowledged.next.entry(ledger).or_insert(0);
+                acknowledged.sent.insert((ledger, *id));
+                let recovery = acknowledged.fenced.contains(&ledger);
                 adds.push(((ledger, *id), bookie.add(add_request(&bookie, ledger, *id, recovery))));
                 *id += 1;
             }
@@ -43,12 +48,12 @@ async fn live(world: &World, random: &Random, told: &mut Told, rounds: u64) -> O
                 let ledger = 1 + random.below(LEDGERS);
                 let answer = fence(&bookie, ledger).await;
                 if matches!(answer, FenceAnswer::Fenced { .. }) {
-                    told.fenced.insert(ledger);
+                    acknowledged.fenced.insert(ledger);
                 }
             }
             for (id, answer) in adds {
                 match answer.await {
-                    AddAnswer::Ok => drop(told.held.insert(id)),
+                    AddAnswer::Ok => drop(acknowledged.held.insert(id)),
                     AddAnswer::Unknown(Unknown::Disconnected) => return None,
                     AddAnswer::Fenced => {}
                     other => panic!("unexpected {other:?}"),
@@ -66,7 +71,7 @@ async fn live(world: &World, random: &Random, told: &mut Told, rounds: u64) -> O
             }
         }
         if random.chance(0.3) {
-            let went_on = run_full(world, &bookie, random, told).await;
+            let went_on = run_full(world, &bookie, random, acknowledged).await;
             world.disk.set_capacity(64 << 20);
             went_on?;
         }
@@ -81,16 +86,16 @@ async fn live(world: &World, random: &Random, told: &mut Told, rounds: u64) -> O
             bookie.collect_garbage().await.ok()?;
             for _ in 0..3 {
                 if add(&bookie, 1, {
-                    let n = told.next.entry(1).or_insert(0);
+                    let n = acknowledged.next.entry(1).or_insert(0);
                     *n += 1;
-                    told.sent.insert((1, *n - 1));
+                    acknowledged.sent.insert((1, *n - 1));
                     *n - 1
                 })
                 .await
                     == AddAnswer::Ok
                 {
-                    let id = told.next[&1] - 1;
-                    told.held.insert((1, id));
+                    let id = acknowledged.next[&1] - 1;
+                    acknowledged.held.insert((1, id));
                 }
                 bookie.checkpoint().await.ok()?;
             }
@@ -107,25 +112,30 @@ async fn live(world: &World, random: &Random, told: &mut Told, rounds: u64) -> O
     Some(())
 }
 
-/// Fills the disk while adds and fences are sent, then gives it room again.
-async fn run_full(world: &World, bookie: &Bookie, random: &Random, told: &mut Told) -> Option<()> {
+/// Fills the disk while adds and fences are sent, then frees space again.
+async fn run_full(
+    world: &World,
+    bookie: &Bookie,
+    random: &Random,
+    acknowledged: &mut Acknowledged,
+) -> Option<()> {
     world.disk.set_capacity(world.used() + random.below(9_000));
     for _ in 0..3 {
         let ledger = 1 + random.below(LEDGERS);
         for _ in 0..4 {
-            let id = told.next.entry(ledger).or_insert(0);
+            let id = acknowledged.next.entry(ledger).or_insert(0);
             *id += 1;
             let id = (ledger, *id - 1);
-            told.sent.insert(id);
+            acknowledged.sent.insert(id);
             match add(bookie, id.0, id.1).await {
-                AddAnswer::Ok => drop(told.held.insert(id)),
+                AddAnswer::Ok => drop(acknowledged.held.insert(id)),
                 AddAnswer::NoSpace | AddAnswer::ReadOnly | AddAnswer::Fenced => {}
                 AddAnswer::Unknown(Unknown::Disconnected) => return None,
                 other => panic!("unexpected {other:?}"),
             }
         }
         match fence(bookie, ledger).await {
-            FenceAnswer::Fenced { .. } => drop(told.fenced.insert(ledger)),
+            FenceAnswer::Fenced { .. } => drop(acknowledged.fenced.insert(ledger)),
             FenceAnswer::Unknown(Unknown::Disconnected) => return None,
             FenceAnswer::Unknown(_) => {}
         }
@@ -135,19 +145,19 @@ async fn run_full(world: &World, bookie: &Bookie, random: &Random, told: &mut To
     Some(())
 }
 
-async fn check(bookie: &Bookie, told: &Told, context: &str) {
-    for &(ledger, id) in &told.sent {
+async fn check(bookie: &Bookie, acknowledged: &Acknowledged, context: &str) {
+    for &(ledger, id) in &acknowledged.sent {
         let answer = read(bookie, ledger, id).await;
         match answer {
             EntryAnswer::Held(found) => assert_eq!(found, entry(ledger, id), "{context}"),
             EntryAnswer::Absent => assert!(
-                !told.held.contains(&(ledger, id)),
+                !acknowledged.held.contains(&(ledger, id)),
                 "{context}: acknowledged {ledger}/{id} is gone"
             ),
             other => panic!("{context}: {ledger}/{id} is {other:?}"),
         }
     }
-    for &ledger in &told.fenced {
+    for &ledger in &acknowledged.fenced {
         assert_eq!(add(bookie, ledger, 999_999).await, AddAnswer::Fenced, "{context}");
     }
 }
@@ -174,8 +184,8 @@ async fn whatever_step_the_power_is_cut_at_what_was_answered_holds() {
             let random = world.random.fork();
             let hook = CutAt::new(&world.disk, point, random.below(1 + seed % 12 * 2));
             world.crash_points = CrashPoints::new(hook.clone());
-            let mut told = Told::default();
-            live(&world, &random, &mut told, 5).await;
+            let mut acknowledged = Acknowledged::default();
+            live(&world, &random, &mut acknowledged, 5).await;
             cuts += u64::from(hook.cut.load(std::sync::atomic::Ordering::SeqCst));
             seen.extend(hook.seen.lock().iter().copied());
             world.disk.crash(); // a second power cut, at no chosen step
@@ -183,7 +193,7 @@ async fn whatever_step_the_power_is_cut_at_what_was_answered_holds() {
             for _ in 0..2 {
                 let bookie =
                     world.start().await.unwrap_or_else(|error| panic!("{context}: {error}"));
-                check(&bookie, &told, &context).await;
+                check(&bookie, &acknowledged, &context).await;
                 assert!(
                     bookie.shared().core().ledgers.limbo().is_none(),
                     "{context}: a power cut is no damage (T46)"

@@ -1,4 +1,4 @@
-//! Flipped bits at rest: found, named, never answered as absence (D8, D9).
+//! Bit flips at rest are detected and reported, and never answered as absence (D8, D9).
 
 use geminga_ledger::bookie_rpc::{
     AddAnswer, BookieRpc, EntryAnswer, EntryRange, EntrySet, FenceAnswer, ListAnswer, Unknown,
@@ -100,7 +100,7 @@ async fn wherever_one_bit_of_the_directory_flips_nothing_acknowledged_is_called_
         for id in 10..20 {
             add(&bookie, 1, id).await;
         }
-        bookie.checkpoint().await.expect("room");
+        bookie.checkpoint().await.expect("capacity");
         for id in 20..30 {
             add(&bookie, 1, id).await;
         }
@@ -163,9 +163,9 @@ async fn a_damaged_newest_checkpoint_costs_nothing_and_two_cost_the_incarnation(
     let mut world = World::new(3);
     ten_groups(&world).await;
     let bookie = world.started().await;
-    bookie.checkpoint().await.expect("room");
+    bookie.checkpoint().await.expect("capacity");
     add(&bookie, 1, 10).await;
-    bookie.checkpoint().await.expect("room");
+    bookie.checkpoint().await.expect("capacity");
     bookie.kill();
     let checkpoints = world.names("checkpoint-");
     assert_eq!(checkpoints.len(), 2);
@@ -206,7 +206,7 @@ async fn damaged_rows_are_rebuilt_from_their_file_alone_and_it_is_counted() {
     for id in 0..60 {
         add(&bookie, 1, id).await;
     }
-    bookie.checkpoint().await.expect("room");
+    bookie.checkpoint().await.expect("capacity");
     for (flips, name) in world.names("rows-").iter().enumerate() {
         world.disk.flip_bit(name, 100).expect("within");
         for id in 0..60 {
@@ -224,7 +224,7 @@ async fn a_checkpoint_that_cannot_be_read_never_counts_as_one_of_the_two_kept() 
     let bookie = world.started().await;
     for id in 0..2 {
         add(&bookie, 1, id).await;
-        bookie.checkpoint().await.expect("room");
+        bookie.checkpoint().await.expect("capacity");
     }
     bookie.kill();
     for id in 2..6 {
@@ -232,7 +232,7 @@ async fn a_checkpoint_that_cannot_be_read_never_counts_as_one_of_the_two_kept() 
         world.disk.flip_bit(&newest, 200).expect("within");
         let bookie = world.started().await;
         add(&bookie, 1, id).await;
-        assert!(bookie.checkpoint().await.expect("room"));
+        assert!(bookie.checkpoint().await.expect("capacity"));
         assert!(!world.names("checkpoint-").contains(&newest));
         bookie.kill();
     }

@@ -1,4 +1,4 @@
-//! A damaged or missing file costs what was in it, no more: the rest goes on, and nothing that was lost is called absent.
+//! A damaged or missing file loses only its own contents. Everything else keeps working, and no lost entry is reported as absent.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ async fn one_flipped_bit_in_a_journal_file_of_the_first_format_never_becomes_abs
         let answers = join_all(adds.collect::<Vec<_>>()).await; // one group
         assert!(answers.iter().all(|answer| *answer == AddAnswer::Ok));
     }
-    bookie.checkpoint().await.expect("room");
+    bookie.checkpoint().await.expect("capacity");
     bookie.kill();
     let journal = world.names("journal-").swap_remove(0);
     world.disk.flip_bit(&journal, (4 * 4096 + 200) * 8).expect("within");
@@ -40,12 +40,12 @@ async fn a_damaged_index_file_costs_no_entry_that_lies_in_a_file_with_rows_of_it
     world.at_level(2).await;
     let bookie = world.started().await;
     fill(&bookie, 1, 0..20).await;
-    bookie.checkpoint().await.expect("room");
+    bookie.checkpoint().await.expect("capacity");
     bookie.kill();
     world.at_level(3).await;
     let bookie = world.started().await;
     fill(&bookie, 2, 0..60).await;
-    bookie.checkpoint().await.expect("room");
+    bookie.checkpoint().await.expect("capacity");
     assert_eq!(held(&bookie, 2, 0..60).await, 60);
     bookie.kill();
     let index = world.names("index-").swap_remove(0);
@@ -56,11 +56,11 @@ async fn a_damaged_index_file_costs_no_entry_that_lies_in_a_file_with_rows_of_it
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_lost_with_damaged_rows_stays_unknown_after_a_restart() {
+async fn entries_lost_with_damaged_rows_stay_unknown_after_a_restart() {
     let world = World::quiet(3);
     let bookie = world.started().await;
     fill(&bookie, 1, 0..60).await;
-    bookie.checkpoint().await.expect("room");
+    bookie.checkpoint().await.expect("capacity");
     let rows = world.names("rows-").swap_remove(0);
     let journal = rows.replace("rows-", "journal-");
     world.disk.flip_bit(&rows, 100).expect("within");
@@ -81,9 +81,9 @@ async fn a_block_of_rows_that_cannot_be_read_does_not_end_the_bookie() {
     let faults = world.faults();
     let mut bookie = world.started().await;
     fill(&bookie, 1, 0..60).await;
-    bookie.checkpoint().await.expect("room");
+    bookie.checkpoint().await.expect("capacity");
     faults.set_only(world.names("rows-").swap_remove(0));
-    faults.set_chance(Fault::Read, 1.0);
+    faults.set_probability(Fault::Read, 1.0);
     for start in 0..3 {
         tokio::time::sleep(Duration::from_secs(2 * 3_600)).await;
         assert_eq!(add(&bookie, 1, 60 + start).await, AddAnswer::Ok, "start {start}");
@@ -133,13 +133,13 @@ async fn a_checkpoint_that_was_read_wrongly_once_costs_no_entry() {
     let mut world = World::quiet(8);
     let faults = world.faults();
     world.config.move_after = Duration::from_secs(60);
-    world.config.upkeep_interval = Duration::from_secs(1 << 30);
+    world.config.maintenance_interval = Duration::from_secs(1 << 30);
     world.config.checkpoint_interval = Duration::from_secs(1 << 30);
     let bookie = world.started().await;
     fill(&bookie, 1, 0..60).await;
-    bookie.checkpoint().await.expect("room");
+    bookie.checkpoint().await.expect("capacity");
     tokio::time::sleep(Duration::from_secs(200)).await;
-    bookie.tidy().await.expect("room");
+    bookie.tidy().await.expect("capacity");
     assert!(!world.names("run-").is_empty());
     assert_eq!(held(&bookie, 1, 0..60).await, 60);
     bookie.kill();
@@ -159,7 +159,7 @@ async fn an_entry_that_was_read_wrongly_once_while_it_moved_is_not_given_up() {
     world.config.move_after = Duration::from_secs(60);
     let bookie = world.started().await;
     fill(&bookie, 1, 0..60).await;
-    bookie.checkpoint().await.expect("room");
+    bookie.checkpoint().await.expect("capacity");
     faults.set_only("journal-");
     faults.plan_row(Fault::ReadFlip, 0, 1);
     tokio::time::sleep(Duration::from_secs(3_600)).await;
@@ -174,7 +174,7 @@ async fn a_file_that_is_released_while_it_is_checked_is_no_damage() {
     world.config.journal_file_bytes = 16 << 20;
     world.config.check_every = Duration::from_secs(3_600);
     world.config.move_after = Duration::from_secs(1 << 30);
-    world.config.upkeep_bytes_per_second = 10_000; // as if much else was to be read
+    world.config.maintenance_bytes_per_second = 10_000; // as if much else was to be read
     let bookie = world.started().await;
     fill(&bookie, 2, 0..1).await;
     for id in 0..12 {
@@ -186,7 +186,7 @@ async fn a_file_that_is_released_while_it_is_checked_is_no_damage() {
         };
         assert_eq!(bookie.add(request).await, AddAnswer::Ok);
     }
-    bookie.checkpoint().await.expect("room");
+    bookie.checkpoint().await.expect("capacity");
     while world.metrics.checked_bytes.get() == 0 {
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
@@ -196,7 +196,7 @@ async fn a_file_that_is_released_while_it_is_checked_is_no_damage() {
     assert_eq!(bookie.collect_garbage().await.expect("the store answers"), 2);
     for id in 0..4 {
         fill(&bookie, 3, id..id + 1).await;
-        bookie.checkpoint().await.expect("room");
+        bookie.checkpoint().await.expect("capacity");
     }
     tokio::time::sleep(Duration::from_secs(3_600)).await;
     let noted = bookie.shared().core().ledgers.all_damaged().len();
@@ -204,14 +204,14 @@ async fn a_file_that_is_released_while_it_is_checked_is_no_damage() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_damaged_index_file_does_not_stop_all_upkeep() {
+async fn one_damaged_index_file_does_not_stop_all_maintenance() {
     let mut world = World::quiet(23);
     world.config.move_after = Duration::from_secs(60);
     world.config.check_every = Duration::from_secs(3_600);
     world.at_level(2).await;
     let bookie = world.started().await;
     fill(&bookie, 1, 0..60).await;
-    bookie.checkpoint().await.expect("room");
+    bookie.checkpoint().await.expect("capacity");
     world.disk.flip_bit(&world.names("index-").pop().expect("there"), 100).expect("within");
     world.at_level(3).await;
     tokio::time::sleep(Duration::from_secs(10)).await;

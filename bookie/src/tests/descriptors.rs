@@ -45,9 +45,9 @@ async fn without_descriptors_the_bookie_is_busy_and_then_goes_on() {
     for id in 0..400 {
         assert_eq!(add(&bookie, 1, id).await, AddAnswer::Ok);
     }
-    assert!(bookie.checkpoint().await.expect("room"));
+    assert!(bookie.checkpoint().await.expect("capacity"));
     assert_eq!(add(&bookie, 1, 400).await, AddAnswer::Ok);
-    faults.set_chance(Fault::Open, 1.0);
+    faults.set_probability(Fault::Open, 1.0);
     assert_eq!(read(&bookie, 1, 0).await, EntryAnswer::Unknown(Unknown::Busy));
     assert!(!bookie.checkpoint().await.expect("no failure"));
     let mut next = 401;
@@ -63,10 +63,10 @@ async fn without_descriptors_the_bookie_is_busy_and_then_goes_on() {
     faults.clear();
     assert_eq!(add(&bookie, 1, next).await, AddAnswer::Ok);
     assert!(matches!(fence(&bookie, 2).await, FenceAnswer::Fenced { .. }));
-    assert!(bookie.checkpoint().await.expect("room"));
+    assert!(bookie.checkpoint().await.expect("capacity"));
     bookie.kill();
 
-    faults.set_chance(Fault::Open, 1.0);
+    faults.set_probability(Fault::Open, 1.0);
     for _ in 0..3 {
         let refused = world.start().await;
         assert!(matches!(refused, Err(StartError::NoDescriptors(_))), "{refused:?}");
@@ -92,7 +92,7 @@ async fn a_start_that_meets_the_limit_anywhere_takes_nothing_for_damaged() {
     for id in 0..60 {
         assert_eq!(add(&bookie, 1, id).await, AddAnswer::Ok);
         if id % 20 == 10 {
-            assert!(bookie.checkpoint().await.expect("room"));
+            assert!(bookie.checkpoint().await.expect("capacity"));
         }
     }
     bookie.kill();

@@ -1,4 +1,4 @@
-//! A bookie goes only with a proof that no ledger needs it (DC1, D7, T17).
+//! A bookie is decommissioned only on evidence that no ledger needs it (DC1, D7, T17).
 
 use geminga_metadata::keys;
 
@@ -6,7 +6,7 @@ use super::cluster::*;
 use crate::{CookieError, StartError, auto_recovery::WAITS};
 
 #[tokio::test(start_paused = true)]
-async fn a_drained_bookie_ends_with_a_proof_and_its_data_elsewhere() {
+async fn a_drained_bookie_ends_with_evidence_and_its_data_elsewhere() {
     let mut cluster = Cluster::new(4).await;
     for ledger in 1..=8 {
         cluster.ledger(ledger, 10).await;
@@ -37,7 +37,7 @@ async fn a_drain_with_nothing_to_move_is_proven_as_soon_as_two_scans_are_far_eno
     let cluster = Cluster::new(4).await;
     pass(30).await;
     cluster.drain(4, 1).await;
-    let least = cluster.config.proof_apart.as_secs();
+    let least = cluster.config.recheck_after.as_secs();
     let looks = 3 * cluster.config.audit_interval.as_secs();
     eventually!(least + looks, cluster.wish(4).await.proof_revision > 0);
 }
@@ -87,7 +87,7 @@ async fn a_drain_goes_on_under_the_next_auditor() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_open_ledger_keeps_the_proof_away_and_a_withdrawn_wish_leaves_the_bookie_in_service() {
+async fn an_open_ledger_blocks_a_drain_and_a_withdrawn_request_leaves_the_bookie_in_service() {
     let cluster = Cluster::new(4).await;
     let claim = keys::owner(SEGMENT.bundle(cluster.nodes[&1].world.config.bundles));
     cluster.put(claim, b"broker".to_vec()).await;
@@ -107,8 +107,7 @@ async fn an_open_ledger_keeps_the_proof_away_and_a_withdrawn_wish_leaves_the_boo
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_next_bookie_of_the_name_of_a_drained_one_stays_in_service_and_goes_only_with_a_proof_of_its_own()
- {
+async fn a_new_bookie_with_the_name_of_a_drained_one_stays_in_service_until_its_own_drain() {
     let mut cluster = Cluster::new(4).await;
     for ledger in 1..=4 {
         cluster.ledger(ledger, 10).await;

@@ -1,4 +1,4 @@
-//! A failed write or sync ends the bookie; nothing unsynced was confirmed, and every start says the same (D3, T21).
+//! A failed write or sync stops the bookie. Nothing unsynced was confirmed, and every restart gives the same answers (D3, T21).
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -68,7 +68,11 @@ async fn past_the_threshold_it_is_read_only_and_writable_again_when_space_return
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert_eq!(add(&bookie, 1, 1).await, AddAnswer::ReadOnly);
     assert_eq!(recovery_add(&bookie, 1, 1).await, AddAnswer::Ok);
-    assert_eq!(urgent_add(&bookie, 2, 0).await, AddAnswer::Ok, "what frees room is still taken");
+    assert_eq!(
+        urgent_add(&bookie, 2, 0).await,
+        AddAnswer::Ok,
+        "adds that free space are still accepted"
+    );
     world.disk.set_capacity(used * 100 / 98);
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert_eq!(recovery_add(&bookie, 1, 2).await, AddAnswer::NoSpace);
@@ -79,7 +83,7 @@ async fn past_the_threshold_it_is_read_only_and_writable_again_when_space_return
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_checkpoint_without_room_is_dropped_and_written_later() {
+async fn a_checkpoint_without_disk_space_is_dropped_and_written_later() {
     let world = World::new(3);
     let bookie = world.started().await;
     for id in 0..200 {
@@ -89,7 +93,7 @@ async fn a_checkpoint_without_room_is_dropped_and_written_later() {
     assert!(!bookie.checkpoint().await.expect("no failure"));
     assert!(world.names("part-checkpoint").is_empty());
     world.disk.set_capacity(64 << 20);
-    assert!(bookie.checkpoint().await.expect("room"));
+    assert!(bookie.checkpoint().await.expect("capacity"));
     for id in 0..200 {
         assert_eq!(read(&bookie, 1, id).await, EntryAnswer::Held(entry(1, id)));
     }
@@ -121,7 +125,7 @@ async fn plain_adds_that_were_queued_when_the_disk_ran_full_do_not_go_to_the_res
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_full_disk_refuses_leaves_no_file_behind() {
+async fn a_write_refused_by_a_full_disk_leaves_no_file_behind() {
     let mut world = World::new(5);
     world.config.disk.check_interval = Duration::from_secs(3600);
     let bookie = world.started().await;
@@ -154,13 +158,13 @@ async fn a_freed_journal_file_refills_the_reserve_first() {
     assert_eq!(bookie.collect_garbage().await.expect("the store answers"), 1);
     world.disk.set_capacity(world.used() + (512 << 10));
     for _ in 0..2 {
-        assert!(bookie.checkpoint().await.expect("room"));
+        assert!(bookie.checkpoint().await.expect("capacity"));
     }
     assert_eq!(world.names("reserve-").len(), 2);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_start_that_finds_no_room_can_be_repeated_until_there_is() {
+async fn a_start_without_disk_space_can_be_repeated_until_space_is_free() {
     let world = World::new(7);
     let bookie = world.started().await;
     let payload = Bytes::from(vec![7; 1 << 20]).into(); // more than a reserve file holds
@@ -181,7 +185,7 @@ async fn a_start_that_finds_no_room_can_be_repeated_until_there_is() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bookie_short_of_room_gives_deleted_ledgers_back_within_seconds() {
+async fn a_bookie_low_on_space_frees_deleted_ledgers_within_seconds() {
     let world = World::new(8);
     let bookie = world.started().await;
     for id in 0..400 {
@@ -196,7 +200,7 @@ async fn a_bookie_short_of_room_gives_deleted_ledgers_back_within_seconds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fast_writer_is_stopped_at_the_threshold_and_leaves_room_for_others() {
+async fn a_fast_writer_is_stopped_at_the_threshold_and_leaves_space_for_others() {
     let mut world = World::new(9);
     world.config.journal_file_bytes = 1 << 20; // beside small files their tables would count
     let bookie = world.started().await;
@@ -249,7 +253,7 @@ async fn plain_adds_that_wait_when_the_threshold_is_reached_are_not_written() {
     assert_eq!(read(&bookie, 1, stored as u64).await, EntryAnswer::Absent);
 }
 
-/// The least room that the disk had at any step.
+/// The least free space that the disk had at any step.
 struct LeastFree(MemoryDisk, AtomicU64);
 
 impl CrashHook for LeastFree {
@@ -268,7 +272,7 @@ async fn sorting_entries_does_not_fill_the_disk() {
         let bookie = world.started().await;
         world.put_ledger(1, false).await;
         fill_files(&bookie, 1, 2_000).await;
-        bookie.checkpoint().await.expect("room");
+        bookie.checkpoint().await.expect("capacity");
         let total = world.used() * 100 / percent;
         world.disk.set_capacity(total);
         tokio::time::sleep(Duration::from_secs(300)).await;

@@ -1,4 +1,5 @@
-//! Which ledgers GC drops, what the bookie keeps of them, and what stops GC (G1-G3, D13, T11, T13, T45, T51).
+//! Garbage collection: the ledgers that it drops, the state that the bookie keeps of them, and the conditions that stop it (G1-G3,
+//! D13, T11, T13, T45, T51).
 
 use std::{
     sync::{
@@ -180,7 +181,7 @@ impl std::fmt::Debug for Interleaved {
 }
 
 impl Interleaved {
-    /// What bookies that start from now on have as their store.
+    /// Makes this the store of bookies that start from now on.
     fn seen_by(world: &mut World) -> Arc<Self> {
         let store = Arc::new(Self {
             store: world.store.clone(),

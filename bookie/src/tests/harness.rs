@@ -1,4 +1,4 @@
-//! One bookie, its disk and its store, and short ways to ask it.
+//! A test harness: one bookie with its disk and store, and shortcuts for requests.
 
 use std::{
     collections::BTreeSet,
@@ -112,7 +112,7 @@ impl World {
             disk,
             journal_io: Io::inline(),
             read_io: self.read_io.clone(),
-            upkeep_io: Io::inline(),
+            maintenance_io: Io::inline(),
             store: self.seen_store.clone().unwrap_or_else(|| Arc::new(self.store.clone())),
             clock: self.clock.clone(),
             random: self.random.clone(),
@@ -286,7 +286,7 @@ pub(super) async fn fill(bookie: &Bookie, ledger: u64, ids: std::ops::Range<u64>
     }
 }
 
-/// How many entries are held; none may be called absent.
+/// Counts the held entries, and asserts that none is reported as absent.
 pub(super) async fn held(bookie: &Bookie, ledger: u64, ids: std::ops::Range<u64>) -> usize {
     let mut held = 0;
     for id in ids {

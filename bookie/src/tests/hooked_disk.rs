@@ -1,4 +1,4 @@
-//! A disk on which something happens at a moment that the test chooses.
+//! A disk that runs a test's hook at a chosen moment.
 
 use std::{fmt, io, sync::Arc};
 

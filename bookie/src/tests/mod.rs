@@ -1,5 +1,5 @@
-//! The whole bookie on a disk and a store in memory: kills, power cuts, damage, full disks, cookies, garbage; and
-//! several of them that repair each other.
+//! Tests of the whole bookie on an in-memory disk and store: kills, power cuts, damage, full disks, cookies, garbage collection,
+//! and several bookies that repair each other.
 
 mod audits;
 mod cluster;
@@ -16,12 +16,12 @@ mod full_disk;
 mod garbage;
 mod harness;
 pub(crate) mod hooked_disk;
+mod maintenance;
+mod maintenance_faults;
 mod meanwhile;
 mod newer;
 mod repairs;
 mod restores;
 mod reuse;
 mod serving;
-mod upkeep;
-mod upkeep_faults;
 mod year;

@@ -25,7 +25,7 @@ fn rewrite(world: &World, prefix: &str, change: impl FnOnce(&mut Vec<u8>)) {
     let mut bytes = vec![0; file.len().expect("known") as usize];
     file.read_at(&mut bytes, 0).expect("readable");
     change(&mut bytes);
-    file.write_all_at(&bytes, 0).expect("room");
+    file.write_all_at(&bytes, 0).expect("capacity");
     file.sync().expect("synced");
 }
 
@@ -79,7 +79,7 @@ async fn a_directory_of_a_newer_version_is_refused_by_its_number_and_not_touched
         for id in 0..20 {
             add(&bookie, 1, id).await;
         }
-        assert!(bookie.checkpoint().await.expect("room"));
+        assert!(bookie.checkpoint().await.expect("capacity"));
         add(&bookie, 1, 20).await;
         bookie.kill();
         change(&world);

@@ -1,4 +1,4 @@
-//! Lost copies are made again (A1-A4, I5, I20), and no healthy bookie or ledger is disturbed for it (T16, T42).
+//! Lost copies are re-replicated (A1-A4, I5, I20), without disturbing any healthy bookie or ledger (T16, T42).
 
 use std::sync::Arc;
 
@@ -114,7 +114,7 @@ async fn a_claimed_ledger_is_never_fenced_for_repair_and_an_unclaimed_one_is_clo
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_no_peer_can_give_stays_listed_and_named_until_somebody_comes_back_with_it() {
+async fn a_ledger_with_entries_that_no_peer_has_stays_listed_until_their_holder_returns() {
     let mut cluster = Cluster::new(6).await;
     cluster.ledger(1, 10).await;
     let before = cluster.metadata(1).await;

@@ -1,4 +1,4 @@
-//! Deleted ledgers give their space back, and a reused file shows nothing of its past (D5, D13, G1, T47).
+//! Deleted ledgers free their space, and a reused file reveals none of its old contents (D5, D13, G1, T47).
 
 use geminga_ledger::bookie_rpc::{AddAnswer, EntryAnswer, FenceAnswer, Unknown};
 
@@ -25,7 +25,7 @@ async fn files_of_deleted_ledgers_are_reused_and_their_ledgers_stay_dead() {
     }
     assert!(bookie.collect_garbage().await.expect("the store answers") >= 8);
     for id in 0..3 {
-        bookie.checkpoint().await.expect("room");
+        bookie.checkpoint().await.expect("capacity");
         add(&bookie, 20, id).await;
     }
     assert!(world.metrics.files_released.get() > 0);
@@ -73,18 +73,18 @@ async fn a_dead_file_stays_until_the_older_checkpoint_knows_it_as_dead() {
     let bookie = world.started().await;
     fill(&bookie, 1, 120).await;
     for _ in 0..2 {
-        bookie.checkpoint().await.expect("room");
+        bookie.checkpoint().await.expect("capacity");
         fill(&bookie, 2, 1).await;
     }
     let journals = world.names("journal-");
     world.put_ledger(1, true).await;
     assert_eq!(bookie.collect_garbage().await.expect("the store answers"), 1);
-    bookie.checkpoint().await.expect("room");
+    bookie.checkpoint().await.expect("capacity");
     let left = || {
         let names = world.names("journal-");
         journals.iter().filter(|name| names.contains(name)).count()
     };
     assert_eq!(left(), journals.len(), "D5(b)");
-    bookie.checkpoint().await.expect("room");
+    bookie.checkpoint().await.expect("capacity");
     assert!(left() < journals.len() / 2, "an idle bookie gives it back, too");
 }

@@ -1,4 +1,4 @@
-//! What a healthy bookie answers.
+//! The answers of a healthy bookie.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,8 +19,8 @@ use super::harness::*;
 use crate::journal::queue::Item;
 
 #[tokio::test(start_paused = true)]
-async fn it_passes_the_exam_of_the_seam() {
-    conformance::exam(async || {
+async fn the_bookie_passes_the_rpc_conformance_suite() {
+    conformance::run_suite(async || {
         let bookie = World::new(1).started().await;
         let me = bookie.incarnation();
         (Arc::new(bookie) as Arc<dyn BookieRpc>, me)
@@ -29,7 +29,7 @@ async fn it_passes_the_exam_of_the_seam() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_answered_ok_is_read_back_now_and_after_restarts() {
+async fn acknowledged_entries_are_read_back_now_and_after_restarts() {
     let world = World::new(2);
     for round in 0..4 {
         let bookie = world.started().await;
@@ -46,7 +46,7 @@ async fn what_was_answered_ok_is_read_back_now_and_after_restarts() {
             0 => bookie.kill(),
             1 => bookie.stop().await,
             2 => {
-                assert!(bookie.checkpoint().await.expect("room"));
+                assert!(bookie.checkpoint().await.expect("capacity"));
                 bookie.kill();
             }
             _ => {}
@@ -177,7 +177,7 @@ async fn old_entries_are_found_through_index_files_and_repeated_adds_stay_idempo
     for id in 0..60 {
         assert_eq!(add(&bookie, 1, id).await, AddAnswer::Ok);
         if id % 10 == 9 {
-            bookie.checkpoint().await.expect("room");
+            bookie.checkpoint().await.expect("capacity");
         }
     }
     let rows = bookie.shared().core().ledgers.memory_rows();
@@ -243,7 +243,7 @@ async fn it_serves_from_a_real_directory_and_a_second_process_is_refused() {
             disk: world.seen_disk.clone().expect("set"),
             journal_io: Io::thread("journal"),
             read_io: Io::thread("read"),
-            upkeep_io: Io::inline(),
+            maintenance_io: Io::inline(),
             store: Arc::new(world.store.clone()),
             clock: Arc::new(geminga_runtime::clock::SystemClock),
             random: world.random.clone(),

@@ -1,4 +1,4 @@
-//! A year of one bookie in a minute, or as many days as YEAR_DAYS says: what it keeps follows what lives, not what was.
+//! Simulates a year of one bookie in a minute, or YEAR_DAYS days: its resource usage follows the live data, not its history.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -11,7 +11,7 @@ use crate::Bookie;
 const SETTLED: u64 = 20;
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// What a bookie holds beside the entries themselves.
+/// The bookie's overhead beyond the entries themselves.
 #[derive(Clone, Copy, Debug, Default)]
 struct Held {
     bytes: u64,
@@ -83,7 +83,7 @@ async fn after_a_year_disk_and_memory_stand_where_they_stood_after_its_first_wee
     world.config.write_cache_bytes = 0;
     world.config.free_files_max = 4;
     world.config.gc_interval = Duration::from_secs(600);
-    world.config.upkeep_interval = Duration::from_secs(120);
+    world.config.maintenance_interval = Duration::from_secs(120);
     world.config.checkpoint_interval = Duration::from_secs(300);
     world.config.disk.check_interval = Duration::from_secs(60);
     world.config.lease_ttl = HOUR;

@@ -1,5 +1,5 @@
-//! Backups of the metadata store: one broker writes them, every few minutes and soon after topics, subscriptions or policies changed.
-//! Bookies keep what was deleted until a backup knows of it.
+//! Backups of the metadata store. One broker writes them every few minutes, and soon after topics, subscriptions or policies
+//! change. Bookies keep deleted ledgers until a backup has recorded the deletion.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -23,17 +23,17 @@ use tokio::{
 use crate::{
     config::BackupConfig,
     context::SharedContext,
-    mirror::{Seen, follow},
     ownership::Segment,
+    store_watch::{Seen, follow},
 };
 
-/// How soon a backup follows a change of what is rarely changed.
+/// The delay of a backup after a change of topics, subscriptions or policies.
 const AFTER_CHANGE: Duration = Duration::from_secs(10);
-/// Pause after a failure, and between two looks at whether this broker is the one that writes.
+/// Pause after a failure, and between checks of whether this broker writes the backups.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// Segments whose cursors are copied at a time.
 const COPIES_AT_ONCE: usize = 8;
-/// Backups take at most a share of the time, one in so many.
+/// Backups take at most one part in this many of the time.
 const SHARE: u32 = 20;
 
 /// The role of the broker that writes backups.
@@ -42,7 +42,7 @@ const ROLE: &str = "backup";
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
 
-/// Starts what writes backups; it ends with `tasks`.
+/// Starts the backup tasks; they end with `tasks`.
 pub(crate) fn start(
     shared: &SharedContext,
     store: &SharedStore,
@@ -98,22 +98,22 @@ async fn forget_newest(store: SharedStore) {
     }
 }
 
-/// Copies the cursors of segments that have messages in cold storage beside these, for the day when no bookie is left.
+/// Copies the cursors of segments with offloaded messages to cold storage, in case all bookies are lost.
 async fn copy_cursors(shared: SharedContext, interval: Duration) {
     loop {
         sleep(interval).await;
         let copy = async |segment: Arc<Segment>| {
-            // Without cold storage there is nothing to be beside, and who lost the segment leaves it to the next owner.
+            // Without cold storage there is nothing to do, and a broker that lost the segment leaves the copy to the next owner.
             if let Err(error @ TierError::Unavailable(_)) = segment.ledger().copy_cursors().await {
                 shared.metrics.backup_failures.inc();
-                tracing::warn!(topic = %segment.topic(), %error, "cursors are not copied to cold storage");
+                tracing::warn!(topic = %segment.topic(), %error, "failed to copy cursors to cold storage");
             }
         };
         stream::iter(shared.ownership.served()).for_each_concurrent(COPIES_AT_ONCE, copy).await;
     }
 }
 
-/// Tells of each change below a prefix.
+/// Notifies `changed` of each change below a prefix.
 async fn tell(store: SharedStore, prefix: Key, changed: Arc<Notify>) {
     let apply = |seen: Seen<'_>| {
         if matches!(seen, Seen::Changes(_)) {
@@ -153,7 +153,7 @@ async fn keep(
             Ok(()) => due = begun + config.interval.max(begun.elapsed() * SHARE),
             Err(error) => {
                 shared.metrics.backup_failures.inc();
-                tracing::warn!(%error, "no backup of the metadata store was written");
+                tracing::warn!(%error, "failed to back up the metadata store");
                 due = Instant::now() + LOOK_EVERY.max(begun.elapsed());
             }
         }
@@ -178,7 +178,7 @@ async fn write(
     store.txn(Txn::new().then(put)).await?;
     tracing::debug!(revision, bytes, keys, "metadata store backed up");
     if let Err(error) = thin(storage, at_ms).await {
-        tracing::warn!(%error, "backups that are not wanted any more stay");
+        tracing::warn!(%error, "failed to delete old backups");
     }
     Ok(())
 }
@@ -190,8 +190,8 @@ async fn thin(storage: &BackupStorage, now_ms: u64) -> Result<(), BackupFileErro
     Ok(())
 }
 
-/// Backups that may go: kept are all of an hour, the newest of each hour for a day, and of each day for 30 days. Pure. `all` begins with
-/// the newest.
+/// The backups that may be deleted. Kept: all from the last hour, the newest of each hour for a day, and of each day for 30 days.
+/// Pure. `all` begins with the newest.
 fn superseded(all: &[BackupFile], now_ms: u64) -> Vec<String> {
     let mut kept = BTreeSet::new();
     let goes = |file: &&BackupFile| {

@@ -29,7 +29,7 @@ const RANGE_BYTES_MAX: usize = 24;
 /// The highest value of [`Limits::segments_max`].
 pub const SEGMENTS_MAX: u32 = 4_000;
 
-/// With a greater weight a tenant would leave others next to nothing.
+/// A greater weight would leave other tenants almost nothing.
 pub const WEIGHT_MAX: u64 = 16;
 /// Largest body of an HTTP request, bytes. JSON may take six bytes for one of a message, which has a limit of its own.
 pub const HTTP_BODY_BYTES_MAX: usize = 32 << 20;
@@ -47,23 +47,24 @@ pub struct BrokerConfig {
     pub http_hosts: Vec<String>,
     /// Length of the ownership lease (O1).
     pub lease_ttl: Duration,
-    /// Time that producers have to leave a segment that is handed to another broker, and any client to leave an old stream.
+    /// The time that producers have to leave a segment that moves to another broker, and that any client has to leave an old
+    /// stream.
     pub move_drain: Duration,
-    /// Time that a broker that stops serves on while no other broker can take over; at most a third of its time to stop. Zero
-    /// where no other broker will come.
+    /// The time for which a stopping broker keeps serving while no other broker can take over; at most a third of its grace period.
+    /// Zero if no other broker will come.
     pub successor_wait: Duration,
     /// Mean time between two rounds of the janitor over cold storage (X4). No object is deleted within a day of its upload, and
     /// each round lists everything there, so rounds are rare. The brokers share them.
     pub sweep_interval: Duration,
-    /// Time between two looks for segments that have a policy and that nobody has asked for.
+    /// Interval of the check for segments that have a policy but that no client has loaded.
     pub unasked_interval: Duration,
-    /// A segment without duties that nobody has used for so long leaves memory; zero: never.
+    /// A segment that is unused for this long, and has no pending work, is unloaded; zero means never.
     pub unload_after: Duration,
     /// Fewest writable bookies that a drain may leave: the ensemble size (DC1).
     pub bookies_min: usize,
     /// Whether missing topics may be created on first use at all; if so, the namespace's policy decides.
     pub auto_create_topics: bool,
-    /// Where backups of the metadata store go; none: there are none.
+    /// Settings for backups of the metadata store; none turns backups off.
     pub backups: Option<BackupConfig>,
     pub auth: AuthConfig,
     pub kafka: KafkaConfig,
@@ -76,7 +77,7 @@ pub struct BrokerConfig {
 #[derive(Clone, Debug)]
 pub struct BackupConfig {
     pub storage: BackupStorage,
-    /// Time between two, if nothing changes that is rarely changed.
+    /// The interval between backups while no topic, subscription or policy changes.
     pub interval: Duration,
 }
 
@@ -122,13 +123,13 @@ pub struct Limits {
     pub consumers_max: usize,
     /// Time that a consumer whose stream broke has to come back, and that consumers have after a crash of the owner (L4).
     pub consumer_grace: Duration,
-    /// Messages of a subscription on one segment that wait for a time, a key or a consumer. At this number the dispatcher looks
-    /// at no later messages until some have left.
+    /// Messages of a subscription on one segment that wait for a time, a key or a consumer. At this limit the dispatcher reads no
+    /// later messages until some have left.
     pub delayed_messages_max: u64,
     /// Dead letters of a subscription on one segment whose copy is not stored yet. At this number rejects are refused.
     pub dead_letters_max: usize,
-    /// Time for which a dead letter that cannot be copied for a reason of its own may hold up those behind it.
-    pub letter_patience: Duration,
+    /// The time for which a dead letter that itself cannot be copied may block those behind it.
+    pub letter_timeout: Duration,
     /// Claims in one open frame. Each has a handle to check.
     pub claims_max: usize,
     /// Encoded bytes of all claims in one open frame, which limits how many scattered messages a consumer can claim. The answer
@@ -146,7 +147,7 @@ pub struct Limits {
     pub segments_max: u32,
     /// Subscriptions of one topic, where no policy says how many.
     pub subscriptions_max: usize,
-    /// Time for which a subscription's creation or deletion may stand half done before the broker finishes it (C6).
+    /// The time for which a subscription's creation or deletion may stay incomplete before the broker finishes it (C6).
     pub subscription_stall: Duration,
     /// Items on one page of a listing.
     pub page_items_max: usize,
@@ -163,12 +164,12 @@ pub struct Limits {
     pub keepalive_interval: Duration,
     /// Time for the answer to such a ping; then the connection ends.
     pub keepalive_timeout: Duration,
-    /// Age at which a publish, consume or watch stream is told to go, give or take a tenth. So clients spread over brokers that
-    /// joined later, and credentials are checked again.
+    /// The age, give or take a tenth, at which a publish, consume or watch stream is asked to reconnect. This spreads clients over
+    /// brokers that joined later, and checks credentials again.
     pub stream_age_max: Duration,
     /// Time that a write to a connection may make no progress before the connection ends.
     pub write_stall_max: Duration,
-    /// Of tenants that compete, 1 to [`WEIGHT_MAX`]; others have 1.
+    /// Weights of competing tenants, 1 to [`WEIGHT_MAX`]; the default is 1.
     pub weights: BTreeMap<String, u64>,
     /// While several tenants publish: bytes in flight for each unit of weight, beyond which a tenant's streams go a batch at a time.
     pub pipelined_bytes: u64,
@@ -249,7 +250,7 @@ impl Default for Limits {
             consumer_grace: Duration::from_secs(5),
             delayed_messages_max: 2_000_000,
             dead_letters_max: 10_000,
-            letter_patience: Duration::from_secs(600),
+            letter_timeout: Duration::from_secs(600),
             claims_max: 1_000,
             claims_bytes_max: 3 * MIB as usize,
             settle_ranges_max: 10_000,

@@ -1,9 +1,9 @@
-//! What every service shares, and how streams learn that the broker is stopping.
+//! The state that all services share, and the signal that notifies streams that the broker is stopping.
 
 use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
-use geminga_metadata::Standing;
+use geminga_metadata::LeaseStatus;
 use geminga_proto::{
     access::Scope,
     ids::SegmentId,
@@ -21,8 +21,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Extensions, Status};
 
 use crate::{
-    auth::{Authorized, Gate, Pass},
-    catalog::{Catalog, Hub},
+    auth::{Authorized, Authorizer, Pass},
+    catalog::{Catalog, MetadataCache},
     config::{BrokerConfig, Mode},
     errors::Refusal,
     feature_level::FeatureLevel,
@@ -33,10 +33,10 @@ use crate::{
     peers::{Peers, RelayBytes},
 };
 
-/// A stream is told to go so long before its time to leave would end with its token.
+/// A stream is asked to reconnect this much earlier than necessary for it to finish before its token expires.
 const TOKEN_MARGIN: Duration = Duration::from_secs(1);
 
-/// Shared handle to what every service needs.
+/// A shared handle to the [`Context`].
 pub(crate) type SharedContext = Arc<Context>;
 
 /// Carries out a request about a segment that this broker should own; NOT_OWNER if it does not.
@@ -46,7 +46,7 @@ pub(crate) type Owner = for<'a> fn(
     &'a Verb,
 ) -> BoxFuture<'a, Result<SegmentReply, Refusal>>;
 
-/// What every service needs.
+/// The state that all services share.
 #[derive(Debug)]
 pub(crate) struct Context {
     pub config: BrokerConfig,
@@ -55,11 +55,11 @@ pub(crate) struct Context {
     /// Carries out the requests of `relay::ask` that are for this broker.
     pub owner: Owner,
     /// Whether the store confirmed this broker's claims a short while ago (O3).
-    pub standing: Standing,
-    pub hub: Hub,
-    pub gate: Arc<Gate>,
+    pub lease_status: LeaseStatus,
+    pub metadata_cache: MetadataCache,
+    pub authorizer: Arc<Authorizer>,
     pub shares: Shares,
-    /// Changes of rights take turns: they all compare one key.
+    /// Serializes changes of rights, since they all compare one key.
     pub changing_rights: tokio::sync::Mutex<()>,
     pub metrics: Metrics,
     pub random: Random,
@@ -90,7 +90,7 @@ impl Context {
         self.attachments.get().expect("the start attaches it")
     }
 
-    /// What every handler does first: is the broker open, and may the caller do this (S1)?
+    /// The first step of every handler: checks that the broker is serving and that the caller is authorized (S1).
     pub(crate) fn admit<R: Authorized>(
         &self,
         connection: &Connection,
@@ -99,24 +99,25 @@ impl Context {
         if self.draining.begun() {
             return Err(shutting_down());
         }
-        // What needs no grant earns no lasting place.
-        let Some(about) = self.gate.admit(connection.pass(), request)? else { return Ok(()) };
+        // A request that needs no grant does not mark its connection as admitted.
+        let Some(about) = self.authorizer.admit(connection.pass(), request)? else { return Ok(()) };
         connection.count_for(self.tenant(connection.pass(), Some(&about)))
     }
 
-    /// Whether what comes with Kafka's clients may be stored (U2).
+    /// Checks that the feature level allows storing data of Kafka clients (U2).
     ///
     /// # Errors
-    /// INVALID_REQUEST; what the store answers.
+    /// INVALID_REQUEST; an error of the metadata store.
     pub(crate) async fn knows_kafka(&self) -> Result<(), Refusal> {
-        let words = "Kafka's clients and its partitioner are served once every member is upgraded";
+        let words =
+            "Kafka clients and Kafka's partitioner are not available until every node is upgraded";
         self.feature_level.check(geminga_proto::KAFKA_SINCE, words, self.catalog.store()).await
     }
 
-    /// Whose share a request uses. Without identities anybody could use anybody's.
+    /// The tenant whose share a request uses. Without authentication any caller could use any tenant's share.
     pub(crate) fn tenant(&self, pass: &Pass, about: Option<&Scope>) -> Tenant {
         let principal = &pass.caller.principal;
-        if self.gate.mode() == Mode::Open || principal.is_broker() {
+        if self.authorizer.mode() == Mode::Open || principal.is_broker() {
             return Tenant::default();
         }
         // A tenant gains no shares by making more users.
@@ -124,9 +125,9 @@ impl Context {
         self.shares.of(about.and_then(Scope::tenant).map_or(own, |tenant| tenant.as_str()))
     }
 
-    /// Resolves when producers on a segment are to be told to go: it moves to another broker, or this broker stops.
+    /// Resolves when a segment's producers must be asked to leave: the segment moves to another broker, or this broker stops.
     /// Cancel-safe.
-    pub(crate) async fn told_to_go(&self, segment: &Segment) -> GoAway {
+    pub(crate) async fn asked_to_leave(&self, segment: &Segment) -> GoAway {
         tokio::select! {
             biased;
             moving = segment.moving() => {
@@ -134,45 +135,45 @@ impl Context {
                 let drain_by_ms = u32::try_from(left).unwrap_or(u32::MAX);
                 GoAway { drain_by_ms, owner: Some(moving.to) }
             }
-            go_away = self.told_of_stop(segment) => go_away,
+            go_away = self.stop_notice(segment) => go_away,
         }
     }
 
-    /// Resolves when this broker stops, with what streams on this segment tell their clients. Cancel-safe.
-    pub(crate) async fn told_of_stop(&self, segment: &Segment) -> GoAway {
+    /// Resolves when this broker stops, with the frame that streams on this segment send to their clients. Cancel-safe.
+    pub(crate) async fn stop_notice(&self, segment: &Segment) -> GoAway {
         self.draining.started().await;
         self.draining.go_away(self.ownership.next_owner(segment.id()))
     }
 
-    /// The life of a stream that begins now.
+    /// The liveness state of a stream that begins now.
     pub(crate) fn life(&self, connection: &Connection, heartbeat_ms: u32) -> Life {
         let (age, drain) = (self.stream_age(), self.config.move_drain);
-        // Who comes back with the same token is not sent away again.
+        // A client that reconnects with the same token is not asked to leave again.
         let of_token = self
-            .gate
+            .authorizer
             .time_left(connection.pass())
             .and_then(|left| left.checked_sub(drain + TOKEN_MARGIN));
         let ages = (of_token.unwrap_or(age).min(age), drain);
-        Life::new(Instant::now(), heartbeat_ms, ages, self.standing.clone())
+        Life::new(Instant::now(), heartbeat_ms, ages, self.lease_status.clone())
     }
 
     /// Resolves when a stream that begins at this call has reached its age; never while claims are provisional.
     pub(crate) async fn grown_old(&self) {
         let age = self.stream_age();
         sleep(age).await;
-        while !self.standing.confirmed() {
+        while !self.lease_status.confirmed() {
             sleep(respite(age)).await;
         }
     }
 
-    /// The age at which a stream is told to go. It varies, so that streams that began together do not end together.
+    /// The age at which a stream is asked to reconnect. It varies, so that streams that began together do not end together.
     fn stream_age(&self) -> Duration {
         let most = self.config.limits.stream_age_max;
         let tenth = u64::try_from((most / 10).as_millis()).unwrap_or(u64::MAX / 4);
         most - most / 10 + Duration::from_millis(self.random.below(2 * tenth + 1))
     }
 
-    /// Tells a stream to go by this time although its segment stays here: the client may come back at once.
+    /// Asks a stream to end by this time although its segment stays here; the client may reconnect at once.
     pub(crate) fn rotate(&self, segment: &Segment, by: Instant) -> GoAway {
         let left = by.saturating_duration_since(Instant::now()).as_millis();
         GoAway {
@@ -219,7 +220,7 @@ impl Context {
         Ok(stream)
     }
 
-    /// Runs a stream, but ends it with its caller's right.
+    /// Runs a stream, and ends it when its caller loses permission.
     pub(crate) async fn while_allowed<R>(
         &self,
         connection: &Connection,
@@ -228,7 +229,7 @@ impl Context {
     ) -> Result<(), Refusal> {
         tokio::select! {
             biased;
-            why = Seldom::new(self.gate.lapsed(connection.pass())) => {
+            why = Seldom::new(self.authorizer.lapsed(connection.pass())) => {
                 cutter.cut(why.clone());
                 Err(why)
             }
@@ -258,7 +259,9 @@ impl Context {
             Ok(of_all) => Ok(Slot { _of_connection: of_connection, _of_all: of_all }),
             Err(_) => {
                 let streams_max = self.config.limits.streams_max;
-                let message = format!("the broker has {streams_max} streams, as many as it may");
+                let message = format!(
+                    "the broker is at its limit of {streams_max} streams; close unused ones"
+                );
                 Err(Refusal::new(Reason::TooManyStreams, message).with("streams_max", streams_max))
             }
         }
@@ -292,7 +295,7 @@ pub(crate) fn shutting_down() -> Refusal {
     Refusal::new(Reason::ShuttingDown, "the broker is stopping").after(Duration::from_secs(1))
 }
 
-/// The broker's stop: streams are told to go, and have until a deadline.
+/// The broker's drain: streams are asked to leave by a deadline.
 #[derive(Debug)]
 pub(crate) struct Draining {
     token: CancellationToken,
@@ -313,7 +316,7 @@ impl Draining {
         self.token.is_cancelled()
     }
 
-    /// Resolves when streams are to be told to go. Cancel-safe.
+    /// Resolves when streams must be asked to leave. Cancel-safe.
     pub(crate) async fn started(&self) {
         self.token.cancelled().await;
     }
@@ -325,7 +328,7 @@ impl Draining {
         sleep_until(deadline).await;
     }
 
-    /// What streams tell their clients when the broker stops.
+    /// The frame that streams send to their clients when the broker stops.
     pub(crate) fn go_away(&self, owner: Option<OwnerHint>) -> GoAway {
         let deadline = self.deadline.lock().unwrap_or_else(Instant::now);
         let left = deadline.saturating_duration_since(Instant::now()).as_millis();

@@ -11,7 +11,7 @@ use geminga_proto::{
 use tokio::{sync::Notify, time::sleep};
 
 use crate::{
-    catalog::{Told, Topic},
+    catalog::{Announced, Topic},
     context::{SharedContext, shutting_down},
     errors::Refusal,
     lifecycle,
@@ -19,7 +19,7 @@ use crate::{
     listener::{Connection, Outbox},
 };
 
-/// Pause between two looks at a namespace, so that many changes make one frame.
+/// Pause between two checks of a namespace, so that many changes go into one frame.
 const PAUSE: Duration = Duration::from_millis(100);
 
 pub(crate) async fn open(
@@ -32,7 +32,7 @@ pub(crate) async fn open(
     lifecycle::topic_for(shared, connection, &name, request.create_if_missing).await
 }
 
-/// Tells of the topic until the client leaves, the topic is deleted, the stream is old, or the broker stops.
+/// Sends the topic's changes until the client leaves, the topic is deleted, the stream is old, or the broker stops.
 pub(crate) async fn follow(
     shared: &SharedContext,
     mut topic: Topic,
@@ -40,17 +40,17 @@ pub(crate) async fn follow(
 ) -> Result<(), Refusal> {
     // A change of another topic, or of another bundle's owner, does not wake this stream.
     let news = Arc::new(Notify::new());
-    let _topic = shared.hub.follow_topic(topic.id, &news);
+    let _topic = shared.metadata_cache.follow_topic(topic.id, &news);
     let mut owners = (topic.layout_epoch, shared.ownership.follow(topic.segment_ids(), &news));
-    let mut told: Option<WatchReply> = None;
+    let mut announced: Option<WatchReply> = None;
     let mut old = pin!(shared.grown_old());
-    // The mirror may lag behind the topic just read (or created); it counts once it has caught up.
+    // The cache may lag behind the topic just read (or created), so it is used only once it has caught up.
     let read_at = topic.revision;
     loop {
-        match shared.hub.topic(topic.id) {
+        match shared.metadata_cache.topic(topic.id) {
             Some(seen) if seen.revision >= read_at => topic = seen,
             Some(_) => {}
-            None if told.is_some() && gone(shared, &topic).await? => topic.deleting = true,
+            None if announced.is_some() && gone(shared, &topic).await? => topic.deleting = true,
             None => {}
         }
         if topic.deleting {
@@ -63,9 +63,9 @@ pub(crate) async fn follow(
             owners = (topic.layout_epoch, shared.ownership.follow(topic.segment_ids(), &news));
         }
         let reply = reply(shared, &topic);
-        if told.as_ref() != Some(&reply) && outbox.is_open() {
+        if announced.as_ref() != Some(&reply) && outbox.is_open() {
             outbox.push(reply.clone(), 100 * topic.segments.len());
-            told = Some(reply);
+            announced = Some(reply);
         }
         tokio::select! {
             biased;
@@ -82,7 +82,7 @@ pub(crate) async fn follow(
     }
 }
 
-/// Whether a topic that the mirror does not show is really deleted.
+/// Whether a topic that is missing from the cache is really deleted.
 async fn gone(shared: &SharedContext, topic: &Topic) -> Result<bool, Refusal> {
     Ok(shared.catalog.topic_by_id(topic.id).await?.is_none())
 }
@@ -101,7 +101,7 @@ fn reply(shared: &SharedContext, topic: &Topic) -> WatchReply {
 pub(crate) struct Watched {
     namespace: NamespaceName,
     prefix: String,
-    /// Topics created before this revision must have been told before the list is called complete.
+    /// Topics created before this revision must be sent before the list is reported as complete.
     created_at: Revision,
 }
 
@@ -119,9 +119,9 @@ pub(crate) async fn open_topics(
         shared.catalog.topics_created_at().await
     };
     let created_at = match read.await {
-        // The store is away: the mirror answers, if it has seen topics of the namespace.
+        // The store is unavailable: the cache answers, if it has topics of the namespace.
         Err(refusal) if refusal.reason == Reason::MetadataUnavailable => {
-            let seen = shared.hub.topics_in(&namespace).filter(|topics| *topics > 0);
+            let seen = shared.metadata_cache.topics_in(&namespace).filter(|topics| *topics > 0);
             seen.map(|_| Revision(0)).ok_or(refusal)?
         }
         created_at => created_at?,
@@ -129,17 +129,17 @@ pub(crate) async fn open_topics(
     Ok(Watched { namespace, prefix, created_at })
 }
 
-/// Tells of the topics until the client leaves, the stream is old, or the broker stops.
+/// Sends changes of the topics until the client leaves, the stream is old, or the broker stops.
 pub(crate) async fn follow_topics(
     shared: &SharedContext,
     watched: Watched,
     outbox: &Outbox<WatchTopicsReply>,
 ) -> Result<(), Refusal> {
     let news = Arc::new(Notify::new());
-    let _topics = shared.hub.follow_namespace(&watched.namespace, &news);
-    // Until the mirror has caught up, a change of any topic may be the one that completes it.
-    let mut version = shared.hub.version();
-    let (mut told, mut synced, mut after) = (Told::new(), false, None);
+    let _topics = shared.metadata_cache.follow_namespace(&watched.namespace, &news);
+    // Until the cache has caught up, a change of any topic may be the one that completes it.
+    let mut version = shared.metadata_cache.version();
+    let (mut announced, mut synced, mut after) = (Announced::new(), false, None);
     // The namespace's version, and whether it had caught up, when the current pass began; none between passes.
     let mut pass: Option<(u64, bool)> = None;
     let mut done: Option<u64> = None;
@@ -147,8 +147,8 @@ pub(crate) async fn follow_topics(
     loop {
         version.borrow_and_update();
         let (complete, now) = (
-            shared.hub.has_seen(watched.created_at),
-            shared.hub.namespace_version(&watched.namespace),
+            shared.metadata_cache.has_seen(watched.created_at),
+            shared.metadata_cache.namespace_version(&watched.namespace),
         );
         if pass.is_none() && (done != Some(now) || complete != synced) {
             (pass, after) = (Some((now, complete)), None);
@@ -158,7 +158,7 @@ pub(crate) async fn follow_topics(
             && outbox.is_open()
         {
             let place = (&watched.namespace, watched.prefix.as_str());
-            let step = shared.hub.topics_step(place, &told, after.as_deref());
+            let step = shared.metadata_cache.topics_step(place, &announced, after.as_deref());
             after.clone_from(&step.next);
             more = after.is_some();
             let news = !more && complete && !synced;
@@ -166,7 +166,7 @@ pub(crate) async fn follow_topics(
                 (pass, done, synced) = (None, Some(of), synced || complete);
             }
             if !step.is_empty() || news {
-                let reply = step.tell(&mut told, synced);
+                let reply = step.tell(&mut announced, synced);
                 let bytes = prost::Message::encoded_len(&reply);
                 outbox.push(reply, bytes);
             }

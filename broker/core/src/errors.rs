@@ -19,7 +19,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Pause before the retry when the store has no space.
 const FULL_DELAY: Duration = Duration::from_secs(5);
 
-/// Why a call was refused, and what the caller can do with it.
+/// The reason why a call was refused, and what the caller can do about it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     /// The reason on the wire.
@@ -28,7 +28,7 @@ pub struct Refusal {
     pub message: String,
     /// Facts for programs, sent as `ErrorInfo.metadata`.
     pub facts: Vec<(Cow<'static, str>, String)>,
-    /// Where the segment is served instead.
+    /// The broker that serves the segment instead.
     pub owner: Option<OwnerHint>,
     /// Pause before the retry; reasons that may be retried have a default.
     pub retry_after: Option<Duration>,
@@ -47,11 +47,11 @@ impl Refusal {
         Self::new(Reason::InvalidRequest, message)
     }
 
-    /// A defect of the server: `what` says which assumption did not hold.
+    /// An internal error: `what` names the assumption that did not hold.
     #[must_use]
     pub fn internal(what: impl fmt::Display) -> Self {
-        tracing::error!(%what, "a request met a defect of the server");
-        Self::new(Reason::Internal, format!("the server met a defect in itself: {what}"))
+        tracing::error!(%what, "internal error while serving a request");
+        Self::new(Reason::Internal, format!("internal server error: {what}"))
     }
 
     /// Adds a fact for programs.
@@ -68,7 +68,7 @@ impl Refusal {
         self
     }
 
-    /// Says who serves the segment.
+    /// Adds the broker that serves the segment.
     #[must_use]
     pub fn owned_by(mut self, owner: OwnerHint) -> Self {
         self.owner = Some(owner);
@@ -139,7 +139,7 @@ impl Refusal {
 )]
 type Metadata = std::collections::HashMap<String, String>;
 
-/// Refuses what another version stored or sent and this one does not know. It is never taken for something else.
+/// Refuses data that another version stored or sent and that this one does not know. Such data is never misread as something else.
 #[must_use]
 pub(crate) fn newer(what: impl fmt::Display) -> Refusal {
     let message = format!("{what}, which this version of the server does not know");
@@ -154,7 +154,7 @@ pub(crate) fn loading(id: SegmentId) -> Refusal {
 
 /// Refuses a change of the store while the broker's claims are provisional (O3).
 pub(crate) fn provisional() -> Refusal {
-    let message = "the broker's claims are not confirmed by the metadata store; changes wait";
+    let message = "the metadata store has not confirmed the broker's claims; changes are refused until it does";
     Refusal::new(Reason::MetadataUnavailable, message).after(Duration::from_millis(500))
 }
 
@@ -188,9 +188,9 @@ impl From<NameError> for Refusal {
 impl From<StoreError> for Refusal {
     fn from(error: StoreError) -> Self {
         match error {
-            // Only an operator can mend this: the message says how.
+            // Only an operator can fix this; the message says how.
             _ if error.is_full() => {
-                tracing::error!(%error, "the metadata store takes no changes");
+                tracing::error!(%error, "the metadata store is refusing writes");
                 Self::new(Reason::MetadataUnavailable, error.to_string()).after(FULL_DELAY)
             }
             StoreError::Refused(_) => Self::internal(error),
@@ -213,7 +213,7 @@ pub fn unreadable(status: &Status) -> Refusal {
             None => refusal,
         };
     }
-    Refusal::request(format!("what was sent cannot be read: {}", status.message()))
+    Refusal::request(format!("the request cannot be read: {}", status.message()))
 }
 
 /// The refusal that another broker gave; none when the status comes from the transport.

@@ -1,6 +1,6 @@
-//! Raises the cluster's feature level once every member can read what it allows (U2). Any broker does it, by a CAS; until then
-//! nobody stores anything that an older member would misread. An operator can hold the level to keep a rollback possible (U4): the
-//! broker then registers with that level, as an older version would.
+//! Raises the cluster's feature level once every node can read the formats that it allows (U2). Any broker does this, with a
+//! compare-and-swap; until then nothing is stored that an older node would misread. An operator can hold the level to keep a
+//! rollback possible (U4): the broker then registers with that level, as an older version would.
 
 use std::{
     sync::{
@@ -22,11 +22,11 @@ use geminga_proto::{
 use prost::Message;
 use tokio::time::sleep;
 
-use crate::{errors::Refusal, mirror::read_all};
+use crate::{errors::Refusal, store_watch::read_all};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Pause between two looks while the level is lower than this version's.
+/// Pause between two checks while the level is lower than this version's.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 /// The cluster's feature level as this broker knows it: it says what may be stored. It never falls.
@@ -48,11 +48,11 @@ impl FeatureLevel {
         self.level.load(Ordering::Relaxed)
     }
 
-    /// Whether what needs this level may be stored. A broker hears of a raise some seconds late: where the level seems too low, the
-    /// store is asked.
+    /// Checks that data that needs this level may be stored. A broker learns of a raise a few seconds late, so it reads the store
+    /// if the level seems too low.
     ///
     /// # Errors
-    /// INVALID_REQUEST in these words, with the level that stands; what the store answers.
+    /// INVALID_REQUEST with this message and the current level; an error of the metadata store.
     pub(crate) async fn check(
         &self,
         needed: u32,
@@ -70,11 +70,11 @@ impl FeatureLevel {
         }
     }
 
-    /// As [`Self::check`], but first raises the level if every member allows it: for rare calls that an operator makes right after
-    /// an upgrade.
+    /// As [`Self::check`], but first raises the level if every node allows it. For rare calls that an operator makes right after an
+    /// upgrade.
     ///
     /// # Errors
-    /// The same.
+    /// As [`Self::check`].
     pub(crate) async fn raise_and_check(
         &self,
         needed: u32,
@@ -87,7 +87,7 @@ impl FeatureLevel {
         self.check(needed, words, store).await
     }
 
-    /// Looks until the level is this version's.
+    /// Keeps trying to raise the level until it is this version's.
     pub(crate) async fn keep_raised(self, store: SharedStore) {
         while self.get() < FEATURE_LEVEL {
             match look(&store, self.max).await {
@@ -97,7 +97,7 @@ impl FeatureLevel {
                 }
                 Ok(_) => sleep(LOOK_EVERY).await,
                 Err(error) => {
-                    tracing::debug!(%error, "feature level is looked at again");
+                    tracing::debug!(%error, "failed to check the feature level; will retry");
                     sleep(LOOK_EVERY).await;
                 }
             }
@@ -151,9 +151,9 @@ async fn look(store: &SharedStore, max: u32) -> Result<u32, StoreError> {
     })
 }
 
-/// The highest level that every member can read, at most this version's. A known bookie that is not registered may come back in
-/// its old version, so it counts as 0. One that is lost or whose incarnation is revoked does not count: in an old version it
-/// does not start in a cluster of a higher level (U3).
+/// The highest level that every node can read, at most this version's. A known bookie that is not registered may return in its old
+/// version, so it counts as 0. A lost bookie, or one with a revoked incarnation, is ignored: an old version does not start in a
+/// cluster of a higher level (U3).
 fn common_level(
     brokers: &[KeyValue],
     bookies: &[KeyValue],

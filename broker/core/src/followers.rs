@@ -1,4 +1,4 @@
-//! Who follows which key: a change of a key wakes its own followers only, however many others there are.
+//! Change notifications by key: a change wakes only the followers of that key, however many others there are.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -12,7 +12,7 @@ pub(crate) struct Followers<K>(Arc<Mutex<State<K>>>);
 #[derive(Debug)]
 struct State<K> {
     number: u64,
-    told: BTreeMap<(K, u64), Arc<Notify>>,
+    updates: BTreeMap<(K, u64), Arc<Notify>>,
 }
 
 /// Some keys, followed until this is dropped.
@@ -30,23 +30,23 @@ impl<K> Clone for Followers<K> {
 
 impl<K> Default for Followers<K> {
     fn default() -> Self {
-        Self(Arc::new(Mutex::new(State { number: 0, told: BTreeMap::new() })))
+        Self(Arc::new(Mutex::new(State { number: 0, updates: BTreeMap::new() })))
     }
 }
 
 impl<K: Clone + Ord> Followers<K> {
-    /// From here on `told` is notified of changes of these keys. Read the present state after this call, or a change is missed.
+    /// From here on `updates` is notified of changes of these keys. Read the present state after this call, or a change is missed.
     pub(crate) fn follow(
         &self,
         keys: impl IntoIterator<Item = K>,
-        told: &Arc<Notify>,
+        updates: &Arc<Notify>,
     ) -> Following<K> {
         let mut state = self.0.lock();
         state.number += 1;
         let number = state.number;
         let keys: Vec<(K, u64)> = keys.into_iter().map(|key| (key, number)).collect();
         for key in &keys {
-            state.told.insert(key.clone(), Arc::clone(told));
+            state.updates.insert(key.clone(), Arc::clone(updates));
         }
         Following { followers: self.clone(), keys }
     }
@@ -54,13 +54,13 @@ impl<K: Clone + Ord> Followers<K> {
     /// Wakes the followers of this key.
     pub(crate) fn tell(&self, key: &K) {
         let state = self.0.lock();
-        let followers = state.told.range((key.clone(), 0)..=(key.clone(), u64::MAX));
-        followers.for_each(|(_, told)| told.notify_one());
+        let followers = state.updates.range((key.clone(), 0)..=(key.clone(), u64::MAX));
+        followers.for_each(|(_, updates)| updates.notify_one());
     }
 
     /// Wakes all followers.
     pub(crate) fn tell_all(&self) {
-        self.0.lock().told.values().for_each(|told| told.notify_one());
+        self.0.lock().updates.values().for_each(|updates| updates.notify_one());
     }
 }
 
@@ -68,7 +68,7 @@ impl<K: Ord> Drop for Following<K> {
     fn drop(&mut self) {
         let mut state = self.followers.0.lock();
         for key in &self.keys {
-            state.told.remove(key);
+            state.updates.remove(key);
         }
     }
 }
@@ -82,11 +82,12 @@ mod tests {
     #[test]
     fn news_of_a_key_wakes_those_who_follow_it_and_nobody_else() {
         let followers = Followers::default();
-        let told: [Arc<Notify>; 3] = Default::default();
-        let _first = followers.follow([1, 2], &told[0]);
-        let second = followers.follow([2], &told[1]);
-        let _third = followers.follow([3], &told[2]);
-        let woken = || told.each_ref().map(|told| told.notified().now_or_never().is_some());
+        let updates: [Arc<Notify>; 3] = Default::default();
+        let _first = followers.follow([1, 2], &updates[0]);
+        let second = followers.follow([2], &updates[1]);
+        let _third = followers.follow([3], &updates[2]);
+        let woken =
+            || updates.each_ref().map(|updates| updates.notified().now_or_never().is_some());
         followers.tell(&2);
         assert_eq!(woken(), [true, true, false]);
         drop(second);
@@ -96,6 +97,6 @@ mod tests {
         followers.tell_all();
         assert_eq!(woken(), [true, false, true]);
         drop(_third);
-        assert_eq!(followers.0.lock().told.len(), 2, "who left is forgotten");
+        assert_eq!(followers.0.lock().updates.len(), 2, "who left is forgotten");
     }
 }

@@ -59,7 +59,6 @@ mod limits;
 mod listener;
 pub mod messages;
 mod metrics;
-mod mirror;
 mod ownership;
 mod peers;
 mod presence;
@@ -72,6 +71,7 @@ mod session;
 mod spans;
 mod start;
 mod storage_errors;
+mod store_watch;
 mod subscription;
 mod tier;
 
@@ -91,7 +91,9 @@ pub use self::{
 pub mod internals {
     /// Broker registration and the failure detector.
     pub mod presence {
-        pub use crate::presence::{Dial, Dialed, Identity, Registration, Witness, WitnessParts};
+        pub use crate::presence::{
+            Dial, Dialed, FailureDetector, FailureDetectorParts, Identity, Registration,
+        };
     }
 
     /// Restoring a cluster from a backup.

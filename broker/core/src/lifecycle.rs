@@ -1,6 +1,6 @@
-//! The steps of a topic's and a subscription's life that touch both the catalog and the segments' owners (C6).
+//! The lifecycle steps of topics and subscriptions that involve both the catalog and the segments' owners (C6).
 //!
-//! Each step is resumable: what a crash leaves half done is finished by the next call of the same kind, or by the next load of a
+//! Each step is resumable: work that a crash interrupts is finished by the next call of the same kind, or by the next load of a
 //! segment.
 
 use futures::{StreamExt, TryStreamExt, stream};
@@ -31,7 +31,7 @@ const TRIES_MAX: u32 = 16;
 /// Segments of one topic that are asked at a time.
 const SEGMENTS_AT_ONCE: usize = 16;
 
-/// Asks the owner of each segment; true if every reply stands.
+/// Asks the owner of each segment; true if every owner confirms.
 async fn ask_all(context: &SharedContext, topic: &Topic, verb: Verb) -> Result<bool, Refusal> {
     let ask = |id| Box::pin(relay::ask(context, id, verb.clone()));
     let asked: Vec<_> = topic.segment_ids().map(ask).collect();
@@ -40,7 +40,7 @@ async fn ask_all(context: &SharedContext, topic: &Topic, verb: Verb) -> Result<b
     Ok(replies.iter().all(|reply| reply.stands))
 }
 
-/// Creates a topic where its namespace has room for it.
+/// Creates a topic if its namespace is below the topic limit.
 ///
 /// # Errors
 /// TOO_MANY_TOPICS; as [`create_topic_unlimited`].
@@ -50,16 +50,19 @@ pub(crate) async fn create_topic(
     new: NewTopic,
 ) -> Result<Topic, Refusal> {
     if context.catalog.find_topic(name).await?.is_none() {
-        room_for_topic(context, name.namespace()).await?;
+        check_topic_limit(context, name.namespace()).await?;
     }
     create_topic_unlimited(context, name, new).await
 }
 
-/// Refuses a topic too many. Exact, except for creations at the same moment.
-async fn room_for_topic(context: &SharedContext, namespace: &NamespaceName) -> Result<(), Refusal> {
+/// Enforces the topic limit. Exact, except for concurrent creations.
+async fn check_topic_limit(
+    context: &SharedContext,
+    namespace: &NamespaceName,
+) -> Result<(), Refusal> {
     let set = context.catalog.set_policies_in(namespace).await?;
     let Some(limit) = set.limit("topics_max") else { return Ok(()) };
-    if context.hub.topics_in(namespace).is_some_and(|seen| far_below(seen, limit)) {
+    if context.metadata_cache.topics_in(namespace).is_some_and(|seen| far_below(seen, limit)) {
         return Ok(());
     }
     let topics = context.catalog.topic_count(namespace).await?;
@@ -70,7 +73,7 @@ async fn room_for_topic(context: &SharedContext, namespace: &NamespaceName) -> R
     Ok(())
 }
 
-/// Whether the mirror's count, which may be a little late, leaves no doubt that there is room. An exact count reads all keys.
+/// Whether the cached count, which may lag slightly, is safely below the limit. An exact count reads all keys.
 fn far_below(seen: usize, limit: Limit) -> bool {
     (seen as u64).saturating_add((limit.most / 10).max(100)) < limit.most
 }
@@ -131,7 +134,7 @@ pub(crate) async fn grow_topic(
         Ok(())
     };
     let grown = context.catalog.change_topic(topic, grow).await?;
-    tracing::info!(topic = %grown.name, segments, epoch = grown.layout_epoch, "topic has its segments");
+    tracing::info!(topic = %grown.name, segments, epoch = grown.layout_epoch, "topic has the requested number of segments");
     Ok(grown)
 }
 
@@ -150,7 +153,7 @@ pub(crate) async fn use_kafka_partitioner(
     context: &SharedContext,
     topic: &Topic,
 ) -> Result<Topic, Refusal> {
-    let words = "a topic can switch its partitioner once every member is upgraded";
+    let words = "a topic cannot switch its partitioner until every node is upgraded";
     let level = geminga_proto::KAFKA_APPLICATIONS_SINCE;
     context.feature_level.check(level, words, context.catalog.store()).await?;
     let switch = |topic: &mut Topic| {
@@ -206,18 +209,18 @@ pub(crate) async fn create_topic_as(
         segments: new.segments,
         partitioner: new.partitioner.into(),
     };
-    context.gate.check(pass, &request).map_err(|denied| Refusal {
+    context.authorizer.check(pass, &request).map_err(|denied| Refusal {
         message: format!("topic {name} does not exist, and {}", denied.message),
         ..denied
     })?;
     tracing::info!(topic = %name, "topic created on first use");
-    context.gate.change(pass, &request).ended(create_topic(context, name, new).await).await
+    context.authorizer.change(pass, &request).ended(create_topic(context, name, new).await).await
 }
 
 /// Deletes a topic with all its data. Its streams end with TOPIC_NOT_FOUND.
 ///
 /// # Errors
-/// TOPIC_NOT_FOUND; what kept the rest, in which case the call is to be repeated.
+/// TOPIC_NOT_FOUND; any error that interrupted the deletion, in which case the call must be repeated.
 pub(crate) async fn delete_topic(context: &SharedContext, name: &TopicName) -> Result<(), Refusal> {
     let topic = match context.catalog.find_topic(name).await? {
         Some(topic) => topic,
@@ -236,7 +239,7 @@ async fn finish_delete(context: &SharedContext, topic: &Topic) -> Result<(), Ref
 /// settings those of an existing one will do.
 ///
 /// # Errors
-/// ALREADY_EXISTS, TOPIC_NOT_FOUND, TOO_MANY_SUBSCRIPTIONS; what kept a segment from loading.
+/// ALREADY_EXISTS, TOPIC_NOT_FOUND, TOO_MANY_SUBSCRIPTIONS; an error from loading a segment.
 pub(crate) async fn create_subscription(
     context: &SharedContext,
     topic: &Topic,
@@ -252,11 +255,11 @@ pub(crate) async fn create_subscription(
             return Ok(subscription);
         }
         finish_subscription(context, topic, &subscription).await?;
-        // Read again what stands now.
+        // Read the current state again.
     }
     Err(Refusal::new(
         Reason::MetadataUnavailable,
-        "the subscription is being changed by many; try again",
+        "too many concurrent changes to the subscription; try again",
     ))
 }
 
@@ -274,7 +277,7 @@ pub(crate) async fn begin_subscription(
 ) -> Result<Subscription, Refusal> {
     let catalog = &context.catalog;
     match catalog.find_subscription(topic.id, name).await? {
-        None => room_for_subscription(context, topic).await?,
+        None => check_subscription_limit(context, topic).await?,
         Some(found) if found.state == State::Deleting => {
             remove_cursors(context, topic, &found).await?;
             catalog.remove_subscription(&found).await?;
@@ -326,27 +329,30 @@ pub(crate) async fn check_dead_letter_topic(
     let (target, caller) = (TopicName::parse(&to)?, &pass.caller);
     let stands = context.catalog.subscription_of(topic.id, name).await?;
     if let Some(stands) = stands.filter(|stands| named(&stands.settings) == to) {
-        if context.gate.decide(caller, Action::Publish, &Scope::Topic(target)).is_err() {
+        if context.authorizer.decide(caller, Action::Publish, &Scope::Topic(target)).is_err() {
             return Ok(stands.letters_by);
         }
     } else {
         context
-            .gate
+            .authorizer
             .check(pass, &PublishRequest { topic: to.clone(), ..PublishRequest::default() })?;
         if context.catalog.topic(&target).await.is_err() {
-            context.gate.check(pass, &CreateTopicRequest { name: to, ..Default::default() })?;
+            context
+                .authorizer
+                .check(pass, &CreateTopicRequest { name: to, ..Default::default() })?;
         }
     }
-    let is_nameless = caller.principal.is_anonymous() && context.gate.mode() != Mode::On;
-    Ok(if is_nameless { Vec::new() } else { context.gate.names_of(caller) })
+    let is_nameless = caller.principal.is_anonymous() && context.authorizer.mode() != Mode::On;
+    Ok(if is_nameless { Vec::new() } else { context.authorizer.names_of(caller) })
 }
 
-/// Refuses a subscription too many. Exact, except for creations at the same moment.
-async fn room_for_subscription(context: &SharedContext, topic: &Topic) -> Result<(), Refusal> {
+/// Enforces the subscription limit. Exact, except for concurrent creations.
+async fn check_subscription_limit(context: &SharedContext, topic: &Topic) -> Result<(), Refusal> {
     let set = context.catalog.set_policies(topic).await?;
     let limit = set.limit("subscriptions_max");
     let limit = limit.unwrap_or(Limit::of_server(context.config.limits.subscriptions_max));
-    if context.hub.subscriptions_of(topic.id).is_some_and(|seen| far_below(seen, limit)) {
+    if context.metadata_cache.subscriptions_of(topic.id).is_some_and(|seen| far_below(seen, limit))
+    {
         return Ok(());
     }
     let there = context.catalog.subscription_count(topic.id).await?;
@@ -367,8 +373,8 @@ async fn make_cursors(
     ask_all(context, topic, Verb::EnsureCursor(EnsureCursor { name, subscription })).await
 }
 
-/// Changes a subscription's settings. Running dispatchers learn of it from the mirror; owners that can be reached read them at
-/// once, so that they hold when this returns.
+/// Changes a subscription's settings. Running dispatchers get them from the metadata cache; reachable owners also read them at
+/// once, so that they are in effect when this returns.
 ///
 /// # Errors
 /// SUBSCRIPTION_NOT_FOUND; INVALID_REQUEST for another type.
@@ -397,7 +403,7 @@ pub(crate) async fn update_subscription(
 /// Deletes a subscription: Deleting, its cursors, then the key. Its consumers' streams end.
 ///
 /// # Errors
-/// SUBSCRIPTION_NOT_FOUND; what kept a segment from loading, in which case the call is to be repeated.
+/// SUBSCRIPTION_NOT_FOUND; an error from loading a segment, in which case the call must be repeated.
 pub(crate) async fn delete_subscription(
     context: &SharedContext,
     topic: &Topic,
@@ -410,9 +416,11 @@ pub(crate) async fn delete_subscription(
     context.catalog.remove_subscription(&marked).await
 }
 
-/// Says that the server finishes by itself what it has noted (C6).
+/// Adds to a refusal that the server will finish the recorded change by itself (C6).
 fn goes_on(mut refusal: Refusal) -> Refusal {
-    refusal.message.push_str("; the change is noted, and is finished once this is over");
+    refusal
+        .message
+        .push_str("; the change is recorded, and the server will finish it once this is resolved");
     refusal
 }
 
@@ -426,13 +434,13 @@ async fn remove_cursors(
     ask_all(context, topic, verb).await.map(drop)
 }
 
-/// The owner of segment 0 finishes creations and deletions that stood half done for too long: the broker that began them died, or
-/// gave up (C6).
+/// The owner of segment 0 finishes creations and deletions that have been incomplete for too long, because the broker that began
+/// them crashed or gave up (C6).
 pub(crate) async fn drive_stalled_subscriptions(context: SharedContext) {
     let stall = context.config.limits.subscription_stall;
     loop {
         tokio::time::sleep(stall / 4).await;
-        for (topic, name) in context.hub.stalled(stall) {
+        for (topic, name) in context.metadata_cache.stalled(stall) {
             if context.ownership.loaded(SegmentId { topic, segment: 0 }).is_none() {
                 continue;
             }
@@ -443,10 +451,10 @@ pub(crate) async fn drive_stalled_subscriptions(context: SharedContext) {
             match driven.await {
                 Ok(Ok(())) => {}
                 Ok(Err(refusal)) => {
-                    tracing::warn!(%topic, subscription = %name, %refusal, "half-done subscription stays so");
+                    tracing::warn!(%topic, subscription = %name, %refusal, "failed to finish creating or deleting a subscription");
                 }
                 Err(_) => {
-                    tracing::warn!(%topic, subscription = %name, "half-done subscription stays so for now");
+                    tracing::warn!(%topic, subscription = %name, "a subscription's creation or deletion is still unfinished");
                 }
             }
         }
@@ -460,10 +468,10 @@ async fn drive_subscription(
 ) -> Result<(), Refusal> {
     let catalog = &context.catalog;
     let Some(topic) = catalog.topic_by_id(topic).await?.filter(|topic| !topic.deleting) else {
-        return Ok(()); // goes with its topic
+        return Ok(()); // it is deleted with its topic
     };
     let Some(found) = catalog.find_subscription(topic.id, name).await? else { return Ok(()) };
-    tracing::info!(topic = %topic.name, subscription = %name, state = ?found.state, "subscription driven on");
+    tracing::info!(topic = %topic.name, subscription = %name, state = ?found.state, "resumed a subscription's interrupted creation or deletion");
     match found.state {
         // Only the group's coordinator knows where it begins. The next heartbeat of a member creates it again.
         State::Creating if found.awaits_share_start() => {

@@ -1,4 +1,4 @@
-//! What the broker counts. Names are dotted with a unit; the exporter writes `broker.publish.bytes` as
+//! The broker's metrics. Names are dotted and end with a unit; the exporter writes `broker.publish.bytes` as
 //! `geminga_broker_publish_bytes_total`.
 
 mod auth;
@@ -31,7 +31,7 @@ pub(crate) const PUBLISH_MESSAGES: &str = "broker.publish.messages";
 pub(crate) const PUBLISH_BYTES: &str = "broker.publish.bytes";
 /// From a batch's arrival to its receipt.
 pub(crate) const PUBLISH_DURATION: &str = "broker.publish.duration";
-/// Batches answered as duplicate.
+/// Batches answered as duplicates.
 pub(crate) const PUBLISH_DUPLICATES: &str = "broker.publish.duplicates";
 /// Time that batches waited for their topic's publish rate, all together.
 pub(crate) const PUBLISH_THROTTLED: &str = "broker.publish.throttled";
@@ -51,7 +51,7 @@ pub(crate) const DISPATCH_THROTTLED_BYTES: &str = "broker.dispatch.throttled.byt
 pub(crate) const SETTLE_DURATION: &str = "broker.settle.duration";
 /// Messages given to a consumer again after an attempt ended.
 pub(crate) const REDELIVERIES: &str = "broker.dispatch.redeliveries";
-/// Messages decided to be dead letters.
+/// Messages that were dead-lettered.
 pub(crate) const DEAD_LETTERS: &str = "broker.dispatch.dead_letters";
 /// Dead letters that were replayed.
 pub(crate) const DEAD_LETTERS_REPLAYED: &str = "broker.dead_letters.replayed";
@@ -59,7 +59,7 @@ pub(crate) const DEAD_LETTERS_REPLAYED: &str = "broker.dead_letters.replayed";
 pub(crate) const DEAD_LETTERS_DISCARDED: &str = "broker.dead_letters.discarded";
 /// Messages whose lease ran out.
 pub(crate) const LEASE_EXPIRIES: &str = "broker.dispatch.lease_expiries";
-/// Messages to be delivered again in small lots, because their consumer was lost or their lease ran out.
+/// Messages to be redelivered in small batches, because their consumer was lost or their lease expired.
 pub(crate) const SUSPECTS: &str = "broker.dispatch.suspects";
 /// Key ranges that got another consumer.
 pub(crate) const KEY_RANGE_MOVES: &str = "broker.dispatch.key_range_moves";
@@ -85,7 +85,7 @@ pub(crate) const BACKLOG_DELAYED: &str = "broker.subscription.backlog.delayed";
 pub(crate) const BACKLOG_AGE: &str = "broker.subscription.backlog.age";
 /// Dead letters decided so far, of the subscriptions on served segments.
 pub(crate) const SUBSCRIPTION_DEAD_LETTERS: &str = "broker.subscription.dead_letters";
-/// Loads after which a segment that was asked for is not served.
+/// Failed loads of a requested segment.
 pub(crate) const SEGMENT_LOAD_FAILURES: &str = "broker.segment.load.failures";
 /// Streams and calls passed on to a segment's owner.
 pub(crate) const RELAYED: &str = "broker.relayed";
@@ -108,7 +108,7 @@ pub(crate) const SWEEPS: &str = "broker.tier.sweeps";
 /// Topics, or whole rounds, that were not swept; the next round goes on.
 pub(crate) const SWEEP_FAILURES: &str = "broker.tier.sweep.failures";
 
-/// When the newest backup of the metadata store was begun, s since 1970.
+/// The start time of the newest backup of the metadata store, in Unix seconds.
 pub(crate) const BACKUP_TIME: &str = "broker.backup.time";
 /// Backups of the metadata store that were not written.
 pub(crate) const BACKUP_FAILURES: &str = "broker.backup.failures";
@@ -262,12 +262,12 @@ impl Metrics {
         let m = Self::default();
         m.auth.register(registry);
         let name = |dotted: &str| format!("geminga_{}", dotted.replace('.', "_"));
-        registry.register(name(CONNECTIONS), "Connections open now", m.connections.clone());
-        let refused = "Connections closed at once because there were too many";
+        registry.register(name(CONNECTIONS), "Open connections", m.connections.clone());
+        let refused = "Connections refused because of a connection limit";
         registry.register(name(CONNECTIONS_REFUSED), refused, m.connections_refused.clone());
-        registry.register(name(STREAMS), "Streams open now", m.streams.clone());
+        registry.register(name(STREAMS), "Open streams", m.streams.clone());
         registry.register(name(REFUSED), "Refused calls, batches and settles", m.refused.clone());
-        let calls = "Calls of the service Messages, also by REST";
+        let calls = "Calls to the Messages service, over gRPC or REST";
         registry.register(name(MESSAGES_CALLS), calls, m.messages_calls.clone());
         for call in ["send", "receive", "done"] {
             let _at_zero = m.messages_calls.get_or_create(&CallOf { call });
@@ -276,35 +276,35 @@ impl Metrics {
         registry.register(name(PUBLISH_BYTES), "Payload bytes stored", m.publish_bytes.clone());
         registry.register_with_unit(
             name(PUBLISH_DURATION),
-            "From a batch's arrival to its receipt",
+            "Publish latency, from a batch's arrival to its receipt",
             Unit::Seconds,
             m.publish_duration.clone(),
         );
         registry.register(
             name(PUBLISH_DUPLICATES),
-            "Batches stored before",
+            "Duplicate batches, which were not stored again",
             m.publish_duplicates.clone(),
         );
         registry.register(
             name(DISPATCH_MESSAGES),
-            "Messages given to consumers",
+            "Messages delivered to consumers",
             m.dispatch_messages.clone(),
         );
         registry.register(
             name(DISPATCH_BYTES),
-            "Payload bytes given to consumers",
+            "Payload bytes delivered to consumers",
             m.dispatch_bytes.clone(),
         );
         registry.register_with_unit(
             name(SETTLE_DURATION),
-            "From a settle's arrival to its answer",
+            "Settle latency, from a settle's arrival to its answer",
             Unit::Seconds,
             m.settle_duration.clone(),
         );
-        registry.register(name(SEGMENTS), "Segments served now", m.segments.clone());
+        registry.register(name(SEGMENTS), "Segments that this broker serves", m.segments.clone());
         registry.register_with_unit(
             name(SEGMENT_LOAD_DURATION),
-            "From the first request for a segment to its being served",
+            "Segment load time, from the first request until the segment is served",
             Unit::Seconds,
             m.segment_load_duration.clone(),
         );
@@ -319,13 +319,13 @@ impl Metrics {
             Unit::Seconds,
             m.backlog_age.clone(),
         );
-        let dead = "Dead letters decided so far";
+        let dead = "Messages dead-lettered so far";
         registry.register(
             name(SUBSCRIPTION_DEAD_LETTERS),
             dead,
             m.subscription_dead_letters.clone(),
         );
-        let failed = "Loads after which a segment that was asked for is not served";
+        let failed = "Failed segment loads";
         registry.register(name(SEGMENT_LOAD_FAILURES), failed, m.segment_load_failures.clone());
         // Counters begin at 0, so that the first refusal of a kind is a rise.
         for reason in geminga_proto::reason::Reason::ALL {
@@ -338,9 +338,9 @@ impl Metrics {
     }
 
     fn register_dispatch(&self, registry: &mut Registry, name: impl Fn(&str) -> String) {
-        let redelivered = "Messages given to a consumer again";
+        let redelivered = "Messages redelivered to a consumer";
         registry.register(name(REDELIVERIES), redelivered, self.redeliveries.clone());
-        let dead = "Messages decided to be dead letters";
+        let dead = "Messages dead-lettered";
         registry.register(name(DEAD_LETTERS), dead, self.dead_letters.clone());
         let replayed = "Dead letters that were replayed";
         registry.register(
@@ -354,17 +354,21 @@ impl Metrics {
             discarded,
             self.dead_letters_discarded.clone(),
         );
-        let expired = "Messages whose lease ran out";
+        let expired = "Messages whose lease expired";
         registry.register(name(LEASE_EXPIRIES), expired, self.lease_expiries.clone());
-        let suspects = "Messages to be delivered again in small lots, because their consumer was lost or their lease ran out";
+        let suspects = "Messages to be redelivered in small batches, because their consumer was lost or their lease expired";
         registry.register(name(SUSPECTS), suspects, self.suspects.clone());
-        let moved = "Key ranges that got another consumer";
+        let moved = "Key ranges moved to another consumer";
         registry.register(name(KEY_RANGE_MOVES), moved, self.key_range_moves.clone());
-        registry.register(name(DELAYED), "Messages that wait for a time", self.delayed.clone());
+        registry.register(
+            name(DELAYED),
+            "Delayed messages that are not due yet",
+            self.delayed.clone(),
+        );
         let ignored =
             "Messages that exclusive and failover subscriptions got before their delivery time";
         registry.register(name(DELAYS_IGNORED), ignored, self.delays_ignored.clone());
-        let blocked = "Subscriptions with messages that nobody has";
+        let blocked = "Subscriptions whose next message is blocked, by cause";
         registry.register(name(BLOCKED), blocked, self.blocked.clone());
         registry.register(name(CONSUMERS), "Consumers attached", self.consumers.clone());
     }
@@ -397,28 +401,30 @@ impl Metrics {
     }
 
     fn register_ownership(&self, registry: &mut Registry, name: impl Fn(&str) -> String) {
-        let relayed = "Streams and calls passed on to a segment's owner";
+        let relayed = "Streams and calls relayed to a segment's owner";
         registry.register(name(RELAYED), relayed, self.relayed.clone());
-        let bytes = "Payload bytes passed on, both ways";
+        let bytes = "Payload bytes relayed, in both directions";
         registry.register(name(RELAYED_BYTES), bytes, self.relayed_bytes.clone());
-        registry.register(name(BUNDLES), "Bundles claimed now", self.bundles.clone());
+        registry.register(name(BUNDLES), "Bundles that this broker owns", self.bundles.clone());
         let moved = "Bundles handed to another broker";
         registry.register(name(BUNDLES_MOVED), moved, self.bundles_moved.clone());
-        let reclaimed = "Bundles whose claim ran out and was made again";
+        let reclaimed = "Bundles that this broker claimed again after its claim expired";
         registry.register(name(BUNDLES_RECLAIMED), reclaimed, self.bundles_reclaimed.clone());
         let revoked = "Leases of crashed brokers that this one revoked";
         registry.register(name(LEASES_REVOKED), revoked, self.leases_revoked.clone());
         let watched = "Other brokers whose crash this one would notice at once";
         registry.register(name(PEERS_WATCHED), watched, self.peers_watched.clone());
-        let provisional = "1 while the claims are unconfirmed for too long";
+        let provisional =
+            "1 while the metadata store has not confirmed this broker's claims for too long";
         registry.register(name(PROVISIONAL), provisional, self.provisional.clone());
-        let sweeps = "Rounds over cold storage that came to their end";
+        let sweeps = "Completed sweeps of cold storage";
         registry.register(name(SWEEPS), sweeps, self.sweeps.clone());
-        let failures = "Topics, or whole rounds, not swept";
+        let failures = "Failed sweeps of cold storage, for one topic or for all";
         registry.register(name(SWEEP_FAILURES), failures, self.sweep_failures.clone());
-        let newest = "When the newest backup of the metadata store was begun, seconds since 1970; 0 without one";
+        let newest =
+            "Start time of the newest metadata backup, in Unix seconds; 0 if there is none";
         registry.register(name(BACKUP_TIME), newest, self.backup_time.clone());
-        let failures = "Backups of the metadata store that were not written";
+        let failures = "Failed backups of the metadata store";
         registry.register(name(BACKUP_FAILURES), failures, self.backup_failures.clone());
     }
 

@@ -1,5 +1,5 @@
-//! Connections to other brokers: made when first used, a bounded number. Each tenant has its own, since a stream that is held up
-//! uses up the window of its whole connection.
+//! A bounded pool of connections to other brokers, opened on first use. Each tenant has its own, since a stalled stream uses up the
+//! flow-control window of its whole connection.
 
 use std::{collections::BTreeMap, error::Error, sync::Arc, time::Duration};
 
@@ -39,7 +39,7 @@ const REPORT_BYTES_MAX: usize = 128 << 20;
 const KAFKA_ANSWER_BYTES_MAX: usize = 64 << 20;
 /// Time for making a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Pause before the retry when the owner cannot be reached: its registration stands until its lease has run out.
+/// Pause before a retry when the owner is unreachable: it stays registered until its lease expires.
 const UNREACHABLE_DELAY: Duration = Duration::from_millis(500);
 /// HTTP/2 flow-control windows, bytes.
 const WINDOW_BYTES: u32 = 4 * 1024 * 1024;
@@ -78,7 +78,7 @@ impl Peers {
     /// Asks the broker at this address about a segment.
     ///
     /// # Errors
-    /// What it answers; SEGMENT_LOADING when it was not reached, DEADLINE_EXCEEDED when it was and did not answer.
+    /// That broker's refusal; SEGMENT_LOADING if it was not reached, DEADLINE_EXCEEDED if it was reached but did not answer.
     pub(crate) async fn ask(
         &self,
         address: &str,
@@ -90,7 +90,7 @@ impl Peers {
         answer.map(tonic::Response::into_inner).map_err(|status| self.failed(address, &status))
     }
 
-    /// Asks the broker at this address for the figures of its segments.
+    /// Asks the broker at this address for the statistics of its segments.
     ///
     /// # Errors
     /// As [`Self::ask`].
@@ -103,7 +103,7 @@ impl Peers {
             .max_decoding_message_size(REPORT_BYTES_MAX);
         match client.report(request).await {
             Ok(report) => Ok(report.into_inner()),
-            // An earlier release, which is well and has no figures.
+            // An earlier release, which is healthy but has no statistics.
             Err(status) if status.code() == Code::Unimplemented => Ok(ReportReply::default()),
             Err(status) => Err(self.failed(address, &status)),
         }

@@ -1,10 +1,11 @@
-//! Brings a cluster back whose metadata store was lost: its keys from a backup, the rest from what bookies hold (docs/operate/backup.md).
+//! Restores a cluster whose metadata store was lost: its keys from a backup, and the rest from the bookies
+//! (docs/operate/backup.md).
 //!
 //! ```text
 //! begin    cluster's record first: the next generation, restoring; then the other keys
 //! missing  bookies that are not part of the generation yet: an old owner could still be acknowledged there
 //! finish   each segment's ledgers from the bookies; topics that are newer than the backup; then everybody serves
-//! confirm  an operator has seen the report: from then on things are deleted again (G3)
+//! confirm  an operator has reviewed the report: deletions resume (G3)
 //! ```
 //! Each step may be repeated, also by another process.
 
@@ -29,7 +30,7 @@ use geminga_proto::{
 use geminga_runtime::random::Random;
 use prost::Message;
 
-use crate::{config::SEGMENTS_MAX, mirror::read_all};
+use crate::{config::SEGMENTS_MAX, store_watch::read_all};
 
 /// Keys that go into one transaction.
 const KEYS_AT_ONCE: usize = 100;
@@ -37,7 +38,7 @@ const KEYS_AT_ONCE: usize = 100;
 const SEGMENTS_AT_ONCE: usize = 16;
 const FORMAT: u32 = 1;
 
-/// Why a cluster was not restored. What was done stays, and the same command goes on.
+/// The reason why a restore failed. Completed work is kept, and the same command resumes it.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     #[error(transparent)]
@@ -48,7 +49,7 @@ pub enum RestoreError {
     Salvage(#[from] SalvageError),
     /// The store is in use.
     #[error(
-        "the metadata store has a cluster with {topics} topics, and a backup is restored into an empty one: if that cluster is not wanted, empty the store first"
+        "the metadata store has a cluster with {topics} topics, but a backup can be restored only into an empty store: if that cluster is not wanted, empty the store first"
     )]
     InUse { topics: usize },
     /// Nothing is there that could be brought back in place.
@@ -65,7 +66,7 @@ pub enum RestoreError {
         "a restore from the backup whose name ends in {revision:016x} is under way: name that one, or begin anew with an empty metadata store"
     )]
     OtherBackup { revision: i64 },
-    /// What would be confirmed is not there yet.
+    /// The restore to be confirmed has not finished.
     #[error("the restore is under way: finish it first")]
     UnderWay,
     /// No restore was begun, or it has ended.
@@ -73,7 +74,7 @@ pub enum RestoreError {
     NotRestoring,
 }
 
-/// What a restore found.
+/// The findings of a restore.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
     pub segments: u64,
@@ -89,9 +90,9 @@ pub struct Report {
     pub subscriptions_lost: BTreeMap<String, u64>,
     /// Subscriptions of the backup that lack a cursor, as `topic subscription`. They begin at the oldest message that is kept.
     pub subscriptions_rewound: BTreeSet<String>,
-    /// An earlier run of this restore has lost messages, and this report does not count them.
+    /// An earlier run of this restore lost messages, which this report omits.
     pub lost_earlier: bool,
-    /// What could not be brought back.
+    /// Descriptions of the data that could not be restored.
     pub problems: Vec<String>,
 }
 
@@ -163,7 +164,7 @@ pub async fn begin(
     Ok(cluster)
 }
 
-/// What the store says of the backup that it comes from; without `keys` until all are there.
+/// The stored record of the backup that the store was restored from; it has no `keys` until all are written.
 fn restored(backup: &Backup, keys: u64) -> Vec<u8> {
     let (revision, at_ms) = (backup.revision.0, backup.at_ms);
     storage::Backup { format: FORMAT, revision, at_ms, keys, ..Default::default() }.encode_to_vec()
@@ -183,7 +184,7 @@ async fn put_all(store: &SharedStore, all: &[(Key, bytes::Bytes)]) -> Result<(),
     store.txn(txn).await.map(drop)
 }
 
-/// The cluster's record as it stands.
+/// The cluster's current record.
 ///
 /// # Errors
 /// [`RestoreError`].
@@ -192,14 +193,14 @@ pub async fn state(store: &SharedStore) -> Result<Cluster, RestoreError> {
     Ok(Cluster::decode(&found.value)?)
 }
 
-/// Bookies that may hold what nobody else does.
+/// Absent bookies that may hold the only copy of some data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Away {
     /// Not part of the cluster's generation yet.
     pub missing: Vec<String>,
-    /// Whose disks were lost, and what they held may not have been copied yet.
+    /// The number of bookies that lost their disks, and whose data may not have been re-replicated yet.
     pub lost: usize,
-    /// How many are part of the generation.
+    /// The number of bookies that have joined the generation.
     pub there: usize,
 }
 
@@ -257,7 +258,8 @@ pub async fn give_up(
     Ok(())
 }
 
-/// Brings every segment back onto what the bookies hold, and lets everybody serve. With problems left it does not: the report has them.
+/// Rebuilds every segment from the bookies' ledgers, and lets the nodes serve. If problems remain, the report lists them and the
+/// nodes do not serve.
 ///
 /// # Errors
 /// [`RestoreError`].
@@ -509,7 +511,7 @@ async fn end(store: &SharedStore) -> Result<(), RestoreError> {
     change(store, |cluster| Cluster { restoring: false, ..cluster }).await
 }
 
-/// From now on things are deleted again (G3).
+/// Confirms the restore, after which deletions resume (G3).
 ///
 /// # Errors
 /// [`RestoreError`].

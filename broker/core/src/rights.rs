@@ -1,4 +1,5 @@
-//! Changes of principals and grants. Each is decided on the rights of one version, and lands only while the store has that one (MD1).
+//! Changes principals and grants. Each change is decided against one version of the rights, and commits only if the store still has
+//! that version (MD1).
 
 use geminga_metadata::{NextId, Op, Txn, keys, next_id};
 use geminga_proto::{
@@ -10,7 +11,7 @@ use geminga_proto::{
 use prost::Message;
 
 use crate::{
-    auth::{FORMAT, PROOFS_SINCE, Pass, Rights},
+    auth::{BROKER_SIGNATURES_SINCE, FORMAT, Pass, Rights},
     context::Context,
     errors::Refusal,
 };
@@ -20,41 +21,41 @@ const GRANTS_PER_TENANT_MAX: usize = 20_000;
 const USERS_PER_TENANT_MAX: usize = 1_000;
 const TOKENS_MAX: usize = 32;
 const DELETES_AT_ONCE: usize = 100;
-/// The feature level from which every member knows `user:TENANT/NAME`.
+/// The feature level from which every node knows `user:TENANT/NAME`.
 const TENANT_USERS_SINCE: u32 = 10;
 
 /// Waits until this broker knows all changes so far, and returns what makes the next one.
 pub(crate) async fn current(context: &Context) -> Result<NextId, Refusal> {
     let next = next_id(context.catalog.store(), &keys::access_version(), 0).await?;
-    context.gate.caught_up(next.id).await;
+    context.authorizer.caught_up(next.id).await;
     Ok(next)
 }
 
-/// Writes what `plan` says until it has nothing more to say; the call's deadline ends that. True if there was something.
+/// Commits the writes that `plan` returns until it returns none, or the call's deadline passes. True if anything was written.
 ///
-/// A change that can give rights names its caller in `by`, who must be allowed at the very version that it lands on. Otherwise an admin
-/// whose grant is being removed could give it back with a call that was already waiting.
+/// A change that can give rights names its caller in `by`, and the caller must be authorized at the exact version that the change
+/// commits on. Otherwise an admin whose grant is being removed could restore it with a call that was already waiting.
 async fn change(
     context: &Context,
     by: Option<&Pass>,
     plan: impl Fn(&Rights) -> Result<Vec<Op>, Refusal>,
 ) -> Result<bool, Refusal> {
-    let words = "grants and tokens can be stored once every member is upgraded";
-    context.feature_level.check(PROOFS_SINCE, words, context.catalog.store()).await?;
+    let words = "grants and tokens cannot be stored until every node is upgraded";
+    context.feature_level.check(BROKER_SIGNATURES_SINCE, words, context.catalog.store()).await?;
     let (_turn, mut has_changed) = (context.changing_rights.lock().await, false);
     loop {
         let next = current(context).await?;
-        let changes = plan(&context.gate.rights())?;
+        let changes = plan(&context.authorizer.rights())?;
         if changes.is_empty() {
             return Ok(has_changed);
         }
-        by.map_or(Ok(()), |pass| context.gate.still_admits(pass))?;
+        by.map_or(Ok(()), |pass| context.authorizer.still_admits(pass))?;
         has_changed = true;
         let is_all = changes.len() < DELETES_AT_ONCE;
         if context.catalog.commit(&next.txn.and(Txn { compares: Vec::new(), changes })).await?
             && is_all
         {
-            context.gate.caught_up(next.id + 1).await;
+            context.authorizer.caught_up(next.id + 1).await;
             return Ok(true);
         }
     }
@@ -64,7 +65,7 @@ async fn check_level(context: &Context, name: &Principal) -> Result<(), Refusal>
     if name.tenant().is_none() {
         return Ok(());
     }
-    let words = "a tenant can have users of its own once every member is upgraded";
+    let words = "a tenant cannot have users of its own until every node is upgraded";
     context.feature_level.check(TENANT_USERS_SINCE, words, context.catalog.store()).await
 }
 
@@ -79,7 +80,9 @@ pub(crate) async fn add_grant(
     grant: &Grant,
 ) -> Result<bool, Refusal> {
     if grant.role == Role::Publish && matches!(grant.scope, Scope::Subscription(..)) {
-        return Err(Refusal::request("nothing is published to a subscription: name its topic"));
+        return Err(Refusal::request(
+            "a publish grant cannot apply to a subscription: name its topic",
+        ));
     }
     check_level(context, &grant.principal).await?;
     let plan = |rights: &Rights| {
@@ -91,7 +94,7 @@ pub(crate) async fn add_grant(
             >= GRANTS_PER_TENANT_MAX
         {
             return Err(Refusal::request(format!(
-                "a tenant has at most {GRANTS_PER_TENANT_MAX} grants: use groups and prefixes"
+                "a tenant may have at most {GRANTS_PER_TENANT_MAX} grants: use groups and prefixes"
             )));
         }
         Ok(vec![Op::put(keys::grant(grant), GrantValue { format: FORMAT }.encode_to_vec())])
@@ -106,7 +109,7 @@ pub(crate) async fn remove_grant(context: &Context, grant: &Grant) -> Result<boo
     .await
 }
 
-/// Its record goes last, and stays if it keeps out what an issuer or a CA has given.
+/// The principal's record is deleted last, and is kept if it blocks credentials from an issuer or a CA.
 pub(crate) async fn delete_principal(context: &Context, name: &Principal) -> Result<bool, Refusal> {
     let plan = |rights: &Rights| {
         let bars = |stored: &&PrincipalValue| {
@@ -138,7 +141,7 @@ pub(crate) async fn clear_tenant(context: &Context, tenant: &TenantName) -> Resu
     };
     // A cluster whose feature level allows no grants yet has none, and must still be able to delete tenants.
     current(context).await?;
-    if plan(&context.gate.rights()).is_empty() {
+    if plan(&context.authorizer.rights()).is_empty() {
         return Ok(());
     }
     change(context, None, |rights| Ok(plan(rights))).await.map(drop)
@@ -166,7 +169,7 @@ pub(crate) async fn edit_principal(
                 >= USERS_PER_TENANT_MAX
         {
             return Err(Refusal::request(format!(
-                "a tenant has at most {USERS_PER_TENANT_MAX} users: remove one with geminga principal rm"
+                "a tenant may have at most {USERS_PER_TENANT_MAX} users: remove one with geminga principal rm"
             )));
         }
         if !value.tokens.is_empty() && !name.is_user() {
@@ -174,7 +177,7 @@ pub(crate) async fn edit_principal(
         }
         if value.tokens.len() > TOKENS_MAX {
             return Err(Refusal::request(format!(
-                "a user has at most {TOKENS_MAX} tokens: revoke one"
+                "a user may have at most {TOKENS_MAX} tokens: revoke one"
             )));
         }
         if let Some(other) = value

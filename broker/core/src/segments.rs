@@ -1,4 +1,4 @@
-//! What the owner of a segment does for other brokers, and for this broker's own calls: the other end of [`crate::relay::ask`].
+//! The requests that a segment's owner serves for other brokers and for itself: the other end of [`crate::relay::ask`].
 
 use std::time::Duration;
 
@@ -168,12 +168,14 @@ async fn performed(
             reply.tier = Some(describe::tier(&segment));
         }
         Verb::OffloadTier(_) | Verb::VerifyTier(_) | Verb::Compact(_) => {
-            return Err(Refusal::request("this is a walk, and is not asked for"));
+            return Err(Refusal::request("this verb reports progress: send it as a stream"));
         }
         Verb::Delete(asked) => {
             let topic = context.catalog.topic_by_id(id.topic).await?;
             if topic.is_some_and(|topic| !topic.deleting) {
-                return Err(Refusal::request("only a topic that is being deleted loses segments"));
+                return Err(Refusal::request(
+                    "a segment can be deleted only while its topic is being deleted",
+                ));
             }
             let message = format!("topic {} was deleted", asked.name);
             ownership.delete_segment(id, Refusal::new(Reason::TopicNotFound, message)).await?;
@@ -268,7 +270,7 @@ impl Segments for SegmentsService {
             match timeout(shared.config.limits.unary_deadline, perform(shared, id, &verb)).await {
                 Ok(reply) => reply,
                 Err(_) => {
-                    let message = "not done in time; the call may be repeated";
+                    let message = "the call timed out; it is safe to retry";
                     Err(Refusal::new(Reason::DeadlineExceeded, message))
                 }
             }

@@ -1,4 +1,4 @@
-//! The spans of recorded messages in this process. All other messages cost one branch.
+//! Tracing spans for sampled messages. All other messages cost one branch.
 
 use geminga_runtime::telemetry::{MessageSpan, SpanKind, TraceContext};
 

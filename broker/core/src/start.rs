@@ -1,11 +1,11 @@
-//! Start, orderly end and sudden end of a broker.
+//! Starts a broker, and stops it gracefully or abruptly.
 
 use std::{collections::BTreeMap, fmt, io, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 
 use futures::{Stream, StreamExt, future::BoxFuture, stream::BoxStream};
 use geminga_managed_ledger::ManagedLedgers;
 use geminga_metadata::{
-    BUNDLES, ClusterError, LeaseKeeper, SharedStore, Standing, StandingSetter, ensure_cluster,
+    BUNDLES, ClusterError, LeaseKeeper, LeaseStatus, LeaseStatusSetter, SharedStore, ensure_cluster,
 };
 use geminga_proto::internal::v1::segments_server::SegmentsServer;
 use geminga_runtime::{
@@ -21,11 +21,11 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Extensions, service::Routes};
 
 use crate::{
-    auth::{Gate, GateParts, RelayKey},
+    auth::{Authorizer, AuthorizerParts, RelayKey},
     backups,
-    catalog::{Catalog, Hub},
+    catalog::{Catalog, MetadataCache},
     config::{BrokerConfig, ListenerConfig},
-    console::{Censuses, Tracker},
+    console::{Snapshots, Tracker},
     context::{Context, Draining, SharedContext, shutting_down},
     feature_level::FeatureLevel,
     lifecycle,
@@ -40,7 +40,7 @@ use crate::{
     subscription, tier,
 };
 
-/// Time to the first lease.
+/// The deadline for the first lease.
 const LEASE_DEADLINE: Duration = Duration::from_secs(10);
 /// Time for tasks to end after the streams have.
 const STOP_GRACE: Duration = Duration::from_secs(2);
@@ -48,25 +48,25 @@ const STOP_GRACE: Duration = Duration::from_secs(2);
 /// The connections of the gRPC port, for its HTTP server.
 pub type Connections = BoxStream<'static, io::Result<Socket>>;
 
-/// What a broker is made of.
+/// The dependencies of a broker.
 #[derive(Clone)]
 pub struct BrokerParts {
     pub store: SharedStore,
     pub managed: ManagedLedgers,
-    /// Told whether the broker's claims are confirmed (O3); the ledger client needs its other half. None with an embedded store,
-    /// which never fails alone.
-    pub standing: Option<StandingSetter>,
+    /// Receives whether the broker's claims are confirmed (O3); the ledger client needs the other half. None with an embedded
+    /// store, which never fails alone.
+    pub lease_status: Option<LeaseStatusSetter>,
     pub clock: SharedClock,
     pub random: Random,
     pub config: BrokerConfig,
     pub metrics: Metrics,
 }
 
-/// Why a broker did not start.
+/// The reason why a broker did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The cluster's record cannot be read or made.
-    #[error("the cluster cannot be joined")]
+    #[error("cannot join the cluster")]
     Cluster(#[from] ClusterError),
     /// The address is taken, or not this machine's.
     #[error("cannot listen on {address} for {protocol} clients")]
@@ -77,14 +77,14 @@ pub enum StartError {
         source: io::Error,
     },
     /// The metadata store gave no lease in time.
-    #[error("the metadata store gave no lease within {LEASE_DEADLINE:?}")]
+    #[error("the metadata store granted no lease within {LEASE_DEADLINE:?}")]
     Lease,
     /// A file of tokens, keys or the audit cannot be used.
     #[error(transparent)]
     File(#[from] FileError),
 }
 
-/// What a broker holds for its clients. All of it is given back once they have left and what they sent is settled.
+/// Resources that a broker holds for its clients. All are released once the clients have left and their batches are settled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Held {
     /// Bytes of batches taken and not settled.
@@ -139,7 +139,8 @@ impl Core {
     }
 
     async fn start_in(parts: BrokerParts, tasks: &Tasks) -> Result<Self, StartError> {
-        let BrokerParts { store, managed, standing: told, clock, random, config, metrics } = parts;
+        let BrokerParts { store, managed, lease_status: updates, clock, random, config, metrics } =
+            parts;
         let cluster = ensure_cluster(&store, &random, clock.now(), BUNDLES).await?;
         let main = bind(config.grpc(), None).await?;
         let (advertised, address) = (main.advertised.clone(), main.address().expect("it is bound"));
@@ -149,14 +150,14 @@ impl Core {
         }
         let own_address = own_address(address, &advertised).await;
         let relay_key = RelayKey::load(&store, clock.clone()).await.map_err(ClusterError::Store)?;
-        let gate = GateParts {
+        let authorizer = AuthorizerParts {
             store: store.clone(),
             relay_key: relay_key.clone(),
             feature_level: managed.feature_level(),
             clock: clock.clone(),
             metrics: metrics.auth.clone(),
         };
-        let gate = Gate::start(&config, gate, tasks)?;
+        let authorizer = Authorizer::start(&config, authorizer, tasks)?;
         let lease = LeaseKeeper::start(store.clone(), config.lease_ttl, tasks);
         if !matches!(timeout(LEASE_DEADLINE, lease.held()).await, Ok(Some(_))) {
             return Err(StartError::Lease);
@@ -173,9 +174,9 @@ impl Core {
             catalog.cluster().feature_level,
             config.feature_level_max,
         );
-        let (setter, standing) = Standing::new();
-        let hub = Hub::start(&store, tasks);
-        let catalog = catalog.under(standing.clone()).beside(hub.clone());
+        let (setter, lease_status) = LeaseStatus::new();
+        let metadata_cache = MetadataCache::start(&store, tasks);
+        let catalog = catalog.under(lease_status.clone()).beside(metadata_cache.clone());
         let peers = Peers::new(config.limits.clone(), config.links.clone(), relay_key);
         let ownership = Ownership::start(OwnershipParts {
             config: config.clone(),
@@ -184,9 +185,9 @@ impl Core {
             addresses: ports.iter().map(|(name, port)| (*name, port.advertised.clone())).collect(),
             address: advertised,
             started_at_ms: clock.now().0,
-            told,
+            updates,
             setter,
-            standing: standing.clone(),
+            lease_status: lease_status.clone(),
             peers: peers.clone(),
             store: store.clone(),
             catalog: catalog.clone(),
@@ -195,26 +196,26 @@ impl Core {
             metrics: metrics.clone(),
             tasks: tasks.child("ownership"),
         });
-        // Before it knows the other members this broker would take itself for the only one.
+        // Until it has loaded the other brokers' registrations, this broker would assume that it is the only one.
         let known = async {
             ownership.members().caught_up().await;
             ownership.registered().await;
-            gate.caught_up(1).await;
+            authorizer.caught_up(1).await;
         };
         if timeout(LEASE_DEADLINE, known).await.is_err() {
             return Err(StartError::Lease);
         }
         let limits = config.limits.clone();
         let (tracker, mut attachments) = (Tracker::default(), Extensions::new());
-        attachments.insert(Arc::new(Censuses::new(tracker.clone())));
+        attachments.insert(Arc::new(Snapshots::new(tracker.clone())));
         let shared = Arc::new(Context {
             catalog,
             ownership,
             owner: segments::perform,
             changing_rights: tokio::sync::Mutex::default(),
-            standing,
-            hub,
-            gate: Arc::clone(&gate),
+            lease_status,
+            metadata_cache,
+            authorizer: Arc::clone(&authorizer),
             shares: Shares::new(&limits, metrics.auth.shares_reached.clone()),
             metrics: metrics.clone(),
             random,
@@ -244,7 +245,7 @@ impl Core {
             open: OpenConnections::new(&limits),
             limits,
             tls: shared.config.links.tls.clone(),
-            gate,
+            authorizer,
             metrics,
             closing: server.token(),
             killed: CancellationToken::new(),
@@ -335,7 +336,7 @@ impl Core {
         self.addresses.get(protocol).copied()
     }
 
-    /// What the broker holds for its clients.
+    /// The resources that the broker holds for its clients.
     #[must_use]
     pub fn held(&self) -> Held {
         Held {
@@ -347,8 +348,7 @@ impl Core {
         }
     }
 
-    /// Whether the broker is registered under the lease that it holds, and takes bundles: what a readiness probe asks. False as
-    /// soon as it drains.
+    /// The readiness of the broker: it is registered under its current lease, and accepts bundles. False as soon as it drains.
     #[must_use]
     pub fn ready(&self) -> watch::Receiver<bool> {
         self.handle.shared.ownership.ready()
@@ -359,9 +359,9 @@ impl Core {
         self.handle.shared.tasks.failed().await
     }
 
-    /// Ends the broker. It hands its bundles to other brokers (clients are told where to go, and see no error), then tells the
-    /// remaining streams to go. All of that has until `grace`; then segments are closed cleanly and the lease is given back, so that
-    /// the next owner needs no recovery and no wait.
+    /// Stops the broker gracefully. It hands its bundles to other brokers (clients are redirected, and see no error), then asks the
+    /// remaining streams to reconnect. Both must finish within `grace`. Then it closes its segments cleanly and releases its lease,
+    /// so that the next owner needs no recovery and no wait.
     #[must_use]
     pub fn shutdown(self, grace: Duration) -> BoxFuture<'static, ()> {
         Box::pin(async move {
@@ -374,7 +374,7 @@ impl Core {
             self.lease.end().await;
             self.server.shutdown(STOP_GRACE).await; // connections end once their last answers are out
             self.listeners.killed.cancel();
-            shared.gate.write_repeats().await;
+            shared.authorizer.write_repeats().await;
             shared.tasks.abort(); // the tasks that are left only watch
             shared.tasks.idle().await;
             tracing::info!(address = %self.address, "broker stopped");

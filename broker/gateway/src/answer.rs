@@ -1,4 +1,4 @@
-//! Answers: JSON, or an error that says what the caller may do next.
+//! HTTP responses: JSON, or an error that says what the caller can do next.
 
 use axum::{
     Json,
@@ -112,7 +112,7 @@ impl IntoResponse for Refused {
 
 /// For a path that has no such method.
 pub(crate) async fn not_allowed() -> Response {
-    let message = "the path does not have this method; docs/clients/rest.md lists what it has";
+    let message = "this path does not support this method; see docs/clients/rest.md";
     let mut response = Refused::request(message).into_response();
     *response.status_mut() = StatusCode::METHOD_NOT_ALLOWED;
     response
@@ -125,7 +125,7 @@ pub(crate) fn unknown(request: &axum::extract::Request) -> Response {
         return Status::unimplemented("").into_http::<axum::body::Body>();
     }
     let message =
-        format!("{} is no path of the API; docs/clients/rest.md lists them", request.uri().path());
+        format!("{} is not a path of the API; see docs/clients/rest.md", request.uri().path());
     let mut response = Refused::request(message).into_response();
     *response.status_mut() = StatusCode::NOT_FOUND;
     response

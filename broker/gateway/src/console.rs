@@ -1,4 +1,4 @@
-//! The files of the console, which `scripts/console build` makes from `console/`. A release has them in the executable.
+//! Serves the console's files, which `scripts/console build` builds from `console/`. A release embeds them in the executable.
 
 use std::{collections::BTreeMap, io::Write, sync::Arc};
 
@@ -31,7 +31,7 @@ const HOME: &str = "/console/";
 #[folder = "console/"]
 struct Files;
 
-/// What the page must know before anybody is logged in.
+/// The settings that the page needs before a user has logged in.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct ConsoleConfig {
     pub(crate) mode: String,

@@ -28,7 +28,7 @@ pub(crate) async fn bounded(State(bytes_max): State<usize>, call: Request, next:
     let body = match timeout(BODY_DEADLINE, to_bytes(body, PREFIX_BYTES + bytes_max)).await {
         Ok(Ok(body)) => body,
         Ok(Err(_)) => {
-            let words = format!("the call has more than {bytes_max} bytes, or broke off");
+            let words = format!("the call has more than {bytes_max} bytes, or was cut off");
             return refused(Reason::MessageTooLarge, words);
         }
         Err(_) => {
@@ -42,7 +42,7 @@ pub(crate) async fn bounded(State(bytes_max): State<usize>, call: Request, next:
         None => (0, &[][..]),
     };
     if message.len() > length {
-        return refused(Reason::InvalidRequest, "a call has one request".to_owned());
+        return refused(Reason::InvalidRequest, "a call must have exactly one request".to_owned());
     }
     if count_fields(message, nested) > FIELDS_MAX {
         let words = format!("the call has more than {FIELDS_MAX} messages, ids and headers");

@@ -1,4 +1,4 @@
-//! Checks a request before it is parsed: not from a foreign page, not too large, its body there in time.
+//! Checks a request before it is parsed: its origin, its size, and that its body arrives in time.
 
 use std::time::Duration;
 
@@ -46,7 +46,7 @@ pub(crate) async fn take(gateway: &Gateway, request: Request) -> Result<Taken, R
         Some(_) => return Err(too_large(body_bytes_max)),
     };
     let Some(mut held) = gateway.bodies.try_acquire(announced.max(1)) else {
-        return Err(Refused::new(Reason::Busy, "too many request bodies are on their way"));
+        return Err(Refused::new(Reason::Busy, "too many request bodies are in flight; try again"));
     };
     let read = axum::body::to_bytes(body, body_bytes_max);
     let body = match timeout(BODY_DEADLINE, read).await {
@@ -62,6 +62,6 @@ pub(crate) async fn take(gateway: &Gateway, request: Request) -> Result<Taken, R
 }
 
 fn too_large(body_bytes_max: usize) -> Refused {
-    let message = format!("the body has more than {body_bytes_max} bytes, or broke off");
+    let message = format!("the body has more than {body_bytes_max} bytes, or was cut off");
     Refused::new(Reason::MessageTooLarge, message)
 }

@@ -31,7 +31,7 @@ pub(crate) fn put(
 ) -> Result<(), Refused> {
     let Some(field) = of.get_field_by_name(name) else {
         let known: Vec<_> = of.fields().map(|field| field.name().to_owned()).collect();
-        let message = format!("{name:?} is no field here; known: {}", known.join(", "));
+        let message = format!("{name:?} is not a known field; known: {}", known.join(", "));
         return Err(Refused::request(message));
     };
     let value = match field.kind() {
@@ -54,10 +54,10 @@ pub(crate) fn read<M: Message + Default>(
 ) -> Result<M, Refused> {
     let name = of.name().to_owned();
     let dynamic = DynamicMessage::deserialize(of, Value::Object(fields))
-        .map_err(|error| Refused::request(format!("the request is no {name}: {error}")))?;
+        .map_err(|error| Refused::request(format!("the request is not a valid {name}: {error}")))?;
     dynamic
         .transcode_to()
-        .map_err(|error| Refused::request(format!("the request is no {name}: {error}")))
+        .map_err(|error| Refused::request(format!("the request is not a valid {name}: {error}")))
 }
 
 /// An answer as JSON, fields without a value included.
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_field_or_no_number_is_named() {
+    fn an_unknown_field_or_an_invalid_number_is_named_in_the_error() {
         let of = descriptor("geminga.admin.v1.CreateTopicRequest");
         for wrong in [
             json!({"nam": "x"}),

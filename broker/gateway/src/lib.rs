@@ -4,10 +4,9 @@
 //! request ─► guard.rs  who, size, time ─► json.rs  path + query + body = one request message ─► a method of Session
 //!            answer.rs ◄─ JSON, or an error with reason, advice and HTTP status ◄────────────────┘
 //! ```
-//! `resources.rs` is one table of paths, each of them one unary call. Messages have modules of their own
-//! (`messages.rs`, `record.rs`, `events/`), since JSON cannot express a batch, and users' values are kept as they were written
-//! (`written.rs`). The gateway promises what the calls promise and nothing more. It knows the API only: no topic, segment or
-//! owner.
+//! `resources.rs` is a table of paths, each mapped to one unary call. Messages have modules of their own (`messages.rs`,
+//! `record.rs`, `events/`), since JSON cannot express a batch, and users' values are kept as they were written (`written.rs`). The
+//! gateway gives exactly the guarantees of those calls. It knows only the API, and no topic, segment or owner.
 //!
 //! `console.rs` serves the console's files.
 

@@ -90,7 +90,7 @@ impl How {
                 "deliver_at_ms" => how.deliver_at_ms = Some(number()?),
                 _ => {
                     let known = "segment, producer_name, sequence, key, key_base64, deliver_at_ms";
-                    let message = format!("{name:?} is no parameter here; known: {known}");
+                    let message = format!("{name:?} is not a known parameter; known: {known}");
                     return Err(Refused::request(message));
                 }
             }

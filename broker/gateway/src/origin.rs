@@ -1,9 +1,9 @@
-//! Keeps pages in a browser from a broker that the browser can reach. Pages are told from programs by headers that a browser adds
-//! and a script cannot remove.
+//! Blocks foreign web pages from using a broker that their browser can reach. Browsers are recognized by headers that they add and
+//! that a script cannot remove.
 //!
-//! A page that asks a server of another site sends its own `Origin`. It may also let its own name lead to the broker's address
-//! (DNS rebinding): then `Origin` and `Host` agree, on a name that this server does not know. So browsers are answered under
-//! known names only. Programs that send no `Origin` may use any name.
+//! A page that calls another site's server sends its own `Origin`. It may also point its own host name at the broker's address (DNS
+//! rebinding); then `Origin` and `Host` agree, on a name that this server does not know. So browsers are answered only under known
+//! names. Programs that send no `Origin` may use any name.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -65,7 +65,7 @@ pub(crate) fn allowed(parts: &Parts, known: &Hosts) -> Result<(), Refused> {
     }
     if by_a_browser(parts) && !known.know(host) {
         return refused(format!(
-            "a browser asks for {host:?}, a name that this server does not know; broker.http_hosts lists those it has"
+            "a browser asks for {host:?}, a name that this server does not know; add it to broker.http_hosts"
         ));
     }
     Ok(())

@@ -21,7 +21,7 @@ pub(crate) fn decode(text: &[u8]) -> Result<String, Wrong> {
             rest = behind;
         }
     }
-    String::from_utf8(bytes).map_err(|_| Wrong::new("the bytes are no UTF-8 text"))
+    String::from_utf8(bytes).map_err(|_| Wrong::new("the bytes are not valid UTF-8"))
 }
 
 fn pair(high: u8, low: u8) -> Option<u8> {

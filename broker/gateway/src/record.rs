@@ -1,7 +1,7 @@
 //! A message as JSON, in both directions, in the same form as in the CLI: what was read can be published again as it is.
 //!
-//! Fields with `_base64` in their name hold bytes that are no text. A null value is not an empty one. `more_headers` holds, in
-//! order, headers whose name comes again or whose value is no text.
+//! Fields with `_base64` in their name hold bytes that are not text. A null value differs from an empty one. `more_headers` holds,
+//! in order, headers whose name repeats or whose value is not text.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_message_is_refused_by_the_name_of_the_field() {
+    fn an_invalid_message_is_refused_with_the_name_of_the_field() {
         for (body, name) in [
             (r#"{"valu":"x"}"#, "\"valu\""),
             (r#"{"value":"x","value_base64":"AA=="}"#, "value_base64"),
@@ -232,7 +232,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_a_read_gives_can_be_published_again_as_it_is(
+        fn a_message_that_was_read_can_be_published_again_unchanged(
             key in prop::option::of(bytes()),
             value in prop::option::of(bytes()),
             headers in prop::collection::btree_map(any::<String>(), any::<String>(), 0..3),

@@ -15,7 +15,7 @@ use serde_json::value::RawValue;
 /// Most fields of an object, and elements of a list without another limit: otherwise a small body could take much memory.
 pub(crate) const FIELDS_MAX: usize = 10_000;
 
-/// What is wrong with a request, and where in it.
+/// An error in a request, with its location.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Wrong(String);
 
@@ -52,14 +52,14 @@ pub(crate) fn body<'a>(headers: &HeaderMap, body: &'a [u8]) -> Result<&'a RawVal
     if let Some(encoding) = headers.get(CONTENT_ENCODING)
         && !encoding.as_bytes().eq_ignore_ascii_case(b"identity")
     {
-        return Err(Wrong::new("content-encoding: JSON is only read as it is, uncompressed"));
+        return Err(Wrong::new("content-encoding: compressed JSON is not supported"));
     }
     if body.starts_with(b"\xff\xfe") || body.starts_with(b"\xfe\xff") {
-        return Err(Wrong::new("the body is UTF-16; JSON is sent as UTF-8"));
+        return Err(Wrong::new("the body is UTF-16; send JSON as UTF-8"));
     }
     let text = body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(body);
     serde_json::from_slice(text)
-        .map_err(|error| Wrong::new(format!("the body is no JSON: {error}")))
+        .map_err(|error| Wrong::new(format!("the body is not valid JSON: {error}")))
 }
 
 /// Parses a value.
@@ -124,7 +124,7 @@ impl<'a> Fields<'a> {
     /// The first field that nobody took.
     pub(crate) fn end(self, known: &str) -> Result<(), Wrong> {
         match self.0.into_keys().next() {
-            Some(name) => Err(Wrong::new(format!("{name:?} is no field here; known: {known}"))),
+            Some(name) => Err(Wrong::new(format!("{name:?} is not a known field; known: {known}"))),
             None => Ok(()),
         }
     }
@@ -142,7 +142,7 @@ impl<'a> IntoIterator for Fields<'a> {
 /// The bytes of a base64 text.
 pub(crate) fn base64(text: &str) -> Result<Bytes, Wrong> {
     let decoded = STANDARD.decode(text);
-    decoded.map(Bytes::from).map_err(|error| Wrong::new(format!("no base64: {error}")))
+    decoded.map(Bytes::from).map_err(|error| Wrong::new(format!("invalid base64: {error}")))
 }
 
 impl<'de: 'a, 'a> Deserialize<'de> for Fields<'a> {
@@ -164,10 +164,12 @@ impl<'de> Visitor<'de> for Object {
         let mut fields = BTreeMap::new();
         while let Some((name, value)) = from.next_entry::<String, &RawValue>()? {
             if fields.contains_key(&name) {
-                return Err(M::Error::custom(format!("{name:?} is there twice")));
+                return Err(M::Error::custom(format!("{name:?} occurs twice")));
             }
             if fields.len() == FIELDS_MAX {
-                return Err(M::Error::custom(format!("an object has at most {FIELDS_MAX} fields")));
+                return Err(M::Error::custom(format!(
+                    "an object may have at most {FIELDS_MAX} fields"
+                )));
             }
             fields.insert(name, value);
         }
@@ -224,12 +226,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn an_error_names_the_invalid_part() {
         for (body, what) in [
             ("[]", "an object"),
-            ("{", "no JSON"),
-            ("{} {}", "no JSON"),
-            (r#"{"a":1,"a":2}"#, r#""a" is there twice"#),
+            ("{", "not valid JSON"),
+            ("{} {}", "not valid JSON"),
+            (r#"{"a":1,"a":2}"#, r#""a" occurs twice"#),
         ] {
             let wrong = fields(body).expect_err(body).to_string();
             assert!(wrong.contains(what), "{body}: {wrong}");

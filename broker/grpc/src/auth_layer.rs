@@ -71,7 +71,7 @@ async fn authenticate(http: PlainHttp, request: &mut Request<Body>) -> Result<()
         return Ok(());
     }
     let accepted = request.extensions_mut().remove::<Accepted>();
-    let accepted = accepted.ok_or_else(|| Refusal::internal("a request came on no connection"))?;
+    let accepted = accepted.ok_or_else(|| Refusal::internal("a request has no connection"))?;
     // A connection that is refused for being plain text gets no public page either: the page would ask for a token.
     if (http.is_public)(request.uri().path()) && !accepted.lacks_tls() {
         return Ok(());

@@ -1,5 +1,5 @@
-//! Gives a typed reason to what tonic refuses by itself before a handler runs: a unary request over its frame limit, or
-//! with bytes that are no such request.
+//! Adds a typed reason to the errors that tonic returns before a handler runs: a unary request that exceeds its frame limit, or
+//! that cannot be decoded.
 
 use std::{
     future::Future,

@@ -1,4 +1,4 @@
-//! One batch of a Kafka producer goes into a segment of this broker, as it came.
+//! Appends one batch of a Kafka producer, unchanged, to a segment of this broker.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},
@@ -88,7 +88,10 @@ fn not_sent(refusal: Refusal, now_ms: u64) -> Failure {
         return refusal.into();
     }
     if LOGGED_PERIOD.swap(now_ms / LOG_EVERY_MS, Relaxed) != now_ms / LOG_EVERY_MS {
-        tracing::warn!(why = refusal.message, "a Kafka producer's keys are refused");
+        tracing::warn!(
+            why = refusal.message,
+            "refused a Kafka producer's batch because of its keys"
+        );
     }
     Failure::new(Code::INVALID_RECORD, refusal.message)
 }
@@ -104,7 +107,7 @@ fn not_stored(refusal: Refusal) -> Failure {
         }
         Reason::ProducerExpired => Failure::new(
             Code::NOT_ENOUGH_REPLICAS,
-            "the partition remembers as many producers as it may",
+            "the partition is at its limit of tracked producers",
         ),
         _ => refusal.into(),
     }

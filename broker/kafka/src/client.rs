@@ -17,12 +17,12 @@ use geminga_core::{ReadableTopic, Refusal, Session, Topic};
 const ALIAS_PREFIX: &str = "__dlq.";
 const ALIAS_TILDE: &str = "..";
 
-/// A client that has logged in, or for whom another broker asks.
+/// A client that has logged in, or on whose behalf another broker relays.
 #[derive(Clone)]
 pub(super) struct Client {
     pub(super) kafka: Arc<Kafka>,
     pub(super) session: Session,
-    /// Where its short names lie.
+    /// The namespace of its short topic names.
     pub(super) namespace: NamespaceName,
     /// The share session of its connection.
     pub(super) share: super::share::Slot,

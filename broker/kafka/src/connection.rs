@@ -22,7 +22,7 @@ use tracing::Instrument;
 
 use super::{
     Kafka,
-    frames::{Beginning, Room, unreadable},
+    frames::{Beginning, Reservation, unreadable},
     login::Login,
     produce::Producing,
     requests::{self, Answer},
@@ -33,14 +33,14 @@ use geminga_core::Accepted;
 const IN_FLIGHT_MAX: usize = 128;
 /// As Kafka's `connections.max.idle.ms`; Java's clients hang up a minute before.
 const IDLE_MAX: Duration = Duration::from_secs(600);
-/// Time for what a client asked before it hung up: a last commit, batches that want no answer.
+/// The time to finish a client's requests after it has disconnected: a last commit, or batches that need no answer.
 const LINGER_MAX: Duration = Duration::from_secs(5);
 
 /// A request that waits for its turn. Without an answer nothing is written; an error ends the connection.
 struct Waiting {
     header: RequestHeader,
     answer: BoxFuture<'static, io::Result<Option<Answer>>>,
-    _room: Option<Room>,
+    _reservation: Option<Reservation>,
 }
 
 pub(super) async fn serve(
@@ -78,7 +78,7 @@ pub(super) async fn serve(
     metrics.connections.dec();
 }
 
-/// Kafka's clients say no more than "disconnected", so the reason is here.
+/// Kafka clients report only "disconnected", so the reason is logged here.
 fn log(ended: io::Result<()>) {
     match ended {
         Err(error)
@@ -87,7 +87,7 @@ fn log(ended: io::Result<()>) {
                 io::ErrorKind::InvalidData | io::ErrorKind::PermissionDenied
             ) =>
         {
-            tracing::info!(%error, "the connection of a Kafka client is ended");
+            tracing::info!(%error, "closed the connection of a Kafka client");
         }
         Err(error) => tracing::debug!(%error, "the connection of a Kafka client has ended"),
         Ok(()) => {}
@@ -98,7 +98,7 @@ async fn write(
     mut to: impl AsyncWrite + Unpin,
     mut waiting: mpsc::Receiver<Waiting>,
 ) -> io::Result<()> {
-    while let Some(Waiting { header, answer, _room }) = waiting.recv().await {
+    while let Some(Waiting { header, answer, _reservation }) = waiting.recv().await {
         let Some(Answer { body, held }) = answer.await? else { continue };
         to.write_all_buf(&mut header.answer(body)).await?;
         to.flush().await?;
@@ -125,25 +125,27 @@ impl Reading {
             };
             let beginning = beginning?;
             self.login.check_tls()?;
-            let room = match beginning.is_greeting() {
+            let reservation = match beginning.is_greeting() {
                 true => None,
                 false => {
                     let client = self.login.client().await?;
                     self.producing.pause(client, beginning.is_produce()).await;
-                    Some(beginning.room(client).await?)
+                    Some(beginning.reservation(client).await?)
                 }
             };
             let frame = beginning.rest(&mut from).await?;
             let (header, body) = RequestHeader::split(frame)
                 .map_err(|why| unreadable(format!("a request has no header: {why}")))?;
             let (answer, goes_on) = self.begin(&header, body).await?;
-            if queue.send(Waiting { header, answer, _room: room }).await.is_err() || !goes_on {
+            if queue.send(Waiting { header, answer, _reservation: reservation }).await.is_err()
+                || !goes_on
+            {
                 return Ok(());
             }
         }
     }
 
-    /// What answers a request in its turn, and whether more may follow.
+    /// Starts a request. Returns its pending response, and whether more requests may follow.
     async fn begin(
         &mut self,
         header: &RequestHeader,
@@ -160,7 +162,7 @@ impl Reading {
                     now(kind.encode(&versions(Code::UNSUPPORTED_VERSION), 0), Code::NONE)
                 }
                 kind => Err(unreadable(format!(
-                    "{:?} asks for version {version} of {}, which is not answered",
+                    "{:?} asks for version {version} of {}, which is not supported",
                     header.client_id,
                     kind.map_or("a request", Kind::name)
                 ))),

@@ -1,5 +1,5 @@
-//! A refusal in Kafka's terms. Its clients decide by the code alone whether they try again, and each kind of request has its own few codes
-//! that all of them understand.
+//! Maps refusals to Kafka's error codes. Kafka clients decide whether to retry by the code alone, and each request type has its own
+//! few codes that all clients understand.
 
 use geminga_kafka_protocol::Code;
 use geminga_proto::reason::{Reason, Retry};

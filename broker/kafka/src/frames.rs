@@ -1,4 +1,5 @@
-//! Requests from a connection's bytes. A length is believed only within a bound, a budget and a deadline (S4, S6).
+//! Reads request frames from a connection. A declared length is accepted only within a limit, a memory budget and a deadline (S4,
+//! S6).
 
 use std::{io, time::Duration};
 
@@ -22,18 +23,18 @@ pub(super) const CALL_BYTES_MAX: usize = 8 << 20;
 /// A request that has begun brings so many bytes in so much time, or ends its connection.
 const STEP_BYTES: usize = 256 << 10;
 const STEP_MAX: Duration = Duration::from_secs(10);
-/// Time that a request waits for room.
-const ROOM_MAX: Duration = Duration::from_secs(60);
+/// The longest time that a request waits for memory.
+const RESERVATION_WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// How a request begins.
+/// The first bytes of a request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Beginning {
     bytes: usize,
     key: i16,
 }
 
-/// What a request holds of the budgets until it is answered.
-pub(super) struct Room {
+/// The share of the budgets that a request holds until it is answered.
+pub(super) struct Reservation {
     _of_caller: RequestBytes,
     _of_all: Option<Permit>,
 }
@@ -50,7 +51,7 @@ impl Beginning {
                 Err(unreadable("the client speaks TLS, and this broker has no certificate"))
             }
             _ if Kind::of(key).is_none() => {
-                Err(unreadable(format!("requests with the key {key} are not answered here")))
+                Err(unreadable(format!("requests with the API key {key} are not supported")))
             }
             _ => Ok(Self { bytes, key }),
         }
@@ -83,9 +84,9 @@ impl Beginning {
         }
     }
 
-    /// Waits for room. Small requests take none of the broker's, so that heartbeats never wait behind batches, and the
-    /// largest have a budget of their own: it is taken before their bytes come.
-    pub(super) async fn room(self, client: &Client) -> io::Result<Room> {
+    /// Waits for memory. Small requests use none of the broker's budget, so that heartbeats never wait behind batches. The largest
+    /// have a budget of their own, which is reserved before their bytes arrive.
+    pub(super) async fn reservation(self, client: &Client) -> io::Result<Reservation> {
         self.check()?;
         let (bytes, session) = (self.bytes as u64, &client.session);
         let (budget, needs) = match self.bytes {
@@ -98,12 +99,12 @@ impl Beginning {
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
         }
         let take = async {
-            Room {
+            Reservation {
                 _of_caller: session.reserve_request(bytes, self.is_produce()).await,
                 _of_all: OptionFuture::from(budget.map(|budget| budget.acquire(bytes))).await,
             }
         };
-        Ok(timeout(ROOM_MAX, take).await?)
+        Ok(timeout(RESERVATION_WAIT_MAX, take).await?)
     }
 
     /// The request, from its key on.

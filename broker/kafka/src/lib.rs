@@ -1,4 +1,4 @@
-//! The listener for Kafka clients: their requests, on the segments and subscriptions that there are (docs/clients/kafka.md).
+//! The Kafka server: serves Kafka clients from Geminga's segments and subscriptions (docs/clients/kafka.md).
 //!
 //! ```text
 //! connection ─► login ─► requests ─► produce ─► append ─► Session::publisher
@@ -47,7 +47,7 @@ use geminga_core::{
 /// Partitions or topics of one request that are worked on at the same time.
 const AT_ONCE: usize = 32;
 
-/// What all Kafka clients of a broker share.
+/// The state that all Kafka clients of a broker share.
 pub struct Kafka {
     core: CoreHandle,
     brokers: Brokers,

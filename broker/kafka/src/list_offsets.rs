@@ -102,7 +102,7 @@ async fn find(
         MAX_TIMESTAMP => TimestampSought::Largest,
         time @ 0.. => TimestampSought::AtLeast(time),
         other => {
-            let message = format!("timestamp {other} stands for nothing");
+            let message = format!("timestamp {other} has no known meaning");
             return Err(Failure::new(Code::UNSUPPORTED_VERSION, message));
         }
     };

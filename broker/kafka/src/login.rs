@@ -44,7 +44,9 @@ impl Login {
     /// The client of the next request. Kafka has no answer for invalid credentials: the connection ends.
     pub(super) async fn client(&mut self) -> io::Result<&Client> {
         if self.exchange.is_some() {
-            return Err(refused(&unauthenticated("a request came in the middle of SASL")));
+            return Err(refused(&unauthenticated(
+                "a request arrived in the middle of the SASL exchange",
+            )));
         }
         let client = match self.client.take() {
             Some(client) => client,
@@ -119,7 +121,7 @@ impl Login {
 
     async fn step(&mut self, bytes: &[u8]) -> Result<Bytes, Refusal> {
         let mut exchange =
-            self.exchange.take().ok_or_else(|| unauthenticated("SaslHandshake comes first"))?;
+            self.exchange.take().ok_or_else(|| unauthenticated("SaslHandshake must come first"))?;
         match exchange.step(bytes)? {
             SaslStep::Challenge(challenge) => {
                 self.exchange = Some(exchange);
@@ -132,7 +134,7 @@ impl Login {
                 };
                 if self.client.as_ref().is_some_and(|before| who(before) != who(&client)) {
                     return Err(unauthenticated(
-                        "a connection keeps its principal and its namespace",
+                        "re-authentication cannot change the principal or the namespace",
                     ));
                 }
                 self.client = Some(client);

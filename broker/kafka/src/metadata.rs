@@ -1,4 +1,4 @@
-//! Where things are: brokers, the leaders of partitions, the coordinators of groups.
+//! Cluster metadata: brokers, partition leaders and group coordinators.
 
 use geminga_kafka_protocol::{
     Code,

@@ -43,31 +43,35 @@ impl KafkaMetrics {
         );
         registry.register(
             name("errors"),
-            "Errors told to Kafka clients, by Kafka's name for the code",
+            "Errors returned to Kafka clients, by Kafka error name",
             self.errors.clone(),
         );
         let _at_zero = self.requests.get_or_create(&OfKind { kind: Kind::Produce.name() });
         let _at_zero =
             self.errors.get_or_create(&OfCode { code: Code::UNKNOWN_SERVER_ERROR.name() });
         for (of, help, gauge) in [
-            ("connections", "Connections of Kafka clients open now", &self.connections),
+            ("connections", "Open Kafka client connections", &self.connections),
             ("groups", "Kafka groups with members that this broker coordinates", &self.groups),
-            ("members", "Members of these groups", &self.members),
-            ("share_sessions", "Sessions of share group members open now", &self.share_sessions),
+            ("members", "Members of the Kafka groups that this broker coordinates", &self.members),
+            ("share_sessions", "Open share sessions", &self.share_sessions),
         ] {
             registry.register(name(of), help, gauge.clone());
         }
         for (of, help, counter) in [
-            ("rebalances", "Generations that these groups began", &self.rebalances),
+            (
+                "rebalances",
+                "Rebalances of the Kafka groups that this broker coordinates",
+                &self.rebalances,
+            ),
             (
                 "groups_loaded",
-                "Kafka groups that continued here with their members after a restart or a move",
+                "Kafka groups restored with their members after a restart or a coordinator change",
                 &self.groups_loaded,
             ),
             ("group_writes", "Writes of Kafka groups to the metadata store", &self.group_writes),
             (
                 "group_writes_without_members",
-                "Writes that left out the members of a large Kafka group: a move would rebalance it",
+                "Writes of a Kafka group too large to store its members; a coordinator change would rebalance it",
                 &self.groups_stored_without_members,
             ),
             (

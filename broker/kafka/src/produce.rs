@@ -1,4 +1,4 @@
-//! Produce: the batches of a connection are handed over in their order, here or to their owners, and awaited later.
+//! Produce. A connection's batches are handed over in order, locally or to their owners, and their receipts are awaited later.
 
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
@@ -45,7 +45,7 @@ const THROTTLE_REMEMBERED: Duration = Duration::from_secs(1);
 type Numbers = (u64, u16, u32);
 type Unanswered = BTreeMap<(String, i32), (Numbers, Instant)>;
 
-/// What a connection knows of its batches.
+/// A connection's state for producing.
 #[derive(Default)]
 pub(super) struct Producing {
     /// By topic and partition, the oldest batch of an idempotent producer that has no receipt. A segment takes any sequence from a
@@ -215,9 +215,9 @@ fn throttle(until: &Mutex<Option<Instant>>, pause: Duration) {
 
 fn check(request: &ProduceRequest, version: i16) -> Result<(), Failure> {
     if version < VERSION_MIN {
-        Err(Failure::new(Code::UNSUPPORTED_VERSION, "Produce is answered from version 3 on"))
+        Err(Failure::new(Code::UNSUPPORTED_VERSION, "Produce is supported from version 3 on"))
     } else if !(-1..=1).contains(&request.acks) {
-        Err(Failure::new(Code::INVALID_REQUIRED_ACKS, "acks is 0, 1 or all"))
+        Err(Failure::new(Code::INVALID_REQUIRED_ACKS, "acks must be 0, 1 or all"))
     } else if request.transactional_id.is_some() {
         Err(no_transactions())
     } else {

@@ -1,4 +1,4 @@
-//! Every request that is answered in its turn, by its kind: from a client, or from a broker that asks for one.
+//! Dispatches requests by type, whether they come from a client or from a relaying broker.
 
 use bytes::Bytes;
 use futures::future::BoxFuture;

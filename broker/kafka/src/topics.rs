@@ -1,4 +1,4 @@
-//! Topics are made, grown, cut and deleted, as the native calls do it.
+//! Creates and deletes topics, adds partitions and deletes records, in the same way as the native calls.
 
 use std::collections::BTreeMap;
 
@@ -86,14 +86,14 @@ pub(super) async fn create(client: &Client, request: CreateTopicsRequest) -> Cre
 fn check_partitions(client: &Client, count: i32) -> Result<u32, Failure> {
     let segments = u32::try_from(count).ok().filter(|count| *count > 0);
     let segments = segments.ok_or_else(|| {
-        Failure::new(Code::INVALID_PARTITIONS, "a topic has at least one partition")
+        Failure::new(Code::INVALID_PARTITIONS, "a topic must have at least one partition")
     })?;
     let most = client.session.config().limits.segments_max;
     match segments > most {
         true => Err(Failure::new(
             Code::POLICY_VIOLATION,
             format!(
-                "a topic has at most {most} partitions, not {segments}; see kafka.partitions_max"
+                "a topic may have at most {most} partitions, not {segments}; see kafka.partitions_max"
             ),
         )),
         false => Ok(segments),
@@ -121,7 +121,7 @@ async fn create_one(
     if !(1..=REPLICATION_FACTOR_MAX).contains(&replication_factor) {
         return Err(Failure::new(
             Code::INVALID_REPLICATION_FACTOR,
-            format!("the replication factor is 1 to {REPLICATION_FACTOR_MAX}, or -1"),
+            format!("the replication factor must be 1 to {REPLICATION_FACTOR_MAX}, or -1"),
         ));
     }
     let exists = || {
@@ -226,13 +226,13 @@ async fn grow_one(
     if segments as usize <= has {
         return Err(Failure::new(
             Code::INVALID_PARTITIONS,
-            format!("the topic has {has} partitions already, and can only gain some"),
+            format!("the topic has {has} partitions already, and the number can only be increased"),
         ));
     }
     if asked.assignments.as_ref().is_some_and(|new| new.len() != segments as usize - has) {
         return Err(Failure::new(
             Code::INVALID_REPLICA_ASSIGNMENT,
-            "there is one assignment for each new partition, or none",
+            "give one assignment for each new partition, or none",
         ));
     }
     topic

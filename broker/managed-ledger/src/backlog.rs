@@ -1,4 +1,5 @@
-//! How much of a segment a subscription has not settled yet: messages exactly; bytes and age by the counts of ledgers. Pure.
+//! A subscription's backlog on a segment: the exact number of messages, with bytes and age estimated from the counts of ledgers.
+//! Pure.
 
 use geminga_proto::ids::Offset;
 
@@ -33,7 +34,7 @@ pub(crate) fn estimate(list: &List, open: &Counts, from: Offset) -> Backlog {
     estimate_without(list, open, from, |_, _| (0, 0))
 }
 
-/// As [`estimate`]. `left_out` gives the messages and the bytes of a half-open run of offsets that do not count.
+/// Like [`estimate`]. `left_out` returns the messages and bytes to exclude from a half-open run of offsets.
 pub(crate) fn estimate_without(
     list: &List,
     open: &Counts,
@@ -82,10 +83,10 @@ mod tests {
     fn a_backlog_is_what_lies_behind_the_offset_in_closed_and_open_ledgers() {
         let mut list = List::empty();
         for (id, counts) in [(1, counts(10, 1_000, 2_000)), (2, counts(10, 3_000, 4_000))] {
-            list.open(Log::Data, LedgerId(id)).expect("room");
+            list.open(Log::Data, LedgerId(id)).expect("capacity");
             list.close(LedgerId(id), counts);
         }
-        list.open(Log::Data, LedgerId(3)).expect("room");
+        list.open(Log::Data, LedgerId(3)).expect("capacity");
         let open = counts(4, 5_000, 6_000);
         let at = |offset| estimate(&list, &open, Offset(offset));
         let all = Backlog { messages: 24, bytes: 2_400, oldest_publish_ms: Some(1_000) };

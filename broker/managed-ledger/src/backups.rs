@@ -74,7 +74,7 @@ impl Packed {
         }
     }
 
-    /// How many keys it has so far.
+    /// The number of keys so far.
     #[must_use]
     pub fn keys(&self) -> u64 {
         self.reader.keys()
@@ -100,18 +100,18 @@ pub struct BackupFile {
     pub written_ms: u64,
 }
 
-/// What was written.
+/// A summary of the written backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Written {
     pub bytes: u64,
     pub keys: u64,
 }
 
-/// Where a cluster's backups lie. Clones share it.
+/// The storage location of a cluster's backups. Clones share it.
 #[derive(Clone, Debug)]
 pub struct BackupStorage {
     cold: ColdStorage,
-    /// What errors put in front of an object's name.
+    /// The prefix of object names in error messages.
     url: String,
 }
 
@@ -154,7 +154,7 @@ impl BackupStorage {
         }
     }
 
-    /// What a backup of this revision is called.
+    /// The name of a backup of this revision.
     #[must_use]
     pub fn name(generation: u8, revision: Revision) -> String {
         format!("{generation:02x}-{:016x}", revision.0)

@@ -1,4 +1,4 @@
-//! The first entry of each ledger says whose it is: bookies can tell then what a lost metadata store knew.
+//! Header entries: the first entry of each ledger identifies it, so that lost metadata can be rebuilt from the bookies.
 
 use bytes::Bytes;
 use geminga_ledger::{Quorum, entry::Payload};
@@ -20,10 +20,10 @@ use crate::{
 
 /// The feature level since which every version reads such entries.
 pub(crate) const BIRTHS_SINCE: u32 = 4;
-/// The feature level since which every version finds ledgers in chapters (M6).
+/// The feature level from which every version finds ledgers in index ledgers (M6).
 pub(crate) const CHAPTERS_SINCE: u32 = 5;
 
-/// What the first entry of any ledger says of it; none if it says nothing.
+/// The identity in the first entry of any ledger; none if that is not a header entry.
 pub(crate) fn read(first: &Payload) -> Option<Birth> {
     let header = entry_header::decode(first).ok().map(|(header, _)| header);
     match header.and_then(|header| header.control).and_then(|control| control.kind) {
@@ -33,9 +33,9 @@ pub(crate) fn read(first: &Payload) -> Option<Birth> {
     }
 }
 
-/// Whose ledgers they are, in full: what differs from one to the next is added to each.
+/// The header fields that a series of ledgers shares. The fields that differ are added for each ledger.
 #[derive(Clone, Debug)]
-pub(crate) struct Family {
+pub(crate) struct Lineage {
     segment: SegmentId,
     /// Of their owner.
     epoch: Epoch,
@@ -43,7 +43,7 @@ pub(crate) struct Family {
     quorum: Quorum,
 }
 
-impl Family {
+impl Lineage {
     pub(crate) fn new(segment: SegmentId, epoch: Epoch, origin: Origin, quorum: Quorum) -> Self {
         Self { segment, epoch, origin, quorum }
     }
@@ -101,7 +101,7 @@ impl Family {
         entry_header::encode(&header, Bytes::new())
     }
 
-    /// The entries of a chapter's ledger: whose it is, and the rows.
+    /// The entries of an index ledger: the header entry and the rows.
     pub(crate) fn chapter(&self, rows: &[Listed]) -> [Payload; 2] {
         let header = EntryHeader {
             base_offset: rows.first().map_or(0, |row| row.base_offset.0),

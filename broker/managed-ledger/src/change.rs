@@ -1,8 +1,9 @@
-//! Changes of the list value (M1, M2, M4): one at a time per segment, each one transaction carrying the list's revision.
+//! Changes of the ledger list (M1, M2, M4). A segment makes one at a time, each as one transaction that compares the list's
+//! revision.
 //!
-//! A transaction whose outcome is unknown is repeated until it is done or conflicts (MD3). After a conflict the new ledger's id
-//! in the list, or the list itself, says whether an earlier try of ours has landed. Until the outcome is known, the owner
-//! acknowledges nothing on the ledgers that the change is about.
+//! A transaction whose outcome is unknown is repeated until it succeeds or conflicts (MD3). After a conflict, the new ledger's id
+//! in the list, or the list itself, shows whether an earlier try has committed. Until the outcome is known, the owner acknowledges
+//! nothing on the affected ledgers.
 
 mod chapters;
 mod commit;
@@ -32,7 +33,7 @@ pub(crate) struct Current {
 /// Why a change did not happen.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum ChangeError {
-    /// The segment is somebody else's (M1), or this process stops while the outcome is unknown: serve nothing more.
+    /// Another owner has the segment (M1), or this process is stopping while the outcome is unknown. Stop serving the segment.
     #[error("{0}")]
     Fenced(String),
     /// Nothing happened, because too few bookies are writable or the store does not answer. The change may be repeated.
@@ -244,8 +245,8 @@ impl Changer {
         self.create(current, Log::Data, |list, id| list.open_view(id, base_offset)).await
     }
 
-    /// Closes a ledger of a view that is being written. If somebody else has closed it, the view is given up, and the segment goes
-    /// on: no message of the log is in such a ledger.
+    /// Closes a ledger of a view that is being written. If another node has closed it, the view is abandoned and the segment
+    /// continues, because such a ledger holds no message of the log.
     pub(crate) async fn close_view(
         &self,
         current: Current,
@@ -254,7 +255,7 @@ impl Changer {
     ) -> Result<Current, ChangeError> {
         let mut list = current.list;
         list.close(sealed.id, counts);
-        let lost = |id| not_now(format!("ledger {id} was closed by somebody else"));
+        let lost = |id| not_now(format!("ledger {id} was closed by another node"));
         Ok(self.commit_close(current.revision, list, sealed, None, lost).await?.0)
     }
 

@@ -26,7 +26,7 @@ pub struct ManagedLedgerConfig {
     pub snapshot_after_bytes: u64,
     /// The deduplication state is written after so many data bytes, so that a load replays no more (DD2).
     pub dedup_snapshot_bytes: u64,
-    /// So many old ledgers go into a chapter of the list at a time (M6).
+    /// The number of old ledgers that go into one index ledger (M6).
     pub chapter_rows: usize,
     /// A segment without appends and settles for so long closes its ledgers (O4); longer where that woke it too often.
     pub idle_after: Duration,
@@ -42,10 +42,10 @@ pub struct ManagedLedgerConfig {
     pub session_idle: Duration,
     /// A producer under the wrapping sequence rule that is not seen for so long is forgotten (DD4).
     pub wrapping_producer_idle: Duration,
-    /// A named producer not seen for so long is forgotten, unless its name belongs to a subscription (DD4): what it sends again
-    /// after that is stored again.
+    /// A named producer that is idle for this long is forgotten, unless its name belongs to a subscription (DD4). Batches that it
+    /// resends after that are stored again.
     pub name_idle: Duration,
-    /// Where there is no room for a new name, one that was idle for so long is forgotten for it.
+    /// If there is no capacity for a new name, a name that was idle for this long is forgotten.
     pub name_idle_min: Duration,
     /// Requests that may wait for a segment's owner task.
     pub commands_max: usize,
@@ -56,31 +56,31 @@ pub struct ManagedLedgerConfig {
     /// Batches behind the tail kept in memory a short while, so that several readers of the same old range ask bookies once,
     /// payload bytes, all segments together. They never push out those at the tail.
     pub catch_up_cache_bytes: u64,
-    /// Read and written by compaction, bytes a second, together with what is published and read meanwhile: compaction takes
-    /// what that leaves, and a sixteenth always.
+    /// The rate of compaction's reads and writes together with concurrent publishing and reading, in bytes per second. Compaction
+    /// gets the remainder, and always a sixteenth.
     pub compaction_bytes_per_s: u64,
     /// Memory for the keys of one round of a compaction, bytes; more keys make more rounds.
     pub compaction_table_bytes: u64,
-    /// A key that was deleted is told of in the compacted view for so long, and at most for twice as long: longer than a
-    /// reader takes for a view.
+    /// The compacted view keeps a deleted key's tombstone for this long, and at most twice as long. This must exceed the time that
+    /// a reader needs for a view.
     pub tombstones_kept: Duration,
     /// Memory of all uploads to cold storage together, bytes; one upload takes about 60 MiB of it.
     pub offload_bytes: u64,
     /// Blocks of offloaded ledgers kept in memory for readers, bytes, all segments together.
     pub object_block_bytes: u64,
-    /// Indexes of objects kept in memory, which say where their blocks lie, bytes, all segments together.
+    /// The memory for cached object indexes, which locate blocks, in bytes over all segments.
     pub object_index_bytes: u64,
     /// Pause after an upload that failed; doubled for each further one, at most 30 s: a healed store is found soon.
     pub offload_retry: Duration,
     /// While the metadata store does not answer: an add without an answer for so long ends the segment (O3).
     pub probe_overdue: Duration,
-    /// The wall clock decides about messages (what is too old expires, is trimmed, is forgotten) once it went steadily for so
-    /// long, and after 24 times that where it was set meanwhile.
+    /// The wall clock is trusted for expiry, trimming and forgetting once it has run steadily for this long, or 24 times as long if
+    /// it was set meanwhile.
     pub clock_proven: Duration,
-    /// How long a load goes on before it answers that it is not ready.
-    pub load_patience: Duration,
-    /// How long an append waits for a ledger to be created.
-    pub create_patience: Duration,
+    /// The timeout after which a load answers that it is not ready.
+    pub load_timeout: Duration,
+    /// The time for which an append waits for a ledger to be created.
+    pub create_timeout: Duration,
 }
 
 impl Default for ManagedLedgerConfig {
@@ -115,8 +115,8 @@ impl Default for ManagedLedgerConfig {
             offload_retry: Duration::from_secs(30),
             probe_overdue: Duration::from_secs(10),
             clock_proven: Duration::from_secs(3600),
-            load_patience: Duration::from_secs(30),
-            create_patience: Duration::from_secs(10),
+            load_timeout: Duration::from_secs(30),
+            create_timeout: Duration::from_secs(10),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! One subscription's cursor: mark-delete, runs, redelivery state, properties; and the records it leaves in the cursor log
 //! (C1, C5).
 //!
-//! Records and snapshots use the same fields: what is applied here is what a later owner applies when it reads them.
+//! Records and snapshots use the same fields, so a later owner that reads them applies exactly what is applied here.
 
 mod mark_delete;
 mod redelivery;
@@ -48,14 +48,14 @@ pub struct Cursor {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CursorError {
     /// A run ends before it starts, or reaches the end of the log; a number, a name or an attempt makes no sense.
-    #[error("an offset is not stored yet, or a run, number or name makes no sense")]
+    #[error("an offset is not stored yet, or a run, number or name is invalid")]
     OutOfRange,
     /// More runs of settled messages than allowed, or more than fit into one record; settle the oldest messages first.
     #[error("the cursor would have more than {limit} runs")]
     TooManyRuns { limit: usize },
 }
 
-/// What a settlement is decided against.
+/// The bounds against which a settlement is checked.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
     /// The first offset kept.
@@ -64,13 +64,13 @@ pub struct Bounds {
     pub end: Offset,
     /// Runs that a cursor may have settled above mark-delete.
     pub holes_max: usize,
-    /// Such runs in records that are on their way.
+    /// The number of such runs in records in flight.
     pub queued_runs: usize,
     /// The largest record of one change, bytes.
     pub record_bytes_max: usize,
-    /// Decisions in records that are on their way.
+    /// The number of decisions in records in flight.
     pub queued_decisions: u64,
-    /// Where the last reset goes that is on its way: a settlement decided now comes after it.
+    /// The target of the last pending reset. A settlement that is decided now comes after it.
     pub reset_to: Option<Offset>,
 }
 
@@ -84,7 +84,7 @@ pub struct Decided {
 }
 
 impl Decided {
-    /// Leases of first deliveries, which are logged only where nothing stands in the way (L2).
+    /// Whether this is a record of first deliveries' leases, which may be dropped (L2).
     #[must_use]
     pub fn is_droppable(&self) -> bool {
         matches!(&self.record, Record::Leased(leased) if !leased.exact)
@@ -124,12 +124,12 @@ impl Cursor {
         self.marks.above()
     }
 
-    /// What is not settled below `offset`: runs, ends exclusive.
+    /// The unsettled runs below `offset`, with exclusive ends.
     pub(crate) fn open_below(&self, offset: Offset) -> impl Iterator<Item = (u64, u64)> + '_ {
         self.marks.open(0, offset.0)
     }
 
-    /// How many messages are not settled; `end` is the first offset not confirmed.
+    /// The number of unsettled messages; `end` is the first unconfirmed offset.
     pub(crate) fn backlog(&self, end: Offset) -> u64 {
         end.0.saturating_sub(self.marks.next()).saturating_sub(self.marks.above().len())
     }
@@ -148,8 +148,8 @@ impl Cursor {
 
     /// The record of a settlement, to be applied once it is durable (C3).
     ///
-    /// Runs are joined before they are counted: filling a hole is always welcome. So is everything that ends an attempt, however
-    /// much of it there is: a subscription that cannot record it is stuck. Who delivers sees to it that there is not too much.
+    /// Runs are merged before they are counted, so filling a hole is always accepted. So is any number of changes that end an
+    /// attempt, because a subscription that cannot record them is stuck. The dispatcher limits their number.
     ///
     /// # Errors
     /// [`CursorError`].
@@ -180,7 +180,7 @@ impl Cursor {
                 for (first, last) in runs {
                     joined.settle(first.0, last.0 + 1);
                 }
-                // A dead letter whose copy is stored must go, wherever it lies.
+                // A dead letter whose copy is stored must be settled, at any offset.
                 let counted =
                     joined.above().iter().filter(|run| !self.redelivery.is_dead(run.0, run.1));
                 let growth = counted.map(|run| 1 - self.marks.joined_by(run.0, run.1) as isize);
@@ -282,8 +282,8 @@ impl Cursor {
         if fits { Ok(decided) } else { Err(CursorError::TooManyRuns { limit: bounds.holes_max }) }
     }
 
-    /// The record of leases that nobody waits for (L2): of stored messages, as far as there is room. None when nothing is left;
-    /// how many runs are in it, and how many had no room.
+    /// The record of leases that is written without waiting (L2), for stored messages and as far as they fit; none if nothing is
+    /// left. Also returns the numbers of runs that were included and that did not fit.
     #[must_use]
     pub fn log_leases(
         &self,
@@ -292,7 +292,7 @@ impl Cursor {
         bounds: &Bounds,
     ) -> (Option<Decided>, usize) {
         let held = self.runs() + self.redelivery.lease_runs() + bounds.queued_runs;
-        let (mut room, mut dropped, mut logged) = (bounds.holes_max.saturating_sub(held), 0, 0);
+        let (mut capacity, mut dropped, mut logged) = (bounds.holes_max.saturating_sub(held), 0, 0);
         let mut kept = Vec::new();
         for lease in leases.iter().filter(|lease| lease.name.len() <= CONSUMER_BYTES_MAX) {
             let ranges =
@@ -301,8 +301,9 @@ impl Cursor {
                 .flat_map(|(first, last)| self.marks.open_within(first.0, last.0 + 1))
                 .map(|(first, end)| (Offset(first), Offset(end - 1)))
                 .collect();
-            let fits = ranges.len().min(room);
-            (room, dropped, logged) = (room - fits, dropped + ranges.len() - fits, logged + fits);
+            let fits = ranges.len().min(capacity);
+            (capacity, dropped, logged) =
+                (capacity - fits, dropped + ranges.len() - fits, logged + fits);
             if fits > 0 {
                 let ranges = ranges[..fits].to_vec();
                 kept.push(redelivery::wire_lease(&LeaseRecord { ranges, ..lease.clone() }));
@@ -327,9 +328,9 @@ impl Cursor {
         self.redelivery.pending_runs()
     }
 
-    /// Applies a record of this cursor. A record of an earlier reset epoch counts for nothing (C2), and numbers that make no sense
-    /// settle nothing. A record of a later epoch tells that a reset was lost to damage: nobody knows where it went, so everything
-    /// kept is delivered again (C4).
+    /// Applies a record of this cursor. A record of an earlier reset epoch is ignored (C2), and invalid numbers settle nothing. A
+    /// record of a later epoch shows that a reset was lost to damage. Its target is unknown, so all retained messages are
+    /// redelivered (C4).
     pub fn apply(&mut self, record: &Record) {
         let epoch = match record {
             Record::Acked(record) => record.reset_epoch,
@@ -495,7 +496,7 @@ impl Cursor {
         }
     }
 
-    /// What callers see; `end` is the first offset not confirmed.
+    /// The cursor as callers see it; `end` is the first unconfirmed offset.
     #[must_use]
     pub fn view(&self, end: Offset) -> CursorView {
         let holes = self.marks.above().iter().map(|(first, end)| (Offset(first), Offset(end - 1)));
@@ -506,7 +507,7 @@ impl Cursor {
         }
     }
 
-    /// Which messages wait for another attempt, and which are with whom.
+    /// The messages that wait for another attempt, and those that each consumer holds.
     #[must_use]
     pub fn redelivery(&self) -> RedeliveryView {
         self.redelivery.view(self.reset_epoch)

@@ -1,10 +1,10 @@
-//! Copies of a segment's cursors beside its objects, for the day when no bookie is left: what was offloaded is there then, and consumers
-//! go on about where they were.
+//! Copies of a segment's cursors, stored beside its objects. If all bookies are lost, the offloaded messages remain, and consumers
+//! resume near their old positions.
 //!
 //! ```text
 //! TOPIC/SEGMENT/cursors/EPOCH-NUMBER
 //! ```
-//! Each has a name of its own, so an owner of before never takes the place of a later one.
+//! Each copy has its own name, so a stale owner never overwrites the copy of a later one.
 
 use bytes::Bytes;
 use geminga_proto::{
@@ -28,7 +28,7 @@ fn folder(segment: SegmentId) -> String {
     format!("{}/cursors", segment_prefix(segment))
 }
 
-/// What the owner of a segment knows of its copies.
+/// The owner's state for the copies of a segment's cursors.
 #[derive(Debug, Default)]
 pub(crate) struct Copies {
     /// Of the last one, and the checksum of what it says.

@@ -21,7 +21,7 @@ const SNAPSHOT_ENTRY_BYTES: usize = 1 << 20;
 /// Producers in one record of a snapshot.
 const DEDUP_PART_PRODUCERS: usize = 1_000;
 
-/// What the log says: every subscription's cursor, and the deduplication state.
+/// The state in the log: every subscription's cursor, and the deduplication state.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct LogState {
     pub(crate) cursors: BTreeMap<SubscriptionId, Cursor>,
@@ -44,7 +44,7 @@ impl LogState {
 /// Why nothing of an entry was applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LogError {
-    /// The entry is damaged, and a snapshot that it may have been part of does not count (C4).
+    /// The entry is damaged, so a snapshot that it may have been part of is invalid (C4).
     #[error("a cursor-log entry is damaged")]
     Damaged,
     /// The entry says something that this version does not know and may not ignore: settled messages would be delivered again, or
@@ -70,7 +70,7 @@ fn decode(entry: &[u8]) -> Result<Vec<Record>, LogError> {
     entry.records.into_iter().map(|record| record.record.ok_or(LogError::Newer)).collect()
 }
 
-/// What the first entry of a ledger says of it, if this is one.
+/// The ledger's identity, if this is its header entry.
 pub(crate) fn birth(entry: &[u8]) -> Option<Birth> {
     match decode(entry).ok()?.into_iter().next()? {
         Record::Birth(birth) => Some(birth),
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_that_did_not_end_does_not_count() {
+    fn an_incomplete_snapshot_is_ignored() {
         let mut large = two_cursors();
         for n in 0..120_000 {
             let hole = Acked { ranges: vec![100 + n * 3, 100 + n * 3], ..Acked::default() };
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_later_version_wrote_is_told_from_damage() {
+    fn data_of_a_later_version_is_distinguished_from_damage() {
         let unknown = [0xfa, 0x01, 0x02, 0x08, 0x07]; // field 31
         let known = CursorRecord { record: Some(Record::Removed(Removed { subscription: 1 })) };
         let mut entry =

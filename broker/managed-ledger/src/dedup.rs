@@ -34,14 +34,14 @@ pub struct Chain {
     pub hi: u64,
 }
 
-/// What is to be done with a batch.
+/// The decision about a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// It follows: append it.
     Accept,
     /// It is stored (DD1); where, if that is still remembered.
     Stored(Option<Offset>),
-    /// The same batch is on its way: wait for its outcome (DD1).
+    /// The same batch is in flight: wait for its outcome (DD1).
     Pending,
     /// It does not follow `pushed` (DD5).
     OutOfSequence { pushed: u64 },
@@ -63,7 +63,7 @@ struct Producer {
     /// [`Window::fence`] when it was admitted.
     admitted: u64,
     stream: u64,
-    /// How many streams of this number are open.
+    /// The count of open streams with this number.
     streams: u32,
     /// The first sequence here of a producer under the wrapping rule.
     first: u64,
@@ -86,9 +86,9 @@ const RECENT_MAX: usize = 64;
 #[derive(Clone, Debug, Default)]
 pub struct Window {
     producers: BTreeMap<ProducerId, Producer>,
-    /// How many times producers were fenced: who was admitted before the last time stays out.
+    /// The number of times that producers were fenced. A producer that was admitted before the last fencing stays locked out.
     fence: u64,
-    /// Who has the segment for itself, and the number of its stream.
+    /// The exclusive producer of the segment, and the number of its stream.
     holder: Option<(ProducerId, u64)>,
 }
 
@@ -113,7 +113,7 @@ impl Window {
             return Verdict::Stored(known.map(|(_, offset)| *offset));
         }
         if chain.lo <= producer.pushed {
-            // Overlaps what is stored or on its way: only the very same batch may come again (DD3).
+            // The batch overlaps stored or pending ones, so only an exact repeat is allowed (DD3).
             let same = producer
                 .pending
                 .iter()
@@ -128,7 +128,7 @@ impl Window {
         Verdict::Accept
     }
 
-    /// The batch just accepted cannot be taken up after all: the window forgets that it came.
+    /// Undoes the acceptance of the last batch, which cannot be appended after all.
     pub fn take_back(&mut self, id: &ProducerId, chain: Chain) {
         let Some(producer) = self.producers.get_mut(id) else { return };
         if producer.pending.pop_back_if(|last| *last == chain).is_some() {
@@ -183,8 +183,8 @@ impl Window {
         producer.remember(id, hi, offset);
     }
 
-    /// A stream of the producer ended, and unless another one is open, nobody is connected: a session may leave some time
-    /// after (DD4), and the segment is nobody's own any more.
+    /// A stream of the producer ended. Unless another one is open, the producer is disconnected: a session may be forgotten some
+    /// time later (DD4), and exclusive access ends.
     pub fn disconnected(&mut self, id: &ProducerId, stream: u64, now_ms: u64) {
         if let Some(producer) = self.producers.get_mut(id).filter(|one| one.stream == stream) {
             producer.streams = producer.streams.saturating_sub(1);
@@ -221,8 +221,8 @@ impl Window {
         idle.map(|(id, _)| id.clone()).collect()
     }
 
-    /// So many names without a stream, those not seen for longest, of those that `may_go`. Not one that was seen in `recently`;
-    /// one that was seen later than that was so under a clock that has been set back, and its age is anything.
+    /// Picks the longest idle names without a stream, among those that `may_go`, up to the given number. Names seen in `recently`
+    /// are excluded. A name that was seen later than that was seen before the clock was set back, so it may have any age.
     #[must_use]
     pub fn longest_idle(
         &self,
@@ -254,12 +254,12 @@ impl Window {
         (before - self.producers.len()) as u64
     }
 
-    /// No snapshot leaves names out, and none that does is on its way: they stay.
+    /// Keeps the names that were about to be forgotten, because no snapshot without them is stored or in flight.
     pub fn keep_leaving(&mut self) {
         self.producers.values_mut().for_each(|producer| producer.leaving = false);
     }
 
-    /// Whether a name is about to be forgotten: who opens it waits for that.
+    /// Whether a name is about to be forgotten. An open of that name waits until it is.
     #[must_use]
     pub fn is_leaving(&self, id: &ProducerId) -> bool {
         self.producers.get(id).is_some_and(|producer| producer.leaving)
@@ -335,7 +335,7 @@ impl Window {
         self.producers.len()
     }
 
-    /// Whether nobody is in it.
+    /// Whether the window has no producers.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.producers.is_empty()

@@ -1,4 +1,4 @@
-//! Deletes a segment with all its ledgers; its objects are the janitor's.
+//! Deletes a segment with all its ledgers. The janitor deletes its objects.
 
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ async fn try_delete(resources: &Arc<Resources>, segment: SegmentId) -> Result<()
     let list_key = keys::segment_list(segment);
     close_views(resources, &taken.list).await?;
     loop {
-        // From the front, so that what is left is a list; a chapter's own ledgers go after it.
+        // Deletes from the front, so that the rest is a valid list. The ledgers in an index ledger are deleted after it.
         let chapter = taken.list.data.iter().position(|listed| listed.chapter.is_some());
         let ledgers = match chapter {
             Some(0) => 1,

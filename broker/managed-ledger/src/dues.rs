@@ -4,7 +4,7 @@
 //! Their offsets are exact. Their times are kept by spans of neighbours, and a span is due when the last of its messages is: late
 //! rather than early.
 //!
-//! The same look at a batch finds whether it is addressed to one subscription ([`Addressed`]).
+//! The same inspection of a batch finds whether it is addressed to one subscription ([`Addressed`]).
 
 use std::collections::BTreeMap;
 
@@ -208,7 +208,7 @@ impl Dues {
                 {
                     return Err(unseen);
                 }
-                // What comes later was published later.
+                // Later messages were published later.
                 return Ok(oldest.into_iter().chain(published_ms(Offset(first))).min());
             };
             oldest = oldest.into_iter().chain((due_ms <= now_ms).then_some(due_ms)).min();

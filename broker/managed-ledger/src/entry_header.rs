@@ -41,14 +41,14 @@ pub enum HeaderError {
 
 /// An entry that would be larger than one may be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("an entry of {bytes} bytes is larger than one may be")]
+#[error("an entry of {bytes} bytes exceeds the maximum entry size")]
 pub struct TooLarge {
     pub bytes: usize,
 }
 
-/// Whether an entry of this header and so many payload bytes can be stored, and what compaction makes of it as well: without
-/// the index, with two lists of runs that take no more than a byte for each message and a few. A payload holds no more messages
-/// than it has room for; one that says otherwise is not looked into.
+/// Whether an entry with this header and this many payload bytes can be stored, and its compacted form too. That form has no index,
+/// and two lists of runs that take at most one byte per message plus a few. A payload holds no more messages than fit in it; one
+/// that declares more is not inspected.
 ///
 /// # Errors
 /// [`TooLarge`].
@@ -67,8 +67,8 @@ pub fn check(header: &EntryHeader, payload_bytes: usize, level: u32) -> Result<(
     if fits { Ok(()) } else { Err(TooLarge { bytes }) }
 }
 
-/// What is kept of a `traceparent`: one of a later version says the same in the known one, without what that version may add
-/// (W3C trace context, 3.2.4). Empty for text that is none.
+/// The stored form of a `traceparent`. A later version is rewritten in the known one, without the fields that it may add (W3C trace
+/// context, 3.2.4). Empty for invalid text.
 #[must_use]
 pub fn traceparent(text: String) -> String {
     match TraceContext::parse(&text) {
@@ -126,7 +126,7 @@ pub fn decode(payload: &Payload) -> Result<(EntryHeader, Bytes), HeaderError> {
         header.traceparent = traceparent(header.traceparent);
     }
     if header.base_offset.checked_add(u64::from(header.count)).is_none() {
-        return Err(fail("has offsets past the end of numbers".to_owned()));
+        return Err(fail("has offsets that overflow".to_owned()));
     }
     Ok((header, bytes.slice(end..)))
 }

@@ -8,16 +8,16 @@ use crate::{list::ListError, newer::Newer};
 /// Why a segment was not loaded.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum LoadError {
-    /// There is no list value: the segment was never made, or is deleted.
+    /// There is no ledger list: the segment was never created, or is deleted.
     #[error("the segment does not exist")]
     NotFound,
-    /// The claim is not the one handed in: somebody else may own the bundle. Claim again first.
+    /// The stored claim differs from the given one, so another broker may own the bundle. Claim it again first.
     #[error("the claim on the segment's bundle is gone")]
     ClaimLost,
     /// Too few bookies or no store right now; load again after a pause.
     #[error("the segment cannot be loaded now: {0}")]
     Unavailable(String),
-    /// What is stored cannot be understood. A human looks.
+    /// The stored data cannot be decoded. An operator must investigate.
     #[error("the segment's stored state is damaged: {0}")]
     Damaged(String),
     /// A later version wrote some of it: a broker of that version loads it.
@@ -69,7 +69,7 @@ pub enum DeleteError {
     /// Too few bookies or no store right now; call again after a pause.
     #[error("the segment cannot be deleted now: {0}")]
     Unavailable(String),
-    /// What is stored cannot be understood. A human looks.
+    /// The stored data cannot be decoded. An operator must investigate.
     #[error("the segment's stored state is damaged: {0}")]
     Damaged(String),
     /// This process is stopping.
@@ -80,27 +80,27 @@ pub enum DeleteError {
 /// Why a producer was not opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProducerError {
-    /// A later stream of this producer was opened (DD5), `last` of all: who goes on opens with a higher number.
+    /// A later stream of this producer was opened (DD5); the latest is `last`. To continue, open with a higher number.
     #[error("a stream with the higher number {last} was opened")]
     StaleStream { last: u64 },
     /// The session to resume is not remembered: what was in flight is of unknown outcome (DD4).
     #[error("the session to resume is not remembered")]
     UnknownSession,
     /// The segment remembers as many producers as it may (DD4), and all of them are connected or belong to subscriptions.
-    #[error("the segment remembers {limit} producers, as many as it may")]
+    #[error("the segment has reached its limit of {limit} remembered producers")]
     TooManyProducers { limit: usize },
-    /// Since the epoch it holds another stream of its name was opened, or another producer fenced it. It is over with this
-    /// producer; who wants to go on all the same opens without an epoch.
+    /// Since the epoch that it holds, another stream of its name was opened or another producer fenced it. This producer is
+    /// finished; to continue anyway, open without an epoch.
     #[error("the producer was fenced; its epoch is {current} by now")]
     StaleEpoch { current: u64 },
     /// Another producer has the segment for itself: open again when its stream has ended, or fence it.
-    #[error("the producer {holder:?} has the segment for itself")]
+    #[error("the producer {holder:?} has exclusive access to the segment")]
     Held { holder: String },
     /// It wants the segment for itself, and other producers have streams: open again when these have ended, or fence them.
     #[error("other producers have streams on the segment")]
     OthersConnected,
     /// Only a named producer can fence others.
-    #[error("a producer without a name of its own fences nobody")]
+    #[error("only a named producer can fence other producers")]
     NotNamed,
     /// The epoch could not be granted: a new ledger needs more bookies. Open again after a pause.
     #[error("too few bookies are writable: {0}")]
@@ -131,7 +131,7 @@ pub enum PublishError {
     StaleStream,
     /// Nothing was stored: another producer has the segment for itself, or had it since this one opened (see
     /// [`crate::Access`]).
-    #[error("another producer has the segment for itself")]
+    #[error("another producer has exclusive access to the segment")]
     ProducerFenced,
     /// Nothing was stored, and what is chained behind it is refused as well: it would have got the offset `next`.
     #[error("the next offset is {next}, not the expected one")]
@@ -143,7 +143,7 @@ pub enum PublishError {
     #[error("the batch is not valid: {0}")]
     Invalid(&'static str),
     /// Nothing was stored, and what is chained behind it is refused as well: header and payload exceed an entry.
-    #[error("the batch of {bytes} bytes is larger than an entry may be")]
+    #[error("the batch of {bytes} bytes exceeds the maximum entry size; send smaller batches")]
     TooLarge { bytes: usize },
     /// Nothing was stored, and what is chained behind it is refused as well: a new ledger needs more bookies.
     #[error("too few bookies are writable: {0}")]
@@ -175,7 +175,7 @@ pub enum ReadError {
     /// Trimmed; the first offset kept is `first`.
     #[error("the offset is below {first}, the first one kept")]
     Trimmed { first: Offset },
-    /// Nobody has these messages any more, as a restore found out: what follows begins at `next`.
+    /// A restore found that these messages are lost. The following ones begin at `next`.
     #[error("messages up to {next} were lost before the metadata store was restored")]
     Lost { next: Offset },
     /// Try again after a pause.
@@ -197,8 +197,8 @@ pub enum ReadError {
 pub enum CompactedReadError {
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// The reader began with a view that was replaced so long ago that the present one tells no more which keys were deleted
-    /// since. Begin anew, without what was read.
+    /// The reader began with a view that was replaced so long ago that the present one lacks the tombstones since then. Discard the
+    /// data read so far and start over.
     #[error("the compacted view that this reader began with was replaced too long ago")]
     Superseded,
 }
@@ -212,9 +212,11 @@ pub enum SettleError {
     /// Nothing was settled: an offset at or past the end, or a run that ends before it starts.
     #[error("only stored offsets below {end} can be settled")]
     OutOfRange { end: Offset },
-    /// Nothing was settled: the cursor would have more than `limit` runs of settled messages, or the change alone is larger than a
-    /// record may be. Settle the oldest first, and deliver no more until there is room.
-    #[error("the cursor has {limit} runs of settled offsets, as many as it may")]
+    /// Nothing was settled: the cursor would have more than `limit` runs of settled messages, or the change alone exceeds the size
+    /// of a record. Settle the oldest messages first, and deliver no more until there is capacity.
+    #[error(
+        "the cursor has reached its limit of {limit} runs of settled offsets; settle the oldest messages first"
+    )]
     TooManyHoles { limit: usize },
     /// The record could not be written in time for lack of bookies. It may still come into force; settling again is safe.
     #[error("too few bookies are writable: {0}")]
@@ -237,7 +239,7 @@ pub enum SettleError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TierError {
     /// This broker has no cold storage: configure one first.
-    #[error("no cold storage is set up")]
+    #[error("no cold storage is configured")]
     NoColdStorage,
     /// It does not answer, or refuses.
     #[error("{0}")]

@@ -1,4 +1,4 @@
-//! Segments as a broker sees them: loaded, deleted, and swept of objects that nobody names.
+//! A broker's operations on segments: load, delete, and sweep unreferenced objects.
 
 use std::sync::{Arc, atomic::AtomicU32};
 
@@ -11,7 +11,7 @@ use crate::{
     error::{DeleteError, LoadError},
     list::{List, ListedState},
     load,
-    offload::{SweepError, census, janitor},
+    offload::{SweepError, inventory, janitor},
     resources::{ManagedLedgersParts, Resources},
     segment::ManagedLedger,
     types::{Claim, Origin},
@@ -28,7 +28,7 @@ impl ManagedLedgers {
         Self(Arc::new(Resources::new(parts)))
     }
 
-    /// The list value of a new segment, for the transaction that creates its topic.
+    /// The ledger list of a new segment, for the transaction that creates its topic.
     #[must_use]
     pub fn initial_list(segment: SegmentId) -> Op {
         let value = List::empty().encode().expect("an empty list is small");
@@ -48,7 +48,8 @@ impl ManagedLedgers {
         load::load(&self.0, segment, &claim, origin).await
     }
 
-    /// Does until `deadline` what the first load and its first ledger would wait for: a block of ids, connections to bookies.
+    /// Prepares, until `deadline`, the resources that the first load and its first ledger would wait for: a block of ids and
+    /// connections to bookies.
     pub async fn prepare(&self, deadline: Instant) {
         let prepare = async {
             if let Ok(unused) = self.0.ledger_ids.next().await {
@@ -61,7 +62,7 @@ impl ManagedLedgers {
     /// Whether a segment may have messages, by its list alone. No, if that is gone or cannot be read here.
     ///
     /// # Errors
-    /// What the store answers.
+    /// The store's error.
     pub async fn keeps_messages(&self, segment: SegmentId) -> Result<bool, StoreError> {
         let (_, found) = self.0.store.get(&keys::segment_list(segment)).await?;
         let list = found.and_then(|found| List::decode(&found.value).ok());
@@ -69,7 +70,7 @@ impl ManagedLedgers {
         Ok(ledgers.any(|one| one.state != ListedState::Closed || one.counts.records > 0))
     }
 
-    /// The cluster's feature level, as whoever shares this knows it: it says what may be stored (U2).
+    /// The cluster's feature level as the broker knows it, which determines what may be stored (U2).
     #[must_use]
     pub fn feature_level(&self) -> Arc<AtomicU32> {
         Arc::clone(&self.0.feature_level)
@@ -84,8 +85,8 @@ impl ManagedLedgers {
         delete::delete(&self.0, segment).await
     }
 
-    /// Removes what no list names among the objects of a segment, whoever owns it, and also if it is deleted (X4); returns
-    /// how many objects went. Without cold storage there are none. Any number of these may run at once. Cancel-safe.
+    /// Removes a segment's objects that no list names, on any broker and even if the segment is deleted (X4). Returns the number of
+    /// removed objects, which is 0 without cold storage. Any number of calls may run at once. Cancel-safe.
     ///
     /// # Errors
     /// [`SweepError`].
@@ -98,7 +99,7 @@ impl ManagedLedgers {
     /// # Errors
     /// [`SweepError`].
     pub async fn topics_with_objects(&self) -> Result<Vec<TopicId>, SweepError> {
-        census::topics(&self.0).await
+        inventory::topics(&self.0).await
     }
 
     /// Segments of a topic with objects; none without cold storage. Odd names are left out. Cancel-safe.
@@ -109,6 +110,6 @@ impl ManagedLedgers {
         &self,
         topic: TopicId,
     ) -> Result<Vec<SegmentId>, SweepError> {
-        census::segments(&self.0, topic).await
+        inventory::segments(&self.0, topic).await
     }
 }

@@ -1,4 +1,4 @@
-//! The floors of this crate, as `lib.rs` lists its modules: one knows those of the floors below its own alone.
+//! Checks the layers of this crate, as `lib.rs` lists its modules: a module may use only modules of lower layers.
 
 use std::{
     fs,

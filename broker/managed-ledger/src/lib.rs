@@ -1,20 +1,20 @@
-//! A segment as one endless log: managed ledgers.
+//! Managed ledgers: a segment as one unbounded log.
 //!
-//! Promise: what [`ManagedLedger::publish`] reports as stored is acknowledged by a quorum, has dense offsets, is stored once
-//! per producer and sequence (I11, I13), and is found again by whoever takes the segment over; what
-//! [`ManagedLedger::settle`] reports is durable (C3). A stale owner gets no acknowledgement any more (I10).
+//! Guarantee: a batch that [`ManagedLedger::publish`] reports as stored is acknowledged by a quorum, has dense offsets, is stored
+//! once per producer and sequence (I11, I13), and is found by every later owner of the segment. A change that
+//! [`ManagedLedger::settle`] reports is durable (C3). A stale owner gets no more acknowledgements (I10).
 //!
 //! Main path: [`load`] takes a segment over ([`takeover`]), reads its state and starts its owner ([`segment`]). The owner checks
-//! each batch against what its producer sent before ([`dedup`]), gives it an offset, appends it to the open ledger, and rolls
-//! that ledger by a change of the list ([`change`]). Readers are served beside the owner ([`read`]). Old ledgers move to cold
-//! storage ([`offload`]) or are trimmed, and [`compaction`] keeps the latest message of each key beside the log.
-//! The decisions are plain synchronous code: [`dedup`], [`cursor`], [`list`], `cursor_log.rs`, `limits.rs`, `offload/plan.rs`.
-//! What it deliberately does not know: what a topic's name means, subscriptions' names, consumers, protocols, and the formats
-//! of payloads (`geminga-records`).
+//! each batch against its producer's earlier ones ([`dedup`]), gives it an offset, appends it to the open ledger, and rolls that
+//! ledger by a change of the list ([`change`]). Readers are served outside the owner's task ([`read`]). Old ledgers move to cold
+//! storage ([`offload`]) or are trimmed, and [`compaction`] keeps the latest message of each key beside the log. The decisions are
+//! plain synchronous code: [`dedup`], [`cursor`], [`list`], `cursor_log.rs`, `limits.rs`, `offload/plan.rs`. The crate deliberately
+//! does not know about the meaning of topic names, subscription names, consumers, protocols, or payload formats
+//! (`geminga-records`).
 
-// The floors, from the ground up: a module knows those of the floors below its own alone, which `floors.rs` checks.
+// The layers, from the bottom up. A module may use only modules of lower layers, which `floors.rs` checks.
 
-// Values, settings, figures.
+// Values, settings, metrics.
 mod addressed;
 mod config;
 pub mod dedup;
@@ -24,14 +24,14 @@ mod newer;
 mod policy;
 mod run_map;
 
-// What is stored, and what callers say and hear.
+// Stored formats, and the types of the API.
 mod dues;
 pub mod entry_header;
 pub mod list;
 mod owned_names;
 mod types;
 
-// What follows from these.
+// Logic on those types.
 mod backlog;
 pub mod cursor;
 mod error;
@@ -42,12 +42,12 @@ mod cursor_log;
 mod limits;
 mod time_index;
 
-// What the first entry of a ledger says; backups beside cold ledgers.
+// Header entries; backups beside cold ledgers.
 pub mod backups;
 mod birth;
 mod cursor_copies;
 
-// What all segments of a broker share.
+// Resources that all segments of a broker share.
 mod resources;
 
 // Ledgers are read, deleted, and taken over.
@@ -68,7 +68,7 @@ mod segment;
 // A segment comes into service.
 mod load;
 
-// What a broker asks for.
+// The broker's entry points.
 mod factory;
 
 #[cfg(test)]

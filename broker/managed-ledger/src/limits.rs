@@ -1,5 +1,4 @@
-//! What a segment's policy says about messages that wait too long or are too many. Pure: backlog, policy and time in, a
-//! judgement out.
+//! Applies a segment's policy to messages that are too old or too many. Pure: backlog, policy and time in, a decision out.
 
 use geminga_proto::ids::{Offset, SegmentId};
 
@@ -79,8 +78,8 @@ pub(crate) fn may_have_expired(
     })
 }
 
-/// Where the last `bytes_max` bytes begin: what lies before is evicted. Inside a ledger as if its messages were of equal size.
-/// `left_out` gives the messages and the bytes of a half-open run of offsets that do not count.
+/// The offset at which the last `bytes_max` bytes begin; earlier messages are evicted. Messages within a ledger are assumed to be
+/// of equal size. `left_out` returns the messages and bytes to exclude from a half-open run of offsets.
 pub(crate) fn evict_below(
     list: &List,
     open: &Counts,
@@ -131,7 +130,7 @@ mod tests {
         let mut last = Counts::default();
         for (n, (records, size)) in ledgers.iter().enumerate() {
             let id = LedgerId(n as u64 + 1);
-            list.open(Log::Data, id).expect("room");
+            list.open(Log::Data, id).expect("capacity");
             let (records, bytes) = (*records, records * size);
             let counts = Counts {
                 entries: records,
@@ -153,7 +152,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_kept_fits_and_one_message_more_would_not(
+        fn the_kept_messages_fit_and_one_more_would_not(
             ledgers in prop::collection::vec((0u64..9, 1u64..20), 0..12),
             open: bool,
             most in 0u64..400,

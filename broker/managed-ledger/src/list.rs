@@ -1,5 +1,5 @@
-//! The list value, typed: the one manifest of a segment, and the steps it may take (docs/internals/protocol.md,
-//! "The list of a segment").
+//! The typed ledger list, which is a segment's only manifest, and its transitions (docs/internals/protocol.md, "The list of a
+//! segment").
 //!
 //! Each step is pure; the caller carries it out as one CAS with the ledgers it concerns (M1, M2, M4).
 
@@ -29,7 +29,7 @@ pub const LIST_BYTES_MAX: usize = 256 * 1024;
 /// Bytes of the list that [`List::open`] keeps free, so that whatever is listed can still be closed and taken over, and a
 /// snapshot fits in.
 const RESERVED_BYTES: usize = 4 * 1024;
-/// What one object adds to the list at most, bytes.
+/// The maximum size that one object adds to the list, in bytes.
 const OBJECT_BYTES_MAX: usize = 40;
 /// The same for a row's time bound.
 const TIME_BOUND_BYTES_MAX: usize = 12;
@@ -39,7 +39,7 @@ pub const INLINE_SNAPSHOT_BYTES_MAX: usize = 1024;
 /// Ledgers that one change of the list moves at most (M3).
 pub(crate) const LEDGERS_PER_CHANGE: usize = 50;
 
-/// Which of a segment's two logs.
+/// One of a segment's two logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Log {
     /// Messages.
@@ -48,7 +48,7 @@ pub enum Log {
     Cursor,
 }
 
-/// Where a listed ledger stands, as far as the list knows.
+/// A ledger's state according to the list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListedState {
     Open,
@@ -58,7 +58,7 @@ pub enum ListedState {
     Closed,
 }
 
-/// What a closed ledger holds.
+/// The contents of a closed ledger, in numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     pub entries: u64,
@@ -72,7 +72,7 @@ pub struct Counts {
     pub time_bound_ms: u64,
 }
 
-/// One listed ledger, or a chapter of them.
+/// One listed ledger, or an index ledger that stands for several.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
     pub id: LedgerId,
@@ -81,9 +81,9 @@ pub struct Listed {
     pub state: ListedState,
     /// Zero until it is Closed.
     pub counts: Counts,
-    /// How far its way to cold storage has come; none: not begun.
+    /// The state of its offload to cold storage; none if that has not begun.
     pub offload: Option<Offload>,
-    /// The row stands for many ledgers, whose rows lie in this one (M6); `counts` are theirs together.
+    /// Set for an index ledger, which holds the rows of many ledgers (M6); `counts` are then their totals.
     pub chapter: Option<Chapter>,
 }
 
@@ -119,7 +119,7 @@ impl Listed {
         nothing && self.state == ListedState::Closed && self.counts.records > 0
     }
 
-    /// How far its way to cold storage has come.
+    /// The stage of its offload to cold storage.
     #[must_use]
     pub fn stage(&self) -> Option<Stage> {
         self.offload.as_ref().map(|offload| offload.stage)
@@ -142,7 +142,7 @@ impl std::fmt::Debug for HandleKey {
     }
 }
 
-/// The decoded, checked list value.
+/// The decoded and validated ledger list.
 #[derive(Clone, Debug, PartialEq)]
 pub struct List {
     /// 0 before the first takeover.
@@ -158,7 +158,7 @@ pub struct List {
     pub first_offset: Offset,
     /// Messages below this offset have expired, in the log and in the view, though they may still be stored. It never falls.
     pub log_start: Offset,
-    /// Where the next ledger starts while `data` is empty.
+    /// The start of the next ledger while `data` is empty.
     pub next_offset: Offset,
     /// Signs the handles of deliveries, over all owners (L4); zeros before the first takeover, which draws it.
     pub handle_key: HandleKey,
@@ -167,22 +167,22 @@ pub struct List {
     pub compacted: Vec<Listed>,
     /// The compaction horizon.
     pub compacted_to: Offset,
-    /// Ledgers of a view that is being written, or that is to be deleted: nobody reads them.
+    /// Ledgers of a view that is being written or is to be deleted. They have no readers.
     pub compacting: Vec<Listed>,
-    /// Which deleted keys the view still tells of.
+    /// The deleted keys for which the view still has tombstones.
     pub tombstones: Tombstones,
-    /// What a later version may write for delayed messages; kept as it was read.
+    /// Ledgers that a later version may write for delayed messages; preserved as they were read.
     timers: Vec<wire::LedgerEntry>,
 }
 
-/// Why a list value cannot be read, or a step not be taken.
+/// The reason why a ledger list cannot be read or changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ListError {
     /// A later version wrote the value, and can read it.
     #[error(transparent)]
     Newer(#[from] Newer),
-    /// The value is damaged, or has no room for the step: a human looks.
-    #[error("the list value {0}")]
+    /// The list is damaged, or too full for the change. An operator must investigate.
+    #[error("the ledger list {0}")]
     Wrong(String),
 }
 
@@ -247,7 +247,7 @@ impl List {
     /// Lists a new ledger behind the closed ones (M2, M4).
     ///
     /// # Errors
-    /// [`ListError`] when there is no room for one more.
+    /// [`ListError`] when the list is full.
     ///
     /// # Panics
     /// When the last ledger of that log is not Closed: where a data ledger ends is not known before.
@@ -255,7 +255,7 @@ impl List {
         let bytes = self.to_wire().encoded_len();
         if bytes + RESERVED_BYTES > LIST_BYTES_MAX {
             return Err(ListError::Wrong(format!(
-                "has {bytes} bytes, which leaves no room for another ledger"
+                "has {bytes} bytes, which leaves no space for another ledger"
             )));
         }
         let base_offset = match log {
@@ -282,7 +282,7 @@ impl List {
     /// An upload of a closed data ledger begins, under a uuid of its own; one that did not end or is damaged is given up (X1, X3).
     ///
     /// # Errors
-    /// [`ListError`] when it is not there to be uploaded, or the list has no room for what it would say of `objects`.
+    /// [`ListError`] when the ledger is not available for upload, or the list has no space to describe `objects`.
     pub fn begin_upload(
         &mut self,
         id: LedgerId,
@@ -299,13 +299,13 @@ impl List {
             return Err(ListError::Wrong(format!("has ledger {id} in no state to be uploaded")));
         }
         listed.offload = Some(offload);
-        self.check_room(objects * OBJECT_BYTES_MAX)
+        self.check_capacity(objects * OBJECT_BYTES_MAX)
     }
 
     /// The upload ended: its objects were read back whole (X2).
     ///
     /// # Errors
-    /// [`ListError`] when another upload stands there, or the list has no room.
+    /// [`ListError`] when the list names another upload, or is full.
     pub fn uploaded(
         &mut self,
         id: LedgerId,
@@ -326,7 +326,7 @@ impl List {
         Offload::from_wire(&offload.to_wire(), listed.counts.entries)
             .map_err(|why| ListError::Wrong(format!("would have ledger {id} with {why}")))?;
         listed.offload = Some(offload);
-        self.check_room(0)
+        self.check_capacity(0)
     }
 
     /// Ledgers leave bookies; their objects are the only copy from now on (X3). Others than uploaded ones are left alone.
@@ -340,21 +340,21 @@ impl List {
         }
     }
 
-    /// Gives these rows their time bounds, if the list has room for them; whether it has.
+    /// Sets the time bounds of these rows if the list has space for them, and returns whether it had.
     pub(crate) fn note_time_bounds(&mut self, bounds: &BTreeMap<LedgerId, u64>) -> bool {
-        let has_room = self.check_room(bounds.len() * TIME_BOUND_BYTES_MAX).is_ok();
-        for row in self.data.iter_mut().chain(&mut self.compacted).filter(|_| has_room) {
+        let has_capacity = self.check_capacity(bounds.len() * TIME_BOUND_BYTES_MAX).is_ok();
+        for row in self.data.iter_mut().chain(&mut self.compacted).filter(|_| has_capacity) {
             row.counts.time_bound_ms = *bounds.get(&row.id).unwrap_or(&row.counts.time_bound_ms);
         }
-        has_room
+        has_capacity
     }
 
     /// Checks that what is listed can still be closed and taken over once the list has grown by `more` bytes.
-    fn check_room(&self, more: usize) -> Result<(), ListError> {
+    fn check_capacity(&self, more: usize) -> Result<(), ListError> {
         let bytes = self.to_wire().encoded_len();
         if bytes + more + RESERVED_BYTES > LIST_BYTES_MAX {
             return Err(ListError::Wrong(format!(
-                "has {bytes} bytes, which leaves no room for objects"
+                "has {bytes} bytes, which leaves no space for objects"
             )));
         }
         Ok(())

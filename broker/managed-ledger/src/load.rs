@@ -12,7 +12,7 @@ use geminga_proto::{
 use tokio::time::Instant;
 
 use crate::{
-    birth::Family,
+    birth::Lineage,
     change::Current,
     cursor_log::{Fold, LogState},
     dedup::{ProducerId, Window, wraps},
@@ -60,10 +60,10 @@ pub(crate) async fn load(
     let current = Current { list: taken.list, revision: taken.revision };
     let dedup_next = Offset(state.dedup.next_offset);
     let lost = state.lost;
-    let family = Family::new(segment, current.list.epoch, origin, resources.config.quorum);
+    let lineage = Lineage::new(segment, current.list.epoch, origin, resources.config.quorum);
     let loaded = Loaded { current, window, dues, replayed_bytes: bytes, dedup_next, lost };
     let ledger =
-        segment::start(Arc::clone(resources), segment, view, state.cursors, loaded, family);
+        segment::start(Arc::clone(resources), segment, view, state.cursors, loaded, lineage);
     resources.metrics.load_duration.observe(begun.elapsed().as_secs_f64());
     Ok(ledger)
 }
@@ -112,7 +112,7 @@ fn covered(ledgers: &[Listed], listed: &Listed, state: &LogState) -> bool {
         || (here == at && state.dedup.entries >= listed.counts.entries)
 }
 
-/// What the replay of the data log found.
+/// The result of replaying the data log.
 struct Replayed {
     window: Window,
     dues: Dues,

@@ -28,7 +28,7 @@ pub struct ManagedLedgerMetrics {
     pub append_duration: Histogram,
     /// Data and cursor-log ledgers that were followed by another.
     pub rolls: Counter,
-    /// Chapters made of old ledgers (M6).
+    /// Index ledgers created from old ledgers (M6).
     pub chapters: Counter,
     /// Segments that were fenced under us.
     pub fenced: Counter,
@@ -37,7 +37,8 @@ pub struct ManagedLedgerMetrics {
     /// Batches read at the tail, from memory, and those that are not there any more.
     pub cache_hits: Counter,
     pub cache_misses: Counter,
-    /// Batches read behind the tail: those that somebody else had just read or was reading, and those read from bookies or objects.
+    /// Batches read behind the tail: those that another reader had just read or was reading, and those read from bookies or
+    /// objects.
     pub catch_up_hits: Counter,
     pub catch_up_misses: Counter,
     /// Bytes kept in memory at the tail, and behind it.
@@ -50,9 +51,9 @@ pub struct ManagedLedgerMetrics {
     pub leases_dropped: Counter,
     /// Full cursor snapshots written.
     pub snapshots: Counter,
-    /// Cursor-log entries that could not be read and were skipped on load (C4): a human looks.
+    /// Unreadable cursor-log entries that were skipped on load (C4). An operator must investigate.
     pub damaged_cursor_entries: Counter,
-    /// Times that an entry of messages was skipped because nobody can read it: a human looks.
+    /// The number of times that an unreadable entry of messages was skipped. An operator must investigate.
     pub unreadable_entries: Counter,
     /// Batches of other formats that were converted for native readers.
     pub conversions: Counter,
@@ -74,7 +75,7 @@ pub struct ManagedLedgerMetrics {
     pub object_fallbacks: Counter,
     pub object_entries: Counter,
     pub object_read_bytes: Counter,
-    /// Blocks of objects that were not what they should be: a human looks.
+    /// Damaged blocks of objects. An operator must investigate.
     pub object_damage: Counter,
     /// Objects removed because no list names them.
     pub objects_swept: Counter,
@@ -165,8 +166,8 @@ impl ManagedLedgerMetrics {
             registry.register(format!("geminga_managed_ledger_{name}"), help, metric.clone());
         };
         counter("appends", "Batches appended and acknowledged", &metrics.appends);
-        counter("rolls", "Ledgers that were followed by another", &metrics.rolls);
-        counter("chapters", "Runs of old ledgers that became one row of a list", &metrics.chapters);
+        counter("rolls", "Ledger rollovers", &metrics.rolls);
+        counter("chapters", "Index ledgers created for runs of old ledgers", &metrics.chapters);
         counter("fenced", "Segments that were fenced", &metrics.fenced);
         counter("cache_hits", "Batches read at the tail, from memory", &metrics.cache_hits);
         counter("cache_misses", "Batches read behind the tail", &metrics.cache_misses);
@@ -191,7 +192,7 @@ impl ManagedLedgerMetrics {
         );
         counter(
             "unreadable_entries",
-            "Entries of messages skipped because nobody can read them",
+            "Message entries skipped because they are unreadable",
             &metrics.unreadable_entries,
         );
         counter(
@@ -218,8 +219,12 @@ impl ManagedLedgerMetrics {
         counter("object_entries", "Entries read from cold storage", &metrics.object_entries);
         counter("object_read_bytes", "Bytes read from cold storage", &metrics.object_read_bytes);
         counter("object_damage", "Damaged blocks in cold storage", &metrics.object_damage);
-        counter("objects_swept", "Objects removed that no list names", &metrics.objects_swept);
-        counter("compactions", "Rounds of compactions", &metrics.compactions);
+        counter(
+            "objects_swept",
+            "Unreferenced objects deleted from cold storage",
+            &metrics.objects_swept,
+        );
+        counter("compactions", "Compaction rounds", &metrics.compactions);
         counter(
             "compaction_failures",
             "Compactions that failed and are repeated",
@@ -235,7 +240,11 @@ impl ManagedLedgerMetrics {
             "Bytes of compacted views written",
             &metrics.compaction_written_bytes,
         );
-        counter("expired_messages", "Messages that outlived their time", &metrics.expired_messages);
+        counter(
+            "expired_messages",
+            "Messages expired by their time to live",
+            &metrics.expired_messages,
+        );
         counter("evicted_messages", "Messages evicted by a quota", &metrics.evicted_messages);
         counter(
             "time_index_read_bytes",

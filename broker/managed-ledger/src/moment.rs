@@ -1,14 +1,14 @@
-//! Time that may decide about messages: what is too old expires, is trimmed, goes to cold storage, is forgotten.
+//! The time on which decisions about messages are based: expiry, trimming, offload and forgetting.
 //!
-//! Wall time alone decides none of that, for it may be wrong. It is compared with a clock that nobody sets:
+//! Wall time alone decides none of these, because it may be wrong. It is compared with a monotonic clock:
 //!
 //! ```text
 //! shown   10:00  10:01 | 10:02+1d  10:03+1d | 10:04      the wall clock, set wrong for two minutes
 //! now     10:00  10:01 | 10:02     10:03    | 10:04      goes on as before, unless the other time is shown for an hour
 //! ```
-//! And a rule about an age acts only once that much time passed while the clock went steadily, or an hour (a day after the
-//! clock was set). So what a wrong clock makes look old enough for a rule *is* that old when it goes, up to an age of a day.
-//! docs/operate/tiering.md says what that means for each kind of wrong clock.
+//! In addition, a rule about an age acts only after the clock has run steadily for that long, or for an hour (a day after the clock
+//! was set). So data that a wrong clock makes look old enough for a rule really *is* that old when it is deleted, up to an age of a
+//! day. docs/operate/tiering.md describes the effect of each kind of wrong clock.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ const AFTER_A_JUMP: u32 = 24;
 pub(crate) struct Moment {
     /// Wall time, ms.
     pub(crate) now_ms: u64,
-    /// Ages up to this, ms, can be told from the time; all of them once the clock is proven.
+    /// Ages up to this many milliseconds can be determined reliably; all ages once the clock is trusted.
     pub(crate) certain_ms: u64,
 }
 
@@ -37,7 +37,7 @@ impl Moment {
         Self { now_ms, certain_ms: u64::MAX }
     }
 
-    /// Whatever is from before this moment is older than `age_ms`; none while that cannot be told.
+    /// Anything before the returned time is older than `age_ms`; none while that cannot be determined.
     pub(crate) fn before(&self, age_ms: u64) -> Option<u64> {
         (age_ms <= self.certain_ms).then(|| self.now_ms.saturating_sub(age_ms))
     }
@@ -54,16 +54,16 @@ pub(crate) struct Timekeeper {
     clock: SharedClock,
     began: Instant,
     proven: Duration,
-    course: Mutex<Course>,
+    history: Mutex<History>,
 }
 
-/// How far wall time is ahead of what passed, since when that holds, and whether it was anything else before.
+/// The offset of wall time from elapsed time, the time since which it has held, and whether it was different before.
 #[derive(Clone, Copy, Debug)]
-struct Course {
+struct History {
     lead_ms: i64,
     since: Duration,
     was_set: bool,
-    /// What the clock has shown instead lately, and since when.
+    /// A different offset that the clock has shown recently, and since when.
     other: Option<(i64, Duration)>,
 }
 
@@ -73,14 +73,14 @@ impl Timekeeper {
         let began = Instant::now();
         let since = clock.passed().unwrap_or_default();
         let lead_ms = lead_ms(clock.now().0, since);
-        let course = Course { lead_ms, since, was_set: false, other: None };
-        Self { clock, began, proven, course: Mutex::new(course) }
+        let history = History { lead_ms, since, was_set: false, other: None };
+        Self { clock, began, proven, history: Mutex::new(history) }
     }
 
     /// Now.
     pub(crate) fn moment(&self) -> Moment {
         let (wall_ms, passed) = (self.clock.now().0, self.passed());
-        self.course.lock().at(wall_ms, passed, self.proven)
+        self.history.lock().at(wall_ms, passed, self.proven)
     }
 
     fn passed(&self) -> Duration {
@@ -92,7 +92,7 @@ fn lead_ms(wall_ms: u64, passed: Duration) -> i64 {
     wall_ms.cast_signed().saturating_sub_unsigned(passed.as_millis() as u64)
 }
 
-impl Course {
+impl History {
     fn at(&mut self, wall_ms: u64, passed: Duration, proven: Duration) -> Moment {
         let lead_ms = lead_ms(wall_ms, passed);
         let same = |one: i64| one.abs_diff(lead_ms) <= DIFFERENCE_MS_MAX;
@@ -187,7 +187,10 @@ mod tests {
      {
         let (clock, time) = watched();
         pass(600_000).await;
-        assert!(!time.moment().has_passed(START - 2 * DAY, DAY), "ten minutes are no proof");
+        assert!(
+            !time.moment().has_passed(START - 2 * DAY, DAY),
+            "ten minutes are not enough evidence"
+        );
         assert!(time.moment().has_passed(START, 600_000), "but so much has passed");
         clock.jump(-(DAY as i64));
         assert_eq!(time.moment().now_ms, START - DAY + 600_000);
@@ -219,17 +222,17 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_said_to_have_an_age_has_it_up_to_a_day(
+        fn a_reported_age_is_real_up_to_a_day(
             steps in prop::collection::vec((1u64..5 * HOUR, prop::option::of(-40i64..40)), 1..60),
             ages in prop::collection::vec(1u64..3 * DAY, 4),
         ) {
             let (mut passed, mut wall_ms) = (Duration::ZERO, START);
-            let mut course = Course { lead_ms: START as i64, since: passed, was_set: false, other: None };
+            let mut history = History { lead_ms: START as i64, since: passed, was_set: false, other: None };
             let mut stamped: Vec<(u64, Duration)> = Vec::new();
             for (step, jump) in steps {
                 passed += Duration::from_millis(step);
                 wall_ms = (wall_ms + step).saturating_add_signed(jump.unwrap_or(0) * HOUR as i64);
-                let now = course.at(wall_ms, passed, PROVEN);
+                let now = history.at(wall_ms, passed, PROVEN);
                 for (at_ms, at) in &stamped {
                     let real = (passed - *at).as_millis() as u64;
                     for age in &ages {

@@ -1,7 +1,6 @@
-//! What a later version stored in a form that this one does not know: named by its number, never guessed at. Pure.
+//! Detects data that a later version stored in an unknown form. It is reported by its number and never guessed at. Pure.
 //!
-//! Protobuf leaves out fields that it does not know: without this a record of an unknown kind would be empty, and be taken for
-//! damage.
+//! Protobuf skips unknown fields. Without this check a record of an unknown kind would look empty, and be mistaken for damage.
 
 use geminga_proto::storage::v1::{CursorLogEntry, CursorRecord};
 use prost::{
@@ -22,7 +21,7 @@ const LOG_FORMAT: u32 = 1;
 /// `records` of a cursor-log entry.
 const RECORDS_FIELD: u32 = 2;
 
-/// What an entry of the cursor log holds that is not known here, if anything.
+/// The unknown content of a cursor-log entry, if any.
 pub(crate) fn in_log_entry(entry: &[u8]) -> Option<Newer> {
     let decoded = CursorLogEntry::decode(entry).ok()?;
     if decoded.format > LOG_FORMAT {

@@ -1,5 +1,5 @@
-//! Names of producers that belong to a subscription: they are remembered as long as it exists, for its next output or dead letter
-//! may come after any time (DD4).
+//! Producer names that belong to a subscription. They are remembered as long as it exists, because its next output or dead letter
+//! may come at any time (DD4).
 //!
 //! ```text
 //! PREFIX~TOPIC~SEGMENT             outputs of a processor of this input (TX8)
@@ -18,7 +18,7 @@ use tokio::{sync::Mutex, time::Instant};
 
 use crate::dedup::ProducerId;
 
-/// Whose a name is.
+/// The owner of a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Owner {
     /// Any subscription of this topic: a job may have chosen what its names begin with.

@@ -1,4 +1,4 @@
-//! How long messages are kept, and where; how many may wait. Plain data, set per segment.
+//! A segment's policy: how long and where messages are kept, and how large the backlog may grow. Plain data.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use geminga_proto::ids::Offset;
 pub struct TierPolicy {
     /// Closed ledgers whose last message is older than this are offloaded.
     pub offload_after: Option<Duration>,
-    /// Closed ledgers are offloaded, oldest first, while more bytes than this lie on bookies alone.
+    /// Closed ledgers are offloaded, oldest first, while more bytes than this are stored only on bookies.
     pub offload_above_bytes: Option<u64>,
     /// From the end of an upload to the deletion of the ledger on bookies (X3).
     pub delete_lag: Duration,
@@ -26,18 +26,18 @@ pub struct TierPolicy {
     pub retention_bytes: Option<u64>,
     /// Messages older than this count as settled for every subscription: looked at every 10 s, late rather than early.
     pub ttl_ms: Option<u64>,
-    /// About so many bytes may wait for the slowest subscription.
+    /// The approximate maximum backlog of the slowest subscription, in bytes.
     pub backlog_quota_bytes: Option<u64>,
     /// The oldest message that waits may be about so old.
     pub backlog_quota_ms: Option<u64>,
-    /// What happens when more waits.
+    /// The action when the backlog exceeds its quota.
     pub backlog_action: BacklogAction,
-    /// The segment is compacted when so many bytes were published behind its horizon; looked at every 10 s. Nothing is trimmed
-    /// before it is compacted then.
+    /// The segment is compacted when this many bytes were published after its horizon; checked every 10 s. With this set, nothing
+    /// is trimmed before it is compacted.
     pub compact_after_bytes: Option<u64>,
     /// Further rules for compaction.
     pub compaction: CompactionPolicy,
-    /// Somebody deleted the messages below this offset: they count as settled, and no retention keeps them.
+    /// The messages below this offset were deleted: they count as settled, and no retention keeps them.
     pub deleted_below: Offset,
 }
 
@@ -51,7 +51,7 @@ pub struct CompactionPolicy {
     pub lag_max_ms: Option<u64>,
     /// A dirty message of this age counts like `compact_after_bytes` of them.
     pub roll_ms: Option<u64>,
-    /// Below `lag_max_ms` a compaction waits until dirty bytes are so many millionths of themselves and the view together.
+    /// Below `lag_max_ms` a compaction waits until the dirty bytes are this many millionths of the dirty bytes plus the view.
     pub dirty_ppm: u32,
     /// Overrides [`crate::ManagedLedgerConfig::tombstones_kept`].
     pub tombstones_kept_ms: Option<u64>,
@@ -59,13 +59,13 @@ pub struct CompactionPolicy {
     pub expires: bool,
 }
 
-/// What happens when more waits for the slowest subscription than a quota allows.
+/// The action when the slowest subscription's backlog exceeds a quota.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum BacklogAction {
     /// Batches are refused.
     #[default]
     Reject,
-    /// Batches are answered late: when there is room again, or after 10 s with a refusal.
+    /// Batches are held until the backlog is within the quota again, or refused after 10 s.
     Hold,
     /// The slowest subscriptions lose the oldest messages: these count as settled.
     EvictOldest,

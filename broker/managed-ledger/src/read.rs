@@ -1,5 +1,5 @@
-//! Reading by offset: which ledger, which entry; from memory, else from bookies or objects (`read/place.rs`). Runs beside
-//! the owner task, on a view of what is confirmed (RD2).
+//! Reads by offset: finds the ledger and the entry, and reads from memory, or else from bookies or objects (`read/place.rs`). Runs
+//! outside the owner task, on a view of the confirmed entries (RD2).
 
 mod cached;
 mod catch_up;
@@ -50,7 +50,7 @@ use crate::{
 
 /// Bytes asked for at a time while scanning.
 const SCAN_BYTES: usize = 4 << 20;
-/// Entries that the search for an offset goes on without; where more are lost, somebody has to look first.
+/// The number of lost entries that a search for an offset skips. If more are lost, an operator must investigate first.
 const LOST_ENTRIES_MAX: u32 = 100;
 
 /// The open data ledger as readers see it.
@@ -61,7 +61,7 @@ struct OpenLedger {
     last: Option<EntryId>,
 }
 
-/// What readers see of a segment.
+/// A segment as readers see it.
 #[derive(Debug)]
 pub(crate) struct View {
     resources: Arc<Resources>,
@@ -178,7 +178,7 @@ impl View {
             let before = collected.batches.len();
             match self.read_next(&mut collected, end, bytes_max).await {
                 Ok(()) if collected.batches.len() > before => {}
-                // The batches read so far are good; whoever reads on from there hears of the error.
+                // The batches read so far are good; the next read from there gets the error.
                 Err(error) if collected.batches.is_empty() => {
                     // Trimmed while it was read.
                     let first = self.list().first_offset;
@@ -279,7 +279,7 @@ impl View {
         Ok(())
     }
 
-    /// Which batches from `from` on have messages for later, as far as one read goes, and where that ends.
+    /// The batches from `from` on that have delayed messages, within one read, and the end of that read.
     pub(crate) async fn dues(
         &self,
         from: Offset,
@@ -304,7 +304,7 @@ impl View {
         ))
     }
 
-    /// Where the next batch begins that can be read, behind an offset of which no copy is left.
+    /// The start of the next readable batch after an offset of which no copy is left.
     async fn behind_lost(&self, from: Offset, end: Offset) -> Result<Offset, ReadError> {
         let nowhere = || ReadError::Unavailable(format!("offset {from} is in no ledger"));
         let listed = &self.holding(&self.list(), from).await?.ok_or_else(nowhere)?;
@@ -350,8 +350,8 @@ fn batch(header: EntryHeader, payload: Bytes) -> Option<StoredBatch> {
     (header.count > 0).then_some(StoredBatch { base_offset, header, payload })
 }
 
-/// A batch in place of messages whose entry nobody can read, so that offsets stay dense: it says that none of its messages is
-/// kept, and its payload, of no known format, is what is stored.
+/// A placeholder for the messages of an unreadable entry, so that offsets stay dense. It marks none of its messages as kept, and
+/// its payload is the stored bytes, in no known format.
 fn in_place_of(offsets: Range<Offset>, stored: Bytes) -> StoredBatch {
     let (first, count) = (offsets.start, offsets.end.0 - offsets.start.0);
     let count = u32::try_from(count).unwrap_or(u32::MAX);

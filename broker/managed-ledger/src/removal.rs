@@ -1,4 +1,4 @@
-//! What has to hold before ledgers are deleted on bookies: the cluster's state is confirmed, and every ledger is closed.
+//! The preconditions for deleting ledgers on bookies: the cluster's state is confirmed, and every ledger is closed.
 
 use geminga_ledger::{LedgerMetadata, LedgerState, Nonce, RecoveryError};
 use geminga_metadata::{Cluster, Compare, Op, Revision, Txn, keys};

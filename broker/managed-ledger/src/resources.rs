@@ -1,4 +1,4 @@
-//! What all segments of a broker share: stores and clients, budgets, figures, the time. Who has it knows no segment.
+//! Resources that all segments of a broker share: stores and clients, budgets, metrics and the time. They refer to no segment.
 
 use std::sync::{
     Arc,
@@ -22,10 +22,10 @@ use crate::{
 
 /// Ledger ids are taken from the store in blocks of this many (docs/internals/protocol.md, "Metadata").
 const LEDGER_IDS_BLOCK: u64 = 1_000;
-/// Rows of chapters that were read lately, bytes.
+/// The size of the cache of index ledger rows, in bytes.
 const CHAPTERS_BYTES: u64 = 8 << 20;
 
-/// What managed ledgers are made of.
+/// The dependencies of managed ledgers.
 #[derive(Debug)]
 pub struct ManagedLedgersParts {
     pub client: LedgerClient,
@@ -36,7 +36,7 @@ pub struct ManagedLedgersParts {
     pub tasks: Tasks,
     pub config: ManagedLedgerConfig,
     pub metrics: ManagedLedgerMetrics,
-    /// Where old ledgers go; without one nothing is offloaded, and what was is not readable here.
+    /// The storage for old ledgers. Without it nothing is offloaded, and offloaded ledgers cannot be read here.
     pub cold: Option<ColdStorage>,
 }
 
@@ -60,7 +60,7 @@ pub(crate) struct Resources {
     pub(crate) catch_up_bytes: ByteBudget,
     /// Taken by uploads.
     pub(crate) offload_bytes: ByteBudget,
-    /// The rows of chapters, by the chapter's ledger.
+    /// The rows of index ledgers, by ledger id.
     pub(crate) chapters: Lru<LedgerId, Arc<Vec<Listed>>>,
     time: Timekeeper,
     /// One compaction at a time.
@@ -109,7 +109,7 @@ impl Resources {
         self.time.moment()
     }
 
-    /// Where old ledgers go.
+    /// The storage for old ledgers.
     pub(crate) fn cold_storage(&self) -> Option<&ColdStorage> {
         self.cold.as_ref().map(|reader| reader.storage())
     }

@@ -16,7 +16,7 @@ impl<V> Default for RunMap<V> {
 }
 
 impl<V: Clone + Eq> RunMap<V> {
-    /// How many runs there are.
+    /// The number of runs.
     pub(crate) fn len(&self) -> usize {
         self.runs.len()
     }

@@ -29,7 +29,7 @@ use crate::{
 
 /// Offsets that are left out where nobody can tell how far a segment went: more than the missing messages can have had (G5).
 pub(crate) const OFFSETS_OF_UNKNOWN_END: u64 = 1 << 32;
-/// How often TK1 is begun again after a conflict with somebody else.
+/// The maximum number of restarts of TK1 after a conflict with another node.
 const TRIES_MAX: u32 = 8;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -55,7 +55,7 @@ pub(crate) async fn take_over(
     segment: SegmentId,
     claim: Option<&Claim>,
 ) -> Result<Taken, LoadError> {
-    let deadline = Instant::now() + resources.config.load_patience;
+    let deadline = Instant::now() + resources.config.load_timeout;
     let takeover = Takeover { resources, segment, claim, deadline };
     for _ in 0..TRIES_MAX {
         match takeover.attempt().await? {
@@ -77,7 +77,7 @@ struct Takeover<'a> {
 }
 
 impl Takeover<'_> {
-    /// One try; none if somebody else changed what was read: begin again.
+    /// One try. None means that another node changed the keys that were read; try again.
     async fn attempt(&self) -> Result<Option<Taken>, LoadError> {
         let Self { segment, claim, .. } = *self;
         let store = &self.resources.store;
@@ -189,7 +189,7 @@ impl Takeover<'_> {
         Ok((Closing::Recovered(Box::new(recovered)), counts))
     }
 
-    /// What a closed ledger holds: from the headers of its first and last entries.
+    /// The counts of a closed ledger, from the headers of its first and last entries.
     async fn count(&self, one: &Started, metadata: &LedgerMetadata) -> Result<Counts, LoadError> {
         let LedgerState::Closed { last, length } = metadata.state else {
             return Err(LoadError::Damaged(format!("ledger {} is not closed", metadata.id)));
@@ -306,15 +306,15 @@ impl Takeover<'_> {
         Err(LoadError::unavailable("ledgers keep changing while they are closed"))
     }
 
-    /// The list is as it was read, so the key of a ledger has moved. What a replicator changed is built anew; what a rival helper
-    /// closed is accepted, or the takeover gives up.
+    /// The list is unchanged, so a ledger's key has changed. After a replicator's change the transaction is rebuilt. A rival
+    /// helper's close is accepted, or the takeover gives up.
     async fn rebuild(&self, recovered: &mut [(Closing, Counts)]) -> Result<(), LoadError> {
         for (closing, _) in recovered {
             let Closing::Recovered(one) = closing else { continue };
             let (_, found) = self.resources.store.get(&keys::ledger(one.id)).await?;
             match judge_recovery(found.as_ref(), one) {
                 CloseVerdict::Ours => *closing = Closing::Closed(one.closed.clone()),
-                // The same end may lie on other bookies: what stands is accepted.
+                // The same end may be stored on other bookies, so the stored metadata is accepted.
                 CloseVerdict::SameEnd => {
                     let stands = found.as_ref().expect("its end was compared");
                     let stands =
@@ -322,7 +322,7 @@ impl Takeover<'_> {
                     *closing = Closing::Closed(stands.value);
                 }
                 CloseVerdict::Rebuild(again) => *closing = Closing::Recovered(again),
-                // A rival closed it elsewhere: recover again from what stands (R7).
+                // A rival closed it at another entry: recover again from the stored metadata (R7).
                 CloseVerdict::Lost => {
                     return Err(LoadError::unavailable(format!(
                         "ledger {} was closed by a rival",
@@ -335,7 +335,7 @@ impl Takeover<'_> {
     }
 }
 
-/// How a ledger gets closed by TK2.
+/// The way in which TK2 closes a ledger.
 enum Closing {
     Recovered(Box<Recovered>),
     /// It is already.
@@ -359,7 +359,7 @@ fn holds(found: Option<&Option<KeyValue>>, claim: &Claim) -> bool {
     matches!(found, Some(Some(found)) if found.create_revision == claim.create_revision)
 }
 
-/// Whether a list value carries our epoch nonce.
+/// Whether a ledger list carries our epoch nonce.
 pub(crate) fn carries(found: &KeyValue, nonce: &[u8; 16]) -> bool {
     List::decode(&found.value).is_ok_and(|list| list.epoch_nonce == *nonce)
 }

@@ -34,7 +34,7 @@ pub(crate) fn after(before: &Counts, bound: u64) -> u64 {
     before.time_bound_ms.max(bound)
 }
 
-/// The bound of a whole batch if it can be told without inflating the batch, else [`UNKNOWN`].
+/// The bound of a whole batch if it can be determined without inflating the batch, else [`UNKNOWN`].
 pub(crate) fn without_inflating(header: &EntryHeader, payload: &Bytes) -> u64 {
     Payload::of(header, payload).ok().and_then(Payload::max_time_ms).map_or(UNKNOWN, above)
 }

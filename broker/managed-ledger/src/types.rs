@@ -1,4 +1,4 @@
-//! What callers of a managed ledger say and hear.
+//! The request and result types of a managed ledger.
 
 use std::{
     future::Future,
@@ -27,7 +27,8 @@ pub struct Claim {
     pub create_revision: Revision,
 }
 
-/// What a topic's record says of a segment: it goes into the first entry of each of its ledgers, and nothing here depends on it.
+/// A segment's description from its topic's record. It goes into the header entry of each of its ledgers, and nothing here depends
+/// on it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Origin {
     pub topic_name: String,
@@ -49,7 +50,7 @@ pub enum Status {
     Closed,
 }
 
-/// Who opens a stream of batches.
+/// The identity of a producer that opens a stream of batches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProducerIdentity {
     /// A name the user chose; its window is kept.
@@ -68,8 +69,8 @@ pub struct ProducerOpen {
     /// [`Self::NEXT_STREAM`]: one above the last.
     pub stream_number: u64,
     pub access: Access,
-    /// A named producer that comes back: the epoch it was told. Refused if the name has got a later one since, or if it was
-    /// fenced. None: it begins anew.
+    /// The epoch that a reconnecting named producer had received. The open is refused if the name has got a later epoch since, or
+    /// was fenced. With none, the producer starts over.
     pub held_epoch: Option<u64>,
 }
 
@@ -117,7 +118,7 @@ pub struct PublishBatch {
     pub expected_offset: Option<Offset>,
     /// The only subscription that gets the batch; see [`StoredBatch::is_for`]. Needs feature level 10.
     pub addressee: Option<SubscriptionId>,
-    /// Stored with the batch, and told by [`crate::ManagedLedger::producer_stored`]. Needs feature level 10, unless empty.
+    /// Stored with the batch, and returned by [`crate::ManagedLedger::producer_stored`]. Needs feature level 10, unless empty.
     pub checkpoint: Bytes,
     /// W3C traceparent of the send, stored with the batch; empty: the trace is not recorded.
     pub traceparent: String,
@@ -138,7 +139,7 @@ pub struct Stored {
     pub publish_time_ms: Option<u64>,
 }
 
-/// Where a new cursor starts.
+/// The start position of a new cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
     /// The oldest message kept.
@@ -156,7 +157,7 @@ pub enum TimestampSought {
     Largest,
 }
 
-/// What a consumer settles.
+/// A consumer's change to a cursor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Settlement {
     /// These inclusive ranges.
@@ -215,7 +216,7 @@ pub struct DeadLetterCounts {
     pub waiting: bool,
 }
 
-/// Who gets the messages whose key hash is in `first..=last`.
+/// The consumer that gets the messages whose key hash is in `first..=last`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyOwner {
     pub first: u32,
@@ -235,7 +236,7 @@ pub struct LeaseRecord {
     pub ranges: Vec<(Offset, Offset)>,
     /// The number of this delivery.
     pub attempt: u32,
-    /// Time that the lease has left; whoever loads it restarts it in full. 0: as long as the consumer is connected.
+    /// The lease's remaining time, which a later owner restarts in full. 0 means as long as the consumer is connected.
     pub left_ms: u64,
 }
 
@@ -262,35 +263,35 @@ pub struct RedeliveryView {
 pub struct CursorView {
     /// The first offset that is not settled.
     pub mark_delete_next: Offset,
-    /// What is settled above it: inclusive runs, ascending.
+    /// The settled offsets above it: inclusive runs, ascending.
     pub holes: Vec<(Offset, Offset)>,
     /// Messages not settled.
     pub backlog: u64,
 }
 
-/// What a compacted read found.
+/// The result of a compacted read.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CompactedRead {
     /// In offset order, with gaps below the horizon; [`StoredBatch::kept`] says which of their messages are meant.
     pub batches: Vec<StoredBatch>,
-    /// Where to read on: at least where this read began, and behind all of `batches`.
+    /// The offset of the next read: at least the start of this read, and after all of `batches`.
     pub next: Offset,
 }
 
-/// Where a segment's compaction stands.
+/// The status of a segment's compaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CompactionStatus {
     /// The horizon: below it a compacted reader gets the latest message of each key. 0: never compacted.
     pub compacted_to: Offset,
-    /// What a compacted reader gets below it.
+    /// The number of messages that a compacted reader gets below it.
     pub messages: u64,
-    /// What the view takes, bytes.
+    /// The size of the view, in bytes.
     pub bytes: u64,
     /// Why the last compaction failed; empty if it did not.
     pub last_error: String,
 }
 
-/// Figures of a segment.
+/// Statistics of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stats {
     pub first_offset: Offset,
@@ -299,7 +300,7 @@ pub struct Stats {
     pub stored_bytes: u64,
 }
 
-/// Where a segment's closed ledgers are.
+/// The storage tiers of a segment's closed ledgers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TierStatus {
     pub ledgers: u32,
@@ -323,7 +324,7 @@ pub struct TierProgress {
     pub ledger: LedgerId,
     pub bytes_done: u64,
     pub bytes_total: u64,
-    /// What is wrong with this ledger or object, while the walk goes on; empty if nothing is.
+    /// The problem with this ledger or object, which does not stop the verification; empty if there is none.
     pub problem: String,
 }
 

@@ -1,4 +1,4 @@
-//! Which records of a batch are meant, as run lengths: left out, kept, left out ... Pure.
+//! A selection of a batch's records, as alternating run lengths: omitted, kept, omitted ... Pure.
 
 /// The run lengths of `flags`; trailing records that are left out need none.
 #[must_use]

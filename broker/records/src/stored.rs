@@ -1,4 +1,4 @@
-//! A batch as an entry of the log holds it.
+//! A batch as it is stored in an entry of the log.
 
 use bytes::Bytes;
 use geminga_proto::{
@@ -24,14 +24,14 @@ impl StoredBatch {
         self.base_offset.advance(u64::from(self.header.count))
     }
 
-    /// Whether a subscription gets this batch; none stands for all that read without one: readers, tables, external consumers and
-    /// compaction. A batch with an addressee does not exist for the others: they pass its offsets.
+    /// Whether a subscription gets this batch. None stands for all that read without one: readers, tables, external consumers and
+    /// compaction. A batch with an addressee is invisible to all others, which skip its offsets.
     #[must_use]
     pub fn is_for(&self, subscription: Option<SubscriptionId>) -> bool {
         self.header.addressee == 0 || subscription == Some(SubscriptionId(self.header.addressee))
     }
 
-    /// The messages in it that are meant, as inclusive runs, ascending: all of them, or in a compacted view what is kept.
+    /// The valid messages of the batch, as ascending inclusive runs: all of them, or those that a compacted view keeps.
     #[must_use]
     pub fn kept(&self) -> Vec<(Offset, Offset)> {
         let (runs, count) = (&self.header.kept_runs, self.header.count);

@@ -14,7 +14,7 @@ use geminga_proto::{
 };
 use tokio::time::timeout;
 
-use crate::harness::{Cluster, PATIENCE, open_consume, reason, refused};
+use crate::harness::{Cluster, TIMEOUT, open_consume, reason, refused};
 
 #[tokio::test]
 async fn the_life_of_a_tenant_a_namespace_a_topic_and_a_subscription() {
@@ -142,15 +142,15 @@ async fn a_watch_tells_the_layout_and_owners_once_and_that_the_topic_is_gone() {
         WatchRequest { topic: topic.into(), create_if_missing: false, ..Default::default() };
     let mut watch = client.discovery().watch(request).await.expect("watched").into_inner();
     let reply =
-        timeout(PATIENCE, watch.message()).await.expect("in time").expect("ok").expect("a reply");
+        timeout(TIMEOUT, watch.message()).await.expect("in time").expect("ok").expect("a reply");
     assert_eq!(reply.layout.expect("there").segments.len(), 3);
     assert_eq!(reply.owners.len(), 3);
     assert_eq!(reply.owners[0].address, cluster.broker().address().to_string());
     client.producer(topic).await.publish(1, "x").await;
     let more = timeout(Duration::from_millis(300), watch.message()).await;
-    assert!(more.is_err(), "the owner's claim changes nothing that was told");
+    assert!(more.is_err(), "the owner's claim changes nothing that was sent");
     client.admin().delete_topic(DeleteTopicRequest { name: topic.into() }).await.expect("deleted");
-    let end = timeout(PATIENCE, watch.message()).await.expect("in time").expect_err("the end");
+    let end = timeout(TIMEOUT, watch.message()).await.expect("in time").expect_err("the end");
     assert_eq!(reason(&end), Reason::TopicNotFound);
     let missing = WatchRequest {
         topic: "public/default/new".into(),

@@ -178,7 +178,7 @@ async fn ledgers_are_listed_by_page_by_topic_and_by_lack_of_copies() {
 }
 
 #[tokio::test]
-async fn a_topics_ledgers_are_listed_also_where_only_a_chapter_names_them() {
+async fn a_topics_ledgers_are_listed_even_if_only_an_index_ledger_names_them() {
     let cluster = Cluster::start().await;
     let client = cluster.client().await;
     client.topic(TOPIC, 1).await;

@@ -21,7 +21,7 @@ use tonic::{Request, client::Grpc, codegen::http::uri::PathAndQuery};
 use tonic_health::pb::{HealthCheckRequest, health_client::HealthClient};
 use tonic_prost::ProstCodec;
 
-use crate::harness::{Cluster, PATIENCE, batch, eventually, fact, reason, refused};
+use crate::harness::{Cluster, TIMEOUT, batch, eventually, fact, reason, refused};
 
 const TOPIC: &str = "public/default/t";
 
@@ -107,11 +107,11 @@ async fn from_elsewhere(to: SocketAddr) -> TcpStream {
 async fn until_closed(mut stream: TcpStream) {
     let mut bytes = Vec::new();
     let _closed_or_reset =
-        timeout(PATIENCE, stream.read_to_end(&mut bytes)).await.expect("closed in time");
+        timeout(TIMEOUT, stream.read_to_end(&mut bytes)).await.expect("closed in time");
 }
 
 #[tokio::test]
-async fn many_half_open_connections_of_one_address_leave_room_for_the_others() {
+async fn many_half_open_connections_of_one_address_do_not_lock_out_others() {
     let cluster = Cluster::start_with(|config| {
         config.limits.connections_max = 30;
         config.limits.connections_per_address_max = Some(20);
@@ -178,7 +178,7 @@ async fn bytes_that_are_no_request_get_a_typed_refusal() {
 }
 
 #[tokio::test]
-async fn what_is_asked_beyond_a_cap_is_refused_and_no_number_overflows() {
+async fn a_request_beyond_a_cap_is_refused_and_no_number_overflows() {
     let cluster = Cluster::start_with(|config| {
         config.limits.subscriptions_max = 1;
         config.limits.settle_ranges_max = 2;
@@ -234,13 +234,13 @@ async fn a_broker_that_stops_says_so_to_balancers_and_waits_for_no_stream_that_i
     let broker = cluster.broker.take().expect("it runs");
     let stopping =
         Tasks::new("test").spawn_returning("shutdown", broker.shutdown(Duration::from_millis(400)));
-    producer.raw.reply().await.expect("told to go");
+    producer.raw.reply().await.expect("a GoAway frame");
     for service in ["", "geminga.v1.Publisher", "geminga.admin.v1.Admin"] {
         let request = HealthCheckRequest { service: service.into() };
         let answer = HealthClient::new(client.channel.clone()).check(request).await;
         assert_eq!(answer.expect("answers").into_inner().status, 2, "{service:?} is not serving");
     }
     assert_eq!(reason(&never_opened.reply().await.expect_err("ended")), Reason::ShuttingDown);
-    timeout(PATIENCE, stopping).await.expect("stopped in time").expect("no panic");
+    timeout(TIMEOUT, stopping).await.expect("stopped in time").expect("no panic");
     client.admin().list_tenants(ListTenantsRequest::default()).await.expect_err("gone");
 }

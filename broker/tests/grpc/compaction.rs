@@ -14,7 +14,7 @@ use prost::Message;
 use tokio::time::timeout;
 
 use crate::harness::{
-    Client, Cluster, Consumer, PATIENCE, Producer, eventually, open_consume, refused,
+    Client, Cluster, Consumer, Producer, TIMEOUT, eventually, open_consume, refused,
 };
 
 const TOPIC: &str = "public/default/t";
@@ -56,7 +56,7 @@ async fn compact(client: &Client) -> Vec<TierProgress> {
     let request = CompactTopicRequest { topic: TOPIC.into() };
     let mut steps = client.admin().compact_topic(request).await.expect("begun").into_inner();
     let mut all = Vec::new();
-    while let Some(step) = timeout(PATIENCE, steps.message()).await.expect("in time").expect("good")
+    while let Some(step) = timeout(TIMEOUT, steps.message()).await.expect("in time").expect("good")
     {
         all.push(step);
     }
@@ -80,7 +80,7 @@ async fn a_compacted_reader_is_delivered_the_latest_of_each_key_and_then_everyth
     assert_eq!(before.deliveries(6).await, [0, 1, 2, 3, 4, 5]);
 
     let steps = compact(&client).await;
-    let last = steps.last().expect("it told of its steps");
+    let last = steps.last().expect("it reported its steps");
     assert_eq!((last.ledger, &last.problem[..]), (0, ""));
     assert!(last.bytes_done > 0 && last.bytes_done == last.bytes_total, "{last:?}");
     let now = state(&client).await;

@@ -1,4 +1,4 @@
-//! What the console asks of brokers, and how its files are served.
+//! The console's calls to brokers, and the serving of its files.
 
 use geminga_broker::config::IssuerConfig;
 use geminga_proto::{
@@ -26,7 +26,7 @@ pub(crate) fn offset(offset: u64) -> Option<ReadFrom> {
     Some(ReadFrom { from: Some(From::Offset(offset)) })
 }
 
-/// Of the subscription `s`, with its course over the last minute.
+/// The lag of the subscription `s`, with its time series over the last minute.
 pub(crate) async fn lag(client: &Client) -> SubscriptionLag {
     let request =
         ListLagRequest { contains: "t:s".into(), course_ms: 60_000, ..ListLagRequest::default() };
@@ -45,12 +45,12 @@ async fn topics(client: &Client, order: TopicOrder, skip: u32) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn any_broker_tells_the_figures_of_all_and_a_segment_that_changed_its_owner_leaves_a_gap() {
+async fn any_broker_reports_the_statistics_of_all_and_a_moved_segment_leaves_a_gap() {
     let pair = Pair::start(|_| {}).await;
     let client = subscribed(&pair.cluster, 16, SubscriptionType::Shared).await;
     send(&client, sending((0..200).map(|n| message(n, n)))).await.expect("stored");
     for client in [&client, &Client::of(&pair.other).await] {
-        eventually("the course has begun", async || {
+        eventually("the time series has begun", async || {
             let now = lag(client).await.course.pop().and_then(|point| point.lag);
             now.is_some_and(|lag| lag.messages == 200 && lag.bytes > 0)
         })
@@ -94,7 +94,7 @@ async fn lists_and_actions_are_only_those_of_the_caller_s_grants() {
             console(&client).list_topic_activity(ListTopicActivityRequest::default()).await;
         let listed = listed.expect("listed").into_inner();
         assert_eq!(
-            (listed.total, listed.sum.expect("told").segments),
+            (listed.total, listed.sum.expect("reported").segments),
             (sees_topics, sees_topics),
             "{user}"
         );
@@ -170,14 +170,18 @@ async fn a_preview_changes_nothing_and_tells_what_the_seek_then_does() {
     let beyond = PreviewSeekRequest { to: offset(11), ..request.clone() };
     assert_eq!(refused(console(&client).preview_seek(beyond).await), Reason::InvalidRequest);
     for _ in 0..2 {
-        let told = console(&client)
+        let answered = console(&client)
             .preview_seek(request.clone())
             .await
-            .expect("told")
+            .expect("reported")
             .into_inner()
             .segments[0];
         assert_eq!(
-            (told.skipped_messages, told.repeated_messages, told.backlog_messages_after),
+            (
+                answered.skipped_messages,
+                answered.repeated_messages,
+                answered.backlog_messages_after
+            ),
             (3, 2, 5)
         );
     }

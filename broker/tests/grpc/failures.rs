@@ -1,4 +1,4 @@
-//! What clients see when the store, the bookies, the broker or its ownership fails.
+//! The behaviour that clients see when the store, the bookies, the broker or its ownership fails.
 
 use std::time::Duration;
 
@@ -76,7 +76,7 @@ async fn an_outage_of_the_store_stops_changes_and_no_traffic() {
 }
 
 #[tokio::test]
-async fn what_was_acknowledged_and_settled_survives_a_kill() {
+async fn acknowledged_messages_and_settlements_survive_a_kill() {
     let mut cluster = Cluster::start().await;
     let client = cluster.client().await;
     client.topic(TOPIC, 1).await;

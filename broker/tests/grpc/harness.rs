@@ -24,7 +24,7 @@ use geminga_managed_ledger::{
     ManagedLedgersParts, Origin,
 };
 use geminga_metadata::{
-    FaultPlan, FaultyStore, MemoryStore, MetadataStore, Op, SharedStore, Standing, Txn, keys,
+    FaultPlan, FaultyStore, LeaseStatus, MemoryStore, MetadataStore, Op, SharedStore, Txn, keys,
 };
 use geminga_proto::{
     admin::v1::{
@@ -64,7 +64,7 @@ use crate::{
 pub(crate) type Channel = InterceptedService<transport::Channel, Headers>;
 
 /// Every wait of a test ends within this time, unless something hangs.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 /// Bundles of a new cluster.
 const BUNDLES: u32 = 1_024;
 
@@ -88,7 +88,7 @@ pub(crate) struct Cluster {
     segments: Tasks,
 }
 
-/// What a test may set before a broker starts.
+/// The options that a test may set before a broker starts.
 pub(crate) struct Settings {
     pub(crate) broker: BrokerConfig,
     pub(crate) managed: ManagedLedgerConfig,
@@ -165,20 +165,20 @@ impl Cluster {
     ) -> (Broker, Tasks) {
         let broker = BrokerConfig::new(name, SocketAddr::from(([127, 0, 0, 1], 0)));
         let managed = ManagedLedgerConfig {
-            create_patience: Duration::from_millis(300),
-            load_patience: Duration::from_secs(2),
+            create_timeout: Duration::from_millis(300),
+            load_timeout: Duration::from_secs(2),
             ..ManagedLedgerConfig::default()
         };
         let mut settings = Settings { broker, managed, cold: None, clock: Arc::new(SystemClock) };
         change(&mut settings);
         let segments = self.tasks.child(name);
-        let (setter, standing) = Standing::new();
+        let (setter, lease_status) = LeaseStatus::new();
         let store: SharedStore = Arc::new(store.clone());
         let (config, clock) = (settings.managed, settings.clock);
         let parts = BrokerParts {
-            managed: self.managed(&store, config, (settings.cold, clock), standing, &segments),
+            managed: self.managed(&store, config, (settings.cold, clock), lease_status, &segments),
             store,
-            standing: Some(setter),
+            lease_status: Some(setter),
             clock: Arc::new(SystemClock),
             random: self.random.fork(),
             config: settings.broker,
@@ -193,7 +193,7 @@ impl Cluster {
         store: &SharedStore,
         config: ManagedLedgerConfig,
         (cold, clock): (Option<ColdStorage>, SharedClock),
-        standing: Standing,
+        lease_status: LeaseStatus,
         tasks: &Tasks,
     ) -> ManagedLedgers {
         let bookies = Arc::new(self.loopback.clone());
@@ -201,7 +201,7 @@ impl Cluster {
         let bookies = FaultyBookies::new(bookies, network, random, tasks.child("network"));
         let client = LedgerClient::new(LedgerClientParts {
             store: store.clone(),
-            standing,
+            lease_status,
             bookies: Arc::new(bookies),
             clock: Arc::new(SystemClock),
             random: self.random.fork(),
@@ -209,9 +209,9 @@ impl Cluster {
             config: LedgerClientConfig {
                 add_timeout: Duration::from_millis(300),
                 read_timeout: Duration::from_millis(300),
-                short_patience: Duration::from_secs(60),
-                seal_patience: Duration::from_millis(300),
-                straggler_patience: Duration::from_millis(50),
+                short_quorum_timeout: Duration::from_secs(60),
+                seal_timeout: Duration::from_millis(300),
+                straggler_timeout: Duration::from_millis(50),
                 ..LedgerClientConfig::default()
             },
             metrics: ClientMetrics::default(),
@@ -274,7 +274,7 @@ impl Cluster {
         let create_revision = claim.expect("the bundle is claimed").create_revision;
         let (store, tasks) = (self.shared_store(), self.tasks.child("rival"));
         let (config, clock) = (ManagedLedgerConfig::default(), Arc::new(SystemClock));
-        let managed = self.managed(&store, config, (None, clock), Standing::always(), &tasks);
+        let managed = self.managed(&store, config, (None, clock), LeaseStatus::always(), &tasks);
         managed
             .load(segment, Claim { key, create_revision }, Origin::default())
             .await
@@ -283,10 +283,10 @@ impl Cluster {
 
     /// Topics with objects, as a janitor finds them.
     pub(crate) async fn topics_with_objects(&self, cold: &ColdStorage) -> Vec<TopicId> {
-        let (store, tasks) = (self.shared_store(), self.tasks.child("census"));
+        let (store, tasks) = (self.shared_store(), self.tasks.child("snapshot"));
         let (config, clock) = (ManagedLedgerConfig::default(), Arc::new(SystemClock));
         let cold = (Some(cold.clone()), clock as SharedClock);
-        let managed = self.managed(&store, config, cold, Standing::always(), &tasks);
+        let managed = self.managed(&store, config, cold, LeaseStatus::always(), &tasks);
         managed.topics_with_objects().await.expect("listed")
     }
 
@@ -326,7 +326,7 @@ pub(crate) async fn eventually<F: Future<Output = bool>>(what: &str, holds: impl
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(PATIENCE, poll).await.unwrap_or_else(|_| panic!("never: {what}"));
+    timeout(TIMEOUT, poll).await.unwrap_or_else(|_| panic!("never: {what}"));
 }
 
 /// One connection.
@@ -453,7 +453,7 @@ impl RawPublish {
     }
 
     pub(crate) async fn reply(&mut self) -> Result<Option<publish_reply::Reply>, Status> {
-        let reply = timeout(PATIENCE, self.replies.message()).await.expect("a reply in time")?;
+        let reply = timeout(TIMEOUT, self.replies.message()).await.expect("a reply in time")?;
         Ok(reply.map(|reply| reply.reply.expect("a known kind")))
     }
 }
@@ -541,7 +541,7 @@ impl Consumer {
     }
 
     pub(crate) async fn reply(&mut self) -> Result<Option<consume_reply::Reply>, Status> {
-        let reply = timeout(PATIENCE, self.replies.message()).await.expect("a reply in time")?;
+        let reply = timeout(TIMEOUT, self.replies.message()).await.expect("a reply in time")?;
         Ok(reply.map(|reply| reply.reply.expect("a known kind")))
     }
 

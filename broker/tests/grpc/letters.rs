@@ -71,11 +71,11 @@ async fn a_message_of_exactly_the_limit_is_copied_whole_and_so_are_those_behind_
 
 #[tokio::test]
 async fn the_largest_entry_that_storage_takes_is_copied_with_fewer_headers() {
-    const ROOM: usize = geminga_proto::records::BATCH_BYTES_MAX - 200;
+    const CAPACITY: usize = geminga_proto::records::BATCH_BYTES_MAX - 200;
     let cluster = Cluster::start_with(|config| config.limits.batch_bytes_max = 11 << 20).await;
     let client = cluster.client().await;
     client.topic(TOPIC, 1).await;
-    let large = Record { value: Some(vec![7; ROOM].into()), ..Record::default() };
+    let large = Record { value: Some(vec![7; CAPACITY].into()), ..Record::default() };
     let payload = RecordBatch { records: vec![large, Record::default()] }.encode_to_vec();
     publish_batch(&client, batch(0, 2, payload)).await;
     let mut consumer = consumer(&client, "one", &settings(SubscriptionType::Shared)).await;
@@ -147,7 +147,7 @@ async fn a_batch_that_nobody_can_read_becomes_dead_letters_that_keep_its_bytes_o
 #[tokio::test]
 async fn a_message_of_which_no_copy_is_left_does_not_hold_the_others_up_for_ever() {
     let cluster = Cluster::start_as(|settings| {
-        settings.broker.limits.letter_patience = Duration::from_millis(300);
+        settings.broker.limits.letter_timeout = Duration::from_millis(300);
         let managed = &mut settings.managed;
         (managed.cache_bytes, managed.segment_cache_bytes) = (0, 0);
         managed.catch_up_cache_bytes = 0;
@@ -196,7 +196,7 @@ fn buried(to: &str) -> SubscriptionSettings {
 
 /// The broker publishes dead letters on behalf of the caller that named their topic, with the caller's permissions (S1).
 #[tokio::test]
-async fn nobody_has_dead_letters_sent_where_he_may_not_publish() {
+async fn a_caller_cannot_send_dead_letters_to_a_topic_that_it_may_not_publish_to() {
     let cluster = Cluster::start_with(crate::access::on).await;
     let client = cluster.showing(&cluster.user("a", &["manage public"]).await).await;
     client.topic(TOPIC, 1).await;

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use crate::{
     harness::{
-        Client, Cluster, PATIENCE, Pair, batch, eventually, fact, open_consume, reason, refused,
+        Client, Cluster, Pair, TIMEOUT, batch, eventually, fact, open_consume, reason, refused,
     },
     types::{
         TOPIC, consumer, dead_letters, delivery, explain, held, offsets, open, records, settings,
@@ -52,7 +52,7 @@ async fn stop_publishing(client: &Client, scope: &str, topic: &str) -> u64 {
             stored += 1;
         }
     };
-    timeout(PATIENCE, stopped).await.expect("in force within seconds");
+    timeout(TIMEOUT, stopped).await.expect("in force within seconds");
     let refused = client.publisher().publish(unary(topic, "x")).await;
     assert_eq!(reason(&refused.expect_err("still")), Reason::RateLimited);
     stored
@@ -89,7 +89,7 @@ async fn a_publish_stream_waits_and_nothing_of_it_is_refused_lost_or_reordered()
 }
 
 #[tokio::test]
-async fn a_stream_whose_topic_takes_nothing_is_told_so_in_the_end_and_can_send_again() {
+async fn a_stream_whose_topic_accepts_nothing_is_eventually_refused_and_can_send_again() {
     let cluster = Cluster::start_with(|config| {
         config.limits.busy_after = Duration::from_millis(50);
         config.limits.unary_deadline = Duration::from_millis(500);
@@ -117,7 +117,7 @@ async fn a_stream_past_its_rate_goes_on_by_time_alone() {
     let rate = Policies { publish_messages_per_s: Some(5), ..Policies::default() };
     set(&client, TOPIC, rate, &[]).await;
     let refused = async { while client.publisher().publish(unary(TOPIC, "x")).await.is_ok() {} };
-    timeout(PATIENCE, refused).await.expect("in force within seconds");
+    timeout(TIMEOUT, refused).await.expect("in force within seconds");
     let mut producer = client.producer(TOPIC).await;
     for _ in 0..8 {
         producer.send(1, "x").await;
@@ -128,7 +128,7 @@ async fn a_stream_past_its_rate_goes_on_by_time_alone() {
 }
 
 #[tokio::test]
-async fn what_is_relayed_waits_at_the_owner() {
+async fn a_relayed_batch_waits_at_the_owner() {
     let pair = Pair::start(|config| config.limits.busy_after = Duration::from_millis(50)).await;
     let client = pair.cluster.client().await;
     client.topic(TOPIC, 8).await;
@@ -143,7 +143,7 @@ async fn what_is_relayed_waits_at_the_owner() {
             }
         }
     };
-    let status = timeout(PATIENCE, refused).await.expect("in force within seconds");
+    let status = timeout(TIMEOUT, refused).await.expect("in force within seconds");
     assert_eq!(reason(&status), Reason::RateLimited);
     let route = Route::Relay.into();
     let topic = TOPIC.into();
@@ -200,7 +200,7 @@ async fn a_dispatcher_past_its_rate_wakes_by_time_alone() {
     consumer.credit(1_000, 1 << 30).await;
     eventually("the rate is in force before the credit is used up", async || {
         let request = geminga_proto::admin::v1::TierStatusRequest { topic: TOPIC.into() };
-        let status = client.admin().tier_status(request).await.expect("told").into_inner();
+        let status = client.admin().tier_status(request).await.expect("reported").into_inner();
         status.segments[0].in_force.is_some_and(|set| set.deliver_messages_per_s == Some(20))
     })
     .await;
@@ -232,7 +232,7 @@ async fn dead_letters_are_kept_whatever_is_limited() {
     set(&client, "public", Policies { topics_max: Some(0), ..Policies::default() }, &[]).await;
     let create =
         CreateTopicRequest { name: "public/default/new".into(), segments: 1, partitioner: 0 };
-    let refused = client.admin().create_topic(create).await.expect_err("no room");
+    let refused = client.admin().create_topic(create).await.expect_err("the limit is reached");
     assert_eq!(reason(&refused), Reason::TooManyTopics);
     let publish = client.publisher().publish(unary("public/default/other", "x")).await;
     assert_eq!(reason(&publish.expect_err("not on first use either")), Reason::TooManyTopics);
@@ -265,7 +265,7 @@ async fn counts_are_limited_by_the_nearest_level_and_who_is_there_stays() {
             }
         }
     };
-    let status = timeout(PATIENCE, second).await.expect("in force within seconds");
+    let status = timeout(TIMEOUT, second).await.expect("in force within seconds");
     assert_eq!(reason(&status), Reason::TooManyProducers);
     assert_eq!(
         (fact(&status, "producers_max"), fact(&status, "level")),

@@ -1,4 +1,4 @@
-//! How streams stay alive and end: heartbeats both ways, age, leaving, closing, breaking off.
+//! Stream liveness and endings: heartbeats in both directions, age, leaving, closing and breaking off.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use geminga_proto::{
 use tokio::time::timeout;
 
 use crate::{
-    harness::{Client, Cluster, Consumer, PATIENCE, Pair, RawPublish, reason, refused},
+    harness::{Client, Cluster, Consumer, Pair, RawPublish, TIMEOUT, reason, refused},
     types::{TOPIC, come_back, consumer, delivery, offsets, open, publish, settings, started},
 };
 
@@ -57,7 +57,7 @@ async fn silent_producer(mut raw: RawPublish) -> (u32, Reason) {
 }
 
 #[tokio::test]
-async fn whoever_is_silent_loses_the_stream_and_hears_the_server_until_then() {
+async fn a_silent_client_loses_its_stream_and_gets_heartbeats_until_then() {
     let pair = Pair::start(|_| {}).await;
     let client = pair.cluster.client().await;
     client.topic(TOPIC, 8).await;
@@ -129,16 +129,16 @@ async fn young(age: Duration) -> (Cluster, Client) {
 }
 
 #[tokio::test]
-async fn an_old_publish_stream_is_told_to_go_takes_what_comes_and_ends_well() {
+async fn an_old_publish_stream_is_asked_to_reconnect_accepts_late_batches_and_ends_cleanly() {
     let (cluster, client) = young(Duration::from_millis(300)).await;
     let mut producer = client.producer(TOPIC).await;
-    let told = match producer.raw.reply().await.expect("well") {
-        Some(publish_reply::Reply::GoAway(told)) => told,
-        other => panic!("not told: {other:?}"),
+    let answered = match producer.raw.reply().await.expect("well") {
+        Some(publish_reply::Reply::GoAway(answered)) => answered,
+        other => panic!("expected GoAway: {other:?}"),
     };
-    let owner = told.owner.expect("named").address;
+    let owner = answered.owner.expect("named").address;
     assert_eq!(owner, cluster.broker().address().to_string(), "it may come back at once");
-    assert!(told.drain_by_ms > 0 && told.drain_by_ms <= 2_000);
+    assert!(answered.drain_by_ms > 0 && answered.drain_by_ms <= 2_000);
     producer.publish(1, "on its way").await;
     loop {
         match producer.raw.reply().await.expect("well") {
@@ -150,13 +150,13 @@ async fn an_old_publish_stream_is_told_to_go_takes_what_comes_and_ends_well() {
     client.producer(TOPIC).await;
 }
 
-/// Reads until the stream ends, which must have told the consumer to go.
-async fn told_and_ended(consumer: &mut Consumer) {
-    let mut told = false;
+/// Reads until the stream ends, which must have asked the consumer to reconnect.
+async fn notified_and_ended(consumer: &mut Consumer) {
+    let mut answered = false;
     while let Some(reply) = consumer.reply().await.expect("well") {
-        told |= matches!(reply, Reply::GoAway(_));
+        answered |= matches!(reply, Reply::GoAway(_));
     }
-    assert!(told);
+    assert!(answered);
 }
 
 #[tokio::test]
@@ -170,8 +170,8 @@ async fn an_old_consumer_comes_back_to_what_it_held_with_its_attempts_unchanged(
         .open_consumer(OpenConsume { heartbeat_ms: 0, ..reads(TOPIC) })
         .await
         .expect("opened");
-    told_and_ended(&mut reader).await;
-    told_and_ended(&mut one).await;
+    notified_and_ended(&mut reader).await;
+    notified_and_ended(&mut one).await;
     let claims = vec![Claim { handle: got.handle.clone(), ranges: got.deliver.clone() }];
     let (mut again, granted) = come_back(&client, open("one", &shared), claims).await;
     assert_eq!(granted.len(), 1, "it was not a clean end, and not a loss");
@@ -189,8 +189,8 @@ async fn old_watches_end_well() {
     let mut watch = client.discovery().watch(watch).await.expect("watched").into_inner();
     let topics = WatchTopicsRequest { namespace: "public/default".into(), ..Default::default() };
     let mut topics = client.discovery().watch_topics(topics).await.expect("watched").into_inner();
-    while timeout(PATIENCE, watch.message()).await.expect("in time").expect("well").is_some() {}
-    while timeout(PATIENCE, topics.message()).await.expect("in time").expect("well").is_some() {}
+    while timeout(TIMEOUT, watch.message()).await.expect("in time").expect("well").is_some() {}
+    while timeout(TIMEOUT, topics.message()).await.expect("in time").expect("well").is_some() {}
 }
 
 /// A cluster whose consumers may take longer to come back than any test waits.
@@ -203,7 +203,7 @@ async fn patient() -> (Cluster, Client) {
 }
 
 #[tokio::test]
-async fn what_a_consumer_that_leaves_holds_is_free_at_once_with_its_attempt_unchanged() {
+async fn a_leaving_consumers_messages_are_free_at_once_with_their_attempts_unchanged() {
     for kind in [SubscriptionType::Shared, SubscriptionType::KeyShared, SubscriptionType::Failover]
     {
         let (_cluster, client) = patient().await;

@@ -58,7 +58,7 @@ async fn a_subscription_costs_the_store_the_same_however_many_there_are() {
     assert_eq!(listed, 3 * PART);
     let cost = read() - before;
     assert!(cost < 2 * listed, "{cost} values for a list of {listed}");
-    // A load reads each subscription once, and the mirror reads it once more.
+    // A load reads each subscription once, and the cache reads it once more.
     let before = cluster.read.load(Ordering::Relaxed);
     cluster.kill().await;
     cluster.start_broker(|settings| settings.broker.id = "broker-1".into()).await;

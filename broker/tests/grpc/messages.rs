@@ -122,7 +122,7 @@ async fn a_thousand_messages_come_back_whole_and_in_the_order_of_their_keys_thro
     for (earlier, later) in receipts[..998].iter().zip(&receipts[50..998]) {
         assert!(earlier.segment == later.segment && earlier.offset < later.offset);
     }
-    let places = receipts.iter().map(|sent| (sent.segment, sent.offset.expect("told")));
+    let places = receipts.iter().map(|sent| (sent.segment, sent.offset.expect("reported")));
     let expected: BTreeMap<_, _> = places.zip(sent).collect();
     let received = receive_all(&client, 1_000).await;
     let placed = |one: &Received| ((one.segment, one.offset), one.message.clone().expect("there"));
@@ -285,8 +285,7 @@ async fn a_producer_name_is_refused_while_an_owner_may_be_older() {
 }
 
 #[tokio::test]
-async fn a_segment_that_refuses_is_told_in_its_receipts_and_refuses_the_call_if_it_is_the_only_one()
-{
+async fn a_segments_refusal_is_in_its_receipts_and_fails_the_call_if_it_is_the_only_segment() {
     let cluster = Cluster::start().await;
     let client = subscribed(&cluster, 2, SubscriptionType::Shared).await;
     let (topic, access) = (TOPIC.into(), AccessMode::Exclusive.into());
@@ -296,10 +295,10 @@ async fn a_segment_that_refuses_is_told_in_its_receipts_and_refuses_the_call_if_
     let (stored, kept_out): (Vec<_>, Vec<_>) =
         receipts.iter().partition(|sent| sent.reason.is_empty());
     assert_eq!(backlog(&client).await, stored.len() as u64);
-    let told = |sent: &&Sent| {
+    let answered = |sent: &&Sent| {
         sent.reason == "PRODUCER_EXISTS" && sent.retry_safe && sent.retry_after_ms > 0
     };
-    assert!(!kept_out.is_empty() && kept_out.iter().all(told), "{kept_out:?}");
+    assert!(!kept_out.is_empty() && kept_out.iter().all(answered), "{kept_out:?}");
     let there = SendRequest { segment: Some(1), ..sending([message(0, 0)]) };
     assert_eq!(refused(send(&client, there).await), Reason::ProducerExists);
     let both: Vec<_> = (0..20).map(|n| json!({"key": n.to_string()})).collect();

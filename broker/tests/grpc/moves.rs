@@ -19,7 +19,7 @@ use crate::harness::{Client, Cluster, Pair, Producer, eventually, open_consume};
 const TOPIC: &str = "public/default/t";
 const SEGMENTS: u32 = 8;
 
-/// A producer that behaves as the SDK's: it leaves when it is told to, and goes on at the new owner. Every refusal is a failure.
+/// A producer that behaves like the SDK's: it leaves when asked to, and continues at the new owner. Every refusal is a failure.
 struct Steady {
     segment: u32,
     producer: Producer,
@@ -218,7 +218,7 @@ async fn consumers_and_readers_hold_no_move_up_and_are_sent_on_without_an_error(
         .await;
     for mut stream in streams {
         let Ok(Some(consume_reply::Reply::GoAway(go_away))) = stream.reply().await else {
-            panic!("not told to go")
+            panic!("expected GoAway")
         };
         assert_eq!(go_away.owner.expect("where to").address, pair.other.address().to_string());
         assert_eq!(stream.reply().await.expect("no error"), None);
@@ -227,7 +227,7 @@ async fn consumers_and_readers_hold_no_move_up_and_are_sent_on_without_an_error(
 
 /// A client that does not leave in time loses its stream, learns the new owner, and loses nothing that was accepted.
 #[tokio::test]
-async fn who_does_not_leave_is_sent_on() {
+async fn a_client_that_does_not_leave_is_redirected() {
     let pair = Pair::start(|config| config.move_drain = Duration::from_millis(100)).await;
     let client = pair.cluster.client().await;
     client.topic(TOPIC, SEGMENTS).await;
@@ -239,12 +239,12 @@ async fn who_does_not_leave_is_sent_on() {
     let drain = DrainBrokerRequest { id: "broker-0".into(), cancel: false };
     client.admin().drain_broker(drain).await.expect("wished");
     let batch = producer.next_batch(1, "y");
-    match producer.raw.reply().await.expect("told") {
+    match producer.raw.reply().await.expect("reported") {
         Some(Reply::GoAway(go_away)) => {
             let owner = go_away.owner.expect("where to");
             assert_eq!(owner.address, pair.other.address().to_string());
         }
-        other => panic!("not told to go: {other:?}"),
+        other => panic!("expected GoAway: {other:?}"),
     }
     producer.raw.send(publish_frame::Frame::Batch(batch)).await; // accepted: the drain has not ended
     assert_eq!(producer.receipt().await.base_offset, 1);

@@ -1,4 +1,4 @@
-//! What a newer version sent or stored is refused by name or ignored, and never taken for something else.
+//! Data that a newer version sent or stored is refused by name or ignored, and never misread.
 
 use geminga_metadata::{Cluster as ClusterRecord, MetadataStore, Op, Txn, keys};
 use geminga_proto::{
@@ -165,7 +165,7 @@ async fn a_held_cluster_keeps_its_feature_level_until_the_hold_is_lifted() {
 }
 
 #[tokio::test]
-async fn what_an_older_broker_would_drop_is_refused_until_the_last_one_is_upgraded() {
+async fn fields_that_an_older_broker_would_drop_are_refused_until_the_last_one_is_upgraded() {
     let mut cluster = Cluster::start().await;
     cluster.client().await.topic(TOPIC, 1).await;
     kill_and_hold_level(&mut cluster, 1).await;

@@ -14,13 +14,13 @@ use geminga_proto::{
 use tokio::time::timeout;
 use tonic::Status;
 
-use crate::harness::{Client, Cluster, PATIENCE, batch, eventually, open_consume, reason};
+use crate::harness::{Client, Cluster, TIMEOUT, batch, eventually, open_consume, reason};
 
 const TOPIC: &str = "public/default/t";
 
 /// The reason of a refusal, which must come in time.
 async fn refused<T>(call: impl Future<Output = Result<T, Status>>) -> Reason {
-    let answer = timeout(PATIENCE, call).await.expect("an answer in time");
+    let answer = timeout(TIMEOUT, call).await.expect("an answer in time");
     reason(&answer.map(drop).expect_err("refused"))
 }
 
@@ -71,12 +71,12 @@ async fn everything(client: &Client, round: u64) {
     client.admin().describe_subscription(describe).await.expect("described");
     let watch = WatchRequest { topic: TOPIC.into(), create_if_missing: true, ..Default::default() };
     let mut watch = client.discovery().watch(watch).await.expect("watched").into_inner();
-    let layout = timeout(PATIENCE, watch.message()).await.expect("in time").expect("told");
+    let layout = timeout(TIMEOUT, watch.message()).await.expect("in time").expect("reported");
     assert_eq!(layout.expect("a layout").owners.len(), 1);
     let watch = WatchTopicsRequest { namespace: "public/default".into(), prefix: String::new() };
     let mut watch = client.discovery().watch_topics(watch).await.expect("watched").into_inner();
-    let told = timeout(PATIENCE, watch.message()).await.expect("in time").expect("told");
-    assert_eq!(told.expect("topics").come.len(), 1);
+    let answered = timeout(TIMEOUT, watch.message()).await.expect("in time").expect("reported");
+    assert_eq!(answered.expect("topics").come.len(), 1);
 }
 
 async fn what_needs_a_change_is_refused(client: &Client) {

@@ -23,7 +23,7 @@ use geminga_runtime::tasks::Tasks;
 use prost::Message;
 use tonic::Status;
 
-use crate::harness::{Client, Cluster, PATIENCE, batch, eventually, fact, open_consume, reason};
+use crate::harness::{Client, Cluster, TIMEOUT, batch, eventually, fact, open_consume, reason};
 
 const TOPIC: &str = "public/default/t";
 
@@ -338,7 +338,7 @@ async fn backlog_quota() -> Status {
     client.admin().set_policies(set).await.expect("set");
     client.consumer(TOPIC, "slow").await;
     // The owner learns of a policy within seconds; until then it accepts everything.
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {
         match client.publisher().publish(unary("", batch(0, 1, "more than ten bytes"))).await {
             Ok(_) => assert!(tokio::time::Instant::now() < deadline, "never over its quota"),
@@ -358,7 +358,7 @@ async fn rate_limited() -> Status {
     let client = cluster.client().await;
     client.topic(TOPIC, 1).await;
     set(&client, TOPIC, Policies { publish_messages_per_s: Some(1), ..Policies::default() }).await;
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {
         match client.publisher().publish(unary("", batch(0, 2, "xy"))).await {
             Ok(_) => assert!(tokio::time::Instant::now() < deadline, "never past its rate"),
@@ -539,7 +539,7 @@ async fn shutting_down() -> Status {
     let mut producer = client.producer(TOPIC).await;
     let broker = cluster.broker.take().expect("it runs");
     Tasks::new("test").spawn("shutdown", broker.shutdown(Duration::from_secs(5)));
-    producer.raw.reply().await.expect("told to go");
+    producer.raw.reply().await.expect("a GoAway frame");
     refusal(client.admin().list_tenants(ListTenantsRequest::default()).await)
 }
 

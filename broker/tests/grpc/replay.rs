@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     console::{console, lag, offset},
-    harness::{Client, Cluster, Consumer, PATIENCE, Pair, eventually, open_consume, refused},
+    harness::{Client, Cluster, Consumer, Pair, TIMEOUT, eventually, open_consume, refused},
     messages::{doing, done, ids, message, receive_all, send, sending, subscribed},
     newer::{kill_and_hold_level, remove_older_broker},
     types::{TOPIC, delivery, offsets, settings},
@@ -121,7 +121,7 @@ async fn listed(
 
 /// A whole replay: how many letters were replayed, and how many passed over.
 pub(crate) async fn replay(client: &Client, mut request: ReplayDeadLettersRequest) -> (u64, u64) {
-    let (mut sum, deadline) = ((0, 0), Instant::now() + PATIENCE);
+    let (mut sum, deadline) = ((0, 0), Instant::now() + TIMEOUT);
     loop {
         let done = match console(client).replay_dead_letters(request.clone()).await {
             Ok(done) => done.into_inner(),

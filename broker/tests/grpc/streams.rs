@@ -16,7 +16,7 @@ use tonic_reflection::pb::v1::{
     server_reflection_request::MessageRequest, server_reflection_response::MessageResponse,
 };
 
-use crate::harness::{Cluster, PATIENCE, batch, open_consume, reason, refused};
+use crate::harness::{Cluster, TIMEOUT, batch, open_consume, reason, refused};
 
 const TOPIC: &str = "public/default/t";
 
@@ -74,14 +74,14 @@ async fn a_connection_that_says_nothing_is_closed() {
             .await;
     let mut silent = TcpStream::connect(cluster.broker().address()).await.expect("connects");
     let mut bytes = Vec::new();
-    let end = timeout(PATIENCE, silent.read_to_end(&mut bytes)).await.expect("closed in time");
+    let end = timeout(TIMEOUT, silent.read_to_end(&mut bytes)).await.expect("closed in time");
     assert!(
         end.is_ok() || end.is_err_and(|error| error.kind() == std::io::ErrorKind::ConnectionReset)
     );
 }
 
 #[tokio::test]
-async fn at_shutdown_streams_are_told_to_go_and_new_calls_refused() {
+async fn at_shutdown_streams_are_asked_to_leave_and_new_calls_are_refused() {
     let mut cluster = Cluster::start().await;
     let client = cluster.client().await;
     client.topic(TOPIC, 1).await;
@@ -90,20 +90,23 @@ async fn at_shutdown_streams_are_told_to_go_and_new_calls_refused() {
     let broker = cluster.broker.take().expect("it runs");
     let tasks = Tasks::new("test");
     let stopping = tasks.spawn_returning("shutdown", broker.shutdown(Duration::from_millis(800)));
-    match producer.raw.reply().await.expect("told") {
+    match producer.raw.reply().await.expect("reported") {
         Some(publish_reply::Reply::GoAway(go)) => {
             assert!(go.drain_by_ms > 0 && go.drain_by_ms <= 800)
         }
-        other => panic!("not told: {other:?}"),
+        other => panic!("expected GoAway: {other:?}"),
     }
-    assert!(matches!(consumer.reply().await.expect("told"), Some(consume_reply::Reply::GoAway(_))));
+    assert!(matches!(
+        consumer.reply().await.expect("reported"),
+        Some(consume_reply::Reply::GoAway(_))
+    ));
     producer.publish(1, "still taken").await;
     let open = OpenPublish { topic: TOPIC.into(), ..OpenPublish::default() };
     assert_eq!(refused(client.open_producer(open).await), Reason::ShuttingDown);
     assert_eq!(refused(client.open_consumer(open_consume(TOPIC, "t")).await), Reason::ShuttingDown);
     assert_eq!(consumer.reply().await.expect("no error"), None);
     assert_eq!(reason(&producer.raw.reply().await.expect_err("ended")), Reason::ShuttingDown);
-    timeout(PATIENCE, stopping).await.expect("stopped in time").expect("no panic");
+    timeout(TIMEOUT, stopping).await.expect("stopped in time").expect("no panic");
 }
 
 #[tokio::test]
@@ -121,7 +124,7 @@ async fn a_broker_waits_for_no_consumer_or_reader_when_it_stops() {
     let open = OpenConsume { topic: TOPIC.into(), reader, ..OpenConsume::default() };
     let reader = client.open_consumer(open).await.expect("opened");
     let broker = cluster.broker.take().expect("it runs");
-    timeout(PATIENCE, broker.shutdown(PATIENCE * 10)).await.expect("stopped long before");
+    timeout(TIMEOUT, broker.shutdown(TIMEOUT * 10)).await.expect("stopped long before");
     for mut stream in [holder, idle, reader] {
         assert!(matches!(stream.reply().await, Ok(Some(consume_reply::Reply::GoAway(_)))));
         assert_eq!(stream.reply().await.expect("no error"), None);
@@ -138,7 +141,7 @@ async fn a_broker_waits_for_no_watch_when_it_stops() {
     let mut watch = client.discovery().watch(request).await.expect("watched").into_inner();
     watch.message().await.expect("ok").expect("the layout");
     let broker = cluster.broker.take().expect("it runs");
-    timeout(PATIENCE, broker.shutdown(PATIENCE * 10)).await.expect("stopped long before");
+    timeout(TIMEOUT, broker.shutdown(TIMEOUT * 10)).await.expect("stopped long before");
     assert_eq!(refused(watch.message().await), Reason::ShuttingDown);
 }
 
@@ -149,10 +152,7 @@ async fn a_killed_broker_cuts_its_connections() {
     client.topic(TOPIC, 1).await;
     let mut consumer = client.consumer(TOPIC, "s").await;
     cluster.kill().await;
-    timeout(PATIENCE, consumer.replies.message())
-        .await
-        .expect("cut")
-        .expect_err("never a good end");
+    timeout(TIMEOUT, consumer.replies.message()).await.expect("cut").expect_err("never a good end");
 }
 
 #[tokio::test]

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use tonic::{Status, Streaming};
 
 use crate::harness::{
-    Client, Cluster, PATIENCE, Pair, Producer, Settings, eventually, open_consume, refused,
+    Client, Cluster, Pair, Producer, Settings, TIMEOUT, eventually, open_consume, refused,
 };
 
 pub(crate) const TOPIC: &str = "public/default/t";
@@ -79,12 +79,12 @@ async fn status(client: &Client, topic: &str) -> Result<Vec<SegmentTier>, Status
 }
 
 async fn one(client: &Client, topic: &str) -> SegmentTier {
-    status(client, topic).await.expect("told").pop().expect("it has a segment")
+    status(client, topic).await.expect("reported").pop().expect("it has a segment")
 }
 
 pub(crate) async fn all(mut steps: Streaming<TierProgress>) -> Result<Vec<TierProgress>, Status> {
     let mut all = Vec::new();
-    while let Some(step) = timeout(PATIENCE, steps.message()).await.expect("in time")? {
+    while let Some(step) = timeout(TIMEOUT, steps.message()).await.expect("in time")? {
         all.push(step);
     }
     Ok(all)
@@ -118,8 +118,8 @@ fn eager() -> Policies {
 
 async fn in_force(client: &Client, topic: &str, wanted: Option<Policies>) {
     eventually("the policy arrives", async || {
-        let told = status(client, topic).await;
-        told.is_ok_and(|told| told.iter().all(|segment| segment.in_force == wanted))
+        let answered = status(client, topic).await;
+        answered.is_ok_and(|answered| answered.iter().all(|segment| segment.in_force == wanted))
     })
     .await;
 }

@@ -10,11 +10,11 @@ use geminga_proto::{
 use tokio::time::timeout;
 use tonic::Streaming;
 
-use crate::harness::{Client, Cluster, PATIENCE, refused};
+use crate::harness::{Client, Cluster, TIMEOUT, refused};
 
 const NAMESPACE: &str = "public/default";
 
-/// What a watcher knows.
+/// A watcher's view of the topics.
 struct Watcher {
     replies: Streaming<WatchTopicsReply>,
     topics: BTreeMap<String, u64>,
@@ -31,11 +31,11 @@ impl Watcher {
     }
 
     async fn next(&mut self) {
-        let reply = timeout(PATIENCE, self.replies.message()).await.expect("in time");
+        let reply = timeout(TIMEOUT, self.replies.message()).await.expect("in time");
         let reply = reply.expect("well").expect("it goes on");
         self.most = self.most.max(reply.come.len() + reply.gone.len());
         for gone in reply.gone {
-            assert_eq!(self.topics.remove(&gone.name), Some(gone.id), "it was told of");
+            assert_eq!(self.topics.remove(&gone.name), Some(gone.id), "it was announced");
         }
         for come in reply.come {
             assert_eq!(self.topics.insert(come.name, come.id), None, "once");
@@ -88,7 +88,7 @@ async fn a_watcher_learns_of_all_topics_and_of_each_that_comes_or_goes() {
 }
 
 #[tokio::test]
-async fn other_namespaces_are_not_told_of_and_one_that_is_missing_is_refused() {
+async fn other_namespaces_are_not_reported_and_a_missing_one_is_refused() {
     let cluster = Cluster::start().await;
     let client = cluster.client().await;
     let mut admin = client.admin();

@@ -20,20 +20,20 @@ impl Admin {
         self.connections.access()
     }
 
-    /// Gives a grant.
+    /// Adds a grant.
     pub async fn add_grant(&self, grant: &Grant) -> Result<(), Error> {
         let pb::Grant { principal, role, scope } = grant.into();
         call!(self.access, add_grant, pb::AddGrantRequest { principal, role, scope }).map(drop)
     }
 
-    /// Takes a grant back, also from streams that are open. False: there was none.
+    /// Revokes a grant, also for open streams. Returns false if it did not exist.
     pub async fn remove_grant(&self, grant: &Grant) -> Result<bool, Error> {
         let pb::Grant { principal, role, scope } = grant.into();
         Ok(call!(self.access, remove_grant, pb::RemoveGrantRequest { principal, role, scope })?
             .existed)
     }
 
-    /// The grants within a scope, of everybody or of one.
+    /// Lists the grants within a scope, for all principals or for one.
     pub async fn grants(
         &self,
         of: Option<&Principal>,
@@ -47,7 +47,7 @@ impl Admin {
         )
     }
 
-    /// One more token of a `user:`, for a time or until it is revoked. It is told this once.
+    /// Creates another token for a `user:`, valid for a given time or until it is revoked. The token is returned only this once.
     pub async fn create_token(
         &self,
         user: &Principal,
@@ -62,14 +62,14 @@ impl Admin {
         )
     }
 
-    /// Ends a token and its streams. False: there was none.
+    /// Revokes a token and ends its streams. Returns false if it did not exist.
     pub async fn revoke_token(&self, user: &Principal, hash: &TokenHash) -> Result<bool, Error> {
         let request =
             pb::RevokeTokenRequest { principal: user.to_string(), hash: hash.as_str().to_owned() };
         Ok(call!(self.access, revoke_token, request)?.existed)
     }
 
-    /// Changes what the request names.
+    /// Changes the fields that the request sets.
     pub async fn update_principal(
         &self,
         request: pb::UpdatePrincipalRequest,
@@ -77,7 +77,7 @@ impl Admin {
         call!(self.access, update_principal, request)
     }
 
-    /// Forgets a principal with its tokens and grants. False: nothing was known of it.
+    /// Deletes a principal with its tokens and grants. Returns false if nothing was stored about it.
     pub async fn delete_principal(&self, name: &Principal) -> Result<bool, Error> {
         Ok(call!(
             self.access,
@@ -87,7 +87,7 @@ impl Admin {
         .existed)
     }
 
-    /// What is stored about all principals, or about one.
+    /// The stored records of all principals, or of one.
     pub async fn principals(&self, only: Option<&Principal>) -> Result<Vec<pb::Principal>, Error> {
         listing!(
             self.access,
@@ -107,12 +107,12 @@ impl Admin {
         )
     }
 
-    /// Whom the server takes this client for.
+    /// The principal that the server authenticates this client as.
     pub async fn who_am_i(&self) -> Result<pb::WhoAmIResponse, Error> {
         call!(self.access, who_am_i, pb::WhoAmIRequest {})
     }
 
-    /// Whether somebody in these groups may do something, and why; without a name, this client.
+    /// Checks whether a principal in these groups may perform an action, and why. Without a name, checks this client.
     pub async fn can(
         &self,
         who: Option<&Principal>,

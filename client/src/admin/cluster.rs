@@ -1,4 +1,4 @@
-//! The cluster itself: members, placement, ledgers, policies, cold data. Any broker answers.
+//! Cluster administration: nodes, placement, ledgers, policies and tiered storage. Any broker answers.
 
 use geminga_proto::{admin::v1 as pb, names::TopicName, v1::Policies};
 use tonic::{Request, Streaming};
@@ -6,7 +6,7 @@ use tonic::{Request, Streaming};
 use super::{Admin, PAGE_ITEMS, PAGES_MAX};
 use crate::error::Error;
 
-/// A long walk over a topic's data, as it goes. It ends when the server has nothing more to tell.
+/// The progress of a long-running operation on a topic's data. It ends when the server has nothing more to report.
 #[derive(Debug)]
 pub struct TierWalk(Streaming<pb::TierProgress>);
 
@@ -14,16 +14,16 @@ impl TierWalk {
     /// The next report of progress; none at the end. Cancel-safe.
     ///
     /// # Errors
-    /// The server's refusal, or that the connection broke; the walk may be started again.
+    /// The server refused, or the connection broke. The operation may be started again.
     pub async fn next(&mut self) -> Result<Option<pb::TierProgress>, Error> {
         Ok(self.0.message().await?)
     }
 }
 
 /// # Errors
-/// Every call gives the server's refusal, or that there is no server.
+/// Every call fails if the server refuses it or cannot be reached.
 impl Admin {
-    /// The cluster in figures.
+    /// The cluster's status and statistics.
     pub async fn cluster(&self) -> Result<pb::Cluster, Error> {
         call!(self, describe_cluster, pb::DescribeClusterRequest {})
     }
@@ -33,7 +33,7 @@ impl Admin {
         Ok(call!(self, list_brokers, pb::ListBrokersRequest {})?.brokers)
     }
 
-    /// Asks a broker to give its bundles away, or takes that back; returns how many it still has.
+    /// Starts or cancels the drain of a broker. Returns the number of bundles that it still owns.
     pub async fn drain_broker(&self, id: &str, cancel: bool) -> Result<u32, Error> {
         let request = pb::DrainBrokerRequest { id: id.to_owned(), cancel };
         Ok(call!(self, drain_broker, request)?.bundles_left)
@@ -44,19 +44,19 @@ impl Admin {
         Ok(call!(self, list_bookies, pb::ListBookiesRequest {})?.bookies)
     }
 
-    /// Asks that a bookie's ledgers are moved away for good, or takes that back.
+    /// Starts or cancels the drain of a bookie, which moves its ledgers away permanently.
     pub async fn drain_bookie(&self, id: &str, cancel: bool) -> Result<pb::Bookie, Error> {
         let request = pb::DrainBookieRequest { id: id.to_owned(), cancel };
         Ok(call!(self, drain_bookie, request)?.bookie.unwrap_or_default())
     }
 
-    /// Which broker serves each segment of a topic.
+    /// The broker that serves each segment of a topic.
     pub async fn locate_topic(&self, name: &TopicName) -> Result<Vec<pb::SegmentPlace>, Error> {
         let request = pb::LocateTopicRequest { name: name.to_string() };
         Ok(call!(self, locate_topic, request)?.segments)
     }
 
-    /// Ledgers in the order of their ids: of one topic, or of all; `under_replicated`: only those that lack copies.
+    /// Lists ledgers by id, for one topic or for all. With `under_replicated`, only those that lack copies.
     pub async fn ledgers(
         &self,
         topic: Option<&TopicName>,
@@ -76,13 +76,12 @@ impl Admin {
         call!(self, describe_ledger, pb::DescribeLedgerRequest { id })
     }
 
-    /// What holds for topics of a scope: the empty text for the cluster, `tenant`, `tenant/namespace`, or
-    /// `tenant/namespace/topic`.
+    /// The policies of a scope: the empty string for the cluster, `tenant`, `tenant/namespace`, or `tenant/namespace/topic`.
     pub async fn policies(&self, scope: &str) -> Result<pb::PoliciesResponse, Error> {
         call!(self, get_policies, pb::GetPoliciesRequest { scope: scope.to_owned() })
     }
 
-    /// Sets the fields that are present, and takes those named in `unset` from the level above again.
+    /// Sets the fields that are present. Fields named in `unset` are inherited from the level above again.
     pub async fn set_policies(
         &self,
         scope: &str,
@@ -94,7 +93,7 @@ impl Admin {
         call!(self, set_policies, request)
     }
 
-    /// Where a topic's closed ledgers lie.
+    /// Reports which tier holds a topic's closed ledgers.
     pub async fn tier_status(&self, name: &TopicName) -> Result<Vec<pb::SegmentTier>, Error> {
         let request = pb::TierStatusRequest { topic: name.to_string() };
         Ok(call!(self, tier_status, request)?.segments)

@@ -1,4 +1,4 @@
-//! Dead letters. Each call does one page: repeat it with the answer's `next_page_token` until that is empty.
+//! The dead-letter queue. Each call handles one page: repeat it with the response's `next_page_token` until that is empty.
 
 use geminga_proto::admin::v1::{self as pb, console_client::ConsoleClient};
 
@@ -18,10 +18,10 @@ impl Admin {
         call!(self.console, list_dead_letters, request)
     }
 
-    /// Delivers dead letters to their subscription again, each once, and takes them off the list. A call that failed may be repeated.
+    /// Redelivers dead letters to their subscription, each once, and removes them from the list. A failed call may be retried.
     ///
     /// A server below feature level 10 may ignore the filter, and replay to all subscriptions. Such a server refuses
-    /// [`Self::dead_letters`], so ask that first where one may answer.
+    /// [`Self::dead_letters`], so call that first if the cluster may contain one.
     pub async fn replay_dead_letters(
         &self,
         request: pb::ReplayDeadLettersRequest,
@@ -29,7 +29,7 @@ impl Admin {
         call!(self.console, replay_dead_letters, request)
     }
 
-    /// Takes dead letters off the list without delivering them.
+    /// Removes dead letters from the list without delivering them.
     pub async fn discard_dead_letters(
         &self,
         request: pb::DiscardDeadLettersRequest,

@@ -1,4 +1,4 @@
-//! The application's requests for its messages, by offset: those that wait to be sent, and those on their way. Pure.
+//! The application's requests for its messages, by offset: those waiting to be sent, and those in flight. Pure.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,10 +15,10 @@ use crate::error::Error;
 /// Waiting settles looked at for one frame.
 const LOOKED_AT_MAX: usize = 4_096;
 
-/// Who waits for an answer.
+/// The channel on which a caller waits for the answer.
 pub(crate) type Waiter = oneshot::Sender<Result<(), Error>>;
 
-/// What the application wants of a message.
+/// The action that the application requests for a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Ask {
     Accept,
@@ -30,7 +30,7 @@ pub(crate) enum Ask {
         reason: Option<Arc<str>>,
     },
     Reject(Arc<str>),
-    /// From when the server hears of it; 0: the subscription's lease.
+    /// Measured from when the server receives it; 0: the subscription's lease.
     Extend(u64),
 }
 
@@ -45,8 +45,8 @@ pub(crate) struct Request {
     pub(crate) waiter: Waiter,
 }
 
-/// The offset of a message, and the key of the delivery that is meant: one that is delivered again may be asked for while the
-/// answer for the delivery before is on its way.
+/// A message's offset and the key of the delivery in question. A redelivered message may get a new request while the answer for its
+/// earlier delivery is still in flight.
 pub(super) type At = (u64, u64);
 
 #[derive(Debug, Default)]
@@ -64,7 +64,7 @@ pub(super) struct Entry {
     pub(super) sent: Option<u64>,
     /// It was in a frame whose answer got lost.
     pub(super) uncertain: bool,
-    /// Most messages of a frame with this one: a frame is refused as a whole.
+    /// The maximum number of messages in a frame with this one, because a frame is refused as a whole.
     pub(super) together_max: usize,
     pub(super) deadline: Instant,
     pub(super) waiters: Vec<Waiter>,
@@ -76,7 +76,7 @@ impl Entry {
         Self { ask, handle, sent: None, uncertain: false, together_max, deadline, waiters }
     }
 
-    /// One more caller waits for it; the first one's time counts.
+    /// Adds another waiting caller. The first caller's deadline applies.
     pub(super) fn join(&mut self, waiter: Waiter, deadline: Instant) {
         if self.waiters.is_empty() {
             self.deadline = deadline;

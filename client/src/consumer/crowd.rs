@@ -1,78 +1,79 @@
-//! A consumer of a crowd has one segment as its home. The server there says whether it also roams: consumes the others.
+//! Segment affinity: a consumer has one home segment. That segment's server decides whether it is also a floating consumer, which
+//! consumes the other segments too.
 
 use geminga_proto::{key_hash::key_hash, names::ConsumerName, v1::Home};
 use geminga_runtime::waits::Changed;
 use tokio::sync::watch;
 
-/// What the stream at home has heard last.
+/// The last instruction that the home segment's stream received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Told {
+pub(super) enum Directive {
     Roam,
     Stay,
-    /// To stay; and it has ended, so it hears nothing else.
+    /// Stay, and the home stream has ended, so no other instruction can follow.
     StayForGood,
 }
 
-/// What a segment is to a consumer.
+/// A segment's role for a consumer.
 #[derive(Clone, Debug)]
 pub(super) enum Role {
-    /// The consumer is of no crowd.
+    /// The consumer does not use segment affinity.
     Always,
-    Home(watch::Sender<Told>),
-    Away(watch::Receiver<Told>),
+    Home(watch::Sender<Directive>),
+    Away(watch::Receiver<Directive>),
 }
 
-/// By the name, so that a consumer meets the one that it replaces.
+/// Chosen by name, so that a consumer has the same home as the one that it replaces.
 pub(super) fn home_of(name: &ConsumerName, segments: &[u32]) -> Option<u32> {
     let at = (key_hash(name.as_str().as_bytes()) as usize).checked_rem(segments.len())?;
     Some(segments[at])
 }
 
 impl Role {
-    /// Of the home, and of each other segment.
+    /// Returns the roles for the home segment, and for each other segment.
     pub(super) fn in_crowd() -> (Self, Self) {
-        let (home, away) = watch::channel(Told::Roam);
+        let (home, away) = watch::channel(Directive::Roam);
         (Self::Home(home), Self::Away(away))
     }
 
     /// For the next open frame.
     pub(super) fn on_the_wire(&self) -> Home {
         match self {
-            Self::Home(told) if *told.borrow() == Told::Roam => Home::ReadyToRoam,
+            Self::Home(directive) if *directive.borrow() == Directive::Roam => Home::ReadyToRoam,
             Self::Home(_) => Home::Stayed,
             Self::Always | Self::Away(_) => Home::Unspecified,
         }
     }
 
-    /// The segment's server says this; only at home does it count.
-    pub(super) fn on_told(&self, news: Told) {
-        if let Self::Home(told) = self {
-            told.send_if_modified(|told| std::mem::replace(told, news) != news);
+    /// Records an instruction from the segment's server. Only the home segment's instructions apply.
+    pub(super) fn on_directive(&self, news: Directive) {
+        if let Self::Home(directive) = self {
+            directive.send_if_modified(|directive| std::mem::replace(directive, news) != news);
         }
     }
 
     /// The segment is consumed no more.
     pub(super) fn on_ended(&self) {
         if self.on_the_wire() == Home::Stayed {
-            self.on_told(Told::StayForGood);
+            self.on_directive(Directive::StayForGood);
         }
     }
 
     /// Whether the segment's messages are wanted now.
     pub(super) fn takes(&self) -> bool {
-        !matches!(self, Self::Away(told) if *told.borrow() != Told::Roam)
+        !matches!(self, Self::Away(directive) if *directive.borrow() != Directive::Roam)
     }
 
     /// Whether they never will be.
     pub(super) fn is_over(&self) -> bool {
-        matches!(self, Self::Away(told) if *told.borrow() == Told::StayForGood)
+        matches!(self, Self::Away(directive) if *directive.borrow() == Directive::StayForGood)
     }
 
     /// Changes of [`Self::takes`] and [`Self::is_over`].
-    pub(super) fn changed(&self) -> Changed<Told> {
+    pub(super) fn changed(&self) -> Changed<Directive> {
         Changed::new(match self {
-            Self::Away(told) => told.clone(),
-            Self::Always | Self::Home(_) => watch::channel(Told::Roam).1,
+            Self::Away(directive) => directive.clone(),
+            Self::Always | Self::Home(_) => watch::channel(Directive::Roam).1,
         })
     }
 }

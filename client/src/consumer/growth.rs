@@ -1,4 +1,4 @@
-//! A consumer or reader of all segments takes up those that its topic gains.
+//! Adds a topic's new segments to a consumer or reader of all segments.
 
 use std::{
     future::Future,
@@ -18,7 +18,7 @@ use super::{
 };
 use crate::layout::{Known, LayoutWatch};
 
-/// What the stream of a new segment is made of.
+/// The parts needed to open a new segment's stream.
 pub(super) struct Growth {
     /// Never locked: the mutex keeps consumers `Sync`.
     layout: Mutex<Changed<Arc<Known>>>,
@@ -36,7 +36,8 @@ impl std::fmt::Debug for Growth {
 
 impl Growth {
     pub(super) fn new(layout: &LayoutWatch, mut settings: Settings, role: Role) -> Self {
-        // All that a new segment has is newer than the reader. A subscription's cursor there begins at its start by itself.
+        // Everything in a new segment is newer than the reader, so it starts at the beginning. A subscription's cursor there
+        // already does.
         if let Target::Reader { from, .. } = &mut settings.target {
             *from = Position::Earliest.on_the_wire();
         }
@@ -54,10 +55,10 @@ impl Growth {
 }
 
 impl Sources {
-    /// Opens the streams of new segments. What fails there is told as of any other segment.
+    /// Opens the streams of new segments. Their failures are reported like those of any other segment.
     pub(super) fn follow_growth(&mut self, waker: &Waker) {
         let Some(growth) = &mut self.growth else { return };
-        // One that has ended stays so: it would replace the consumer that has replaced it.
+        // A consumer that has ended must stay ended, or it would replace the consumer that replaced it.
         if !growth.has_news(waker) || self.sources.values().all(|of| of.handover.has_ended()) {
             return;
         }

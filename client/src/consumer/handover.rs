@@ -1,4 +1,4 @@
-//! What the application's side and the task of one segment share: deliveries that are not handed out yet, and requests.
+//! The state shared between the application and one segment's task: deliveries that are not handed out yet, and requests.
 
 use std::{
     collections::VecDeque,
@@ -32,8 +32,8 @@ const COUNT_BITS: u32 = 40;
 #[derive(Debug, Default)]
 pub(super) struct Handover {
     state: Mutex<State>,
-    /// The stream that deliveries count for, and how many of its messages the application has seen: in one word, so that
-    /// what is claimed when a stream is left is exactly what was handed out.
+    /// The current stream's number, and the count of its messages that the application has seen. They share one atomic, so that the
+    /// claims after leaving a stream match exactly the messages that were handed out.
     seen: AtomicU64,
     /// Whether `revoked` names anything; written under the lock.
     any_revoked: AtomicBool,
@@ -49,7 +49,7 @@ struct State {
     queue: VecDeque<Inbound>,
     /// The application waits for a delivery.
     waker: Option<Waker>,
-    /// An error for the application, told once, behind the queue.
+    /// An error for the application, reported once, after the queued deliveries.
     failure: Option<Error>,
     taken_messages: u64,
     taken_bytes: u64,
@@ -57,11 +57,11 @@ struct State {
     requests: Vec<Request>,
     /// Revoked before they were handed out; bounded by the credit.
     revoked: Vec<Revoked>,
-    /// How the last open was answered.
+    /// The server's answer to the last open.
     opened: ConsumeOpened,
     /// The application wants to know how far the server has read.
     asks_reached: bool,
-    told_reached: Option<Told>,
+    reported_reached: Option<Reported>,
     closing: bool,
     ended: bool,
 }
@@ -76,25 +76,25 @@ struct Revoked {
     until: u64,
 }
 
-/// How far the server had read when it had delivered so many messages of the present stream.
+/// The server's read position after it had delivered this many messages on the current stream.
 #[derive(Clone, Copy, Debug)]
-struct Told {
+struct Reported {
     delivered: u64,
     next_offset: Option<u64>,
 }
 
-/// How far a reader has come: everything below was handed out, or is left out.
+/// A reader's progress: everything below the offset was handed out or omitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reached {
     /// Not answered yet, or not everything that came before the answer is handed out.
     Unknown,
     /// The server does not say it.
-    NotTold,
+    NotReported,
     /// All below this offset.
     Upto(u64),
 }
 
-/// What the task finds when it looks.
+/// A snapshot of the shared state, taken by the task.
 pub(super) struct Seen {
     /// Handed out on the present stream, in total.
     pub(super) taken_messages: u64,
@@ -122,8 +122,8 @@ impl Handover {
         }
     }
 
-    /// The stream is left: what it delivered and the application has not seen is dropped, and comes again. Returns how
-    /// many of its messages the application has seen.
+    /// Leaves the stream. Deliveries that the application has not seen are dropped, and will be redelivered. Returns the number of
+    /// messages that it has seen.
     pub(super) fn cut(&self, next_stream: u64) -> u64 {
         let mut state = self.state.lock();
         let before = self.seen.swap(next_stream << COUNT_BITS, Ordering::AcqRel);
@@ -131,13 +131,13 @@ impl Handover {
         state.revoked.clear();
         state.taken_messages = 0;
         state.taken_bytes = 0;
-        state.told_reached = None;
+        state.reported_reached = None;
         self.any_revoked.store(false, Ordering::Release);
         self.active.store(false, Ordering::Release);
         before & ((1 << COUNT_BITS) - 1)
     }
 
-    /// How many messages of the present stream the application has seen.
+    /// The number of messages of the current stream that the application has seen.
     pub(super) fn seen(&self) -> u64 {
         self.seen.load(Ordering::Acquire) & ((1 << COUNT_BITS) - 1)
     }
@@ -184,7 +184,7 @@ impl Handover {
         self.state.lock().opened.mark_delete_next
     }
 
-    /// Whether the server heeds that a consumer comes back (`OpenConsume.resumes`), as the last open was answered.
+    /// Whether the server supports reconnecting consumers (`OpenConsume.resumes`), according to the last open reply.
     pub(super) fn hears_resumes(&self) -> bool {
         self.state.lock().opened.feature_level > 1
     }
@@ -206,16 +206,16 @@ impl Handover {
     /// Notes how far the server had read when it had delivered so many messages.
     pub(super) fn set_reached(&self, delivered: u64, next_offset: Option<u64>) {
         let mut state = self.state.lock();
-        state.told_reached = Some(Told { delivered, next_offset });
+        state.reported_reached = Some(Reported { delivered, next_offset });
         wake(state.waker.take());
     }
 
-    /// How far the reader has come, as far as it was answered.
+    /// The reader's progress, according to the server's last answer.
     pub(super) fn reached(&self) -> Reached {
         let seen = self.seen();
-        match self.state.lock().told_reached {
-            Some(told) if seen >= told.delivered => {
-                told.next_offset.map_or(Reached::NotTold, Reached::Upto)
+        match self.state.lock().reported_reached {
+            Some(reported) if seen >= reported.delivered => {
+                reported.next_offset.map_or(Reached::NotReported, Reached::Upto)
             }
             _ => Reached::Unknown,
         }
@@ -230,7 +230,7 @@ impl Handover {
         self.active.load(Ordering::Acquire)
     }
 
-    /// No retry helps: the application hears of it behind what was delivered.
+    /// Records a permanent error, which the application receives after the queued deliveries.
     pub(super) fn fail(&self, error: Error) {
         self.state.lock().failure = Some(error); // the task ends, and wakes the application then
     }
@@ -278,8 +278,8 @@ impl Handover {
         Poll::Pending
     }
 
-    /// The application sees the next message of this stream: from here on it is claimed after a break. False if the
-    /// stream was left, and the message is not ours to hand out.
+    /// Marks the next message of this stream as seen, so that it is claimed after a reconnect. Returns false if the stream was
+    /// left, and the message must not be handed out.
     pub(super) fn see(&self, stream: u64) -> bool {
         let mut before = self.seen.load(Ordering::Acquire);
         while before >> COUNT_BITS == stream {
@@ -356,9 +356,9 @@ fn wake(waker: Option<Waker>) {
     }
 }
 
-/// The confirmation of a settle, to come: with it the settle is durable. Dropping it abandons the answer, not the settle.
+/// A future for the confirmation that a settle is durable. Dropping it discards the confirmation, but does not cancel the settle.
 #[derive(Debug)]
-#[must_use = "a settle is durable only once it is confirmed; drop it to not wait"]
+#[must_use = "a settle is durable only once it is confirmed; drop this to skip the wait"]
 pub struct Settling(oneshot::Receiver<Result<(), Error>>);
 
 impl Settling {
@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_stream_left_behind_holds_no_memory_when_the_next_one_begins() {
+    fn an_old_streams_deliveries_are_freed_when_the_next_stream_begins() {
         let handover = Handover::default();
         handover.cut(1);
         handover.deliver(inbound(1));
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_seen_is_counted_until_the_stream_is_left_and_nothing_is_seen_behind_that() {
+    fn seen_messages_are_counted_until_the_stream_is_left_and_none_are_seen_afterwards() {
         let handover = Handover::default();
         handover.cut(1);
         assert!(handover.see(1) && handover.see(1));

@@ -1,12 +1,12 @@
-//! What this consumer holds of one segment: delivered to it, or granted after a break, and not settled. Pure.
+//! The unsettled messages that this consumer holds on one segment, either delivered or granted again after a reconnect. Pure.
 //!
 //! ```text
 //!   offsets   0        10              30      40
 //!             |--run---|               |--run--|        a run: one key, one handle, one lease
 //! ```
-//! A *key* numbers deliveries within this process. It stays while a message is held, over breaks too, while the handle
-//! that is presented for it changes with each stream (L4); a message that is delivered again gets a new key, so that a
-//! settle meant for the delivery before it is told from one for this.
+//! A *key* identifies a delivery within this process. It stays the same while a message is held, across reconnects, whereas the
+//! message's handle changes with each stream (L4). A redelivered message gets a new key, so that a settle for the earlier delivery
+//! can be distinguished from one for the new delivery.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -27,7 +27,7 @@ const RANGE_FRAME_BYTES: usize = 2;
 /// Inclusive ranges of offsets.
 pub(crate) type Ranges = Vec<(u64, u64)>;
 
-/// The lease of a run: kept from running out while the application may be at work.
+/// A run's lease, which is renewed while the application may be processing it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Lease {
     length: Duration,
@@ -50,7 +50,7 @@ pub(crate) struct Run {
 #[derive(Debug, Default)]
 pub(crate) struct Holds {
     runs: BTreeMap<u64, Run>,
-    /// How many runs have a lease.
+    /// The number of runs that have a lease.
     leased: usize,
 }
 
@@ -174,9 +174,9 @@ impl Holds {
         unseen.flat_map(|(first, run)| (*first..=run.last).map(move |offset| (offset, run)))
     }
 
-    /// What is held, as a consumer that comes back presents it: by handle, within what an open may name, and in so many bytes
-    /// of it. First what the application has seen, the lowest messages before the others; then, if that is wanted, what it has
-    /// not. What is left out is delivered again.
+    /// The claims that a reconnecting consumer presents, grouped by handle, within an open frame's limits and `bytes_max`. Messages
+    /// that the application has seen come first, lowest offsets first, then unseen ones if `with_unseen` is set. Omitted messages
+    /// are redelivered.
     pub(crate) fn claims(&self, bytes_max: usize, with_unseen: bool) -> Vec<Claim> {
         let mut claims = Claims { left: bytes_max, ..Claims::default() };
         for unseen in [false, true].into_iter().take(1 + usize::from(with_unseen)) {
@@ -194,11 +194,11 @@ impl Holds {
         *self = Self::default();
     }
 
-    /// A stream is open that grants this of what was claimed: it is held under the new handles from now on, with leases
-    /// that begin again. Everything else is held no more; returns what the application has seen of it.
+    /// Applies the claims that a new stream granted: they are now held under the new handles, with fresh leases. Everything else is
+    /// no longer held; returns the part of that which the application has seen.
     ///
     /// # Errors
-    /// Words, if a grant is none of what was claimed. Nothing is held then.
+    /// A message, if the server granted something that was not claimed. Nothing is held then.
     pub(crate) fn regrant(
         &mut self,
         granted: &[Claim],
@@ -254,7 +254,7 @@ impl Holds {
         }
     }
 
-    /// How often leases are to be looked at; none while there is none.
+    /// The interval at which leases must be checked; `None` while there are none.
     pub(crate) fn tick(&self) -> Option<Duration> {
         const LONGEST: Duration = Duration::from_secs(5);
         if self.leased == 0 {
@@ -265,8 +265,8 @@ impl Holds {
         Some((shortest? / 8).clamp(Duration::from_millis(10), LONGEST))
     }
 
-    /// What is to be extended now, for one frame: its handle and ranges. It counts as done; what comes due within `slack`
-    /// goes along.
+    /// The handle and ranges for one frame of lease extensions that are due now. They are marked as extended. Leases that become
+    /// due within `slack` are included.
     pub(crate) fn due(
         &mut self,
         now: Instant,
@@ -328,7 +328,7 @@ struct Claims<'a> {
 }
 
 impl<'a> Claims<'a> {
-    /// False: there is no room.
+    /// Returns false if the range does not fit.
     fn add(&mut self, handle: &'a Bytes, first: u64, last: u64) -> bool {
         let open = self.open.get(handle).copied();
         let open = open.filter(|at| self.claims[*at].ranges.len() < RANGES_MAX);
@@ -414,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_granted_keeps_its_key_under_the_new_handle_and_the_rest_is_gone() {
+    fn granted_messages_keep_their_key_under_the_new_handle_and_the_rest_is_dropped() {
         let now = Instant::now();
         let mut holds = Holds::default();
         holds.insert((0, 9), 1, &handle(1), Duration::ZERO, now);
@@ -471,7 +471,7 @@ mod tests {
         let claimed = |holds: &Holds| {
             holds.claims(usize::MAX, true).iter().map(|c| c.ranges.len()).sum::<usize>()
         };
-        assert_eq!(claimed(&holds), 20_000, "all of it, where there is room");
+        assert_eq!(claimed(&holds), 20_000, "everything is claimed if it fits");
     }
 
     #[test]

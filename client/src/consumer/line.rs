@@ -1,4 +1,4 @@
-//! The consume stream of one segment, from its opening to its end: frames out, replies in, credit, signs of life.
+//! The consume stream of one segment, from open to close: frames, replies, credit and heartbeats.
 
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ pub(super) enum Line {
     Ended,
 }
 
-/// What the connection does next.
+/// The next event on the connection.
 pub(super) enum Event {
     Retry,
     Opened(Result<Opened, Error>),
@@ -83,12 +83,13 @@ pub(super) struct OpenLine {
     pub(super) leave_by: Option<Instant>,
     /// The epoch of the last assignment.
     pub(super) assigned: u64,
-    /// How far the server says that it has read for a reader; it counts from the next pong on.
+    /// The read position that the server reported for a reader. It becomes valid with the next pong.
     pub(super) reader_at: Option<u64>,
 }
 
 impl Line {
-    /// While this is held our side of an open stream does not end: the server could take that for a consumer that gives all back.
+    /// While this sender is held, the client's side of the stream stays open. The server could otherwise treat its end as a
+    /// consumer that releases everything.
     pub(super) fn keep_open(&self) -> Option<mpsc::Sender<ConsumeFrame>> {
         let Self::Open(line) = self else { return None };
         Some(line.frames.clone())
@@ -159,8 +160,8 @@ impl OpenLine {
         Closing { frames: Some(frames), leaves, replies: Box::new(replies), until }
     }
 
-    /// Whether the connection takes another settle now. Credit and signs of life always find room.
-    pub(super) fn has_room(&self) -> bool {
+    /// Whether the connection accepts another settle now. Capacity is always reserved for credit and heartbeats.
+    pub(super) fn has_capacity(&self) -> bool {
         !self.frames.is_closed() && self.frames.capacity() > FRAMES_KEPT_FREE
     }
 
@@ -177,8 +178,8 @@ impl OpenLine {
         self.heartbeat.on_heard(now);
     }
 
-    /// A delivery used so much; false if more than was granted. Bytes may run over by the rest of one batch: a batch cannot
-    /// be cut. So what waits is bounded.
+    /// Consumes credit for a delivery; returns false if it exceeds the grant. Bytes may overrun by the rest of one batch, because a
+    /// batch cannot be split. This bounds buffered memory.
     pub(super) fn uses(&mut self, messages: u64, bytes: u64) -> bool {
         let spent = self.used_bytes >= self.granted_bytes;
         self.used_messages += messages;
@@ -218,7 +219,7 @@ impl OpenLine {
         self.heartbeat.next()
     }
 
-    /// Gives a sign of life if one is due; false: the server gives none.
+    /// Sends a heartbeat if one is due. Returns false if the server has stopped sending them.
     pub(super) fn look_alive(&mut self, now: Instant) -> bool {
         match self.heartbeat.due(now) {
             Due::Nothing => {}

@@ -1,13 +1,13 @@
-//! The consumer: a stream of messages over all segments of a subscription, and what is asked for them.
+//! The consumer: a stream of messages from all segments of a subscription, and the requests that settle them.
 //!
 //! ```text
 //! server -> line.rs (stream, credit, heartbeat) -> segment_stream.rs (one task a segment) -> handover.rs -> source.rs: hand out
 //! accept, release, reject, extend -> handover.rs -> settles.rs: presented under the handle held now, confirmed once durable
 //!                                               holds.rs: what is held, claimed after a break (L4), leases extended
 //! ```
-//! One hop a delivery, none a message. A batch is decompressed when its turn comes, not before: what waits is bounded by
-//! the credit. What a broken stream had delivered and the application has not seen is claimed, given back uncounted, and comes
-//! again; what it has seen stays its own, if the server grants it.
+//! Work crosses tasks once per delivery, not per message. A batch is decompressed only when it is handed out, so the credit bounds
+//! buffered memory. After a broken stream, messages that the application has not seen are claimed, released without counting an
+//! attempt, and redelivered. The consumer keeps the messages that it has seen, if the server grants its claim.
 
 mod asked;
 mod crowd;
@@ -68,7 +68,7 @@ use crate::{
 /// Time that [`Consumer::close`] waits for pending settles.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Which segments are consumed.
+/// The segments to consume.
 #[derive(Clone, Debug)]
 enum Wanted {
     All,
@@ -76,12 +76,12 @@ enum Wanted {
     InCrowd,
 }
 
-/// Where a new subscription begins.
+/// The start position of a new subscription.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Start {
-    /// With the oldest message kept.
+    /// The oldest retained message.
     Earliest,
-    /// With the first message published after it was created.
+    /// The first message published after the subscription was created.
     #[default]
     Latest,
 }
@@ -126,39 +126,39 @@ impl ConsumerBuilder {
         }
     }
 
-    /// A name for this consumer; by default a random one. A consumer that attaches under a name replaces the one that has
-    /// it: the other one ends. Failover subscriptions share their segments out by these names.
+    /// A name for this consumer; by default a random one. A consumer that connects under a name in use replaces the existing
+    /// consumer, which ends. Failover subscriptions assign their segments by these names.
     #[must_use]
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
         self
     }
 
-    /// Creates the subscription here when it is missing. Without it a missing subscription is an error.
+    /// Creates the subscription at this position if it is missing. Without this call a missing subscription is an error.
     #[must_use]
     pub fn start(mut self, start: Start) -> Self {
         self.create_at = Some(start);
         self
     }
 
-    /// Type, retry policy and lease of the subscription, if [`Self::start`] creates it. A subscription that exists with other
-    /// settings is refused; without this call any settings will do.
+    /// The subscription's type, retry policy and lease, if [`Self::start`] creates it. An existing subscription with other settings
+    /// is refused. Without this call any settings are accepted.
     #[must_use]
     pub fn settings(mut self, settings: SubscriptionSettings) -> Self {
         self.settings = Some(settings);
         self
     }
 
-    /// How long a message that was handed out is kept from going to another consumer (shared and key-shared
-    /// subscriptions): its lease is extended in time for so long, or until it is settled. Afterwards it counts as failed,
-    /// unless [`Received::extend`] asked for more. Zero: it has the subscription's lease and no more. Default 5 minutes.
+    /// The maximum time for which a received message is kept from other consumers (shared and key-shared subscriptions). Its lease
+    /// is extended automatically for this long, or until it is settled. After that the attempt counts as failed, unless
+    /// [`Received::extend`] requested more time. Zero: only the subscription's lease applies. Default 5 minutes.
     #[must_use]
     pub fn processing_time_max(mut self, time: Duration) -> Self {
         self.processing_time_max = time.min(Duration::from_secs(30 * 24 * 3600));
         self
     }
 
-    /// Whether a missing topic is created where its namespace allows it. Default no.
+    /// Whether to create a missing topic, if its namespace allows that. Default: no.
     #[must_use]
     pub fn create_topic(mut self, create: bool) -> Self {
         self.create_topic = create;
@@ -172,17 +172,18 @@ impl ConsumerBuilder {
         self
     }
 
-    /// Instead of [`Self::segments`], for hundreds or thousands of consumers of a shared or key-shared subscription: each consumes
-    /// one segment, chosen by its name, and the server has some dozens of them consume all. With other types it consumes all.
+    /// Uses segment affinity, instead of [`Self::segments`], for hundreds or thousands of consumers of a shared or key-shared
+    /// subscription. Each consumes one segment, chosen by its name, and the server makes a few dozen of them consume all segments.
+    /// On other subscription types the consumer reads all segments.
     #[must_use]
     pub fn crowd(mut self) -> Self {
         self.segments = Wanted::InCrowd;
         self
     }
 
-    /// The credit a segment: how much may be delivered and not handed out. Held between 1 and 100,000 messages, and
-    /// between 64 KiB and 1 GiB. Default 20,000 messages, 8 MiB; on shared and key-shared subscriptions the default begins with 16
-    /// messages and follows the rate at which they are taken.
+    /// The prefetch window (credit) per segment: the amount that may be delivered before the application takes it. Clamped to
+    /// between 1 and 100,000 messages, and between 64 KiB and 1 GiB. Default 20,000 messages and 8 MiB. On shared and key-shared
+    /// subscriptions the default starts at 16 messages and adapts to the application's rate.
     #[must_use]
     pub fn window(self, messages: u64, bytes: u64) -> Self {
         self.with_window(Window::new(messages, bytes))
@@ -195,7 +196,7 @@ impl ConsumerBuilder {
     /// Opens the streams of all segments.
     ///
     /// # Errors
-    /// A refusal (a name, a missing topic or subscription, another consumer, other settings), or that the server does not
+    /// The server refused (an invalid name, a missing topic or subscription, another consumer, different settings), or did not
     /// answer within the client's open timeout.
     pub async fn build(self) -> Result<Consumer, Error> {
         let topic = topic_name(&self.topic)?;
@@ -228,8 +229,8 @@ fn random_name(parts: &Parts) -> Result<ConsumerName, Error> {
 
 /// A stream of the messages of a subscription. It ends after [`Self::close`], or with the errors of all segments.
 ///
-/// Dropping it without close says nothing to the server: settles that are not confirmed are of unknown outcome, and the server
-/// treats it as crashed when it has waited for it to come back (5 s).
+/// Dropping it without closing it does not notify the server. Unconfirmed settles then have an unknown outcome, and the server
+/// treats the consumer as crashed after waiting 5 s for it to reconnect.
 #[derive(Debug)]
 pub struct Consumer(Sources);
 
@@ -264,7 +265,7 @@ impl Consumer {
         self.0.sources.get(&segment).is_some_and(|source| source.handover.keeps_order())
     }
 
-    /// Where a segment's stream began.
+    /// The offset at which a segment's stream started.
     pub(crate) fn opened_at(&self, segment: u32) -> u64 {
         self.0.sources.get(&segment).map_or(0, |source| source.handover.opened_at())
     }
@@ -277,19 +278,19 @@ impl Consumer {
         opened.map(|source| source.handover.settings()).unwrap_or_default()
     }
 
-    /// The segments whose messages this consumer gets now. On a failover subscription the server shares them out among the
-    /// consumers, and this changes as they come and go; elsewhere it is every segment whose stream stands.
+    /// The segments whose messages this consumer gets now. On a failover subscription the server spreads them over the consumers,
+    /// and reassigns them as consumers join and leave. On other types these are all segments with an open stream.
     #[must_use]
     pub fn active_segments(&self) -> Vec<u32> {
         let active = self.0.sources.iter().filter(|(_, source)| source.handover.is_active());
         active.map(|(segment, _)| *segment).collect()
     }
 
-    /// Asks for no more messages, waits until every settle is confirmed, and leaves for good. What was delivered and not
-    /// settled goes back to the subscription at once, and its attempt does not count.
+    /// Stops requesting messages, waits until every settle is confirmed, and leaves the subscription. Delivered but unsettled
+    /// messages return to the subscription at once, without counting as an attempt.
     ///
     /// # Errors
-    /// Settles that were not confirmed within 30 s: they may or may not be durable.
+    /// Some settles were not confirmed within 30 s. They may or may not be durable.
     pub async fn close(self) -> Result<(), Error> {
         self.0.close().await
     }
@@ -309,14 +310,14 @@ impl Stream for Consumer {
     }
 }
 
-/// What comes next, and the handover of the segment it is from.
+/// The next message or error, with the handover of its segment.
 type Item = (Arc<Handover>, Result<Handed, Trouble>);
 
 /// The segments of a consumer or a reader, each with its task.
 #[derive(Debug)]
 struct Sources {
     sources: BTreeMap<u32, Source>,
-    /// Of a consumer in a crowd.
+    /// The home segment of a consumer with segment affinity.
     home: Option<u32>,
     /// The segment whose turn it is.
     turn: u32,

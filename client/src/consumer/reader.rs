@@ -1,4 +1,4 @@
-//! The reader: messages as they are stored, from a place on, without a subscription and without a trace in any.
+//! The reader: reads stored messages from a given position, without using or affecting any subscription.
 
 use std::{
     future::poll_fn,
@@ -24,17 +24,17 @@ use crate::{
     record::StoredRecord,
 };
 
-/// Where reading begins, on each segment. One that the topic gains later is read from its first message.
+/// The start position on each segment. A segment that the topic gains later is read from its first message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Position {
-    /// With the oldest message kept.
+    /// The oldest retained message.
     #[default]
     Earliest,
-    /// With the first message published from now on.
+    /// The first message published from now on.
     Latest,
-    /// With this offset, or the oldest kept behind it.
+    /// This offset, or the oldest retained one after it.
     Offset(u64),
-    /// With the first message published at or after this time; milliseconds since the Unix epoch.
+    /// The first message published at or after this time, in milliseconds since the Unix epoch.
     TimeMs(u64),
 }
 
@@ -67,16 +67,16 @@ impl ReaderBuilder {
         Self { parts, topic, from, compacted: false, segments: None, window }
     }
 
-    /// Where reading begins. Default: with the oldest message kept.
+    /// The start position. Default: the oldest retained message.
     #[must_use]
     pub fn from(mut self, from: Position) -> Self {
         self.from = from;
         self
     }
 
-    /// Below the compaction horizon of a segment, reads only the latest message of each key, and everything from there on. A
-    /// key whose latest message there is empty or null, and messages without a key, are left out. A topic that was never
-    /// compacted is read as a whole.
+    /// Reads only the latest message of each key below a segment's compaction horizon, and every message above it. Below the
+    /// horizon, keys whose latest message is empty or null are omitted, as are messages without a key. A topic that was never
+    /// compacted is read in full.
     #[must_use]
     pub fn compacted(mut self) -> Self {
         self.compacted = true;
@@ -90,8 +90,8 @@ impl ReaderBuilder {
         self
     }
 
-    /// The credit a segment: how much may be delivered and not handed out. Held between 1 and 100,000 messages, and
-    /// between 64 KiB and 1 GiB. Default 20,000 messages, 8 MiB.
+    /// The prefetch window (credit) per segment: the amount that may be delivered before the application takes it. Clamped to
+    /// between 1 and 100,000 messages, and between 64 KiB and 1 GiB. Default 20,000 messages and 8 MiB.
     #[must_use]
     pub fn window(mut self, messages: u64, bytes: u64) -> Self {
         self.window = Window::new(messages, bytes);
@@ -101,7 +101,7 @@ impl ReaderBuilder {
     /// Opens the streams of all segments.
     ///
     /// # Errors
-    /// A refusal (a name, a missing topic), or that the server does not answer within the client's open timeout.
+    /// The server refused (an invalid name, a missing topic), or did not answer within the client's open timeout.
     pub async fn build(self) -> Result<Reader, Error> {
         let settings = Settings {
             topic: topic_name(&self.topic)?,
@@ -116,10 +116,10 @@ impl ReaderBuilder {
     }
 }
 
-/// A stream of the messages of a topic, each once and in the order of its segment, over breaks too. It does not end by
-/// itself: behind the newest message it waits for the next one. Messages that cannot be decoded come as [`Error::Damaged`],
-/// which names them, and the stream goes on behind them. After a break a compacted reader may get the latest message of a key
-/// where it would have got several.
+/// A stream of a topic's messages, each once and in segment order, even across reconnects. It never ends by itself: after the
+/// newest message it waits for the next one. Messages that cannot be decoded are reported as [`Error::Damaged`], and the stream
+/// continues after them. After a reconnect, a compacted reader may get only the latest message of a key where it would have got
+/// several.
 #[derive(Debug)]
 pub struct Reader(Sources);
 
@@ -136,7 +136,7 @@ impl Reader {
         self.0.sources.keys().copied().collect()
     }
 
-    /// The next message, with all that it says; as a stream the reader gives the same ones as [`Stored`]. Cancel-safe.
+    /// Returns the next message as a complete record. The reader's `Stream` yields the same messages as [`Stored`]. Cancel-safe.
     pub async fn next_record(&mut self) -> Option<Result<StoredRecord, Error>> {
         poll_fn(|context| self.poll_record(context)).await.map(|item| Ok(item?))
     }
@@ -159,15 +159,15 @@ impl Reader {
         self.0.sources.get(&segment).map_or(0, |source| source.handover.compacted_to())
     }
 
-    /// How far a segment is read: everything below this offset was handed out, or is left out as in a compacted view. None until
-    /// the server has said it; each call asks again.
+    /// A segment's read position: everything below this offset was handed out, or omitted by a compacted view. `None` until the
+    /// server has reported it; each call requests an update.
     #[must_use]
     pub fn read_to(&self, segment: u32) -> Option<u64> {
         let reached = self.reached(segment);
         self.ask_reached(segment);
         match reached {
             Reached::Upto(next) => Some(next),
-            Reached::Unknown | Reached::NotTold => None,
+            Reached::Unknown | Reached::NotReported => None,
         }
     }
 
@@ -178,7 +178,7 @@ impl Reader {
         }
     }
 
-    /// How far this reader has come in a segment.
+    /// This reader's progress in a segment.
     pub(crate) fn reached(&self, segment: u32) -> Reached {
         self.0.sources.get(&segment).map_or(Reached::Unknown, |source| source.handover.reached())
     }

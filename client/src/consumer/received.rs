@@ -1,4 +1,4 @@
-//! A message as the application gets it, and what it can ask for it.
+//! A received message, and the ways to settle it.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -18,28 +18,28 @@ use crate::{
 
 /// One message, received by a consumer.
 ///
-/// It stays this consumer's until it is settled, its lease runs out ([`ConsumerBuilder::processing_time_max`]), or the
-/// server takes it back; what is asked for it then fails with [`Error::NotHeld`]. Dropping it settles nothing: it comes
-/// again when its lease is over, or when the consumer is closed.
+/// The consumer holds it until it is settled, its lease expires ([`ConsumerBuilder::processing_time_max`]), or the server revokes
+/// it. After that, settling it fails with [`Error::NotHeld`]. Dropping it does not settle it: it is redelivered when its lease
+/// expires, or when the consumer is closed.
 ///
 /// [`ConsumerBuilder::processing_time_max`]: crate::ConsumerBuilder::processing_time_max
 #[derive(Clone, Debug)]
 pub struct Received {
-    /// Where it lies.
+    /// The message's segment and offset.
     pub id: MessageId,
     /// The key, which decided its segment.
     pub key: Option<Bytes>,
-    /// The payload; empty where it is null ([`Self::record`] tells the two apart).
+    /// The payload; empty if it is null ([`Self::record`] distinguishes the two).
     pub value: Bytes,
-    /// Application headers by name, of each the first that is text; [`Self::record`] has all.
+    /// Application headers: the first text value of each name. [`Self::record`] has all of them.
     pub headers: BTreeMap<String, String>,
     /// Set by the producer; milliseconds since the Unix epoch.
     pub event_time_ms: Option<u64>,
-    /// When the server took it; milliseconds since the Unix epoch.
+    /// The time at which the server accepted it, in milliseconds since the Unix epoch.
     pub publish_time_ms: u64,
     /// The name of its producer.
     pub producer: Arc<str>,
-    /// The number of this delivery, from 1: it rises with each one before that counted as failed.
+    /// The number of this delivery attempt, from 1. It rises with each earlier delivery that counted as failed.
     pub attempt: u32,
     record: Record,
     delivery: u64,
@@ -70,15 +70,15 @@ impl Received {
         }
     }
 
-    /// All that the message says, as it came: whether its value is null, and its headers in order, also those that repeat or
-    /// are no text.
+    /// The complete message as it was published: whether its value is null, and all its headers in order, including repeated and
+    /// binary ones.
     #[must_use]
     pub fn record(&self) -> &Record {
         &self.record
     }
 
-    /// Begins the span of processing this message; none where its trace is not recorded or this process exports no spans. It
-    /// ends when dropped.
+    /// Starts the span for processing this message, which ends when it is dropped. Returns `None` if the trace is not sampled or
+    /// this process exports no spans.
     #[must_use]
     pub fn process_span(&self) -> Option<MessageSpan> {
         let sent = TraceContext::parse(self.headers.get(TraceContext::HEADER)?).ok()?;
@@ -88,7 +88,7 @@ impl Received {
         Some(span)
     }
 
-    /// The message alone.
+    /// The message without its delivery state.
     #[must_use]
     pub fn to_stored(&self) -> Stored {
         Stored {
@@ -102,7 +102,7 @@ impl Received {
         }
     }
 
-    /// The message alone, with all that it says.
+    /// The complete message without its delivery state.
     #[must_use]
     pub fn to_stored_record(&self) -> StoredRecord {
         StoredRecord {
@@ -113,7 +113,8 @@ impl Received {
         }
     }
 
-    /// The same content as a new message to publish, as far as a [`Message`] can say it; [`Self::record`] has all of it.
+    /// The same content as a new message to publish, as far as a [`Message`] can represent it. [`Self::record`] has the complete
+    /// content.
     #[must_use]
     pub fn to_message(&self) -> Message {
         Message {
@@ -125,42 +126,42 @@ impl Received {
         }
     }
 
-    /// The message is processed. The settle is sent at once; the future is its durable confirmation.
+    /// Acknowledges the message. The settle is sent at once, and the future resolves when it is durable.
     pub fn accept(&self) -> Settling {
         self.ask(Ask::Accept)
     }
 
-    /// This message and all before it in its segment are processed (exclusive and failover subscriptions).
+    /// Acknowledges this message and all earlier ones in its segment (exclusive and failover subscriptions).
     pub fn accept_up_to(&self) -> Settling {
         self.ask(Ask::AcceptUpTo)
     }
 
-    /// Processing failed: the message comes again after the subscription's backoff. Counts as an attempt; after the last one
-    /// allowed the message goes to the dead-letter topic.
+    /// Reports that processing failed (a nack). The message is redelivered after the subscription's backoff. Counts as an attempt;
+    /// after the last allowed attempt the message goes to the dead-letter topic.
     pub fn release(&self) -> Settling {
         self.ask(Ask::Release { delay_ms: None, counts: true, reason: None })
     }
 
-    /// Processing failed: the message comes again, not before `delay` is over. Counts as an attempt.
+    /// Reports that processing failed. The message is redelivered no earlier than `delay` from now. Counts as an attempt.
     pub fn release_after(&self, delay: Duration) -> Settling {
         self.ask(Ask::Release { delay_ms: Some(as_millis(delay)), counts: true, reason: None })
     }
 
-    /// Processing failed for this reason, such as the text of an error: the message comes again after `delay` or the
-    /// subscription's backoff. Counts as an attempt; after the last one the dead letter carries the reason's first 256 bytes.
+    /// Reports that processing failed, with a reason such as an error's text. The message is redelivered after `delay` or the
+    /// subscription's backoff. Counts as an attempt; after the last one, the dead letter carries the reason's first 256 bytes.
     pub fn release_with(&self, reason: impl Into<String>, delay: Option<Duration>) -> Settling {
         let reason = Some(shortened(reason.into()).into());
         self.ask(Ask::Release { delay_ms: delay.map(as_millis), counts: true, reason })
     }
 
-    /// The message cannot be processed now, through no fault of its own: it comes again after `delay` (zero: at once), to any
-    /// consumer. Does not count.
+    /// Returns a message that cannot be processed now through no fault of its own. It is redelivered to any consumer after `delay`
+    /// (zero: at once), without counting as an attempt.
     pub fn give_back(&self, delay: Duration) -> Settling {
         let delay_ms = (!delay.is_zero()).then(|| as_millis(delay));
         self.ask(Ask::Release { delay_ms, counts: false, reason: None })
     }
 
-    /// The message can never be processed: it goes to the dead-letter topic now, with `reason`, at most 256 bytes.
+    /// Sends the message to the dead-letter topic now, with a `reason` of at most 256 bytes, because it can never be processed.
     pub fn reject(&self, reason: impl Into<String>) -> Settling {
         let reason = reason.into();
         if reason.len() > REASON_BYTES_MAX {
@@ -173,8 +174,8 @@ impl Received {
         self.ask(Ask::Reject(reason.into()))
     }
 
-    /// Extends the lease: the message stays this consumer's for so long from now on; zero: the subscription's lease again. Of
-    /// no effect on exclusive and failover subscriptions, which hold messages while they are connected.
+    /// Extends the lease to this long from now; zero means the subscription's lease. Has no effect on exclusive and failover
+    /// subscriptions, whose consumers hold messages as long as they are connected.
     pub fn extend(&self, time: Duration) -> Settling {
         self.ask(Ask::Extend(as_millis(time)))
     }

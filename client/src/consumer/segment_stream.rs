@@ -1,5 +1,5 @@
-//! The task that owns the consume stream of one segment: opens it, grants credit for what was handed out, passes
-//! deliveries on, settles what the application asks, keeps leases, and starts again after a break.
+//! The task that owns one segment's consume stream. It opens the stream, grants credit, forwards deliveries, sends the
+//! application's settles, extends leases, and reconnects after a failure.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,7 +20,7 @@ use tokio::{
 
 use super::{
     Window,
-    crowd::{Role, Told},
+    crowd::{Directive, Role},
     handover::Handover,
     line::{self, Line, OpenLine, Opened, open_stream},
     settles::{Settles, millis},
@@ -34,11 +34,11 @@ use crate::{
 
 /// Time for a stream to be opened; the server may have to load the segment first.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a consumer that opens for the first time waits for another one of the subscription to go.
+/// The time that a consumer's first open waits for the subscription's existing consumer to leave.
 const EXISTING_CONSUMER_WAIT: Duration = Duration::from_secs(2);
-/// How long accepts may wait for others while a settle is in flight.
+/// The time that accepts may wait to be batched while a settle is in flight.
 const SETTLE_LINGER: Duration = Duration::from_millis(3);
-/// A stream that stood for so long was a good one: the next one is opened as if nothing had failed before.
+/// A stream that stayed open this long was healthy, so the backoff is reset.
 const GOOD_AFTER: Duration = Duration::from_secs(10);
 /// Accepts that time out are looked for this often.
 const SWEEP: Duration = Duration::from_secs(5);
@@ -50,7 +50,7 @@ const CLAIMS_BYTES_MAX: usize = 256 * 1024;
 /// Claims that a server refuses as too large are cut by this factor.
 const CLAIMS_CUT: usize = 16;
 
-/// What a stream reads.
+/// The subscription or position that a stream reads from.
 #[derive(Clone, Debug)]
 pub(super) enum Target {
     Subscription {
@@ -64,7 +64,7 @@ pub(super) enum Target {
     Reader { from: ReadFrom, compacted: bool },
 }
 
-/// What every segment's stream of a consumer has in common.
+/// The settings shared by all segment streams of a consumer.
 #[derive(Clone, Debug)]
 pub(super) struct Settings {
     pub(super) topic: TopicName,
@@ -100,7 +100,7 @@ pub(super) struct SegmentStream {
     handover: Arc<Handover>,
     /// The server has seen this consumer, and has not seen it leave.
     attached: bool,
-    /// Answered when the stream stands for the first time, or cannot, or need not.
+    /// Answered when the first open succeeds, fails, or turns out to be unnecessary.
     ready: Option<oneshot::Sender<Result<(), Error>>>,
     line: Line,
     backoff: Backoff,
@@ -209,7 +209,8 @@ impl SegmentStream {
         }
     }
 
-    /// Opens the stream when its messages are wanted. When they are no more, it ends once the application has finished what it has.
+    /// Opens the stream when its messages are wanted. When they no longer are, ends it once the application has finished the
+    /// messages that it holds.
     fn follow_role(&mut self, now: Instant) {
         if self.role.takes() {
             if matches!(self.line, Line::Idle) {
@@ -282,7 +283,8 @@ impl SegmentStream {
         }
     }
 
-    /// Everything that was asked is answered: what is still held goes back uncounted, as the server hears that we leave.
+    /// All requests are answered. The server learns that the consumer is leaving, and takes back held messages without counting an
+    /// attempt.
     fn close(&mut self, now: Instant) {
         let leaves = matches!(self.settings.target, Target::Subscription { .. });
         self.line = match std::mem::replace(&mut self.line, Line::Ended) {
@@ -307,7 +309,7 @@ impl SegmentStream {
         self.line = Line::Waiting { until: now + self.backoff.pause_if_repeated() };
     }
 
-    /// The present stream counts for nothing from here on. What the application has not seen comes again.
+    /// Abandons the current stream. Messages that the application has not seen are redelivered.
     fn leave(&mut self) {
         self.stream = (self.stream + 1) & STREAM_MASK;
         let seen = self.handover.cut(self.stream);
@@ -353,7 +355,7 @@ impl SegmentStream {
                 open.compacted = *compacted;
             }
         }
-        // The builder waits for the first one, and no longer than it was told.
+        // The builder waits for the first open, but no longer than its timeout.
         let limit = now + OPEN_TIMEOUT;
         let limit = if self.ready.is_some() { limit.min(self.settings.open_by) } else { limit };
         let connections = self.connections.clone();
@@ -382,7 +384,7 @@ impl SegmentStream {
             from.from = Some(read_from::From::Offset(answer.mark_delete_next));
         }
         self.attached = true;
-        self.role.on_told(if answer.stays_home { Told::Stay } else { Told::Roam });
+        self.role.on_directive(if answer.stays_home { Directive::Stay } else { Directive::Roam });
         let kind = answer.settings.as_ref().map(SubscriptionSettings::r#type);
         self.handover.set_active(kind != Some(SubscriptionType::Failover));
         self.handover.set_opened(ConsumeOpened { granted: Vec::new(), ..answer.clone() });
@@ -432,7 +434,7 @@ impl SegmentStream {
                     line.reader_at = Some(at.next_offset);
                 }
             }
-            Some(Reply::Roam(_)) => self.role.on_told(Told::Roam),
+            Some(Reply::Roam(_)) => self.role.on_directive(Directive::Roam),
             Some(Reply::Pong(_)) => self.on_pong(),
             Some(Reply::Opened(_)) | None => {}
         }
@@ -445,7 +447,8 @@ impl SegmentStream {
         self.way.on_go_away(go_away);
     }
 
-    /// All frames before the pong have arrived: the place that the server told holds for what it delivered.
+    /// All frames before the pong have arrived, so the position that the server reported is valid for the messages delivered so
+    /// far.
     fn on_pong(&mut self) {
         if let (Line::Open(line), Target::Reader { .. }) = (&mut self.line, &self.settings.target) {
             self.handover.set_reached(self.unseen.delivered(), line.reader_at.take());
@@ -529,7 +532,7 @@ impl SegmentStream {
             return;
         };
         self.lease_at = Some(now + tick);
-        while line.has_room() {
+        while line.has_capacity() {
             let Some(settle) = self.settles.renewal(now, tick) else { return };
             line.send(Frame::Settle(settle), now);
         }
@@ -566,7 +569,7 @@ impl SegmentStream {
             return;
         }
         self.settle_at = None;
-        while line.has_room() {
+        while line.has_capacity() {
             let Some(settle) = self.settles.frame() else { return };
             line.send(Frame::Settle(settle), now);
         }

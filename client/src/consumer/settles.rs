@@ -1,17 +1,17 @@
-//! What the application asked for its messages (accept, release, reject, extend) and the server has not answered. Pure.
+//! The application's requests (accept, release, reject, extend) that the server has not answered yet. Pure.
 //!
-//! A settle is presented with the handle under which its message is held *now* ([`Holds`]). When a stream breaks, requests
-//! wait for the next one. That says which messages are still held, and under which handles.
-//! - Messages that the application has not seen come again uncounted. Servers of the first release would count them, so there
-//!   they are claimed like the others and given back.
-//! - What the next stream grants was not settled before the break: its requests are sent again.
-//! - What it does not grant is held no more. An accept of it is presented once more under its old handle, since the server
-//!   answers one that it took before the break with success. Other requests end with [`Error::NotHeld`], or with
-//!   [`Error::Indeterminate`] if they were on their way in the break. So does an accept that a new owner refuses: it knows
-//!   what is settled, not by whom.
+//! A settle is sent with the handle under which its message is held *now* ([`Holds`]). When a stream breaks, requests wait for the
+//! next stream, whose open reply says which messages are still held, and under which handles.
+//! - Messages that the application has not seen are redelivered without counting an attempt. Servers of the first release would
+//!   count one, so with those they are claimed like the others and then given back.
+//! - Messages that the next stream grants were not settled before the break, so their requests are sent again.
+//! - Messages that it does not grant are no longer held. An accept of such a message is sent once more under its old handle,
+//!   because the server reports success for an accept that it applied before the break. Other requests fail with
+//!   [`Error::NotHeld`], or with [`Error::Indeterminate`] if they were in flight during the break. So does an accept that a new
+//!   owner refuses: that owner knows what is settled, but not by which consumer.
 //!
-//! Only requests for messages that are not held are answered without the server, by the mark-delete that it told last. That
-//! says nothing of deliveries before a seek, a revocation or a break.
+//! Only requests for messages that are not held are answered locally, from the last mark-delete position that the server reported.
+//! That position says nothing about deliveries from before a seek, a revocation or a break.
 //!
 //! ```text
 //! request -> waiting -> frame (token) -> settled: answered, held no more
@@ -181,7 +181,7 @@ impl Settles {
         }
     }
 
-    /// What this consumer presents when it comes back (L4), in so many bytes.
+    /// The claims that this consumer presents when it reconnects (L4), within `bytes_max`.
     pub(crate) fn claims(&self, bytes_max: usize, with_unseen: bool) -> Vec<Claim> {
         self.holds.claims(bytes_max, with_unseen)
     }
@@ -200,7 +200,7 @@ impl Settles {
     /// A stream is open; everything below `mark_delete_next` is settled, and of what was claimed this is granted.
     ///
     /// # Errors
-    /// Words, if more is granted than was claimed.
+    /// A message, if the server granted more than was claimed.
     pub(crate) fn on_opened(
         &mut self,
         mark_delete_next: u64,
@@ -286,9 +286,8 @@ impl Settles {
         self.on_lost();
     }
 
-    /// Answers the requests for the delivery before. A release that is on its way has had its effect, though its answer may
-    /// come later. An accept whose answer got lost had none, since a settled message does not come again. A request that was
-    /// not sent is of no use any more.
+    /// Answers the requests for the previous delivery. A release in flight has taken effect, although its answer may arrive later.
+    /// An accept whose answer was lost had no effect, because a settled message is not redelivered. An unsent request is obsolete.
     fn on_delivered_again(&mut self, (first, last): (u64, u64)) {
         for table in [&mut self.ends, &mut self.extends] {
             for (_, mut entry) in table.extract_within(first, last, |_, entry| {
@@ -336,14 +335,15 @@ impl Settles {
         self.holds.on_handed_out(ranges, until);
     }
 
-    /// How often [`Self::renewal`] is to be asked; none while no lease is held.
+    /// The interval at which to call [`Self::renewal`]; `None` while no lease is held.
     pub(crate) fn lease_tick(&self) -> Option<Duration> {
         self.holds.tick()
     }
 
     /// A frame that keeps leases from running out, if one is due.
     pub(crate) fn renewal(&mut self, now: Instant, slack: Duration) -> Option<Settle> {
-        // The server would refuse the whole frame for a message whose end is on its way, and cut short an extension that is.
+        // The server would refuse the whole frame for a message whose settle is in flight, and would shorten an extension that is
+        // in flight.
         let asked =
             self.tokens.values().filter(|(kind, _)| matches!(kind, Kind::End | Kind::Extend));
         for (_, ranges) in asked {
@@ -404,8 +404,8 @@ impl Settles {
         self.settled_below(mark_delete_next);
     }
 
-    /// The frame with this token was refused. If that holds for now only, it is sent again. If one of several messages may
-    /// not be held, it is sent again in halves. Else its requests fail.
+    /// Handles the refusal of the frame with this token. After a temporary refusal it is resent. If one of several messages may no
+    /// longer be held, it is resent in halves. Otherwise its requests fail.
     pub(crate) fn on_refused(&mut self, token: u64, error: &Error, now: Instant) {
         let Some((kind, ranges)) = self.tokens.remove(&token) else { return };
         if kind == Kind::Renewal {
@@ -475,8 +475,8 @@ impl Settles {
         }
     }
 
-    /// Callers whose time is over hear that the outcome is unknown. Their settles stay: nobody else would settle those messages,
-    /// and they would be claimed after each break for as long as we live.
+    /// Tells callers whose deadline has passed that the outcome is unknown. Their settles stay queued: nothing else would settle
+    /// those messages, and they would be claimed again after every reconnect.
     pub(crate) fn expire(&mut self, now: Instant) {
         for table in [&mut self.ends, &mut self.ups, &mut self.extends] {
             let late = table.entries.values_mut().filter(|entry| entry.deadline <= now);
@@ -497,7 +497,8 @@ impl Settles {
         }
     }
 
-    /// Whether every caller is answered. Messages given back unseen do not count: a consumer that leaves gives them back.
+    /// Whether every caller has been answered. Unseen messages that are being given back are ignored, because a consumer that
+    /// leaves gives them back anyway.
     pub(crate) fn is_empty(&self) -> bool {
         let tables = [&self.ends, &self.ups, &self.extends];
         tables.iter().flat_map(|table| table.entries.values()).all(|entry| entry.waiters.is_empty())

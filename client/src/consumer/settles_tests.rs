@@ -1,4 +1,4 @@
-//! Requests over answers, refusals, revocations and breaks: each is confirmed only when the server carried it out, and none
+//! Tests of requests across answers, refusals, revocations and breaks: each is confirmed only if the server applied it, and none
 //! hangs.
 
 use std::{
@@ -158,7 +158,7 @@ impl World {
             return Err(Error::refused(Reason::InvalidHandle, "the subscription was moved"));
         }
         let held = |at: &At| matches!(at, At::Held(_, of) if *of == handle);
-        // What an accept of this kind settled before is answered as success.
+        // Repeating an accept of this kind for a settled message succeeds.
         let fine = |at: &At| held(at) || (verb && *at == At::Settled);
         if !offsets.iter().all(|offset| fine(&self.messages[*offset])) {
             return Err(Error::refused(Reason::InvalidHandle, "not held"));
@@ -572,7 +572,7 @@ fn a_message_that_comes_again_is_settled_while_the_answer_for_its_delivery_befor
 }
 
 #[test]
-fn what_is_not_granted_after_a_break_is_not_held_any_more() {
+fn messages_not_granted_after_a_break_are_no_longer_held() {
     let (mut settles, now) = (Settles::default(), Instant::now());
     let key = settles.on_delivered(&[(0, 9)], &handle(1, 1), Duration::ZERO, now);
     let mut sent = ask(&mut settles, 1, key, ACCEPT);
@@ -610,7 +610,7 @@ fn an_accept_that_was_lost_in_a_break_had_no_effect_if_its_message_is_granted_or
 }
 
 #[test]
-fn what_nobody_has_seen_is_claimed_and_given_back_uncounted() {
+fn unseen_messages_are_claimed_and_given_back_uncounted() {
     let (mut settles, now) = (Settles::default(), Instant::now());
     let key = settles.on_delivered(&[(0, 9)], &handle(1, 1), Duration::ZERO, now);
     settles.on_broken(&[(3, 9)]);

@@ -1,4 +1,4 @@
-//! What comes from one segment, handed out message by message.
+//! Hands out one segment's deliveries, message by message.
 
 use std::{
     sync::Arc,
@@ -125,7 +125,7 @@ impl Source {
                 Ok(stored) => (stored.id.offset, stored.id.offset),
                 Err(damage) => (damage.first, damage.last),
             };
-            // What was left of a broken stream comes again on the new one.
+            // The remaining messages of a broken stream are redelivered on the new one.
             if !(first..=last).all(|_| self.handover.see(stream)) {
                 self.current = None;
                 return None;
@@ -163,7 +163,7 @@ impl Source {
     }
 }
 
-/// What goes with messages that are rejected because they cannot be decoded, as long as a reason may be.
+/// The reject reason for messages that cannot be decoded, truncated to the allowed length.
 pub(crate) fn reason_of(damage: &Damage) -> String {
     shortened(format!("it cannot be decoded: {}", damage.why))
 }

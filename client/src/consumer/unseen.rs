@@ -1,4 +1,5 @@
-//! What was delivered on the present stream and the application has not seen yet. Pure: deliveries and a count come in.
+//! Tracks the messages delivered on the current stream that the application has not seen yet. Pure: its inputs are deliveries and a
+//! count.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! The prefetch window of a segment: how much may be delivered and not handed out. Pure.
+//! A segment's prefetch window: the amount that may be delivered before the application takes it. Pure.
 //!
 //! On shared and key-shared subscriptions the default window follows the application's rate, so that a worker with long jobs
 //! leaves the backlog to others. The server cannot see that rate before the first settle.

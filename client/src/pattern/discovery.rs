@@ -40,7 +40,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 /// Pause before a topic that could not be opened is tried again.
 const AGAIN_AFTER: Duration = Duration::from_secs(10);
 
-/// What the application's side hears.
+/// An update for the application's side.
 #[derive(Debug)]
 pub(super) enum News {
     Opened(TopicName, Box<Consumer>),
@@ -63,7 +63,7 @@ pub(super) struct Discovery {
     waiting: BTreeMap<TopicName, Instant>,
     opening: FuturesUnordered<BoxFuture<'static, Opened>>,
     /// Topics of which the application knows that they could not be opened.
-    told: BTreeSet<TopicName>,
+    announced: BTreeSet<TopicName>,
     news: VecDeque<News>,
 }
 
@@ -116,7 +116,7 @@ impl Discovery {
             backoff,
             waiting: BTreeMap::new(),
             opening: FuturesUnordered::new(),
-            told: BTreeSet::new(),
+            announced: BTreeSet::new(),
             news: VecDeque::new(),
         }
     }
@@ -134,7 +134,7 @@ impl Discovery {
         self.topics.on_watching();
         while !(self.topics.is_synced() && self.waiting.is_empty() && self.opening.is_empty()) {
             let Ok(failed) = tokio::time::timeout_at(deadline, self.turn()).await else {
-                let words = "the topics of the namespace were not told in time";
+                let words = "the server did not list the namespace's topics in time";
                 return Err(trouble.unwrap_or_else(|| Error::Unavailable(words.into())));
             };
             if let Err(error) = failed {
@@ -154,16 +154,16 @@ impl Discovery {
         Ok(consumers)
     }
 
-    /// Runs until the application's side is gone. A watch that fails is opened again; a topic that cannot be opened is told
-    /// once, and tried again as long as it is there.
+    /// Runs until the application's side is dropped. A failed watch is reopened. A topic that cannot be opened is reported once,
+    /// and retried as long as it exists.
     pub(super) async fn run(mut self, news: mpsc::Sender<News>) {
         loop {
             let has_news = !self.news.is_empty();
             tokio::select! {
                 biased;
                 () = news.closed() => return,
-                room = news.reserve(), if has_news => match (room, self.news.pop_front()) {
-                    (Ok(room), Some(first)) => room.send(first),
+                capacity = news.reserve(), if has_news => match (capacity, self.news.pop_front()) {
+                    (Ok(capacity), Some(first)) => capacity.send(first),
                     _ => return,
                 },
                 failed = self.turn() => if let Err(error) = failed {
@@ -180,17 +180,17 @@ impl Discovery {
     async fn turn(&mut self) -> Result<(), Error> {
         let now = Instant::now();
         self.open_some(now);
-        let room = self.news.len() < NEWS_MAX;
+        let capacity = self.news.len() < NEWS_MAX;
         let due = self.waiting.values().min().copied();
         let due = due.filter(|_| self.opening.len() < OPENING_MAX);
         let event = tokio::select! {
             biased;
-            event = self.watch.next(), if room => event,
-            Some((name, id, opened)) = self.opening.next(), if room && !self.opening.is_empty() => {
+            event = self.watch.next(), if capacity => event,
+            Some((name, id, opened)) = self.opening.next(), if capacity && !self.opening.is_empty() => {
                 Event::Opened(name, id, opened)
             }
             () = sleep_until(due.unwrap_or(now)), if due.is_some() => Event::Due,
-            else => std::future::pending().await, // until there is room
+            else => std::future::pending().await, // until the channel has capacity
         };
         self.apply(event, Instant::now())
     }
@@ -232,7 +232,7 @@ impl Discovery {
         match change {
             Change::Gone(name) => {
                 self.waiting.remove(&name);
-                self.told.remove(&name);
+                self.announced.remove(&name);
                 self.news.push_back(News::Gone(name));
             }
             Change::Come(name, _) => drop(self.waiting.insert(name, now)),
@@ -251,12 +251,12 @@ impl Discovery {
         }
         match opened {
             Ok(consumer) => {
-                self.told.remove(&name);
+                self.announced.remove(&name);
                 self.news.push_back(News::Opened(name, Box::new(consumer)));
             }
             Err(error) => {
                 let gone = error.reason() == Some(Reason::TopicNotFound);
-                if !gone && self.told.insert(name.clone()) {
+                if !gone && self.announced.insert(name.clone()) {
                     self.news.push_back(News::Failed(name.clone(), error));
                 }
                 self.waiting.insert(name, now + AGAIN_AFTER);

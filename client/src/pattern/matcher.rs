@@ -1,4 +1,4 @@
-//! Which topics a pattern means. Pure.
+//! Matches topic names against a pattern. Pure.
 
 use geminga_proto::{names::TopicName, reason::Reason};
 use regex::{Regex, RegexBuilder};
@@ -8,7 +8,7 @@ use crate::error::Error;
 /// Compiled size of a pattern, bytes.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 
-/// Which topics are meant.
+/// A compiled topic pattern.
 #[derive(Clone, Debug)]
 pub(super) struct Pattern {
     regex: Regex,
@@ -22,7 +22,10 @@ impl Pattern {
         let whole = format!("^(?:{text})$");
         let regex = RegexBuilder::new(&whole).size_limit(PATTERN_BYTES_MAX).build();
         let regex = regex.map_err(|error| {
-            Error::refused(Reason::InvalidRequest, format!("{text:?} is no pattern: {error}"))
+            Error::refused(
+                Reason::InvalidRequest,
+                format!("{text:?} is not a valid pattern: {error}"),
+            )
         })?;
         Ok(Self { regex, tilde: text.contains('~'), prefix: literal_prefix(text) })
     }

@@ -1,11 +1,11 @@
-//! The topics of a namespace that match, as the server tells of them. Pure.
+//! The matching topics of a namespace, as the server reports them. Pure.
 //!
 //! ```text
 //! watch:   come a#1 b#2, synced | come c#3 | gone b#2, come b#4 |  (broken)  come a#1 b#4 d#5, synced
 //! changes: a#1 b#2 come         | c comes  | b goes, b comes    |            c goes, d comes
 //! ```
-//! A watch begins with everything that there is. After a break that list counts once it is complete: what is missing from it
-//! has gone meanwhile, and a name with another id is another topic.
+//! A watch starts with all existing topics. After a reconnect, that list takes effect once it is complete: a topic missing from it
+//! was deleted meanwhile, and a name with a new id is a different topic.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ impl Topics {
         self.list = Some(BTreeMap::new());
     }
 
-    /// Whether the present watch has told everything that there is.
+    /// Whether the current watch has listed all existing topics.
     pub(super) fn is_synced(&self) -> bool {
         self.list.is_none()
     }
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_match_or_is_no_name_is_passed_by() {
+    fn invalid_and_unmatched_names_are_skipped() {
         let mut topics = Topics::default();
         topics.on_watching();
         let named = |text: &str| TopicRef { name: text.into(), id: 1 };
@@ -160,7 +160,7 @@ mod tests {
     proptest! {
         /// Topics come and go while watches break: the changes add up to what there is, whenever a list is complete.
         #[test]
-        fn who_follows_the_changes_has_what_there_is(
+        fn applying_the_changes_yields_the_existing_topics(
             steps in prop::collection::vec((0u8..6, 0u8..5), 1..80),
         ) {
             let (mut server, mut ours) = (BTreeMap::new(), BTreeMap::new());

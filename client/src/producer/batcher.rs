@@ -1,4 +1,4 @@
-//! Gathers messages into batches. Pure: time comes in, batches come out.
+//! Collects messages into batches. Pure: the caller supplies the time.
 //!
 //! A batch is cut when it is full (bytes, or count), when its first message has waited for the linger time, or at once
 //! when nothing is in flight: then waiting would only add latency.
@@ -17,14 +17,14 @@ use crate::{
     record::Record,
 };
 
-/// How messages are gathered into batches.
+/// A producer's batching limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Batching {
     /// A batch is full at this many encoded bytes. A larger message goes alone.
     pub bytes_max: usize,
     /// A batch is full at this many messages.
     pub messages_max: usize,
-    /// How long a message may wait for others while batches are in flight.
+    /// The time that a message may wait for others while batches are in flight.
     pub linger: Duration,
 }
 
@@ -45,11 +45,11 @@ impl Batching {
     }
 }
 
-/// Who waits for the receipt of one message.
+/// The channel on which a caller waits for one message's receipt.
 pub(crate) type Answer = oneshot::Sender<Result<Receipt, Error>>;
 
-/// Who waits for the receipts of a batch, and the bytes that its messages hold of the producer's budget: given back in
-/// one step, not message by message.
+/// The callers waiting for a batch's receipts, and the batch's share of the producer's memory budget. The share is released in one
+/// step, not per message.
 #[derive(Debug)]
 pub(crate) struct Waiters {
     answers: Vec<Answer>,
@@ -71,7 +71,7 @@ impl Waiters {
     }
 }
 
-/// What a message asks of its place.
+/// A message's requirements for its offset and sequence.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Asks {
     /// Stored only if it gets this offset; such a message is a batch of its own.
@@ -120,7 +120,7 @@ pub(crate) struct Cut {
     pub(crate) waiters: Waiters,
     /// Of its first message whose trace is recorded.
     pub(crate) trace: Option<TraceContext>,
-    /// What the server must know to take it, as far as that was not sure before.
+    /// The feature level that the server needs to accept the batch, if that was not already certain.
     pub(crate) feature_level: u32,
 }
 
@@ -130,19 +130,19 @@ pub(crate) struct Batcher {
     settings: Batching,
     open: Option<Open>,
     full: VecDeque<Cut>,
-    /// Where records are encoded; a cut batch takes its part of it, the next one goes on behind it.
+    /// The buffer into which records are encoded. A finished batch takes its part, and the next batch continues after it.
     buffer: BytesMut,
     /// Messages that ever came.
     count: u64,
     /// The highest sequence that a message asked for.
     last_sequence: u64,
-    /// What the server has, once it has said that. Messages with sequences of their own share batches only above it: a batch
-    /// must be new as a whole.
+    /// The server's last stored sequence, once it is known. Messages with explicit sequences share a batch only above it, because a
+    /// batch must be entirely new.
     joins_above: Option<u64>,
     /// The server's feature level as it was said last. What needs a higher one is a batch of its own: it may be refused.
     feature_level: u32,
-    /// Bytes and messages of the last batch: the next one is expected to be like it. Small batches then share memory,
-    /// instead of each holding the room of a full one while it is in flight.
+    /// The bytes and messages of the last batch, as an estimate for the next one. Small batches then share memory, instead of each
+    /// holding a full batch's capacity while it is in flight.
     expected: (usize, usize),
 }
 
@@ -489,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn small_batches_in_flight_do_not_hold_the_room_of_full_ones() {
+    fn small_batches_in_flight_do_not_hold_the_memory_of_full_ones() {
         let now = Instant::now();
         let mut batcher = Batcher::new(settings(5 << 20, 100));
         let mut cuts = Vec::new();
@@ -501,7 +501,7 @@ mod tests {
         }
         assert!(
             held.last().expect("some") <= &(64 << 10),
-            "no batch takes room that it does not need: {held:?}"
+            "no batch holds memory that it does not need: {held:?}"
         );
     }
 }

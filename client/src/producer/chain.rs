@@ -1,13 +1,13 @@
-//! The chain of batches of one producer on one segment (DD5). Pure: what happened comes in, what to send comes out.
+//! The chain of one producer's batches on one segment (DD5). Pure: it takes events, and returns the batches to send.
 //!
 //! ```text
 //!      base        in flight            not sent
 //!  ------|--[lo hi][lo hi][lo hi]--|--[lo hi][lo hi]---->     a batch's prev is the hi of the one before it, or base
 //! ```
-//! A batch keeps its bounds [lo, hi] for ever (DD3); its `prev` is what stands before it when it is sent. After a refusal
-//! everything pipelined behind it is refused too, so nothing is sent until all of that is answered; then sending starts
-//! again at the first batch that is not stored. After a break everything at or below `persisted` is stored, the rest is
-//! sent again in order.
+//! A batch's bounds [lo, hi] never change (DD3); its `prev` is the sequence that precedes it when it is sent. After a refusal,
+//! every batch pipelined behind it is refused too, so nothing is sent until all of those are answered. Sending then restarts at the
+//! first batch that is not stored. After a broken stream, everything at or below `persisted` is stored, and the rest is resent in
+//! order.
 
 use std::collections::VecDeque;
 
@@ -32,7 +32,7 @@ pub(crate) struct Link<T> {
 pub(crate) struct Chain<T> {
     /// The highest sequence known to stand before the first link.
     base: u64,
-    /// What the last open said to be stored.
+    /// The highest stored sequence, according to the last open reply.
     persisted: u64,
     /// The highest sequence ever given to a batch; unknown until the first open is answered.
     last: Option<u64>,
@@ -44,7 +44,7 @@ pub(crate) struct Chain<T> {
     abandoned: Vec<u64>,
 }
 
-/// How a batch with a sequence of its own was placed.
+/// The result of adding a batch with explicit sequences.
 #[derive(Debug)]
 pub(crate) enum Placed<T> {
     /// It stands in the chain.
@@ -55,7 +55,7 @@ pub(crate) enum Placed<T> {
     Behind(T),
 }
 
-/// What to do with a refused batch.
+/// The handling of a refused batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
     /// Send it again, in its place.
@@ -64,7 +64,7 @@ pub(crate) enum Refusal {
     Drop,
 }
 
-/// What an answer belongs to.
+/// The batch that an answer refers to.
 enum Answered {
     /// The link at this index.
     Link(usize),
@@ -118,8 +118,8 @@ impl<T> Chain<T> {
         Vec::from(gone)
     }
 
-    /// Takes every batch out. Their sequences are never used again: a named producer's may still be on their way to the
-    /// log, and another batch under the same ones would be answered with their receipt (DD1, DD5).
+    /// Removes every batch. Their sequences are never reused: a named producer's batches may still be on their way to the log, and
+    /// another batch with the same sequences would get their receipt (DD1, DD5).
     pub(crate) fn drain(&mut self) -> Vec<Link<T>> {
         self.on_broken();
         std::mem::take(&mut self.links).into()
@@ -195,7 +195,7 @@ impl<T> Chain<T> {
         let at = self.first_unsent();
         let prev = match at.checked_sub(1) {
             Some(before) => self.links.get(before)?.hi,
-            // What was given up in flight still stands before it.
+            // Batches that were abandoned in flight still precede it.
             None => self.abandoned.iter().copied().fold(self.base, u64::max),
         };
         let link = self.links.get_mut(at)?;
@@ -268,7 +268,7 @@ impl<T> Chain<T> {
         expired
     }
 
-    /// What the first batch that is not settled holds.
+    /// The content of the first unanswered batch.
     pub(crate) fn front(&self) -> Option<&T> {
         self.links.front().map(|link| &link.content)
     }

@@ -16,7 +16,7 @@ struct Server {
     persisted: u64,
     /// Accepted batches, not stored yet.
     pending: VecDeque<(u64, u64, u32)>,
-    /// What the segment holds, in order.
+    /// The segment's messages, in order.
     log: Vec<u32>,
     /// Taken or attached on the present stream: answered there.
     asked: BTreeSet<u64>,
@@ -189,7 +189,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_refused_for_good_leaves_and_the_rest_is_chained_on(
+    fn a_permanently_refused_batch_leaves_the_chain_and_the_rest_is_relinked(
         bad in prop::collection::btree_set(0u32..12, 0..6),
     ) {
         let mut world = World::new();

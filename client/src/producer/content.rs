@@ -1,4 +1,4 @@
-//! A sealed batch: what is sent of it, and who waits for its receipt. Pure.
+//! A sealed batch: its wire content, and the callers waiting for its receipt. Pure.
 
 use bytes::Bytes;
 use geminga_proto::{
@@ -142,7 +142,7 @@ pub(super) fn fail(waiters: impl IntoIterator<Item = Waiters>, error: &Error) {
     }
 }
 
-/// What was in flight on a stream that is gone may have been stored; the rest was not.
+/// A batch that was in flight on a broken stream may have been stored; any other was not.
 pub(super) fn fail_link(link: Link<Content>, error: &Error) {
     if link.uncertain {
         link.content.fail(&Error::Indeterminate(error.to_string()));

@@ -1,4 +1,4 @@
-//! The publish stream of one segment, from its opening to its end: frames out, replies in, credit, signs of life.
+//! The publish stream of one segment, from open to close: frames, replies, credit and heartbeats.
 
 use std::time::Duration;
 
@@ -41,13 +41,13 @@ pub(super) enum Line {
     Open(Box<OpenLine>),
 }
 
-/// What the connection does next.
+/// The next event on the connection.
 pub(super) enum Event {
     Retry,
     Opened(Result<Box<Opened>, NotOpened>),
     Reply(Result<Option<PublishReply>, Error>),
     /// It takes frames again.
-    Room,
+    Capacity,
 }
 
 pub(super) struct Opened {
@@ -84,8 +84,8 @@ pub(super) struct OpenLine {
     sent_bytes: u64,
     heartbeat: Heartbeat,
     opened_at: Instant,
-    /// Whether the server can say by itself what it may store. One of the first release stores everything, and drops what it does
-    /// not know where it copies a dead letter.
+    /// Whether the server itself checks what it may store. A server of the first release stores everything, and drops unknown
+    /// fields when it copies a dead letter.
     judges: bool,
     /// The server asked us to leave by then.
     leave_by: Option<Instant>,
@@ -106,8 +106,8 @@ impl Owes {
 }
 
 impl Line {
-    /// The next thing that the connection does; never, while idle. `wants_room`: frames wait to be sent. Cancel-safe.
-    pub(super) async fn next(&mut self, wants_room: bool) -> Event {
+    /// The next thing that the connection does; never, while idle. `wants_capacity`: frames wait to be sent. Cancel-safe.
+    pub(super) async fn next(&mut self, wants_capacity: bool) -> Event {
         match self {
             Self::Idle => std::future::pending().await,
             Self::Waiting { until } => {
@@ -118,8 +118,8 @@ impl Line {
             Self::Open(line) => tokio::select! {
                 biased;
                 reply = line.replies.message() => Event::Reply(reply.map_err(Error::from)),
-                room = line.frames.reserve(), if wants_room => match room {
-                    Ok(_) => Event::Room,
+                capacity = line.frames.reserve(), if wants_capacity => match capacity {
+                    Ok(_) => Event::Capacity,
                     // The connection takes no more frames; why is what the server says last.
                     Err(_) => Event::Reply(line.replies.message().await.map_err(Error::from)),
                 },
@@ -165,11 +165,11 @@ impl OpenLine {
     }
 
     /// Whether the connection takes another frame now.
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_capacity(&self) -> bool {
         !self.frames.is_closed() && self.frames.capacity() > 0
     }
 
-    /// Sends a batch, for which there is room, with so many bytes of payload.
+    /// Sends a batch with this many payload bytes. The caller has checked that the connection has capacity.
     pub(super) fn send(&mut self, batch: PublishFrame, bytes: usize, now: Instant) {
         if self.frames.try_send(batch).is_ok() {
             self.heartbeat.on_said(now);
@@ -217,7 +217,7 @@ impl OpenLine {
     /// Gives a sign of life if one is due.
     ///
     /// # Errors
-    /// What the stream is given up for.
+    /// The reason for abandoning the stream.
     pub(super) fn look_alive(&mut self, now: Instant) -> Result<(), Error> {
         if self.owes.is_some_and(|owes| now >= owes.until()) {
             return Err(Error::Unavailable("the server owes answers and is silent".into()));

@@ -65,7 +65,7 @@ use crate::{
 const MESSAGE_BYTES_MAX: usize = 5 * 1024 * 1024;
 /// Numbers of messages without a key that go to one segment.
 const NUMBERED_RUN: u64 = 1_024;
-/// What a message costs the budget beyond its own bytes.
+/// The overhead that each message adds to the memory budget, beyond its own bytes.
 const MESSAGE_OVERHEAD_BYTES: usize = 256;
 /// Messages that wait for a segment's task; a sender past that waits.
 const QUEUED_MESSAGES_MAX: usize = 1024;
@@ -86,15 +86,15 @@ pub struct ProducerBuilder {
     access: Access,
 }
 
-/// Who may publish to the topic's segments beside this producer.
+/// Whether other producers may publish to the topic's segments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Access {
-    /// Anybody.
+    /// Other producers are allowed.
     #[default]
     Shared,
-    /// This producer alone: refused while another one is there, and others are refused while this one is.
+    /// No other producer: this one is refused while another is connected, and others are refused while this one is.
     Exclusive,
-    /// As exclusive, but the producers that are there are fenced: they end with an error. Needs a name.
+    /// Like exclusive, but connected producers are fenced, and end with an error. Needs a producer name.
     ExclusiveWithFencing,
 }
 
@@ -125,65 +125,65 @@ impl ProducerBuilder {
         }
     }
 
-    /// A name of the user's own: sequences go on where the last producer of this name stopped, and a newer one of the same
-    /// name fences this one. Without it the server names a session.
+    /// A producer name. Sequence numbers continue where the last producer with this name stopped, and a newer producer with the
+    /// same name fences this one. Without a name, the server assigns a session.
     #[must_use]
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
         self
     }
 
-    /// How messages are spread over segments. Default: by key hash.
+    /// The strategy that spreads messages over segments. Default: by key hash.
     #[must_use]
     pub fn routing(mut self, routing: Routing) -> Self {
         self.routing = routing;
         self
     }
 
-    /// How messages are gathered into batches.
+    /// The batching limits.
     #[must_use]
     pub fn batching(mut self, batching: Batching) -> Self {
         self.batching = batching;
         self
     }
 
-    /// How batches are compressed. Default: not.
+    /// The compression of batches. Default: none.
     #[must_use]
     pub fn compression(mut self, compression: Compression) -> Self {
         self.compression = compression;
         self
     }
 
-    /// Bytes that all messages without an answer may hold together; [`Producer::send`] waits past it. Default 64 MiB.
+    /// The memory budget for all unanswered messages, in bytes. [`Producer::send`] waits when it is exhausted. Default 64 MiB.
     #[must_use]
     pub fn memory(mut self, bytes: u64) -> Self {
         self.memory_bytes = bytes;
         self
     }
 
-    /// Time from `send` to an answer, after which a message fails. Default 60 s.
+    /// The timeout from `send` to an answer, after which a message fails. Default 60 s.
     #[must_use]
     pub fn message_timeout(mut self, timeout: Duration) -> Self {
         self.message_timeout = timeout;
         self
     }
 
-    /// Who else may publish to a segment from the first message that this producer sends there. Default anybody.
+    /// Whether other producers may publish to a segment once this producer has sent its first message there. Default: they may.
     #[must_use]
     pub fn access(mut self, access: Access) -> Self {
         self.access = access;
         self
     }
 
-    /// Whether a missing topic is created where its namespace allows it. Default yes.
+    /// Whether to create a missing topic, if its namespace allows that. Default: yes.
     #[must_use]
     pub fn create_topic(mut self, create: bool) -> Self {
         self.create_topic = create;
         self
     }
 
-    /// The share of messages without a `traceparent` header that get one of a new, recorded trace (W3C trace context), 0 to
-    /// 1. Default 0.
+    /// The fraction of messages without a `traceparent` header that start a new sampled trace (W3C trace context).
+    /// From 0 to 1. Default 0.
     #[must_use]
     pub fn trace_ratio(mut self, ratio: f64) -> Self {
         self.trace_ratio = ratio;
@@ -193,7 +193,7 @@ impl ProducerBuilder {
     /// Reads the topic's layout. Streams are opened with the first message for each segment.
     ///
     /// # Errors
-    /// A refusal (a name, a missing topic), or that the server does not answer within the client's open timeout.
+    /// The server refused (an invalid name, a missing topic), or did not answer within the client's open timeout.
     pub async fn build(self) -> Result<Producer, Error> {
         let topic = topic_name(&self.topic)?;
         let name = self.name.as_deref().map(ProducerName::parse).transpose()?;
@@ -243,8 +243,8 @@ impl ProducerBuilder {
     }
 }
 
-/// Publishes to one topic. Clones share everything; when the last one is dropped without [`Self::close`], messages without
-/// an answer are of unknown outcome.
+/// Publishes to one topic. Clones share all state. If the last clone is dropped without [`Self::close`], the outcome of unanswered
+/// messages is unknown.
 #[derive(Clone, Debug)]
 pub struct Producer(Arc<Inner>);
 
@@ -298,9 +298,9 @@ impl Drop for Inner {
     }
 }
 
-/// The receipt of one message, to come. Dropping it abandons the answer, not the message.
+/// A future for one message's receipt. Dropping it discards the receipt, but does not cancel the message.
 #[derive(Debug)]
-#[must_use = "a message is stored only once its receipt came"]
+#[must_use = "a message is known to be stored only once its receipt has arrived"]
 pub struct Pending {
     answer: oneshot::Receiver<Result<Receipt, Error>>,
     /// Ends when the receipt is taken, or given up.
@@ -318,20 +318,20 @@ impl Future for Pending {
 }
 
 impl Producer {
-    /// Takes a message: waits for room, then returns the future of its receipt. Messages of one caller, and of equal keys,
+    /// Queues a message: waits for buffer space, then returns a future for its receipt. Messages from one caller with equal keys
     /// are stored in the order of these calls.
     ///
-    /// Cancel-safe: dropped while it waits, the message was not taken.
+    /// Cancel-safe: if the future is dropped while it waits, the message is not queued.
     ///
     /// # Errors
-    /// `MESSAGE_TOO_LARGE` past 5 MiB of key, value, headers and their framing; `SEGMENT_NOT_FOUND` if no segment takes it;
-    /// `INVALID_REQUEST` for a key where the topic's partitioner is of a later version; not sent, if there was no room within the
-    /// message timeout; closed.
+    /// `MESSAGE_TOO_LARGE` above 5 MiB of key, value, headers and framing; `SEGMENT_NOT_FOUND` if no segment accepts it;
+    /// `INVALID_REQUEST` for a keyed message if the topic uses a partitioner from a later version; [`Error::NotSent`] if no buffer
+    /// space became free within the message timeout; [`Error::Closed`].
     pub async fn send(&self, message: Message) -> Result<Pending, Error> {
         self.send_record(message.into()).await
     }
 
-    /// As [`Self::send`], of what a [`Message`] cannot say: a null value, headers that repeat or are no text.
+    /// Like [`Self::send`], for content that a [`Message`] cannot represent: a null value, and repeated or binary headers.
     ///
     /// # Errors
     /// As [`Self::send`].
@@ -339,10 +339,10 @@ impl Producer {
         self.send_as(record, Asks::default(), None).await
     }
 
-    /// As [`Self::send`], but the message is stored only if it gets this offset in its segment: a conditional append. Else
-    /// it is refused, and the refusal says which offset it would have got. It goes as a batch of its own.
+    /// A conditional append: like [`Self::send`], but the message is stored only if it gets this offset in its segment. Otherwise
+    /// it is refused, and the refusal gives the offset that it would have had. It is sent in a batch of its own.
     ///
-    /// Offsets count per segment: let messages of one key, or [`Routing::Segment`], choose it.
+    /// Offsets are per segment, so choose the segment with a fixed key or with [`Routing::Segment`].
     ///
     /// # Errors
     /// As [`Self::send`].
@@ -350,7 +350,7 @@ impl Producer {
         self.send_record_expecting(message.into(), offset).await
     }
 
-    /// As [`Self::send_expecting`], of what a [`Message`] cannot say.
+    /// Like [`Self::send_expecting`], for content that a [`Message`] cannot represent.
     ///
     /// # Errors
     /// As [`Self::send`].
@@ -363,19 +363,20 @@ impl Producer {
         self.send_as(record, asks, None).await
     }
 
-    /// As [`Self::send_record`], for an input that can be read again: `number` is the message's place in it, from 1 and rising,
-    /// with gaps where there are any. A producer name stores each number once, over restarts too, so that a load that failed is
-    /// simply repeated, by a new producer; another input needs another name. The segment follows from the key, else from the
-    /// number, whatever the routing. Behind a message that fails nothing more of its segment is stored by this producer.
+    /// Like [`Self::send_record`], for an input that can be re-read. `number` is the message's position in that input: increasing
+    /// from 1, with gaps allowed. A producer name stores each number once, even across restarts, so a failed load can simply be
+    /// repeated with a new producer. A different input needs a different name. The segment is determined by the key, else by the
+    /// number, regardless of the routing. After a message fails, this producer stores nothing more in that segment.
     ///
-    /// Where a topic grows, this producer goes on with the segments that there were at its first number. A load that is repeated
-    /// after the growth is stored again as a whole, under the name followed by `~layout` and the layout's epoch.
+    /// If the topic gains segments, this producer keeps using the segments that existed at its first number. A load that is
+    /// repeated after that change is stored again in full, under the name followed by `~layout` and the layout's epoch.
     ///
     /// # Errors
     /// As [`Self::send`]; `INVALID_REQUEST` without a name, `SEQUENCE_CONFLICT` for a number that is not above those before it.
     pub async fn send_numbered(&self, record: Record, number: u64) -> Result<Pending, Error> {
         if self.0.settings.name.is_none() {
-            let words = "numbers are of a producer name: without one nothing is known of them";
+            let words =
+                "numbered messages need a producer name: without one they cannot be deduplicated";
             return Err(Error::refused(Reason::InvalidRequest, words));
         }
         // Neighbours without a key go to one segment, where they share batches.
@@ -439,19 +440,20 @@ impl Producer {
         Ok(Pending { answer: pending, _span: span })
     }
 
-    /// Waits until every message taken so far is answered, one way or the other. Their receipts tell which.
+    /// Waits until every message queued so far has succeeded or failed. Each message's receipt gives its result.
     ///
     /// # Errors
-    /// Closed meanwhile.
+    /// The producer was closed meanwhile.
     pub async fn flush(&self) -> Result<(), Error> {
         let lanes: Vec<_> = self.0.lanes.lock().streams.values().cloned().collect();
         self.ask_all(lanes, Command::Flush).await
     }
 
-    /// Takes no more messages, waits until all are answered, and ends the streams. A message whose `send` was still waiting
-    /// for room fails as closed.
+    /// Stops accepting messages, waits until all are answered, and ends the streams. A message whose `send` was still waiting for
+    /// buffer space fails with [`Error::Closed`].
     ///
-    /// Cancel-safe: dropped while it waits, no more messages are taken, and it can be called again.
+    /// Cancel-safe: if the future is dropped while it waits, the producer still accepts no more messages, and this can be called
+    /// again.
     ///
     /// # Errors
     /// None today.

@@ -1,8 +1,9 @@
-//! The layout by which one producer places messages that have sequences of their own. Pure.
+//! The layout that one producer uses to route messages with explicit sequences. Pure.
 //!
-//! A segment takes a sequence at or below its last one for stored. That is true only while a name sends each sequence to the same
-//! segment: after a growth, a message that was never stored could move behind a later one, and be passed by. So such messages stay
-//! with one layout, and each layout of a topic that has grown has a name of its own. Across a growth they repeat; none is lost.
+//! A segment treats any sequence at or below its last one as stored. That is correct only while a name always sends a given
+//! sequence to the same segment. After the topic gains segments, a message that was never stored could move to a segment that has a
+//! later sequence, and be skipped. So these messages stay with one layout, and each later layout uses its own producer name. Across
+//! such a change messages may be duplicated, but none is lost.
 
 use geminga_proto::{names::ProducerName, v1::Partitioner};
 

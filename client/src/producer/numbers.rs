@@ -1,12 +1,14 @@
-//! The numbers of a producer's streams: servers take only one that is not below those before (DD5).
+//! A producer's stream numbers. Servers refuse a number that is below an earlier one (DD5).
 //!
-//! A session counts from 1. A name outlives processes and machines, so its streams count by wall time; where the clock is behind
-//! that of the machine before, the server refuses the first stream and names the last one, and the producer goes on above it.
+//! A session counts from 1. A name outlives processes and machines, so its streams are numbered by wall time. If this clock is
+//! behind the previous machine's, the server refuses the first stream and reports the last number, and the producer continues above
+//! it.
 
 use geminga_runtime::clock::{Clock, SystemClock};
 use parking_lot::Mutex;
 
-/// How far above the last stream a producer begins: what a former one may still have on its way stays below.
+/// The gap that a producer leaves above the last stream number, so that any opens still in flight from a former producer stay below
+/// it.
 const APART: u64 = 1 << 20;
 
 /// The numbers of one producer on all segments.

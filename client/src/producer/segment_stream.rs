@@ -1,5 +1,5 @@
-//! The task that owns the publish stream of one segment: opens it, sends batches within the granted credit, settles
-//! receipts, and starts again after a break with what is not stored.
+//! The task that owns one segment's publish stream. It opens the stream, sends batches within the granted credit, resolves
+//! receipts, and after a failure reconnects and resends the batches that are not stored.
 
 use std::{sync::Arc, time::Duration};
 
@@ -37,10 +37,10 @@ use crate::{
 const FULL_BATCHES_MAX: usize = 16;
 /// Commands taken in one turn of the loop.
 const COMMANDS_MAX: usize = 256;
-/// A stream that stood for so long was a good one: the next one is opened as if nothing had failed before.
+/// A stream that stayed open this long was healthy, so the backoff is reset.
 const GOOD_AFTER: Duration = Duration::from_secs(10);
 
-/// What every segment's stream of a producer has in common.
+/// The settings shared by all segment streams of a producer.
 #[derive(Clone, Debug)]
 pub(super) struct Settings {
     pub(super) batching: Batching,
@@ -53,7 +53,7 @@ pub(super) struct Settings {
     pub(super) create_topic: bool,
 }
 
-/// What the producer's handles ask for, in order.
+/// A command from the producer's handles. Commands are processed in order.
 #[derive(Debug)]
 pub(super) enum Command {
     Send(Queued),
@@ -142,14 +142,14 @@ impl SegmentStream {
     /// Runs until it is closed and everything is answered, or every handle is gone.
     pub(super) async fn run(mut self) {
         let mut commands = Vec::new();
-        let mut wants_room = false;
+        let mut wants_capacity = false;
         let (mut layout, mut alarm) = (self.layout.changed(), Alarm::default());
         loop {
             let timer = self.timer();
             let listens = !self.closing && self.batcher.full() < FULL_BATCHES_MAX;
             let event = tokio::select! {
                 biased;
-                event = self.line.next(wants_room) => Event::Line(event),
+                event = self.line.next(wants_capacity) => Event::Line(event),
                 taken = self.inbox.recv_many(&mut commands, COMMANDS_MAX), if listens => {
                     if taken == 0 { Event::HandlesGone } else { Event::Commands }
                 }
@@ -159,7 +159,7 @@ impl SegmentStream {
             let now = Instant::now();
             self.apply(event, &mut commands, now);
             self.expire(now);
-            wants_room = self.pump(now);
+            wants_capacity = self.pump(now);
             self.connect();
             self.watch_silence(now);
             self.answer_flushes();
@@ -226,7 +226,8 @@ impl SegmentStream {
                     self.line = Line::Waiting { until: now + self.backoff.pause(None) };
                     return;
                 }
-                // The open may have been granted all the same: then our own later epoch must not count as another producer's.
+                // The open may have succeeded anyway. This producer's own later epoch must then not be mistaken for another
+                // producer's.
                 let refused = error.reason().is_some() && error.retry() == Retry::Safe;
                 self.held_epoch = self.held_epoch.filter(|_| refused);
                 self.on_broken(error, now);
@@ -237,7 +238,7 @@ impl SegmentStream {
                 _ => self.on_broken(Error::Unavailable("the server ended the stream".into()), now),
             },
             line::Event::Reply(Err(error)) => self.on_broken(error, now),
-            line::Event::Room => {}
+            line::Event::Capacity => {}
         }
     }
 
@@ -386,8 +387,8 @@ impl SegmentStream {
         self.on_left_out(error);
     }
 
-    /// A message was not stored. If messages are numbered nothing behind it may be either: a repeated load would hear that
-    /// this one was stored, since its number is below the last.
+    /// Handles a message that was not stored. With numbered messages, no later one may be stored either: a repeated load would
+    /// treat this one as stored, because its number is below the last.
     fn on_left_out(&mut self, why: &Error) {
         if !self.numbered || self.ended.is_some() {
             return;
@@ -442,7 +443,7 @@ impl SegmentStream {
         }
     }
 
-    /// Sends what may be sent. True if frames wait for room in the connection.
+    /// Sends every batch that may be sent. Returns true if frames are waiting for capacity on the connection.
     fn pump(&mut self, now: Instant) -> bool {
         if self.hold_until.is_some_and(|until| now < until) {
             return false;
@@ -453,8 +454,8 @@ impl SegmentStream {
             let Line::Open(line) = &mut self.line else { return false };
             if self.chain.unsent() == 0 {
                 // Cut only what can be sent: a longer wait makes larger batches.
-                if !line.takes() || !line.has_room() {
-                    return !line.has_room() && !self.batcher.is_empty();
+                if !line.takes() || !line.has_capacity() {
+                    return !line.has_capacity() && !self.batcher.is_empty();
                 }
                 let idle = self.chain.nothing_in_flight();
                 let Some(cut) = self.batcher.cut(now, idle, flush) else { return false };
@@ -472,7 +473,7 @@ impl SegmentStream {
             if !line.takes() {
                 return false;
             }
-            if !line.has_room() {
+            if !line.has_capacity() {
                 return true;
             }
             let Some((prev, link)) = self.chain.send() else { return false };
@@ -536,7 +537,7 @@ impl SegmentStream {
         let mut due = times.into_iter().flatten().min();
         if let Line::Open(line) = &self.line {
             let can_cut = self.hold_until.is_none() && self.chain.unsent() == 0 && line.takes();
-            let linger = self.batcher.due().filter(|_| can_cut && line.has_room());
+            let linger = self.batcher.due().filter(|_| can_cut && line.has_capacity());
             due = [due, linger, Some(line.next_due())].into_iter().flatten().min();
         }
         due

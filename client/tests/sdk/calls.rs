@@ -128,7 +128,7 @@ async fn a_peek_is_decoded_and_what_cannot_be_is_a_typed_error() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_decoded_is_named_by_peeks_and_rejected_by_pulls() {
+async fn undecodable_messages_are_listed_by_peeks_and_rejected_by_pulls() {
     let server = Server::start().await;
     let client = server.client().await;
     let bad = Delivery { codec: 77, ..delivery(2, 3, "h") };

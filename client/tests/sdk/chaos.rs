@@ -1,5 +1,5 @@
-//! Seeded runs against a server that follows the protocol and is as unkind as it allows: it cuts streams before and after
-//! it stores, refuses, keeps credit back, and moves away. What it holds in the end is exactly what was sent.
+//! Seeded runs against a server that follows the protocol but is as hostile as it allows: it cuts streams before and after storing,
+//! refuses batches, withholds credit, and moves segments. In the end it must hold exactly what was sent.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,7 +21,7 @@ const SEEDS: u64 = 12;
 const MESSAGES: u64 = 150;
 const KEYS: u64 = 7;
 
-/// What the server remembers of the one producer of a segment (DD1), and the log.
+/// The server's state for a segment's only producer (DD1), and the log.
 #[derive(Default)]
 struct Segment {
     token: Bytes,
@@ -62,7 +62,7 @@ async fn serve_publish(mut call: PublishCall, segment: Arc<Mutex<Segment>>, rand
         segment.persisted
     };
     if call.open.resume_token.is_empty() && random.chance(0.2) {
-        return; // the first answer is lost: this session was never told
+        return; // the first answer is lost: the client never learned of this session
     }
     let mut granted = 1 + random.below(4);
     call.opened(persisted, granted, 1 << 20).await;
@@ -191,7 +191,7 @@ impl Cursor {
         (0..).find(|offset| !self.settled.contains(offset)).expect("finite")
     }
 
-    /// What of this the consumer goes on holding, under a new handle; the rest is delivered again (L4).
+    /// Grants the claims that the consumer still holds, under a new handle. The rest is redelivered (L4).
     fn claimed(&mut self, claims: &[Claim], handle: &str) -> Vec<Claim> {
         let before = std::mem::take(&mut self.held);
         for claim in claims {
@@ -277,7 +277,7 @@ async fn serve_consume(mut call: ConsumeCall, cursor: Arc<Mutex<Cursor>>, random
                     for offset in ranges.iter().flat_map(|range| range.first..=range.last) {
                         let held = cursor.held.remove(&offset);
                         let settled = !cursor.settled.insert(offset);
-                        // What was durable before a break may be presented once more.
+                        // A settle that was durable before a break may be sent once more.
                         let ours = held.is_some_and(|held| held.as_bytes() == presented);
                         assert!(settled || ours, "{offset} is not held under this handle");
                     }

@@ -71,7 +71,7 @@ async fn requested(connection: &mut TcpStream) {
 }
 
 #[tokio::test]
-async fn what_is_no_server_is_named_at_once_with_the_likely_mistake() {
+async fn a_foreign_server_is_reported_at_once_with_the_likely_mistake() {
     // HTTP/2: settings, and the headers of a 404. HTTP/1. An alert of TLS.
     let not_found = b"\0\0\0\x04\0\0\0\0\0\0\0\x01\x01\x05\0\0\0\x01\x8d";
     for (answer, mistake) in [

@@ -74,7 +74,7 @@ async fn an_accept_is_confirmed_when_the_server_says_it_is_durable_and_not_befor
 }
 
 #[tokio::test]
-async fn what_was_accepted_is_claimed_after_a_break_and_presented_under_the_new_handle() {
+async fn accepted_messages_are_claimed_after_a_break_and_settled_under_the_new_handle() {
     let server = Server::start().await;
     let client = server.client().await;
     let (mut consumer, mut call) = consumer(&server, &client).await;
@@ -343,7 +343,7 @@ async fn an_accept_after_a_seek_back_is_sent_and_places_of_before_are_not_accept
 }
 
 #[tokio::test]
-async fn what_is_revoked_is_not_handed_out_and_its_settle_says_that_it_is_not_held() {
+async fn revoked_messages_are_not_handed_out_and_their_settles_fail_as_not_held() {
     let server = Server::start().await;
     let client = server.client().await;
     let (mut consumer, mut call) = consumer(&server, &client).await;
@@ -421,7 +421,7 @@ async fn a_failover_consumer_says_which_segments_are_its_own() {
     }
     calls[1].deliver(delivery(0, 1, "h")).await;
     next(&mut consumer).await;
-    assert_eq!(consumer.active_segments(), [1], "an older word does not count");
+    assert_eq!(consumer.active_segments(), [1], "an older assignment is ignored");
     calls[1].reply(Reply::Assigned(Assigned { active: false, epoch: 8 })).await;
     calls[1].deliver(delivery(1, 1, "h")).await;
     next(&mut consumer).await;
@@ -449,7 +449,7 @@ async fn close_ends_our_side_only_when_everything_asked_is_answered() {
 }
 
 #[tokio::test]
-async fn what_a_consumer_is_to_create_and_hold_travels_with_its_open() {
+async fn the_open_frame_carries_the_consumers_name_start_and_settings() {
     let server = Server::start().await;
     let client = server.client().await;
     let settings = SubscriptionSettings { r#type: 3, lease_ms: 5_000, ..Default::default() };
@@ -467,7 +467,7 @@ async fn what_a_consumer_is_to_create_and_hold_travels_with_its_open() {
 }
 
 #[tokio::test]
-async fn a_refused_settle_is_told_or_repeated_as_its_reason_says() {
+async fn a_refused_settle_is_reported_or_retried_according_to_its_reason() {
     let server = Server::start().await;
     let client = server.client().await;
     let (mut consumer, mut call) = consumer(&server, &client).await;
@@ -495,7 +495,7 @@ async fn a_refused_settle_is_told_or_repeated_as_its_reason_says() {
 }
 
 #[tokio::test]
-async fn an_accept_that_nobody_answers_is_told_as_indeterminate() {
+async fn an_unanswered_accept_is_reported_as_indeterminate() {
     let server = Server::start().await;
     let client = server.client().await;
     let (mut consumer, mut call) = consumer(&server, &client).await;
@@ -540,7 +540,7 @@ async fn settled_records_of_a_batch_are_passed_by() {
 }
 
 #[tokio::test]
-async fn what_a_broken_stream_left_behind_is_not_handed_out_twice() {
+async fn messages_left_over_from_a_broken_stream_are_not_handed_out_twice() {
     let server = Server::start().await;
     let client = server.client().await;
     let (mut consumer, call) = consumer(&server, &client).await;
@@ -561,7 +561,7 @@ async fn what_a_broken_stream_left_behind_is_not_handed_out_twice() {
 }
 
 #[tokio::test]
-async fn credit_is_granted_again_as_messages_are_handed_out_and_told_again_in_silence() {
+async fn credit_is_renewed_as_messages_are_handed_out_and_resent_when_idle() {
     let server = Server::start().await;
     let client = server.client().await;
     let building = client.consumer("t", "s").window(4, 1 << 20).build();
@@ -693,7 +693,7 @@ async fn a_delivery_of_offsets_that_it_does_not_have_is_a_typed_error() {
 }
 
 #[tokio::test]
-async fn a_server_that_delivers_more_than_was_granted_is_told_so() {
+async fn a_delivery_beyond_the_granted_credit_fails_with_credit_exceeded() {
     let server = Server::start().await;
     let client = server.client().await;
     for over in ["messages", "bytes"] {
@@ -739,7 +739,7 @@ async fn a_frame_over_the_limit_is_a_typed_error() {
 }
 
 #[tokio::test]
-async fn a_server_that_never_answers_the_open_keeps_a_builder_no_longer_than_it_was_told() {
+async fn an_unanswered_open_fails_the_builder_at_its_timeout() {
     let server = Server::start().await;
     let address = server.address.clone();
     let client = Client::builder()
@@ -803,7 +803,7 @@ async fn an_owner_that_cannot_be_reached_is_asked_through_the_configured_server(
 }
 
 #[tokio::test]
-async fn what_no_retry_helps_is_told_behind_what_was_delivered() {
+async fn a_permanent_error_is_reported_after_the_delivered_messages() {
     let server = Server::start().await;
     let client = server.client().await;
     let (mut consumer, mut call) = consumer(&server, &client).await;

@@ -1,11 +1,11 @@
-//! A consumer of a crowd on a topic of two segments.
+//! A consumer with segment affinity on a topic with two segments.
 
 use futures::StreamExt;
 use geminga_client::{Client, Consumer, Error, Reason};
 use geminga_proto::v1::{ConsumeOpened, Home, Roam, consume_frame::Frame, consume_reply::Reply};
 use geminga_scripted::{ConsumeCall, Server, delivery, refusal, soon};
 
-async fn told_to_stay(server: &Server, says: Home) -> ConsumeCall {
+async fn asked_to_stay(server: &Server, says: Home) -> ConsumeCall {
     let home = server.consume().await;
     assert_eq!(home.open.home(), says);
     home.opened_as(ConsumeOpened { stays_home: true, ..ConsumeOpened::default() }).await;
@@ -14,18 +14,18 @@ async fn told_to_stay(server: &Server, says: Home) -> ConsumeCall {
 
 async fn at_home(server: &Server, client: &Client) -> (Consumer, ConsumeCall) {
     let build = soon(client.consumer("t", "s").crowd().build());
-    let (consumer, home) = tokio::join!(build, told_to_stay(server, Home::ReadyToRoam));
+    let (consumer, home) = tokio::join!(build, asked_to_stay(server, Home::ReadyToRoam));
     (consumer.expect("it opened"), home)
 }
 
 #[tokio::test]
-async fn it_opens_the_other_segments_when_it_is_told_to_roam_and_not_before() {
+async fn the_other_segments_are_opened_only_when_the_server_makes_the_consumer_float() {
     let server = Server::with_layout(2, None).await;
     let client = server.client().await;
     let (mut consumer, home) = at_home(&server, &client).await;
     assert_eq!(consumer.active_segments(), [home.open.segment]);
     drop(home);
-    let home = told_to_stay(&server, Home::Stayed).await;
+    let home = asked_to_stay(&server, Home::Stayed).await;
     home.reply(Reply::Roam(Roam {})).await;
     let away = server.consume_from(0).await;
     assert_eq!((away.open.home(), away.open.resumes), (Home::Unspecified, false));
@@ -35,7 +35,7 @@ async fn it_opens_the_other_segments_when_it_is_told_to_roam_and_not_before() {
 }
 
 #[tokio::test]
-async fn a_roamer_that_is_called_home_finishes_its_work_elsewhere_and_takes_no_more() {
+async fn a_floating_consumer_that_is_recalled_finishes_its_other_work_and_takes_no_more() {
     let server = Server::with_layout(2, None).await;
     let client = server.client().await;
     let (mut consumer, home) = at_home(&server, &client).await;
@@ -44,7 +44,7 @@ async fn a_roamer_that_is_called_home_finishes_its_work_elsewhere_and_takes_no_m
     earlier.deliver(delivery(0, 1, "old")).await;
     let at_work = soon(consumer.next()).await.expect("goes on").expect("a message");
     drop(home);
-    let home = told_to_stay(&server, Home::ReadyToRoam).await;
+    let home = asked_to_stay(&server, Home::ReadyToRoam).await;
     let mut away = server.consume().await;
     away.opened_granting_all(0, "granted").await;
     away.nothing_comes().await;
@@ -59,7 +59,7 @@ async fn a_roamer_that_is_called_home_finishes_its_work_elsewhere_and_takes_no_m
 }
 
 #[tokio::test]
-async fn it_consumes_everything_at_a_server_that_knows_no_crowds() {
+async fn all_segments_are_consumed_if_the_server_does_not_support_segment_affinity() {
     let server = Server::with_layout(2, None).await;
     let client = server.client().await;
     let both = async { (server.consume_from(0).await, server.consume_from(0).await) };

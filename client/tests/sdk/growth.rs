@@ -1,4 +1,4 @@
-//! What only this SDK has, on topics that grow. The suite of all SDKs has producers, consumers and readers.
+//! Features of this SDK alone, on topics that gain segments. The shared SDK suite covers producers, consumers and readers.
 
 use futures::{FutureExt, StreamExt};
 use geminga_client::{Consumer, Message, Reader, Reason};
@@ -88,7 +88,7 @@ async fn a_processor_finishes_what_went_by_the_old_layout_before_anything_goes_b
 }
 
 #[tokio::test]
-async fn a_consumer_of_a_crowd_roams_to_a_new_segment() {
+async fn a_consumer_with_segment_affinity_floats_to_a_new_segment() {
     let server = Server::showing(kafka_layout(1, 1)).await;
     let client = server.client().await;
     let stay = async {

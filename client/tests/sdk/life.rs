@@ -1,4 +1,4 @@
-//! How streams live and end: signs of life, leaving, and servers that ask to go.
+//! The lifecycle of streams: heartbeats, leaving, and servers that send a go-away.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -44,7 +44,7 @@ async fn both_kinds_of_stream_promise_a_sign_of_life_and_keep_to_it() {
         turn().await;
     }
     let producer = client.producer("t").build().await.expect("a layout");
-    let pending = producer.send(Message::new("a")).await.expect("room");
+    let pending = producer.send(Message::new("a")).await.expect("capacity");
     let mut call = server.publish_from(0).await;
     assert_eq!(call.open.heartbeat_ms, 10_000);
     let batch = call.batch().await;
@@ -76,7 +76,7 @@ async fn frames_of_a_later_version_are_passed_by_and_the_stream_goes_on() {
     assert_eq!(received.expect("a message").id.offset, 0);
 
     let producer = client.producer("t").build().await.expect("a layout");
-    let pending = producer.send(Message::new("a")).await.expect("room");
+    let pending = producer.send(Message::new("a")).await.expect("capacity");
     let mut call = server.publish().await;
     assert_eq!(call.open.feature_level, FEATURE_LEVEL);
     call.unknown().await;
@@ -132,7 +132,7 @@ async fn a_server_that_is_silent_for_three_intervals_is_left_though_it_owes_noth
     assert_eq!(soon(consumer.next()).await.expect("goes on").expect("a message").id.offset, 0);
 
     let producer = client.producer("t").build().await.expect("a layout");
-    let pending = producer.send(Message::new("a")).await.expect("room");
+    let pending = producer.send(Message::new("a")).await.expect("capacity");
     let mut silent = server.publish_from(0).await;
     let batch = silent.batch().await;
     silent.receipt(&batch, 0).await;
@@ -141,7 +141,7 @@ async fn a_server_that_is_silent_for_three_intervals_is_left_though_it_owes_noth
     turn().await;
     jump(Duration::from_secs(4)).await;
     assert!(soon(silent.next()).await.is_none(), "it is left");
-    let pending = producer.send(Message::new("b")).await.expect("room");
+    let pending = producer.send(Message::new("b")).await.expect("capacity");
     let mut call = server.publish_from(1).await;
     let batch = call.batch().await;
     call.receipt(&batch, 1).await;
@@ -154,7 +154,7 @@ async fn a_server_that_holds_a_batch_back_and_lives_is_waited_for() {
     let client = server.client().await;
     let producer = client.producer("t").message_timeout(Duration::from_secs(600)).build();
     let producer = producer.await.expect("a layout");
-    let pending = producer.send(Message::new("a")).await.expect("room");
+    let pending = producer.send(Message::new("a")).await.expect("capacity");
     let mut call = server.publish_from(0).await;
     let batch = call.batch().await;
     for _ in 0..10 {
@@ -230,7 +230,7 @@ async fn a_producer_goes_on_over_every_go_away_without_an_error_or_a_repeat() {
     let producer = server.client().await.producer("t").build().await.expect("a layout");
     let sending = async {
         for number in 0..MESSAGES {
-            let pending = producer.send(Message::new(number.to_string())).await.expect("room");
+            let pending = producer.send(Message::new(number.to_string())).await.expect("capacity");
             let receipt = pending.await.expect("no error is seen");
             assert!(!receipt.duplicate, "and no repeat");
         }
@@ -329,7 +329,7 @@ async fn streams_leave_a_silent_server_for_the_owner_that_the_layout_names() {
     let client = client(&server, Duration::from_secs(3_600)).await;
     let (_consumer, _silent) = consumer(&server, &client).await;
     let producer = client.producer("t").build().await.expect("a layout");
-    let pending = producer.send(Message::new("a")).await.expect("room");
+    let pending = producer.send(Message::new("a")).await.expect("capacity");
     let mut silent = server.publish_from(0).await;
     let sent = silent.batch().await;
     let watches = [server.watch().await, server.watch().await];

@@ -95,7 +95,7 @@ async fn after_a_break_only_what_differs_is_opened_and_a_name_made_again_is_open
 }
 
 #[tokio::test]
-async fn a_topic_that_cannot_be_opened_is_told_once_and_tried_again() {
+async fn a_topic_that_cannot_be_opened_is_reported_once_and_retried() {
     let server = Server::start().await;
     let client = server.client().await;
     let script = async {
@@ -117,7 +117,7 @@ async fn a_topic_that_cannot_be_opened_is_told_once_and_tried_again() {
     jump(Duration::from_secs(11)).await;
     let call = server.consume_from(0).await;
     call.deliver(delivery(0, 1, "h")).await;
-    assert_eq!(next(&mut consumer).await, ("eu-a".to_owned(), 0), "told once");
+    assert_eq!(next(&mut consumer).await, ("eu-a".to_owned(), 0), "reported once");
 }
 
 #[tokio::test]

@@ -88,7 +88,7 @@ async fn a_batch_whose_receipt_was_lost_is_settled_by_the_next_open() {
 }
 
 #[tokio::test]
-async fn what_the_server_does_not_have_is_sent_again_with_the_same_bounds_and_bytes() {
+async fn unstored_batches_are_resent_with_the_same_bounds_and_bytes() {
     let server = Server::start().await;
     let producer = producer(&server.client().await).await;
     let pending =
@@ -274,11 +274,14 @@ async fn a_message_has_an_answer_by_its_deadline_that_tells_whether_it_was_sent(
     let Err(error @ Error::NotSent { .. }) = soon(refused).await else {
         panic!("it was refused each time")
     };
-    assert!(error.to_string().contains("nothing was stored: "), "the reason is told: {error}");
+    assert!(
+        error.to_string().contains("nothing was stored: "),
+        "the error gives the reason: {error}"
+    );
 }
 
 #[tokio::test]
-async fn a_wait_for_room_ends_by_the_message_timeout() {
+async fn a_wait_for_buffer_space_ends_at_the_message_timeout() {
     let server = Server::start().await;
     let client = server.client().await;
     let builder = client.producer("t").memory(1).message_timeout(Duration::from_secs(5));
@@ -288,7 +291,7 @@ async fn a_wait_for_room_ends_by_the_message_timeout() {
     call.batch().await;
     let (second, ()) =
         tokio::join!(soon(producer.send(Message::new("b"))), jump(Duration::from_secs(6)));
-    // Its room came back when the first one's time was over, which was just before its own.
+    // Buffer space became free when the first message timed out, just before this one's own timeout.
     if let Ok(second) = second {
         assert!(matches!(soon(second).await, Err(Error::NotSent { .. })));
     }
@@ -347,7 +350,7 @@ async fn an_owner_that_cannot_be_reached_is_asked_through_the_configured_server(
 }
 
 #[tokio::test]
-async fn what_is_refused_only_for_now_is_opened_again() {
+async fn a_temporarily_refused_open_is_retried() {
     let server = Server::start().await;
     let producer = producer(&server.client().await).await;
     let pending = send(&producer, "a").await;
@@ -414,7 +417,7 @@ async fn a_named_producer_whose_clock_is_behind_opens_above_the_last_stream_and_
     let server = Server::start().await;
     let client = server.client().await;
     let producer = client.producer("t").name("job").build().await.expect("a layout");
-    let sent = producer.send(Message::new("one")).await.expect("room");
+    let sent = producer.send(Message::new("one")).await.expect("capacity");
     let call = server.publish().await;
     let last = call.open.stream_number + 3_600_000_000; // an hour
     call.end(low(last)).await;
@@ -425,7 +428,7 @@ async fn a_named_producer_whose_clock_is_behind_opens_above_the_last_stream_and_
     soon(sent).await.expect("nothing was lost");
     // From here on a higher number is that of a newer producer.
     let newer = call.open.stream_number + 10;
-    let sent = producer.send(Message::new("two")).await.expect("room");
+    let sent = producer.send(Message::new("two")).await.expect("capacity");
     call.batch().await;
     call.end(refusal(Reason::NotOwner, None)).await;
     server.publish().await.end(low(newer)).await;
@@ -531,7 +534,7 @@ async fn a_time_to_deliver_travels_beside_the_payload() {
 }
 
 #[tokio::test]
-async fn a_conditional_append_names_the_offset_and_is_told_what_it_met() {
+async fn a_conditional_append_sends_its_expected_offset_and_reports_the_actual_one() {
     let server = Server::start().await;
     let producer = producer(&server.client().await).await;
     let pending = producer.send_expecting(Message::new("x"), 41).await.expect("taken");
@@ -586,7 +589,7 @@ async fn an_input_that_is_read_again_is_stored_once_by_its_numbers() {
     let batch = call.batch().await;
     assert_eq!((bounds(&batch), batch.count), ((3, 4, 4), 1));
     assert!(stored(two).await.duplicate && stored(three).await.duplicate);
-    // What is new as a whole shares a batch.
+    // Messages that are all new share a batch.
     let more =
         [numbered(&producer, 6).await, numbered(&producer, 7).await, numbered(&producer, 9).await];
     call.receipt(&batch, 0).await;
@@ -629,7 +632,7 @@ async fn behind_a_number_that_is_not_stored_none_is() {
 }
 
 #[tokio::test]
-async fn what_a_member_in_an_upgrade_would_drop_is_refused_and_its_neighbours_are_not() {
+async fn a_message_that_an_older_node_would_truncate_is_refused_and_its_neighbours_are_not() {
     let server = Server::start().await;
     let producer = server.client().await.producer("t").build().await.expect("a layout");
     let newer = |n: u8| Record::new(vec![n]).with_header("a", vec![0xff]);

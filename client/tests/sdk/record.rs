@@ -29,7 +29,7 @@ fn stored(base_offset: u64, batch: &Batch) -> Delivery {
     }
 }
 
-/// What a [`Message`] cannot say.
+/// Records that a [`Message`] cannot represent.
 fn records() -> Vec<Record> {
     let headers = Record::new("")
         .with_header("z", "text")
@@ -48,7 +48,7 @@ async fn published(server: &Server) -> Vec<Batch> {
                 0 => producer.send_record_expecting(record, offset).await,
                 _ => producer.send_record(record).await,
             };
-            pending.expect("room").await.expect("stored");
+            pending.expect("capacity").await.expect("stored");
         }
     };
     let storing = async {
@@ -65,7 +65,7 @@ async fn published(server: &Server) -> Vec<Batch> {
 }
 
 #[tokio::test]
-async fn what_is_sent_whole_is_received_whole_by_consumers_readers_peeks_and_pulls() {
+async fn complete_records_reach_consumers_readers_peeks_and_pulls_unchanged() {
     let server = Server::start().await;
     let batches = published(&server).await;
     let deliveries: Vec<_> =
@@ -155,7 +155,7 @@ async fn a_custom_way_sees_a_record_as_the_message_that_it_can_be() {
     let producer = client.producer("t").routing(Routing::Custom(by_tenant)).build().await;
     let producer = producer.expect("a layout");
     let record = Record::null().with_header("tenant", "b").with_header("tenant", "a");
-    let sent = producer.send_record(record).await.expect("room");
+    let sent = producer.send_record(record).await.expect("capacity");
     assert_eq!(server.publish().await.open.segment, 1);
     drop(sent);
 }
@@ -188,7 +188,7 @@ async fn messages_and_stored_ones_keep_their_fields() {
         call.receipt(&batch, 0).await;
         batch
     };
-    let sending = async { producer.send(Order("one").into()).await.expect("room").await };
+    let sending = async { producer.send(Order("one").into()).await.expect("capacity").await };
     let (receipt, batch) = soon(async { tokio::join!(sending, script) }).await;
     let Receipt { id, .. } = receipt.expect("stored");
     let records = RecordBatch::decode(batch.payload.clone()).expect("a batch").records;

@@ -36,7 +36,7 @@ fn batch(base_offset: u64, records: &[(&str, Option<&str>)]) -> Delivery {
     }
 }
 
-/// What the server does until the table knows where its topic ends.
+/// Plays the server until the table knows the end of its topic.
 async fn opened(server: &Server, next_offset: u64) -> ConsumeCall {
     let call = server.consume_from(0).await;
     let (Asked::Peek(asked), answer) = server.call().await else { panic!("a peek") };

@@ -1,4 +1,4 @@
-//! The exam that every form of bookie passes, on "Messages and answers" and "Duties of a bookie".
+//! The conformance suite that every bookie implementation must pass, for "Messages and answers" and "Duties of a bookie".
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,11 +20,11 @@ struct Candidate {
     me: Incarnation,
 }
 
-/// Examines the bookies that `fresh` makes: each call gives an empty, writable one and its incarnation.
+/// Runs the suite on bookies that `fresh` creates. Each call must return an empty, writable bookie and its incarnation.
 ///
 /// # Panics
 /// When a rule is broken; the message names it.
-pub async fn exam<F>(fresh: F)
+pub async fn run_suite<F>(fresh: F)
 where
     F: AsyncFn() -> (Arc<dyn BookieRpc>, Incarnation),
 {
@@ -40,7 +40,7 @@ where
     a_fencing_read_fences(next().await).await;
     what_was_never_added_is_explicitly_absent(next().await).await;
     another_incarnation_is_unknown(next().await).await;
-    lac_is_told_by_entries_and_write_lac(next().await).await;
+    lac_is_reported_by_entries_and_write_lac(next().await).await;
     write_lac_is_refused_after_a_fence(next().await).await;
     lists_show_what_is_held(next().await).await;
     requests_are_carried_out_in_call_order(next().await).await;
@@ -209,7 +209,7 @@ async fn another_incarnation_is_unknown(bookie: Candidate) {
     );
 }
 
-async fn lac_is_told_by_entries_and_write_lac(bookie: Candidate) {
+async fn lac_is_reported_by_entries_and_write_lac(bookie: Candidate) {
     assert_eq!(bookie.lac().await, LacAnswer::Known(None));
     assert_eq!(bookie.add(entry(3, Some(2), b"a")).await, AddAnswer::Ok);
     assert_eq!(bookie.lac().await, LacAnswer::Known(Some(EntryId(2))));

@@ -1,5 +1,5 @@
-//! Addresses of incarnations: a cache of the registrations, kept fresh by a watch. A stale address does no harm (MD2),
-//! because every request names the incarnation that it is meant for.
+//! Resolves incarnations to addresses, from a cache of the registrations that a watch keeps fresh. A stale address is harmless
+//! (MD2), because every request names the incarnation that it is meant for.
 
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
@@ -27,7 +27,8 @@ pub trait Resolve: Send + Sync + fmt::Debug + 'static {
     fn address(&self, incarnation: Incarnation) -> Option<Arc<str>>;
     /// Whether it is registered now, as far as is known.
     fn is_registered(&self, incarnation: Incarnation) -> bool;
-    /// An address seems to be stale: the registrations are to be read again soon. Calls may be frequent, reads are not.
+    /// Reports that an address seems stale, so that the registrations are reread soon. Calls may be frequent; the reads are
+    /// rate-limited.
     fn look_again(&self);
 }
 
@@ -71,7 +72,7 @@ impl Directory {
         }
     }
 
-    /// Reads everything, then watches from there; a watch that ends, or a wish to look again, starts over.
+    /// Reads all registrations, then watches from that revision. Starts over when the watch ends or a reread is requested.
     async fn follow(&self, store: &SharedStore) {
         loop {
             let not_before = Instant::now() + REREAD_PAUSE;
@@ -238,7 +239,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_lost_its_registration_is_still_tried_for_a_while() {
+    async fn a_bookie_that_lost_its_registration_is_still_tried_for_a_while() {
         let store = Arc::new(MemoryStore::new());
         put(&store, "b1", 1, "a:1").await;
         let directory = Directory::start(store.clone(), &Tasks::new("test"));

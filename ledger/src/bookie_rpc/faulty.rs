@@ -1,6 +1,6 @@
-//! Bookies behind a bad network, by seed and on virtual time: requests and answers are lost, late, repeated; bookies are cut
-//! off. What one handle sends stays in order, as the seam promises, unless reordering is asked for, which the ledger
-//! protocol must survive too. A lost answer means that *the work was done*.
+//! Bookies behind a faulty network, driven by a seed on virtual time: requests and answers are lost, delayed or duplicated, and
+//! bookies are partitioned. The requests of one handle stay in order, as the interface promises, unless reordering is enabled,
+//! which the ledger protocol must also survive. A lost answer means that *the work was done*.
 
 use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
 
@@ -21,7 +21,7 @@ use super::{
 /// Requests under way on one stream; one more is lost.
 const STREAM_REQUESTS_MAX: usize = 10_000;
 
-/// What goes wrong, and how often (probabilities 0.0 to 1.0). `default()` is a perfect network.
+/// The faults and their probabilities (0.0 to 1.0). `default()` is a perfect network.
 #[derive(Clone, Debug, Default)]
 pub struct Faults {
     /// A request is never delivered.
@@ -84,7 +84,7 @@ struct Job {
     deliver: Box<dyn FnOnce() + Send>,
 }
 
-/// What happens to one request; drawn when it is made, so that a seed gives one run.
+/// The faults of one request. They are drawn when it is made, so that a seed determines the run.
 struct Fate {
     lose_request: bool,
     lose_answer: bool,
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn with_late_answers_only_it_passes_the_exam() {
+    async fn passes_the_conformance_suite_when_answers_are_only_delayed() {
         let late = Faults {
             delay: 0.5,
             delay_max: Duration::from_millis(50),
@@ -291,7 +291,7 @@ mod tests {
             ..Faults::default()
         };
         let plan = FaultPlan::new(late);
-        conformance::exam(async || {
+        conformance::run_suite(async || {
             let (bookies, _) = bookies(&plan, 3);
             (bookies.bookie(Incarnation(1)), Incarnation(1))
         })

@@ -5,8 +5,8 @@
 //! | length | headers  | version | kind | zero   | crc    | header ... | payload ...
 //! | u32 le | u32 le   | u8      | u8   | u16    | u32 le |  `headers`   `length` bytes together
 //! ```
-//! `length` counts header and payload; the header is prost, the payload is raw entry bytes and carries its own digests.
-//! `crc` is CRC32C over bytes 0..12 and the header: an answer that changed on its way must not pass for an answer.
+//! `length` covers the header and the payload. The header is prost, and the payload is raw entry bytes with their own digests.
+//! `crc` is CRC32C over bytes 0..12 and the header, so that an answer corrupted in transit is never accepted.
 
 use std::{collections::VecDeque, io::IoSlice};
 
@@ -30,7 +30,7 @@ const READ_CHUNK: usize = 64 * 1024;
 /// and sends little holds little, bytes.
 const GROWTH: usize = 1024 * 1024;
 
-/// What a frame is. Numbers are the format.
+/// The kind of a frame. The numbers are part of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
@@ -75,7 +75,7 @@ impl Kind {
     }
 }
 
-/// Bytes of a peer that are no frame. The connection they came by has to end; other connections go on.
+/// A peer sent bytes that are not a valid frame. That connection must be closed; others continue.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// More than the limits allow.
@@ -87,7 +87,7 @@ pub enum FrameError {
     /// No kind has this number.
     #[error("unknown frame kind {0}")]
     Kind(u8),
-    /// The header changed on its way.
+    /// The header was corrupted in transit.
     #[error("a frame's header fails its checksum")]
     Checksum,
     /// The header or the payload does not say what its kind should.
@@ -147,8 +147,8 @@ impl Inbox {
         Ok(Some(Frame { kind, header: header_bytes, payload }))
     }
 
-    /// Where the next bytes go; has room.
-    pub fn room(&mut self) -> &mut BytesMut {
+    /// The buffer for the next bytes, with spare capacity.
+    pub fn spare_mut(&mut self) -> &mut BytesMut {
         let missing = self.awaited.saturating_sub(self.buffer.len());
         let wanted = missing.clamp(READ_CHUNK, self.buffer.len().max(GROWTH));
         let spare = self.buffer.capacity() - self.buffer.len();
@@ -165,7 +165,7 @@ impl Inbox {
     }
 }
 
-/// What is to be sent: a queue of byte slices, written by as few vectored writes as the socket takes.
+/// Outgoing data: a queue of byte slices, written with as few vectored writes as the socket allows.
 #[derive(Debug, Default)]
 pub struct Outbox {
     whole: VecDeque<Bytes>,

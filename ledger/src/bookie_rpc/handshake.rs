@@ -1,11 +1,12 @@
-//! The first bytes on a connection, the same in every version: is the peer of this cluster, and which version do both speak?
+//! The connection handshake, which is the same in every version. It checks that the peer belongs to this cluster, and negotiates
+//! the protocol version.
 //!
 //! ```text
-//! asker:   "GMNGBOOK" | version min u16 le | version max u16 le | length u16 le | cluster id
+//! client:  "GMNGBOOK" | version min u16 le | version max u16 le | length u16 le | cluster id
 //! bookie:  "GMNGBOOK" | verdict u8         | version u16 le     | length u16 le | reason, for a human
 //! ```
-//! Verdicts: 1 welcome, in `version`; 2 another cluster; 3 no version in common; 4 no room. A member of another cluster is
-//! refused before any request of it is read: its incarnation numbers name other bookies ("Words").
+//! Verdicts: 1 accepted, with `version`; 2 another cluster; 3 no common version; 4 too many connections. A node of another cluster
+//! is refused before any of its requests is read, because its incarnation numbers identify different bookies ("Words").
 
 use std::io;
 
@@ -23,7 +24,7 @@ const TEXT_BYTES_MAX: usize = 512;
 const WELCOME: u8 = 1;
 const OTHER_CLUSTER: u8 = 2;
 const OTHER_VERSION: u8 = 3;
-const NO_ROOM: u8 = 4;
+const NO_CAPACITY: u8 = 4;
 
 /// Why a handshake failed.
 #[derive(Debug, thiserror::Error)]
@@ -46,12 +47,12 @@ pub enum HandshakeError {
     /// A verdict that only a newer version has.
     #[error("the peer answered {0}, which this version does not know")]
     Verdict(u8),
-    /// The bookie has as many connections as it may; try later.
+    /// The bookie is at its connection limit; try later.
     #[error("the peer takes no more connections: {0}")]
-    NoRoom(String),
+    NoCapacity(String),
 }
 
-/// The asker's part: returns the agreed version. The caller sets the deadline.
+/// The client's side of the handshake. Returns the agreed version. The caller sets the deadline.
 ///
 /// # Errors
 /// [`HandshakeError`].
@@ -75,20 +76,20 @@ pub async fn ask<S: AsyncRead + AsyncWrite + Unpin>(
         WELCOME if (VERSIONS.0..=VERSIONS.1).contains(&version) => Ok(version),
         OTHER_CLUSTER => Err(HandshakeError::OtherCluster(reason)),
         OTHER_VERSION => Err(HandshakeError::OtherVersion(reason)),
-        NO_ROOM => Err(HandshakeError::NoRoom(reason)),
+        NO_CAPACITY => Err(HandshakeError::NoCapacity(reason)),
         WELCOME => Err(HandshakeError::NotAPeer),
         other => Err(HandshakeError::Verdict(other)),
     }
 }
 
-/// The bookie's part: welcomes the peer, or tells it why not. The caller sets the deadline.
+/// The bookie's side of the handshake: accepts the peer, or sends the reason for refusing it. The caller sets the deadline.
 ///
 /// # Errors
 /// [`HandshakeError`]: the connection is to be closed.
 pub async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     cluster: &str,
-    has_room: bool,
+    has_capacity: bool,
 ) -> Result<u16, HandshakeError> {
     let mut head = [0u8; 14];
     stream.read_exact(&mut head).await?;
@@ -104,9 +105,9 @@ pub async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
     } else if theirs != cluster {
         let reason = format!("this bookie is of cluster {cluster}, asked for {theirs}");
         Some((OTHER_CLUSTER, HandshakeError::OtherCluster(reason.clone()), reason))
-    } else if !has_room {
+    } else if !has_capacity {
         let reason = "this bookie has as many connections as it may".to_owned();
-        Some((NO_ROOM, HandshakeError::NoRoom(reason.clone()), reason))
+        Some((NO_CAPACITY, HandshakeError::NoCapacity(reason.clone()), reason))
     } else {
         None
     };
@@ -163,11 +164,11 @@ mod tests {
     async fn meet(
         asker: &str,
         bookie: &str,
-        has_room: bool,
+        has_capacity: bool,
     ) -> (Result<u16, HandshakeError>, bool) {
         let (mut near, mut far) = duplex(64);
         let (asked, answered) =
-            tokio::join!(ask(&mut near, asker), answer(&mut far, bookie, has_room));
+            tokio::join!(ask(&mut near, asker), answer(&mut far, bookie, has_capacity));
         (asked, answered.is_ok())
     }
 
@@ -177,37 +178,37 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_is_refused_learns_why() {
+    async fn a_refused_peer_learns_the_reason() {
         let (asked, welcomed) = meet("c1", "c2", true).await;
         let Err(HandshakeError::OtherCluster(reason)) = asked else { panic!("{asked:?}") };
         assert!(reason.contains("c1") && reason.contains("c2") && !welcomed, "{reason}");
         let (asked, welcomed) = meet("c1", "c1", false).await;
-        assert!(matches!(asked, Err(HandshakeError::NoRoom(_))) && !welcomed, "{asked:?}");
+        assert!(matches!(asked, Err(HandshakeError::NoCapacity(_))) && !welcomed, "{asked:?}");
     }
 
     #[tokio::test]
-    async fn an_unknown_version_is_told_what_is_known() {
+    async fn a_peer_with_an_unknown_version_learns_the_supported_ones() {
         let (mut near, mut far) = duplex(1_024);
         let mut hello = MAGIC.to_vec();
         hello.put_u16_le(7);
         hello.put_u16_le(9);
         put_text(&mut hello, "c1");
-        near.write_all(&hello).await.expect("room");
+        near.write_all(&hello).await.expect("capacity");
         let answered = answer(&mut far, "c1", true).await;
         assert!(matches!(answered, Err(HandshakeError::OtherVersion(_))), "{answered:?}");
-        let mut told = Vec::new();
-        near.read_to_end(&mut told).await.expect("readable");
-        assert_eq!(told[8], OTHER_VERSION);
-        assert!(String::from_utf8_lossy(&told).contains("speaks 1 to 1, asked for 7 to 9"));
+        let mut reported = Vec::new();
+        near.read_to_end(&mut reported).await.expect("readable");
+        assert_eq!(reported[8], OTHER_VERSION);
+        assert!(String::from_utf8_lossy(&reported).contains("speaks 1 to 1, asked for 7 to 9"));
     }
 
     #[tokio::test]
-    async fn something_else_behind_the_port_is_told_apart() {
+    async fn another_service_on_the_port_is_detected() {
         let (mut near, mut far) = duplex(64);
-        near.write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("room");
+        near.write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("capacity");
         assert!(matches!(answer(&mut far, "c1", true).await, Err(HandshakeError::NotAPeer)));
         let (mut near, mut far) = duplex(64);
-        far.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await.expect("room");
+        far.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await.expect("capacity");
         assert!(matches!(ask(&mut near, "c1").await, Err(HandshakeError::NotAPeer)));
     }
 }

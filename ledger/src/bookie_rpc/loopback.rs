@@ -26,7 +26,7 @@ struct Attached {
     gone: CancellationToken,
 }
 
-/// What [`Loopback`] hands out: looks the bookie up at every call.
+/// The handle that [`Loopback`] returns. It looks the bookie up at every call.
 #[derive(Clone, Debug)]
 struct Handle {
     loopback: Loopback,

@@ -1,4 +1,5 @@
-//! A small correct bookie in memory, for tests of everything above the seam. What it accepts counts as synced at once.
+//! A small, correct in-memory bookie, for tests of everything above the bookie RPC interface. Accepted entries count as synced at
+//! once.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +18,7 @@ use super::{
 };
 use crate::entry::Entry;
 
-/// How it treats plain adds.
+/// The bookie's response to plain adds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AddMode {
     /// Takes them.
@@ -52,7 +53,7 @@ struct State {
 struct Ledger {
     fenced: bool,
     limbo: bool,
-    /// The highest LAC told. WRITE_LAC is kept in memory only; the LACs of entries survive a restart.
+    /// The highest LAC received. WRITE_LAC is kept in memory only; the LACs of entries survive a restart.
     lac: Option<EntryId>,
     entries: BTreeMap<EntryId, Entry>,
 }
@@ -294,8 +295,8 @@ mod tests {
     use crate::bookie_rpc::conformance;
 
     #[tokio::test(start_paused = true)]
-    async fn passes_the_exam_of_every_bookie() {
-        conformance::exam(async || {
+    async fn passes_the_bookie_conformance_suite() {
+        conformance::run_suite(async || {
             let bookie = MemoryBookie::new(Incarnation(5));
             (Arc::new(bookie) as Arc<dyn BookieRpc>, Incarnation(5))
         })

@@ -1,7 +1,8 @@
-//! The bookie-RPC seam: what a ledger client may ask of a bookie, and the three classes of answer ("Messages and answers").
+//! The bookie RPC interface: the requests that a ledger client can send to a bookie, and the three classes of answer ("Messages and
+//! answers").
 //!
-//! Every form (loopback in one process, remote over one ordered stream, scripted, faulty) passes the same conformance
-//! suite. Rules that hold for all of them:
+//! Every implementation (in-process loopback, remote over one ordered stream, scripted, faulty) passes the same conformance suite,
+//! and follows these rules:
 //! - Calls to one handle are *sent* in the order in which the methods are called: a method enqueues before it returns, and
 //!   its future only waits for the answer. Dropping the future abandons the answer, not the request.
 //! - Every future ends by the request's deadline, with `Unknown` at the latest. Nothing waits for ever.
@@ -39,7 +40,7 @@ pub struct EntryRange {
     pub last: EntryId,
 }
 
-/// Why nothing is known. The reason may decide whether a writer replaces the bookie (EC1), never whether an entry exists.
+/// The reason for an unknown outcome. It may decide whether a writer replaces the bookie (EC1), but never whether an entry exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unknown {
     /// No answer within the deadline.
@@ -86,7 +87,7 @@ pub struct AddRequest {
     pub entry: Entry,
     /// A recovery add passes a fence (R4).
     pub recovery: bool,
-    /// It helps to make room, and is taken on a disk that takes no other plain adds (D10).
+    /// The add helps to free disk space, and is accepted on a disk that refuses other plain adds (D10).
     pub urgent: bool,
     pub deadline: Instant,
 }
@@ -100,7 +101,7 @@ pub enum AddAnswer {
     Fenced,
     /// The bookie takes no plain adds now (disk, limbo).
     ReadOnly,
-    /// No room; not stored.
+    /// The disk is full, and the entry was not stored.
     NoSpace,
     /// Anything else, `Busy` and `WrongIncarnation` included.
     Unknown(Unknown),
@@ -121,7 +122,7 @@ pub struct FenceRequest {
 pub enum FenceAnswer {
     /// The flag is synced.
     Fenced {
-        /// The highest LAC that any accepted entry or WRITE_LAC told this bookie.
+        /// The highest LAC that this bookie received with any accepted entry or WRITE_LAC.
         lac: Option<EntryId>,
         /// Present if a list was asked for.
         held: Option<EntrySet>,
@@ -142,7 +143,7 @@ pub struct ReadRequest {
     pub deadline: Instant,
 }
 
-/// What a bookie says of one entry.
+/// A bookie's answer for one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EntryAnswer {
     /// Positive. The receiver checks the digest again.
@@ -184,11 +185,11 @@ pub enum ListAnswer {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LedgersAnswer {
     Known {
-        /// Something of them is here.
+        /// Ledgers of which this bookie holds something.
         held: EntrySet,
         /// They were deleted, here or elsewhere.
         deleted: EntrySet,
-        /// How far the metadata store was, as the bookie saw it.
+        /// The highest metadata store revision that the bookie has seen.
         revision: i64,
         /// The highest change count that the bookie has seen in that generation's metadata store (G6); 0 if it knows none.
         changes: u64,
@@ -246,7 +247,7 @@ impl EntrySet {
     }
 }
 
-/// Ledgers of one generation, as [`LedgersAnswer`] tells them.
+/// Ledgers of one generation, in the form that [`LedgersAnswer`] uses.
 #[must_use]
 pub fn of_generation(
     ledgers: impl Iterator<Item = LedgerId>,
@@ -269,7 +270,7 @@ impl FromIterator<EntryId> for EntrySet {
     }
 }
 
-/// One bookie, reached somehow.
+/// The requests to one bookie, over any transport.
 pub trait BookieRpc: Send + Sync + fmt::Debug + 'static {
     /// ADD: store one entry, durably, before `Ok`.
     fn add(&self, request: AddRequest) -> Answer<AddAnswer>;
@@ -279,7 +280,7 @@ pub trait BookieRpc: Send + Sync + fmt::Debug + 'static {
     fn fence(&self, request: FenceRequest) -> Answer<FenceAnswer>;
     /// READ: entries, explicit noes, or unknown.
     fn read(&self, request: ReadRequest) -> Answer<ReadAnswer>;
-    /// READ_LAC: the highest LAC told so far.
+    /// READ_LAC: the highest LAC received so far.
     fn read_lac(&self, to: Incarnation, ledger: LedgerId, deadline: Instant) -> Answer<LacAnswer>;
     /// LIST: which entries of the range are held and synced.
     fn list(

@@ -1,4 +1,4 @@
-//! Bookies whose every answer, and its moment, the test chooses.
+//! Scripted bookies: the test chooses every answer and its timing.
 
 use std::{fmt, sync::Arc};
 

@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::frame::{FrameError, Inbox, Kind, Outbox};
 
-/// What one turn moved.
+/// The bytes that one transfer moved.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Moved {
     /// None: nothing was there to read. 0: the peer will send nothing more.
@@ -39,7 +39,7 @@ pub(super) async fn transfer(
     });
     let mut read = pin!(async {
         match inbox {
-            Some(inbox) => reader.read_buf(inbox.room()).await,
+            Some(inbox) => reader.read_buf(inbox.spare_mut()).await,
             None => std::future::pending().await,
         }
     });
@@ -69,7 +69,7 @@ pub(super) async fn transfer(
     .await
 }
 
-/// Puts a frame that says only that its sender lives.
+/// Queues a keep-alive frame.
 pub(super) fn ping(kind: Kind, outbox: &mut Outbox) -> Result<(), FrameError> {
     outbox.begin(kind, &(), 0)
 }

@@ -1,8 +1,8 @@
-//! Headers of the frames, and the way from requests and answers to frames and back. Pure. Field numbers are the format.
+//! Frame headers, and the conversion between frames and requests or answers. Pure. The field numbers are part of the wire format.
 //!
-//! Deadlines travel as the milliseconds that remain, because clocks of two machines differ. Codes of answers start at 1: a
-//! field that got lost must not read as a positive answer or an explicit no; a code that this side does not know is class
-//! unknown. Counts inside a header are bounded by its bytes, so that decoding allocates in proportion to what arrived.
+//! Deadlines are sent as remaining milliseconds, because the clocks of two machines differ. Answer codes start at 1, so that a
+//! missing field is never read as a positive answer or an explicit no; a code that this side does not know is class unknown. Counts
+//! inside a header are bounded by its size, so decoding allocates in proportion to the bytes received.
 
 use std::time::Duration;
 

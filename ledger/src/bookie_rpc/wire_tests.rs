@@ -26,7 +26,7 @@ fn arrive(bytes: &[u8], piece: usize) -> Result<Vec<Frame>, FrameError> {
     let mut inbox = Inbox::default();
     let mut frames = Vec::new();
     for part in bytes.chunks(piece.max(1)) {
-        inbox.room().extend_from_slice(part);
+        inbox.spare_mut().extend_from_slice(part);
         while let Some(frame) = inbox.next_frame()? {
             frames.push(frame);
         }
@@ -273,10 +273,10 @@ fn lengths_are_checked_before_anything_is_allocated() {
         (1 << 23, HEADER_BYTES_MAX as u32 + 1),
     ] {
         let mut inbox = Inbox::default();
-        let room = inbox.room();
-        room.extend_from_slice(&length.to_le_bytes());
-        room.extend_from_slice(&header.to_le_bytes());
-        room.extend_from_slice(&[1, Kind::Add as u8, 0, 0, 0, 0, 0, 0]);
+        let spare_mut = inbox.spare_mut();
+        spare_mut.extend_from_slice(&length.to_le_bytes());
+        spare_mut.extend_from_slice(&header.to_le_bytes());
+        spare_mut.extend_from_slice(&[1, Kind::Add as u8, 0, 0, 0, 0, 0, 0]);
         let capacity = inbox.capacity();
         assert!(
             matches!(inbox.next_frame(), Err(FrameError::TooLarge { .. })),
@@ -289,19 +289,19 @@ fn lengths_are_checked_before_anything_is_allocated() {
 #[test]
 fn a_promise_of_much_costs_little_until_it_arrives() {
     let mut inbox = Inbox::default();
-    let room = inbox.room();
-    room.extend_from_slice(&(15u32 << 20).to_le_bytes());
-    room.extend_from_slice(&0u32.to_le_bytes());
-    room.extend_from_slice(&[1, Kind::Add as u8, 0, 0, 0, 0, 0, 0]);
+    let spare_mut = inbox.spare_mut();
+    spare_mut.extend_from_slice(&(15u32 << 20).to_le_bytes());
+    spare_mut.extend_from_slice(&0u32.to_le_bytes());
+    spare_mut.extend_from_slice(&[1, Kind::Add as u8, 0, 0, 0, 0, 0, 0]);
     for _ in 0..1_000 {
         assert_eq!(inbox.next_frame(), Ok(None));
-        inbox.room().extend_from_slice(&[0]);
+        inbox.spare_mut().extend_from_slice(&[0]);
     }
     assert!(inbox.capacity() < 3 << 20, "{}", inbox.capacity());
 }
 
 #[test]
-fn other_versions_and_kinds_are_told_apart() {
+fn other_versions_and_kinds_are_detected() {
     let frame = |version: u8, kind: u8| {
         let mut bytes = BytesMut::zeroed(16);
         (bytes[8], bytes[9]) = (version, kind);

@@ -14,7 +14,7 @@ use crate::entry::{ENTRY_HEADER_BYTES, Entry};
 const VERDICTS_MAX: usize = 16_384;
 /// Texts of answers are cut to this, bytes.
 const TEXT_BYTES_MAX: usize = 1_024;
-/// Room that a READ answer leaves for prelude and header, bytes.
+/// The bytes that a READ answer reserves for the prelude and header.
 const READ_HEADROOM: usize = 64 * 1024;
 
 const ABSENT: u32 = 5;

@@ -1,11 +1,11 @@
-//! The zone rule: bookies of one zone may fail together, so the copies of an entry lie in as many zones as can be. Pure.
+//! The zone rule: bookies of one zone may fail together, so the copies of an entry are placed in as many zones as possible. Pure.
 //!
 //! **The zone rule** (EC6). A write set *spans* the zones of the incarnations in its slots; a vacant slot, and a holder that
 //! is not registered, count for no zone; bookies without a zone count together as one. Of two fragments the one whose
 //! narrowest write set spans more zones is spread better, then the one whose write sets span more in sum ([`Spread`]).
-//! - The slots of a new ledger (W0), a change (EC3, R5) and a repair (A2) are chosen so that no other choice of the candidates
-//!   at hand is spread better. Chance, weighted by free space, decides only between choices that are spread alike, and a slot
-//!   is rather filled in the wrong zone than left vacant.
+//! - The slots of a new ledger (W0), a change (EC3, R5) and a repair (A2) are chosen so that no other choice of the available
+//!   candidates is spread better. A random draw, weighted by free space, decides only between equally spread choices. Filling a
+//!   slot in the wrong zone is preferred to leaving it vacant.
 //! - A drain checks zones by itself (DC1).
 
 use geminga_proto::ids::EntryId;
@@ -16,7 +16,7 @@ use crate::{
     quorum::{ENSEMBLE_SIZE_MAX, Quorum},
 };
 
-/// How far the write sets of a fragment are spread over zones; more is better.
+/// The spread of a fragment's write sets over zones; higher is better.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Spread {
     /// Zones that the narrowest write set spans.

@@ -6,8 +6,8 @@
 //!           reads run ahead by a window; verdicts are taken in order; write-back goes on beside them
 //! Finished  the end is known and everything below it has Qa copies in the private fragments
 //! ```
-//! Fragments:  `[0 ..) [40 .. f-1] [f .. ens0 ..)`: below f everything is final and never looked at (T4). Reads ask ens0
-//! alone; only write-back uses the private fragments, which nobody sees before the close (R5, T5).
+//! Fragments:  `[0 ..) [40 .. f-1] [f .. ens0 ..)`: everything below f is final and never examined (T4). Reads go only to ens0.
+//! Only write-back uses the private fragments, which are invisible until the close (R5, T5).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ use crate::{
     quorum::Quorum,
 };
 
-/// What the driver is to do.
+/// An action that the driver must execute.
 #[derive(Clone, Debug)]
 pub enum Action {
     /// FENCE, with LIST from the fragment's first entry on; comes back as `on_fenced`.
@@ -36,7 +36,7 @@ pub enum Action {
     Look,
 }
 
-/// Where a recovery stands.
+/// The state of a recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Progress {
     /// Answers are awaited.
@@ -47,7 +47,7 @@ pub enum Progress {
     Aborted(String),
 }
 
-/// What is to be published (R7, R8).
+/// The result that the close must publish (R7, R8).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Conclusion {
     pub last: Option<EntryId>,
@@ -59,7 +59,7 @@ pub struct Conclusion {
     pub short: bool,
 }
 
-/// What one bookie of a write set said of an entry.
+/// One bookie's answer for an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Said {
     Nothing,
@@ -82,7 +82,7 @@ enum Stage {
     Reading,
 }
 
-/// See the module's text.
+/// The state machine of one recovery; see the module documentation.
 #[derive(Debug)]
 pub struct RecoveryCore {
     quorum: Quorum,
@@ -95,7 +95,7 @@ pub struct RecoveryCore {
     fenced: Vec<bool>,
     /// Fences that were neither answered nor given up.
     fences_out: usize,
-    told: Option<EntryId>,
+    reported: Option<EntryId>,
     /// The next verdict's entry, and the next to be asked for.
     verdict_at: EntryId,
     asked_to: EntryId,
@@ -137,7 +137,7 @@ impl RecoveryCore {
             stage: Stage::Fencing,
             fenced: vec![false; last.slots.len()],
             fences_out: 0,
-            told: before,
+            reported: before,
             verdict_at: last.first_entry,
             asked_to: last.first_entry,
             verdicts: BTreeMap::new(),
@@ -162,12 +162,12 @@ impl RecoveryCore {
         core
     }
 
-    /// Takes what is to be done since the last call, in order.
+    /// Takes the actions queued since the last call, in order.
     pub fn take_actions(&mut self) -> Vec<Action> {
         std::mem::take(&mut self.actions)
     }
 
-    /// Where it stands.
+    /// The current state of the recovery.
     #[must_use]
     pub fn progress(&self) -> Progress {
         match &self.aborted {
@@ -192,7 +192,7 @@ impl RecoveryCore {
                 self.show(holder, &held);
             }
             if self.stage == Stage::Fencing {
-                self.told = self.told.max(lac);
+                self.reported = self.reported.max(lac);
             }
         }
         if self.stage != Stage::Fencing {
@@ -206,7 +206,7 @@ impl RecoveryCore {
         }
     }
 
-    /// What one bookie of ens0 said of `range` (R3). Entries without a verdict are asked for again.
+    /// Handles the answers of one bookie of ens0 for `range` (R3). Entries without a verdict are requested again.
     pub fn on_read(&mut self, slot: Slot, range: EntryRange, answers: Vec<EntryAnswer>) {
         if self.end.is_some() || self.aborted.is_some() {
             return;
@@ -216,13 +216,13 @@ impl RecoveryCore {
         } else {
             answers
         };
-        let told = answers.len() as u64;
+        let reported = answers.len() as u64;
         let mut cut_off = false;
         for (id, answer) in (range.first.0..=range.last.0).map(EntryId).zip(answers) {
             cut_off = matches!(&answer, EntryAnswer::Unknown(why) if is_about_all(why));
             self.note(id, slot, answer);
         }
-        let next = range.first.0 + told;
+        let next = range.first.0 + reported;
         if cut_off {
             // The bookie answers nothing at all: asking it for each entry in turn would only take longer.
             for id in next..=range.last.0 {
@@ -295,10 +295,10 @@ impl RecoveryCore {
         self.mend();
     }
 
-    /// What the close has to publish (R7, R8). Call when `Finished`.
+    /// The result that the close must publish (R7, R8). Call it when the state is `Finished`.
     ///
     /// # Panics
-    /// When it is not.
+    /// If the state is not `Finished`.
     #[must_use]
     pub fn conclude(&self) -> Conclusion {
         let end = self.end.expect("finished: the end is known");
@@ -319,10 +319,10 @@ impl RecoveryCore {
 
     fn begin_reading(&mut self) {
         self.stage = Stage::Reading;
-        // LAC0 = max(f-1, highest LAC told).
-        self.verdict_at = self.told.map_or(EntryId(0), EntryId::next);
+        // LAC0 = max(f-1, highest LAC reported).
+        self.verdict_at = self.reported.map_or(EntryId(0), EntryId::next);
         self.asked_to = self.verdict_at;
-        self.tracker = AckTracker::new(self.quorum, self.metadata.fragments.clone(), self.told);
+        self.tracker = AckTracker::new(self.quorum, self.metadata.fragments.clone(), self.reported);
         self.read_ahead();
         self.judge(); // with enough vacant slots there may be nobody to wait for
     }
@@ -395,7 +395,7 @@ impl RecoveryCore {
                 self.end = Some(id);
                 self.verdicts.clear();
             } else if is_lost {
-                // There never was another copy: what the bookie lists is kept, and readers hear of the damage.
+                // There never was another copy. The entries that the bookie lists are kept, and readers will find the damage.
                 self.pass_lost(id);
             } else if verdict.by_position.iter().all(|said| *said != Said::Nothing) {
                 let why = format!("entry {id}: {noes} explicit noes, no copy");
@@ -406,18 +406,18 @@ impl RecoveryCore {
         }
     }
 
-    /// Whether the only bookie that ever had the entry has told what it still holds, and cannot give this one.
+    /// Whether the only bookie that ever had the entry has listed what it still holds, and cannot return this entry.
     fn is_lost_for_good(&self, id: EntryId, verdict: &Verdict) -> bool {
-        let has_told =
+        let has_answered =
             |slot| self.last.holder(slot).is_some_and(|holder| self.shown.contains_key(&holder));
-        verdict.by_position == [Said::Lost] && self.quorum.write_set(id).all(has_told)
+        verdict.by_position == [Said::Lost] && self.quorum.write_set(id).all(has_answered)
     }
 
     fn lists_from(&self, id: EntryId) -> bool {
         self.shown.values().any(|held| held.runs().any(|(_, last)| last >= id))
     }
 
-    /// Goes on behind an entry that nobody has.
+    /// Continues after an entry that no bookie has.
     fn pass_lost(&mut self, id: EntryId) {
         self.verdicts.remove(&id);
         self.verdict_at = id.next();
@@ -487,7 +487,7 @@ impl RecoveryCore {
     }
 
     fn show(&mut self, holder: Incarnation, held: &EntrySet) {
-        // What was written back before the list was answered may not be in it.
+        // Entries that were written back before LIST was answered may be missing from the answer.
         let written = self.shown.remove(&holder).unwrap_or_default();
         let mut all = held.clone();
         for (first, last) in written.runs() {

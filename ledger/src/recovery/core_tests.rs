@@ -30,9 +30,9 @@ struct Sim {
     /// Entries below were acknowledged by the writer.
     acked: u64,
     queue: Vec<Action>,
-    /// Slots that were heard to be fenced, and the highest LAC they told (R2).
+    /// Slots that confirmed the fence, and the highest LAC that they reported (R2).
     fenced: BTreeSet<usize>,
-    told: Option<EntryId>,
+    reported: Option<EntryId>,
 }
 
 fn entry(id: u64, lac: u64) -> Entry {
@@ -83,7 +83,7 @@ impl Sim {
             (i, Bookie { held: BTreeMap::new(), fenced: false, dead, unknown, takes_write_back })
         };
         let mut bookies: BTreeMap<u32, Bookie> = (1..=e + 2).map(bookie).collect();
-        // What a writer may have left: a prefix acknowledged, later entries anywhere.
+        // A state that a writer may have left: an acknowledged prefix, and later entries anywhere.
         let mut acked = first;
         for id in first..entries {
             let copies: Vec<u32> = quorum
@@ -105,7 +105,7 @@ impl Sim {
         let window = 1 + random.below(6) as usize;
         let core = RecoveryCore::new(metadata, age, window);
         let (queue, fenced) = (Vec::new(), BTreeSet::new());
-        Self { random, quorum, core, ens0, bookies, acked, queue, fenced, told: None }
+        Self { random, quorum, core, ens0, bookies, acked, queue, fenced, reported: None }
     }
 
     fn run(&mut self) -> Progress {
@@ -136,7 +136,7 @@ impl Sim {
                 let lac = bookie.held.values().filter_map(|entry| entry.lac).max();
                 let held = bookie.held.range(list.first..=list.last).map(|(id, _)| *id).collect();
                 self.fenced.insert(slot.0);
-                self.told = self.told.max(lac);
+                self.reported = self.reported.max(lac);
                 self.core.on_fenced(slot, FenceAnswer::Fenced { lac, held: Some(held) });
             }
             Action::Read { slot, to, range } => {
@@ -154,14 +154,15 @@ impl Sim {
                     return self.core.on_read(slot, range, unknown);
                 }
                 bookie.fenced = true;
-                let told = 1 + self.random.below(range.last.0 - range.first.0 + 1);
+                let reported = 1 + self.random.below(range.last.0 - range.first.0 + 1);
                 let answer = |id: EntryId| match bookie.held.get(&id) {
                     _ if bookie.unknown.contains(&id) => EntryAnswer::Unknown(Unknown::Damaged),
                     Some(entry) => EntryAnswer::Held(entry.clone()),
                     None => EntryAnswer::Absent,
                 };
-                let answers =
-                    (range.first.0..range.first.0 + told).map(|id| answer(EntryId(id))).collect();
+                let answers = (range.first.0..range.first.0 + reported)
+                    .map(|id| answer(EntryId(id)))
+                    .collect();
                 self.core.on_read(slot, range, answers);
             }
             Action::Write { entry, slot, to } => {
@@ -199,7 +200,7 @@ impl Sim {
     fn check(&self, conclusion: &Conclusion) -> Result<(), TestCaseError> {
         let end = conclusion.last.map_or(0, |last| last.0 + 1);
         prop_assert!(end >= self.acked, "I1: closes at {end}, {} were acknowledged", self.acked);
-        prop_assert!(conclusion.last >= self.told, "I3: {:?} was told", self.told);
+        prop_assert!(conclusion.last >= self.reported, "I3: {:?} was reported", self.reported);
         prop_assert!(end >= self.ens0.first_entry.0, "T4");
         prop_assert_eq!(conclusion.private[0].first_entry >= self.ens0.first_entry, true);
         let sole = self.quorum.write() == 1;
@@ -274,7 +275,7 @@ proptest! {
     }
 }
 
-/// Where nobody else ever had an entry, waiting for another copy would keep the ledger open for ever.
+/// If no other bookie ever had an entry, waiting for another copy would keep the ledger open forever.
 #[test]
 fn damage_of_an_only_copy_costs_that_entry_and_not_the_ledger() {
     let quorum = Quorum::new(1, 1, 1).expect("valid");

@@ -1,4 +1,4 @@
-//! Carries out the core's actions: R2..R6 as one attempt, repeated while too few bookies are certain.
+//! Executes the recovery core's actions. R2..R6 form one attempt, which is repeated while too few bookies give a definite answer.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -53,7 +53,7 @@ pub(crate) async fn recover(
         }
     }
     let began = Instant::now();
-    let deadline = began + client.parts.config.recovery_patience;
+    let deadline = began + client.parts.config.recovery_timeout;
     let token = client.parts.tasks.token();
     let mut pause = PAUSE_MIN;
     loop {
@@ -73,7 +73,7 @@ pub(crate) async fn recover(
             Err(why) => why,
         };
         client.parts.metrics.recovery_aborts.inc();
-        tracing::info!(ledger = ledger.0, why, "recovery attempt is repeated later");
+        tracing::info!(ledger = ledger.0, why, "ledger recovery attempt failed; will retry");
         if Instant::now() + pause >= deadline {
             return Err(RecoveryError::Incomplete { ledger, why });
         }
@@ -108,8 +108,8 @@ async fn attempt(
             Progress::Working => {}
             Progress::Aborted(why) => return Err(why),
             Progress::Finished => {
-                let patience = client.parts.config.straggler_patience;
-                let by = *stragglers_by.get_or_insert_with(|| Instant::now() + patience);
+                let time_limit = client.parts.config.straggler_timeout;
+                let by = *stragglers_by.get_or_insert_with(|| Instant::now() + time_limit);
                 // One copy that is not shown lists the ledger, whatever the others say (R8).
                 if !core.has_stragglers() || unheard.values().any(|at| client.silent.is_silent(*at))
                 {
@@ -205,9 +205,9 @@ fn carry_out(
         }
         Action::Look => {
             let client: LedgerClient = client.clone();
-            let patience = parts.config.read_timeout;
+            let time_limit = parts.config.read_timeout;
             async move {
-                let available = timeout(patience, client.available()).await;
+                let available = timeout(time_limit, client.available()).await;
                 Event::Candidates(available.ok().and_then(Result::ok))
             }
             .boxed()

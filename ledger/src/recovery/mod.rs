@@ -1,4 +1,5 @@
-//! Recovery: finds out where a ledger ends, and closes it there (R1..R8). Any node may, any number at once.
+//! Ledger recovery: finds where a ledger ends, and closes it there (R1..R8). Any node may recover a ledger, and several may do so
+//! at once.
 
 pub mod core;
 mod drive;

@@ -1,4 +1,4 @@
-//! Recovery in one call: the step into it with patience towards rivals (R1), and the close (R7).
+//! Recovery in one call: entering recovery while waiting for rival recoveries (R1), and the close (R7).
 
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ use crate::{
     verdict::{CloseVerdict, judge_recovery},
 };
 
-/// How often a standing nonce is looked at.
+/// The interval at which a rival's nonce is checked.
 const LOOK: Duration = Duration::from_millis(250);
 
-/// Somebody else's recovery, and since when it stood unchanged, by this node's monotonic clock.
-struct Standing {
+/// A rival recovery, and the time since which it has been unchanged, by this node's monotonic clock.
+struct RivalRecovery {
     nonce: RecoveryNonce,
     since: Instant,
 }
@@ -28,9 +28,8 @@ pub(crate) async fn recover_and_close(
     ledger: LedgerId,
     epoch: Epoch,
 ) -> Result<ClosedLedger, RecoveryError> {
-    let give_up =
-        Instant::now() + client.parts.config.recovery_patience + rival_patience(client) * 2;
-    let mut standing: Option<Standing> = None;
+    let give_up = Instant::now() + client.parts.config.recovery_timeout + rival_timeout(client) * 2;
+    let mut rival: Option<RivalRecovery> = None;
     loop {
         let current = read(client, ledger).await?;
         match &current.value.state {
@@ -38,17 +37,17 @@ pub(crate) async fn recover_and_close(
             LedgerState::Deleted { .. } => return Err(RecoveryError::Gone { ledger }),
             LedgerState::Open => {}
             LedgerState::InRecovery(by) => {
-                // A standing nonce is replaced only by a higher epoch, or if it stood unchanged for long enough; an owner
-                // of a lower epoch gives up (R1). Helpers (epoch 0) only ever wait.
+                // An existing nonce is replaced only by a higher epoch, or after it was unchanged for long enough. An owner with a
+                // lower epoch gives up (R1). Helpers (epoch 0) always wait.
                 if epoch != Epoch(0) && epoch < by.epoch {
                     return Err(RecoveryError::Superseded { ledger, by: by.epoch });
                 }
-                let since = match &standing {
-                    Some(standing) if standing.nonce == *by => standing.since,
+                let since = match &rival {
+                    Some(rival) if rival.nonce == *by => rival.since,
                     _ => Instant::now(),
                 };
-                standing = Some(Standing { nonce: *by, since });
-                if epoch <= by.epoch && Instant::now() < since + rival_patience(client) {
+                rival = Some(RivalRecovery { nonce: *by, since });
+                if epoch <= by.epoch && Instant::now() < since + rival_timeout(client) {
                     if Instant::now() >= give_up {
                         return Err(RecoveryError::Superseded { ledger, by: by.epoch });
                     }
@@ -60,7 +59,7 @@ pub(crate) async fn recover_and_close(
         if let Some(closed) = take_over(client, &current, epoch).await? {
             return Ok(closed);
         }
-        // Another nonce stands: back off with jitter, start again (R7).
+        // The ledger has another nonce: back off with jitter and start again (R7).
         if Instant::now() >= give_up {
             let why = "rivals take turns".to_owned();
             return Err(RecoveryError::Incomplete { ledger, why });
@@ -95,7 +94,8 @@ async fn take_over(
                 let found = found.first().and_then(Option::as_ref);
                 match judge_recovery(found, &recovered) {
                     CloseVerdict::Ours => return Ok(Some(closed(&recovered.closed))),
-                    // The same end may lie on other bookies: what stands is accepted, not what would have been written.
+                    // The same end may be stored on other bookies, so accept the stored value, not the one that would have been
+                    // written.
                     CloseVerdict::SameEnd | CloseVerdict::Lost => {
                         return Ok(found.and_then(accepted));
                     }
@@ -108,7 +108,7 @@ async fn take_over(
     }
 }
 
-/// A ledger that a rival closed is accepted as it stands (R7).
+/// A ledger that a rival closed is accepted as it is (R7).
 fn accepted(found: &KeyValue) -> Option<ClosedLedger> {
     let found = LedgerMetadata::from_key_value(found).ok()?;
     found.value.is_closed().then(|| closed(&found.value))
@@ -142,8 +142,8 @@ async fn read(
 }
 
 /// A rival's nonce is left alone for max(2 s, twice one's own last recovery) (R1).
-fn rival_patience(client: &LedgerClient) -> Duration {
-    client.parts.config.rival_patience.max(client.last_recovery() * 2)
+fn rival_timeout(client: &LedgerClient) -> Duration {
+    client.parts.config.rival_timeout.max(client.last_recovery() * 2)
 }
 
 async fn pause(client: &LedgerClient, base: Duration) {

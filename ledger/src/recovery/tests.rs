@@ -1,4 +1,4 @@
-//! Recovery over memory bookies: the traps that broke others, one test each.
+//! Recovery over in-memory bookies, with one test for each failure that broke other systems.
 
 use std::{sync::Arc, time::Duration};
 
@@ -26,7 +26,7 @@ async fn recover(world: &World, epoch: u64) -> Result<ClosedLedger, RecoveryErro
 /// A client whose recovery gives up after one attempt or so.
 fn impatient(world: &World) -> LedgerClient {
     world.client_with(None, |config| {
-        config.recovery_patience = Duration::from_millis(10);
+        config.recovery_timeout = Duration::from_millis(10);
         config.read_timeout = Duration::from_millis(500);
     })
 }
@@ -54,7 +54,7 @@ async fn a_bookie_that_hangs_is_waited_for_once_and_not_by_each_close_and_recove
     let world = World::new(3).await;
     let (scripted, mut calls) = ScriptedBookies::new();
     let client = world.client_with(Some(Arc::new(scripted)), |_| {});
-    let patience = client.parts.config.straggler_patience;
+    let timeout = client.parts.config.straggler_timeout;
     let bookies = async {
         let mut unanswered = Vec::new();
         while let Some(call) = calls.recv().await {
@@ -67,7 +67,7 @@ async fn a_bookie_that_hangs_is_waited_for_once_and_not_by_each_close_and_recove
     let ends = async {
         let writer = world.create_by(&client, Quorum::default()).await;
         append(&writer, 0..3).await;
-        pass(patience.as_secs_f64()).await;
+        pass(timeout.as_secs_f64()).await;
         let began = Instant::now();
         writer.seal().await.expect("sealed");
         assert_eq!(began.elapsed(), Duration::ZERO);
@@ -77,9 +77,9 @@ async fn a_bookie_that_hangs_is_waited_for_once_and_not_by_each_close_and_recove
             .recover(open.changed(start.metadata, open.mod_revision), start.nonce)
             .await
             .expect("recovered");
-        assert_eq!(began.elapsed(), patience);
+        assert_eq!(began.elapsed(), timeout);
         let closed = client.recover_and_close(LEDGER, Epoch(3)).await.expect("recovered");
-        assert_eq!((began.elapsed(), closed.last), (patience, Some(EntryId(2))));
+        assert_eq!((began.elapsed(), closed.last), (timeout, Some(EntryId(2))));
         assert!(world.is_listed().await, "its copy was not shown (R8)");
     };
     tokio::select! {
@@ -128,7 +128,7 @@ async fn one_hung_bookie_does_not_block_recovery_and_two_do() {
     let inner = Arc::new(world.loopback.clone());
     let faulty = FaultyBookies::new(inner, plan.clone(), Random::from_seed(1), world.tasks.clone());
     let client = world.client_with(Some(Arc::new(faulty)), |config| {
-        config.recovery_patience = Duration::from_secs(20);
+        config.recovery_timeout = Duration::from_secs(20);
     });
     plan.change(|faults| faults.partitioned = [Incarnation(2), Incarnation(3)].into());
     let two = client.recover_and_close(LEDGER, Epoch(2)).await;
@@ -141,7 +141,7 @@ async fn one_hung_bookie_does_not_block_recovery_and_two_do() {
     assert!(world.is_listed().await, "R8: it was not heard");
 }
 
-/// What is read ahead of the verdicts waits in memory.
+/// Entries that are read ahead of the verdicts wait in memory.
 #[tokio::test(start_paused = true)]
 async fn recovery_reads_no_further_ahead_than_it_may() {
     let world = World::new(3).await;
@@ -219,7 +219,7 @@ async fn recovery_never_looks_below_the_last_fragment() {
     assert_eq!(world.read_all().await, names(6));
 }
 
-/// What a recoverer changes shows with its close, not before. The next recoverer starts from what is published (T5, R5, R7).
+/// A recoverer's changes become visible only with its close. The next recoverer starts from the published metadata (T5, R5, R7).
 #[tokio::test(start_paused = true)]
 async fn a_recoverers_ensemble_change_is_published_by_the_close_alone() {
     let mut world = World::new(3).await;
@@ -318,7 +318,7 @@ async fn a_recoverer_tells_no_lac_of_its_own() {
     assert_eq!(world.read_all().await, names(4));
 }
 
-/// A higher epoch replaces a standing nonce at once, an equal one only after patience, a lower one never (R1).
+/// A higher epoch replaces an existing nonce at once, an equal one only after a timeout, and a lower one never (R1).
 #[tokio::test(start_paused = true)]
 async fn rivals_are_left_alone_for_a_while() {
     let world = World::new(3).await;
@@ -457,7 +457,7 @@ async fn two_slow_helpers_do_not_take_turns_for_ever() {
         world.client_with(Some(Arc::new(faulty)), |config| {
             config.read_timeout = Duration::from_secs(60);
             config.add_timeout = Duration::from_secs(60);
-            config.recovery_patience = Duration::from_secs(600);
+            config.recovery_timeout = Duration::from_secs(600);
         })
     };
     let (one, two) = (client(1), client(2));
@@ -470,7 +470,7 @@ async fn two_slow_helpers_do_not_take_turns_for_ever() {
     assert_eq!((one.last, two.last), (Some(EntryId(2)), Some(EntryId(2))));
 }
 
-/// What the replicator moved in an earlier fragment meanwhile stays moved; the close is built anew (R7).
+/// A slot that the replicator moved in an earlier fragment in the meantime stays moved, and the close is rebuilt (R7).
 #[tokio::test(start_paused = true)]
 async fn a_close_by_a_recoverer_merges_what_the_replicator_did() {
     let mut world = World::new(3).await;

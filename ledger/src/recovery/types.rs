@@ -1,4 +1,4 @@
-//! What recovery's callers see.
+//! The public types of recovery.
 
 use geminga_metadata::{StoreError, Txn};
 use geminga_proto::ids::{EntryId, Epoch, LedgerId};
@@ -12,11 +12,11 @@ pub struct RecoveryStart {
     pub nonce: RecoveryNonce,
     /// Compares the ledger's revision; puts the value under recovery.
     pub txn: Txn,
-    /// What `txn` writes; `Versioned::changed` with the transaction's revision gives what `recover` takes.
+    /// The value that `txn` writes. `Versioned::changed` with the transaction's revision gives the argument for `recover`.
     pub metadata: LedgerMetadata,
 }
 
-/// Where the ledger ends (R7, R8); the caller merges `txn` into its own transaction (TK2).
+/// The end of a recovered ledger (R7, R8). The caller merges `txn` into its own transaction (TK2).
 #[derive(Clone, Debug)]
 pub struct Recovered {
     pub id: LedgerId,
@@ -26,9 +26,9 @@ pub struct Recovered {
     pub length: u64,
     /// Compares the ledger's revision; puts the closed value, and the listing unless every copy was shown (R8).
     pub txn: Txn,
-    /// What `txn` writes.
+    /// The value that `txn` writes.
     pub closed: LedgerMetadata,
-    /// Whose recovery this is.
+    /// The nonce of this recovery.
     pub nonce: RecoveryNonce,
     pub(crate) base: Versioned<LedgerMetadata>,
     pub(crate) private: Vec<Fragment>,

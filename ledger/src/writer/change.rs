@@ -1,4 +1,4 @@
-//! Publishing an ensemble change (EC3, EC4) through an uncertain store (MD3).
+//! Publishes an ensemble change (EC3, EC4), allowing for store calls of unknown outcome (MD3).
 
 use geminga_metadata::{Committed, SharedStore, commit};
 use tokio_util::sync::CancellationToken;

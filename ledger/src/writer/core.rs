@@ -15,7 +15,7 @@
 
 mod changes;
 mod ending;
-mod standing;
+mod lease_status;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -37,7 +37,7 @@ use crate::{
     metadata::{Fragment, LedgerMetadata, Versioned},
 };
 
-/// What the owner is to do.
+/// An action that the writer's task must execute.
 #[derive(Clone, Debug)]
 pub enum Action {
     /// ADD to the incarnation; its outcome comes back as `on_answered`.
@@ -54,9 +54,9 @@ pub enum Action {
     Commit(ChangePlan),
     /// Write `underreplicated/<ledger>` (EC7).
     List,
-    /// Tell the LAC (W3).
+    /// Send the LAC (W3).
     WriteLac { lac: EntryId, to: Vec<Incarnation> },
-    /// Nothing is acknowledged ever after (W6).
+    /// Nothing is ever acknowledged again (W6).
     Poisoned(Poison),
     /// The writer ended at `last`; `short` if any entry has fewer than Qw acks ("Closing by the writer").
     Sealed { last: Option<EntryId>, length: u64, short: bool },
@@ -71,12 +71,12 @@ pub struct ChangePlan {
     pub list: bool,
 }
 
-/// How an ensemble change ended.
+/// The outcome of an ensemble change.
 #[derive(Clone, Debug)]
 pub enum ChangeOutcome {
-    /// It stands in the store.
+    /// It is committed in the store.
     Landed(Versioned<LedgerMetadata>),
-    /// The ledger is not Open, or its last fragment is somebody else's (EC4).
+    /// The ledger is not Open, or another node wrote its last fragment (EC4).
     Lost,
     /// Stopped while the outcome was unknown (MD3).
     Undecided,
@@ -117,7 +117,7 @@ struct Sealing {
     stragglers_by: Option<Instant>,
 }
 
-/// See the module's text.
+/// The state machine of one ledger writer; see the module documentation.
 #[derive(Debug)]
 pub struct WriterCore {
     config: Arc<LedgerClientConfig>,
@@ -140,7 +140,7 @@ pub struct WriterCore {
     /// registered would otherwise replace each other without end.
     fruitless: u32,
     next_wish: Instant,
-    lac_told: Option<EntryId>,
+    lac_sent: Option<EntryId>,
     last_activity: Instant,
     /// The memory of all writers is short, and this one holds its part of it or more (W5).
     pressed: bool,
@@ -186,7 +186,7 @@ impl WriterCore {
             short_since: None,
             look_after: now,
             fruitless: 0,
-            lac_told: lac,
+            lac_sent: lac,
             last_activity: now,
             pressed: false,
             provisional: false,
@@ -195,13 +195,13 @@ impl WriterCore {
         }
     }
 
-    /// Takes what is to be done since the last call, in order.
+    /// Takes the actions queued since the last call, in order.
     pub fn take_actions(&mut self) -> Vec<Action> {
         std::mem::take(&mut self.actions)
     }
 
-    /// Takes up an entry and sends it to its write set (W1). Its lac is the LAC of this moment, because its bytes are frozen
-    /// here ("Frozen bytes"). None after a poison or seal.
+    /// Accepts an entry and sends it to its write set (W1). Its lac is the current LAC, because its bytes are frozen here ("Frozen
+    /// bytes"). None after a poison or seal.
     pub fn push(&mut self, payload: Payload, now: Instant) -> Option<EntryId> {
         if self.poison.is_some() || self.sealing.is_some() || self.sealed {
             return None;
@@ -210,7 +210,7 @@ impl WriterCore {
         self.pushed_length += payload.len() as u64;
         let id = self.tracker.push();
         let lac = self.tracker.lac();
-        self.lac_told = lac;
+        self.lac_sent = lac;
         let entry = Entry::seal(self.metadata.value.id, id, lac, self.pushed_length, payload);
         let bytes = entry.encoded_len();
         let quorum = self.metadata.value.quorum;
@@ -284,7 +284,7 @@ impl WriterCore {
         }
         self.next_wish = now + self.wish_interval();
         let short = self.is_short();
-        // The claim may have become provisional since the look began.
+        // The claim may have become provisional since the lookup began.
         let available = if self.provisional { Err(()) } else { available };
         let available_now = available.unwrap_or_default();
         let wanted = self.wanted(short, available_now, now);
@@ -338,9 +338,9 @@ impl WriterCore {
             }
         }
         if self.lac_due().is_some_and(|at| at <= now) {
-            self.lac_told = self.tracker.lac();
+            self.lac_sent = self.tracker.lac();
             let to = self.slots.iter().filter_map(|slot| slot.holder).collect();
-            if let Some(lac) = self.lac_told {
+            if let Some(lac) = self.lac_sent {
                 self.actions.push(Action::WriteLac { lac, to });
             }
         }
@@ -395,11 +395,11 @@ impl WriterCore {
         next
     }
 
-    /// Takes no more entries. The end comes as `Sealed` once the pending ones are acknowledged or the patience ends. A poison
-    /// by somebody else comes as `Poisoned` instead.
+    /// Stops accepting entries. `Sealed` follows once the pending ones are acknowledged or the timeout expires. If another node
+    /// poisons the writer, `Poisoned` follows instead.
     pub fn seal(&mut self, now: Instant) {
         if self.sealing.is_none() && !self.sealed {
-            let acked_by = now + self.config.seal_patience;
+            let acked_by = now + self.config.seal_timeout;
             self.sealing = Some(Sealing { acked_by, stragglers_by: None });
         }
         self.advance_seal(now);
@@ -422,13 +422,13 @@ impl WriterCore {
         self.length
     }
 
-    /// Entries taken up.
+    /// The number of entries accepted.
     #[must_use]
     pub fn entries_pushed(&self) -> u64 {
         self.tracker.next().0
     }
 
-    /// The metadata as it stands, as far as this writer knows.
+    /// The current metadata, as far as this writer knows.
     #[must_use]
     pub fn metadata(&self) -> &Versioned<LedgerMetadata> {
         &self.metadata

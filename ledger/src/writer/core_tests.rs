@@ -38,7 +38,7 @@ struct Sim {
     stored: Versioned<LedgerMetadata>,
     in_flight: Vec<(EntryId, Slot, Incarnation)>,
     look: Option<bool>,
-    /// A change not yet in the store; then one whose outcome is not yet told.
+    /// A change that is not yet in the store, and then one whose outcome is not yet reported.
     commit: Option<ChangePlan>,
     landed: bool,
     digests: BTreeMap<EntryId, u32>,
@@ -47,8 +47,8 @@ struct Sim {
     poisoned: bool,
     listed: bool,
     sealed: Option<(Option<EntryId>, bool)>,
-    /// OKs that the writer was told.
-    told: BTreeSet<(EntryId, usize, Incarnation)>,
+    /// OKs that the writer received.
+    reported: BTreeSet<(EntryId, usize, Incarnation)>,
     /// Bytes of entries that are not released.
     unreleased: BTreeMap<EntryId, usize>,
     /// Entries released while nothing was given up, hence after all their answers.
@@ -105,7 +105,7 @@ impl Sim {
             poisoned: false,
             listed: false,
             sealed: None,
-            told: BTreeSet::new(),
+            reported: BTreeSet::new(),
             unreleased: BTreeMap::new(),
             released_whole: 0,
             provisional: false,
@@ -163,7 +163,7 @@ impl Sim {
         assert!(self.provisional || !owed, "a listing waits for nothing else");
         self.listings_owed += u64::from(owed && confirmed);
         self.provisional = !confirmed;
-        self.core.on_standing(confirmed, self.now);
+        self.core.on_lease_status(confirmed, self.now);
         let lists = |action: &Action| matches!(action, Action::List);
         if owed && confirmed && !self.poisoned {
             assert!(self.core.actions.iter().any(lists), "the listing follows (EC7)");
@@ -182,7 +182,7 @@ impl Sim {
         }
         let answer = match bookie.mode {
             Mode::Good => {
-                self.told.insert((entry, slot.0, to));
+                self.reported.insert((entry, slot.0, to));
                 AddAnswer::Ok
             }
             Mode::ReadOnly => AddAnswer::ReadOnly,
@@ -254,7 +254,7 @@ impl Sim {
     fn assert_released(&mut self, entry: EntryId) {
         assert!(self.unreleased.remove(&entry).is_some(), "released once");
         if self.failed.is_some() {
-            return; // its caller was told of the failure
+            return; // its caller was notified of the failure
         }
         assert!(entry.0 < self.confirmed, "an entry that is not acknowledged is kept");
         if self.listed || self.core.listing_owed() {
@@ -263,7 +263,7 @@ impl Sim {
         let fragment = self.core.metadata().value.fragment_of(entry).clone();
         for slot in self.core.metadata().value.write_set(entry) {
             let Some(holder) = fragment.holder(slot) else { continue };
-            assert!(self.told.contains(&(entry, slot.0, holder)), "W5: entry {entry} {slot:?}");
+            assert!(self.reported.contains(&(entry, slot.0, holder)), "W5: entry {entry} {slot:?}");
         }
         self.released_whole += 1;
     }
@@ -346,7 +346,7 @@ impl Sim {
         self.take_actions();
     }
 
-    /// Everything heals, and no request comes: the writer brings all entries that it took up to an end.
+    /// All faults heal and no new request arrives, so the writer completes every entry that it accepted.
     fn settle(&mut self) {
         self.heal();
         for _ in 0..10_000 {
@@ -388,7 +388,7 @@ impl Sim {
                 "I5: short, and nowhere listed",
             );
         }
-        // What in-flight adds still come changes nothing any more.
+        // Adds that are still in flight no longer change anything.
         while !self.in_flight.is_empty() {
             self.deliver();
             self.take_actions();
@@ -741,7 +741,7 @@ fn no_close_while_a_change_is_unsettled() {
 #[test]
 fn on_a_provisional_claim_nothing_is_started_and_the_listing_follows() {
     let mut bench = Bench::new(2);
-    bench.core.on_standing(false, bench.now);
+    bench.core.on_lease_status(false, bench.now);
     let id = bench.push();
     bench.answer(id, 0, 1, AddAnswer::Ok);
     bench.answer(id, 2, 3, AddAnswer::NoSpace); // calls for a replacement at once (EC1)
@@ -759,7 +759,7 @@ fn on_a_provisional_claim_nothing_is_started_and_the_listing_follows() {
     }
     let actions = bench.core.take_actions();
     assert!(!actions.iter().any(|a| matches!(a, Action::Look { .. } | Action::List)));
-    bench.core.on_standing(true, bench.now);
+    bench.core.on_lease_status(true, bench.now);
     let actions = bench.core.take_actions();
     assert!(actions.iter().any(|a| matches!(a, Action::List)), "{actions:?}");
     assert!(actions.iter().any(|a| matches!(a, Action::Look { .. })), "{actions:?}");
@@ -769,11 +769,11 @@ fn on_a_provisional_claim_nothing_is_started_and_the_listing_follows() {
     assert_eq!(last.slots, [1, 2, 4].map(|i| Some(Incarnation(i))));
 }
 
-/// What cannot reach Qa waits for the store, however long, and has its patience afresh when the store is back (O3).
+/// Entries that cannot reach Qa wait for the store indefinitely, and their timeout restarts when the store is back (O3).
 #[test]
 fn on_a_provisional_claim_what_cannot_reach_qa_waits() {
     let mut bench = Bench::new(2);
-    bench.core.on_standing(false, bench.now);
+    bench.core.on_lease_status(false, bench.now);
     let id = bench.push();
     drop(bench.core.take_actions());
     for (slot, from) in [(1, 2), (2, 3)] {
@@ -796,10 +796,10 @@ fn on_a_provisional_claim_what_cannot_reach_qa_waits() {
         }
     }
     assert_eq!(bench.core.poison(), None);
-    bench.core.on_standing(true, bench.now);
+    bench.core.on_lease_status(true, bench.now);
     assert_eq!(bench.looks(), [false]);
     bench.candidates(&[]);
-    assert_eq!(bench.core.poison(), None, "the bookies have their patience too");
+    assert_eq!(bench.core.poison(), None, "the bookies get their full timeout too");
     bench.candidates(&[]);
     bench.pass(Duration::from_secs(1));
     assert_eq!(bench.looks(), [false]);
@@ -815,7 +815,7 @@ fn a_change_in_flight_lands_on_a_provisional_claim_and_a_look_does_not_become_on
     let id = bench.push();
     bench.answer(id, 2, 3, AddAnswer::ReadOnly);
     bench.candidates(&[1, 2, 4]);
-    bench.core.on_standing(false, bench.now);
+    bench.core.on_lease_status(false, bench.now);
     bench.answer(id, 0, 1, AddAnswer::Ok);
     bench.land();
     bench.answer(id, 2, 4, AddAnswer::Ok);
@@ -824,7 +824,7 @@ fn a_change_in_flight_lands_on_a_provisional_claim_and_a_look_does_not_become_on
     let id = bench.push();
     bench.answer(id, 2, 3, AddAnswer::ReadOnly);
     assert_eq!(bench.looks(), [false]);
-    bench.core.on_standing(false, bench.now);
+    bench.core.on_lease_status(false, bench.now);
     bench.candidates(&[1, 2, 4]);
     let actions = bench.core.take_actions();
     assert!(!actions.iter().any(|a| matches!(a, Action::Commit(_) | Action::List)), "{actions:?}");

@@ -1,12 +1,13 @@
-//! Bytes that all writers of a client hold together (W5): who may take more, who waits for it, who gives up copies. Pure.
+//! The memory that all writers of a client share (W5). Decides which writer may take more, which must wait, and which must give up
+//! copies. Pure.
 //!
 //! ```text
 //! |------------------------------- limit -------------------------------|
-//! | held by writers        | set aside for those whose turn came | free |
-//!              ^ half: a writer that holds its part or more gives up the copies that slow bookies owe (EC1)
+//! | held by writers        | reserved for waiting writers        | free |
+//!              ^ half: a writer at or above its fair share gives up the copies that slow bookies owe (EC1)
 //! ```
-//! A writer that holds something leaves as much free as it then holds, and an eighth of the limit in any case. So whatever
-//! some writers are stuck with, the others get their entries through, and the more writers there are the less each may hold.
+//! A writer that already holds memory must leave as much free as it then holds, and at least an eighth of the limit. So however
+//! much memory stuck writers hold, the others get their entries through. The more writers there are, the less each may hold.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -14,10 +15,10 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::Notify;
 
-/// Kept free by writers that hold something: this part of the limit is for the first entries of the others.
+/// This fraction of the limit is kept free by writers that already hold memory, for the first entries of other writers.
 const FIRST_ENTRIES: usize = 8;
 
-/// What all writers of a client hold together. Each has its [`Share`].
+/// The memory that all writers of a client hold together. Each writer has a [`Share`].
 #[derive(Debug)]
 pub(crate) struct ClientMemory {
     limit: usize,
@@ -31,20 +32,20 @@ struct State {
     set_aside: usize,
     /// Writers that hold something.
     holders: usize,
-    /// In the order they came.
+    /// Waiting writers, in arrival order.
     line: BTreeMap<u64, Waiting>,
     next_place: u64,
 }
 
-/// A writer that waits for room.
+/// A writer that waits for memory.
 #[derive(Debug)]
 struct Waiting {
-    /// What it holds already.
+    /// The bytes that it already holds.
     own: usize,
     bytes: usize,
-    /// Its turn came: the bytes are its own.
+    /// The bytes were granted, and are reserved for this writer.
     set_aside: bool,
-    room: Arc<Notify>,
+    capacity: Arc<Notify>,
 }
 
 impl ClientMemory {
@@ -59,33 +60,33 @@ impl ClientMemory {
         own == 0 || free >= (own + bytes).max(self.limit / FIRST_ENTRIES)
     }
 
-    /// Room came back: those whose entry fits get it, in the order they came. One that waits for more than there is does
-    /// not hold up those behind it.
+    /// Grants freed memory to the waiting writers whose entries fit, in arrival order. A writer that needs more than is free does
+    /// not block those behind it.
     fn serve(&self, state: &mut State) {
         let State { held, set_aside, line, .. } = state;
         for waiting in line.values_mut().filter(|waiting| !waiting.set_aside) {
             if self.fits(*held + *set_aside, waiting.own, waiting.bytes) {
                 *set_aside += waiting.bytes;
                 waiting.set_aside = true;
-                waiting.room.notify_waiters();
+                waiting.capacity.notify_waiters();
             }
         }
     }
 }
 
-/// What one writer holds. Dropped, it gives everything back.
+/// The memory that one writer holds. Dropping it releases everything.
 #[derive(Debug)]
 pub(super) struct Share {
     memory: Arc<ClientMemory>,
     held: usize,
     place: Option<u64>,
-    /// Told when its turn came.
-    room: Arc<Notify>,
+    /// Notified when the writer is granted memory.
+    capacity: Arc<Notify>,
 }
 
 impl Share {
-    pub(super) fn new(memory: Arc<ClientMemory>, room: Arc<Notify>) -> Self {
-        Self { memory, held: 0, place: None, room }
+    pub(super) fn new(memory: Arc<ClientMemory>, capacity: Arc<Notify>) -> Self {
+        Self { memory, held: 0, place: None, capacity }
     }
 
     /// Bytes this writer holds.
@@ -93,7 +94,7 @@ impl Share {
         self.held
     }
 
-    /// Takes bytes for an entry, if there is room for it.
+    /// Takes bytes for an entry, if enough memory is free.
     pub(super) fn take(&mut self, bytes: usize) -> bool {
         let mut state = self.memory.state.lock();
         let set_aside = self.set_aside(&state);
@@ -104,7 +105,7 @@ impl Share {
         state.set_aside -= set_aside;
         if let Some(place) = self.place.take() {
             state.line.remove(&place);
-            self.room.notify_waiters(); // another caller of this writer may still wait: it takes a new place
+            self.capacity.notify_waiters(); // another caller of this writer may still wait: it takes a new place
         }
         state.held += bytes;
         state.holders += usize::from(self.held == 0 && bytes > 0);
@@ -114,7 +115,8 @@ impl Share {
         true
     }
 
-    /// Whether there is room for `bytes`, which then stays this writer's until it takes them. Else it stands in line.
+    /// Whether `bytes` are available, in which case they stay reserved until this writer takes them. Otherwise the writer joins the
+    /// queue.
     pub(super) fn reserve(&mut self, bytes: usize) -> bool {
         let mut state = self.memory.state.lock();
         let set_aside = self.set_aside(&state);
@@ -126,8 +128,8 @@ impl Share {
         state.set_aside += if fits { bytes } else { 0 };
         let place = *self.place.get_or_insert(state.next_place);
         state.next_place = state.next_place.max(place + 1);
-        let room = Arc::clone(&self.room);
-        state.line.insert(place, Waiting { own: self.held, bytes, set_aside: fits, room });
+        let capacity = Arc::clone(&self.capacity);
+        state.line.insert(place, Waiting { own: self.held, bytes, set_aside: fits, capacity });
         self.note_held(&mut state);
         fits
     }
@@ -151,8 +153,9 @@ impl Share {
         self.memory.serve(&mut state);
     }
 
-    /// Whether this writer has to give up copies. From half of the limit on a writer has to that holds at least its part, so
-    /// that few ledgers lose a copy. Near the limit every writer has to, and at any time one that waits for room.
+    /// Whether this writer must give up copies. From half of the limit on, this applies to writers that hold at least their fair
+    /// share, so that few ledgers lose a copy. Near the limit it applies to every writer, and it always applies to a writer that
+    /// waits for memory.
     pub(super) fn is_pressed(&self) -> bool {
         let (state, limit) = (self.memory.state.lock(), self.memory.limit);
         let taken = state.held + state.set_aside;
@@ -166,7 +169,7 @@ impl Share {
         waiting.filter(|waiting| waiting.set_aside).map_or(0, |waiting| waiting.bytes)
     }
 
-    /// Notes in the line what this writer holds, and gives room to others.
+    /// Records this writer's held bytes in the queue, and grants memory to other writers.
     fn note_held(&self, state: &mut State) {
         if let Some(waiting) = self.place.and_then(|place| state.line.get_mut(&place)) {
             waiting.own = self.held;
@@ -198,8 +201,8 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever writers do, in whatever order: together they stay below the limit, and once all gave back what they hold,
-        /// everybody who waits has had his turn.
+        /// For any order of operations, the writers together stay below the limit, and once all have released their memory, every
+        /// waiter has been served.
         #[test]
         fn the_limit_holds_and_nobody_waits_for_ever(
             steps in prop::collection::vec((0usize..6, 0usize..5, 1usize..1_500), 1..200)
@@ -251,7 +254,7 @@ mod tests {
 
         /// Writers that take all they get and never give anything back do not keep another from getting its entries through.
         #[test]
-        fn whoever_holds_nothing_finds_room_beside_those_who_are_stuck(stuck in 1usize..12, bytes in 1usize..300) {
+        fn a_writer_that_holds_nothing_gets_memory_beside_stuck_writers(stuck in 1usize..12, bytes in 1usize..300) {
             let (_, mut shares) = shares(stuck + 1);
             let mut good = shares.pop().expect("one more");
             let mut taken = true;

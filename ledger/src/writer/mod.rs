@@ -15,7 +15,7 @@ mod types;
 
 use std::{collections::VecDeque, sync::Arc};
 
-use geminga_metadata::Standing;
+use geminga_metadata::LeaseStatus;
 use geminga_proto::ids::{EntryId, LedgerId};
 use parking_lot::Mutex;
 use tokio::{
@@ -51,12 +51,12 @@ struct AppendQueue {
     id: LedgerId,
     bytes_max: usize,
     entries_max: usize,
-    standing: Standing,
+    lease_status: LeaseStatus,
     state: Mutex<State>,
     /// The owner has something to do.
     wake: Notify,
-    /// Memory was given back, its turn came, or the writer ended.
-    room: Arc<Notify>,
+    /// Notified when memory was released or granted, or the writer ended.
+    capacity: Arc<Notify>,
     poison: watch::Sender<Option<Poison>>,
 }
 
@@ -87,7 +87,7 @@ struct Append {
     answer: oneshot::Sender<Result<EntryId, AppendError>>,
 }
 
-/// What an entry is charged for (W5).
+/// The bytes that an entry is charged (W5).
 fn charge(payload: &Payload) -> usize {
     payload.len() + ENTRY_HEADER_BYTES
 }
@@ -99,12 +99,12 @@ impl LedgerWriter {
         urgent: bool,
     ) -> Self {
         let config: &LedgerClientConfig = &client.parts.config;
-        let room = Arc::new(Notify::new());
+        let capacity = Arc::new(Notify::new());
         let shared = Arc::new(AppendQueue {
             id: metadata.value.id,
             bytes_max: config.writer_bytes_max,
             entries_max: config.writer_entries_max,
-            standing: client.parts.standing.clone(),
+            lease_status: client.parts.lease_status.clone(),
             state: Mutex::new(State {
                 appends: VecDeque::new(),
                 seals: Vec::new(),
@@ -112,7 +112,7 @@ impl LedgerWriter {
                 ended: false,
                 over: false,
                 abandoned: false,
-                share: Share::new(Arc::clone(&client.memory), Arc::clone(&room)),
+                share: Share::new(Arc::clone(&client.memory), Arc::clone(&capacity)),
                 held_entries: 0,
                 pushed: 0,
                 lac: None,
@@ -120,7 +120,7 @@ impl LedgerWriter {
                 metadata: metadata.clone(),
             }),
             wake: Notify::new(),
-            room,
+            capacity,
             poison: watch::Sender::new(None),
         });
         let owner = owner::Owner::new(client.clone(), Arc::clone(&shared), metadata, urgent);
@@ -128,10 +128,9 @@ impl LedgerWriter {
         Self { handle: Arc::new(Handle { shared }) }
     }
 
-    /// Takes up an entry; entries are written in the order of the calls (W1). Does not wait: beyond the limit of this writer,
-    /// or that of all writers of the client, the answer is [`AppendError::Full`] and nothing was sent; await [`Self::ready`]
-    /// first. The future resolves when the entry is acknowledged (W2), in order, or will not be. Dropping it abandons the
-    /// answer, not the entry.
+    /// Appends an entry. Entries are written in call order (W1). This does not wait: beyond the limit of this writer, or of all
+    /// writers of the client, it returns [`AppendError::Full`] and sends nothing, so await [`Self::ready`] first. The future
+    /// resolves, in order, when the entry is acknowledged (W2) or has failed. Dropping it abandons the answer, not the entry.
     #[must_use]
     pub fn append(&self, payload: Payload) -> AppendFuture {
         let shared = &self.handle.shared;
@@ -143,7 +142,7 @@ impl LedgerWriter {
         if state.ended {
             return AppendFuture(Outcome::Refused(AppendError::Ended));
         }
-        if !shared.has_room(&state, bytes) || !state.share.take(bytes) {
+        if !shared.has_capacity(&state, bytes) || !state.share.take(bytes) {
             return AppendFuture(Outcome::Refused(AppendError::Full));
         }
         state.held_entries += 1;
@@ -158,21 +157,22 @@ impl LedgerWriter {
         AppendFuture(Outcome::Pending(outcome))
     }
 
-    /// Waits until a payload of `bytes` may be appended (W5), or the writer has ended. Room found stays found for a single
-    /// caller that appends next. Cancel-safe.
+    /// Waits until a payload of `bytes` may be appended (W5), or the writer has ended. If there is a single caller, the capacity
+    /// stays reserved for its next append. Cancel-safe.
     pub async fn ready(&self, bytes: usize) {
         let shared = &self.handle.shared;
         let bytes = bytes + ENTRY_HEADER_BYTES;
         loop {
-            let mut room = std::pin::pin!(shared.room.notified());
-            room.as_mut().enable();
+            let mut capacity = std::pin::pin!(shared.capacity.notified());
+            capacity.as_mut().enable();
             {
                 let mut state = shared.state.lock();
-                if state.ended || (shared.has_room(&state, bytes) && state.share.reserve(bytes)) {
+                if state.ended || (shared.has_capacity(&state, bytes) && state.share.reserve(bytes))
+                {
                     return;
                 }
             }
-            room.await;
+            capacity.await;
         }
     }
 
@@ -194,7 +194,7 @@ impl LedgerWriter {
         self.handle.shared.state.lock().length
     }
 
-    /// Entries taken up so far, acknowledged or not.
+    /// The number of entries accepted so far, acknowledged or not.
     #[must_use]
     pub fn entries_pushed(&self) -> u64 {
         self.handle.shared.state.lock().pushed
@@ -206,7 +206,7 @@ impl LedgerWriter {
         self.handle.shared.state.lock().share.held()
     }
 
-    /// The metadata as it now stands, as far as this writer knows.
+    /// The current metadata, as far as this writer knows.
     #[must_use]
     pub fn metadata(&self) -> Versioned<LedgerMetadata> {
         self.handle.shared.state.lock().metadata.clone()
@@ -222,13 +222,13 @@ impl LedgerWriter {
         }
     }
 
-    /// The poison, if it already is.
+    /// The cause, if the writer is already poisoned.
     #[must_use]
     pub fn poison(&self) -> Option<Poison> {
         *self.handle.shared.poison.borrow()
     }
 
-    /// Ends the writer for a close: stops adds; waits for the pending ones (up to `seal_patience`) and a moment for the
+    /// Ends the writer for a close: stops adds; waits for the pending ones (up to `seal_timeout`) and a moment for the
     /// answers beyond Qa; fails the rest with [`AppendError::NotAcknowledged`]; never while a change is undecided (MD3).
     /// After a write failure it ends at the LAC at once. The ledger is closed when the returned transaction lands; on a
     /// conflict ask [`crate::judge_close`]. Repeated calls give the same answer. Cancel-safe: the sealing goes on.
@@ -254,7 +254,7 @@ impl LedgerWriter {
             outcome
         };
         shared.wake.notify_one();
-        shared.room.notify_waiters();
+        shared.capacity.notify_waiters();
         answer.await.unwrap_or_else(|_| Err(shared.seal_error()))
     }
 }
@@ -275,8 +275,8 @@ impl State {
 }
 
 impl AppendQueue {
-    /// Whether this writer's own limits leave room.
-    fn has_room(&self, state: &State, bytes: usize) -> bool {
+    /// Whether the entry fits within this writer's own limits.
+    fn has_capacity(&self, state: &State, bytes: usize) -> bool {
         let held = state.share.held();
         state.held_entries < self.entries_max && (held == 0 || held + bytes <= self.bytes_max)
     }
@@ -287,13 +287,13 @@ impl AppendQueue {
             let state = self.state.lock();
             state.sealed.is_some() || state.over
         };
-        if over || self.standing.confirmed() {
+        if over || self.lease_status.confirmed() {
             return;
         }
         let mut poison = self.poison.subscribe();
         tokio::select! {
             biased;
-            () = self.standing.until_confirmed() => {}
+            () = self.lease_status.until_confirmed() => {}
             _ = poison.wait_for(|poison| matches!(poison, Some(Poison::Fenced | Poison::Stopped))) => {}
         }
     }

@@ -34,9 +34,9 @@ use crate::{
 
 /// Answers taken in one turn before commands get theirs.
 const ANSWERS_PER_TURN: usize = 256;
-/// When the loop has no timer it still looks around this often.
+/// The loop wakes at least this often, even without a timer.
 const IDLE_TURN: Duration = Duration::from_secs(60);
-/// While bookies owe it answers it looks at the client's memory this often: others may have filled it.
+/// While bookies owe answers, the loop checks the client's memory this often, because other writers may have filled it.
 const OWED_TURN: Duration = Duration::from_secs(1);
 /// A read of the registrations that takes longer counts as a store that does not answer.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -47,7 +47,7 @@ pub(super) struct Owner {
     core: WriterCore,
     random: Random,
     token: CancellationToken,
-    /// What is written helps to make room (D10).
+    /// The ledger's entries help to free disk space (D10).
     urgent: bool,
     bookies: BTreeMap<Incarnation, Arc<dyn BookieRpc>>,
     adds: FuturesUnordered<Sent>,
@@ -91,7 +91,7 @@ enum Event {
     },
     Changed(ChangeOutcome),
     /// The claim is confirmed, or provisional (O3).
-    Standing(bool),
+    LeaseStatus(bool),
     /// Commands, time, or nothing to act on.
     Turn,
 }
@@ -125,7 +125,7 @@ impl Owner {
         let mut timer = pin!(sleep_until(Instant::now() + IDLE_TURN));
         let mut look_around = Instant::now() + OWED_TURN;
         let mut confirmed = true;
-        let mut standing = shared.standing.turns(confirmed);
+        let mut lease_status = shared.lease_status.turns(confirmed);
         let mut woken = pin!(shared.wake.notified());
         loop {
             let now = self.take_commands();
@@ -148,10 +148,10 @@ impl Owner {
                 Some((entry, slot, from, answer)) = self.adds.next(), if !self.adds.is_empty() => {
                     Event::Answered(entry, slot, from, answer)
                 }
-                () = &mut standing => {
+                () = &mut lease_status => {
                     confirmed = !confirmed;
-                    standing = shared.standing.turns(confirmed);
-                    Event::Standing(confirmed)
+                    lease_status = shared.lease_status.turns(confirmed);
+                    Event::LeaseStatus(confirmed)
                 }
                 () = &mut woken => {
                     woken.set(shared.wake.notified());
@@ -183,7 +183,7 @@ impl Owner {
             Event::Candidates { available, hint } => {
                 if let Err(error) = &available {
                     let ledger = self.shared.id.0;
-                    tracing::warn!(ledger, %error, "registrations cannot be read, the ensemble stays");
+                    tracing::warn!(ledger, %error, "cannot read bookie registrations; keeping the ensemble");
                 }
                 let urgent = |list: &Arc<Vec<Available>>| {
                     Arc::new(list.iter().map(Available::for_urgent).collect())
@@ -206,13 +206,9 @@ impl Owner {
                 }
                 self.core.on_change(outcome, now);
             }
-            Event::Standing(confirmed) => {
-                tracing::info!(
-                    ledger = self.shared.id.0,
-                    confirmed,
-                    "standing of the claim changed"
-                );
-                self.core.on_standing(confirmed, now);
+            Event::LeaseStatus(confirmed) => {
+                tracing::info!(ledger = self.shared.id.0, confirmed, "lease status changed");
+                self.core.on_lease_status(confirmed, now);
             }
             Event::Turn => {}
         }
@@ -293,9 +289,9 @@ impl Owner {
                 Action::List => self.list(),
                 Action::WriteLac { lac, to } => {
                     for to in to {
-                        let told = self.bookie(to).write_lac(to, self.shared.id, lac);
-                        let told = timeout(self.client.parts.config.add_timeout, told);
-                        self.jobs.push(told.map(|_| Event::Turn).boxed());
+                        let reported = self.bookie(to).write_lac(to, self.shared.id, lac);
+                        let reported = timeout(self.client.parts.config.add_timeout, reported);
+                        self.jobs.push(reported.map(|_| Event::Turn).boxed());
                     }
                 }
                 Action::Poisoned(poison) => self.poisoned(poison),
@@ -370,7 +366,7 @@ impl Owner {
             tracing::warn!(ledger = self.shared.id.0, %poison, "ledger writer poisoned");
         }
         self.shared.poison.send_replace(Some(poison));
-        self.shared.room.notify_waiters();
+        self.shared.capacity.notify_waiters();
         self.over = poison != Poison::WriteFailure; // after a write failure it can still be sealed
     }
 
@@ -397,7 +393,7 @@ impl Owner {
         state.share.give_back(bytes);
         state.held_entries -= entries;
         drop(state);
-        self.shared.room.notify_waiters();
+        self.shared.capacity.notify_waiters();
     }
 
     fn is_done(&self) -> bool {
@@ -425,7 +421,7 @@ impl Drop for Owner {
                 news
             });
         }
-        self.shared.room.notify_waiters();
+        self.shared.capacity.notify_waiters();
         for seal in seals {
             let error = match *self.shared.poison.borrow() {
                 Some(Poison::Fenced) => SealError::Fenced,

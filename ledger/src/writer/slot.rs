@@ -1,4 +1,4 @@
-//! How one slot of the last fragment is doing, as its answers tell. Pure.
+//! The health of one slot of the last fragment, derived from its answers. Pure.
 
 use std::{collections::BTreeSet, time::Duration};
 

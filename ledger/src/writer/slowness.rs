@@ -1,8 +1,8 @@
-//! Which slot is slow, as the time to its answers tells (EC1): its p99 is more than five times that of every peer, second
-//! after second, for ten of them. Pure; time comes with each answer.
+//! Detects a slow slot from its answer latencies (EC1): its p99 is more than five times that of every peer, for ten consecutive
+//! seconds. Pure; the time comes with each answer.
 //!
-//! One slow second, a pause that all share, or a slot with few answers tells nothing: a change costs a metadata write and a
-//! publish stop (T43).
+//! One slow second, a pause that all slots share, or a slot with few answers is not enough, because a change costs a metadata write
+//! and stalls publishing (T43).
 
 use std::time::Duration;
 
@@ -55,7 +55,7 @@ impl Window {
     }
 }
 
-/// See the module's text.
+/// The latency windows of all slots; see the module documentation.
 #[derive(Clone, Debug)]
 pub(super) struct Slowness {
     slots: Vec<(Window, u32)>,
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn what_all_share_one_good_second_and_small_times_make_nobody_slow() {
+    fn shared_pauses_one_good_second_and_small_latencies_make_no_slot_slow() {
         assert_eq!(turned(40, |_, _| ms(500)), None);
         assert_eq!(
             turned(40, |_, slot| ms(if slot == 0 { 2 } else { 100 })),

@@ -28,7 +28,7 @@ async fn close(world: &World, writer: &LedgerWriter) -> Sealed {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_appended_is_read_back_after_the_close() {
+async fn appended_entries_are_read_back_after_the_close() {
     let world = World::new(3).await;
     let writer = world.create().await;
     append(&writer, 0..10).await;
@@ -201,7 +201,7 @@ async fn two_of_three_restarting_is_waited_for() {
     assert_eq!(writer.poison(), None);
 }
 
-/// What a slow bookie owes must not fill the memory (W5, T20).
+/// Entries that a slow bookie has not answered must not fill the memory (W5, T20).
 #[tokio::test(start_paused = true)]
 async fn memory_is_held_until_the_third_bookie_answers_and_then_the_writer_waits() {
     let world = World::new(3).await;
@@ -223,7 +223,7 @@ async fn memory_is_held_until_the_third_bookie_answers_and_then_the_writer_waits
     assert_eq!(writer.append(body()).await, Err(AppendError::Full));
     assert!(timeout(Duration::from_secs(1), writer.ready(bytes)).await.is_err());
     world.start(1);
-    timeout(Duration::from_secs(5), writer.ready(bytes)).await.expect("room again");
+    timeout(Duration::from_secs(5), writer.ready(bytes)).await.expect("capacity again");
     for append in kept {
         assert!(append.await.is_ok());
     }
@@ -256,7 +256,7 @@ fn hung(world: &World, bookies: impl IntoIterator<Item = u32>) -> SharedBookies 
 
 /// Each writer is far below its own limit, so the limit of all writers has to hold (W5, T20).
 #[tokio::test(start_paused = true)]
-async fn what_all_writers_hold_for_a_hung_bookie_stays_below_the_clients_limit() {
+async fn memory_held_for_a_hung_bookie_stays_below_the_clients_limit() {
     const LIMIT: usize = 400_000;
     let world = World::new(3).await;
     let client =
@@ -284,12 +284,12 @@ async fn what_all_writers_hold_for_a_hung_bookie_stays_below_the_clients_limit()
 
 /// Entries that are not acknowledged are never given up, and yet their writers do not stop the others (W5).
 #[tokio::test(start_paused = true)]
-async fn writers_that_cannot_reach_qa_take_no_room_that_others_need() {
+async fn writers_that_cannot_reach_qa_take_no_memory_that_others_need() {
     const LIMIT: usize = 400_000;
     let mut world = World::new(3).await;
     let client = world.client_with(Some(hung(&world, [1, 2])), |config| {
         config.client_bytes_max = LIMIT;
-        config.short_patience = Duration::from_secs(3_600);
+        config.short_quorum_timeout = Duration::from_secs(3_600);
     });
     let stuck = writers(&world, &client, 100..110).await;
     for bookie in 4..=6 {
@@ -481,8 +481,8 @@ async fn a_foreign_last_fragment_poisons_the_writer() {
 #[tokio::test(start_paused = true)]
 async fn on_a_provisional_claim_appends_go_on_and_closes_and_creations_wait() {
     let world = World::new(3).await;
-    let (setter, standing) = geminga_metadata::Standing::new();
-    let client = world.client_standing(standing);
+    let (setter, lease_status) = geminga_metadata::LeaseStatus::new();
+    let client = world.client_lease_status(lease_status);
     let writer = world.create_by(&client, Quorum::default()).await;
     append(&writer, 0..5).await;
     setter.set(false);
@@ -513,8 +513,8 @@ async fn on_a_provisional_claim_appends_go_on_and_closes_and_creations_wait() {
 #[tokio::test(start_paused = true)]
 async fn a_fenced_writer_on_a_provisional_claim_says_so_at_once() {
     let world = World::new(3).await;
-    let (setter, standing) = geminga_metadata::Standing::new();
-    let client = world.client_standing(standing);
+    let (setter, lease_status) = geminga_metadata::LeaseStatus::new();
+    let client = world.client_lease_status(lease_status);
     let writer = world.create_by(&client, Quorum::default()).await;
     setter.set(false);
     let sealing = writer.clone();

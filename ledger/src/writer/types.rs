@@ -1,4 +1,4 @@
-//! What a writer's callers see: errors, the poison, and a sealed ledger.
+//! The writer's public types: errors, the poison, and a sealed ledger.
 
 use std::{
     future::Future,
@@ -16,7 +16,7 @@ use crate::metadata::{LedgerMetadata, Versioned};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
     /// Nothing was sent: the writer holds as much as it may (W5). Await `ready`, then append again.
-    #[error("the writer holds as many bytes as it may")]
+    #[error("the ledger writer is at its memory limit")]
     Full,
     /// Nothing was sent, and never will be: the payload is larger than an entry may be.
     #[error("the payload is larger than an entry may be")]
@@ -69,7 +69,7 @@ pub struct Sealed {
     pub length: u64,
     /// Compares the ledger's revision; puts the closed value, and the listing if any entry or slot is short.
     pub txn: Txn,
-    /// What `txn` writes.
+    /// The value that `txn` writes.
     pub closed: LedgerMetadata,
     pub(crate) base: Versioned<LedgerMetadata>,
     pub(crate) short: bool,
@@ -94,7 +94,7 @@ pub(super) enum Outcome {
 }
 
 impl AppendFuture {
-    /// Why nothing was sent; none: the entry was taken, and may have been answered already.
+    /// The reason why nothing was sent. None if the entry was accepted; it may have been answered already.
     #[must_use]
     pub fn refused(&self) -> Option<AppendError> {
         match &self.0 {

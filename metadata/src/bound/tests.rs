@@ -37,8 +37,10 @@ async fn an_empty_store_behind_a_known_one_is_a_store_that_is_away() {
     let (revision, _) = bound.get(&keys::cluster()).await.expect("read");
     let behind = BoundStore { inner: Arc::new(empty), ..bound };
     assert!(behind.highest() == revision.0 && revision.0 > 0);
-    let told = behind.get(&keys::cluster()).await;
-    assert!(matches!(told, Err(StoreError::Unavailable(why)) if why.contains("geminga restore")));
+    let reported = behind.get(&keys::cluster()).await;
+    assert!(
+        matches!(reported, Err(StoreError::Unavailable(why)) if why.contains("geminga restore"))
+    );
     let request = RangeRequest { prefix: keys::topics(), after: None, limit: 0, at: None };
     assert!(matches!(behind.range(request).await, Err(StoreError::Unavailable(_))));
 }
@@ -121,7 +123,7 @@ impl World {
         Self { etcd, cluster, tasks: geminga_runtime::tasks::Tasks::new("test") }
     }
 
-    /// A member that has just started.
+    /// A node that has just started.
     async fn member(&self) -> Result<Arc<BoundStore>, StoreError> {
         let bound = Arc::new(BoundStore::new(self.etcd.clone(), &self.cluster));
         bound.check().await?;

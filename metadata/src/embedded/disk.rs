@@ -55,7 +55,7 @@ pub enum OpenError {
     Foreign {
         /// The file.
         path: PathBuf,
-        /// What was found.
+        /// A description of what was found.
         reason: String,
     },
     /// A file of this store whose bytes changed at rest. Restore it from a backup.
@@ -63,7 +63,7 @@ pub enum OpenError {
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What was found.
+        /// A description of what was found.
         reason: String,
     },
 }
@@ -74,10 +74,10 @@ pub(super) struct EmbeddedDisk {
     _lock: File,
 }
 
-/// What the files held.
+/// The contents of the files.
 pub(super) struct Loaded {
     pub(super) revision: Revision,
-    /// How often the store was opened before.
+    /// The number of earlier opens of the store.
     pub(super) opens: i64,
     pub(super) keys: BTreeMap<Key, KeyValue>,
     pub(super) history: Vec<Applied>,
@@ -202,7 +202,7 @@ fn create(directory: &Path, path: &Path) -> Result<(), OpenError> {
         .map_err(io_error)
 }
 
-/// What is wrong with the content of a readable database.
+/// A problem with the contents of a readable database.
 enum LoadError {
     Foreign(String),
     Damaged(String),

@@ -1,4 +1,4 @@
-//! The embedded form: the metadata of one process, on disk.
+//! The embedded store: the metadata of one process, on disk.
 //!
 //! ```text
 //! callers --commands--> owner task: State (ahead of the disk)
@@ -6,7 +6,7 @@
 //!                          v
 //!                       visible: Data (what is durable) ---> readers, watches; then the callers get their answers
 //! ```
-//! Nobody sees a revision that a crash could take back. A failed commit ends the store.
+//! No reader sees a revision that a crash could undo. A failed commit stops the store.
 
 mod disk;
 mod owner;
@@ -144,7 +144,7 @@ impl EmbeddedStore {
         self.ask(|answer| Command::Expire(lease, answer)).await
     }
 
-    /// Settles what was accepted and gives the directory back; every handle is unavailable after it. Cancel-safe.
+    /// Finishes the accepted requests and releases the directory. Every handle is unavailable afterwards. Cancel-safe.
     pub async fn close(&self) {
         // An owner that is gone already has nothing left to settle.
         let _closed = self.ask(Command::Close).await;

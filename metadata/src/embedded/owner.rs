@@ -1,4 +1,4 @@
-//! The owner task: carries commands out ahead of the disk, makes them durable group by group, then answers.
+//! The owner task: applies commands in memory, makes them durable in groups, and then answers.
 
 use std::{sync::Arc, time::Duration};
 
@@ -87,7 +87,7 @@ impl Worker {
                 hold(self.state.revoke(lease), answer)
             }
             Command::Compact(revision, answer) => {
-                // What is not visible yet cannot be compacted; the files follow with the next commit.
+                // Revisions that are not visible yet cannot be compacted. The files follow with the next commit.
                 self.shared.visible.write().compact(revision);
                 hold(Ok(()), answer)
             }

@@ -1,4 +1,4 @@
-//! How keys and history lie on disk. Numbers are little-endian; every length is checked against the bytes left.
+//! The on-disk encoding of keys and history. Numbers are little-endian, and every length is checked against the remaining bytes.
 
 use bytes::Bytes;
 

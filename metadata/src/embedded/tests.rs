@@ -1,4 +1,4 @@
-//! What a restart keeps, what it drops, and what it refuses.
+//! The state that a restart keeps or drops, and the files that it refuses.
 
 use std::fs;
 
@@ -46,7 +46,7 @@ async fn a_reopened_store_goes_on_where_it_stood_and_drops_all_leases_in_one_rev
 }
 
 #[tokio::test]
-async fn a_second_opener_is_told_which_directory_is_in_use() {
+async fn a_second_opener_learns_which_directory_is_in_use() {
     let directory = TempDir::new().expect("made");
     let store = open(&directory).await.expect("opened");
     let error = open(&directory).await.expect_err("in use");
@@ -80,7 +80,7 @@ async fn a_killed_store_keeps_every_answered_transaction() {
 }
 
 #[tokio::test]
-async fn history_beyond_the_bound_is_told_to_be_compacted_also_after_a_reopen() {
+async fn history_beyond_the_bound_is_reported_as_compacted_also_after_a_reopen() {
     let directory = TempDir::new().expect("made");
     let limits = HistoryLimits { revisions_max: 3, bytes_max: 1 << 20 };
     let tasks = Tasks::new("test");

@@ -1,4 +1,4 @@
-//! Where etcd is and how to talk to it.
+//! The endpoints and connection settings of etcd.
 
 use std::{
     path::{Path, PathBuf},
@@ -9,7 +9,7 @@ pub use geminga_runtime::secret::Secret;
 use geminga_runtime::tls::read_pem;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
-/// The longest prefix. Every key carries it, in the room that [`crate::TXN_BYTES_MAX`] leaves in etcd's request limit.
+/// The longest prefix. Every key carries it, within the margin that [`crate::TXN_BYTES_MAX`] leaves in etcd's request limit.
 pub const PREFIX_BYTES_MAX: usize = 128;
 /// etcd drops a connection that pings more often than every 5 s.
 const PING_INTERVAL: Duration = Duration::from_secs(6);
@@ -29,24 +29,24 @@ pub struct EtcdTls {
     pub domain: Option<String>,
 }
 
-/// How to reach etcd.
+/// The connection settings of etcd.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EtcdConfig {
     /// `http://host:port` or `https://host:port` of one or more members of one etcd cluster, at most 16.
     pub endpoints: Vec<String>,
-    /// Which of the endpoints is asked first (modulo their number). Give each process another, so that the members share
-    /// the load; the others are asked when this one fails.
+    /// The index of the endpoint that is tried first (modulo their number). Give each process a different one, so that the etcd
+    /// members share the load. The others are tried when this one fails.
     pub first: usize,
-    /// What every key starts with in etcd, `/geminga/<cluster name>/`: several clusters may share one etcd. Printable
-    /// ASCII that ends in `/`, at most [`PREFIX_BYTES_MAX`] bytes. Never changes in a cluster's life.
+    /// The prefix of every key in etcd, `/geminga/<cluster name>/`, so that several clusters can share one etcd. Printable ASCII
+    /// that ends in `/`, at most [`PREFIX_BYTES_MAX`] bytes. It never changes in a cluster's life.
     pub prefix: String,
     /// Name and password, where etcd has authentication on.
     pub user: Option<(String, Secret)>,
     /// For `https` endpoints.
     pub tls: Option<EtcdTls>,
-    /// How long a call may take, all tries on all endpoints together; 3 s by default. Kept above zero.
+    /// The timeout of a call, including all attempts on all endpoints; 3 s by default. Must be above zero.
     pub request_deadline: Duration,
-    /// How long the making of one connection may take; 1 s by default.
+    /// The timeout for establishing one connection; 1 s by default.
     pub connect_timeout: Duration,
 }
 
@@ -69,7 +69,7 @@ impl EtcdConfig {
     }
 }
 
-/// What is wrong with the configuration. No retry helps.
+/// An invalid configuration. Retrying does not help.
 #[derive(Debug, thiserror::Error)]
 pub enum EtcdConfigError {
     /// No endpoint is given, or more than 16.
@@ -92,9 +92,9 @@ pub enum EtcdConfigError {
     /// A TLS file could not be read.
     #[error("{}: {error}", path.display())]
     File {
-        /// Which.
+        /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         #[source]
         error: std::io::Error,
     },
@@ -174,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_cannot_work_is_told_at_once_and_by_name() {
+    fn an_invalid_configuration_is_reported_at_once_and_by_name() {
         let good = EtcdConfig::new(["http://127.0.0.1:2379"], "/geminga/a/");
         assert!(good.check().is_ok());
         for prefix in ["", "/geminga/a", "/gem inga/", "/\u{e4}/", &"/".repeat(129)] {

@@ -1,8 +1,8 @@
-//! Uses one endpoint at a time: connects to it, keeps calls to their deadline, and leaves a failing one for the next.
+//! Endpoint failover: connects to one endpoint at a time, enforces call deadlines, and moves to the next endpoint when one fails.
 //!
-//! The connection to the endpoint in use is made by the first call that needs it. A call that fails by the endpoint's
-//! fault (no connection, no answer, no leader) drops it for everybody; the next call starts with the next endpoint. So a
-//! hung member costs those calls one deadline that were under way, and a dead one costs nothing but a refused connection.
+//! The first call that needs the current endpoint connects to it. A call that fails because of the endpoint (no connection, no
+//! answer, no leader) drops the connection for all callers, and the next call starts with the next endpoint. So a hung etcd member
+//! costs the calls in flight one deadline, and a dead one costs only a refused connection.
 
 use std::{
     fmt,
@@ -211,7 +211,7 @@ impl Endpoints {
         }
         let endpoint = &self.config.endpoints[current.index];
         if self.answering.swap(false, Ordering::Relaxed) {
-            tracing::warn!(endpoint, ?fate, "etcd endpoint failed and the next one is asked");
+            tracing::warn!(endpoint, ?fate, "etcd endpoint failed; trying the next one");
         } else {
             tracing::debug!(endpoint, ?fate, "etcd endpoint does not answer");
         }

@@ -1,7 +1,7 @@
-//! What an error of etcd's says about the request: surely not carried out, perhaps, or refused for good. Pure.
+//! Classifies etcd errors: the request certainly did not execute, may have executed, or is permanently refused. Pure.
 //!
-//! Only etcd's own message counts as a verdict. Every other error (a reset, a time-out, a proxy's message) leaves open what
-//! happened, unless the connection was never made.
+//! Only etcd's own message is a verdict. Every other error (a reset, a timeout, a proxy's message) leaves the outcome unknown,
+//! unless the connection was never established.
 
 use std::error::Error as _;
 
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_have_been_proposed_is_unknown_to_a_write_and_unavailable_to_a_read() {
+    fn a_request_that_may_have_been_proposed_is_unknown_to_a_write_and_unavailable_to_a_read() {
         for (code, message) in [
             (Code::Unavailable, "etcdserver: request timed out"),
             (
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_turned_away_before_it_was_proposed_is_unavailable() {
+    fn a_request_rejected_before_it_was_proposed_is_unavailable() {
         for (code, message) in [
             (Code::ResourceExhausted, "etcdserver: too many requests"),
             (Code::Unavailable, "etcdserver: no leader"),

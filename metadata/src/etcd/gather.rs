@@ -1,5 +1,6 @@
-//! Reads that are asked for at the same time share a call, and equal ones their answer: etcd's cost is in the call, and a takeover of
-//! hundreds of segments makes thousands of reads. A call is sent after the last read has joined it, so each stays linearizable (MD2).
+//! Batches concurrent reads into one call, in which equal reads share their answer. etcd's cost is per call, and a takeover of
+//! hundreds of segments makes thousands of reads. A call is sent after the last read has joined it, so each read stays linearizable
+//! (MD2).
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -10,7 +11,7 @@ use futures::{
 use parking_lot::Mutex;
 use tokio::{sync::Semaphore, time::timeout};
 
-/// Questions in one call.
+/// The maximum number of reads in one call.
 const QUESTIONS_MAX: usize = 32;
 /// So many calls are sent at once: a few reads must not wait for each other.
 const CALLS_MAX: usize = 4;
@@ -26,7 +27,7 @@ pub(super) struct Gather<Q, A> {
     turn: Arc<Semaphore>,
 }
 
-/// Whoever waits for a call drives it, and it ends when nobody does.
+/// The next call. Its waiters drive it, and it is dropped when none is left.
 struct Next<Q, A> {
     questions: Questions<Q>,
     call: WeakShared<Call<A>>,

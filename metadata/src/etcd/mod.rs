@@ -1,11 +1,11 @@
-//! The clustered form: etcd. Tested with 3.7; 3.5.0 to 3.5.2 lose data when they are killed (T27).
+//! The etcd store, for clusters. Tested with 3.7; 3.5.0 to 3.5.2 lose data when they are killed (T27).
 //!
 //! ```text
-//! read --> gather.rs     those of the same moment share a call
-//! call --> endpoints.rs  which member, deadlines, when to go on to the next
+//! read --> gather.rs     batches concurrent reads into one call
+//! call --> endpoints.rs  chooses the etcd member, enforces deadlines, fails over
 //!            |- client.rs      a connection to it, with the user's token
 //!            |- translate.rs   requests and answers to etcd's and back (pure)
-//!            |- fate.rs        what an error says about the request (pure)
+//!            |- fate.rs        classifies errors (pure)
 //!            `- watch.rs       answers to whole revisions (pure), one stream a watch
 //! ```
 //! It deliberately does not retry a change (MD3): that is [`crate::commit`]'s work.

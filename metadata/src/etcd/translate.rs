@@ -14,7 +14,7 @@ use super::api::{
 };
 use crate::{Compare, Key, KeyValue, LeaseId, Op, RangeRequest, Revision, Txn, TxnOutcome};
 
-/// etcd's answer does not fit the question.
+/// etcd's response does not match the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("etcd's answer does not fit the question")]
 pub(super) struct Odd;
@@ -157,7 +157,7 @@ pub(super) fn outcome(
     Ok(TxnOutcome::Conflict { revision, found })
 }
 
-/// What the reads of a transaction found, in their order.
+/// The results of a transaction's reads, in order.
 pub(super) fn found(
     prefix: &str,
     answers: Vec<ResponseOp>,

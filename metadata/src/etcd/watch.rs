@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_older_than_asked_for_is_left_out() {
+    fn revisions_older_than_requested_are_left_out() {
         let mut assembler = Assembler::new("/g/".to_owned(), Revision(5));
         let events = vec![event(4, "a", PUT), event(5, "b", PUT)];
         let changes = assembler.on_answer(answer(events.clone(), false)).expect("goes on");
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn an_end_is_told_apart_from_lost_history_and_nonsense_ends_the_watch() {
+    fn an_end_is_distinguished_from_lost_history_and_nonsense_ends_the_watch() {
         let lost = WatchResponse { canceled: true, ..Default::default() };
         assert_eq!(assembler().on_answer(lost), Err(WatchError::Lost));
         let compacted = WatchResponse { canceled: true, compact_revision: 9, ..Default::default() };

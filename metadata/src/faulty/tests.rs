@@ -1,4 +1,4 @@
-//! What the faults do, and what a caller sees of them.
+//! The effects of the faults, and how they appear to a caller.
 
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;

@@ -8,7 +8,7 @@ use crate::{Change, HistoryLimits, RangeRequest, WatchError, data::FIRST_REVISIO
 
 type Snapshot = BTreeMap<Key, KeyValue>;
 
-/// What is done to the store. Leases are named by the order of their grants; times are seconds.
+/// An operation on the store. Leases are identified by the order of their grants, and times are in seconds.
 #[derive(Clone, Debug)]
 enum Step {
     Txn { compares: Vec<(u8, u8)>, changes: Vec<(u8, Option<usize>, bool)> },
@@ -233,7 +233,7 @@ proptest! {
         let mut state = State::new(Data::new(limits()), 1).recording();
         let mut model = Model::default();
         model.snapshots.insert(FIRST_REVISION, Snapshot::new());
-        let mut told = FIRST_REVISION;
+        let mut reported = FIRST_REVISION;
         for step in steps {
             apply(&mut state, &mut model, step)?;
             let (revision, present) = model.present();
@@ -241,10 +241,10 @@ proptest! {
             prop_assert_eq!(state.data().keys(), &present);
             // Revisions are dense, and each is handed out once to be made durable.
             for applied in state.take_fresh() {
-                prop_assert_eq!(applied.revision.0, told.0 + 1);
-                told = applied.revision;
+                prop_assert_eq!(applied.revision.0, reported.0 + 1);
+                reported = applied.revision;
             }
-            prop_assert_eq!(told, revision);
+            prop_assert_eq!(reported, revision);
             let deadline = model.leases.values().map(|(_, deadline)| seconds(*deadline)).min();
             prop_assert_eq!(state.next_deadline(), deadline);
         }

@@ -1,4 +1,4 @@
-//! Connections that fail, hang, or must prove who they are.
+//! Connections that fail, hang, or require authentication.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -98,16 +98,16 @@ async fn a_hung_endpoint_costs_one_deadline_and_a_dead_one_nothing() {
 }
 
 #[tokio::test]
-async fn a_caller_with_less_patience_than_the_deadline_leaves_a_hung_endpoint_too() {
+async fn a_caller_with_a_shorter_timeout_than_the_deadline_leaves_a_hung_endpoint_too() {
     let etcd = Etcd::start(1, &[]).await;
     let hung = Proxy::start(&etcd.endpoints()[0]).await;
     hung.lose(true, true);
     let mut config = EtcdConfig::new([&hung.endpoint, &etcd.endpoints()[0]], PREFIX);
     config.request_deadline = Duration::from_secs(4);
     let store = connect(config).await;
-    let patience = Duration::from_millis(1_500);
-    assert!(timeout(patience, store.get(&key("a"))).await.is_err(), "the first is hung");
-    let second = timeout(patience, store.get(&key("a"))).await;
+    let time_limit = Duration::from_millis(1_500);
+    assert!(timeout(time_limit, store.get(&key("a"))).await.is_err(), "the first is hung");
+    let second = timeout(time_limit, store.get(&key("a"))).await;
     second.expect("the second endpoint is asked").expect("and answers");
 }
 

@@ -135,7 +135,7 @@ impl Etcd {
         Admin(endpoint.expect("a URL").connect_lazy())
     }
 
-    /// Which member leads.
+    /// The index of the leading member.
     pub(crate) async fn leader(&self) -> usize {
         for member in 0..self.members.len() {
             let status = self.admin(member).maintenance().status(StatusRequest {}).await;

@@ -1,4 +1,4 @@
-//! The store on a real etcd: the exam, and what only a real server and a real network can do to it.
+//! The store on a real etcd: the conformance suite, and the failures that need a real server and network.
 
 mod connection;
 mod harness;
@@ -19,7 +19,7 @@ use futures::{FutureExt, future::BoxFuture};
 use geminga_metadata::{
     Change, EtcdConfig, EtcdStore, Key, LeaseId, MetadataStore, Op, RangeRequest, Revision,
     SharedStore, StoreError, Txn, TxnOutcome, Watch, WatchError,
-    conformance::{Examinee, exam},
+    conformance::{Subject, run_suite},
     ensure_cluster,
     etcd_api::LeaseTimeToLiveRequest,
 };
@@ -53,11 +53,11 @@ struct Server {
     questions: AtomicU64,
 }
 
-impl Examinee for Server {
+impl Subject for Server {
     fn store(&self) -> BoxFuture<'_, SharedStore> {
         let number = self.questions.fetch_add(1, Ordering::Relaxed);
         async move {
-            let store: SharedStore = Arc::new(self.etcd.store(&format!("/exam/{number}/")).await);
+            let store: SharedStore = Arc::new(self.etcd.store(&format!("/suite/{number}/")).await);
             store
         }
         .boxed()
@@ -87,9 +87,9 @@ impl Examinee for Server {
 }
 
 #[tokio::test]
-async fn the_store_in_etcd_passes_the_exam() {
+async fn the_store_in_etcd_passes_the_conformance_suite() {
     let etcd = Etcd::start(1, &[]).await;
-    exam(&Server { etcd, questions: AtomicU64::new(0) }).await;
+    run_suite(&Server { etcd, questions: AtomicU64::new(0) }).await;
 }
 
 #[tokio::test]
@@ -127,7 +127,7 @@ async fn of_three_nodes_that_make_the_cluster_at_once_all_get_one_record() {
 }
 
 #[tokio::test]
-async fn history_compacted_while_a_watch_was_away_is_told_and_the_range_goes_on_from_there() {
+async fn history_compacted_while_a_watch_was_away_is_reported_and_the_range_continues_from_there() {
     let etcd = Etcd::start(1, &[]).await;
     let proxy = proxy::Proxy::start(&etcd.endpoints()[0]).await;
     let config = EtcdConfig::new([&proxy.endpoint], "/geminga/a/");
@@ -144,7 +144,7 @@ async fn history_compacted_while_a_watch_was_away_is_told_and_the_range_goes_on_
     }
     let (now, _) = away.get(&key("w/1")).await.expect("read");
     etcd.admin(0).compact(now).await;
-    let told = loop {
+    let reported = loop {
         match store.watch(&key("w/"), Revision(first.0 + 1)).await {
             Ok(mut watch) => break watch.next().await.err(),
             Err(StoreError::Compacted(at)) => {
@@ -154,7 +154,7 @@ async fn history_compacted_while_a_watch_was_away_is_told_and_the_range_goes_on_
             Err(error) => panic!("{error}"),
         }
     };
-    assert_eq!(told, Some(WatchError::Compacted(now)));
+    assert_eq!(reported, Some(WatchError::Compacted(now)));
     let all = RangeRequest { prefix: key("w/"), after: None, limit: 0, at: None };
     let page = store.range(all).await.expect("read");
     assert_eq!(page.items.len(), 5);

@@ -22,8 +22,8 @@ const PREFIX: &str = "/geminga/a/";
 const WRITERS: usize = 4;
 const TTL: Duration = Duration::from_secs(6);
 
-/// Counts one key up until told to stop; returns how far it came. The only writer of its key, so a conflict means that
-/// an earlier try of the same transaction landed.
+/// Increments one key until it is stopped, and returns the final count. It is the only writer of its key, so a conflict means that
+/// an earlier attempt of the same transaction committed.
 async fn count_up(store: SharedStore, name: String, settled: &AtomicU64, stop: &AtomicBool) -> u64 {
     let (mut value, mut condition) = (0_u64, Compare::Absent(key(&name)));
     while !stop.load(Ordering::SeqCst) {
@@ -78,7 +78,7 @@ async fn the_death_of_the_leader_loses_and_repeats_no_transaction_and_no_lease()
     assert!(keeper.current() == lease && keeper.confirmed_within(TTL), "{keeper:?}");
     keeper.end().await;
 
-    // Every value was written exactly once, in order, whatever its writer was told.
+    // Every value was written exactly once, in order, whatever answer its writer received.
     let store = etcd.store(PREFIX).await;
     let (now, _) = store.get(&key("count/0")).await.expect("read");
     let mut watch = store.watch(&key("count/"), Revision(1)).await.expect("watch");

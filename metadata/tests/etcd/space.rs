@@ -92,7 +92,7 @@ async fn a_full_etcd_refuses_changes_and_says_what_to_do_until_an_operator_made_
         let disarm = AlarmRequest { action: AlarmAction::Deactivate.into(), member_id, alarm };
         member.alarm(disarm).await.expect("disarmed");
     }
-    let space = store.space().await.expect("told");
+    let space = store.space().await.expect("reported");
     assert_eq!(space.advice(), None, "{space:?}");
     let again = store.txn(create("more")).await;
     assert!(matches!(again, Ok(TxnOutcome::Done(_))), "{again:?}");

@@ -1,4 +1,4 @@
-//! Connections: which cluster answers at the addresses.
+//! The controller for connections: it identifies the cluster that answers at the given addresses.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! What all controllers share, and how an error becomes what a status says.
+//! The context that all controllers share, and the conversion of errors to status reports.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -19,36 +19,36 @@ use crate::{
     server::{Server, ServerError, SharedServers},
 };
 
-/// How soon something that is under way is looked at again, where no event comes first.
+/// The requeue delay for work in progress, unless an event arrives first.
 pub(crate) const SOON: Duration = Duration::from_secs(5);
 /// Pause after a turn that broke off.
 pub(crate) const RETRY: Duration = Duration::from_secs(5);
 /// Longest `action` of an Event that the API allows.
 const ACTION_MAX: usize = 128;
 
-/// Where the brokers of a cluster are: namespace and name to an address.
+/// Maps a cluster's namespace and name to its brokers' address.
 pub type Address = Arc<dyn Fn(&str, &str) -> String + Send + Sync>;
 
-/// What controllers work with.
+/// The controllers' shared dependencies.
 #[derive(Clone)]
 pub struct Context {
     /// The Kubernetes API.
     pub client: Client,
     /// The way to Geminga clusters.
     pub servers: SharedServers,
-    /// Where a GemingaCluster's brokers are.
+    /// Resolves the address of a GemingaCluster's brokers.
     pub address: Address,
     /// Wall time.
     pub clock: SharedClock,
     /// Random numbers.
     pub random: Random,
-    /// Keeps two turns from working at the same thing.
+    /// Keeps two reconciliations from working on the same resource.
     pub turns: Turns,
     /// Events.
     pub recorder: Recorder,
     /// Metrics.
     pub metrics: Metrics,
-    /// How often everything is compared with its spec, without any event.
+    /// The interval at which every object is reconciled, even without an event.
     pub resync: Duration,
 }
 
@@ -94,7 +94,7 @@ impl From<kube::Error> for Error {
 }
 
 impl Error {
-    /// What a status says of it.
+    /// The status report for this error.
     #[must_use]
     pub fn report(&self) -> StatusReport {
         let words = self.to_string();
@@ -139,7 +139,7 @@ pub(crate) enum Reached {
 }
 
 impl Reached {
-    /// The handle, for who cannot do without.
+    /// The handle, for callers that require one.
     pub(crate) fn server(self) -> Result<Arc<dyn Server>, ServerError> {
         match self {
             Self::Server(server) => Ok(server),

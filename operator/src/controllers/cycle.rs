@@ -1,4 +1,4 @@
-//! One turn of a controller, the same for every kind: read the object anew, observe, plan, apply, write the status.
+//! One reconciliation (a turn), the same for every kind: re-read the object, observe, plan, apply, write the status.
 
 use std::{fmt::Display, future::Future, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
@@ -20,11 +20,11 @@ use crate::{
     metrics::State,
 };
 
-/// The longest turn: a connection to Kubernetes that went silent must not keep a worker for ever. What was done stays done,
-/// and the next turn goes on from it.
+/// The timeout of a reconciliation, so that a silent connection to Kubernetes cannot block a worker forever. Completed steps stay
+/// done, and the next reconciliation continues from them.
 const TURN_MAX: Duration = Duration::from_secs(120);
 
-/// What a kind's controller has to say of one turn.
+/// The result of planning one reconciliation.
 pub(crate) struct Planned<A, S> {
     /// In order; each is only taken when those before it succeeded.
     pub(crate) actions: Vec<A>,
@@ -52,7 +52,7 @@ pub(crate) trait Controlled: Ours {
         None
     }
 
-    /// What was last written.
+    /// The last written status.
     fn before(&self) -> Self::Status;
 
     /// Reads only, then decides.
@@ -99,7 +99,7 @@ pub(crate) async fn turn<K: Controlled + Send + Sync>(
             (State::Idle.as_str(), Ok(Action::await_change()))
         }
         Ok(Ok(Err(error))) => {
-            tracing::warn!(%error, %kind, namespace, name, "reconciliation broke off");
+            tracing::warn!(%error, %kind, namespace, name, "reconciliation failed");
             ("failed", Err(error))
         }
         Ok(Err(_)) => {
@@ -107,7 +107,7 @@ pub(crate) async fn turn<K: Controlled + Send + Sync>(
             ("failed", Ok(Action::requeue(RETRY)))
         }
         Err(_) => {
-            tracing::error!(%kind, namespace, name, "reconciliation does not end");
+            tracing::error!(%kind, namespace, name, "reconciliation timed out");
             ("failed", Ok(Action::requeue(RETRY)))
         }
     };
@@ -115,16 +115,16 @@ pub(crate) async fn turn<K: Controlled + Send + Sync>(
     next
 }
 
-/// What a turn left behind.
+/// The outcome of a reconciliation.
 struct Turned {
     report: StatusReport,
-    /// How long it has been reconciling, or not.
+    /// The time for which the object has been reconciling, or not reconciling.
     for_so_long: Duration,
 }
 
-/// When the object is looked at again without any event: soon while something is under way, else by the timer that finds
-/// drift, up to a fifth earlier, so that many objects spread out. The longer an object waits for others, the less often it
-/// asks: a thousand that wait for one server must not flood it.
+/// The requeue delay without an event: short while work is in progress, otherwise the resync interval, reduced by up to a fifth to
+/// spread objects out. The longer an object waits for others, the less often it polls, so that a thousand objects waiting for one
+/// server do not flood it.
 fn pause<K: Controlled>(turned: &Turned, context: &Context) -> Duration {
     let soon = SOON.min(context.resync);
     if turned.report.reconciling {

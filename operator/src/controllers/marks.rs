@@ -1,4 +1,4 @@
-//! What an object says of itself, beside its spec.
+//! The parts of an object's metadata that affect reconciliation.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::Deserialize;

@@ -142,11 +142,11 @@ impl Runner<'_> {
                 .with_config(config)
                 .graceful_shutdown_on(end)
                 .run(turn::<K>, retry::<K>, context);
-            let told = turns.for_each(|done| {
+            let reported = turns.for_each(|done| {
                 heard(name, &metrics, done);
                 std::future::ready(())
             });
-            told.await;
+            reported.await;
             if token.is_cancelled() { Ok(()) } else { Err("the controller ended by itself") }
         });
     }

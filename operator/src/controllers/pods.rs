@@ -1,4 +1,4 @@
-//! What keeps a pod from its work, in the words of Kubernetes.
+//! Explains why a pod is not working, using Kubernetes' own messages.
 
 use std::time::Duration;
 
@@ -9,8 +9,8 @@ use k8s_openapi::{
 };
 use kube::{Resource, ResourceExt};
 
-/// Time for what passes by itself: a pod waits until its volume is made or attached, or is being deleted.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The time allowed for transient states: a pod that waits for its volume to be created or attached, or that is being deleted.
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// A pod that is not ready after so many restarts is in trouble.
 const RESTARTS_MIN: i32 = 3;
 /// Longest part of a message that others wrote, characters.
@@ -78,7 +78,7 @@ fn why(pod: &Pod, now: Timestamp) -> Option<String> {
         let node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or("none");
         return long_ago(end, now).then(|| {
             format!(
-                "Terminating: node {node} does not confirm its end, which was due at {}; if the node is gone for good, delete it or taint it with node.kubernetes.io/out-of-service",
+                "Terminating: node {node} has not confirmed the termination, which was due at {}; if the node is gone for good, delete it or taint it with node.kubernetes.io/out-of-service",
                 end.0
             )
         });
@@ -139,7 +139,7 @@ fn with_words(reason: &str, words: Option<&str>) -> String {
 
 fn long_ago(time: &Time, now: Timestamp) -> bool {
     let time = u64::try_from(time.0.as_millisecond()).unwrap_or_default();
-    now.since(Timestamp(time)) >= PATIENCE
+    now.since(Timestamp(time)) >= TIMEOUT
 }
 
 #[cfg(test)]
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_a_dead_node_keeps_is_told_with_its_node_once_its_grace_is_over() {
+    fn a_pod_stuck_on_a_dead_node_is_reported_with_its_node_after_its_grace_period() {
         let mut going = pod(runs(0, "Error"));
         going.metadata.deletion_timestamp =
             serde_json::from_value(json!("1970-01-01T00:59:30Z")).ok();

@@ -1,10 +1,10 @@
-//! Policies of a level against what the spec says. Pure.
+//! Compares a level's policies with the spec. Pure.
 
 use std::collections::BTreeSet;
 
 use crate::crd::PolicyValues;
 
-/// What is to change.
+/// The policy changes to apply.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Changes {
     /// Names that are ours, to be written down before new ones are set: a crash in between forgets none.

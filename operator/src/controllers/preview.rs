@@ -1,4 +1,4 @@
-//! What a controller would do with an object now, without doing it: reads and decides as a turn does, and stops there.
+//! A dry run of a controller: observes and plans as a reconciliation does, but applies nothing.
 
 use geminga_runtime::{clock::SharedClock, random::Random};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -23,7 +23,7 @@ use crate::{
     server::SharedServers,
 };
 
-/// What would be done, and what the object's conditions would say.
+/// The planned steps, and the conditions that would result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Preview {
     /// In order, a sentence each.
@@ -71,7 +71,7 @@ macro_rules! objects {
                 match self { $(Self::$kind(object) => &object.metadata,)* }
             }
 
-            /// What its status says.
+            /// The conditions in its status.
             #[must_use]
             pub fn conditions(&self) -> &[Condition] {
                 match self {
@@ -86,7 +86,7 @@ macro_rules! objects {
             /// A preview of one object, stored or not. `cluster`: the spec of the pool's cluster in place of the stored one.
             ///
             /// # Errors
-            /// What could not be read; a refusal of a Geminga server among them. Nothing was done.
+            /// A read failed, or a Geminga server refused. Nothing was changed.
             pub async fn preview(
                 &self,
                 object: &Object,
@@ -139,7 +139,7 @@ impl Previewer {
         clock: SharedClock,
     ) -> Self {
         let reporter = Reporter { controller: "geminga-preview".into(), instance: None };
-        let recorder = Recorder::new(client.clone(), reporter); // nothing is ever told
+        let recorder = Recorder::new(client.clone(), reporter); // a preview writes no events
         let metrics = Metrics::default();
         let resync = std::time::Duration::MAX;
         let (random, turns) = (Random::from_os(), Turns::default());

@@ -1,4 +1,4 @@
-//! From an object to the way to its server. An account is always one of the object's own namespace.
+//! Resolves an object to the address and credentials of its server. The service account is always in the object's own namespace.
 
 use std::sync::Arc;
 
@@ -47,11 +47,12 @@ impl Context {
             way.ca = Some(self.ca(&namespace, map).await?);
         }
         if spec.service_account.as_deref() == Some(CLUSTER_ACCOUNT) {
-            let why =
-                format!("tokens of {CLUSTER_ACCOUNT} go to no connection: name another account");
+            let why = format!(
+                "tokens of {CLUSTER_ACCOUNT} are never sent through a connection: name another account"
+            );
             return Err(ServerError::Unreachable(why));
         }
-        // With an audience of his choice, who writes the address would get a token for Kubernetes itself.
+        // If the author of the address could choose the audience, they could obtain a token for Kubernetes itself.
         way.account = spec.service_account.clone().map(|name| Account {
             namespace,
             name,

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{ClusterRef, Condition};
 
-/// Who has which role where.
+/// A principal's role on a scope.
 #[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[kube(
     group = "geminga.io",
@@ -16,7 +16,7 @@ use super::{ClusterRef, Condition};
     status = "AccessStatus",
     shortname = "ggrant",
     category = "geminga",
-    doc = "Gives a principal a role on a scope of a Geminga cluster, until this object is changed or deleted.",
+    doc = "Grants a principal a role on a scope of a Geminga cluster, until this object is changed or deleted.",
     derive = "PartialEq",
     printcolumn(name = "Principal", type_ = "string", json_path = ".spec.principal"),
     printcolumn(name = "Role", type_ = "string", json_path = ".spec.role"),
@@ -38,7 +38,7 @@ pub struct GrantSpec {
     pub scope: String,
 }
 
-/// Tokens of a user, or a ban of anybody.
+/// A user's tokens, or the disabling of any principal.
 #[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[kube(
     group = "geminga.io",
@@ -48,7 +48,7 @@ pub struct GrantSpec {
     status = "AccessStatus",
     shortname = "gprincipal",
     category = "geminga",
-    doc = "Static tokens of a user of a Geminga cluster, or that a principal of any kind is disabled.",
+    doc = "Registers static tokens for a user of a Geminga cluster, or disables a principal of any kind.",
     derive = "PartialEq",
     printcolumn(name = "Principal", type_ = "string", json_path = ".spec.name"),
     printcolumn(name = "Disabled", type_ = "boolean", json_path = ".spec.disabled")
@@ -64,23 +64,24 @@ pub struct PrincipalSpec {
     /// Its name on the server, such as user:billing. It cannot be changed.
     #[schemars(length(max = 512), regex(pattern = r"^(user|k8s|oidc|group|cert):.+$"))]
     pub name: String,
-    /// SHA-256 of each token of a user, which is no secret. One that leaves the list is revoked, and all are with this object.
+    /// SHA-256 of each of the user's tokens; the hashes are not secret. Removing a hash revokes its token, and deleting this object
+    /// revokes them all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(regex(pattern = r"^[0-9a-fA-F]{64}$")))]
     pub token_hashes: Vec<String>,
-    /// It is refused whatever its grants are. It stays so when this object is deleted.
+    /// Refuse the principal regardless of its grants. It stays disabled when this object is deleted.
     #[serde(default)]
     pub disabled: bool,
 }
 
-/// What is known of a grant or a principal.
+/// The observed state of a grant or a principal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AccessStatus {
     /// The generation of the spec that this status is about.
     #[serde(default)]
     pub observed_generation: i64,
-    /// What this object keeps on the server: what leaves the spec is taken back.
+    /// The rules that this object maintains on the server. Rules that are removed from the spec are revoked.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub held: Vec<String>,
     /// With geminga.io/dry-run: what would be done, in order.

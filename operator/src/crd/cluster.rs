@@ -1,4 +1,4 @@
-//! `GemingaCluster`: brokers, where etcd is, and what holds for every bookie pool of the cluster.
+//! `GemingaCluster`: the brokers, the etcd connection, and the settings that all bookie pools of the cluster share.
 
 use std::collections::BTreeMap;
 
@@ -20,15 +20,15 @@ use super::{
     status = "GemingaClusterStatus",
     shortname = "gc",
     category = "geminga",
-    doc = "A Geminga cluster: its brokers, its metadata store and its defaults. BookiePools name it.",
+    doc = "A Geminga cluster: its brokers, its metadata store and its defaults. BookiePools refer to it by name.",
     derive = "PartialEq",
     scale(
         spec_replicas_path = ".spec.brokers.replicas",
         status_replicas_path = ".status.brokers.replicas",
         label_selector_path = ".status.brokers.selector"
     ),
-    printcolumn(name = "Brokers", type_ = "integer", json_path = ".status.brokers.ready", description = "Brokers that serve"),
-    printcolumn(name = "Bookies", type_ = "integer", json_path = ".status.bookies", description = "Bookies that are registered"),
+    printcolumn(name = "Brokers", type_ = "integer", json_path = ".status.brokers.ready", description = "Ready brokers"),
+    printcolumn(name = "Bookies", type_ = "integer", json_path = ".status.bookies", description = "Registered bookies"),
     printcolumn(name = "Image", type_ = "string", json_path = ".spec.image", priority = 1),
     validation = Rule::new("size(self.metadata.name) <= 40").message("a cluster's name has at most 40 characters")
 )]
@@ -37,7 +37,7 @@ pub struct GemingaClusterSpec {
     /// The image of brokers and bookies. A change replaces bookies one at a time, then brokers.
     #[schemars(length(min = 1, max = 1_024))]
     pub image: String,
-    /// When the image is pulled.
+    /// The image pull policy.
     #[serde(default)]
     pub image_pull_policy: PullPolicy,
     /// Secrets with the credentials of the image's registry.
@@ -49,7 +49,7 @@ pub struct GemingaClusterSpec {
     /// The brokers.
     #[serde(default)]
     pub brokers: BrokerSpec,
-    /// How ledgers are spread and copied.
+    /// Ledger replication: ensemble size, write quorum and ack quorum.
     #[serde(default)]
     pub ledgers: LedgerSpec,
     /// The brokers' listeners, by protocol.
@@ -71,18 +71,18 @@ pub struct GemingaClusterSpec {
     /// Backups of the metadata store; absent: every 5 minutes to the object storage of `tiering`, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupSpec>,
-    /// Policies of the cluster's level: what holds where no tenant, namespace or topic says otherwise.
+    /// Cluster-level policies, which apply unless a tenant, namespace or topic overrides them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policies: Option<PolicySpec>,
-    /// TLS on every link; absent: plain text.
+    /// TLS on every connection; absent: plaintext.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<TlsSpec>,
-    /// Who is let in; absent: everybody may do everything.
+    /// Authentication and authorization; absent: everybody may do everything.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auth: Option<AuthSpec>,
 }
 
-/// Where etcd is.
+/// The connection to etcd.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -99,7 +99,7 @@ pub struct EtcdSpec {
     /// Secret with username and password for etcd.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials_secret: Option<String>,
-    /// Secret with ca.crt, and tls.crt and tls.key where etcd asks for a certificate. Makes the connection TLS.
+    /// Secret with ca.crt, and with tls.crt and tls.key if etcd requires a client certificate. Turns on TLS to etcd.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls_secret: Option<String>,
 }
@@ -108,21 +108,21 @@ pub struct EtcdSpec {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BrokerSpec {
-    /// How many. They keep nothing: any number may be added or taken away.
+    /// The number of brokers. They are stateless, so any number may be added or removed.
     #[serde(default = "one")]
     #[schemars(range(min = 0, max = 1_000))]
     pub replicas: i32,
-    /// Requests and limits of each.
+    /// Resource requests and limits of each broker.
     #[serde(default)]
     pub resources: Resources,
     /// Whether missing topics are created on first use where their namespace allows it.
     #[serde(default)]
     pub auto_create_topics: bool,
-    /// Time after SIGTERM to hand topics over and to finish what was accepted.
+    /// Graceful shutdown timeout: time after SIGTERM to hand topics to other brokers and finish accepted requests.
     #[serde(default = "half_a_minute")]
     #[schemars(range(min = 1_000, max = 3_600_000))]
     pub drain_grace_ms: i64,
-    /// Names under which browsers reach them, such as an ingress's: pages of other sites are refused by them.
+    /// Host names under which browsers may reach the brokers, such as an ingress's. Requests from pages of other sites are refused.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub http_hosts: Vec<String>,
     /// Labels of nodes that brokers may run on.
@@ -151,7 +151,7 @@ fn half_a_minute() -> i64 {
     30_000
 }
 
-/// How new ledgers are spread and copied. A change holds for ledgers that are begun after it.
+/// The replication of new ledgers. A change applies to ledgers that are created after it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -159,15 +159,15 @@ fn half_a_minute() -> i64 {
         .message("ensemble >= writeQuorum >= ackQuorum must hold")
 )]
 pub struct LedgerSpec {
-    /// Bookies that a ledger is spread over.
+    /// Ensemble size: the number of bookies that a ledger is striped over.
     #[serde(default = "three")]
     #[schemars(range(min = 2, max = 100))]
     pub ensemble: i32,
-    /// Copies of each entry.
+    /// Write quorum (replication factor): the number of copies of each entry.
     #[serde(default = "three")]
     #[schemars(range(min = 2, max = 100))]
     pub write_quorum: i32,
-    /// Synced copies before a receipt.
+    /// Ack quorum: the number of copies that must be synced to disk before the producer gets a receipt.
     #[serde(default = "two")]
     #[schemars(range(min = 2, max = 100))]
     pub ack_quorum: i32,
@@ -187,7 +187,7 @@ fn two() -> i32 {
     2
 }
 
-/// How clients reach the brokers.
+/// The Service type through which clients reach the brokers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum ServiceType {
     /// Inside the Kubernetes cluster.
@@ -231,7 +231,7 @@ pub struct BackupSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^(s3|gs|az)://\S+$"), length(max = 1_024))]
     pub url: Option<String>,
-    /// Time between two; 0: there are none.
+    /// The interval between backups; 0: no backups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 86_400_000))]
     pub interval_ms: Option<i64>,
@@ -240,7 +240,7 @@ pub struct BackupSpec {
     pub credentials_secret: Option<String>,
 }
 
-/// What is known of a cluster.
+/// The observed state of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GemingaClusterStatus {
@@ -253,16 +253,16 @@ pub struct GemingaClusterStatus {
     /// The brokers.
     #[serde(default)]
     pub brokers: BrokerStatus,
-    /// Bookies that are registered, of all pools.
+    /// The number of registered bookies in all pools.
     #[serde(default)]
     pub bookies: i32,
-    /// Ledgers that lack copies.
+    /// The number of under-replicated ledgers.
     #[serde(default)]
     pub under_replicated_ledgers: i64,
     /// Every broker has its certificate: clients can use https.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tls_throughout: bool,
-    /// Policies of the cluster's level that this object has set.
+    /// The cluster-level policies that this object has set.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "set"))]
     pub managed_policies: Vec<String>,
@@ -275,17 +275,17 @@ pub struct GemingaClusterStatus {
     pub conditions: Vec<Condition>,
 }
 
-/// What is known of the brokers.
+/// The observed state of the brokers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BrokerStatus {
-    /// Pods there are.
+    /// The number of pods.
     #[serde(default)]
     pub replicas: i32,
-    /// Pods that serve.
+    /// The number of ready pods.
     #[serde(default)]
     pub ready: i32,
-    /// Pods of the present template.
+    /// The number of pods with the current template.
     #[serde(default)]
     pub updated: i32,
     /// Labels that select the pods.

@@ -6,76 +6,76 @@ use geminga_runtime::clock::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What a condition is about.
+/// The type of a condition.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 pub enum ConditionType {
-    /// It is as the spec says, and works.
+    /// The resource matches its spec, and works.
     Ready,
-    /// The operator is working on it, or waits for something that should come by itself.
+    /// The operator is working on the resource, or is waiting for something that needs no intervention.
     Reconciling,
-    /// It does not go on without somebody's help.
+    /// The resource makes no progress without intervention.
     Stalled,
 }
 
-/// Whether it holds.
+/// Whether the condition holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum ConditionStatus {
-    /// It does.
+    /// The condition holds.
     True,
-    /// It does not.
+    /// The condition does not hold.
     False,
-    /// Nobody knows now.
+    /// The state is currently unknown.
     Unknown,
 }
 
-/// Why a condition is as it is. The same words are the reasons of Events.
+/// The reason for a condition's status. Events use the same reasons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Reason {
-    /// Everything is as the spec says.
+    /// Everything matches the spec.
     AsSpecified,
     /// The object carries geminga.io/paused: nothing is done.
     Paused,
-    /// The object carries geminga.io/dry-run: what would be done stands in status.plan.
+    /// The object carries geminga.io/dry-run: the planned steps are in status.plan.
     DryRun,
     /// The spec cannot be carried out; the message names the field.
     InvalidSpec,
     /// The cluster or connection that the spec names does not exist.
     ClusterNotFound,
-    /// The server does not answer; it is asked again.
+    /// The server does not answer; the operator retries.
     ServerUnreachable,
     /// The server refused a change; the message has its reason.
     ServerRefused,
-    /// The Kubernetes API refused a change; the message has its words.
+    /// The Kubernetes API refused a change; the message has its error.
     ApiRefused,
-    /// The server behind the address is of another cluster than before: nothing is concluded from it.
+    /// The server at this address belongs to a different cluster than before, so its answers are ignored.
     ClusterChanged,
-    /// The tenant, namespace or topic that it belongs to is not there yet.
+    /// The parent tenant, namespace or topic does not exist yet.
     ParentNotFound,
     /// It exists on the server with other parameters, which cannot be changed.
     Conflict,
-    /// Something inside it keeps it from being deleted.
+    /// It cannot be deleted because it is not empty.
     NotEmpty,
     /// Objects are being created or corrected.
     Applying,
     /// Pods are starting.
     Starting,
-    /// A pod cannot start, crashes, or does not go; the message names it, and why.
+    /// A pod cannot start, crashes, or does not terminate; the message names the pod and the cause.
     PodFailing,
-    /// Pods are replaced, one at a time.
+    /// Pods are being replaced, one at a time.
     Rolling,
-    /// The next pod waits until every copy is whole and every bookie is there.
+    /// The rolling update waits until all ledgers are fully replicated and every bookie is available.
     RollBlocked,
     /// Brokers keep their image until every bookie runs the new one.
     WaitingForBookies,
     /// A bookie's ledgers are being moved away.
     Draining,
-    /// A drain does not go on; the message names what stands in its way.
+    /// A drain is blocked; the message names the cause.
     DrainBlocked,
     /// Volumes are growing.
     GrowingVolumes,
-    /// The spec asks for smaller volumes than there are: volumes never shrink.
+    /// The spec asks for smaller volumes than the existing ones, but volumes never shrink.
     VolumesNeverShrink,
     /// The topic has grown beyond the segments of the spec, and never shrinks.
     SegmentsNeverShrink,
@@ -84,7 +84,8 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// Whether it is told as a warning though the object is not stalled: it may pass by itself, and often does not.
+    /// Whether this reason is reported as a warning although the object is not stalled. It may resolve by itself, but often does
+    /// not.
     pub(crate) fn warns(self) -> bool {
         matches!(self, Self::PodFailing | Self::DrainBlocked)
     }
@@ -94,24 +95,24 @@ impl Reason {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Condition {
-    /// What it is about.
+    /// The type of the condition.
     #[serde(rename = "type")]
     pub type_: ConditionType,
-    /// Whether it holds.
+    /// Whether the condition holds.
     pub status: ConditionStatus,
-    /// The generation of the spec that this is about.
+    /// The generation of the spec that this condition describes.
     pub observed_generation: i64,
     /// When the status of this condition last changed.
     #[schemars(extend("format" = "date-time"))]
     pub last_transition_time: String,
-    /// Why, in one word.
+    /// The reason, as one word.
     pub reason: Reason,
-    /// Why, in a sentence.
+    /// The reason, as a sentence.
     pub message: String,
 }
 
 impl Condition {
-    /// How long its status has held.
+    /// The time since the condition's status last changed.
     pub(crate) fn lasted(&self, now: Timestamp) -> Duration {
         let since = self.last_transition_time.parse::<jiff::Timestamp>();
         let since = since.map_or(now, |since| {
@@ -121,7 +122,7 @@ impl Condition {
     }
 }
 
-/// What a plan says about its object, before it becomes conditions.
+/// A plan's assessment of its object, from which the conditions are derived.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StatusReport {
     /// Whether it is as the spec says, and works.

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Condition;
 
-/// How to reach a cluster outside Kubernetes, or of another operator.
+/// The connection to a cluster that runs outside Kubernetes, or under another operator.
 #[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[kube(
     group = "geminga.io",
@@ -16,7 +16,7 @@ use super::Condition;
     status = "GemingaConnectionStatus",
     shortname = "gconn",
     category = "geminga",
-    doc = "A Geminga cluster that this operator does not run: Tenants, TopicNamespaces, Topics, Subscriptions, Grants and Principals can name it.",
+    doc = "A Geminga cluster that this operator does not run. Tenants, TopicNamespaces, Topics, Subscriptions, Grants and Principals can refer to it.",
     derive = "PartialEq",
     printcolumn(name = "Cluster", type_ = "string", json_path = ".status.clusterId")
 )]
@@ -26,21 +26,21 @@ use super::Condition;
 )]
 #[serde(rename_all = "camelCase")]
 pub struct GemingaConnectionSpec {
-    /// Addresses of brokers, such as http://geminga.example:8650; any of them will do.
+    /// Addresses of brokers, such as http://geminga.example:8650; any one of them is enough.
     #[schemars(length(min = 1, max = 16), inner(regex(pattern = r"^https?://[^\s,]+$")))]
     pub servers: Vec<String>,
     /// ConfigMap with ca.crt, for addresses with https; absent: the CAs of the operator's image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253), regex(pattern = r"^[a-z0-9][-.a-z0-9]*$"))]
     pub ca_config_map: Option<String>,
-    /// The service account of this namespace as which the operator acts there, with the audience geminga; absent: anonymous.
-    /// It must be in connectionAccounts of the operator's chart.
+    /// The service account in this namespace whose token, with the audience geminga, the operator presents to that cluster; absent:
+    /// anonymous. It must be listed in connectionAccounts of the operator's chart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253), regex(pattern = r"^[a-z0-9][-.a-z0-9]*$"))]
     pub service_account: Option<String>,
 }
 
-/// What is known of a connection.
+/// The observed state of a connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GemingaConnectionStatus {

@@ -1,7 +1,7 @@
 //! The custom resources of `geminga.io/v1alpha1`. `cargo crds` writes their definitions into the operator's chart.
 //!
-//! A field stands here only if something acts on it. Defaults are in the schema, so that `kubectl get -o yaml` shows what
-//! holds. Numbers carry their unit at the end of their name.
+//! A field exists only if something acts on it. Defaults are in the schema, so that `kubectl get -o yaml` shows the effective
+//! values. The name of a numeric field ends with its unit.
 
 #![allow(unreachable_pub, reason = "the schema derive repeats each struct where nobody reaches it")]
 #![allow(clippy::duplicated_attributes, reason = "printer columns share their types")]

@@ -33,17 +33,17 @@ pub struct TopicNamespaceSpec {
     #[schemars(length(min = 1, max = 200), regex(pattern = r"^[A-Za-z0-9._~-]+$"))]
     #[x_kube(validation = Rule::new("self == oldSelf").message("it cannot move to another tenant"))]
     pub tenant: String,
-    /// Its name on the server; absent: that of this object. It cannot be changed.
+    /// Its name on the server; absent: this object's name. It cannot be changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 200), regex(pattern = r"^[A-Za-z0-9._~-]+$"))]
     pub name: Option<String>,
-    /// Whether a missing topic is created on first use; absent: as the cluster does. It cannot be changed.
+    /// Whether a missing topic is created on first use; absent: the cluster's setting. It cannot be changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_create_topics: Option<bool>,
-    /// Policies of the namespace's level.
+    /// Namespace-level policies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policies: Option<PolicySpec>,
-    /// What the deletion of this object does on the server. A namespace that is not empty is never deleted.
+    /// The effect on the server of deleting this object. A namespace that is not empty is never deleted.
     #[serde(default)]
     pub deletion_policy: DeletionPolicy,
 }

@@ -1,4 +1,4 @@
-//! Policies: the fields of the contract's table under their camel-case names, with its bounds.
+//! Policies: the fields of the API's policy table, with camel-case names and the same bounds.
 
 use std::collections::BTreeMap;
 
@@ -11,19 +11,19 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// What happens when more waits for the slowest subscription than the backlog quota allows.
+/// The action taken when the slowest subscription's backlog exceeds the backlog quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum BacklogActionSpec {
     /// Batches are refused.
     Reject,
-    /// Batches are answered late: when there is room again, or after ten seconds with a refusal.
+    /// Batches are held until the backlog is within its quota again, and refused after ten seconds.
     Hold,
     /// The slowest subscriptions lose the oldest messages.
     EvictOldest,
 }
 
-/// Retention, offload, quotas and rates. A field that is absent is taken from the level above: topic, namespace, tenant,
-/// cluster, built in.
+/// Retention, offload, quotas and rate limits. An absent field is inherited from the level above: topic, namespace, tenant,
+/// cluster, built-in default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PolicySpec {
@@ -31,11 +31,11 @@ pub struct PolicySpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 316_224_000_000_i64))]
     pub offload_after_ms: Option<i64>,
-    /// Closed ledgers are offloaded, oldest first, while more bytes than this lie on bookies.
+    /// Closed ledgers are offloaded, oldest first, while bookies hold more than this many bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 1_152_921_504_606_846_976_i64))]
     pub offload_above_bytes: Option<i64>,
-    /// Time from an upload to the deletion of the ledger on bookies.
+    /// The delay between offloading a ledger and deleting it from the bookies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 316_224_000_000_i64))]
     pub delete_lag_ms: Option<i64>,
@@ -43,7 +43,7 @@ pub struct PolicySpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 316_224_000_000_i64))]
     pub retention_ms: Option<i64>,
-    /// Messages that every subscription has settled are kept up to so many bytes.
+    /// Messages that every subscription has settled are kept up to this many bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 1_152_921_504_606_846_976_i64))]
     pub retention_bytes: Option<i64>,
@@ -51,50 +51,50 @@ pub struct PolicySpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 316_224_000_000_i64))]
     pub ttl_ms: Option<i64>,
-    /// What may wait for the slowest subscription of a segment, in bytes.
+    /// The maximum backlog of a segment's slowest subscription, in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 1_152_921_504_606_846_976_i64))]
     pub backlog_quota_bytes: Option<i64>,
-    /// What may wait for the slowest subscription of a segment, by the age of the oldest message.
+    /// The maximum backlog of a segment's slowest subscription, as the age of its oldest message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 316_224_000_000_i64))]
     pub backlog_quota_ms: Option<i64>,
-    /// What happens when a backlog quota is used up.
+    /// The action taken when a backlog quota is exceeded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backlog_action: Option<BacklogActionSpec>,
-    /// Messages a second that may be published to a topic; 0: none.
+    /// A topic's publish rate limit, in messages per second; 0 blocks publishing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 1_000_000_000_000_i64))]
     pub publish_messages_per_s: Option<i64>,
-    /// Payload bytes a second that may be published to a topic; 0: none.
+    /// A topic's publish rate limit, in payload bytes per second; 0 blocks publishing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 1_152_921_504_606_846_976_i64))]
     pub publish_bytes_per_s: Option<i64>,
-    /// Messages a second that each subscription of a topic gets; 0: none.
+    /// Each subscription's delivery rate limit, in messages per second; 0 blocks delivery.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 1_000_000_000_000_i64))]
     pub deliver_messages_per_s: Option<i64>,
-    /// Payload bytes a second that each subscription of a topic gets; 0: none.
+    /// Each subscription's delivery rate limit, in payload bytes per second; 0 blocks delivery.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 1_152_921_504_606_846_976_i64))]
     pub deliver_bytes_per_s: Option<i64>,
-    /// Producers of a segment at a time.
+    /// Maximum concurrent producers per segment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 1_000_000_000_000_i64))]
     pub producers_max: Option<i64>,
-    /// Consumers of a subscription on a segment at a time.
+    /// Maximum concurrent consumers of a subscription per segment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 1_000_000_000_000_i64))]
     pub consumers_max: Option<i64>,
-    /// Subscriptions of a topic.
+    /// Maximum subscriptions per topic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 1_000_000_000_000_i64))]
     pub subscriptions_max: Option<i64>,
-    /// Topics of each namespace; not a policy of a topic.
+    /// Maximum topics per namespace; cannot be set on a topic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 1_000_000_000_000_i64))]
     pub topics_max: Option<i64>,
-    /// A segment is compacted when so many bytes were published behind its horizon.
+    /// A segment is compacted when this many bytes were published after its compaction horizon.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 1_152_921_504_606_846_976_i64))]
     pub compact_after_bytes: Option<i64>,
@@ -137,7 +137,7 @@ fn snake_case(name: &str) -> String {
     snake
 }
 
-/// What a level has set for itself.
+/// The policies that a level sets itself.
 pub(crate) fn own_values(policies: &Policies) -> PolicyValues {
     FIELDS
         .iter()

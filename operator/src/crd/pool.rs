@@ -1,4 +1,4 @@
-//! `BookiePool`: bookies of one kind with volumes of their own.
+//! `BookiePool`: identically configured bookies, each with its own volume.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use super::{Condition, Resources};
     status = "BookiePoolStatus",
     shortname = "bp",
     category = "geminga",
-    doc = "Bookies of one kind of a GemingaCluster, with a volume each. Fewer replicas drain bookies before their volumes go.",
+    doc = "A pool of identically configured bookies of a GemingaCluster, each with its own volume. Scaling down drains bookies before their volumes are deleted.",
     derive = "PartialEq",
     scale(
         spec_replicas_path = ".spec.replicas",
@@ -26,8 +26,8 @@ use super::{Condition, Resources};
         label_selector_path = ".status.selector"
     ),
     printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.cluster"),
-    printcolumn(name = "Desired", type_ = "integer", json_path = ".spec.replicas", description = "Bookies asked for"),
-    printcolumn(name = "Bookies", type_ = "integer", json_path = ".status.ready", description = "Bookies that serve"),
+    printcolumn(name = "Desired", type_ = "integer", json_path = ".spec.replicas", description = "Desired bookies"),
+    printcolumn(name = "Bookies", type_ = "integer", json_path = ".status.ready", description = "Ready bookies"),
     printcolumn(name = "Zone", type_ = "string", json_path = ".spec.zone", priority = 1),
     validation = Rule::new("size(self.metadata.name) <= 40").message("a pool's name has at most 40 characters")
 )]
@@ -37,18 +37,18 @@ pub struct BookiePoolSpec {
     #[schemars(length(min = 1, max = 253))]
     #[x_kube(validation = Rule::new("self == oldSelf").message("a pool cannot move to another cluster"))]
     pub cluster: String,
-    /// How many. Fewer: the bookies with the highest ordinals are drained, one at a time, and go when it is proven that no
-    /// ledger names them; more again before that takes a drain back.
+    /// The number of bookies. Lowering it drains the bookies with the highest ordinals, one at a time, and removes each once no
+    /// ledger references it. Raising it again before that cancels the drain.
     #[serde(default = "three")]
     #[schemars(range(min = 0, max = 1_000))]
     pub replicas: i32,
-    /// Failure domain of these bookies: copies are spread over zones first. Empty: none is known.
+    /// The failure domain of these bookies. Copies are spread over zones first. Empty: unknown.
     #[serde(default)]
     #[schemars(length(max = 200), regex(pattern = r"^[A-Za-z0-9._~-]*$"))]
     pub zone: String,
-    /// The volume of each.
+    /// The volume of each bookie.
     pub storage: StorageSpec,
-    /// Requests and limits of each.
+    /// Resource requests and limits of each bookie.
     #[serde(default)]
     pub resources: Resources,
     /// Labels of nodes that bookies may run on.
@@ -81,20 +81,20 @@ pub struct StorageSpec {
     pub storage_class: Option<String>,
 }
 
-/// What is known of a pool.
+/// The observed state of a pool.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BookiePoolStatus {
     /// The generation of the spec that this status is about.
     #[serde(default)]
     pub observed_generation: i64,
-    /// Bookies there are, those being drained among them.
+    /// The number of bookies, including those being drained.
     #[serde(default)]
     pub replicas: i32,
     /// Bookies whose pod is ready.
     #[serde(default)]
     pub ready: i32,
-    /// Bookies of the present template.
+    /// The number of bookies with the current template.
     #[serde(default)]
     pub updated: i32,
     /// The image that every bookie of the pool runs; empty while they differ, or one is missing or not ready.
@@ -103,10 +103,10 @@ pub struct BookiePoolStatus {
     /// Labels that select the pods.
     #[serde(default)]
     pub selector: String,
-    /// The cluster that these bookies joined. A server of another one proves nothing.
+    /// The cluster that these bookies joined. Answers from any other cluster never confirm a drain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
-    /// Bookies that the operator drains, from before the server is asked until their volumes are gone.
+    /// The bookies that the operator is draining. Each is listed from before the drain is requested until its volume is deleted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["bookie"]))]
     pub drains: Vec<DrainNote>,
@@ -125,16 +125,17 @@ pub struct BookiePoolStatus {
 pub struct DrainNote {
     /// The bookie's id: the name of its pod.
     pub bookie: String,
-    /// It is proven that no ledger names it. From here on there is no way back: the pod goes, then its volume.
+    /// The drain has confirmed that no ledger references the bookie. It can no longer be cancelled: the pod is deleted, then its
+    /// volume.
     #[serde(default)]
     pub proven: bool,
     /// Bytes that are still to be moved, as last seen.
     #[serde(default)]
     pub bytes_left: i64,
-    /// Ledgers that still name it, as last seen.
+    /// Ledgers that still reference the bookie, as last seen.
     #[serde(default)]
     pub ledgers_left: i64,
-    /// What keeps it, as the server says; empty: nothing does.
+    /// The reason why the drain is blocked, as the server reports it; empty: not blocked.
     #[serde(default)]
     pub blocked: String,
 }

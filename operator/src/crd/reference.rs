@@ -1,4 +1,4 @@
-//! What several resources share.
+//! Types that several resources share.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ pub enum ClusterKind {
     GemingaConnection,
 }
 
-/// The cluster that something belongs to.
+/// The cluster that a resource belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterRef {
@@ -30,13 +30,13 @@ pub struct ClusterRef {
     pub name: String,
 }
 
-/// What the deletion of an object does on the server.
+/// The effect on the server of deleting an object.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum DeletionPolicy {
-    /// Nothing: what the object described stays, with its data.
+    /// The resource stays on the server, with its data.
     #[default]
     Retain,
-    /// What the object described is deleted, with its data.
+    /// The resource is deleted from the server, with its data.
     Delete,
 }
 
@@ -56,15 +56,15 @@ pub enum PullPolicy {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Resources {
-    /// What the scheduler sets aside, such as cpu: 500m, memory: 1Gi.
+    /// The resources that the scheduler reserves, such as cpu: 500m, memory: 1Gi.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub requests: BTreeMap<String, String>,
-    /// What the container may use at most.
+    /// The maximum resources that the container may use.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub limits: BTreeMap<String, String>,
 }
 
-/// What is known of an object on the server.
+/// The observed state of a resource on the server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ResourceStatus {
@@ -74,7 +74,7 @@ pub struct ResourceStatus {
     /// Its full name on the server.
     #[serde(default)]
     pub server_name: String,
-    /// Policies that this object has set: those of them that leave the spec are un-set.
+    /// The policies that this object has set. A policy that is removed from the spec is unset on the server.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "set"))]
     pub managed_policies: Vec<String>,

@@ -1,4 +1,4 @@
-//! What a `GemingaCluster` says of TLS, and of who is let in.
+//! The TLS and authentication settings of a `GemingaCluster`.
 
 use std::collections::BTreeMap;
 
@@ -8,20 +8,20 @@ use serde::{Deserialize, Serialize};
 
 /// The audience of service-account tokens where a cluster names none, and of all that go through a connection.
 pub const AUDIENCE: &str = "geminga";
-/// The service account, in a cluster's own namespace, as which the operator acts there. Whoever chooses a cluster's image sees
-/// its tokens, so it must count in no other namespace, and have no rights in Kubernetes.
+/// The service account, in a cluster's own namespace, that the operator uses for that cluster. Anyone who chooses the cluster's
+/// image can see its tokens, so it must be valid in no other namespace, and have no permissions in Kubernetes.
 pub const CLUSTER_ACCOUNT: &str = "geminga-cluster-admin";
 /// The key of CA certificates in Secrets and ConfigMaps.
 pub const CA_KEY: &str = "ca.crt";
 
-/// Certificates. Renewed ones are taken up without a restart.
+/// TLS certificates. Renewed certificates are loaded without a restart.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TlsSpec {
-    /// Between brokers and bookies: prefer (plain text is taken too) or require. A cluster that runs goes through prefer.
+    /// TLS between brokers and bookies: prefer (plaintext is also accepted) or require. Switch a running cluster to prefer first.
     #[serde(default)]
     pub internal: TlsMode,
-    /// The same for clients and metrics.
+    /// TLS for clients and metrics: prefer or require.
     #[serde(default)]
     pub clients: TlsMode,
     /// Secret with tls.crt and tls.key, for geminga://NAME.NAMESPACE/broker and NAME-broker.NAMESPACE.svc.
@@ -30,10 +30,10 @@ pub struct TlsSpec {
     /// Secret with tls.crt and tls.key, for geminga://NAME.NAMESPACE/bookie.
     #[schemars(length(min = 1, max = 253))]
     pub bookie_secret: String,
-    /// ConfigMap with ca.crt: the CAs that members and the operator trust.
+    /// ConfigMap with ca.crt: the CAs that brokers, bookies and the operator trust.
     #[schemars(length(min = 1, max = 253), regex(pattern = r"^[a-z0-9][-.a-z0-9]*$"))]
     pub ca_config_map: String,
-    /// Secret with ca.crt, by which clients are known as cert:NAME.
+    /// Secret with ca.crt, for mTLS authentication of clients as cert:NAME.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_ca_secret: Option<String>,
     /// Secret with tls.crt and tls.key from any CA, for clients that connect to its DNS names.
@@ -41,25 +41,25 @@ pub struct TlsSpec {
     pub public_secret: Option<String>,
 }
 
-/// Whether plain text is taken beside TLS.
+/// Whether plaintext is accepted in addition to TLS.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum TlsMode {
-    /// It is.
+    /// Plaintext is accepted.
     Prefer,
-    /// It is not.
+    /// Plaintext is refused.
     #[default]
     Require,
 }
 
-/// Who is let in. Service accounts of this Kubernetes are known as k8s:NAMESPACE:ACCOUNT.
+/// Authentication and authorization. Service accounts of this Kubernetes cluster authenticate as k8s:NAMESPACE:ACCOUNT.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AuthSpec {
-    /// open, observe (lets pass, and names what would be refused) or "on", which YAML needs in quotes.
+    /// open, observe (allows everything, and logs what would be denied) or "on", which needs quotes in YAML.
     #[serde(default)]
     pub mode: AuthMode,
-    /// Principals that are admin whatever is stored, beside the operator.
+    /// Superusers: principals that are admins regardless of stored grants, in addition to the operator.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64), inner(regex(pattern = r"^(user|k8s|oidc|group|cert):[^\s,]+$")))]
     pub admins: Vec<String>,
@@ -67,11 +67,11 @@ pub struct AuthSpec {
     #[serde(default = "audience")]
     #[schemars(length(max = 253), regex(pattern = r"^[^\s,]+$"))]
     pub audience: String,
-    /// OIDC issuers whose tokens count.
+    /// OIDC issuers whose tokens are accepted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub issuers: Vec<IssuerSpec>,
-    /// Weights of tenants when they compete, 1 to 16; others have 1.
+    /// Fair-share weights of tenants, 1 to 16; other tenants have 1.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("additionalProperties" = {"type": "integer", "minimum": 1, "maximum": 16}))]
     pub weights: BTreeMap<String, i32>,
@@ -81,15 +81,15 @@ fn audience() -> String {
     AUDIENCE.to_owned()
 }
 
-/// What happens to a request that no grant allows.
+/// The handling of a request that no grant allows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum AuthMode {
-    /// It passes.
+    /// The request is allowed.
     Open,
-    /// It passes, and is counted and named.
+    /// The request is allowed, but counted and logged.
     Observe,
-    /// It is refused.
+    /// The request is denied.
     #[default]
     On,
 }
@@ -101,7 +101,7 @@ pub struct IssuerSpec {
     /// ISSUER in oidc:ISSUER:SUBJECT and group:ISSUER:NAME.
     #[schemars(regex(pattern = r"^[A-Za-z0-9._~-]+$"))]
     pub name: String,
-    /// As its tokens name it.
+    /// The issuer URL, as it appears in its tokens.
     #[schemars(regex(pattern = r"^https://[^\s,]+$"))]
     pub url: String,
     /// The audience of its tokens; absent: that of the cluster.
@@ -119,7 +119,7 @@ pub struct IssuerSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^[^\s,]+$"))]
     pub groups_claim: Option<String>,
-    /// The public client under which the console logs people in at this issuer.
+    /// The public client id with which the console logs users in at this issuer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^[^\s,]+$"))]
     pub client_id: Option<String>,

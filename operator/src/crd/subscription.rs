@@ -6,26 +6,26 @@ use serde::{Deserialize, Serialize};
 
 use super::{ClusterRef, DeletionPolicy, ResourceStatus};
 
-/// Who gets a message.
+/// The subscription type, which decides how consumers share messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum SubscriptionKind {
-    /// One consumer a segment, in order; a second one is refused.
+    /// One consumer per segment, in order; a second consumer is refused.
     #[default]
     Exclusive,
-    /// One active consumer a segment, in order; the others stand by.
+    /// One active consumer per segment, in order; the others stand by.
     Failover,
-    /// Any consumer with credit; no order.
+    /// Each message goes to any consumer with credit, without ordering.
     Shared,
-    /// As Shared, but each key in order.
+    /// Like Shared, but ordered per key.
     KeyShared,
 }
 
-/// Where a new subscription begins.
+/// The start position of a new subscription.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum StartAt {
-    /// At the oldest message that is kept.
+    /// At the oldest retained message.
     Earliest,
-    /// Behind the newest message.
+    /// After the newest message.
     #[default]
     Latest,
 }
@@ -61,42 +61,42 @@ pub struct SubscriptionSpec {
     )]
     #[x_kube(validation = Rule::new("self == oldSelf").message("it cannot move to another topic"))]
     pub topic: String,
-    /// Its name on the server; absent: that of this object. It cannot be changed.
+    /// Its name on the server; absent: this object's name. It cannot be changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 200), regex(pattern = r"^[A-Za-z0-9._~-]+$"))]
     pub name: Option<String>,
-    /// Who gets a message. It cannot be changed.
+    /// The subscription type, which decides how consumers share messages. It cannot be changed.
     #[serde(default, rename = "type")]
     #[x_kube(validation = Rule::new("self == oldSelf").message("the type of a subscription cannot be changed"))]
     pub type_: SubscriptionKind,
-    /// Where it begins when it is created. It cannot be changed.
+    /// The start position when the subscription is created. It cannot be changed.
     #[serde(default)]
-    #[x_kube(validation = Rule::new("self == oldSelf").message("a subscription begins once; move it by geminga sub seek"))]
+    #[x_kube(validation = Rule::new("self == oldSelf").message("the start position cannot be changed; move the subscription with geminga sub seek"))]
     pub start: StartAt,
-    /// Deliveries of a message before it goes to the dead-letter topic; 0: no limit.
+    /// Maximum deliveries of a message before it goes to the dead-letter topic; 0: no limit.
     #[serde(default)]
     #[schemars(range(min = 0, max = 1_000_000))]
     pub attempts_max: i32,
-    /// Pause before the second delivery, doubled for each further one; 0: none.
+    /// The delay before the second delivery, doubled for each further one; 0: none.
     #[serde(default)]
     #[schemars(range(min = 0, max = 604_800_000))]
     pub backoff_ms: i64,
-    /// The longest pause; 0: ten minutes.
+    /// The maximum delay between deliveries; 0: ten minutes.
     #[serde(default)]
     #[schemars(range(min = 0, max = 604_800_000))]
     pub backoff_max_ms: i64,
-    /// Where messages go that used up their attempts, tenant/namespace/topic; absent: the topic's own, SUBSCRIPTION~dlq.
+    /// The dead-letter topic for messages that have no attempts left, as tenant/namespace/topic; absent: TOPIC~SUBSCRIPTION~dlq.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         length(max = 602),
         regex(pattern = r"^[A-Za-z0-9._~-]+/[A-Za-z0-9._~-]+/[A-Za-z0-9._~-]+$")
     )]
     pub dead_letter_topic: Option<String>,
-    /// How long a delivered message belongs to its consumer unless it is extended; 0: five minutes.
+    /// The ack timeout: the time that a consumer holds a delivered message unless it extends the lease; 0: five minutes.
     #[serde(default)]
     #[schemars(range(min = 0, max = 604_800_000))]
     pub lease_ms: i64,
-    /// What the deletion of this object does on the server. Retain keeps the subscription with what it has not settled.
+    /// The effect on the server of deleting this object. Retain keeps the subscription with its backlog.
     #[serde(default)]
     pub deletion_policy: DeletionPolicy,
 }

@@ -27,14 +27,14 @@ pub struct TenantSpec {
     /// The cluster it belongs to. It cannot be changed.
     #[x_kube(validation = Rule::new("self == oldSelf").message("it cannot move to another cluster"))]
     pub cluster_ref: ClusterRef,
-    /// Its name on the server; absent: that of this object. It cannot be changed.
+    /// Its name on the server; absent: this object's name. It cannot be changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 200), regex(pattern = r"^[A-Za-z0-9._~-]+$"))]
     pub name: Option<String>,
-    /// Policies of the tenant's level.
+    /// Tenant-level policies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policies: Option<PolicySpec>,
-    /// What the deletion of this object does on the server. A tenant that is not empty is never deleted.
+    /// The effect on the server of deleting this object. A tenant that is not empty is never deleted.
     #[serde(default)]
     pub deletion_policy: DeletionPolicy,
 }

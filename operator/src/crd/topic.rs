@@ -16,7 +16,7 @@ use super::{ClusterRef, DeletionPolicy, PolicySpec, ResourceStatus};
     status = "ResourceStatus",
     shortname = "gtopic",
     category = "geminga",
-    doc = "A topic of a Geminga cluster. One that exists is adopted; one that is removed behind this object's back is created again.",
+    doc = "A topic of a Geminga cluster. An existing topic is adopted; a topic that is deleted directly on the server is recreated.",
     derive = "PartialEq",
     printcolumn(name = "Topic", type_ = "string", json_path = ".status.serverName"),
     printcolumn(name = "Segments", type_ = "integer", json_path = ".spec.segments")
@@ -38,35 +38,36 @@ pub struct TopicSpec {
     )]
     #[x_kube(validation = Rule::new("self == oldSelf").message("it cannot move to another namespace"))]
     pub namespace: String,
-    /// Its name on the server; absent: that of this object. It cannot be changed.
+    /// Its name on the server; absent: this object's name. It cannot be changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 200), regex(pattern = r"^[A-Za-z0-9._~-]+$"))]
     pub name: Option<String>,
-    /// Segments of a topic that is created; absent: one, and a topic that exists is adopted with as many as it has. With partitioner
-    /// Kafka it may rise: keys move then, and their order does not hold across the change.
+    /// The number of segments (partitions); absent: one for a new topic, and an existing topic keeps its own. With partitioner
+    /// Kafka it may be raised: keys then move, and their order does not hold across the change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 4000))]
     pub segments: Option<i32>,
-    /// How a key finds its segment; absent: Ranges, and a topic that exists is adopted with its own. It cannot be changed.
+    /// The mapping from keys to segments; absent: Ranges for a new topic, and an existing topic keeps its own. It cannot be
+    /// changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = Rule::new("self == oldSelf").message("the partitioner is chosen when the topic is created"))]
     pub partitioner: Option<Partitioner>,
-    /// Policies of the topic's level.
+    /// Topic-level policies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = Rule::new("!has(self.topicsMax)").message("topicsMax is a policy of namespaces, not of a topic"))]
     pub policies: Option<PolicySpec>,
-    /// What the deletion of this object does on the server. Retain keeps the topic with its messages and subscriptions.
+    /// The effect on the server of deleting this object. Retain keeps the topic with its messages and subscriptions.
     #[serde(default)]
     pub deletion_policy: DeletionPolicy,
 }
 
-/// How a key finds its segment.
+/// The mapping from keys to segments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Partitioner {
     /// By the segments' ranges of hashes.
     #[default]
     Ranges,
-    /// As Kafka's Java client does it. Such a topic can gain segments.
+    /// Like Kafka's Java client. Segments can be added to such a topic later.
     Kafka,
 }
 

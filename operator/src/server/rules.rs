@@ -1,4 +1,4 @@
-//! Rules of access as calls of the admin API.
+//! Applies access rules through the admin API.
 
 use geminga_client::{Admin, Error, Reason, Refused};
 use geminga_proto::{
@@ -45,7 +45,7 @@ pub(super) async fn set(admin: &Admin, rule: &Rule, present: bool) -> Result<(),
     }
 }
 
-/// A server in `observe` would let anybody's object plant a right, which holds once the mode is `on`.
+/// A server in `observe` mode would let anyone's object add a grant, which would take effect once the mode is `on`.
 async fn check_right(admin: &Admin, rule: &Rule) -> Result<(), Error> {
     let scope = match rule {
         Rule::Grant(grant) if !grant.principal.is_anonymous() => &grant.scope,

@@ -1,4 +1,4 @@
-//! Where a server is, how it is known, and as whom it is asked.
+//! A server's address, the CA that verifies it, and the account that the operator uses there.
 
 use std::time::Duration;
 
@@ -41,14 +41,14 @@ pub struct Account {
     pub namespace: String,
     /// Its name.
     pub name: String,
-    /// Whom its tokens are for.
+    /// The audience of its tokens.
     pub audience: String,
 }
 
 #[derive(Debug)]
 pub(super) struct Token {
     pub(super) text: Secret,
-    /// What is left of its life then outlasts any turn.
+    /// Early enough that the token's remaining lifetime outlasts any reconciliation.
     pub(super) renew_at: Instant,
 }
 
@@ -60,14 +60,16 @@ impl Account {
                 self.name
             ))
         };
-        let kubernetes = kubernetes.ok_or_else(|| none("there is no way to Kubernetes"))?;
+        let kubernetes = kubernetes.ok_or_else(|| none("there is no connection to Kubernetes"))?;
         let accounts: Api<ServiceAccount> = Api::namespaced(kubernetes.clone(), &self.namespace);
         let wish = json!({"spec": {"audiences": [self.audience], "expirationSeconds": TOKEN_LIFE.as_secs()}});
         let wish: TokenRequest = serde_json::from_value(wish).expect("these are its fields");
         let renew_at = Instant::now() + TOKEN_LIFE / 2;
         match accounts.create_token_request(&self.name, &PostParams::default(), &wish).await {
             Ok(answer) => Ok(Token {
-                text: Secret::new(answer.status.ok_or_else(|| none("the answer has none"))?.token),
+                text: Secret::new(
+                    answer.status.ok_or_else(|| none("the response contains no token"))?.token,
+                ),
                 renew_at,
             }),
             Err(kube::Error::Api(status))

@@ -1,4 +1,5 @@
-//! What `spec.tls` and `spec.auth` add to pods. Volumes are mounted whole: a file under `subPath` is never renewed.
+//! The volumes and settings that `spec.tls` and `spec.auth` add to pods. Volumes are mounted whole, because a file under `subPath`
+//! is never updated.
 
 use serde_json::{Value, json};
 

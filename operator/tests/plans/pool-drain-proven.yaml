@@ -10,4 +10,4 @@ expect:
   ready: "True"
   also: Reconciling
   reason: Draining
-  message: its pod goes, then its volume
+  message: its pod is deleted, then its volume

@@ -1,4 +1,4 @@
-fact: pods that Kubernetes does not make are told, and where to look
+fact: pods that Kubernetes does not create are reported, with a hint where to look
 kind: BookiePool
 before: {clusterId: c1}
 world: {running: 3, pods: {pool-bookie-2: null}}

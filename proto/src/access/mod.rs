@@ -1,4 +1,4 @@
-//! The words of permission: a grant gives a principal a role on a scope, and a role is a set of actions. Pure.
+//! The permission model: a grant gives a principal a role on a scope, and a role is a set of actions. Pure.
 
 mod principal;
 mod scope;
@@ -15,7 +15,7 @@ use crate::{
     names::{NameError, printable},
 };
 
-/// Stands before the grant with which the message of a refusal ends. SDKs read it there.
+/// Precedes the grant at the end of a refusal's message. SDKs parse the grant from there.
 pub const MISSING_GRANT: &str = "the grant that is missing: ";
 
 fn not_of(form: &'static str, text: &str) -> NameError {
@@ -37,7 +37,7 @@ macro_rules! words {
             }
 
             /// # Errors
-            /// [`NameError`] with the words that there are.
+            /// [`NameError`], which lists the valid names.
             pub fn parse(text: &str) -> Result<Self, NameError> {
                 let found = Self::ALL.iter().find(|one| one.as_str().eq_ignore_ascii_case(text));
                 found.copied().ok_or_else(|| not_of(concat!($first_word $(, " | ", $word)*), text))
@@ -53,7 +53,7 @@ macro_rules! words {
 }
 
 words! {
-    /// What a request does.
+    /// The action that a request performs.
     Action {
         Publish "publish",
         Consume "consume",
@@ -102,7 +102,7 @@ impl Role {
     }
 }
 
-/// Who has which role where.
+/// A principal's role on a scope.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Grant {
     pub principal: Principal,
@@ -175,7 +175,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn nobody_can_grant_what_he_has_not(own in scope(), given in scope(), used in scope()) {
+        fn a_principal_cannot_grant_more_than_it_has(own in scope(), given in scope(), used in scope()) {
             let grant = |role, scope: &Scope| Grant { principal: Principal::anonymous(), role, scope: scope.clone() };
             prop_assert_eq!(Scope::parse(&own.to_string()), Ok(own.clone()));
             for giver in Role::ALL.iter().map(|role| grant(*role, &own)).filter(|giver| giver.allows(Action::Grant, &given)) {

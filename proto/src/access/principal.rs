@@ -1,4 +1,4 @@
-//! Who calls. The prefix says who vouches for the name, so two issuers never mean the same one.
+//! The caller's identity. The prefix names the authority that authenticates it, so names from two issuers never collide.
 
 use std::{
     fmt::{self, Write},
@@ -20,7 +20,7 @@ const LOCAL_ADMIN: &str = "local:admin";
 pub struct Principal(Arc<str>);
 
 impl Principal {
-    /// Who shows no credential.
+    /// A caller without credentials.
     #[must_use]
     pub fn anonymous() -> Self {
         Self(ANONYMOUS.into())
@@ -36,7 +36,7 @@ impl Principal {
         Self(BOOKIE.into())
     }
 
-    /// Who shows the token that a broker keeps in its own file system.
+    /// The caller that presents the token from a broker's own file system.
     #[must_use]
     pub fn local_admin() -> Self {
         Self(LOCAL_ADMIN.into())

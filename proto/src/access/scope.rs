@@ -1,4 +1,4 @@
-//! What a grant holds for, and what a request acts on.
+//! The resource that a grant applies to, or that a request acts on.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Static tokens. They are 256 random bits, so a quick hash is enough, and the hash is no secret.
+//! Static tokens. They are 256 random bits, so a fast hash is enough, and the hash is not secret.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 use super::not_of;
 use crate::{admin::v1::CreateTokenResponse, names::NameError};
 
-/// What scanners for secrets look for.
+/// The prefix that secret scanners look for.
 pub const TOKEN_PREFIX: &str = "gmt_";
 
 /// The token that these random bytes make.

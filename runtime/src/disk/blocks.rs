@@ -1,4 +1,4 @@
-//! Memory that begins on a block boundary: what is written from it may go past the page cache.
+//! Block-aligned memory, for direct writes that bypass the page cache.
 
 use std::ops::{Deref, DerefMut};
 
@@ -22,8 +22,8 @@ impl Memory {
     fn new(bytes: usize) -> (Self, usize) {
         let aligned = |memory: &[u8], page: usize| memory.as_ptr().align_offset(page);
         if bytes >= LARGE_BYTES {
-            let room = bytes.next_multiple_of(LARGE_PAGE_BYTES) + LARGE_PAGE_BYTES; // what is not touched costs nothing
-            if let Ok(map) = MmapMut::map_anon(room) {
+            let capacity = bytes.next_multiple_of(LARGE_PAGE_BYTES) + LARGE_PAGE_BYTES; // what is not touched costs nothing
+            if let Ok(map) = MmapMut::map_anon(capacity) {
                 let _only_slower = map.advise(Advice::HugePage);
                 let start = aligned(&map, LARGE_PAGE_BYTES);
                 return (Self::Pages(map), start);
@@ -70,7 +70,7 @@ pub struct BlockBuffer {
 }
 
 impl BlockBuffer {
-    /// An empty one with room for so many bytes.
+    /// An empty buffer with this capacity in bytes.
     #[must_use]
     pub fn with_capacity(bytes: usize) -> Self {
         let mut buffer = Self::default();
@@ -78,7 +78,7 @@ impl BlockBuffer {
         buffer
     }
 
-    /// Makes room for so many bytes more.
+    /// Reserves capacity for this many more bytes.
     pub fn reserve(&mut self, more: usize) {
         if self.memory.len() - self.end >= more {
             return;
@@ -95,9 +95,9 @@ impl BlockBuffer {
     /// When it appends more.
     pub fn append(&mut self, bytes_max: usize, write: impl FnOnce(&mut &mut [u8])) {
         self.reserve(bytes_max);
-        let mut room = &mut self.memory[self.end..self.end + bytes_max];
-        write(&mut room);
-        let left = room.len();
+        let mut capacity = &mut self.memory[self.end..self.end + bytes_max];
+        write(&mut capacity);
+        let left = capacity.len();
         self.end += bytes_max - left;
     }
 
@@ -111,7 +111,7 @@ impl BlockBuffer {
         self.end = end;
     }
 
-    /// Empties it; its room stays.
+    /// Empties the buffer, keeping its capacity.
     pub fn clear(&mut self) {
         self.end = self.start;
     }

@@ -1,15 +1,15 @@
-//! The exam that every form of [`Disk`] passes, run on an empty disk with room for some kilobytes. It has no power cuts, because
-//! only the form in memory can have them.
+//! The conformance suite for every implementation of [`Disk`]. It runs on an empty disk with a few kilobytes of free space. It has
+//! no power cuts, because only the in-memory disk supports them.
 
 use std::io::ErrorKind;
 
 use super::{BLOCK_BYTES, BlockBuffer, OpenMode, SharedDisk};
 
-/// Runs the whole exam.
+/// Runs the whole suite.
 ///
 /// # Panics
 /// When an answer is wrong; the message says which.
-pub fn exam(disk: &SharedDisk) {
+pub fn run_suite(disk: &SharedDisk) {
     files_keep_bytes(disk);
     holes_read_as_zeros(disk);
     modes_are_kept(disk);
@@ -18,20 +18,20 @@ pub fn exam(disk: &SharedDisk) {
     removed_files_stay_open(disk);
     locks_exclude(disk);
     bad_names_are_refused(disk);
-    let space = disk.space().expect("space is told");
+    let space = disk.space().expect("space is reported");
     assert!(space.free > 0 && space.free <= space.total, "free is a part of total");
 }
 
 fn files_keep_bytes(disk: &SharedDisk) {
     let file = disk.open("kept", OpenMode::CreateNew).expect("a new file opens");
-    assert_eq!(file.len().expect("length is told"), 0, "a new file is empty");
+    assert_eq!(file.len().expect("length is reported"), 0, "a new file is empty");
     file.write_all_at(b"hello world", 0).expect("a write succeeds");
     file.write_all_at(b"W", 6).expect("an overwrite succeeds");
     file.write_all_at(b"", 500).expect("an empty write succeeds");
     file.sync().expect("a sync succeeds");
     disk.sync_dir().expect("a directory sync succeeds");
     file.evict().expect("an evict succeeds");
-    assert_eq!(file.len().expect("length is told"), 11, "an empty write does not extend");
+    assert_eq!(file.len().expect("length is reported"), 11, "an empty write does not extend");
     let again = disk.open("kept", OpenMode::Read).expect("it opens again");
     let mut buffer = [0; 32];
     assert_eq!(
@@ -114,11 +114,11 @@ fn journal_files_take_blocks_and_all_else(disk: &SharedDisk) {
 }
 
 fn names_change(disk: &SharedDisk) {
-    assert_eq!(disk.list().expect("names are told"), ["hole", "kept"], "names are sorted");
+    assert_eq!(disk.list().expect("names are listed"), ["hole", "kept"], "names are sorted");
     disk.rename("hole", "kept").expect("a rename replaces");
-    assert_eq!(disk.list().expect("names are told"), ["kept"]);
+    assert_eq!(disk.list().expect("names are listed"), ["kept"]);
     let file = disk.open("kept", OpenMode::Read).expect("it opens");
-    assert_eq!(file.len().expect("length is told"), 3004, "it is the other file now");
+    assert_eq!(file.len().expect("length is reported"), 3004, "it is the other file now");
     assert_eq!(disk.rename("missing", "x").expect_err("it must exist").kind(), ErrorKind::NotFound);
     assert_eq!(disk.remove("missing").expect_err("it must exist").kind(), ErrorKind::NotFound);
 }
@@ -127,7 +127,7 @@ fn removed_files_stay_open(disk: &SharedDisk) {
     let file = disk.open("kept", OpenMode::ReadWrite).expect("it opens");
     disk.remove("kept").expect("a removal succeeds");
     disk.sync_dir().expect("a directory sync succeeds");
-    assert!(disk.list().expect("names are told").is_empty());
+    assert!(disk.list().expect("names are listed").is_empty());
     file.write_all_at(&[7], 0).expect("an open handle still writes");
     let mut first = [0];
     file.read_at(&mut first, 0).expect("an open handle still reads");
@@ -144,7 +144,7 @@ fn locks_exclude(disk: &SharedDisk) {
     drop(lock);
     drop(disk.lock("LOCK").expect("a dropped lock is free"));
     assert_eq!(
-        disk.list().expect("names are told"),
+        disk.list().expect("names are listed"),
         ["LOCK", "OTHER"],
         "a lock is a file that stays"
     );

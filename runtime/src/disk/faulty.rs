@@ -1,4 +1,4 @@
-//! A disk that fails when a test says so, or by chance.
+//! A disk that fails on a test's command, or at random.
 
 use std::{collections::BTreeMap, fmt, io, sync::Arc};
 
@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use super::{Disk, DiskFile, DiskLock, MemoryDisk, MemoryFile, OpenMode, SharedDisk, Space};
 use crate::random::Random;
 
-/// What can go wrong.
+/// The kinds of injected faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
     /// A write stores a part of its bytes and fails.
@@ -49,7 +49,7 @@ struct Rule {
 }
 
 impl Faults {
-    /// Nothing fails yet; `random` decides what is left to chance.
+    /// A plan without faults. `random` drives the random ones that are added later.
     #[must_use]
     pub fn none(random: Random) -> Self {
         Self(Arc::new(Mutex::new(Plan {
@@ -73,7 +73,7 @@ impl Faults {
     }
 
     /// Each such call fails with this probability from now on.
-    pub fn set_chance(&self, fault: Fault, chance: f64) {
+    pub fn set_probability(&self, fault: Fault, chance: f64) {
         self.0.lock().rules.entry(fault).or_default().chance = chance;
     }
 
@@ -294,14 +294,14 @@ mod tests {
     }
 
     #[test]
-    fn without_faults_it_passes_the_exam() {
+    fn without_faults_it_passes_the_conformance_suite() {
         let (memory, faults, disk) = parts();
-        super::super::conformance::exam(&(Arc::new(disk) as SharedDisk));
+        super::super::conformance::run_suite(&(Arc::new(disk) as SharedDisk));
         let again = FaultyDisk::new(
             Arc::new(MemoryDisk::new(1 << 24, Random::from_seed(0))),
             faults.clone(),
         );
-        super::super::conformance::exam(&(Arc::new(again) as SharedDisk));
+        super::super::conformance::run_suite(&(Arc::new(again) as SharedDisk));
         assert_eq!(faults.struck(), 0);
         drop(memory);
     }
@@ -321,7 +321,7 @@ mod tests {
         assert!(disk.rename("a", "b").is_err());
         faults.plan(Fault::SyncDir, 0);
         assert!(disk.sync_dir().is_err());
-        faults.set_chance(Fault::Open, 1.0);
+        faults.set_probability(Fault::Open, 1.0);
         for refused in [disk.open("a", OpenMode::Read).map(drop), disk.list().map(drop)] {
             assert_eq!(refused.unwrap_err().kind(), io::ErrorKind::ResourceBusy);
         }
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_fail_or_lie_by_chance_and_only_for_the_chosen_names() {
+    fn reads_fail_or_flip_bits_at_random_and_only_for_the_chosen_names() {
         let (_, faults, disk) = parts();
         let (a, b) = (
             disk.open("a", OpenMode::CreateNew).unwrap(),
@@ -363,14 +363,14 @@ mod tests {
             file.write_all_at(&[0; 64], 0).unwrap();
         }
         faults.set_only("b");
-        faults.set_chance(Fault::ReadFlip, 1.0);
+        faults.set_probability(Fault::ReadFlip, 1.0);
         let mut bytes = [9; 100];
         assert_eq!(a.read_at(&mut bytes, 0).unwrap(), 64);
         assert_eq!(bytes[..64], [0; 64]);
         assert_eq!(b.read_at(&mut bytes, 0).unwrap(), 64);
         assert_eq!(bytes[..64].iter().map(|b| b.count_ones()).sum::<u32>(), 1);
         assert_eq!(bytes[64..], [9; 36]);
-        faults.set_chance(Fault::Read, 1.0);
+        faults.set_probability(Fault::Read, 1.0);
         assert!(a.read_at(&mut bytes, 0).is_ok() && b.read_at(&mut bytes, 0).is_err());
         faults.clear();
         assert!(b.read_at(&mut bytes, 0).is_ok());

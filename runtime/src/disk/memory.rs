@@ -1,4 +1,4 @@
-//! A disk in memory that loses at a power cut what a disk may lose, as its seed decides.
+//! An in-memory disk. At a power cut it loses whatever a real disk may lose, as its seed decides.
 //!
 //! ```text
 //! content  [sector 0][sector 1][sector 2]      what reads see (the page cache)
@@ -58,11 +58,11 @@ enum NameChange {
     Remove(String),
 }
 
-/// How much of what was not synced a restart may take away.
+/// The amount of unsynced work that a restart may lose.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Loss {
     Nothing,
-    ByChance,
+    AtRandom,
     Everything,
 }
 
@@ -86,7 +86,7 @@ impl MemoryDisk {
     /// A power cut and the next boot: the seed decides, per 512-byte sector and per name change, what of the unsynced work
     /// is on the disk. All handles and locks from before are dead: their calls fail.
     pub fn crash(&self) {
-        self.0.lock().restart(Loss::ByChance);
+        self.0.lock().restart(Loss::AtRandom);
     }
 
     /// A power cut after which nothing unsynced is on the disk.
@@ -121,7 +121,7 @@ impl MemoryDisk {
         self.0.lock().files.values().map(|file| file.handles).sum()
     }
 
-    /// Changes the room on the disk; what is stored stays.
+    /// Changes the disk's capacity. Stored data is kept.
     pub fn set_capacity(&self, capacity_bytes: u64) {
         self.0.lock().capacity = capacity_bytes;
     }
@@ -213,7 +213,7 @@ impl State {
             let Some(file) = self.files.get_mut(id) else { continue };
             match loss {
                 Loss::Everything => file.content.lose_unsynced(),
-                Loss::Nothing | Loss::ByChance => file.content.tear(&self.random),
+                Loss::Nothing | Loss::AtRandom => file.content.tear(&self.random),
             }
         }
     }
@@ -355,9 +355,9 @@ impl DiskFile for MemoryFile {
         }
         let mut state = self.state()?;
         let end = position.checked_add(bytes.len() as u64).ok_or(io::ErrorKind::InvalidInput)?;
-        let room = state.capacity.saturating_sub(state.used());
+        let free = state.capacity.saturating_sub(state.used());
         let file = state.files.get_mut(&self.id).ok_or(io::ErrorKind::NotFound)?;
-        let end_max = file.content.len().saturating_add(room);
+        let end_max = file.content.len().saturating_add(free);
         if end <= end_max {
             file.content.write_at(bytes, position);
             return Ok(());

@@ -21,14 +21,14 @@ pub use faulty::{Fault, Faults, FaultyDisk};
 pub use memory::{MemoryDisk, MemoryFile};
 pub use real::RealDisk;
 
-/// Whether the disk refused a call for want of room (`StorageFull`) or of a file descriptor (`ResourceBusy`). Neither ends a
-/// caller, and neither is damage or absence of a file.
+/// Whether the disk refused a call for lack of space (`StorageFull`) or of a file descriptor (`ResourceBusy`). Neither is fatal to
+/// the caller, and neither means that a file is damaged or missing.
 #[must_use]
 pub fn is_refusal(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::ResourceBusy)
 }
 
-/// How a file is opened.
+/// The mode in which a file is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenMode {
     /// Must not exist.
@@ -45,12 +45,12 @@ pub enum OpenMode {
     Read,
 }
 
-/// Room on the file system of a directory, bytes.
+/// The size and free space of a directory's file system, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Space {
-    /// What is in use and what is free for this process, together.
+    /// The used bytes plus those that are free for this process.
     pub total: u64,
-    /// What this process may still write.
+    /// The bytes that this process may still write.
     pub free: u64,
 }
 
@@ -81,7 +81,7 @@ pub trait Disk: Send + Sync + fmt::Debug + 'static {
     /// # Errors
     /// Any I/O error; treat as D3.
     fn sync_dir(&self) -> io::Result<()>;
-    /// Room on the file system.
+    /// The size and free space of the file system.
     ///
     /// # Errors
     /// Any I/O error.

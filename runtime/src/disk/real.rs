@@ -32,7 +32,7 @@ impl RealDisk {
     /// # Errors
     /// A refusal; or any I/O error, for example when the path is a file or not permitted.
     pub fn open(path: impl AsRef<Path>) -> io::Result<Self> {
-        Self::open_path(path.as_ref()).map_err(told)
+        Self::open_path(path.as_ref()).map_err(with_context)
     }
 
     fn open_path(path: &Path) -> io::Result<Self> {
@@ -54,8 +54,9 @@ impl RealDisk {
 
     fn open_journal(&self, name: &str, new: bool) -> io::Result<Arc<dyn DiskFile>> {
         let path = self.file(name)?;
-        let cached =
-            RealFile(Self::options().write(true).create_new(new).open(&path).map_err(told)?);
+        let cached = RealFile(
+            Self::options().write(true).create_new(new).open(&path).map_err(with_context)?,
+        );
         if new {
             // Whatever way new blocks are written, the file system has to note them; through the page cache that measured faster.
             return Ok(Arc::new(JournalFile::new(cached, None)));
@@ -82,20 +83,20 @@ impl Disk for RealDisk {
             OpenMode::Journal { new } => return self.open_journal(name, new),
             OpenMode::Read => &mut options,
         };
-        Ok(Arc::new(RealFile(options.open(self.file(name)?).map_err(told)?)))
+        Ok(Arc::new(RealFile(options.open(self.file(name)?).map_err(with_context)?)))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        fs::rename(self.file(from)?, self.file(to)?).map_err(told)
+        fs::rename(self.file(from)?, self.file(to)?).map_err(with_context)
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        fs::remove_file(self.file(name)?).map_err(told)
+        fs::remove_file(self.file(name)?).map_err(with_context)
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
-        for entry in fs::read_dir(&self.path).map_err(told)? {
+        for entry in fs::read_dir(&self.path).map_err(with_context)? {
             let entry = entry?;
             // Files of other kinds, and names that are not text, are not Geminga's.
             if entry.file_type()?.is_file()
@@ -120,7 +121,7 @@ impl Disk for RealDisk {
     fn lock(&self, name: &str) -> io::Result<DiskLock> {
         let mut options = Self::options();
         options.write(true).create(true).truncate(false);
-        let file = options.open(self.file(name)?).map_err(told)?;
+        let file = options.open(self.file(name)?).map_err(with_context)?;
         flock(&file, FlockOperation::NonBlockingLockExclusive)?;
         Ok(Box::new(file))
     }
@@ -144,13 +145,13 @@ impl DiskFile for RealFile {
     }
 
     fn write_all_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
-        self.0.write_all_at(bytes, position).map_err(told)
+        self.0.write_all_at(bytes, position).map_err(with_context)
     }
 
     fn sync(&self) -> io::Result<()> {
         self.0.sync_data().map_err(|error| match Errno::from_io_error(&error) {
             Some(Errno::ROFS) => error, // what was written before may be lost: no refusal
-            _ => told(error),
+            _ => with_context(error),
         })
     }
 
@@ -172,7 +173,7 @@ fn is_not_offered(error: &io::Error) -> bool {
 
 /// Gives an error of the operating system the kind that [`Disk`] promises. A quota that is used up, a file that may not grow, and
 /// a file system that takes no more writes all count as a full disk.
-fn told(error: io::Error) -> io::Error {
+fn with_context(error: io::Error) -> io::Error {
     let kind = match Errno::from_io_error(&error) {
         Some(Errno::NOSPC | Errno::DQUOT | Errno::FBIG | Errno::ROFS) => io::ErrorKind::StorageFull,
         Some(Errno::MFILE | Errno::NFILE) => io::ErrorKind::ResourceBusy,
@@ -181,8 +182,8 @@ fn told(error: io::Error) -> io::Error {
     io::Error::new(kind, error)
 }
 
-/// Room as this process sees it: blocks in use, and those it may still take. Free blocks that are kept for others are in neither
-/// number: counted as used, they would make a disk with room look full.
+/// The space as this process sees it: blocks in use, and blocks that it may still take. Free blocks that are reserved for other
+/// users are in neither number, because counting them as used would make a disk with free space look full.
 fn space_of(blocks: u64, free: u64, available: u64, block_bytes: u64) -> Space {
     let usable = blocks.saturating_sub(free).saturating_add(available);
     Space { total: usable.saturating_mul(block_bytes), free: available.saturating_mul(block_bytes) }
@@ -200,23 +201,23 @@ mod tests {
 
     #[test]
     fn a_full_disk_and_a_lack_of_descriptors_have_one_name_each() {
-        let kind = |errno: Errno| told(errno.into()).kind();
+        let kind = |errno: Errno| with_context(errno.into()).kind();
         for errno in [Errno::NOSPC, Errno::DQUOT, Errno::FBIG, Errno::ROFS] {
             assert_eq!(kind(errno), io::ErrorKind::StorageFull, "{errno:?}");
         }
         for errno in [Errno::MFILE, Errno::NFILE] {
             assert_eq!(kind(errno), io::ErrorKind::ResourceBusy, "{errno:?}");
         }
-        assert!(!super::super::is_refusal(&told(Errno::IO.into())));
-        let shown = told(Errno::DQUOT.into()).to_string();
+        assert!(!super::super::is_refusal(&with_context(Errno::IO.into())));
+        let shown = with_context(Errno::DQUOT.into()).to_string();
         assert!(shown.contains("quota"), "the cause stays visible: {shown}");
     }
 
     #[test]
-    fn it_passes_the_exam_in_a_directory_it_creates() {
+    fn the_real_disk_passes_the_conformance_suite_in_a_directory_it_creates() {
         let temporary = tempfile::tempdir().unwrap();
         let path = temporary.path().join("new/data");
-        super::super::conformance::exam(
+        super::super::conformance::run_suite(
             &(Arc::new(RealDisk::open(path).unwrap()) as Arc<dyn Disk>),
         );
     }

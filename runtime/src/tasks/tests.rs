@@ -1,4 +1,4 @@
-//! What owners promise about their tasks.
+//! The guarantees that owners give about their tasks.
 
 use std::{
     convert::Infallible,
@@ -120,7 +120,7 @@ async fn a_critical_failure_is_heard_here_and_above_early_or_late() {
         if true { panic!("too late") } else { Ok::<(), Infallible>(()) }
     });
     child.idle().await;
-    assert_eq!(child.failed().await, failure, "the first failure is the one that is told");
+    assert_eq!(child.failed().await, failure, "the first failure is the one that is reported");
     assert!(timeout(SECOND, sibling.failed()).await.is_err());
 }
 

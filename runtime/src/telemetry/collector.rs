@@ -20,7 +20,7 @@ use opentelemetry_sdk::{
 /// Checks the form of a collector's address.
 ///
 /// # Errors
-/// What is wrong.
+/// A description of the problem.
 pub fn check_endpoint(endpoint: &str) -> Result<(), String> {
     let uri: Uri = address(endpoint).parse().map_err(|error| format!("no address: {error}"))?;
     match uri.scheme_str() {
@@ -77,8 +77,10 @@ impl<E: Export> Export for Watched<E> {
         if self.is_news(&outcome) {
             LOST.store(outcome.is_err(), Ordering::Relaxed);
             match &outcome {
-                Err(error) => tracing::warn!(%error, "the collector takes no spans: they are lost"),
-                Ok(()) => tracing::info!("the collector takes spans again"),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot export spans to the collector: they are lost")
+                }
+                Ok(()) => tracing::info!("span export to the collector works again"),
             }
         }
         Ok(()) // it was logged; the SDK would log it for every batch

@@ -1,4 +1,4 @@
-//! Where this process' spans go: a collector that speaks OTLP. One that is slow or gone costs spans, not messages.
+//! Exports this process's spans to an OTLP collector. A slow or unreachable collector loses spans, not messages.
 
 use std::{sync::OnceLock, time::Duration};
 
@@ -16,14 +16,14 @@ use super::{
 /// Time for one export, and for the last one when the process ends.
 const EXPORT_DEADLINE: Duration = Duration::from_secs(5);
 
-/// Where spans go.
+/// The settings of span export.
 #[derive(Clone, Debug)]
 pub struct SpanExport {
     /// The collector's OTLP gRPC endpoint, such as `http://127.0.0.1:4317`; over https the system's authorities are trusted.
     pub endpoint: String,
     /// `service.name`, such as `geminga-broker`.
     pub service: &'static str,
-    /// `service.instance.id`: the member's id in the cluster.
+    /// `service.instance.id`: the node's id in the cluster.
     pub instance: String,
     /// The share of recorded traces that this process takes part in, 0 to 1: the same traces in every process.
     pub ratio: f64,

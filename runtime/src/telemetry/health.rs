@@ -39,7 +39,7 @@ const CONNECTIONS_MAX: usize = 64;
 const CONNECTION_LIFE: Duration = Duration::from_secs(30);
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// Who asks.
+/// The client of a metrics request.
 #[derive(Clone, Debug)]
 pub struct Visitor {
     pub address: SocketAddr,
@@ -52,14 +52,14 @@ impl Connected<IncomingStream<'_, Bounded>> for Visitor {
     }
 }
 
-/// Gives the answer for who may not see the metrics.
+/// Returns the response for a client that may not see the metrics.
 pub type MetricsGuard = Box<
     dyn Fn(Visitor, HeaderMap) -> Pin<Box<dyn Future<Output = Option<Response>> + Send>>
         + Send
         + Sync,
 >;
 
-/// Who gets `/metrics` (S17). Probes are answered to everybody, with and without TLS.
+/// Access control for `/metrics` (S17). Probes are answered for every client, with and without TLS.
 #[derive(Clone, Default)]
 pub struct MetricsAccess {
     pub links: Links,
@@ -84,7 +84,7 @@ pub async fn serve_health(
     let listener = Bounded {
         listener,
         tls: access.links.tls.clone(),
-        room: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+        reservation: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
     };
     let end = tasks.token().cancelled_owned();
     let service = routes(registry, ready, access).into_make_service_with_connect_info::<Visitor>();
@@ -100,7 +100,7 @@ fn routes(
     access: MetricsAccess,
 ) -> Router {
     let expiry = Gauge::<i64>::default();
-    let help = "When the certificate in use ends, as Unix time; 0 without one";
+    let help = "Expiry of the certificate in use, as Unix time; 0 without one";
     registry.with(|registry| {
         registry.register("geminga_tls_expiry_timestamp_seconds", help, expiry.clone())
     });
@@ -136,7 +136,7 @@ fn readiness(ready: &watch::Receiver<bool>) -> impl IntoResponse + use<> {
 struct Bounded {
     tls: Option<ServerTls>,
     listener: TcpListener,
-    room: Arc<Semaphore>,
+    reservation: Arc<Semaphore>,
 }
 
 impl Listener for Bounded {
@@ -144,12 +144,14 @@ impl Listener for Bounded {
     type Addr = Visitor;
 
     async fn accept(&mut self) -> (Connection, Visitor) {
-        let room =
-            Arc::clone(&self.room).acquire_owned().await.expect("the semaphore is never closed");
+        let reservation = Arc::clone(&self.reservation)
+            .acquire_owned()
+            .await
+            .expect("the semaphore is never closed");
         let (stream, address) = Listener::accept(&mut self.listener).await;
         let (stream, handshake) = Stream::accept(stream, self.tls.as_ref());
         (
-            Connection { stream, end: Box::pin(sleep(CONNECTION_LIFE)), _room: room },
+            Connection { stream, end: Box::pin(sleep(CONNECTION_LIFE)), _reservation: reservation },
             Visitor { address, handshake },
         )
     }
@@ -163,7 +165,7 @@ impl Listener for Bounded {
 struct Connection {
     stream: Stream,
     end: Pin<Box<Sleep>>,
-    _room: OwnedSemaphorePermit,
+    _reservation: OwnedSemaphorePermit,
 }
 
 impl Connection {
@@ -215,7 +217,7 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const TIMEOUT: Duration = Duration::from_secs(10);
 
     async fn started(tasks: &Tasks, ready: watch::Receiver<bool>) -> SocketAddr {
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
@@ -229,7 +231,7 @@ mod tests {
         let request = format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
         let mut answer = String::new();
-        timeout(PATIENCE, stream.read_to_string(&mut answer)).await.unwrap().unwrap();
+        timeout(TIMEOUT, stream.read_to_string(&mut answer)).await.unwrap().unwrap();
         answer
     }
 
@@ -247,7 +249,7 @@ mod tests {
         drop(set_ready);
         assert!(ask(address, "/readyz").await.starts_with("HTTP/1.1 503"));
         assert!(ask(address, "/other").await.starts_with("HTTP/1.1 404"));
-        assert!(tasks.shutdown(PATIENCE).await);
+        assert!(tasks.shutdown(TIMEOUT).await);
         assert!(TcpStream::connect(address).await.is_err());
     }
 
@@ -267,13 +269,13 @@ mod tests {
     async fn a_silent_connection_ends_after_its_time() {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
-        let mut bounded = Bounded { listener, tls: None, room: Arc::new(Semaphore::new(1)) };
+        let mut bounded = Bounded { listener, tls: None, reservation: Arc::new(Semaphore::new(1)) };
         let _client = TcpStream::connect(address).await.unwrap();
         let _waiting = TcpStream::connect(address).await.unwrap();
         let (mut connection, _) = bounded.accept().await;
         assert!(
             timeout(Duration::from_millis(1), bounded.accept()).await.is_err(),
-            "there is room for one"
+            "there is capacity for one"
         );
         let error = connection.read(&mut [0; 8]).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);

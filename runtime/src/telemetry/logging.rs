@@ -15,7 +15,7 @@ const BROKER_TARGETS: [(&str, &[&str]); 3] = [
     ("", &["geminga_core", "geminga_grpc", "geminga_kafka"]),
 ];
 
-/// How log lines look.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LogFormat {
     /// One JSON object per line, for machines.
@@ -39,7 +39,7 @@ pub fn init_logging(format: LogFormat, default_filter: &str) {
         tracing::warn!(
             variable = FILTER_VARIABLE,
             problem,
-            "the log filter is not valid, the default holds"
+            "the log filter is not valid; using the default"
         );
     }
 }

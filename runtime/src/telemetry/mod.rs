@@ -1,4 +1,4 @@
-//! What a process tells about itself: logs, metrics, health, and the trace a message belongs to. All but the trace is for
+//! Telemetry of a process: logs, metrics, health, and the trace context of messages. Everything except the trace context is for
 //! servers, and needs the feature `server`.
 
 #[cfg(feature = "server")]

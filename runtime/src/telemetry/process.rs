@@ -1,4 +1,4 @@
-//! What the operating system knows of this process: memory, CPU, start.
+//! Process metrics from the operating system: memory, CPU time and start time.
 
 use std::fs;
 
@@ -9,7 +9,7 @@ use prometheus_client::{
     registry::{Registry, Unit},
 };
 
-/// What `/proc` says of this process. Names are those every Prometheus dashboard knows.
+/// Process metrics from `/proc`, under the standard Prometheus names.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ProcessMetrics {
     /// Memory in RAM.
@@ -75,18 +75,19 @@ impl Collector for FromProc {
         let name = "process_resident_memory";
         memory.encode(encoder.encode_descriptor(
             name,
-            "Memory in RAM",
+            "Resident memory size",
             Some(&Unit::Bytes),
             memory.metric_type(),
         )?)?;
         let name = "process_cpu";
         cpu.encode(encoder.encode_descriptor(
             name,
-            "Time on all CPUs",
+            "Total user and system CPU time",
             Some(&Unit::Seconds),
             cpu.metric_type(),
         )?)?;
-        let (name, help) = ("process_start_time", "Start, since the epoch");
+        let (name, help) =
+            ("process_start_time", "Start time of the process, since the Unix epoch");
         start.encode(encoder.encode_descriptor(
             name,
             help,
@@ -121,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn this_process_is_told_in_every_scrape() {
+    fn process_metrics_are_in_every_scrape() {
         let registry = MetricsRegistry::new();
         let page = registry.encode();
         for name in [

@@ -16,7 +16,7 @@ use opentelemetry::{
 
 use super::TraceContext;
 
-/// What a span does, in the terms of the messaging conventions.
+/// The role of a span, in the terms of the messaging conventions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SpanKind {
     /// Hands messages to a server.

@@ -17,7 +17,7 @@ pub struct TraceId(u128);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SpanId(u64);
 
-/// Where a message stands in a trace.
+/// A message's position in a trace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TraceContext {
     /// The trace.
@@ -202,7 +202,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_formatted_parses_back(seed: u64, sampled: bool) {
+        fn a_formatted_context_parses_back(seed: u64, sampled: bool) {
             let made = TraceContext::root(&Random::from_seed(seed), sampled);
             prop_assert_eq!(made.to_string().parse(), Ok(made));
         }

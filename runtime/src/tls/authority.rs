@@ -1,4 +1,4 @@
-//! A CA for those who have none.
+//! A built-in certificate authority, for clusters that have none.
 
 use std::{
     fs,
@@ -43,7 +43,7 @@ impl Issued {
     }
 }
 
-/// All of it follows from its key.
+/// A certificate authority. It is derived entirely from its key.
 pub struct Authority(KeyPair);
 
 impl Authority {
@@ -88,7 +88,7 @@ impl Authority {
         )
     }
 
-    /// As [`Self::issue`], but its holder cannot pass for a server.
+    /// Like [`Self::issue`], but the holder cannot act as a server.
     ///
     /// # Errors
     /// [`AuthorityError`].

@@ -1,4 +1,4 @@
-//! What certificates say, and how they are read from PEM.
+//! Reads certificates from PEM, and extracts their names and validity.
 
 use std::{
     net::IpAddr,
@@ -26,7 +26,7 @@ const SCHEME: &str = "geminga://";
 /// Said of the certificates that `openssl x509 -req` makes when it is given no extensions.
 pub(super) const VERSION_1: &str = "the certificate is X.509 version 1, without extensions: issue it again with a subject alternative name (openssl x509 -req -extfile FILE, with subjectAltName=DNS:NAME in FILE)";
 
-/// A part of a cluster.
+/// The role of a cluster node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Member {
     Broker,
@@ -49,7 +49,7 @@ impl Member {
     }
 }
 
-/// Who is at the other end of an accepted connection.
+/// The identity at the other end of an accepted connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Peer {
     /// There is no TLS.
@@ -67,7 +67,7 @@ pub enum Peer {
     },
 }
 
-/// What is read of a certificate. Only a verifier says whether it counts.
+/// The fields that are read from a certificate. Only a verifier decides whether it is valid.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Facts {
     /// URIs, then DNS names.
@@ -121,7 +121,7 @@ impl Facts {
     }
 }
 
-/// What a renewal keeps of a member's certificate.
+/// The names of a node's certificate, which a renewal keeps.
 #[derive(Debug)]
 pub struct Names {
     pub cluster: Option<String>,

@@ -1,4 +1,4 @@
-//! TLS of who is no member of the cluster.
+//! TLS for clients, which are not nodes of the cluster.
 
 use std::{
     io,
@@ -20,7 +20,7 @@ use super::{
 };
 use crate::reread::{FileError, Reread};
 
-/// The CAs that a server's certificate may be of.
+/// The CAs that may have issued a server's certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Trust {
     #[default]

@@ -1,11 +1,11 @@
 //! TLS for every link, from files that may change at any time.
 //!
 //! ```text
-//! server   what a broker, a bookie or a health listener has: it takes TLS and plain text on one port, and dials other members
-//! client   what an application has
-//! stream   a connection of either kind; one that was accepted ends when its peer's certificate counts no longer
+//! server   for a broker, a bookie or a health listener: accepts TLS and plain text on one port, and dials other nodes
+//! client   for applications
+//! stream   a connection of either kind; an accepted one closes when its peer's certificate becomes invalid
 //! ```
-//! Members of a cluster have addresses that no certificate can foresee. They know each other by the cluster's CA and the URI
+//! Cluster nodes have addresses that no certificate can foresee. They authenticate each other by the cluster's CA and the URI
 //! `geminga://CLUSTER/ROLE` instead. Clients that ask for a name (SNI) can be shown a second, public certificate.
 
 #[cfg(feature = "server")]

@@ -1,4 +1,4 @@
-//! TLS of a process that listens, and may be a member of a cluster.
+//! TLS for a process that listens, and may be a node of a cluster.
 
 use std::{
     io,
@@ -30,7 +30,7 @@ use crate::reread::{FileError, Reread};
 pub struct ServerFiles {
     pub cert_file: PathBuf,
     pub key_file: PathBuf,
-    /// What this process is, and the cluster's CA.
+    /// This process's role, and the cluster's CA.
     pub member: Option<(Member, PathBuf)>,
     pub client_ca_file: Option<PathBuf>,
     /// A certificate of any CA and its key, for clients that ask for one of its DNS names.
@@ -53,7 +53,7 @@ pub(super) struct Loaded {
     clients: Option<Arc<dyn ClientCertVerifier>>,
 }
 
-/// Chooses a certificate by the name that the other side asks for. Members ask for none, so they always get the cluster's own.
+/// Chooses a certificate by the name that the peer asks for. Nodes ask for none, so they always get the cluster's own.
 #[derive(Debug)]
 struct ByServerName {
     own: Arc<CertifiedKey>,
@@ -138,7 +138,8 @@ impl ServerFiles {
 }
 
 impl Loaded {
-    /// Whom a chain names now. Each CA vouches for its own kind only: that of clients makes no broker.
+    /// The identity that a chain currently authenticates. Each CA vouches only for its own kind, so the clients' CA cannot create a
+    /// broker.
     pub(super) fn peer(&self, chain: &[CertificateDer<'_>]) -> Peer {
         let Some((own, intermediates)) = chain.split_first() else { return Peer::Nameless };
         let vouches = |ca: &Option<Arc<dyn ClientCertVerifier>>| {
@@ -178,7 +179,7 @@ impl ServerTls {
         if *ends_at_s < UnixTime::now().as_secs() {
             loaded.said_expired.call_once(|| {
                 tracing::error!(
-                    file = %file.display(), "a certificate has expired, and nobody takes it: renew it"
+                    file = %file.display(), "a certificate has expired, and peers refuse it: renew it"
                 )
             });
         }
@@ -192,20 +193,20 @@ impl ServerTls {
     }
 }
 
-/// How a process is linked to others. The default is plain text.
+/// The security of a process's connections to other processes. The default is plain text.
 #[derive(Clone, Debug, Default)]
 pub struct Links {
     pub tls: Option<ServerTls>,
-    /// Otherwise plain text is taken from members, and spoken to those with whom there is no handshake.
+    /// If false, plain text is accepted from nodes, and used with nodes that fail the TLS handshake.
     pub members_need_tls: bool,
     pub clients_need_tls: bool,
 }
 
 impl Links {
-    /// Connects to another member. The caller sets the deadline.
+    /// Connects to another node. The caller sets the deadline.
     ///
     /// # Errors
-    /// What the connection or its handshake ended with.
+    /// The error of the connection or its handshake.
     pub async fn dial(&self, address: &str, member: Member) -> io::Result<Stream> {
         let connect = async || {
             let stream = TcpStream::connect(address).await?;
@@ -220,7 +221,7 @@ impl Links {
                 .await
             {
                 Err(error) if !self.members_need_tls => {
-                    tracing::warn!(address, %error, "no TLS with a member: plain text is spoken")
+                    tracing::warn!(address, %error, "TLS handshake with a node failed: using plain text")
                 }
                 shaken => return shaken,
             }

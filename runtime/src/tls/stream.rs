@@ -1,4 +1,4 @@
-//! A connection with or without TLS. An accepted one finds out which when it is first used, so that nobody's handshake holds up a listener.
+//! A connection with or without TLS. An accepted connection detects which on first use, so that no handshake blocks the listener.
 
 use std::{
     fmt,
@@ -30,7 +30,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
-/// What was written is on its way only after a flush.
+/// A connection with or without TLS. Written bytes are sent only after a flush.
 pub struct Stream(State);
 
 enum State {
@@ -39,7 +39,7 @@ enum State {
     Failed,
 }
 
-/// How the handshake of an accepted connection ended. Clones see the same.
+/// The outcome of an accepted connection's handshake. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct Handshake(Arc<OnceLock<Result<Peer, String>>>);
 
@@ -68,7 +68,7 @@ struct Shown {
 }
 
 impl Shown {
-    /// No longer once it has run out, or its CA was taken away.
+    /// False once the certificate has expired, or its CA was removed.
     fn counts(&mut self) -> bool {
         if self.looked_at.elapsed() < LOOK_EVERY {
             return true;
@@ -80,7 +80,7 @@ impl Shown {
     }
 }
 
-async fn shake(stream: TcpStream, tls: ServerTls, told: Handshake) -> io::Result<State> {
+async fn shake(stream: TcpStream, tls: ServerTls, outcome: Handshake) -> io::Result<State> {
     let mut first = [0];
     stream.peek(&mut first).await?;
     if first != [HANDSHAKE_RECORD] {
@@ -93,7 +93,7 @@ async fn shake(stream: TcpStream, tls: ServerTls, told: Handshake) -> io::Result
             Err((error, stream)) => {
                 let error = in_words(error);
                 if error.kind() == io::ErrorKind::InvalidData {
-                    told.0.get_or_init(|| Err(error.to_string()));
+                    outcome.0.get_or_init(|| Err(error.to_string()));
                 }
                 // To close with unread bytes resets the connection, and the peer would not learn why.
                 let _or_late =
@@ -104,7 +104,7 @@ async fn shake(stream: TcpStream, tls: ServerTls, told: Handshake) -> io::Result
         };
     let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
     let peer = loaded.peer(&chain);
-    told.0.get_or_init(|| Ok(peer.clone()));
+    outcome.0.get_or_init(|| Ok(peer.clone()));
     let shown = (peer != Peer::Nameless).then(|| Shown {
         ends_at_s: end_of(&chain),
         chain,
@@ -126,7 +126,8 @@ impl Stream {
         Self(State::Open(Box::new(stream), None))
     }
 
-    /// Takes TLS, if there is a certificate, and plain text. Whether that will do is for who can say why not.
+    /// Accepts plain text, and TLS if there is a certificate. The layer above decides whether that is sufficient, because it can
+    /// tell the peer why not.
     #[must_use]
     pub fn accept(stream: TcpStream, tls: Option<&ServerTls>) -> (Self, Handshake) {
         let handshake = Handshake::default();
@@ -138,7 +139,7 @@ impl Stream {
     /// Waits for the handshake.
     ///
     /// # Errors
-    /// What it ended with.
+    /// The handshake's error.
     pub async fn shaken(&mut self) -> io::Result<()> {
         poll_fn(|context| self.poll_open(context).map_ok(drop)).await
     }
@@ -152,7 +153,7 @@ impl Stream {
         if let State::Open(_, Some(shown)) = &mut self.0
             && !shown.counts()
         {
-            tracing::info!(peer = ?shown.peer, "a connection ends with its certificate");
+            tracing::info!(peer = ?shown.peer, "closing a connection: its certificate is no longer valid");
             self.0 = State::Failed;
         }
         Poll::Ready(match &mut self.0 {

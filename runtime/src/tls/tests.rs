@@ -84,7 +84,7 @@ impl Ca {
     }
 }
 
-/// Whom the server sees, and both ends.
+/// Returns the peer that the server sees, and both ends.
 async fn meet(
     server: &Links,
     dial: impl AsyncFnOnce(String) -> io::Result<Stream>,
@@ -225,7 +225,7 @@ async fn clients_get_the_public_certificate_by_its_names_and_members_still_get_t
     assert!(trusts(&next, "mq.example").await);
     assert!(
         tls.ends_at_s() * 1_000 <= SystemClock.now().0 + HOUR_MS / 2,
-        "the earlier end is told"
+        "the earlier expiry is reported"
     );
 }
 

@@ -1,4 +1,4 @@
-//! The dialing side of a handshake: who must be there before anything is sent (S12).
+//! The dialing side of a handshake: verifies the server's identity before anything is sent (S12).
 
 use std::{io, sync::Arc};
 

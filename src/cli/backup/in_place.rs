@@ -1,4 +1,5 @@
-//! Whether a restore in place is called for. It stops every topic for a while, so it is not done to a sound cluster unasked.
+//! Decides whether a restore in place is needed. It stops every topic for a while, so a healthy cluster is restored only on
+//! explicit request.
 
 use std::time::Duration;
 
@@ -12,11 +13,11 @@ use crate::{
     roles,
 };
 
-/// How long a bookie has to answer.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// The timeout for a bookie's answer.
+const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Passes if a restore is under way, if the store is marked as rolled back, if a bookie has seen it newer than it is, or if none
-/// serves that could be disturbed.
+/// Passes if a restore is in progress, if the store is marked as rolled back, if a bookie has seen a newer state of it, or if no
+/// bookie is serving that could be disturbed.
 pub(super) async fn must_be_needed(
     store: &SharedStore,
     links: Links,
@@ -32,18 +33,20 @@ pub(super) async fn must_be_needed(
     let tasks = Tasks::new("bookies asked before a restore");
     let bookies =
         roles::registered_bookies(store.clone(), &cluster.id, links, random, &tasks).await;
-    let seen = roles::store_seen(&bookies, &there, &cluster, PATIENCE).await;
+    let seen = roles::store_seen(&bookies, &there, &cluster, TIMEOUT).await;
     tasks.abort();
     let found = match seen {
         Some(seen) => match seen.is_newer_than(store, &cluster).await {
             Ok(true) => return Ok(()),
-            Ok(false) => "the metadata store is as new as the bookies have seen it",
+            Ok(false) => "no bookie has seen a newer state of the metadata store",
             Err(error) => return Err(unanswered(&error)),
         },
-        None => "bookies are registered, and none says whether the metadata store is old",
+        None => {
+            "bookies are registered, but none reports whether the metadata store is out of date"
+        }
     };
     let why = format!(
-        "{found}, so nothing was changed: a restore starts all brokers and bookies again. If the store did come back from a snapshot, add --yes"
+        "{found}, so nothing was changed: a restore restarts all brokers and bookies. If the store was restored from a snapshot, add --yes"
     );
     Err(Failure::new(Code::Refused, why, "geminga cluster status"))
 }

@@ -1,4 +1,4 @@
-//! Judges whether what came back is what was sent. Pure.
+//! Checks that the received messages match the sent ones. Pure.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -24,7 +24,7 @@ struct Sent {
     misplaced: bool,
 }
 
-/// What is wrong, in messages; all zero is the proof.
+/// Message counts for each kind of fault. The check passes if all are zero.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Verdict {
     pub(super) sent: usize,
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn all_of_them_once_is_the_proof_once_everything_stored_was_handed_out() {
+    fn the_check_passes_once_every_stored_message_was_delivered_exactly_once() {
         let mut judge = sent();
         (0..3).for_each(|number| comes(&mut judge, number, 5 + u64::from(number)));
         assert!(!judge.is_complete(), "what lies at 8 could be a repeat");
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repeat_other_bytes_and_another_place_are_each_told() {
+    fn duplicates_changed_bytes_and_wrong_offsets_are_each_reported() {
         let mut judge = sent();
         (0..3).for_each(|number| comes(&mut judge, number, 5 + u64::from(number)));
         comes(&mut judge, 1, 8);

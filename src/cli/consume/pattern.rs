@@ -1,4 +1,4 @@
-//! `geminga consume --pattern`: the messages of all topics of a namespace that match, also of those that come later.
+//! `geminga consume --pattern`: prints the messages of all matching topics in a namespace, including topics created later.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Standard output as a pipe: `consume | head -3` must not accept messages that `head` never took.
+//! Tracks standard output as a pipe, so that `consume | head -3` does not accept messages that `head` never read.
 
 use std::{io, os::fd::AsFd, time::Duration};
 
@@ -13,41 +13,41 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-/// How long the pipe is polled without a pause: a reader that waits for the line takes it within that time.
+/// The time for which the pipe is polled without a pause. A reader that is waiting for a line reads it within this time.
 const SPIN: Duration = Duration::from_micros(200);
 
 /// The other end of standard output.
 pub(super) struct Pipe {
     /// The pipe; none for a file or a terminal, which take everything.
     out: Option<Sender>,
-    /// How long the reader may leave lines in the pipe; none: as long as it wants.
-    patience: Option<Duration>,
+    /// The time for which the reader may leave lines unread in the pipe; `None` means no limit.
+    timeout: Option<Duration>,
 }
 
-/// What happened to the lines that were flushed.
+/// The state of the lines that were flushed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Flushed {
     /// The reader has them, or the file.
     Taken,
-    /// They lie in the pipe; the reader may wait for the command's end.
+    /// They are still in the pipe; the reader may be waiting for the command to end.
     Waiting,
     /// The reader has left.
     Left,
 }
 
 impl Pipe {
-    /// `patience`: for a command that ends by itself, since its reader may wait for that end before it reads.
-    pub(super) fn of_stdout(patience: Option<Duration>) -> Self {
+    /// `timeout`: for a command that ends by itself, since its reader may wait for that end before it reads.
+    pub(super) fn of_stdout(timeout: Option<Duration>) -> Self {
         let is_pipe = fstat(io::stdout())
             .is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Fifo);
         // This handle only watches the pipe; lines are written through standard output as usual.
         let watch = || Sender::from_owned_fd_unchecked(io::stdout().as_fd().try_clone_to_owned()?);
-        Self { out: is_pipe.then(watch).and_then(Result::ok), patience }
+        Self { out: is_pipe.then(watch).and_then(Result::ok), timeout }
     }
 
     /// Whether the pipe tells which lines were taken, so that they should go one by one.
     pub(super) fn tells(&self) -> bool {
-        self.out.is_some() && self.patience != Some(Duration::ZERO)
+        self.out.is_some() && self.timeout != Some(Duration::ZERO)
     }
 
     /// Resolves when the reader has left. Cancel-safe.
@@ -68,12 +68,12 @@ impl Pipe {
         }
         let begun = Instant::now();
         let mut interrupted = std::pin::pin!(ctrl_c());
-        // Where the system cannot tell how much a pipe holds, it counts as empty.
+        // If the system cannot report how much a pipe holds, it is treated as empty.
         let waits = || ioctl_fionread(io::stdout()).is_ok_and(|bytes| bytes > 0);
         while waits() {
             let waited = begun.elapsed();
-            if self.patience.is_some_and(|patience| waited >= patience) {
-                self.patience = Some(Duration::ZERO);
+            if self.timeout.is_some_and(|timeout| waited >= timeout) {
+                self.timeout = Some(Duration::ZERO);
                 return Flushed::Waiting;
             }
             if waited < SPIN {

@@ -1,4 +1,4 @@
-//! Prints messages: each is written, flushed, taken by the reader, and only then settled.
+//! Prints messages. Each is written, flushed and read from the pipe before it is settled.
 
 use std::{collections::BTreeMap, io, time::Duration};
 
@@ -21,10 +21,11 @@ const SETTLE_EVERY: usize = 1_000;
 /// The first messages go one by one into a pipe, so that `head -3` takes exactly three from the subscription. A reader that takes
 /// more than this many probably reads all.
 const ONE_BY_ONE: u64 = 1_000;
-/// How long a command that ends by itself waits for a reader that takes nothing: it may wait for the command's end.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// The time that a self-terminating command waits for a reader that reads nothing, since the reader may be waiting for the command
+/// to end.
+const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What comes next from a source.
+/// The next item from a source.
 pub(super) enum Next {
     /// A message, with its topic if there are several.
     Message(Box<Received>, Option<TopicName>),
@@ -34,7 +35,7 @@ pub(super) enum Next {
     End,
 }
 
-/// Where messages come from.
+/// A source of messages.
 pub(super) trait Source {
     /// The next message, if it is there already.
     fn ready(&mut self) -> Option<Next>;
@@ -87,7 +88,7 @@ impl<'a> Printed<'a> {
             format,
             ordered: kind.is_some_and(|kind| ordered.contains(&kind)),
             out: Stream::stdout(),
-            pipe: Pipe::of_stdout(ends.then_some(PATIENCE)),
+            pipe: Pipe::of_stdout(ends.then_some(TIMEOUT)),
             waiting: Vec::new(),
             count: 0,
             left: false,
@@ -186,13 +187,13 @@ impl<'a> Printed<'a> {
         Ok(!self.left)
     }
 
-    /// What was done, in words.
+    /// A summary for the user.
     fn words(&self) -> String {
         let count = self.count;
         match self.waiting.len() {
             0 => format!("consumed {count} messages"),
             _ => format!(
-                "consumed {count} messages; whoever read them has left, what was not taken stays in the backlog"
+                "consumed {count} messages; the output was closed, and unread messages stay in the backlog"
             ),
         }
     }

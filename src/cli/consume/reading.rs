@@ -13,7 +13,7 @@ use crate::cli::{
     record::Shown,
 };
 
-/// How often the server is asked how far it has read, while nothing comes.
+/// The interval at which an idle reader asks the server for its read position.
 const ASK_EVERY: Duration = Duration::from_millis(50);
 
 /// Prints messages until enough are printed, the end is reached, nothing came for long, or the user stops it.
@@ -78,7 +78,7 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Where each segment ended when reading began; segments that are read up to there are removed.
+/// The end offset of each segment when reading began. A segment is removed once it has been read that far.
 struct Ends(BTreeMap<u32, u64>);
 
 impl Ends {

@@ -1,4 +1,4 @@
-//! Access to the Kubernetes API, and what its refusals mean to the user.
+//! Access to the Kubernetes API, and the translation of its errors for the user.
 
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ impl Access {
     pub(super) async fn open(place: &Place) -> Result<Self, Failure> {
         let mut config = match &place.context {
             None => Config::infer().await.map_err(|error| {
-                let words = format!("there is no way to Kubernetes: {}", causes(&error));
+                let words = format!("cannot connect to Kubernetes: {}", causes(&error));
                 Failure::new(Code::Usage, words, "export KUBECONFIG=FILE")
             })?,
             Some(context) => named(context).await?,
@@ -200,7 +200,7 @@ pub(super) fn failure(error: &kube::Error) -> Failure {
     Failure::new(code, format!("Kubernetes: {}", words(error)), next)
 }
 
-/// What the API answered, or why there was no answer.
+/// The API's answer, or the reason why there was none.
 pub(super) fn words(error: &kube::Error) -> String {
     match error {
         kube::Error::Api(status) if !status.message.is_empty() => status.message.clone(),

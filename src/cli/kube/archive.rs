@@ -1,4 +1,4 @@
-//! A .tar.gz that is written file by file, with a bound on what goes into it.
+//! Writes a .tar.gz file by file, with a limit on its total size.
 
 use std::io::{self, Write};
 
@@ -125,8 +125,8 @@ mod tests {
     fn tar_reads_what_was_put_and_long_paths_are_cut_at_a_slash() {
         let long = format!("{}/{}.log", "p".repeat(120), "c".repeat(63));
         let mut archive = Archive::new(Vec::new(), "report", 1_000_000, 1_000);
-        archive.put("a.txt", b"hello\n").expect("room");
-        archive.put(&long, &[b'x'; 512]).expect("room");
+        archive.put("a.txt", b"hello\n").expect("capacity");
+        archive.put(&long, &[b'x'; 512]).expect("capacity");
         let bytes = archive.finish("errors.txt", b"").expect("written");
         let names = listed(&bytes, &["-tzf", "-"]);
         let expected = format!("report/a.txt\nreport/{long}\nreport/errors.txt\n");
@@ -136,10 +136,10 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_room_and_what_has_no_name_is_left_out_and_the_rest_stays_whole() {
+    fn files_over_the_size_or_name_limit_are_omitted_and_the_rest_stays_intact() {
         let mut archive = Archive::new(Vec::new(), "report", 0, 10);
         assert!(matches!(archive.put("large", &[0; 11]), Err(PutError::Full)));
-        archive.put("small", &[b's'; 10]).expect("room");
+        archive.put("small", &[b's'; 10]).expect("capacity");
         assert!(matches!(archive.put("one more", b"x"), Err(PutError::Full)));
         assert!(matches!(archive.put(&"n".repeat(300), b""), Err(PutError::Name)));
         assert_eq!(archive.files(), 1);

@@ -44,13 +44,13 @@ The chart geminga-cluster runs this at an installation, after a change, and dail
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct CertificatesArgs {
-    /// Name of the Secret with the CA's key, which is made once, and of the ConfigMap with its certificate.
+    /// Name of the Secret with the CA's key, which is created once, and of the ConfigMap with its certificate.
     #[arg(value_name = "CA")]
     name: String,
-    /// A Secret, and the URIs, hosts and addresses of its certificate, separated by commas.
+    /// A Secret to issue, with the URIs, hosts and addresses for its certificate, separated by commas.
     #[arg(long, value_name = "SECRET=NAMES", value_parser = wanted, required_unless_present = "publish")]
     issue: Vec<Wanted>,
-    /// How long a certificate lasts. It is renewed when less than a third of this is left.
+    /// Lifetime of a certificate. It is renewed when less than a third of this is left.
     #[arg(long, default_value = "365d", value_name = "TIME")]
     valid: Period,
     /// Put these CA certificates (PEM) into the ConfigMap instead.
@@ -80,10 +80,10 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let wrong = |words: String| Failure::usage(words, "kube certificates");
     if access.all {
-        return Err(wrong("certificates are of one namespace: name it".into()));
+        return Err(wrong("certificates belong to one namespace: name it".into()));
     }
     if args.issue.iter().any(|wanted| wanted.secret == args.name) {
-        return Err(wrong(format!("the Secret {} is the CA's", args.name)));
+        return Err(wrong(format!("the Secret {} is reserved for the CA", args.name)));
     }
     let (mut public, mut rows) = (None, Vec::new());
     if let Some(file) = &args.publish {
@@ -139,7 +139,7 @@ impl Secrets {
     async fn get(&self, name: &str) -> Result<Option<Secret>, Failure> {
         let found = self.api.get_opt(name).await.map_err(|error| failure(&error))?;
         if found.as_ref().is_some_and(|found| !found.annotations().contains_key(NAMES)) {
-            return Err(self.in_the_way(name, "was made by somebody else"));
+            return Err(self.in_the_way(name, "was created by somebody else"));
         }
         Ok(found)
     }
@@ -159,9 +159,10 @@ impl Secrets {
         }
         for Wanted { secret, .. } in wanted {
             if self.get(secret).await?.is_some() {
-                return Err(
-                    self.in_the_way(secret, &format!("is of a CA whose Secret {name} is gone"))
-                );
+                return Err(self.in_the_way(
+                    secret,
+                    &format!("was issued by a CA whose Secret {name} is gone"),
+                ));
             }
         }
         let root = Authority::generate().and_then(|new| new.root(self.now)).map_err(unusable)?;

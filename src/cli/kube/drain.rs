@@ -1,4 +1,4 @@
-//! `geminga kube drain`: lowers the number of bookies in a pool, by its scale subresource. The operator does the rest.
+//! `geminga kube drain`: lowers the number of bookies in a pool through its scale subresource. The operator does the rest.
 
 use std::time::Duration;
 
@@ -41,27 +41,30 @@ Exit codes: 0 they are gone, 7 not within the timeout (the drain goes on), 4 ref
 pub(crate) struct DrainArgs {
     /// The BookiePool.
     pool: String,
-    /// How many bookies are to stay; with --cancel, how many are to be there again. Default: one fewer; with --cancel, as
-    /// many as there are now.
+    /// Number of bookies to keep; with --cancel, the number to return to. Default: one fewer; with --cancel, as many as exist now.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(0..=1_000))]
     replicas: Option<i32>,
-    /// Take it back: the number is raised again. What is proven already goes all the same, and comes back empty.
+    /// Cancel the drain by raising the number again. A bookie that is already confirmed empty is still removed, and returns with an
+    /// empty volume.
     #[arg(long, conflicts_with = "force")]
     cancel: bool,
-    /// Also below what new ledgers need.
+    /// Allow fewer bookies than new ledgers need.
     #[arg(long)]
     force: bool,
-    /// Only ask for it.
+    /// Start the drain and return without waiting.
     #[arg(long)]
     no_wait: bool,
-    /// How long to look on; the drain goes on afterwards.
+    /// Time to wait for the drain, which continues after the timeout.
     #[arg(long, default_value = "1h", value_name = "TIME", conflicts_with = "no_wait")]
     timeout: Period,
 }
 
 pub(super) async fn run(args: &DrainArgs, access: &Access, format: Format) -> Result<(), Failure> {
     if access.all {
-        return Err(Failure::usage("a drain is of one pool: name its namespace", "kube drain"));
+        return Err(Failure::usage(
+            "a drain applies to one pool: name its namespace",
+            "kube drain",
+        ));
     }
     let pools: Vec<BookiePool> = access.list().await?;
     let Some(pool) = pools.iter().find(|pool| pool.name_any() == args.pool) else {
@@ -81,7 +84,7 @@ pub(super) async fn run(args: &DrainArgs, access: &Access, format: Format) -> Re
     api.patch_scale(&args.pool, &params, &patch).await.map_err(|error| failure(&error))?;
     let asked = |done: bool, pool: &BookiePool| row(args, pool, wanted, done);
     if args.no_wait {
-        output::note(&format!("look again: geminga kube status{}", access.flags()));
+        output::note(&format!("check the progress: geminga kube status{}", access.flags()));
         return Ok(output::object(format, &asked(false, pool))?);
     }
     let (mut terminate, mut interrupt) =
@@ -95,7 +98,7 @@ pub(super) async fn run(args: &DrainArgs, access: &Access, format: Format) -> Re
     if done {
         return Ok(());
     }
-    let words = format!("not done within {}, and goes on: {}", args.timeout, progress(&last));
+    let words = format!("not done within {}, and still running: {}", args.timeout, progress(&last));
     Err(Failure::new(Code::NotReady, words, format!("geminga kube status{}", access.flags())))
 }
 
@@ -114,13 +117,14 @@ fn lowered(
     let now = pool.spec.replicas;
     let wanted = args.replicas.unwrap_or(now - 1);
     if wanted < 0 || wanted >= now {
-        let words = format!("pool {} asks for {now} bookies: a drain asks for fewer", args.pool);
+        let words =
+            format!("pool {} is set to {now} bookies: a drain needs a lower number", args.pool);
         let next = format!("kubectl scale bookiepool/{} --replicas {wanted}", args.pool);
         return Err(Failure::new(Code::Usage, words, next));
     }
     let Some(cluster) = cluster else {
         let words = format!(
-            "there is no GemingaCluster {}, and without its brokers nothing is ever proven",
+            "there is no GemingaCluster {}, and a drain cannot finish without its brokers",
             pool.spec.cluster
         );
         return Err(Failure::new(Code::NotFound, words, "geminga kube status"));
@@ -147,10 +151,8 @@ fn raised(args: &DrainArgs, pool: &BookiePool) -> Result<i32, Failure> {
     let now = pool.spec.replicas;
     let wanted = args.replicas.unwrap_or(status.replicas);
     if wanted <= now {
-        let words = format!(
-            "nothing to take back: {} bookies are there and {now} are asked for",
-            status.replicas
-        );
+        let words =
+            format!("nothing to cancel: {} bookies exist and {now} are requested", status.replicas);
         let next = format!("geminga kube drain {} --cancel --replicas {}", args.pool, now + 1);
         return Err(Failure::new(Code::Refused, words, next));
     }
@@ -162,17 +164,17 @@ fn announce(args: &DrainArgs, pool: &BookiePool, wanted: i32, access: &Access) {
     let (name, now) = (&args.pool, pool.spec.replicas);
     let there = pool.status.as_ref().map_or(now, |status| status.replicas.max(now));
     if args.cancel {
-        output::note(&format!("pool {name}: {now} -> {wanted} bookies, drains are taken back"));
+        output::note(&format!("pool {name}: {now} -> {wanted} bookies, drains are cancelled"));
         return;
     }
     let going: Vec<String> =
         (wanted..there).rev().map(|ordinal| format!("{name}-bookie-{ordinal}")).collect();
     output::note(&format!("pool {name}: {now} -> {wanted} bookies"));
     output::note(&format!(
-        "one at a time {} gives its ledgers to others; with the proof its pod goes, then its volume",
+        "draining {}, one at a time; once a bookie is confirmed empty, its pod is deleted, then its volume",
         going.join(", then ")
     ));
-    output::note(&format!("take it back: geminga kube drain {name} --cancel{}", access.flags()));
+    output::note(&format!("to cancel: geminga kube drain {name} --cancel{}", access.flags()));
 }
 
 /// Watches until the pool has the wanted number of bookies, and no drain is left; returns its last state.
@@ -184,7 +186,7 @@ async fn follow(
     let api = access.within::<BookiePool>(&access.namespace);
     let begun = Instant::now();
     let deadline = begun + args.timeout.0;
-    let (mut told, mut warned) = (String::new(), false);
+    let (mut reported, mut warned) = (String::new(), false);
     let mut last = None;
     loop {
         match api.get_opt(&args.pool).await {
@@ -202,14 +204,14 @@ async fn follow(
                 return Ok((true, pool.clone()));
             }
             let words = progress(pool);
-            if words != told {
+            if words != reported {
                 output::note(&words);
-                told = words;
+                reported = words;
             }
             if !seen(pool) && !warned && begun.elapsed() >= OPERATOR_SILENT {
                 warned = true;
                 output::note(
-                    "does an operator run? kubectl get pods -A -l app.kubernetes.io/name=geminga-operator",
+                    "is the operator running? kubectl get pods -A -l app.kubernetes.io/name=geminga-operator",
                 );
             }
         }
@@ -233,7 +235,7 @@ fn is_done(pool: &BookiePool, wanted: i32) -> bool {
     seen(pool) && status.drains.is_empty() && status.replicas == wanted
 }
 
-/// What is under way, or what delays it.
+/// Describes the work in progress, or the cause of its delay.
 fn progress(pool: &BookiePool) -> String {
     if !seen(pool) {
         return "waiting for the operator to see it".into();
@@ -277,7 +279,7 @@ fn row(args: &DrainArgs, pool: &BookiePool, wanted: i32, done: bool) -> Value {
 }
 
 fn left(args: &DrainArgs, access: &Access) -> Failure {
-    let words = format!("the drain of pool {} goes on", args.pool);
+    let words = format!("the drain of pool {} is still running", args.pool);
     Failure::new(Code::NotReady, words, format!("geminga kube status{}", access.flags()))
 }
 

@@ -21,7 +21,7 @@ use tokio::{
 
 use super::access::{all, words};
 
-/// How long a Geminga server may take to answer.
+/// The timeout for a call to a Geminga server.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Prefix of addresses that are reached by forwarding; the namespace and the name of a cluster follow.
 const SCHEME: &str = "forward://";
@@ -82,7 +82,7 @@ impl Servers for Outside {
                 self.clients.connect(&Way { addresses, ..way.clone() }).await
             }
             Some(Err(why)) => Err(ServerError::Unreachable(why.clone())),
-            None => Err(ServerError::Unreachable("no way was made".into())),
+            None => Err(ServerError::Unreachable("no connection was set up".into())),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! `geminga kube`: clusters on Kubernetes, with the user's own kubeconfig and rights. As `kubectl-geminga` on the PATH it
-//! is `kubectl geminga`.
+//! `geminga kube`: manages clusters on Kubernetes, with the user's own kubeconfig and permissions. Installed as `kubectl-geminga`
+//! on the PATH, it runs as `kubectl geminga`.
 
 mod access;
 mod archive;
@@ -31,33 +31,33 @@ pub(crate) struct KubeArgs {
     command: KubeCommand,
 }
 
-/// Where to look.
+/// The Kubernetes context and namespace to use.
 #[derive(Clone, Debug, clap::Args)]
 struct Place {
-    /// The namespace. Default: that of the kubeconfig's context.
+    /// The Kubernetes namespace. Default: the namespace of the kubeconfig's context.
     #[arg(short, long, global = true, value_name = "NAMESPACE")]
     namespace: Option<String>,
     /// All namespaces.
     #[arg(short = 'A', long, global = true, conflicts_with = "namespace")]
     all_namespaces: bool,
-    /// A context of the kubeconfig. Default: its current one.
+    /// The kubeconfig context. Default: the current context.
     #[arg(long, global = true, value_name = "CONTEXT")]
     context: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]
 enum KubeCommand {
-    /// Show clusters, what is under way, and what keeps them; exit code 0 only when all of it is Ready.
+    /// Show clusters, work in progress, and anything that blocks it. Exits with 0 only if everything is Ready.
     Status(status::StatusArgs),
-    /// Say what the operator would do now, or with another spec, without doing it.
+    /// Show what the operator would do now, or with another spec, without doing it.
     Plan(plan::PlanArgs),
-    /// Have a pool give up bookies: their ledgers are moved away, then they go with their volumes.
+    /// Remove bookies from a pool: move their ledgers to other bookies, then delete their pods and volumes.
     Drain(drain::DrainArgs),
-    /// Put objects, events, logs and metrics into one file, for whoever helps. Never a Secret.
+    /// Collect objects, events, logs and metrics in one support bundle. Secrets are never included.
     Report(report::ReportArgs),
-    /// Keep a CA and certificates in Secrets: make what is missing, renew what ends soon.
+    /// Maintain a CA and certificates in Secrets: create missing ones, and renew those that expire soon.
     Certificates(certificates::CertificatesArgs),
-    /// The kubectl plugin.
+    /// Install the kubectl plugin.
     #[command(subcommand)]
     Plugin(plugin::PluginCommand),
 }

@@ -1,4 +1,4 @@
-//! `geminga kube plan`: reads and decides as the operator does, with the user's rights, and changes nothing.
+//! `geminga kube plan`: computes the operator's plan with the user's permissions, and changes nothing.
 
 mod file;
 
@@ -55,7 +55,7 @@ pub(crate) struct PlanArgs {
     /// Only this object, such as bookiepool/main. Default: all of them.
     #[arg(value_name = "KIND/NAME", conflicts_with = "file")]
     object: Option<String>,
-    /// Of the objects of this file as they are written there, checked against what is live; - for standard input.
+    /// Plan the objects as this file defines them, compared with the live objects; - for standard input.
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
 }
@@ -111,7 +111,7 @@ async fn unseen(subjects: &[Subject], previewer: &Previewer) {
     for (namespace, name) in clusters {
         if let Err(OperatorError::Server(error)) = previewer.ask(&namespace, &name).await {
             output::note(&format!(
-                "not seen: what the brokers of {name} know (bookies, ledgers, drains, policies): {error}"
+                "not seen, because the brokers of {name} did not answer: bookies, ledgers, drains, policies: {error}"
             ));
         }
     }
@@ -157,10 +157,11 @@ async fn one(word: &str, access: &Access) -> Result<Subject, Failure> {
     let (kind, name) = word
         .split_once('/')
         .ok_or_else(|| wrong(format!("{word:?} is not KIND/NAME, such as bookiepool/main")))?;
-    let resource = access::kind_of(kind)
-        .ok_or_else(|| wrong(format!("{kind:?} is none of our kinds: {}", KINDS.join(", "))))?;
+    let resource = access::kind_of(kind).ok_or_else(|| {
+        wrong(format!("{kind:?} is not one of Geminga's kinds: {}", KINDS.join(", ")))
+    })?;
     if access.all {
-        return Err(wrong("one object is in one namespace: leave -A out".into()));
+        return Err(wrong("a single object is in one namespace: omit -A".into()));
     }
     let api = dynamic(access, &resource, &access.namespace);
     let found = api.get_opt(name).await.map_err(|error| failure(&error))?;
@@ -170,7 +171,7 @@ async fn one(word: &str, access: &Access) -> Result<Subject, Failure> {
         return Err(access.not_found(&resource.kind, name, &there));
     };
     let object = parsed(&resource.kind, json!(found))?;
-    let object = object.ok_or_else(|| wrong(format!("{kind:?} is none of our kinds")))?;
+    let object = object.ok_or_else(|| wrong(format!("{kind:?} is not one of Geminga's kinds")))?;
     Ok(Subject { object, cluster: None })
 }
 
@@ -194,7 +195,7 @@ fn print(made: &[(Object, Preview)], access: &Access, format: Format) -> Result<
         output::note(&format!("{still} objects are as specified: nothing to do"));
     }
     if made.is_empty() {
-        output::note(&format!("there are no objects of ours in {}", access.place()));
+        output::note(&format!("there are no Geminga objects in {}", access.place()));
     }
     Ok(())
 }

@@ -21,9 +21,9 @@ const NAME: &str = "kubectl-geminga";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PluginCommand {
-    /// Make the link that turns this executable into `kubectl geminga`.
+    /// Create the link that makes this executable available as `kubectl geminga`.
     Install {
-        /// Where to; it should be on the PATH. Default: beside this executable.
+        /// Directory for the link; it should be on the PATH. Default: this executable's directory.
         #[arg(long, value_name = "DIRECTORY")]
         dir: Option<PathBuf>,
     },
@@ -66,12 +66,12 @@ pub(super) fn run(command: &PluginCommand, format: Format) -> Result<(), Failure
 /// Makes the link, or points an existing one to `executable`. A file that is not a link is left alone.
 fn install(executable: &Path, link: &Path) -> Result<(), Failure> {
     let refused = |error: &dyn std::fmt::Display| {
-        let words = format!("{} cannot be made: {error}", link.display());
+        let words = format!("{} cannot be created: {error}", link.display());
         Failure::new(Code::Failed, words, "geminga kube plugin install --dir ~/.local/bin")
     };
     match fs::symlink_metadata(link) {
         Ok(found) if !found.is_symlink() => {
-            return Err(refused(&"there is a file of that name, which is no link of ours"));
+            return Err(refused(&"a file of that name exists, and is not a link to geminga"));
         }
         Ok(_) => fs::remove_file(link).map_err(|error| refused(&error))?,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}

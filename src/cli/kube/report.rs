@@ -1,4 +1,4 @@
-//! `geminga kube report`: everything that a helper needs to see, in one file. What cannot be read is listed in errors.txt.
+//! `geminga kube report`: writes a support bundle. Anything that cannot be read is listed in errors.txt.
 
 mod gather;
 mod redact;
@@ -30,22 +30,22 @@ const DIRECTORY: &str = "geminga-report";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ReportArgs {
-    /// The GemingaCluster. Default: the only one of the namespace, or all there are.
+    /// The GemingaCluster. Default: every cluster in the namespace.
     name: Option<String>,
-    /// The file. Default: geminga-report-CLUSTER-DATE.tar.gz, in this directory.
+    /// The output file. Default: geminga-report-CLUSTER-DATE.tar.gz, in the current directory.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// Lines of each container's log, the latest.
+    /// Number of recent log lines to include from each container.
     #[arg(long, default_value_t = 2_000, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     log_lines: u32,
-    /// Bytes of everything together, before compression; what has no room is left out.
+    /// Maximum total size before compression; files that do not fit are omitted.
     #[arg(long, default_value = "256MiB", value_name = "SIZE")]
     size_max: ByteSize,
 }
 
 pub(super) async fn run(args: &ReportArgs, access: &Access, format: Format) -> Result<(), Failure> {
     if access.all {
-        return Err(Failure::usage("a report is of one namespace: name it", "kube report"));
+        return Err(Failure::usage("a report covers one namespace: name it", "kube report"));
     }
     let clusters: Vec<GemingaCluster> = access.list().await?;
     if let Some(name) = &args.name
@@ -79,7 +79,9 @@ pub(super) async fn run(args: &ReportArgs, access: &Access, format: Format) -> R
     if done.errors > 0 {
         output::note(&format!("what was left out, and why: {DIRECTORY}/errors.txt in the file"));
     }
-    output::note("it has no Secrets; names, addresses and log lines of your cluster are in it");
+    output::note(
+        "it has no Secrets, but it contains names, addresses and log lines of your cluster",
+    );
     Ok(())
 }
 

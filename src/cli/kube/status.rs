@@ -1,4 +1,4 @@
-//! `geminga kube status`: clusters with what is under way in them, and everything that is not Ready.
+//! `geminga kube status`: shows clusters, their work in progress, and every object that is not Ready.
 
 mod facts;
 mod view;
@@ -25,19 +25,19 @@ Exit codes: 0 everything is Ready, 7 something is not, 3 there is no such cluste
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct StatusArgs {
-    /// Only this GemingaCluster, with its pools and what is on it.
+    /// Only this GemingaCluster, with its pools and the resources that refer to it.
     name: Option<String>,
     /// Wait until everything is Ready.
     #[arg(long)]
     wait_ready: bool,
-    /// With --wait-ready: how long.
+    /// Timeout for --wait-ready.
     #[arg(long, default_value = "5m", value_name = "TIME", requires = "wait_ready")]
     timeout: Period,
 }
 
 pub(super) async fn run(args: &StatusArgs, access: &Access, format: Format) -> Result<(), Failure> {
     let deadline = Instant::now() + args.timeout.0;
-    let mut told = String::new();
+    let mut reported = String::new();
     let state = loop {
         let state = State::read(access, args.name.as_deref()).await;
         if !args.wait_ready || Instant::now() + LOOK_EVERY >= deadline {
@@ -54,9 +54,9 @@ pub(super) async fn run(args: &StatusArgs, access: &Access, format: Format) -> R
             }
             Err(failure) => failure.message,
         };
-        if words != told {
+        if words != reported {
             output::note(&words);
-            told = words;
+            reported = words;
         }
         sleep(LOOK_EVERY).await;
     };

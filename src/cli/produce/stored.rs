@@ -1,4 +1,4 @@
-//! The outcome of an input: which lines are stored, which one failed first, and where to go on. Pure.
+//! The outcome of a load: the stored lines, the first failed line, and the line to resume from. Pure.
 
 use crate::cli::exit::Failure;
 
@@ -34,7 +34,7 @@ pub(super) struct Stored {
     failed: Option<(Place, Failure)>,
     /// Some message that failed, the first or a later one, may be stored all the same.
     is_uncertain: bool,
-    /// How many of the stored messages an earlier load had stored.
+    /// The number of stored messages that an earlier load had already stored.
     before: u64,
 }
 
@@ -52,7 +52,7 @@ impl Stored {
         self.before += 1;
     }
 
-    /// What was published, in words, if nothing failed.
+    /// A summary of the published messages, for a load without failures.
     pub(super) fn words(&self) -> String {
         let new = self.messages() - self.before;
         match self.before {
@@ -81,15 +81,15 @@ impl Stored {
         let Some((place, failure)) = &self.failed else { return Ok(()) };
         let (count, line) = (self.messages(), place.line);
         let before = self.runs.first().is_some_and(|(_, last)| last.message + 1 == place.message);
-        let told = match self.runs.len() {
+        let summary = match self.runs.len() {
             0 if self.is_uncertain => "no message has a receipt".to_owned(),
             0 => "nothing is stored".to_owned(),
             _ if once => format!("{count} messages are stored; run it again with the whole input"),
             1 if before && self.is_uncertain => format!(
-                "all {count} messages before it are stored; to go on there may store some twice: tail -n +{line}"
+                "all {count} messages before it are stored; resuming there may store some twice: tail -n +{line}"
             ),
             1 if before => {
-                format!("{count} messages are stored, all before it; go on there: tail -n +{line}")
+                format!("{count} messages are stored, all before it; resume there: tail -n +{line}")
             }
             runs => {
                 let run = |(first, last): &(Place, Place)| match (first.line, last.line) {
@@ -98,11 +98,11 @@ impl Stored {
                 };
                 let shown: Vec<String> = self.runs.iter().take(RUNS_SHOWN).map(run).collect();
                 let more = if runs > RUNS_SHOWN { ", ..." } else { "" };
-                format!("{count} messages are stored, of the lines {}{more}", shown.join(", "))
+                format!("{count} messages are stored, from lines {}{more}", shown.join(", "))
             }
         };
         let mut failure = failure.clone();
-        failure.message = format!("line {line}: {}\n  {told}", failure.message);
+        failure.message = format!("line {line}: {}\n  {summary}", failure.message);
         Err(failure)
     }
 }
@@ -111,7 +111,7 @@ impl Stored {
 mod tests {
     use super::*;
 
-    fn told(stored_lines: &[u64], failed: &[u64]) -> String {
+    fn reported(stored_lines: &[u64], failed: &[u64]) -> String {
         // Line 3 is no message.
         let place = |line: u64| Place { line, message: line - u64::from(line > 3) };
         let mut stored = Stored::default();
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_have_been_stored_on_a_full_disk_is_not_called_absent() {
+    fn messages_possibly_stored_on_a_full_disk_are_not_reported_as_absent() {
         let why = "no receipt within 30s: NOT_ENOUGH_BOOKIES".to_owned();
         let mut stored = Stored::default();
         stored
@@ -145,22 +145,26 @@ mod tests {
 
     #[test]
     fn a_failure_names_its_line_and_where_to_go_on() {
-        assert_eq!(told(&[1, 2, 4], &[]), "");
-        assert_eq!(told(&[], &[1]), "line 1: why\n  nothing is stored");
+        assert_eq!(reported(&[1, 2, 4], &[]), "");
+        assert_eq!(reported(&[], &[1]), "line 1: why\n  nothing is stored");
         assert_eq!(
-            told(&[1, 2, 4, 5], &[6]),
-            "line 6: why\n  4 messages are stored, all before it; go on there: tail -n +6"
+            reported(&[1, 2, 4, 5], &[6]),
+            "line 6: why\n  4 messages are stored, all before it; resume there: tail -n +6"
         );
-        assert_eq!(told(&[1, 2], &[9, 4]), told(&[1, 2], &[4]), "the first one is told");
+        assert_eq!(
+            reported(&[1, 2], &[9, 4]),
+            reported(&[1, 2], &[4]),
+            "the first failure is reported"
+        );
     }
 
     #[test]
-    fn what_is_stored_behind_a_failure_is_told_by_its_lines() {
+    fn messages_stored_after_a_failure_are_reported_by_line() {
         assert_eq!(
-            told(&[1, 2, 5, 7, 8], &[4, 6]),
-            "line 4: why\n  5 messages are stored, of the lines 1-2, 5, 7-8"
+            reported(&[1, 2, 5, 7, 8], &[4, 6]),
+            "line 4: why\n  5 messages are stored, from lines 1-2, 5, 7-8"
         );
         let many: Vec<u64> = (5..40).step_by(2).collect();
-        assert!(told(&many, &[4]).ends_with("of the lines 5, 7, 9, 11, 13, ..."));
+        assert!(reported(&many, &[4]).ends_with("from lines 5, 7, 9, 11, 13, ..."));
     }
 }

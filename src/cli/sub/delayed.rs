@@ -1,4 +1,4 @@
-//! `geminga sub delayed`: messages that wait for their time.
+//! `geminga sub delayed`: lists and cancels messages whose delivery time has not come.
 
 use clap::Subcommand;
 use geminga_client::{Admin, SubscriptionName, TopicName, topic_name};
@@ -8,7 +8,7 @@ use super::{Failure, Global, args, output};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DelayedCommand {
-    /// List them, the next due first.
+    /// List delayed messages, the next due first.
     #[command(alias = "list")]
     Ls {
         topic: String,
@@ -16,15 +16,15 @@ pub(crate) enum DelayedCommand {
         /// Only this segment.
         #[arg(long)]
         segment: Option<u32>,
-        /// At most so many a segment.
+        /// Maximum messages per segment.
         #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
         limit: u32,
     },
-    /// Settle some, so that they are never delivered.
+    /// Cancel delayed messages, so that they are never delivered.
     Cancel {
         topic: String,
         name: String,
-        /// As `ls` prints them: SEGMENT:OFFSET, or SEGMENT:FIRST-LAST.
+        /// Message ids as `ls` prints them: SEGMENT:OFFSET, or SEGMENT:FIRST-LAST.
         #[arg(required = true, value_parser = args::range)]
         messages: Vec<args::Range>,
     },

@@ -1,4 +1,4 @@
-//! `geminga sub dlq`: messages that failed too often, or were rejected.
+//! `geminga sub dlq`: the dead-letter queue, which holds messages that failed too often or were rejected.
 
 mod older;
 
@@ -27,16 +27,16 @@ const RETRY_PAUSE: Duration = Duration::from_millis(300);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DlqCommand {
-    /// List dead letters that were neither replayed nor discarded, oldest first: their origin, attempts and reason.
+    /// List dead letters that were neither replayed nor discarded, oldest first, with their origin, attempts and reason.
     #[command(alias = "list")]
     Ls {
         #[command(flatten)]
         letters: Letters,
-        /// At most so many a segment.
+        /// Maximum dead letters per segment.
         #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
         limit: u32,
     },
-    /// Deliver dead letters to their subscription again, and take them off the list. Without ids or a filter: all of them.
+    /// Redeliver dead letters to their subscription, and remove them from the list. Without ids or a filter: all of them.
     ///
     /// No other subscription or reader gets them. An interrupted replay can be run again, and delivers nothing twice.
     Replay {
@@ -46,31 +46,31 @@ pub(crate) enum DlqCommand {
         #[arg(long)]
         all_subscriptions: bool,
     },
-    /// Take dead letters off the list without delivering them.
+    /// Remove dead letters from the list without delivering them.
     Discard {
         #[command(flatten)]
         letters: Letters,
-        /// All dead letters of the subscription; needed without ids or a filter.
+        /// Discard all dead letters of the subscription; required if there are no ids and no filter.
         #[arg(long, conflicts_with_all = ["ids", "key", "header", "reason", "since", "until"])]
         all: bool,
     },
 }
 
-/// The letters that a command is about: those that meet every condition.
+/// Selects the dead letters that meet every given condition.
 #[derive(Debug, Args)]
 pub(crate) struct Letters {
     topic: String,
     name: String,
-    /// Only these letters, as `ls` prints them: SEGMENT:OFFSET, or SEGMENT:FIRST-LAST.
+    /// Only the dead letters with these ids, as `ls` prints them: SEGMENT:OFFSET, or SEGMENT:FIRST-LAST.
     #[arg(value_parser = args::range)]
     ids: Vec<args::Range>,
-    /// Only letters with this key.
+    /// Only dead letters with this key.
     #[arg(long)]
     key: Option<String>,
-    /// Only letters with this header.
+    /// Only dead letters with this header.
     #[arg(long, value_name = "NAME[=VALUE]", value_parser = header)]
     header: Option<(String, Option<String>)>,
-    /// Only letters whose reason contains this text.
+    /// Only dead letters whose reason contains this text.
     #[arg(long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     reason: Option<String>,
     /// Only messages that became dead letters at or after this time, such as 2026-01-31T12:00:00Z.
@@ -136,8 +136,7 @@ impl Queue {
     /// The failure of something that the cluster cannot do yet.
     fn needs_upgrade(&self, what: &str) -> Failure {
         let words = format!(
-            "{what} needs feature level 10: upgrade every member of the cluster. Until then all dead letters can be listed, and \
-             replayed with --all-subscriptions, which every subscription of the topic then gets"
+            "{what} needs feature level 10: upgrade every broker and bookie of the cluster. Until then all dead letters can be listed, and replayed with --all-subscriptions, which every subscription of the topic then gets"
         );
         Failure::new(Code::Refused, words, "geminga cluster status")
     }
@@ -182,7 +181,7 @@ pub(super) async fn run(
             output::list(global.output, &columns, &rows)?;
             if cut {
                 output::note(&format!(
-                    "the first {limit} of a segment; there may be more: --limit"
+                    "showing the first {limit} per segment; there may be more: raise --limit"
                 ));
             }
         }
@@ -222,21 +221,21 @@ async fn list(
 ) -> Result<(Vec<DeadLetter>, bool), Failure> {
     let (mut letters, mut cut) = (Vec::new(), false);
     for segment in dead_segments(admin, &queue.dead).await? {
-        let (mut room, mut page_token) = (limit, String::new());
+        let (mut capacity, mut page_token) = (limit, String::new());
         loop {
             let request = ListDeadLettersRequest {
                 topic: queue.topic.to_string(),
                 subscription: queue.name.to_string(),
                 filter: queue.filter.clone(),
                 segment: Some(segment),
-                page_size: room.min(PAGE_LETTERS_MAX),
+                page_size: capacity.min(PAGE_LETTERS_MAX),
                 page_token,
             };
             let page = retried(|| admin.dead_letters(request.clone())).await?;
-            room = room.saturating_sub(page.letters.len() as u32);
+            capacity = capacity.saturating_sub(page.letters.len() as u32);
             letters.extend(page.letters);
             page_token = page.next_page_token;
-            if room == 0 || page_token.is_empty() {
+            if capacity == 0 || page_token.is_empty() {
                 cut |= !page_token.is_empty();
                 break;
             }
@@ -264,7 +263,7 @@ async fn replay(admin: &Admin, queue: &Queue, all_subscriptions: bool) -> Result
     }
     if passed_over > 0 {
         output::note(&format!(
-            "{passed_over} more were only taken off the list: an earlier replay had dealt with them"
+            "{passed_over} more were only removed from the list: an earlier replay had handled them"
         ));
     }
     queue.check_found(replayed + passed_over).map(|()| replayed)
@@ -320,7 +319,7 @@ fn row(letter: DeadLetter) -> Value {
     })
 }
 
-/// Where the dead letters of a subscription go.
+/// The subscription's dead-letter topic.
 pub(super) fn topic_of(sub: &Subscription) -> Result<TopicName, Failure> {
     let retry = sub.settings.as_ref().and_then(|settings| settings.retry.as_ref());
     Ok(match retry.map_or("", |retry| retry.dead_letter_topic.as_str()) {

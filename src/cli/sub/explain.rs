@@ -30,7 +30,7 @@ pub(super) fn print(segments: &[SegmentExplained], global: &Global) -> Result<()
         let backlog: u64 = segment.held.iter().map(|held| held.messages).sum();
         let words = match segment.summary.as_str() {
             "" if backlog == 0 => "everything is settled".to_owned(),
-            "" => "nothing stands in the way".to_owned(),
+            "" => "nothing blocks delivery".to_owned(),
             summary => with_time(summary),
         };
         let connected = segment.consumers.iter().filter(|consumer| consumer.connected).count();
@@ -91,7 +91,7 @@ fn explained(segment: &SegmentExplained) -> Value {
     })
 }
 
-/// What holds messages up, in a line.
+/// A one-line summary of the reasons why messages are not delivered.
 pub(crate) fn held(segments: &[SegmentExplained]) -> String {
     let words = |held: &Held| {
         let mut why = held_by(held.by());
@@ -105,7 +105,7 @@ pub(crate) fn held(segments: &[SegmentExplained]) -> String {
     };
     let all = segments.iter().flat_map(|segment| &segment.held).filter(|held| held.messages > 0);
     let all: Vec<String> = all.map(words).collect();
-    if all.is_empty() { "the last accepts are on their way".to_owned() } else { all.join(", ") }
+    if all.is_empty() { "the last accepts are in flight".to_owned() } else { all.join(", ") }
 }
 
 /// Replaces the server's milliseconds since the epoch by a time that people can read.

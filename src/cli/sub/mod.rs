@@ -1,4 +1,4 @@
-//! `geminga sub`: subscriptions, what holds their messages up, and what failed.
+//! `geminga sub`: manages subscriptions, explains stalled delivery, and handles failed messages.
 
 mod delayed;
 mod dlq;
@@ -23,20 +23,20 @@ use super::{
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SubCommand {
-    /// Create a subscription; created twice alike is no error.
+    /// Create a subscription. Succeeds if it already exists with the same settings.
     Create {
         topic: String,
         name: String,
-        /// Where it begins.
+        /// The start position.
         #[arg(long, value_enum, default_value_t = args::From::Latest)]
         from: args::From,
-        /// Who gets a message; never changes.
+        /// The subscription type, which decides how consumers share messages. It cannot be changed later.
         #[arg(long = "type", value_enum, default_value_t = Kind::Exclusive)]
         kind: Kind,
         #[command(flatten)]
         policy: PolicyArgs,
     },
-    /// Change retry policy and lease; what is not given stays.
+    /// Change the retry policy and lease. Omitted settings are kept.
     Update {
         topic: String,
         name: String,
@@ -48,15 +48,15 @@ pub(crate) enum SubCommand {
     Ls {
         /// Default: all topics of the namespace.
         topic: Option<String>,
-        /// Default: public/default; if you may not list that, the namespaces that you may list.
+        /// Default: public/default; if you may not list that, all namespaces that you may list.
         #[arg(long, conflicts_with = "topic")]
         namespace: Option<String>,
     },
     /// Show one subscription with its backlog.
     Describe { topic: String, name: String },
-    /// Delete a subscription; what it had not accepted is forgotten.
+    /// Delete a subscription with its backlog.
     Delete { topic: String, name: String },
-    /// Say why messages are not delivered.
+    /// Explain why messages are not being delivered.
     Explain {
         topic: String,
         name: String,
@@ -64,34 +64,34 @@ pub(crate) enum SubCommand {
         #[arg(long)]
         segment: Option<u32>,
     },
-    /// Move a subscription; consumers go on from there.
+    /// Move a subscription to another position; its consumers continue from there.
     Seek {
         topic: String,
         name: String,
-        /// earliest, latest, an offset, a time such as 2026-01-31T12:00:00Z, or a span back such as 15m-ago.
+        /// earliest, latest, an offset, a time such as 2026-01-31T12:00:00Z, or a relative time such as 15m-ago.
         #[arg(long, value_parser = args::position)]
         to: Position,
         /// Only this segment.
         #[arg(long)]
         segment: Option<u32>,
     },
-    /// Messages that wait for their time.
+    /// List and cancel delayed messages.
     #[command(subcommand)]
     Delayed(delayed::DelayedCommand),
-    /// Messages that failed too often, or were rejected.
+    /// Manage the dead-letter queue: messages that failed too often, or were rejected.
     #[command(subcommand)]
     Dlq(dlq::DlqCommand),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Kind {
-    /// One consumer a segment, in order.
+    /// One consumer per segment, in order.
     Exclusive,
-    /// One active consumer a segment, in order; others stand by. Consumers share the segments out.
+    /// One active consumer per segment, in order; the others stand by. Segments are spread over the consumers.
     Failover,
-    /// Any consumer, in no order.
+    /// Each message goes to any one consumer, without ordering.
     Shared,
-    /// Any consumer, each key in order.
+    /// Like shared, but ordered per key.
     KeyShared,
 }
 
@@ -106,19 +106,19 @@ impl From<Kind> for SubscriptionType {
     }
 }
 
-/// What happens to messages that are not accepted.
+/// The retry policy for messages that are not accepted.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct PolicyArgs {
-    /// Deliveries of a message before it goes to the dead-letter topic; 0: no limit.
+    /// Maximum deliveries of a message before it goes to the dead-letter topic; 0: no limit.
     #[arg(long, value_name = "COUNT")]
     pub(crate) attempts_max: Option<u32>,
-    /// Pause before a failed message comes again, doubled each time; with a maximum: 1s..10m.
+    /// Delay before a failed message is redelivered, doubled each time. Add a maximum like this: 1s..10m.
     #[arg(long, value_name = "TIME[..TIME]", value_parser = args::backoff)]
     pub(crate) backoff: Option<args::Backoff>,
-    /// How long a message belongs to its consumer (shared types).
+    /// Ack timeout: the time that a consumer has to settle a message (shared and key-shared subscriptions).
     #[arg(long, value_name = "TIME")]
     pub(crate) lease: Option<Period>,
-    /// Where dead letters go. Default, and with '': TOPIC~SUBSCRIPTION~dlq beside the topic.
+    /// The dead-letter topic. Default, also with '': TOPIC~SUBSCRIPTION~dlq in the topic's namespace.
     #[arg(long, value_name = "TOPIC")]
     pub(crate) dead_letter_topic: Option<String>,
 }

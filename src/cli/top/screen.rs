@@ -1,4 +1,4 @@
-//! A terminal that is drawn again and again, and the keys that are pressed meanwhile.
+//! A terminal screen that is redrawn repeatedly, and its keyboard input.
 
 use std::io::{self, IsTerminal, Read, Write};
 

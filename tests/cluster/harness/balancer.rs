@@ -24,7 +24,7 @@ pub(crate) struct Balancer {
 }
 
 impl Balancer {
-    /// Without targets yet: they must be told its address.
+    /// Starts without targets, because they need its address first.
     pub(crate) async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("bound").to_string();

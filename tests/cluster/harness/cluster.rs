@@ -21,7 +21,7 @@ pub(crate) struct ClusterSpec {
     pub(crate) settings: Vec<(&'static str, String)>,
     /// Further variables of every process.
     pub(crate) environment: Vec<(&'static str, String)>,
-    /// How Kafka clients reach the brokers; none: not at all.
+    /// The way in which Kafka clients reach the brokers; none if they do not.
     pub(crate) kafka: Option<Addressing>,
 }
 
@@ -79,7 +79,7 @@ pub(crate) struct Cluster {
     directory: TempDir,
     /// Whether the members go round their proxies.
     direct: bool,
-    /// Where the brokers listen for Kafka clients; none: they do not.
+    /// The brokers' addresses for Kafka clients; none if they have no Kafka listener.
     kafka: Option<Vec<String>>,
     /// With [`Addressing::Front`].
     pub(crate) front: Option<Balancer>,
@@ -220,7 +220,7 @@ impl Cluster {
     /// Waits until a member calls itself ready.
     pub(crate) async fn ready(&mut self, id: &str) {
         let member = self.members.get_mut(id).expect("a member");
-        let deadline = tokio::time::Instant::now() + super::PATIENCE;
+        let deadline = tokio::time::Instant::now() + super::TIMEOUT;
         loop {
             if http_get(&member.health, "/readyz").await.is_some_and(|text| text == "ready\n") {
                 return;

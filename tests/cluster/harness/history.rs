@@ -1,4 +1,4 @@
-//! What clients saw in a test, and the judgement whether that is allowed.
+//! The history that clients saw in a test, and the check whether it is allowed.
 
 use std::collections::BTreeMap;
 

@@ -13,19 +13,19 @@ use geminga_client::{Client, Error, Message, Retry, Start};
 use tokio::{task::JoinHandle, time::Instant};
 
 use super::{
-    Cluster, PATIENCE, eventually, eventually_ok,
+    Cluster, TIMEOUT, eventually, eventually_ok,
     history::{Delivered, History, Outcome, Sent, key_of, value_of},
 };
 
 const PRODUCERS: usize = 3;
 /// Pause between two messages of a producer.
-const PACE: Duration = Duration::from_millis(4);
+const INTERVAL: Duration = Duration::from_millis(4);
 const KEYS: u64 = 8;
 /// Bytes of a message.
 const LENGTH: usize = 200;
 /// Messages of a producer in flight.
 const IN_FLIGHT: usize = 256;
-/// How long a message may wait for its receipt. Longer than any fault of a test.
+/// The time for which a message may wait for its receipt; longer than any fault of a test.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// A running load.
@@ -166,7 +166,7 @@ impl Load {
     pub(crate) async fn finish_by(self, client: Client) -> usize {
         self.stop.store(true, Ordering::SeqCst);
         for producer in self.producers {
-            tokio::time::timeout(MESSAGE_TIMEOUT + PATIENCE, producer)
+            tokio::time::timeout(MESSAGE_TIMEOUT + TIMEOUT, producer)
                 .await
                 .expect("every message has its outcome in time")
                 .expect("the producer does not panic");
@@ -224,7 +224,7 @@ pub(crate) async fn client(cluster: &Cluster) -> Client {
 async fn client_of(servers: &str) -> Client {
     Client::builder()
         .server(servers)
-        .wait_for_server(PATIENCE)
+        .wait_for_server(TIMEOUT)
         .build()
         .await
         .expect("a broker answers")
@@ -232,7 +232,7 @@ async fn client_of(servers: &str) -> Client {
 
 /// Repeats a call that may be repeated, for a minute.
 async fn retrying<T>(what: &str, mut attempt: impl AsyncFnMut() -> Result<T, Error>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         match attempt().await {
             Ok(done) => return done,
@@ -284,8 +284,8 @@ async fn produce(
 ) {
     let mut number = 0;
     let mut pending = FuturesOrdered::new();
-    let mut pace = tokio::time::interval(PACE);
-    pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut ticks = tokio::time::interval(INTERVAL);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let record = |sent: Sent, outcome: Outcome| {
         if matches!(outcome, Outcome::Acknowledged(_)) {
             acknowledged.fetch_add(1, Ordering::SeqCst);
@@ -300,7 +300,7 @@ async fn produce(
         }
         tokio::select! {
             Some((sent, outcome)) = pending.next() => record(sent, outcome),
-            _ = pace.tick(), if !stopping && pending.len() < IN_FLIGHT => {
+            _ = ticks.tick(), if !stopping && pending.len() < IN_FLIGHT => {
                 let sent = Sent { producer, number };
                 number += 1;
                 let message = Message::new(value_of(&sent, LENGTH)).with_key(key_of(&sent, KEYS));

@@ -31,35 +31,35 @@ pub(crate) use tools::{program, tool};
 
 use std::time::Duration;
 
-/// How long a test waits for something that must happen, before it fails loudly.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+/// The timeout for something that must happen, after which the test fails.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits until `condition` returns something.
 ///
 /// # Panics
-/// With `what` when it does not within [`PATIENCE`].
+/// With `what` when it does not within [`TIMEOUT`].
 pub(crate) async fn eventually<T>(what: &str, mut condition: impl AsyncFnMut() -> Option<T>) -> T {
     eventually_ok(async || condition().await.ok_or_else(|| what.to_owned())).await
 }
 
 /// As [`eventually`], but `condition` says what is still missing.
 pub(crate) async fn eventually_ok<T>(condition: impl AsyncFnMut() -> Result<T, String>) -> T {
-    within(PATIENCE, Duration::from_millis(100), condition).await
+    within(TIMEOUT, Duration::from_millis(100), condition).await
 }
 
-/// As [`eventually_ok`], with another patience and another pause between two looks.
+/// Like [`eventually_ok`], with another timeout and another pause between checks.
 pub(crate) async fn within<T>(
-    patience: Duration,
+    timeout: Duration,
     pause: Duration,
     mut condition: impl AsyncFnMut() -> Result<T, String>,
 ) -> T {
-    let deadline = tokio::time::Instant::now() + patience;
+    let deadline = tokio::time::Instant::now() + timeout;
     loop {
         let missing = match condition().await {
             Ok(found) => return found,
             Err(missing) => missing,
         };
-        assert!(tokio::time::Instant::now() < deadline, "not within {patience:?}: {missing}");
+        assert!(tokio::time::Instant::now() < deadline, "not within {timeout:?}: {missing}");
         tokio::time::sleep(pause).await;
     }
 }

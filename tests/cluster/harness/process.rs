@@ -32,7 +32,7 @@ impl Process {
         Self { name: name.to_owned(), child, log }
     }
 
-    /// What it has used so far.
+    /// The CPU time that it has used so far.
     #[allow(dead_code, reason = "the measurements ask")]
     pub(crate) fn cpu_seconds(&self) -> f64 {
         let stat =
@@ -86,7 +86,7 @@ impl Process {
     pub(crate) async fn wrote(&mut self, text: &str) {
         let what = format!("{} writes {text:?}", self.name);
         let log = self.log.clone();
-        let deadline = tokio::time::Instant::now() + super::PATIENCE;
+        let deadline = tokio::time::Instant::now() + super::TIMEOUT;
         while !fs::read_to_string(&log).unwrap_or_default().contains(text) {
             assert!(!self.has_ended(), "{what}, but it ended:\n{}", self.log());
             assert!(tokio::time::Instant::now() < deadline, "not in time: {what}\n{}", self.log());

@@ -1,4 +1,4 @@
-//! A userspace TCP proxy: a network path that a test can cut, freeze and mend.
+//! A userspace TCP proxy: a network path that a test can cut, freeze and restore.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use tokio::{
     task::JoinHandle,
 };
 
-/// What the path does.
+/// The behaviour of the path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
     Pass,
@@ -45,7 +45,7 @@ impl Proxy {
         &self.address
     }
 
-    /// From here on nothing goes through in either direction, and neither end is told.
+    /// From now on nothing passes in either direction, and neither end is notified.
     pub(crate) fn cut(&self) {
         self.mode.send_replace(Mode::Silent);
     }

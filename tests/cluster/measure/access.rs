@@ -1,4 +1,5 @@
-//! What TLS and permissions cost, how soon a revoked grant acts, and what a tenant feels of another's flood.
+//! Measures the cost of TLS and permissions, the delay before a revocation takes effect, and the effect of one tenant's flood on
+//! another.
 
 use std::time::Duration;
 
@@ -63,7 +64,7 @@ async fn flood(client: &Client, goes_on: impl Fn(u64) -> bool) -> u64 {
 #[tokio::test(flavor = "multi_thread")]
 async fn cost_of_access() {
     let count = number("COUNT", 300_000);
-    rounds("CPU-s of a broker and three bookies for a million messages", async |figures| {
+    rounds("CPU-s of a broker and three bookies for a million messages", async |statistics| {
         for (what, https, bookie_tls, mode) in [
             ("plain and open", false, false, "open"),
             ("permissions", false, false, "on"),
@@ -77,7 +78,7 @@ async fn cost_of_access() {
                 || members.iter().map(|id| started.0.process(id).cpu_seconds()).sum::<f64>();
             let before = used();
             flood(&client, |sent| sent < count).await;
-            figures.add(what, (used() - before) * 1e6 / count as f64);
+            statistics.add(what, (used() - before) * 1e6 / count as f64);
         }
     })
     .await;
@@ -87,7 +88,7 @@ async fn cost_of_access() {
 async fn revoked_grant() {
     let started = start(true, &[("auth", "on")]).await;
     let (admin, client) = tenant(&started, "a", true).await;
-    rounds("a revoked grant", async |figures| {
+    rounds("a revoked grant", async |statistics| {
         let mut times = Vec::new();
         for n in 0..10 {
             admin.admin().add_grant(&manages("a")).await.expect("given");
@@ -103,7 +104,7 @@ async fn revoked_grant() {
             consumer.next().await.expect("one").expect_err("refused");
             times.push(begun.elapsed());
         }
-        figures.spread("from the call to the consumer's error", times);
+        statistics.spread("from the call to the consumer's error", times);
     })
     .await;
 }
@@ -112,7 +113,7 @@ async fn revoked_grant() {
 #[tokio::test(flavor = "multi_thread")]
 async fn noisy_neighbour() {
     let pipelined = std::env::var("PIPELINED_BYTES").ok();
-    rounds("receipts of a tenant that sends one message after the other", async |figures| {
+    rounds("receipts of a tenant that sends one message after the other", async |statistics| {
         let flags: Vec<_> = pipelined
             .iter()
             .map(|bytes| ("shares-pipelined-bytes", &**bytes))
@@ -145,11 +146,11 @@ async fn noisy_neighbour() {
                 times
             });
             let count = flood(&loud, |_| flooded.is_some() && !probe.is_finished()).await;
-            figures.add(
+            statistics.add(
                 &format!("{what}: msg/s of the flood"),
                 count as f64 / begun.elapsed().as_secs_f64(),
             );
-            figures.spread(what, probe.await.expect("no panic"));
+            statistics.spread(what, probe.await.expect("no panic"));
         }
     })
     .await;

@@ -1,4 +1,4 @@
-//! What a backup of the metadata store costs, and how long a restore takes.
+//! Measures the cost of a backup of the metadata store, and the duration of a restore.
 
 use std::time::Duration;
 

@@ -1,6 +1,7 @@
-//! The figures of docs/reference/performance.md that need real processes: `cargo measure NAME`. Prints; asserts nothing about speed.
+//! The measurements of docs/reference/performance.md that need real processes: `cargo measure NAME`. It prints them, and asserts
+//! nothing about speed.
 
-#![allow(clippy::print_stdout, reason = "its figures are its result")]
+#![allow(clippy::print_stdout, reason = "the printed measurements are its result")]
 #![allow(
     clippy::disallowed_methods,
     reason = "real tasks on a real runtime, outside the processes under test"
@@ -160,7 +161,7 @@ async fn tiering() {
     let client = harness::client(&cluster).await;
     client.admin().create_topic(&topic_name("cold").expect("a name"), 1).await.expect("created");
     let producer = client.producer("cold").build().await.expect("opened");
-    // Objects are compressed, so only values that do not shrink give honest figures.
+    // Objects are compressed, so only incompressible values give honest measurements.
     let (mut noise, mut last) = (SmallRng::seed_from_u64(7), None);
     for _ in 0..count {
         let mut value = vec![0; 1024];

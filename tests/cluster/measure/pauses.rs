@@ -1,5 +1,5 @@
-//! What clients feel when a broker dies, freezes, drains or restarts, and the memory that topics leave behind. Every round has a
-//! new cluster. `TOPICS`, `RATE` (of each topic), `BROKERS` and `ROUNDS` change the sizes.
+//! Measures the pauses that clients see when a broker dies, freezes, drains or restarts, and the memory that topics leave behind.
+//! Every round has a new cluster. `TOPICS`, `RATE` (of each topic), `BROKERS` and `ROUNDS` change the sizes.
 
 use std::{ops::Range, time::Duration};
 
@@ -12,7 +12,7 @@ use crate::{
     harness::{self, Cluster, ClusterSpec, eventually},
     number,
     probe::Probe,
-    rounds::{Figures, rounds},
+    rounds::{Statistics, rounds},
 };
 
 /// The first address that the client has, so it also loses the broker that it asks for owners.
@@ -35,7 +35,7 @@ async fn frozen_broker() {
 async fn lost_broker(what: &str, signal: Signal) {
     let (topics, rate) = (number("TOPICS", 200), number("RATE", 10));
     let consumes = number("CONSUMERS", 0) > 0;
-    rounds(&format!("{what} with {topics} topics of {rate} msg/s"), async |figures| {
+    rounds(&format!("{what} with {topics} topics of {rate} msg/s"), async |statistics| {
         let (mut cluster, client) = start().await;
         let probes = load_on_victim(&client, topics, rate, consumes).await;
         let before = writes(&cluster).await;
@@ -45,13 +45,16 @@ async fn lost_broker(what: &str, signal: Signal) {
         let gone = lost + Duration::from_millis(10);
         flow_after(&probes, gone).await;
         let receipts = probes.iter().filter_map(|p| p.seen().receipts.first_sent_after(gone));
-        figures.spread("first new receipt", receipts.map(|came| came - lost));
+        statistics.spread("first new receipt", receipts.map(|came| came - lost));
         if consumes {
             let came = probes.iter().filter_map(|p| p.seen().deliveries.first_sent_after(gone));
-            figures.spread("first new delivery", came.map(|came| came - lost));
+            statistics.spread("first new delivery", came.map(|came| came - lost));
         }
-        figures.add("etcd write transactions", writes(&cluster).await - before);
-        add_errors(figures, probes.iter().flat_map(|probe| probe.seen().errors.clone()).collect());
+        statistics.add("etcd write transactions", writes(&cluster).await - before);
+        add_errors(
+            statistics,
+            probes.iter().flat_map(|probe| probe.seen().errors.clone()).collect(),
+        );
     })
     .await;
 }
@@ -68,34 +71,40 @@ async fn move_with_frozen_bookie() {
 
 async fn drain(what: &str, frozen: Option<&str>) {
     let (topics, rate) = (number("TOPICS", 16), number("RATE", 500));
-    rounds(&format!("{what} of {topics} topics of {rate} msg/s with consumers"), async |figures| {
-        let (mut cluster, client) = start().await;
-        let probes = load_on_victim(&client, topics, rate, true).await;
-        // Shortly before the move: the bookie is still registered when it begins.
-        if let Some(bookie) = frozen {
-            cluster.process(bookie).signal(Signal::STOP);
-        }
-        let calm = Instant::now();
-        sleep(Duration::from_secs(1)).await;
-        let begun = Instant::now();
-        client.admin().drain_broker(VICTIM, false).await.expect("it drains");
-        eventually("it has nothing", async || {
-            let brokers = client.admin().brokers().await.ok()?;
-            brokers.iter().find(|broker| broker.id == VICTIM && broker.bundles == 0).map(drop)
-        })
-        .await;
-        figures.add("the whole drain, s", begun.elapsed().as_secs_f64());
-        flow_after(&probes, Instant::now() + Duration::from_millis(500)).await;
-        for (when, from, to) in
-            [("move", begun, Instant::now()), ("the second before", calm, begun)]
-        {
-            let gaps = probes.iter().map(|probe| probe.seen().receipts.longest_gap(from, to));
-            figures.spread(&format!("{when}: longest gap between receipts"), gaps);
-            let gaps = probes.iter().map(|probe| probe.seen().deliveries.longest_gap(from, to));
-            figures.spread(&format!("{when}: longest gap between deliveries"), gaps);
-        }
-        add_errors(figures, probes.iter().flat_map(|probe| probe.seen().errors.clone()).collect());
-    })
+    rounds(
+        &format!("{what} of {topics} topics of {rate} msg/s with consumers"),
+        async |statistics| {
+            let (mut cluster, client) = start().await;
+            let probes = load_on_victim(&client, topics, rate, true).await;
+            // Shortly before the move: the bookie is still registered when it begins.
+            if let Some(bookie) = frozen {
+                cluster.process(bookie).signal(Signal::STOP);
+            }
+            let calm = Instant::now();
+            sleep(Duration::from_secs(1)).await;
+            let begun = Instant::now();
+            client.admin().drain_broker(VICTIM, false).await.expect("it drains");
+            eventually("it has nothing", async || {
+                let brokers = client.admin().brokers().await.ok()?;
+                brokers.iter().find(|broker| broker.id == VICTIM && broker.bundles == 0).map(drop)
+            })
+            .await;
+            statistics.add("the whole drain, s", begun.elapsed().as_secs_f64());
+            flow_after(&probes, Instant::now() + Duration::from_millis(500)).await;
+            for (when, from, to) in
+                [("move", begun, Instant::now()), ("the second before", calm, begun)]
+            {
+                let gaps = probes.iter().map(|probe| probe.seen().receipts.longest_gap(from, to));
+                statistics.spread(&format!("{when}: longest gap between receipts"), gaps);
+                let gaps = probes.iter().map(|probe| probe.seen().deliveries.longest_gap(from, to));
+                statistics.spread(&format!("{when}: longest gap between deliveries"), gaps);
+            }
+            add_errors(
+                statistics,
+                probes.iter().flat_map(|probe| probe.seen().errors.clone()).collect(),
+            );
+        },
+    )
     .await;
 }
 
@@ -106,7 +115,7 @@ async fn restart_of_all_brokers() {
     const EXPIRED: &str = "etcd_debugging_server_lease_expired_total";
     let (topics, herd) = (number("TOPICS", 10_000), number("HERD", 1_000).max(1) as usize);
     let signal = if number("KILL", 0) > 0 { Signal::KILL } else { Signal::TERM };
-    rounds(&format!("restart of all brokers with {topics} topics"), async |figures| {
+    rounds(&format!("restart of all brokers with {topics} topics"), async |statistics| {
         let (mut cluster, client) = start().await;
         create_and_write(&client, 0..topics).await;
         let brokers = cluster.brokers();
@@ -117,21 +126,21 @@ async fn restart_of_all_brokers() {
         for broker in &brokers {
             cluster.process(broker).ended().await;
         }
-        figures.add("stop, s", begun.elapsed().as_secs_f64());
-        figures.add("stop: etcd write transactions", writes(&cluster).await - before);
+        statistics.add("stop, s", begun.elapsed().as_secs_f64());
+        statistics.add("stop: etcd write transactions", writes(&cluster).await - before);
 
         let (before, begun) = (writes(&cluster).await, Instant::now());
         brokers.iter().for_each(|broker| cluster.start_member(broker));
         for broker in &brokers {
             cluster.ready(broker).await;
         }
-        figures.add("start until all are ready, s", begun.elapsed().as_secs_f64());
+        statistics.add("start until all are ready, s", begun.elapsed().as_secs_f64());
         let written = stream::iter(0..topics).map(|n| write(&client, n)).buffer_unordered(herd);
         let errors = written.filter_map(async |outcome| outcome.err()).collect().await;
-        figures.add("start until every topic answered, s", begun.elapsed().as_secs_f64());
-        figures.add("start: etcd write transactions", writes(&cluster).await - before);
-        figures.add("leases that ran out", cluster.etcd.metric(EXPIRED).await - expired);
-        add_errors(figures, errors);
+        statistics.add("start until every topic answered, s", begun.elapsed().as_secs_f64());
+        statistics.add("start: etcd write transactions", writes(&cluster).await - before);
+        statistics.add("leases that ran out", cluster.etcd.metric(EXPIRED).await - expired);
+        add_errors(statistics, errors);
     })
     .await;
 }
@@ -152,7 +161,7 @@ async fn memory(when: &str, rests: bool) {
     const RSS: &str = "process_resident_memory_bytes";
     let (topics, waves) = (number("TOPICS", 500), number("WAVES", 4));
     let title = format!("a topic that was written to, {when}, in {waves} waves of {topics}");
-    rounds(&title, async |figures| {
+    rounds(&title, async |statistics| {
         let settings = rests.then(|| ("broker-unload-ms", "2000".to_owned())).into_iter().collect();
         let spec = ClusterSpec { brokers: 1, settings, ..ClusterSpec::default() };
         let cluster = Cluster::start_direct(spec).await;
@@ -173,8 +182,8 @@ async fn memory(when: &str, rests: bool) {
         }
         let (first, last) = (resident[UNCOUNTED as usize - 1], resident[resident.len() - 1]);
         let each = |bytes: f64| bytes / 1e3 / (topics * waves) as f64;
-        figures.add("RSS of the broker, KB a topic", each(last.0 - first.0));
-        figures.add("RSS of a bookie, KB a topic", each(last.1 - first.1));
+        statistics.add("RSS of the broker, KB a topic", each(last.0 - first.0));
+        statistics.add("RSS of a bookie, KB a topic", each(last.1 - first.1));
     })
     .await;
 }
@@ -251,9 +260,9 @@ async fn writes(cluster: &Cluster) -> f64 {
     cluster.etcd.metric("etcd_debugging_mvcc_current_revision").await
 }
 
-fn add_errors(figures: &mut Figures, errors: Vec<Error>) {
+fn add_errors(statistics: &mut Statistics, errors: Vec<Error>) {
     if let Some(error) = errors.first() {
         println!("one of {} errors: {error}", errors.len());
     }
-    figures.add("errors at the client", errors.len() as f64);
+    statistics.add("errors at the client", errors.len() as f64);
 }

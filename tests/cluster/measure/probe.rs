@@ -76,12 +76,12 @@ impl Probe {
 }
 
 async fn produce(producer: Producer, rate: u64, epoch: Instant, seen: Arc<Mutex<Seen>>) {
-    let mut pace = interval(Duration::from_secs(1).div_f64(rate as f64));
-    pace.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    let mut ticks = interval(Duration::from_secs(1).div_f64(rate as f64));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let mut owed = FuturesOrdered::new();
     loop {
         tokio::select! {
-            _ = pace.tick() => {
+            _ = ticks.tick() => {
                 let sent = Instant::now();
                 let stamp = ((sent - epoch).as_nanos() as u64).to_le_bytes();
                 let pending = producer.send(Message::new(stamp.to_vec())).await;

@@ -1,14 +1,14 @@
-//! A measurement that is repeated `ROUNDS` times, and the median of each of its figures.
+//! Repeats a measurement `ROUNDS` times, and reports the median of each value.
 
 use std::time::Duration;
 
 use crate::number;
 
-/// What one round found, by name and unit.
+/// The results of one round, by name and unit.
 #[derive(Default)]
-pub(crate) struct Figures(Vec<(String, f64)>);
+pub(crate) struct Statistics(Vec<(String, f64)>);
 
-impl Figures {
+impl Statistics {
     pub(crate) fn add(&mut self, name: &str, value: f64) {
         self.0.push((name.to_owned(), value));
     }
@@ -24,17 +24,17 @@ impl Figures {
     }
 }
 
-/// Every round adds the same figures in the same order.
-pub(crate) async fn rounds(title: &str, round: impl AsyncFn(&mut Figures)) {
+/// Every round adds the same values in the same order.
+pub(crate) async fn rounds(title: &str, round: impl AsyncFn(&mut Statistics)) {
     let mut all = Vec::new();
     for _ in 0..number("ROUNDS", 3) {
-        let mut figures = Figures::default();
-        Box::pin(round(&mut figures)).await;
-        all.push(figures.0);
+        let mut statistics = Statistics::default();
+        Box::pin(round(&mut statistics)).await;
+        all.push(statistics.0);
     }
     println!("\n{title}: median [each round]");
     for (row, (name, _)) in all.first().expect("ROUNDS is at least 1").iter().enumerate() {
-        let each: Vec<f64> = all.iter().map(|figures| figures[row].1).collect();
+        let each: Vec<f64> = all.iter().map(|statistics| statistics[row].1).collect();
         let mut sorted = each.clone();
         sorted.sort_by(f64::total_cmp);
         let median = sorted[(sorted.len() - 1) / 2].midpoint(sorted[sorted.len() / 2]);

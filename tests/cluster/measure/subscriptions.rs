@@ -1,4 +1,4 @@
-//! Figures of subscriptions, timers and many topics, on one standalone process: `cargo measure NAME`.
+//! Measurements of subscriptions, timers and many topics, on one standalone process: `cargo measure NAME`.
 
 use std::{
     collections::BTreeMap,
@@ -114,7 +114,7 @@ async fn open(client: &Client, topic: &str, name: &str, kind: SubscriptionType) 
     builder.build().await.expect("opened")
 }
 
-/// `CONSUMERS` of one shared subscription (`KEYED=1`: key-shared) on `SEGMENTS`, as a crowd.
+/// `CONSUMERS` of one shared subscription (`KEYED=1`: key-shared) on `SEGMENTS`, with segment affinity.
 #[tokio::test(flavor = "multi_thread")]
 async fn crowd() {
     let (size, count) = (number("CONSUMERS", 10_000), number("COUNT", 100_000));
@@ -183,7 +183,7 @@ async fn shared_beside_exclusive() {
     }
 }
 
-/// What the consumers of `key_shared` saw.
+/// The observations of the consumers of `key_shared`.
 struct Seen {
     /// By key: the highest number delivered.
     last: Vec<AtomicU64>,

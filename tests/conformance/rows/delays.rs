@@ -13,7 +13,7 @@ use super::{HOUR_MS, offsets, shared, topic};
 use crate::{
     client::{Client, Outgoing, settings},
     consumer::{accept, open},
-    pace::{Missed, stretched},
+    timing::{Missed, stretched},
     world::World,
 };
 

@@ -1,4 +1,4 @@
-//! A watch tells which topics a namespace has, and each change.
+//! A watch reports the topics of a namespace, and each change.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -13,7 +13,7 @@ use crate::{
     world::World,
 };
 
-/// The topics that one watch has told of.
+/// The topics that one watch has reported.
 struct Watch {
     replies: Streaming<WatchTopicsReply>,
     topics: BTreeMap<String, u64>,
@@ -46,7 +46,7 @@ impl Watch {
         Ok(())
     }
 
-    /// Waits until the watch has told of exactly these names.
+    /// Waits until the watch has reported exactly these names.
     async fn names(&mut self, wanted: &[&str]) {
         let wanted: Vec<String> =
             wanted.iter().map(|name| format!("public/watched/{name}")).collect();

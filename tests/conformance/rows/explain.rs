@@ -1,4 +1,4 @@
-//! Whatever holds messages up has a name.
+//! Every reason that blocks messages is reported by name.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::{
     client::{Client, Mortal, Outgoing, numbered},
     consumer::open,
     harness::eventually,
-    pace::{Missed, stretched},
+    timing::{Missed, stretched},
     world::World,
 };
 

@@ -8,11 +8,11 @@ use super::{offsets, topic};
 use crate::{
     client::{Client, numbered, settings},
     consumer::{Consumer, Got, accept, open},
-    pace::{Missed, stretched},
+    timing::{Missed, stretched},
     world::World,
 };
 
-/// How long a former active consumer keeps what it holds, less what the server's clock cuts off.
+/// The time for which a formerly active consumer keeps its messages, less the rounding of the server's clock.
 const GRACE: Duration = Duration::from_millis(4_999);
 
 fn failover() -> geminga_proto::v1::SubscriptionSettings {
@@ -47,7 +47,7 @@ pub(crate) async fn takes_over(world: Arc<World>) {
     let before = standby.assigned.map_or(0, |assigned| assigned.epoch);
     active.leave().await;
     standby.until("it takes over", is_active).await;
-    assert!(standby.assigned.expect("told").epoch > before, "each change has a new epoch");
+    assert!(standby.assigned.expect("reported").epoch > before, "each change has a new epoch");
     assert_eq!(offsets(&standby.take(3).await), [3, 4, 5], "what was not settled, in order");
 }
 
@@ -66,7 +66,7 @@ impl Member {
         Self { streams }
     }
 
-    /// The segments on which the consumer was told to be active.
+    /// The segments on which the consumer was notified that it is active.
     async fn active(&mut self) -> Vec<usize> {
         let mut active = Vec::new();
         for (segment, stream) in self.streams.iter_mut().enumerate() {
@@ -87,7 +87,7 @@ impl Member {
 
 /// The member that is active on each segment, once each has exactly one.
 async fn assignment(members: &mut [Member], segments: usize) -> Vec<usize> {
-    let deadline = tokio::time::Instant::now() + crate::harness::PATIENCE;
+    let deadline = tokio::time::Instant::now() + crate::harness::TIMEOUT;
     loop {
         let mut owners = vec![Vec::new(); segments];
         for (number, member) in members.iter_mut().enumerate() {
@@ -106,7 +106,7 @@ async fn assignment(members: &mut [Member], segments: usize) -> Vec<usize> {
 /// Waits until each member is active on its fair share of the segments.
 async fn balanced(members: &mut [Member], segments: usize) -> Vec<usize> {
     let (least, most) = (segments / members.len(), segments.div_ceil(members.len()));
-    let deadline = tokio::time::Instant::now() + crate::harness::PATIENCE;
+    let deadline = tokio::time::Instant::now() + crate::harness::TIMEOUT;
     loop {
         let owners = assignment(members, segments).await;
         let shares: Vec<usize> = (0..members.len())

@@ -35,7 +35,7 @@ async fn publish(client: &Client, topic: &str, judge: &Mutex<Judge>) {
     }
 }
 
-/// What a consumer does with a message.
+/// A consumer's reaction to a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Whim {
     Accept,

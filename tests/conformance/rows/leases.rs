@@ -9,7 +9,7 @@ use super::{lease, offsets, shared, topic};
 use crate::{
     client::numbered,
     consumer::{Got, accept, claim, extension, open},
-    pace::{Missed, stretched},
+    timing::{Missed, stretched},
     world::World,
 };
 

@@ -16,9 +16,9 @@ use super::{offsets, shared, topic};
 use crate::{
     client::{Client, Outgoing, batch, numbered, reason, refusal, retrying, settings},
     consumer::open,
-    harness::{PATIENCE, eventually},
-    pace::{Missed, stretched},
+    harness::{TIMEOUT, eventually},
     producer::{self, Producer},
+    timing::{Missed, stretched},
     world::World,
 };
 
@@ -107,7 +107,7 @@ pub(crate) async fn quota_rejects(world: Arc<World>) {
         batch: Some(batch(0, &large(0))),
         ..Default::default()
     };
-    eventually("there is room again", async || {
+    eventually("there is capacity again", async || {
         match client.publisher().publish(request.clone()).await {
             Ok(_) => Some(()),
             Err(status) => {
@@ -120,10 +120,10 @@ pub(crate) async fn quota_rejects(world: Arc<World>) {
 }
 
 pub(crate) async fn quota_holds(world: Arc<World>) {
-    stretched(async |stretch| waits_for_room(&world, stretch).await).await;
+    stretched(async |stretch| waits_for_capacity(&world, stretch).await).await;
 }
 
-async fn waits_for_room(world: &World, stretch: u64) -> Result<(), Missed> {
+async fn waits_for_capacity(world: &World, stretch: u64) -> Result<(), Missed> {
     let topic = topic(&format!("quota-hold-{stretch}"));
     let client = world.client().await;
     with_quota(&client, &topic, BacklogAction::Hold).await;
@@ -132,9 +132,9 @@ async fn waits_for_room(world: &World, stretch: u64) -> Result<(), Missed> {
     let sent = loop {
         let sent = Instant::now();
         send(&mut producer).await;
-        // What fits is never held, however long it takes.
-        let patience = if acked < 10 { PATIENCE } else { Duration::from_secs(2) };
-        let Ok(outcome) = timeout(patience, producer.outcome()).await else { break sent };
+        // A batch that fits is never held, however long it takes.
+        let time_limit = if acked < 10 { TIMEOUT } else { Duration::from_secs(2) };
+        let Ok(outcome) = timeout(time_limit, producer.outcome()).await else { break sent };
         outcome.expect("the stream goes on").map_err(|refused| held_too_long(sent, &refused))?;
         acked += 1;
         assert!(acked < 100, "ten times the quota was taken");
@@ -142,14 +142,14 @@ async fn waits_for_room(world: &World, stretch: u64) -> Result<(), Missed> {
     drain(&client, &topic, acked).await;
     let outcome = producer.outcome().await.expect("the stream goes on");
     let receipt = outcome.map_err(|refused| held_too_long(sent, &refused))?;
-    assert_eq!(receipt.base_offset, acked as u64, "it waited for room, and was stored then");
+    assert_eq!(receipt.base_offset, acked as u64, "it waited for capacity, and was then stored");
     Ok(())
 }
 
-/// A batch is refused only after it has waited ten seconds for room.
+/// A batch is refused only after it has waited ten seconds for capacity.
 fn held_too_long(sent: Instant, refused: &BatchRefused) -> Missed {
     assert!(sent.elapsed() >= Duration::from_secs(10), "refused early: {refused:?}");
-    Missed(format!("room came too late: {refused:?}"))
+    Missed(format!("capacity came too late: {refused:?}"))
 }
 
 pub(crate) async fn quota_evicts(world: Arc<World>) {
@@ -222,9 +222,9 @@ async fn policies(client: &Client, scope: &str) -> PoliciesResponse {
 /// Waits until this TTL holds for the topic, set by this level.
 async fn holds(client: &Client, topic: &str, ttl_ms: u64, source: &str) {
     eventually("the level decides", async || {
-        let told = policies(client, topic).await;
-        let effective = told.effective.unwrap_or_default().ttl_ms;
-        let of = told.sources.get("ttl_ms").map(String::as_str);
+        let answered = policies(client, topic).await;
+        let effective = answered.effective.unwrap_or_default().ttl_ms;
+        let of = answered.sources.get("ttl_ms").map(String::as_str);
         (effective == Some(ttl_ms) && of == Some(source)).then_some(())
     })
     .await;

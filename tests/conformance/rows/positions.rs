@@ -136,7 +136,7 @@ pub(crate) async fn pull(world: Arc<World>) {
         };
         client.subscriber().settle(settle).await.expect("settled");
     }
-    // Nothing is left: the pull waits as long as it was told, and returns no messages.
+    // Nothing is left: the pull waits for the requested time, and returns no messages.
     let began = Instant::now();
     let empty = PullRequest { wait_ms: 300, ..request.clone() };
     let pulled = client.subscriber().pull(empty).await.expect("answered").into_inner();

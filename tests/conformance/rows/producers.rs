@@ -68,7 +68,7 @@ pub(crate) async fn sequences(world: Arc<World>) {
     let newer = client.produce(newer).await;
     assert_eq!(newer.opened.last_persisted_sequence, 7);
     assert_eq!(producer.fenced().await, "PRODUCER_FENCED");
-    // A producer whose stream numbers are too low, as on a machine whose clock is behind, is told where to go on.
+    // A producer whose stream numbers are too low, as on a machine whose clock is behind, learns the number to continue from.
     let behind = client.try_produce(open(&topic, "writer")).await.map(drop).expect_err("refused");
     assert_eq!(reason(&behind), Some(Reason::ProducerFenced));
     let details = behind.get_details_error_info().expect("typed");

@@ -146,7 +146,7 @@ pub(crate) async fn attempts_survive_kills(world: Arc<World>) {
     .await;
 }
 
-/// How often the owner moves: a hundred times in the long run of `cargo conformance`, or as often as `MOVES` says.
+/// The number of moves of the owner: a hundred in the long run of `cargo conformance`, or the value of `MOVES`.
 fn moves(shape: Shape) -> u32 {
     let said = std::env::var("MOVES").ok().map(|text| text.parse().expect("MOVES is a number"));
     said.unwrap_or(if shape == Shape::Cluster { 100 } else { 10 })

@@ -1,4 +1,4 @@
-//! How streams end: by silence, by leaving for good, or by breaking.
+//! The ways in which streams end: by silence, by leaving for good, or by breaking.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,8 +9,8 @@ use super::{offsets, shared, topic};
 use crate::{
     client::{numbered, passing},
     consumer::{accept, open},
-    pace::{Missed, stretched},
     producer,
+    timing::{Missed, stretched},
     world::World,
 };
 

@@ -1,8 +1,9 @@
-//! The operator's figures of docs/reference/performance.md: `cargo measure-kube`. It prints them, and asserts nothing about speed.
+//! The operator's measurements for docs/reference/performance.md: `cargo measure-kube`. It prints them, and asserts nothing about
+//! speed.
 //!
 //! The defaults are `TOPICS=1000 RESYNC_MS=60000 cargo measure-kube`.
 
-#![allow(clippy::print_stdout, reason = "its figures are its result")]
+#![allow(clippy::print_stdout, reason = "the printed measurements are its result")]
 #![allow(
     clippy::disallowed_methods,
     reason = "real tasks on a real runtime, outside the processes under test"
@@ -35,14 +36,14 @@ const TENANTS: u64 = 10;
 /// Objects that are applied at a time.
 const AT_ONCE: usize = 16;
 /// Time in which all objects must become Ready.
-const PATIENCE: Duration = Duration::from_secs(1_800);
+const TIMEOUT: Duration = Duration::from_secs(1_800);
 
 fn number(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().map_or(default, |text| text.parse().expect("a number"))
 }
 
-/// Figures from the metrics of an operator.
-struct Figures {
+/// Values from the metrics of an operator.
+struct Statistics {
     at: Instant,
     reconciles: f64,
     requests: f64,
@@ -50,7 +51,7 @@ struct Figures {
     memory_bytes: f64,
 }
 
-impl Figures {
+impl Statistics {
     async fn of(health: u16) -> Self {
         let page = http_get(&format!("127.0.0.1:{health}"), "/metrics").await.expect("it listens");
         let sum = |name: &str| -> f64 {
@@ -98,7 +99,7 @@ async fn all_ready(kubernetes: &Kubernetes, kind: &str, wanted: u64) {
         if ready == wanted {
             return;
         }
-        assert!(begun.elapsed() < PATIENCE, "{ready} of {wanted} {kind} objects are Ready");
+        assert!(begun.elapsed() < TIMEOUT, "{ready} of {wanted} {kind} objects are Ready");
         sleep(Duration::from_millis(200)).await;
     }
 }
@@ -146,11 +147,11 @@ async fn topics() {
     apply_all(&kubernetes, "TopicNamespace", spaces.collect()).await;
     all_ready(&kubernetes, "Tenant", TENANTS).await;
     all_ready(&kubernetes, "TopicNamespace", TENANTS).await;
-    let idle = Figures::of(health).await;
+    let idle = Statistics::of(health).await;
     sleep(Duration::from_secs(10)).await;
-    Figures::of(health).await.show("with 10 tenants and namespaces", &idle);
+    Statistics::of(health).await.show("with 10 tenants and namespaces", &idle);
 
-    let before = Figures::of(health).await;
+    let before = Statistics::of(health).await;
     let specs = (0..topics).map(|n| {
         let spec = json!({
             "clusterRef": reference, "namespace": format!("t{}/n", n % TENANTS),
@@ -161,12 +162,12 @@ async fn topics() {
     apply_all(&kubernetes, "Topic", specs.collect()).await;
     println!("{topics} Topics applied in {:.1} s", before.at.elapsed().as_secs_f64());
     all_ready(&kubernetes, "Topic", topics).await;
-    let made = Figures::of(health).await;
+    let made = Statistics::of(health).await;
     made.show(&format!("until {topics} Topics are Ready"), &before);
 
     sleep(Duration::from_millis(resync_ms)).await; // lets the work of the beginning end
-    let before = Figures::of(health).await;
+    let before = Statistics::of(health).await;
     sleep(Duration::from_millis(2 * resync_ms)).await;
-    let after = Figures::of(health).await;
+    let after = Statistics::of(health).await;
     after.show(&format!("two rounds of {} s with {topics} Topics", resync_ms / 1_000), &before);
 }

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use super::script::{TOPIC, ask_consumer, one_by_one, serve, stores};
 use crate::{
-    harness::{PATIENCE, Standalone},
+    harness::{Standalone, TIMEOUT},
     language::Language,
     sdk::{Request, Sdk, with},
 };
@@ -117,7 +117,8 @@ type Placed = BTreeMap<(u64, u64), String>;
 /// Waits for the receipt, and notes the place. Gives the segment.
 async fn note(stored: &mut Placed, (sent, value): (Request, String)) -> u64 {
     let receipt = sent.ok().await;
-    let [segment, offset] = ["segment", "offset"].map(|name| receipt[name].as_u64().expect("told"));
+    let [segment, offset] =
+        ["segment", "offset"].map(|name| receipt[name].as_u64().expect("reported"));
     assert_eq!(stored.insert((segment, offset), value), None);
     segment
 }
@@ -147,7 +148,7 @@ pub(super) async fn a_topic_grows_under_running_clients_and_nothing_is_missed(la
             while note(&mut stored, send(key, key.into())).await != u64::from(segment) {}
         }
     };
-    timeout(PATIENCE, all_moved).await.expect("keys go by the new layout");
+    timeout(TIMEOUT, all_moved).await.expect("keys go by the new layout");
     for source in [consumer, reader] {
         let mut received = Placed::new();
         for _ in 0..stored.len() {

@@ -21,7 +21,7 @@ use crate::{
 
 pub(super) const TOPIC: &str = "public/default/t";
 /// Pause between two messages.
-const PACE: Duration = Duration::from_millis(10);
+const INTERVAL: Duration = Duration::from_millis(10);
 const KEYS: u64 = 16;
 const LENGTH: usize = 1_024;
 const IN_FLIGHT: usize = 256;
@@ -91,15 +91,15 @@ impl<'a> Load<'a> {
     }
 
     async fn produce(&self, producer: u64) {
-        let (mut pace, mut number) = (interval(PACE), 0);
-        pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut ticks, mut number) = (interval(INTERVAL), 0);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut pending = FuturesUnordered::new();
         while !(self.stopping.get() && pending.is_empty()) {
             tokio::select! {
                 Some((sent, answer)) = pending.next() => {
                     self.history.borrow_mut().outcomes.insert(sent, outcome(answer));
                 }
-                _ = pace.tick(), if pending.len() < IN_FLIGHT => {
+                _ = ticks.tick(), if pending.len() < IN_FLIGHT => {
                     if self.stopping.get() || self.consumer_lags() {
                         continue;
                     }

@@ -18,7 +18,7 @@ use futures::{FutureExt, future::LocalBoxFuture};
 
 use crate::language::Language;
 
-/// Who plays the other side.
+/// The server that a row runs against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Against {
     Script,

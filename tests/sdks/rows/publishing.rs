@@ -162,7 +162,7 @@ pub(super) async fn a_batch_without_a_receipt_is_resent_unless_it_was_stored(lan
     let mut call = server.publish_from(2).await;
     assert_eq!(call.open.resume_token, format!("session {number}"));
     assert!(call.open.stream_number > number);
-    assert_eq!(sent_b.offset().await, None, "stored, at a place that was not told");
+    assert_eq!(sent_b.offset().await, None, "stored, at an offset that was not reported");
     assert_eq!(call.batch().await, c);
     let receipt = Receipt {
         hi_sequence: 3,

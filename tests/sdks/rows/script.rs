@@ -1,4 +1,4 @@
-//! What the rows with a scripted server share.
+//! Helpers for the rows with a scripted server.
 
 use std::time::Duration;
 

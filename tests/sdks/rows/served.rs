@@ -1,4 +1,4 @@
-//! What applications do, against a standalone.
+//! Typical use by applications, against a standalone.
 
 use std::collections::{BTreeMap, BTreeSet};
 

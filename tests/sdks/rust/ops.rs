@@ -1,4 +1,4 @@
-//! What each request does with the Rust SDK.
+//! Carries out each request with the Rust SDK.
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
 

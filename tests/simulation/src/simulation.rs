@@ -42,13 +42,13 @@ fn ranges(from: u64, to: u64) -> [std::ops::Range<u64>; 10] {
     let restores = seeds::RESTORES + share(from)..seeds::RESTORES + to / 4;
     [
         from..to,
-        of(seeds::UPKEEP),
+        of(seeds::MAINTENANCE),
         leased,
         of(seeds::DISPATCH),
-        of(seeds::CROWDS),
+        of(seeds::MANY_LEDGERS),
         restores,
         of(seeds::DISASTERS),
-        of(seeds::WITNESSES),
+        of(seeds::FAILURE_DETECTORS),
         of(seeds::APPLICATIONS),
         of(seeds::KAFKA),
     ]

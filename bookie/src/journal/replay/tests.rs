@@ -1,4 +1,4 @@
-//! The verdict, on journals that a model wrote.
+//! Tests of the replay plan, on journals that a model wrote.
 
 use proptest::prelude::*;
 

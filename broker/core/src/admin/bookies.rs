@@ -1,4 +1,4 @@
-//! Bookies: cookies, registrations, wishes to drain and lost incarnations, joined.
+//! Describes bookies by joining their cookies, registrations, drain requests and lost incarnations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,13 +15,13 @@ use geminga_proto::{
 };
 
 use super::drains::{check_id, set_wish};
-use crate::{catalog::Record, context::Context, errors::Refusal, mirror::read_all};
+use crate::{catalog::Record, context::Context, errors::Refusal, store_watch::read_all};
 
 pub(crate) async fn list(context: &Context) -> Result<ListBookiesResponse, Refusal> {
     Ok(ListBookiesResponse { bookies: all(context).await?.into_values().collect() })
 }
 
-/// Writes or takes back the operator's wish that a bookie gives its ledgers away for good (DC1).
+/// Stores or cancels the operator's request to move all ledgers off a bookie permanently (DC1).
 pub(crate) async fn drain(
     context: &Context,
     request: &DrainBookieRequest,
@@ -30,7 +30,7 @@ pub(crate) async fn drain(
     let bookies = all(context).await?;
     let Some(bookie) = bookies.get(&request.id) else {
         return Err(Refusal::request(format!(
-            "no bookie {} is known: it never was, or it is drained",
+            "no bookie {} is known: it never joined, or it has been drained",
             request.id
         )));
     };

@@ -1,4 +1,4 @@
-//! The cluster, its brokers, and where a topic is: read from the store, so that any broker gives the same answer.
+//! Describes the cluster, its brokers and a topic's owners. It reads the store, so every broker gives the same answer.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,17 +29,17 @@ use crate::{
     catalog::Record,
     context::Context,
     errors::Refusal,
-    mirror::{read_all, read_all_at},
+    store_watch::{read_all, read_all_at},
 };
 
-const UNCONFIRMED: &str = "the cluster was restored from a backup, and nothing is deleted until \
-    somebody confirms what that reported: geminga restore confirm";
-const NO_BACKUP: &str = "the metadata store has no recent backup: the brokers' logs say why";
-const FULL: &str = "some bookies take no messages: `geminga bookie ls` shows their disks; delete topics, give them room, or add bookies";
-/// Backups are late after so many intervals.
+const UNCONFIRMED: &str = "the cluster was restored from a backup, and nothing is deleted until you review the restore report and run: geminga restore confirm";
+const NO_BACKUP: &str =
+    "the metadata store has no recent backup: see the brokers' logs for the cause";
+const FULL: &str = "some bookies take no messages: `geminga bookie ls` shows their disks; delete topics, enlarge the disks, or add bookies";
+/// A backup is overdue after this many intervals.
 const LATE: u32 = 4;
 
-/// All figures are of one revision of the store.
+/// All statistics come from one revision of the store.
 pub(crate) async fn describe(context: &Context) -> Result<Cluster, Refusal> {
     let store = context.catalog.store();
     let (revision, found) = store.get(&keys::cluster()).await?;
@@ -124,7 +124,7 @@ pub(crate) async fn list_brokers(context: &Context) -> Result<ListBrokersRespons
     Ok(ListBrokersResponse { brokers })
 }
 
-/// Writes or takes back the wish that a broker gives its bundles away.
+/// Stores or cancels the request that a broker hands over its bundles.
 pub(crate) async fn drain_broker(
     context: &Context,
     request: &DrainBrokerRequest,

@@ -1,4 +1,4 @@
-//! What the catalog and the segments know, in the words of the admin API.
+//! Converts the state of the catalog and of segments to admin API messages.
 
 use std::time::Duration;
 
@@ -52,7 +52,7 @@ pub(crate) fn topic(topic: &catalog::Topic) -> Topic {
     }
 }
 
-/// The topic with the state of every segment, as its owner tells it. A segment that is not loaded is not loaded for this.
+/// The topic with the state of every segment, as reported by its owner. No segment is loaded for this.
 pub(crate) async fn topic_with_segments(context: &SharedContext, found: &catalog::Topic) -> Topic {
     let states = found.segment_ids().map(|id| async move {
         let reply = relay::ask_if_claimed(context, id, Verb::Describe(Describe {})).await;
@@ -105,7 +105,7 @@ pub(crate) fn empty_group(subscription: &catalog::Subscription) -> Option<KafkaG
     subscription.has_external_offsets().then(empty)
 }
 
-/// Where the closed ledgers of a loaded segment lie.
+/// The storage tiers of a loaded segment's closed ledgers.
 pub(crate) fn tier(segment: &Segment) -> SegmentTier {
     let status = segment.ledger().tier_status();
     SegmentTier {

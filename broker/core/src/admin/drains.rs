@@ -1,4 +1,4 @@
-//! The wish that a broker or a bookie be drained: a key that stands until it is taken back.
+//! Drain requests for brokers and bookies. Each is a key that exists until the request is cancelled.
 
 use geminga_metadata::{Compare, Key, Op, Txn};
 use geminga_proto::{reason::Reason, storage::v1::Draining};
@@ -6,20 +6,20 @@ use prost::Message;
 
 use crate::{context::Context, errors::Refusal};
 
-/// Tries of one change; each failed one means that another caller wrote the key.
+/// Attempts for one change; each failure means that another caller wrote the key.
 const TRIES_MAX: u32 = 16;
-/// Longest id of a broker or bookie that the operator may wish to drain, bytes.
+/// The longest id of a broker or bookie in a drain request, in bytes.
 const ID_BYTES_MAX: usize = 200;
 
 /// Refuses an id that cannot be part of a key.
 pub(super) fn check_id(id: &str) -> Result<(), Refusal> {
     if id.is_empty() || id.len() > ID_BYTES_MAX {
-        return Err(Refusal::request(format!("an id has 1 to {ID_BYTES_MAX} bytes")));
+        return Err(Refusal::request(format!("an id must have 1 to {ID_BYTES_MAX} bytes")));
     }
     Ok(())
 }
 
-/// Writes a wish, or takes it back. A wish that stands is left as it is, with its progress.
+/// Stores or cancels a drain request. An existing request is kept, with its progress.
 pub(super) async fn set_wish(
     context: &Context,
     key: &Key,
@@ -40,5 +40,8 @@ pub(super) async fn set_wish(
             return Ok(());
         }
     }
-    Err(Refusal::new(Reason::MetadataUnavailable, "the wish is being changed by many; try again"))
+    Err(Refusal::new(
+        Reason::MetadataUnavailable,
+        "too many concurrent changes to the drain request; try again",
+    ))
 }

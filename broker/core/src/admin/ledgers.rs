@@ -1,4 +1,4 @@
-//! Ledgers as the store has them.
+//! Lists and describes ledgers from the metadata store.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use geminga_proto::{
 use prost::Message;
 
 use super::bookies;
-use crate::{catalog::Record, context::Context, errors::Refusal, mirror::read_all};
+use crate::{catalog::Record, context::Context, errors::Refusal, store_watch::read_all};
 
 /// One page in the order of the ids: of all ledgers, of a topic's, or of those that lack copies.
 pub(crate) async fn list(
@@ -29,12 +29,9 @@ pub(crate) async fn list(
     let size = if request.page_size == 0 { most } else { most.min(request.page_size as usize) };
     let after = match request.page_token.as_str() {
         "" => None,
-        token => Some(
-            token
-                .parse::<u64>()
-                .map(LedgerId)
-                .map_err(|_| Refusal::request("page_token is not one that this listing gave"))?,
-        ),
+        token => Some(token.parse::<u64>().map(LedgerId).map_err(|_| {
+            Refusal::request("invalid page_token: use one from the previous page of this listing")
+        })?),
     };
     let (ids, more) = if request.topic.is_empty() {
         page(context, request.under_replicated, after, size).await?
@@ -57,8 +54,8 @@ pub(crate) async fn describe(
     found.ok_or_else(|| Refusal::request(format!("there is no ledger {}", request.id)))
 }
 
-/// How many of these listings are of ledgers that lack copies. A deleted ledger lacks nothing, but its listing stands until
-/// auto-recovery removes it.
+/// The number of these entries that refer to under-replicated ledgers. A deleted ledger is not counted, although its entry remains
+/// until auto-recovery removes it.
 pub(super) async fn count_lacking(
     context: &Context,
     listings: &[KeyValue],
@@ -103,7 +100,7 @@ async fn page(
     Ok((page.items.iter().filter_map(id).collect(), page.more))
 }
 
-/// The ledgers of a topic's segments: those in the list values, and those in chapters.
+/// The ledgers of a topic's segments: those in the ledger lists, and those in index ledgers.
 async fn of_topic(
     context: &Context,
     name: &TopicName,
@@ -131,8 +128,8 @@ async fn of_topic(
     Ok((ids, more))
 }
 
-/// At least `enough` of the ledgers behind `after` that say they are the topic's, if there are so many. A chapter's ledgers are in no
-/// list value.
+/// At least `enough` of the ledgers after `after` whose metadata names this topic, if there are that many. Ledgers in an index
+/// ledger are not in any ledger list.
 async fn of_owner(
     context: &Context,
     topic: TopicId,

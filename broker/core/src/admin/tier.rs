@@ -1,4 +1,5 @@
-//! Where a topic's closed ledgers lie, and work on them. Any broker answers; each segment's owner does it.
+//! Reports the storage tiers of a topic's closed ledgers, and runs operations on them. Any broker answers; each segment's owner
+//! does the work.
 
 use futures::{StreamExt, TryStreamExt, stream};
 use geminga_proto::{
@@ -25,7 +26,9 @@ pub(crate) async fn status(
     let topic = context.catalog.topic(&TopicName::parse(&request.topic)?).await?;
     let asked = topic.segment_ids().map(|id| async move {
         let reply = relay::ask(context, id, Verb::TierStatus(TierStatus {})).await?;
-        reply.tier.ok_or_else(|| Refusal::internal("an owner said nothing about its tiers"))
+        reply
+            .tier
+            .ok_or_else(|| Refusal::internal("a segment owner's reply has no tier information"))
     });
     let asked = stream::iter(asked.collect::<Vec<_>>()).buffered(SEGMENTS_AT_ONCE);
     Ok(TierStatusResponse { segments: asked.try_collect().await? })
@@ -52,10 +55,10 @@ pub(crate) async fn walk<R: Authorized + Clone + Send + Sync + 'static>(
             let (shared, verb, to) = (walking.clone(), verb.clone(), to.clone());
             async move { relay::walk(&shared, id, verb, &to).await }
         });
-        let change = walking.gate.change(connection.pass(), &request);
+        let change = walking.authorizer.change(connection.pass(), &request);
         let walked = tokio::select! {
             walked = stream::iter(walks).buffer_unordered(SEGMENTS_AT_ONCE).try_collect() => walked,
-            why = walking.gate.lapsed(connection.pass()) => Err(why),
+            why = walking.authorizer.lapsed(connection.pass()) => Err(why),
         };
         change.ended(walked).await
     }))

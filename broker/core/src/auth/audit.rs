@@ -1,4 +1,5 @@
-//! A line of JSON for each failed proof, refusal and change. Repeated refusals are counted, so that nobody fills a disk by being refused.
+//! The audit log: one JSON line for each failed authentication, refusal and change. Repeated refusals are only counted, so that
+//! they cannot fill a disk.
 
 use std::{
     collections::BTreeMap,
@@ -17,7 +18,7 @@ use prometheus_client::metrics::counter::Counter;
 use serde_json::json;
 use tokio::{sync::oneshot, time::timeout};
 
-/// How long repeats are counted before their number is written.
+/// The time for which repeats are counted before their total is written.
 pub(super) const WINDOW: Duration = Duration::from_secs(10);
 /// Different refusals that get a line in one window; the rest share one.
 const KINDS_MAX: usize = 1_000;
@@ -28,7 +29,7 @@ const DETAIL_CHARS_MAX: usize = 2_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Event {
-    /// `proof`, `permission` or `change`.
+    /// `sasl_credentials`, `permission` or `change`.
     pub(super) kind: &'static str,
     pub(super) verdict: &'static str,
     pub(super) principal: String,
@@ -97,7 +98,7 @@ impl Audit {
             let others = Event {
                 kind: event.kind,
                 verdict: event.verdict,
-                detail: "others, too many to name".to_owned(),
+                detail: "other refusals, too many to list".to_owned(),
                 ..Event::default()
             };
             *repeats.entry(others).or_default() += 1;

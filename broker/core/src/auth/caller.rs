@@ -1,4 +1,4 @@
-//! Who made a request, and on what proof.
+//! The identity and the credentials of a request's caller.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -8,12 +8,12 @@ use geminga_proto::{
 };
 use parking_lot::Mutex;
 
-/// Somebody whose proof was good when it was shown.
+/// A caller whose credentials were valid when presented.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Caller {
     pub principal: Principal,
     pub groups: Vec<Principal>,
-    /// The static token that it showed.
+    /// The static token that it presented.
     pub token: Option<TokenHash>,
     /// The public key of its JWT. For a relayed stream the relay watches that.
     pub signed_by: Option<Arc<str>>,
@@ -22,7 +22,7 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    /// With a proof that does not end.
+    /// A caller whose credentials never expire.
     pub(crate) fn named(principal: Principal) -> Self {
         Self {
             principal,
@@ -47,18 +47,18 @@ impl Caller {
     }
 }
 
-/// One request as the gate knows it.
+/// The authorization context of one request.
 #[derive(Debug)]
 pub(crate) struct Pass {
     pub caller: Caller,
     pub address: SocketAddr,
-    /// Why the credential does not count, in a mode that lets it pass as anonymous.
+    /// The reason why the credentials are invalid, in a mode that then treats the caller as anonymous.
     pub problem: Option<String>,
     /// Another broker passed it on: it is not passed on again (O6).
     pub is_relayed: bool,
-    /// A broker publishes for itself, which policies do not limit.
+    /// A broker publishes for itself, so policies do not limit the request.
     pub is_internal: bool,
-    /// What it was admitted for, and must be allowed for as long as it lasts.
+    /// The permissions that the request was admitted with. It needs them for as long as it lasts.
     pub(super) needs: Mutex<Vec<(Action, Scope)>>,
 }
 
@@ -97,13 +97,13 @@ impl Pass {
         }
     }
 
-    pub(super) fn of_relay(told: &OnBehalf) -> Option<Self> {
+    pub(super) fn of_relay(on_behalf: &OnBehalf) -> Option<Self> {
         let caller = Caller {
-            token: TokenHash::parse(&told.token_hash).ok(),
-            issued_at_ms: told.issued_at_ms,
-            expires_at_ms: Some(told.expires_at_ms).filter(|at| *at > 0),
-            ..Caller::of_names(&told.names)?
+            token: TokenHash::parse(&on_behalf.token_hash).ok(),
+            issued_at_ms: on_behalf.issued_at_ms,
+            expires_at_ms: Some(on_behalf.expires_at_ms).filter(|at| *at > 0),
+            ..Caller::of_names(&on_behalf.names)?
         };
-        Some(Self::new(caller, told.address.parse().ok()?))
+        Some(Self::new(caller, on_behalf.address.parse().ok()?))
     }
 }

@@ -1,4 +1,5 @@
-//! Whether a caller may: asked when a request comes, and again for an open stream when rights change. Never for a message.
+//! Authorization decisions. A request is checked when it arrives, and an open stream again when grants change; single messages
+//! never are.
 
 use std::time::Duration;
 
@@ -8,22 +9,23 @@ use geminga_proto::{
 };
 use tokio::time::{sleep, timeout};
 
-use super::{Authorized, Caller, Gate, Pass, audit::Event};
+use super::{Authorized, Authorizer, Caller, Pass, audit::Event};
 use crate::{config::Mode, errors::Refusal};
 
-/// A stream looks at its right at most so often, however many grants change; and at least so often, for clocks and files.
+/// The shortest interval between a stream's permission checks, however many grants change; and the longest, for expiry and file
+/// changes.
 const LOOK_PAUSE: Duration = Duration::from_millis(250);
 const LOOK_EVERY: Duration = Duration::from_secs(4);
 
-/// Why something is allowed.
+/// The reason why a request is allowed.
 pub(crate) enum Allowed {
     Grant(Grant),
     Settings,
     Broker,
 }
 
-impl Gate {
-    /// The answer of the mode `on`. Nothing is counted or written down.
+impl Authorizer {
+    /// The decision in the mode `on`. Nothing is counted or audited.
     ///
     /// # Errors
     /// PERMISSION_DENIED with the grant that is missing; UNAUTHENTICATED.
@@ -37,7 +39,7 @@ impl Gate {
         self.stands(caller)?;
         let allowed = match action {
             Action::Serve => {
-                (name.is_broker() || self.has_unproven_brokers()).then_some(Allowed::Broker)
+                (name.is_broker() || self.has_unauthenticated_brokers()).then_some(Allowed::Broker)
             }
             _ if !name.can_have_rights_on(scope) => None,
             _ if name.is_local_admin()
@@ -55,7 +57,7 @@ impl Gate {
                 }
                 None => (Reason::PermissionDenied, "no grant allows that".to_owned()),
                 Some(_) if name.is_anonymous() => {
-                    (Reason::Unauthenticated, "no credential that counts was shown".to_owned())
+                    (Reason::Unauthenticated, "no valid credentials were presented".to_owned())
                 }
                 // A look-up comes before most other calls, and `view` would let the client get no further.
                 Some(grant) if action == Action::Lookup => (
@@ -73,7 +75,7 @@ impl Gate {
         })
     }
 
-    /// The scopes within which a caller is let do this.
+    /// The scopes within which a caller may do this.
     pub(crate) fn scopes(&self, caller: &Caller, action: Action) -> Vec<Scope> {
         if self.mode() != Mode::On || self.decide(caller, action, &Scope::Cluster).is_ok() {
             return vec![Scope::Cluster];
@@ -96,13 +98,13 @@ impl Gate {
         request: &impl Authorized,
     ) -> Result<Option<Scope>, Refusal> {
         let needs = request.needs()?;
-        // Noted first: a change is seen either by the check below, or by who watches the stream.
+        // Recorded first, so that a change is seen either by the check below or by the task that watches the stream.
         pass.needs.lock().clone_from(&needs);
         self.check_all(pass, &needs).inspect_err(|_| pass.needs.lock().clear())?;
         Ok(needs.into_iter().next().map(|(_, scope)| scope))
     }
 
-    /// Checks what is done on the way, or for somebody.
+    /// Checks an action that is part of another request, or is done on a caller's behalf.
     ///
     /// # Errors
     /// As [`Self::admit`].
@@ -113,7 +115,7 @@ impl Gate {
     fn check_all(&self, pass: &Pass, needs: &[(Action, Scope)]) -> Result<(), Refusal> {
         for (action, scope) in needs {
             let is_enforced = self.mode() == Mode::On || *action == Action::Serve;
-            // A dead letter was checked where it was made.
+            // A dead letter was authorized on the broker that created it.
             let is_asked = (is_enforced || self.mode() == Mode::Observe)
                 && !(pass.is_internal && *action == Action::Publish);
             if is_asked && let Err(refusal) = self.decide(&pass.caller, *action, scope) {
@@ -152,7 +154,7 @@ impl Gate {
         Some(Duration::from_millis(at.saturating_sub(self.clock.now().0)))
     }
 
-    /// Whether what was admitted is allowed by the rights as they are now.
+    /// Checks an admitted request against the current grants.
     ///
     /// # Errors
     /// As [`Self::decide`].
@@ -161,11 +163,12 @@ impl Gate {
             return Ok(());
         }
         let needs = pass.needs.lock().clone();
-        // That a token ends is the common way of things, and nothing for the audit.
+        // Token expiry is routine, so it is not audited.
         self.stands(&pass.caller).and_then(|()| self.check_all(pass, &needs))
     }
 
-    /// Resolves when what was admitted is allowed no longer. The refusal is one after which clients come again: their next token may be good.
+    /// Resolves when an admitted request is no longer allowed. Clients retry after this refusal, because their next token may be
+    /// valid.
     pub(crate) async fn lapsed(&self, pass: &Pass) -> Refusal {
         if self.mode() != Mode::On {
             return std::future::pending().await;
@@ -185,7 +188,7 @@ impl Gate {
         }
     }
 
-    /// For the audit: what is to be written down of a request, if it changes anything.
+    /// The audit entry for a request, if the request changes anything.
     pub(crate) fn change<R: Authorized>(&self, pass: &Pass, request: &R) -> Change<'_> {
         let need =
             (R::IS_CHANGE && self.audit.is_some()).then(|| request.needs().ok()?.pop()).flatten();
@@ -195,7 +198,7 @@ impl Gate {
             detail: format!("{request:?}"),
             ..event(pass, action, &scope)
         });
-        Change { gate: self, event }
+        Change { authorizer: self, event }
     }
 }
 
@@ -209,15 +212,15 @@ fn event(pass: &Pass, action: Action, scope: &Scope) -> Event {
     }
 }
 
-/// A change under way. It is written down also if its caller hangs up, since it may have happened.
+/// A change in progress. It is audited even if its caller disconnects, since it may have happened.
 pub(crate) struct Change<'a> {
-    gate: &'a Gate,
+    authorizer: &'a Authorizer,
     event: Option<Event>,
 }
 
 impl Change<'_> {
     pub(crate) async fn ended<T>(mut self, result: Result<T, Refusal>) -> Result<T, Refusal> {
-        if let (Some(event), Some(audit)) = (self.event.take(), &self.gate.audit) {
+        if let (Some(event), Some(audit)) = (self.event.take(), &self.authorizer.audit) {
             let verdict =
                 result.as_ref().map_or_else(|refusal| refusal.reason.as_str(), |_| "done");
             audit.change(&Event { verdict, ..event }).await;
@@ -228,7 +231,7 @@ impl Change<'_> {
 
 impl Drop for Change<'_> {
     fn drop(&mut self) {
-        if let (Some(event), Some(audit)) = (&self.event, &self.gate.audit) {
+        if let (Some(event), Some(audit)) = (&self.event, &self.authorizer.audit) {
             audit.write(event, 1);
         }
     }

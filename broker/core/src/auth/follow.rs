@@ -1,4 +1,5 @@
-//! Keeps [`Rights`] as the store has them. While the store is away the last known ones hold, since messages go on too.
+//! Keeps [`Rights`] in sync with the store. While the store is unavailable the last known grants apply, since messages keep
+//! flowing.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use tokio::{
 use super::rights::{Rights, version_of};
 use crate::{
     metrics::AuthMetrics,
-    mirror::{self, Seen},
+    store_watch::{self, Seen},
 };
 
 const CONFIRM_EVERY: Duration = Duration::from_secs(2);
@@ -24,7 +25,7 @@ pub(super) async fn follow(
 ) {
     let mut confirmed_at = Instant::now();
     loop {
-        let followed = mirror::follow(store.clone(), keys::access(), |seen| {
+        let followed = store_watch::follow(store.clone(), keys::access(), |seen| {
             rights.send_modify(|rights| apply(rights, seen))
         });
         let Some(metrics) = &confirms else { return followed.await };
@@ -52,7 +53,7 @@ pub(super) async fn follow(
         };
         tokio::select! {
             biased;
-            () = behind => tracing::warn!("a change of grants was not told: all are read again"),
+            () = behind => tracing::warn!("missed a change of grants: reloading all of them"),
             () = followed => {}
         }
     }

@@ -1,4 +1,4 @@
-//! From a request's headers and its connection's certificate to who made it.
+//! Identifies a request's caller from its headers and its connection's certificate.
 
 use std::{net::SocketAddr, sync::atomic::Ordering, time::Duration};
 
@@ -13,7 +13,9 @@ use geminga_runtime::{
 use tokio::time::timeout;
 use tonic::metadata::MetadataMap;
 
-use super::{Caller, Gate, PROOFS_SINCE, Pass, audit::Event, relayed, unproven};
+use super::{
+    Authorizer, BROKER_SIGNATURES_SINCE, Caller, Pass, audit::Event, relayed, unauthenticated,
+};
 use crate::{config::Mode, errors::Refusal};
 
 const NEWS_MAX: Duration = Duration::from_secs(1);
@@ -21,7 +23,7 @@ const NEWS_MAX: Duration = Duration::from_secs(1);
 const IDLE_GROUPS_MAX: usize = 32;
 const NO_ALT_NAME: &str = "the client certificate has no DNS name or URI as a subject alternative name, and its common name is not used: issue it again with subjectAltName=DNS:NAME";
 
-impl Gate {
+impl Authorizer {
     /// # Errors
     /// UNAUTHENTICATED; PERMISSION_DENIED for the headers of a relay that is no broker; BUSY while an issuer is away.
     pub(crate) async fn identify(
@@ -35,9 +37,9 @@ impl Gate {
         if *peer == Peer::Plain {
             self.metrics.plain_requests.inc();
             if self.links.clients_need_tls && !is_broker {
-                return Err(self.failed_proof(
+                return Err(self.authentication_failed(
                     address,
-                    unproven("this server takes TLS only: its address begins with https://"),
+                    unauthenticated("this server takes TLS only: its address begins with https://"),
                     true,
                 ));
             }
@@ -50,7 +52,7 @@ impl Gate {
                     }
                     Ok(pass)
                 }
-                None if self.has_unproven_brokers() => {
+                None if self.has_unauthenticated_brokers() => {
                     Ok(relayed::marked(Pass::anonymous(address), headers))
                 }
                 None => {
@@ -73,18 +75,18 @@ impl Gate {
             (None, Peer::Member(_)) => Ok(Caller::named(Principal::bookie())),
             (None, Peer::Client { name, issued_at_ms }) => Principal::vouched("cert", name)
                 .map(|name| Caller { issued_at_ms: *issued_at_ms, ..Caller::named(name) })
-                .map_err(|_| unproven("the certificate's name is empty or too long")),
+                .map_err(|_| unauthenticated("the certificate's name is empty or too long")),
             (None, Peer::Plain | Peer::Nameless) => {
-                self.nobody("neither a token nor a certificate with a name was shown")
+                self.nobody("the client presented neither a token nor a certificate with a name")
             }
             (None, Peer::WithoutAltName) => self.nobody(NO_ALT_NAME),
         };
         match (shown.and_then(|caller| self.stands(&caller).map(|()| caller)), self.mode()) {
             (Ok(caller), _) => Ok(Pass::new(caller, address)),
-            (Err(refusal), Mode::On) => Err(self.failed_proof(address, refusal, true)),
+            (Err(refusal), Mode::On) => Err(self.authentication_failed(address, refusal, true)),
             (Err(refusal), mode) => {
                 let refusal = if mode == Mode::Observe {
-                    self.failed_proof(address, refusal, false)
+                    self.authentication_failed(address, refusal, false)
                 } else {
                     refusal
                 };
@@ -93,18 +95,18 @@ impl Gate {
         }
     }
 
-    /// Whether there may be brokers of a version that proves nothing. Who asks for identities takes no such broker.
-    pub(super) fn has_unproven_brokers(&self) -> bool {
-        self.feature_level.load(Ordering::Relaxed) < PROOFS_SINCE
+    /// Whether the cluster may have brokers too old to authenticate. A broker that requires authentication accepts none of them.
+    pub(super) fn has_unauthenticated_brokers(&self) -> bool {
+        self.feature_level.load(Ordering::Relaxed) < BROKER_SIGNATURES_SINCE
             && self.mode() != Mode::On
             && !self.links.members_need_tls
     }
 
-    /// Where `anonymous` may do nothing, not a byte of its request is read (S4).
+    /// If `anonymous` has no grants, no byte of an anonymous request is read (S4).
     fn nobody(&self, why: &str) -> Result<Caller, Refusal> {
         let nobody = Principal::anonymous();
         if self.mode() == Mode::On && self.rights().grants_of(&nobody).next().is_none() {
-            return Err(unproven(why));
+            return Err(unauthenticated(why));
         }
         Ok(Caller::named(nobody))
     }
@@ -112,14 +114,16 @@ impl Gate {
     async fn bearer(&self, header: &str, address: SocketAddr) -> Result<Caller, Refusal> {
         let token =
             header.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
-        let (_, token) =
-            token.ok_or_else(|| unproven("expected the header authorization: Bearer TOKEN"))?;
-        let token = Secret::token(token).map_err(unproven)?;
+        let (_, token) = token
+            .ok_or_else(|| unauthenticated("expected the header authorization: Bearer TOKEN"))?;
+        let token = Secret::token(token).map_err(unauthenticated)?;
         // Only hashes are compared, so the time that this takes tells nothing of a token.
         let hash = TokenHash::of(token.reveal());
         if self.is_admin_token(&hash) {
             if !self.config.admin_token_from_afar && !address.ip().to_canonical().is_loopback() {
-                return Err(unproven("a broker's own admin token counts from loopback only"));
+                return Err(unauthenticated(
+                    "a broker's own admin token is valid from loopback only",
+                ));
             }
             return Ok(Caller { token: Some(hash), ..Caller::named(Principal::local_admin()) });
         }
@@ -129,14 +133,14 @@ impl Gate {
         let user = self.rights().user(hash.clone());
         match user {
             Some(user) => Ok(user),
-            None if token.reveal().starts_with(TOKEN_PREFIX) => {
-                Err(unproven("the token is not known: revoked, or of another cluster"))
-            }
+            None if token.reveal().starts_with(TOKEN_PREFIX) => Err(unauthenticated(
+                "the token is not known: it was revoked, or belongs to another cluster",
+            )),
             None => Box::pin(self.issuers.verify(token.reveal(), hash, self.clock.now().0)).await,
         }
     }
 
-    /// Waits a little for a token that is unknown: another broker may just have made it, and a refusal is final.
+    /// Waits briefly for an unknown token: another broker may just have created it, and a refusal is final.
     async fn hear_of(&self, hash: &TokenHash) {
         if self.mode() == Mode::On {
             let _or_unknown = timeout(
@@ -152,13 +156,13 @@ impl Gate {
         self.admin_token.as_ref().is_some_and(|token| TokenHash::of(token.get().reveal()) == *hash)
     }
 
-    /// Whether a proof that was good is so now.
+    /// Checks that credentials that were valid still are.
     pub(super) fn stands(&self, caller: &Caller) -> Result<(), Refusal> {
         let (rights, name) = (self.rights(), &caller.principal);
         let is_known = |hash: &TokenHash| {
             rights.users.get(hash.as_str()) == Some(name) || self.is_admin_token(hash)
         };
-        // Nothing in the store locks out who is named in the settings.
+        // Nothing in the store can lock out an admin that is named in the settings.
         let stored = rights.principals.get(name).filter(|_| !self.config.admins.contains(name));
         let why = match stored {
             _ if caller.expires_at_ms.is_some_and(|at| at <= self.clock.now().0) => "has expired",
@@ -166,17 +170,19 @@ impl Gate {
             _ if caller.signed_by.as_ref().is_some_and(|key| !self.issuers.have(key)) => {
                 "is signed by a key that was withdrawn"
             }
-            Some(stored) if stored.disabled => return Err(unproven(format!("{name} is disabled"))),
+            Some(stored) if stored.disabled => {
+                return Err(unauthenticated(format!("{name} is disabled")));
+            }
             Some(stored) if caller.issued_at_ms < stored.tokens_after_ms => {
-                "was made void: one counts whose iat or begin is later than that"
+                "was made void: use one that was issued later"
             }
             _ => return Ok(()),
         };
-        Err(unproven(format!("the credential of {name} {why}")))
+        Err(unauthenticated(format!("the credential of {name} {why}")))
     }
 
-    /// Counts it and writes it down.
-    pub(crate) fn failed_proof(
+    /// Counts and audits a failed authentication.
+    pub(crate) fn authentication_failed(
         &self,
         address: SocketAddr,
         refusal: Refusal,
@@ -196,7 +202,7 @@ impl Gate {
         refusal
     }
 
-    /// The caller's names that matter: of hundreds of groups few have grants.
+    /// The caller's names that matter: few of its possibly hundreds of groups have grants.
     pub(crate) fn names_of(&self, caller: &Caller) -> Vec<String> {
         let rights = self.rights();
         let matters = |name: &&Principal| {
@@ -211,7 +217,7 @@ impl Gate {
             .collect()
     }
 
-    /// Says in a request to another broker for whom it is made.
+    /// Adds the caller's identity to a request for another broker.
     pub(crate) fn relay(&self, pass: &Pass, headers: &mut MetadataMap) {
         relayed::write(headers, &pass.on_behalf(self.names_of(&pass.caller)), pass.is_internal);
     }

@@ -1,5 +1,5 @@
-//! The issuers of the settings, and their keys: fetched now and then, and when a token names one that is unknown. Only settings and the
-//! issuer say where keys are, never a token (S10).
+//! The configured token issuers and their keys. Keys are fetched periodically, and when a token names an unknown one. Only the
+//! settings and the issuer determine the location of keys, never a token (S10).
 
 use std::{error::Error, fmt, sync::Arc, time::Duration};
 
@@ -20,7 +20,7 @@ use tokio::{
 use super::{
     Caller,
     jwt::{Keys, Unverified},
-    unproven,
+    unauthenticated,
 };
 use crate::{
     config::{IssuerConfig, IssuerKind, check_keys_url},
@@ -30,7 +30,7 @@ use crate::{
 
 const FETCH_EVERY: Duration = Duration::from_secs(300);
 const RETRY_AFTER: Duration = Duration::from_secs(10);
-/// However many tokens ask for it.
+/// The shortest interval between fetches, however many tokens trigger one.
 const FETCH_PAUSE: Duration = Duration::from_secs(2);
 const FETCH_MAX: Duration = Duration::from_secs(5);
 const DOCUMENT_BYTES_MAX: usize = 1024 * 1024;
@@ -70,7 +70,7 @@ impl fmt::Debug for Issuers {
 }
 
 impl Issuers {
-    /// Does not wait for them: an issuer that is away must not keep a broker from starting.
+    /// Does not wait for the keys: an unavailable issuer must not keep a broker from starting.
     pub(super) fn start(
         configs: &[IssuerConfig],
         metrics: &AuthMetrics,
@@ -96,7 +96,7 @@ impl Issuers {
         self.0.iter().any(|issuer| issuer.known.borrow().keys.has(public_key))
     }
 
-    /// Whom a signed token names.
+    /// Verifies a signed token, and returns its caller.
     ///
     /// # Errors
     /// UNAUTHENTICATED; BUSY while its issuer's keys cannot be had.
@@ -111,9 +111,10 @@ impl Issuers {
         {
             return Ok(caller);
         }
-        // Believed for nothing but the choice of a key.
-        let claimed = insecure_decode::<Value>(token)
-            .map_err(|_| unproven("the token is neither a known one nor a signed JWT"))?;
+        // Unverified, so used only to choose a key.
+        let claimed = insecure_decode::<Value>(token).map_err(|_| {
+            unauthenticated("the token is neither a known static token nor a signed JWT")
+        })?;
         let named =
             |issuer: &&Arc<Issuer>| issuer.name().is_some_and(|name| claimed.claims["iss"] == name);
         let issuer = self
@@ -122,8 +123,8 @@ impl Issuers {
             .find(named)
             .or_else(|| self.0.iter().find(|issuer| issuer.name().is_none()));
         let issuer = issuer.ok_or_else(|| {
-            unproven(format!(
-                "the token's issuer {:.200} is none of those in the broker's settings",
+            unauthenticated(format!(
+                "the token's issuer {:.200} is not in the broker's settings (auth.issuers)",
                 claimed.claims["iss"].to_string()
             ))
         })?;
@@ -141,9 +142,9 @@ impl Issuers {
         }
         verified.map_err(|failure| match failure {
             Unverified::NoKey => {
-                unproven(format!("the token is signed by no key of {}", issuer.config.prefix()))
+                unauthenticated(format!("the token matches no key of {}", issuer.config.prefix()))
             }
-            Unverified::Because(why) => unproven(format!("the token {why}")),
+            Unverified::Because(why) => unauthenticated(format!("the token {why}")),
         })
     }
 }
@@ -168,7 +169,7 @@ impl Issuer {
             Ok(Ok(known)) if !known.has_failed => Ok(()),
             _ => {
                 let message = format!(
-                    "the keys of {} cannot be fetched now; the broker's log says why",
+                    "the keys of {} cannot be fetched now; see the broker's log for the cause",
                     self.config.prefix()
                 );
                 Err(Refusal::new(Reason::Busy, message).after(FETCH_PAUSE))
@@ -192,7 +193,7 @@ impl Issuer {
                     tracing::warn!(
                         issuer = self.config.prefix(),
                         error = &*error,
-                        "keys not fetched: the last ones hold"
+                        "failed to fetch an issuer's keys; keeping the previous ones"
                     );
                     self.known
                         .send_modify(|known| (known.fetched_at, known.has_failed) = (begun, true));
@@ -218,7 +219,7 @@ impl Issuer {
                 about["jwks_uri"].as_str().ok_or("its configuration has no jwks_uri")?
             }
             IssuerKind::Oidc { .. } => {
-                return Err(format!("it calls itself {issuer:?}: url must be just that").into());
+                return Err(format!("it calls itself {issuer:?}: set url to exactly that").into());
             }
         };
         Ok(Keys::of(issuer.to_owned(), &self.get(keys_url).await?)?)
@@ -238,12 +239,12 @@ impl Issuer {
         }
         let (mut answer, mut body) = (request.send().await?, Vec::new());
         if !answer.status().is_success() {
-            return Err(format!("{url} answers {}", answer.status()).into());
+            return Err(format!("{url} returned {}", answer.status()).into());
         }
         while let Some(chunk) = answer.chunk().await? {
             body.extend(chunk);
             if body.len() > DOCUMENT_BYTES_MAX {
-                return Err(format!("{url} has more than 1 MiB").into());
+                return Err(format!("the response from {url} exceeds 1 MiB").into());
             }
         }
         Ok(serde_json::from_slice(&body)?)

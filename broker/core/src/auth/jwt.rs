@@ -1,4 +1,4 @@
-//! Signed tokens. Pure. The key says which algorithm counts, never the token (S12).
+//! Verifies signed tokens. Pure. The key determines the algorithm, never the token (S12).
 
 use std::sync::Arc;
 
@@ -25,12 +25,12 @@ struct Key {
     id: Option<String>,
     algorithm: Algorithm,
     key: DecodingKey,
-    /// Tells it from all others.
+    /// Identifies the key.
     public: Arc<str>,
 }
 
 pub(super) enum Unverified {
-    /// Perhaps the issuer has a new one.
+    /// No key matches; the issuer may have a new one.
     NoKey,
     Because(String),
 }
@@ -86,7 +86,7 @@ impl Keys {
         self.keys.iter().any(|key| *key.public == *public)
     }
 
-    /// Whom a token names. Whether it has run out is asked later, and again and again.
+    /// Verifies a token, and returns its caller. Expiry is checked later, and repeatedly.
     pub(super) fn verify(
         &self,
         token: &str,
@@ -119,12 +119,12 @@ impl Keys {
                 Err(ErrorKind::InvalidAudience) => {
                     format!("is not for the audience {}", config.audience)
                 }
-                Err(ErrorKind::InvalidIssuer) => "is of another issuer".to_owned(),
+                Err(ErrorKind::InvalidIssuer) => "is from another issuer".to_owned(),
                 Err(ErrorKind::MissingRequiredClaim(claim)) => format!("lacks the claim {claim}"),
                 Err(_) => {
                     if key_id.is_some() && key.id.is_some() {
                         failure = Unverified::Because(format!(
-                            "has no valid {:?} signature of its key",
+                            "has no valid {:?} signature for its key",
                             key.algorithm
                         ));
                     }
@@ -185,7 +185,7 @@ fn caller(claims: &Value, key: &Key, config: &IssuerConfig, now_ms: u64) -> Resu
             let account = claims["sub"]
                 .as_str()
                 .and_then(|subject| subject.strip_prefix("system:serviceaccount:"));
-            (account.ok_or("is of no service account")?, Vec::new())
+            (account.ok_or("does not belong to a service account")?, Vec::new())
         }
         IssuerKind::Oidc { name, subject_claim, groups_claim, .. } => {
             let find = |name: &str| claims.get(name).or_else(|| claims.pointer(name));

@@ -8,21 +8,21 @@ use geminga_runtime::tls::Peer;
 use tonic::metadata::MetadataMap;
 
 use super::{
-    Gate, Pass,
-    sasl::{self, Proof},
-    unproven,
+    Authorizer, Pass,
+    sasl::{self, SaslCredentials},
+    unauthenticated,
 };
 use crate::{config::Mode, errors::Refusal};
 
 const USER: &str = "user:";
 
-/// What lets a user log in by SCRAM with this token as the password.
+/// The keys that let a user log in with SCRAM, using this token as the password.
 pub(crate) fn scram_keys(user: &Principal, token: &str) -> Bytes {
     sasl::scram_keys(user.as_str().trim_start_matches(USER), token).into()
 }
 
-impl Gate {
-    /// Of each token of the user with this name.
+impl Authorizer {
+    /// The SCRAM keys for each token of the named user.
     pub(crate) fn scram_keys_of(&self, user: &str) -> Vec<Bytes> {
         let rights = self.rights();
         let stored = Principal::parse(&format!("{USER}{user}"))
@@ -35,27 +35,27 @@ impl Gate {
             .collect()
     }
 
-    /// As [`Self::identify`]; without a proof by the certificate, or as nobody.
+    /// As [`Self::identify`]. Without credentials the client is identified by its certificate, or is anonymous.
     ///
     /// # Errors
-    /// The same.
+    /// As for [`Self::identify`].
     pub(crate) async fn identify_by(
         &self,
-        proof: Option<Proof>,
+        sasl_credentials: Option<SaslCredentials>,
         peer: &Peer,
         address: SocketAddr,
     ) -> Result<Pass, Refusal> {
-        let refused = |why| self.failed_proof(address, unproven(why), true);
+        let refused = |why| self.authentication_failed(address, unauthenticated(why), true);
         let mut headers = MetadataMap::new();
-        match proof {
+        match sasl_credentials {
             None => {}
-            Some(Proof::Token(token)) => {
+            Some(SaslCredentials::Token(token)) => {
                 let header = format!("Bearer {token}")
                     .parse()
-                    .map_err(|_| refused("a token has printable characters only"))?;
+                    .map_err(|_| refused("a token must contain only printable characters"))?;
                 headers.insert("authorization", header);
             }
-            Some(Proof::Scram { user, keys }) => {
+            Some(SaslCredentials::Scram { user, keys }) => {
                 let rights = self.rights();
                 let stored = Principal::parse(&format!("{USER}{user}"))
                     .ok()
@@ -66,22 +66,23 @@ impl Gate {
                     token.and_then(|token| rights.user(TokenHash::parse(&token.hash).ok()?));
                 drop(rights);
                 let caller = caller.ok_or_else(|| refused("the token was revoked"))?;
-                self.stands(&caller).map_err(|why| self.failed_proof(address, why, true))?;
+                self.stands(&caller)
+                    .map_err(|why| self.authentication_failed(address, why, true))?;
                 return Ok(Pass::new(caller, address));
             }
         }
         self.identify(&headers, peer, address).await
     }
 
-    /// Whether the proof of a connection still counts.
+    /// Checks that a connection's credentials are still valid.
     ///
     /// # Errors
     /// UNAUTHENTICATED.
-    pub(crate) fn still_stands(&self, pass: &Pass) -> Result<(), Refusal> {
+    pub(crate) fn still_valid(&self, pass: &Pass) -> Result<(), Refusal> {
         if self.mode() == Mode::On { self.stands(&pass.caller) } else { Ok(()) }
     }
 
-    /// For lists, which leave out what the caller may not see: nothing is counted or written down.
+    /// A check for listings, which omit items that the caller may not see. Nothing is counted or audited.
     pub(crate) fn may(&self, pass: &Pass, action: Action, scope: &Scope) -> bool {
         self.mode() != Mode::On || self.decide(&pass.caller, action, scope).is_ok()
     }

@@ -1,7 +1,7 @@
-//! Who calls, and who may do what. One gate checks, one table says what each request needs (S1).
+//! Authentication and authorization. One authorizer checks every request, and one table lists the permissions that each needs (S1).
 //!
 //! ```text
-//! request ─► identify   a token (rights, issuers and jwt), a certificate, or a broker's word (relayed)
+//! request ─► identify   a token (rights, issuers and jwt), a certificate, or a relaying broker's headers (relayed)
 //!         ─► decide     the request's row of the table against the caller's grants (rights, kept by follow)
 //!         ─► audit      what was refused or changed
 //! ```
@@ -40,7 +40,7 @@ pub(crate) use self::{
     caller::{Caller, Pass},
     decide::{Allowed, Change},
     login::scram_keys,
-    relayed::{PROOFS_SINCE, RelayKey},
+    relayed::{BROKER_SIGNATURES_SINCE, RelayKey},
     rights::{FORMAT, Rights},
     table::{Authorized, DeleteRecords, ReadMetrics, SetKafkaAcl, scope_or_cluster},
 };
@@ -51,7 +51,7 @@ use crate::{
 };
 
 #[derive(Debug)]
-pub(crate) struct Gate {
+pub(crate) struct Authorizer {
     config: AuthConfig,
     links: Links,
     rights: watch::Receiver<Rights>,
@@ -64,7 +64,7 @@ pub(crate) struct Gate {
     metrics: AuthMetrics,
 }
 
-pub(crate) struct GateParts {
+pub(crate) struct AuthorizerParts {
     pub store: SharedStore,
     pub relay_key: RelayKey,
     pub feature_level: Arc<AtomicU32>,
@@ -72,14 +72,14 @@ pub(crate) struct GateParts {
     pub metrics: AuthMetrics,
 }
 
-impl Gate {
+impl Authorizer {
     /// It knows no grants before it has [`Self::caught_up`].
     pub(crate) fn start(
         broker: &BrokerConfig,
-        parts: GateParts,
+        parts: AuthorizerParts,
         tasks: &Tasks,
     ) -> Result<Arc<Self>, FileError> {
-        let GateParts { store, relay_key, feature_level, clock, metrics } = parts;
+        let AuthorizerParts { store, relay_key, feature_level, clock, metrics } = parts;
         let (config, links) = (broker.auth.clone(), broker.links.clone());
         let asks = config.mode != Mode::Open;
         for problem in config.admins.iter().filter_map(|admin| config.unknown_issuer(admin)) {
@@ -96,9 +96,9 @@ impl Gate {
         let audit = (asks || config.audit_file.is_some()).then(audit).transpose()?;
         let admin_token = config.admin_token_file.as_deref().map(admin_token).transpose()?;
         let issuers = Issuers::start(&config.issuers, &metrics, tasks)?;
-        let (told, rights) = watch::channel(Rights::default());
-        tasks.spawn("rights", follow::follow(store, told, asks.then(|| metrics.clone())));
-        let gate = Arc::new(Self {
+        let (updates, rights) = watch::channel(Rights::default());
+        tasks.spawn("rights", follow::follow(store, updates, asks.then(|| metrics.clone())));
+        let authorizer = Arc::new(Self {
             config,
             links,
             rights,
@@ -110,21 +110,21 @@ impl Gate {
             clock,
             metrics,
         });
-        let counting = Arc::clone(&gate);
+        let counting = Arc::clone(&authorizer);
         tasks.spawn("audit", async move {
             loop {
                 sleep(audit::WINDOW).await;
                 counting.write_repeats().await;
             }
         });
-        Ok(gate)
+        Ok(authorizer)
     }
 
     pub(crate) fn mode(&self) -> Mode {
         self.config.mode
     }
 
-    /// Not to be held over an await, or while it is called again.
+    /// Do not hold the result across an await, or across another call of this method.
     pub(crate) fn rights(&self) -> watch::Ref<'_, Rights> {
         self.rights.borrow()
     }
@@ -149,7 +149,7 @@ fn admin_token(path: &Path) -> Result<Reread<Secret>, FileError> {
     Secret::token_file(path)
 }
 
-pub(crate) fn unproven(why: impl Into<String>) -> Refusal {
+pub(crate) fn unauthenticated(why: impl Into<String>) -> Refusal {
     Refusal::new(Reason::Unauthenticated, why)
 }
 

@@ -1,4 +1,4 @@
-//! The headers of one broker to another, and their proof where there are no certificates: an HMAC with a key from the store (S2).
+//! The headers of requests between brokers. Without certificates an HMAC authenticates them, with a key from the store (S2).
 
 use std::fmt;
 
@@ -13,17 +13,17 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 
 use super::Pass;
 
-/// The feature level since which every broker proves that it is one.
-pub(crate) const PROOFS_SINCE: u32 = 7;
+/// The feature level from which every broker authenticates itself.
+pub(crate) const BROKER_SIGNATURES_SINCE: u32 = 7;
 
-/// Marks a relayed request. Brokers below [`PROOFS_SINCE`] take no other value than `anonymous`.
+/// Marks a relayed request. Brokers below [`BROKER_SIGNATURES_SINCE`] take no other value than `anonymous`.
 const RELAYED_FOR: &str = "geminga-relayed-for";
 const RELAYED_INTERNAL: &str = "geminga-relayed-internal";
 const ON_BEHALF: &str = "geminga-on-behalf-bin";
 /// The time in 8 bytes, and the HMAC of that and the headers above.
-const PROOF: &str = "geminga-broker-proof-bin";
-/// Nothing else asks for clocks that agree, so this is generous.
-const PROOF_AGE_MS_MAX: u64 = 3_600_000;
+const SIGNATURE: &str = "geminga-broker-proof-bin";
+/// Nothing else requires synchronized clocks, so this is generous.
+const SIGNATURE_AGE_MS_MAX: u64 = 3_600_000;
 
 #[derive(Clone)]
 pub(crate) struct RelayKey {
@@ -38,7 +38,7 @@ impl fmt::Debug for RelayKey {
 }
 
 impl RelayKey {
-    /// The cluster's; the first broker makes it.
+    /// Loads the cluster's key; the first broker creates it.
     pub(crate) async fn load(store: &SharedStore, clock: SharedClock) -> Result<Self, StoreError> {
         if let (_, Some(found)) = store.get(&keys::relay_key()).await? {
             return Ok(Self { key: found.value, clock });
@@ -52,7 +52,7 @@ impl RelayKey {
             TxnOutcome::Conflict { found, .. } => {
                 let unseen = || {
                     StoreError::Unavailable(
-                        "the brokers' key is neither there nor absent".to_owned(),
+                        "the brokers' shared key could be neither read nor created".to_owned(),
                     )
                 };
                 found.into_iter().next().flatten().ok_or_else(unseen)?.value
@@ -73,19 +73,21 @@ impl RelayKey {
 
     pub(crate) fn sign(&self, headers: &mut MetadataMap) {
         let time = self.clock.now().0.to_be_bytes();
-        let mut proof = MetadataValue::from_bytes(
+        let mut signature = MetadataValue::from_bytes(
             &[&time[..], &self.mac(time, headers).finalize().into_bytes()].concat(),
         );
-        proof.set_sensitive(true);
-        headers.insert_bin(PROOF, proof);
+        signature.set_sensitive(true);
+        headers.insert_bin(SIGNATURE, signature);
     }
 
     pub(super) fn has_signed(&self, headers: &MetadataMap) -> bool {
-        let Some(proof) = headers.get_bin(PROOF).and_then(|proof| proof.to_bytes().ok()) else {
+        let Some(signature) =
+            headers.get_bin(SIGNATURE).and_then(|signature| signature.to_bytes().ok())
+        else {
             return false;
         };
-        proof.split_first_chunk().is_some_and(|(time, mac)| {
-            u64::from_be_bytes(*time).abs_diff(self.clock.now().0) <= PROOF_AGE_MS_MAX
+        signature.split_first_chunk().is_some_and(|(time, mac)| {
+            u64::from_be_bytes(*time).abs_diff(self.clock.now().0) <= SIGNATURE_AGE_MS_MAX
                 && self.mac(*time, headers).verify_slice(mac).is_ok()
         })
     }
@@ -104,10 +106,10 @@ pub(super) fn is_relayed(headers: &MetadataMap) -> bool {
     headers.contains_key(RELAYED_FOR)
 }
 
-/// For whom a broker says that it asks.
+/// The caller on whose behalf a broker makes a request.
 pub(super) fn on_behalf(headers: &MetadataMap) -> Option<Pass> {
-    let told = OnBehalf::decode(headers.get_bin(ON_BEHALF)?.to_bytes().ok()?).ok()?;
-    Some(marked(Pass::of_relay(&told)?, headers))
+    let header = OnBehalf::decode(headers.get_bin(ON_BEHALF)?.to_bytes().ok()?).ok()?;
+    Some(marked(Pass::of_relay(&header)?, headers))
 }
 
 pub(super) fn marked(pass: Pass, headers: &MetadataMap) -> Pass {

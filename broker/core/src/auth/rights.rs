@@ -1,4 +1,4 @@
-//! All principals and grants, as stored. Pure. What cannot be read allows nothing.
+//! All principals and grants, as stored. Pure. An unreadable record grants nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -67,7 +67,7 @@ impl Rights {
         }
     }
 
-    /// Who has this static token.
+    /// The user that has this static token.
     pub(super) fn user(&self, hash: TokenHash) -> Option<Caller> {
         let name = self.users.get(hash.as_str())?;
         let token =

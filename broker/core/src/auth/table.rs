@@ -1,5 +1,5 @@
-//! The permission table: request type -> (action, resource). A request type without a row has no [`Authorized`] and does
-//! not compile where a handler passes it to the gate.
+//! The permission table: request type -> (action, resource). A request type without a row has no [`Authorized`], so a handler that
+//! passes it to the authorizer does not compile.
 
 use geminga_proto::{
     access::{Action, Grant, Principal, Scope, TokenHash},
@@ -30,9 +30,9 @@ use geminga_proto::{
 
 use crate::errors::Refusal;
 
-/// What a request needs; a bulk call needs the sum of its single ones.
+/// The permissions that a request needs. A bulk call needs those of all its parts.
 pub(crate) trait Authorized: std::fmt::Debug {
-    /// Whether the audit has it, with all its fields.
+    /// Whether the request is audited, with all its fields.
     const IS_CHANGE: bool = false;
 
     /// Every (action, resource) pair.
@@ -209,7 +209,7 @@ impl Authorized for OpenConsume {
 }
 
 impl Authorized for WatchRequest {
-    /// A client that says why it looks is checked for that, so that the first refusal names the grant that it lacks.
+    /// A lookup that states its purpose is checked for that purpose, so that the first refusal names the missing grant.
     fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
         Ok(vec![match (self.action.as_str(), self.subscription.as_str()) {
             ("publish", _) => (Action::Publish, topic(&self.topic)?),
@@ -229,7 +229,7 @@ fn granting(scope: Scope, affects_cluster: bool) -> Vec<(Action, Scope)> {
 impl Authorized for AddGrantRequest {
     const IS_CHANGE: bool = true;
 
-    /// Any grant to `anonymous` lets unauthenticated clients past the gate of every broker (S4).
+    /// Any grant to `anonymous` lets unauthenticated clients past the auth layer of every broker (S4).
     fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
         let grant = Grant::parse(&self.principal, &self.role, &self.scope)?;
         Ok(granting(grant.scope, grant.principal.is_anonymous()))
@@ -249,7 +249,7 @@ impl Authorized for UpdatePrincipalRequest {
 impl Authorized for SetPoliciesRequest {
     const IS_CHANGE: bool = true;
 
-    /// A lower level overrides a higher one, so who could set his own limits would have none.
+    /// A lower level overrides a higher one, so a tenant that could set its own limits would have none.
     fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
         let set = self.policies.unwrap_or_default();
         let limits = [
@@ -274,7 +274,7 @@ impl Authorized for SetPoliciesRequest {
     }
 }
 
-/// Everybody may ask: the answer has only what is the caller's own, or what he may describe.
+/// Open to all callers: the answer contains only items that the caller owns or may describe.
 macro_rules! own {
     ($($request:ty),*) => {
         $(impl Authorized for $request {
@@ -288,7 +288,7 @@ macro_rules! own {
 own!(WhoAmIRequest, ListActionsRequest, ListTopicActivityRequest, ListLagRequest);
 
 impl Authorized for CanRequest {
-    /// Everybody may ask about himself.
+    /// Every caller may ask about itself.
     fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
         let scope = Scope::parse(&self.scope)?;
         Ok(if self.principal.is_empty() { Vec::new() } else { vec![(Action::Grant, scope)] })

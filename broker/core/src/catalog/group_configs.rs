@@ -1,4 +1,4 @@
-//! The configuration of Kafka groups. It lies in their namespace's value, and goes with the namespace.
+//! The configuration of Kafka groups. It is stored in their namespace's record, and is deleted with the namespace.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +33,7 @@ impl Catalog {
     /// The values that were set for a group.
     ///
     /// # Errors
-    /// NAMESPACE_NOT_FOUND; what the store answers.
+    /// NAMESPACE_NOT_FOUND; an error of the metadata store.
     pub(crate) async fn group_configs(
         &self,
         namespace: &NamespaceName,
@@ -43,10 +43,10 @@ impl Catalog {
         Ok(take(&mut value, group))
     }
 
-    /// Changes them. A group without any takes no room.
+    /// Changes a group's configuration. A group with no values uses no space.
     ///
     /// # Errors
-    /// INVALID_REQUEST if the namespace has no room; as [`Self::group_configs`].
+    /// INVALID_REQUEST if the namespace's record is full; as [`Self::group_configs`].
     pub(crate) async fn change_group_configs(
         &self,
         namespace: &NamespaceName,
@@ -65,7 +65,7 @@ impl Catalog {
             }
             if value.encoded_len() > VALUE_BYTES_MAX.max(before) {
                 return Err(Refusal::request(format!(
-                    "the groups of {namespace} have {VALUE_BYTES_MAX} bytes of configuration; delete that of unused ones"
+                    "the group configurations of {namespace} would exceed {VALUE_BYTES_MAX} bytes; delete those of unused groups"
                 )));
             }
             let txn = Txn::new().when(Compare::ModRevision(key.clone(), revision));

@@ -10,12 +10,12 @@ use prost::Message;
 use super::{Catalog, TRIES_MAX, contended, put};
 use crate::errors::Refusal;
 
-/// Every broker mirrors the namespace's record.
+/// Every broker caches the namespace's record.
 const RECORD_BYTES_MAX: usize = 256 << 10;
 
 impl Catalog {
     /// # Errors
-    /// What the store answers.
+    /// An error of the metadata store.
     pub(crate) async fn kafka_acls(&self, name: &NamespaceName) -> Result<Vec<KafkaAcl>, Refusal> {
         let found = self.get::<NamespaceValue>(&keys::namespace(name)).await?;
         Ok(found.map(|(value, _)| value.kafka_acls).unwrap_or_default())

@@ -1,28 +1,28 @@
 //! Tenants, namespaces, topics and subscriptions in the metadata store.
 //!
-//! Every change is one transaction on the revisions read (MD1), carried to an end by [`geminga_metadata::commit`] (MD3).
-//! Every creation also compares and changes a counter that is never deleted, so that it cannot land late, after a
-//! deletion; every deletion of a container compares the counter that creations inside it change.
+//! Every change is one transaction, conditional on the revisions that were read (MD1), and driven to a definite outcome by
+//! [`geminga_metadata::commit`] (MD3). Every creation also compares and changes a counter that is never deleted, so that it cannot
+//! commit late, after a deletion. Every deletion of a container compares the counter that creations inside it change.
 //!
-//! The catalog knows no cursors, owners or ledgers. Those steps of a life cycle are in `lifecycle`.
+//! The catalog knows nothing of cursors, owners or ledgers. Those lifecycle steps are in `lifecycle`.
 
+mod announced;
 mod compaction;
 mod group_configs;
-mod hub;
 mod kafka_acls;
+mod metadata_cache;
 mod policies;
 mod records;
 mod settings;
 mod subscriptions;
 mod tenants;
-mod told;
 mod topics;
 
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use geminga_metadata::{
-    Cluster, Committed, Key, KeyValue, Op, RangeRequest, Revision, SharedStore, Standing,
+    Cluster, Committed, Key, KeyValue, LeaseStatus, Op, RangeRequest, Revision, SharedStore,
     StoreError, Txn, commit, keys,
 };
 use geminga_proto::{ids::SegmentId, reason::Reason};
@@ -35,7 +35,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::errors::{Refusal, provisional};
 
-pub(crate) use hub::{Hub, Listed, SubscriptionKey};
+pub(crate) use announced::Announced;
+pub(crate) use metadata_cache::{Listed, MetadataCache, SubscriptionKey};
 pub(crate) use policies::TOPICS_PER_READ;
 pub(crate) use policies::{BUILT_IN, Effective, Limit, PolicyChange, Scope, SetPolicies};
 pub(crate) use records::Record;
@@ -43,7 +44,6 @@ pub(crate) use settings::{lease, settings, start_of, with_defaults};
 pub(crate) use subscriptions::{Beginning, Start};
 pub use subscriptions::{State, Subscription};
 pub(crate) use tenants::{Namespace, Tenant};
-pub(crate) use told::Told;
 #[cfg(test)]
 pub(crate) use topics::SegmentRange;
 pub use topics::{NewTopic, Topic};
@@ -55,13 +55,13 @@ const SUBSCRIPTIONS: &str = "subscriptions";
 /// Changed by every creation of a tenant or namespace.
 const TENANTS: &str = "tenants";
 
-/// Tries of one change before it is given up as contended; each failed one means that another caller succeeded.
+/// Attempts for one change before it fails as contended; each failure means that another caller succeeded.
 const TRIES_MAX: u32 = 32;
-/// Time after which a change without an answer is told to the caller as of unknown outcome.
+/// After this time without an answer, the caller learns that the outcome of its change is unknown.
 const COMMIT_DEADLINE: Duration = Duration::from_secs(10);
-/// Time that the store has for a read before the mirror answers for it.
-const MIRROR_AFTER: Duration = Duration::from_secs(1);
-/// Time for a read while claims are provisional: callers soon hear that the store is away.
+/// The time that the store has for a read before the cache answers instead.
+const USE_CACHE_AFTER: Duration = Duration::from_secs(1);
+/// The read timeout while claims are provisional, so that callers soon learn that the store is unavailable.
 const PROVISIONAL_READ_MAX: Duration = Duration::from_millis(500);
 /// Reads at the same time. When all clients come back at once they queue here, and not in the store in front of leases and claims.
 const READS_MAX: usize = 64;
@@ -76,10 +76,10 @@ pub(crate) struct Catalog {
     cluster: Cluster,
     initial_list: fn(SegmentId) -> Op,
     cancel: CancellationToken,
-    standing: Standing,
-    /// Answers while the store is away.
-    mirror: Option<Hub>,
-    /// Creations of this broker compare one counter: they take turns, since at the same time they would only conflict.
+    lease_status: LeaseStatus,
+    /// Answers reads while the store is unavailable.
+    cache: Option<MetadataCache>,
+    /// Serializes this broker's creations. They all compare one counter, so concurrent ones would only conflict.
     creating: Arc<Mutex<()>>,
     reading: Arc<Semaphore>,
 }
@@ -93,7 +93,7 @@ pub(crate) struct Listing<T> {
     pub next_page_token: String,
 }
 
-/// Which page of a listing is wanted.
+/// Selects a page of a listing.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PageRequest {
     /// At most so many items; 0 means the broker's limit.
@@ -103,7 +103,7 @@ pub(crate) struct PageRequest {
 }
 
 impl Catalog {
-    /// A catalog in this store. `initial_list` makes the list value of a new segment; `cancel` ends waiting changes.
+    /// A catalog in this store. `initial_list` creates the ledger list of a new segment; `cancel` ends pending changes.
     #[must_use]
     pub(crate) fn new(
         store: SharedStore,
@@ -118,8 +118,8 @@ impl Catalog {
             cluster,
             initial_list,
             cancel,
-            standing: Standing::always(),
-            mirror: None,
+            lease_status: LeaseStatus::always(),
+            cache: None,
             creating: Arc::default(),
             reading: Arc::new(Semaphore::new(READS_MAX)),
         }
@@ -127,21 +127,21 @@ impl Catalog {
 
     /// The catalog changes nothing while these claims are provisional (O3).
     #[must_use]
-    pub(crate) fn under(mut self, standing: Standing) -> Self {
-        self.standing = standing;
+    pub(crate) fn under(mut self, lease_status: LeaseStatus) -> Self {
+        self.lease_status = lease_status;
         self
     }
 
-    /// Clients find what this mirror knows while the store is away.
+    /// Serves reads for clients from this cache while the store is unavailable.
     #[must_use]
-    pub(crate) fn beside(mut self, mirror: Hub) -> Self {
-        self.mirror = Some(mirror);
+    pub(crate) fn beside(mut self, cache: MetadataCache) -> Self {
+        self.cache = Some(cache);
         self
     }
 
     /// Whether changes may be made: the store confirmed this broker's claims a short while ago (O3).
     pub(crate) fn may_change(&self) -> bool {
-        self.standing.confirmed()
+        self.lease_status.confirmed()
     }
 
     /// The cluster as it was when the broker started.
@@ -156,7 +156,7 @@ impl Catalog {
         self.clock.now().0
     }
 
-    /// How many bundles the cluster has.
+    /// The number of bundles in the cluster.
     #[must_use]
     pub(crate) fn bundles(&self) -> u32 {
         self.cluster.bundles
@@ -182,7 +182,7 @@ impl Catalog {
         read: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, Refusal> {
         let read = async {
-            let busy = |_| StoreError::Unavailable("too many reads wait for it".to_owned());
+            let busy = |_| StoreError::Unavailable("too many reads are queued".to_owned());
             let _turn = timeout(TURN_WITHIN, self.reading.acquire()).await.map_err(busy)?;
             read.await
         };
@@ -195,21 +195,22 @@ impl Catalog {
         }
     }
 
-    /// Reads for clients: from the store; from the mirror when the store does not answer, and at once while claims are
-    /// provisional. So streams open on loaded segments however long the store is away. A hint: it decides no change (MD2).
+    /// Reads for clients. It uses the store, but falls back to the cache if the store does not answer, and at once while claims are
+    /// provisional. So streams can open on loaded segments during any outage of the store. The result is a hint, and decides no
+    /// change (MD2).
     async fn found_or_seen<T>(
         &self,
         find: impl Future<Output = Result<T, Refusal>>,
-        seen: impl Fn(&Hub) -> Option<T>,
+        seen: impl Fn(&MetadataCache) -> Option<T>,
     ) -> Result<T, Refusal> {
-        let seen = || self.mirror.as_ref().and_then(&seen);
+        let seen = || self.cache.as_ref().and_then(&seen);
         if !self.may_change()
             && let Some(seen) = seen()
         {
             return Ok(seen);
         }
         let mut find = std::pin::pin!(find);
-        let found = match timeout(MIRROR_AFTER, &mut find).await {
+        let found = match timeout(USE_CACHE_AFTER, &mut find).await {
             Ok(found) => found,
             Err(_) => match seen() {
                 Some(seen) => return Ok(seen),
@@ -240,8 +241,8 @@ impl Catalog {
         })
     }
 
-    /// True when the transaction stands, false when a condition did not hold (which may be its own effect: the caller
-    /// reads again and judges what it finds).
+    /// True if the transaction was committed, false if a condition failed. The transaction itself may have caused that, so the
+    /// caller reads again and decides.
     pub(crate) async fn commit(&self, txn: &Txn) -> Result<bool, Refusal> {
         if !self.may_change() {
             return Err(provisional());
@@ -300,11 +301,14 @@ impl Catalog {
 }
 
 fn contended(what: &str) -> Refusal {
-    Refusal::new(Reason::MetadataUnavailable, format!("{what} is being changed by many; try again"))
+    Refusal::new(
+        Reason::MetadataUnavailable,
+        format!("too many concurrent changes to {what}; try again"),
+    )
 }
 
 fn bad_token() -> Refusal {
-    Refusal::request("page_token is not one that this listing gave")
+    Refusal::request("invalid page_token: use one from the previous page of this listing")
 }
 
 fn put<R: Record>(key: Key, record: &R) -> Op {

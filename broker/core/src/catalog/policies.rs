@@ -1,5 +1,5 @@
-//! Policies: of the cluster, of a tenant, of a namespace, of a topic. A field that a level does not set is taken from the
-//! level above; above the cluster stands what is built in. The levels of one answer are read at one revision.
+//! Policies of the cluster, a tenant, a namespace or a topic. A level inherits each unset field from the level above, and the
+//! cluster from the built-in defaults. All levels of one answer are read at one revision.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,8 +22,8 @@ use super::{
 };
 use crate::errors::Refusal;
 
-/// What holds where nobody set a field. A field that is absent here too is no rule at all: without an offload threshold nothing
-/// is offloaded, and no retention is not a retention of zero. For absent counts the broker's own limits hold.
+/// The built-in defaults. A field that is absent here too means no rule: without an offload threshold nothing is offloaded, and no
+/// retention is not a retention of zero. For absent counts the broker's own limits apply.
 pub(crate) const BUILT_IN: Policies = Policies {
     offload_after_ms: None,
     offload_above_bytes: None,
@@ -48,7 +48,7 @@ pub(crate) const BUILT_IN: Policies = Policies {
 /// Time from an upload to the deletion of the ledger on its bookies (X3).
 const DELETE_LAG_MS: u64 = 4 * 3_600 * 1_000;
 
-/// Where policies are set.
+/// A level at which policies are set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Scope {
     Cluster,
@@ -57,7 +57,7 @@ pub(crate) enum Scope {
     Topic(TopicName),
 }
 
-/// What holds at a scope.
+/// The effective policies of a scope.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Effective {
     /// Set at the scope itself.
@@ -68,7 +68,7 @@ pub(crate) struct Effective {
     pub sources: Vec<(&'static str, &'static str)>,
 }
 
-/// What the levels set together: each field from the nearest level that sets it.
+/// The merged policies of all levels: each field comes from the nearest level that sets it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct SetPolicies {
     pub policies: Policies,
@@ -103,7 +103,7 @@ impl Limit {
     #[must_use]
     pub(crate) fn reached(self, reason: Reason, name: &'static str, message: &str) -> Refusal {
         let Self { most, level } = self;
-        let message = format!("{message}, as many as it may: {name} is {most} (set by: {level})");
+        let message = format!("{message}, which is the limit: {name} is {most} (set by: {level})");
         Refusal::new(reason, message).with(name, most).with("level", level)
     }
 }
@@ -246,13 +246,13 @@ fn laid_over(
 pub(crate) const TOPICS_PER_READ: usize = (TXN_OPS_MAX - 1) / 3;
 
 impl Catalog {
-    /// What each of these topics and the levels above it set, each field from the nearest level. None where the topic is deleted,
-    /// and where a value cannot be read: then nothing may be trimmed or offloaded. At most [`TOPICS_PER_READ`].
+    /// The merged policies of each of these topics, each field from the nearest level. None for a deleted topic or an unreadable
+    /// record: nothing may be trimmed or offloaded then. Takes at most [`TOPICS_PER_READ`] topics.
     ///
     /// All levels are read at one revision: a policy that is moved from one level to another is never missed in between.
     ///
     /// # Errors
-    /// What the store answers.
+    /// An error of the metadata store.
     pub(crate) async fn set_policies_of(
         &self,
         topics: &[(TopicId, TopicName)],
@@ -299,7 +299,7 @@ impl Catalog {
         Ok(topics.iter().zip(of_topics).map(|((_, name), topic)| set(name, topic)).collect())
     }
 
-    /// What is set for a topic.
+    /// The merged policies of a topic.
     ///
     /// # Errors
     /// TOPIC_NOT_FOUND when it is gone.
@@ -308,7 +308,7 @@ impl Catalog {
         set.pop().flatten().ok_or_else(|| topic_not_found(&topic.name))
     }
 
-    /// What is set for the topics of a namespace.
+    /// The merged policies for the topics of a namespace.
     ///
     /// # Errors
     /// NAMESPACE_NOT_FOUND, TENANT_NOT_FOUND.
@@ -321,7 +321,7 @@ impl Catalog {
         Ok(SetPolicies { policies, sources, ..SetPolicies::default() })
     }
 
-    /// What holds at a scope.
+    /// The effective policies of a scope.
     ///
     /// # Errors
     /// NAMESPACE_NOT_FOUND, TOPIC_NOT_FOUND, TENANT_NOT_FOUND.
@@ -331,7 +331,7 @@ impl Catalog {
         Ok(Effective { own: levels[0].1, policies, sources })
     }
 
-    /// What each level sets, the scope's own first, at one revision.
+    /// The policies of each level, the scope's own first, at one revision.
     async fn levels(&self, scope: &Scope) -> Result<Vec<(&'static str, Policies)>, Refusal> {
         let (topic, namespace) = match scope {
             Scope::Cluster | Scope::Tenant(_) => (None, None),
@@ -389,7 +389,7 @@ impl Catalog {
         change: &PolicyChange,
     ) -> Result<(), Refusal> {
         if matches!(scope, Scope::Topic(_)) && change.set.topics_max.is_some() {
-            let message = "topics_max is set for a namespace, a tenant or the cluster";
+            let message = "topics_max can be set only for a namespace, a tenant or the cluster";
             return Err(Refusal::request(message));
         }
         for _ in 0..TRIES_MAX {

@@ -14,7 +14,7 @@ const LEASE_MS_MAX: u64 = 7 * 24 * 3_600_000;
 const LEASE_MS: u64 = 5 * 60_000;
 const BACKOFF_MS_MAX: u64 = 10 * 60_000;
 
-/// Where a new subscription begins.
+/// Parses the start position of a new subscription.
 ///
 /// # Errors
 /// INVALID_REQUEST.
@@ -50,7 +50,7 @@ pub(crate) fn settings(asked: &SubscriptionSettings) -> Result<SubscriptionSetti
         }
     }
     if retry.backoff_ms_max > 0 && retry.backoff_ms > retry.backoff_ms_max {
-        return Err(Refusal::request("backoff_ms is more than backoff_ms_max"));
+        return Err(Refusal::request("backoff_ms must not exceed backoff_ms_max"));
     }
     if !retry.dead_letter_topic.is_empty() {
         geminga_proto::names::TopicName::parse(&retry.dead_letter_topic)?;

@@ -13,8 +13,8 @@ use geminga_proto::{
 };
 
 use super::{
-    Catalog, Hub, Listing, PageRequest, Record, SUBSCRIPTIONS, TRIES_MAX, Topic, bad_token,
-    contended, put,
+    Catalog, Listing, MetadataCache, PageRequest, Record, SUBSCRIPTIONS, TRIES_MAX, Topic,
+    bad_token, contended, put,
     records::FORMAT,
     settings::{self, Mismatch},
     topics::topic_not_found,
@@ -35,7 +35,7 @@ pub struct Subscription {
     pub created_at_ms: u64,
     /// With its defaults filled in.
     pub settings: SubscriptionSettings,
-    /// Who named its dead-letter topic: a principal, then its groups.
+    /// The caller that set its dead-letter topic: a principal, then its groups.
     pub letters_by: Vec<String>,
     /// Set if a group made it and no native consumer has used it: roughly when the group was last active.
     pub group_seen_at_ms: Option<u64>,
@@ -45,7 +45,7 @@ pub struct Subscription {
     pub revision: Revision,
 }
 
-/// How a subscription begins.
+/// Options for the creation of a subscription.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Beginning {
     pub start: Start,
@@ -78,7 +78,7 @@ impl Subscription {
             && self.settings.r#type() == SubscriptionType::Shared
     }
 
-    /// Where its dead letters go; `topic` is its own.
+    /// The name of its dead-letter topic; `topic` is the subscription's own topic.
     pub fn dead_letter_topic(&self, topic: &TopicName) -> String {
         let named = self.settings.retry.as_ref().map(|retry| retry.dead_letter_topic.clone());
         named
@@ -162,8 +162,8 @@ impl Subscription {
 }
 
 impl Catalog {
-    /// Writes the key of a new subscription as Creating, or returns the one that exists, Creating or Ready (C6). The
-    /// topic must stand as given.
+    /// Writes the key of a new subscription as Creating, or returns the existing one, Creating or Ready (C6). The stored topic must
+    /// still match the given one.
     ///
     /// # Errors
     /// ALREADY_EXISTS with another start (unless any will do), with other settings (if some are asked for), or while it is
@@ -222,7 +222,7 @@ impl Catalog {
                 .when(Compare::Absent(key.clone()))
                 .when(Compare::ModRevision(keys::topic(topic.id), topic.revision))
                 .then(put(key.clone(), &subscription.value()));
-            self.commit(&txn).await?; // done or not, the next round reads what stands
+            self.commit(&txn).await?; // whatever the outcome, the next round reads the current state
         }
         Err(contended("the list of subscriptions"))
     }
@@ -230,7 +230,7 @@ impl Catalog {
     /// Reads a subscription in any state.
     ///
     /// # Errors
-    /// What the store answers.
+    /// An error of the metadata store.
     pub(crate) async fn find_subscription(
         &self,
         topic: TopicId,
@@ -241,8 +241,8 @@ impl Catalog {
         found.map(|found| Subscription::found(topic, name, &found)).transpose()
     }
 
-    /// Reads a subscription that streams may open: its key decides, and never one being deleted (C6). While the store is away,
-    /// the subscription as last seen.
+    /// Reads a subscription that streams may open, never one that is being deleted (C6). Its stored key decides; while the store is
+    /// unavailable, the cached subscription is returned.
     ///
     /// # Errors
     /// SUBSCRIPTION_NOT_FOUND.
@@ -258,7 +258,7 @@ impl Catalog {
     /// As [`Self::subscription`], by the topic's id; none where it is not found.
     ///
     /// # Errors
-    /// What the store answers.
+    /// An error of the metadata store.
     pub(crate) async fn subscription_of(
         &self,
         topic: TopicId,
@@ -266,7 +266,7 @@ impl Catalog {
     ) -> Result<Option<Subscription>, Refusal> {
         let stands = |found: &Subscription| found.state != State::Deleting;
         let find = async { Ok(self.find_subscription(topic, name).await?.filter(stands)) };
-        let seen = |mirror: &Hub| mirror.subscription(topic, name).filter(stands).map(Some);
+        let seen = |cache: &MetadataCache| cache.subscription(topic, name).filter(stands).map(Some);
         self.found_or_seen(find, seen).await
     }
 
@@ -285,7 +285,8 @@ impl Catalog {
         for _ in 0..TRIES_MAX {
             let found = self.subscription(topic, name).await?;
             if found.settings.r#type != settings.r#type {
-                let message = "the type of a subscription never changes: create another one";
+                let message =
+                    "the type of a subscription cannot be changed: create another subscription";
                 return Err(Refusal::request(message));
             }
             let updated = Subscription {
@@ -306,7 +307,7 @@ impl Catalog {
     /// Notes that an external consumer uses a subscription at this time. With none a native consumer uses it, and it never expires again.
     ///
     /// # Errors
-    /// What the store answers.
+    /// An error of the metadata store.
     pub(crate) async fn note_group(
         &self,
         of: &Subscription,
@@ -335,7 +336,7 @@ impl Catalog {
     /// Begins to delete a subscription, unless it has changed since it was read.
     ///
     /// # Errors
-    /// What the store answers.
+    /// An error of the metadata store.
     pub(crate) async fn mark_deleting_if_unchanged(
         &self,
         found: &Subscription,
@@ -353,7 +354,7 @@ impl Catalog {
     /// Creating -> Ready, if neither the key nor the topic's layout changed since they were read. False: read again.
     ///
     /// # Errors
-    /// What the store answers.
+    /// An error of the metadata store.
     pub(crate) async fn subscription_ready(
         &self,
         topic: &Topic,
@@ -371,7 +372,7 @@ impl Catalog {
     /// Creating or Ready -> Deleting; returns it, or none when it is gone.
     ///
     /// # Errors
-    /// What the store answers.
+    /// An error of the metadata store.
     pub(crate) async fn mark_subscription_deleting(
         &self,
         topic: TopicId,
@@ -390,7 +391,7 @@ impl Catalog {
     /// Removes the key of a subscription that is Deleting; it goes last (C6).
     ///
     /// # Errors
-    /// What the store answers.
+    /// An error of the metadata store.
     pub(crate) async fn remove_subscription(
         &self,
         subscription: &Subscription,
@@ -429,10 +430,10 @@ impl Catalog {
         .await
     }
 
-    /// How many subscriptions a topic has, in any state.
+    /// The number of a topic's subscriptions, in any state.
     ///
     /// # Errors
-    /// What the store answers.
+    /// An error of the metadata store.
     pub(crate) async fn subscription_count(&self, topic: TopicId) -> Result<usize, Refusal> {
         self.count(keys::subscriptions_of(topic)).await
     }
@@ -441,7 +442,7 @@ impl Catalog {
     /// version must not change them.
     ///
     /// # Errors
-    /// What the store answers.
+    /// An error of the metadata store.
     pub(crate) async fn all_subscriptions_of(
         &self,
         topic: TopicId,
@@ -450,7 +451,7 @@ impl Catalog {
             topic, name, found,
         ) {
             Err(refusal) if refusal.reason == Reason::NewerVersion => {
-                tracing::warn!(%topic, %refusal, "a subscription is left as it is");
+                tracing::warn!(%topic, %refusal, "skipping a subscription that this version cannot read");
                 Ok(None)
             }
             read => read.map(Some),

@@ -39,7 +39,7 @@ impl Catalog {
     /// Creates a tenant; an existing one is returned as it is.
     ///
     /// # Errors
-    /// What the store answers.
+    /// An error of the metadata store.
     pub(crate) async fn create_tenant(&self, name: &TenantName) -> Result<Tenant, Refusal> {
         let key = keys::tenant(name);
         for _ in 0..TRIES_MAX {
@@ -69,10 +69,10 @@ impl Catalog {
         Ok(Tenant { name: name.clone(), created_at_ms: value.created_at_ms })
     }
 
-    /// How many namespaces a tenant has.
+    /// The number of a tenant's namespaces.
     ///
     /// # Errors
-    /// What the store answers.
+    /// An error of the metadata store.
     pub(crate) async fn namespace_count(&self, tenant: &TenantName) -> Result<usize, Refusal> {
         self.count(keys::namespaces_of(tenant)).await
     }
@@ -166,10 +166,10 @@ impl Catalog {
         }
     }
 
-    /// How many topics a namespace has.
+    /// The number of a namespace's topics.
     ///
     /// # Errors
-    /// What the store answers.
+    /// An error of the metadata store.
     pub(crate) async fn topic_count(&self, namespace: &NamespaceName) -> Result<usize, Refusal> {
         self.count(keys::topic_names_of(namespace)).await
     }

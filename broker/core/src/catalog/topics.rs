@@ -37,7 +37,7 @@ pub struct Topic {
     /// In the order of their ranges; together they cover every hash once.
     pub segments: Vec<SegmentRange>,
     pub partitioner: Partitioner,
-    /// What Kafka's admin clients said of it.
+    /// Attributes set by Kafka admin clients.
     pub kafka: Arc<KafkaTopic>,
     pub created_at_ms: u64,
     /// Its deletion has begun; clients do not find it.
@@ -48,7 +48,7 @@ pub struct Topic {
     pub revision: Revision,
 }
 
-/// What a topic is created with.
+/// The settings of a new topic.
 #[derive(Clone, Debug, Default)]
 pub struct NewTopic {
     /// 0 means 1, or what an existing one has.
@@ -84,7 +84,7 @@ impl Topic {
         self.kafka.deleted_below.get(&segment).copied().unwrap_or(0).into()
     }
 
-    /// What the ledgers of a segment say of it.
+    /// The origin that is recorded in a segment's ledgers.
     #[must_use]
     pub fn origin_of(&self, segment: u32) -> Origin {
         let range = self.segments.iter().find(|range| range.segment == segment);
@@ -133,7 +133,7 @@ impl Topic {
         self.partitioner == Partitioner::Unspecified || self.segments.len() == 1
     }
 
-    /// Gives it so many segments, if it has fewer.
+    /// Raises the number of segments to this one, if it is lower.
     ///
     /// # Errors
     /// INVALID_REQUEST for fewer than it has, and for another partitioner than Kafka's.
@@ -141,14 +141,14 @@ impl Topic {
         let (name, has) = (&self.name, self.segments.len() as u32);
         if segments < has {
             return Err(Refusal::request(format!(
-                "topic {name} has {has} segments, and cannot lose any"
+                "topic {name} has {has} segments, and the number cannot be reduced"
             ))
             .with("segments", has));
         }
         if segments > has {
             if self.partitioner != Partitioner::Kafka {
                 let words = format!(
-                    "topic {name} places keys by ranges, and keeps its segments; only one with Kafka's partitioner gains some: geminga topic update {name} --partitioner kafka"
+                    "topic {name} places keys by ranges, so segments cannot be added; switch to Kafka's partitioner first: geminga topic update {name} --partitioner kafka"
                 );
                 return Err(Refusal::request(words));
             }
@@ -232,8 +232,8 @@ impl Topic {
 }
 
 impl Catalog {
-    /// Creates a topic with equal segments and their empty list values; it appears whole or not at all. An existing one with as many
-    /// segments is returned as it is.
+    /// Atomically creates a topic with equal segments and their empty ledger lists. An existing topic with the same number of
+    /// segments is returned unchanged.
     ///
     /// # Errors
     /// NAMESPACE_NOT_FOUND, TENANT_NOT_FOUND, ALREADY_EXISTS with another layout or while its deletion is under way.
@@ -279,10 +279,10 @@ impl Catalog {
         Err(contended("the list of topics"))
     }
 
-    /// Changes a topic, and makes the list values of the segments that it gains. `edit` may be applied to its own result.
+    /// Changes a topic, and creates the ledger lists of its new segments. `edit` may be applied to its own result.
     ///
     /// # Errors
-    /// TOPIC_NOT_FOUND; what `edit` says.
+    /// TOPIC_NOT_FOUND; an error of `edit`.
     pub(crate) async fn change_topic(
         &self,
         topic: &Topic,
@@ -301,14 +301,14 @@ impl Catalog {
                 .when(Compare::ModRevision(key.clone(), found.revision))
                 .then(put(key, &changed.value()));
             let gained = changed.segment_ids().skip(found.segments.len()).collect();
-            self.commit_with_lists(txn, gained).await?; // done or not, the next round reads what stands
+            self.commit_with_lists(txn, gained).await?; // whatever the outcome, the next round reads the current state
         }
         Err(contended("the topic"))
     }
 
-    /// Commits a change of a layout together with the list values of its new segments. Lists that do not fit into that transaction are
-    /// written first, under its conditions, so no segment is ever visible without its list. If the change then fails, they stay unused
-    /// until the topic with that id gains such a segment or is removed.
+    /// Commits a layout change together with the ledger lists of its new segments. Lists that do not fit into that transaction are
+    /// written first, under its conditions, so no segment is ever visible without its list. If the change then fails, they stay
+    /// unused until the topic with that id gains such a segment or is removed.
     async fn commit_with_lists(&self, txn: Txn, new: Vec<SegmentId>) -> Result<bool, Refusal> {
         let with_lists = |txn: Txn, some: &[SegmentId]| {
             some.iter().copied().map(self.initial_list).fold(txn, Txn::then)
@@ -326,7 +326,7 @@ impl Catalog {
     /// Reads a topic, also one whose deletion has begun.
     ///
     /// # Errors
-    /// What the store answers.
+    /// An error of the metadata store.
     pub(crate) async fn find_topic(&self, name: &TopicName) -> Result<Option<Topic>, Refusal> {
         let Some((value, _)) = self.get::<storage::TopicName>(&keys::topic_name(name)).await?
         else {
@@ -338,13 +338,13 @@ impl Catalog {
     /// As [`Self::find_topic`], by id.
     ///
     /// # Errors
-    /// What the store answers.
+    /// An error of the metadata store.
     pub(crate) async fn topic_by_id(&self, id: TopicId) -> Result<Option<Topic>, Refusal> {
         let found = self.get::<TopicValue>(&keys::topic(id)).await?;
         found.map(|(value, revision)| Topic::of(id, &value, revision)).transpose()
     }
 
-    /// Reads a topic that clients may use; while the store is away, the topic as last seen.
+    /// Reads a topic that clients may use. While the store is unavailable, the cached topic is returned.
     ///
     /// # Errors
     /// TOPIC_NOT_FOUND; NAMESPACE_NOT_FOUND or TENANT_NOT_FOUND when not even those exist.
@@ -358,7 +358,7 @@ impl Catalog {
                 }
             }
         };
-        self.found_or_seen(find, |mirror| mirror.topic_named(name)).await
+        self.found_or_seen(find, |cache| cache.topic_named(name)).await
     }
 
     /// One page of a namespace's topics.
@@ -405,7 +405,7 @@ impl Catalog {
     /// When a topic was last created, in any namespace: each creation changes the same counter.
     ///
     /// # Errors
-    /// What the store answers.
+    /// An error of the metadata store.
     pub(crate) async fn topics_created_at(&self) -> Result<Revision, Refusal> {
         let (_, found) = self.read(self.store.get(&keys::counter(TOPICS))).await?;
         Ok(found.map_or(Revision(0), |found| found.mod_revision))
@@ -414,7 +414,7 @@ impl Catalog {
     /// Marks a topic as being deleted: clients do not find it any more, and nothing new is made inside.
     ///
     /// # Errors
-    /// What the store answers. A topic already gone or marked is fine.
+    /// An error of the metadata store. A topic that is already deleted or marked is no error.
     pub(crate) async fn mark_topic_deleting(&self, topic: &Topic) -> Result<(), Refusal> {
         for _ in 0..TRIES_MAX {
             let Some(now) = self.topic_by_id(topic.id).await? else { return Ok(()) };
@@ -436,7 +436,7 @@ impl Catalog {
     /// Removes the last keys of a topic whose segments are gone.
     ///
     /// # Errors
-    /// What the store answers.
+    /// An error of the metadata store.
     pub(crate) async fn remove_topic(&self, topic: &Topic) -> Result<(), Refusal> {
         let names = self.subscription_names(topic.id).await?;
         let mut left: Vec<_> =

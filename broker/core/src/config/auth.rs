@@ -1,4 +1,4 @@
-//! Whom a broker believes, and how strictly it asks.
+//! Authentication settings: the trusted issuers and admins, and the enforcement mode.
 
 use std::{fmt, path::PathBuf, str::FromStr};
 
@@ -23,10 +23,10 @@ pub struct Login {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mode {
-    /// Everybody may do everything but act as a broker.
+    /// Any caller may do everything except act as a broker.
     #[default]
     Open,
-    /// The same, but what would be refused is counted and named.
+    /// Like `Open`, but requests that would be refused are counted and logged.
     Observe,
     On,
 }
@@ -57,20 +57,20 @@ pub struct AuthConfig {
     pub mode: Mode,
     /// Admins of the cluster, whatever is stored.
     pub admins: Vec<Principal>,
-    /// Has the token of `local:admin`; made if it is missing.
+    /// Holds the token of `local:admin`; created if it is missing.
     pub admin_token_file: Option<PathBuf>,
-    /// Whether that token counts from other addresses than loopback.
+    /// Whether that token is valid from addresses other than loopback.
     pub admin_token_from_afar: bool,
     pub issuers: Vec<IssuerConfig>,
     /// None: standard error, unless the mode is open.
     pub audit_file: Option<PathBuf>,
 }
 
-/// Somebody who signs tokens.
+/// An issuer of signed tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IssuerConfig {
     pub kind: IssuerKind,
-    /// Where its keys are found. Of an OIDC issuer also the claim `iss`, letter for letter.
+    /// The URL for its keys. For an OIDC issuer it must also equal the claim `iss` exactly.
     pub url: String,
     pub audience: String,
     /// None: the system's CAs.
@@ -98,10 +98,10 @@ pub enum IssuerKind {
     },
 }
 
-/// Whoever can change keys on their way can be anybody.
+/// Requires a secure URL: an attacker that can alter keys in transit can impersonate any principal.
 ///
 /// # Errors
-/// What is expected.
+/// A description of a valid URL.
 pub fn check_keys_url(text: &str) -> Result<(), &'static str> {
     let is_sound = |url: Url| {
         let is_local = url.scheme() == "http"
@@ -111,7 +111,7 @@ pub fn check_keys_url(text: &str) -> Result<(), &'static str> {
     Url::parse(text)
         .is_ok_and(is_sound)
         .then_some(())
-        .ok_or("keys are fetched from an https:// URL without a password, or from loopback")
+        .ok_or("keys must come from an https:// URL without a password, or from loopback")
 }
 
 /// From a query string. The parameters that the code flow depends on cannot be replaced.
@@ -144,11 +144,11 @@ fn parse_login_params(query: &str) -> Result<Vec<(String, String)>, String> {
 }
 
 impl AuthConfig {
-    /// Says so if a principal names an issuer that is not set: no token could ever prove it.
+    /// An error message if a principal names an issuer that is not configured, since no token could ever authenticate it.
     pub fn unknown_issuer(&self, principal: &Principal) -> Option<String> {
         let named = principal.issuer()?;
         let known: Vec<_> = self.issuers.iter().filter_map(IssuerConfig::name).collect();
-        // A cluster that asks for no identities yet may be given its grants first.
+        // A cluster that does not authenticate yet may be given its grants first.
         if known.contains(&named) || (known.is_empty() && self.mode == Mode::Open) {
             return None;
         }
@@ -163,7 +163,7 @@ impl IssuerConfig {
     /// From `name=corp url=https://id.example.com`, with this audience unless it names one.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// A description of the invalid field.
     pub fn parse(text: &str, audience: &str) -> Result<Self, String> {
         const FIELDS: [&str; 11] = [
             "name",
@@ -208,13 +208,13 @@ impl IssuerConfig {
             return Err("an issuer needs name=NAME and url=URL".to_owned());
         };
         if name.contains(':') || Principal::vouched(&format!("oidc:{name}"), "any").is_err() {
-            return Err("an issuer's name is made of A-Z a-z 0-9 . _ ~ -".to_owned());
+            return Err("an issuer's name may contain only A-Z a-z 0-9 . _ ~ -".to_owned());
         }
         if keys_file.is_none() || client_id.is_some() {
             check_keys_url(url)?;
         }
         if token_origin.is_some_and(|origin| check_keys_url(origin).is_err()) {
-            return Err("token_origin is an https:// URL, or one of loopback".to_owned());
+            return Err("token_origin must be an https:// URL or a loopback URL".to_owned());
         }
         if client_id.is_none() && scopes.or(login_params).is_some() {
             return Err(
@@ -256,7 +256,7 @@ impl IssuerConfig {
         }
     }
 
-    /// How the console logs people in here, if it does.
+    /// The console's login settings for this issuer, if it has any.
     pub fn login(&self) -> Option<Login> {
         let IssuerKind::Oidc { name, client_id, token_origin, scopes, login_params, .. } =
             &self.kind
@@ -274,7 +274,7 @@ impl IssuerConfig {
         })
     }
 
-    /// How the names of its principals begin.
+    /// The prefix of its principals' names.
     #[must_use]
     pub fn prefix(&self) -> String {
         match &self.kind {

@@ -1,4 +1,4 @@
-//! What the console offers a person, so that it has no button that would be refused.
+//! The actions that the console offers a user, so that it shows no button that would be refused.
 
 use geminga_proto::{access::Action, admin::v1::ListActionsResponse};
 
@@ -14,8 +14,8 @@ pub(crate) fn actions(
     pass: &Pass,
     scope: &str,
 ) -> Result<ListActionsResponse, Refusal> {
-    let (scope, gate) = (scope_or_cluster(scope)?, &context.gate);
-    let is_nobody = match gate.mode() {
+    let (scope, authorizer) = (scope_or_cluster(scope)?, &context.authorizer);
+    let is_nobody = match authorizer.mode() {
         Mode::Open => true,
         Mode::Observe => pass.caller.principal.is_anonymous(),
         Mode::On => false,
@@ -23,7 +23,7 @@ pub(crate) fn actions(
     // In `observe` the console keeps to a person's grants already, as the cluster will.
     let offered = |action: &&Action| match action {
         Action::Serve => false,
-        action => is_nobody || gate.decide(&pass.caller, **action, &scope).is_ok(),
+        action => is_nobody || authorizer.decide(&pass.caller, **action, &scope).is_ok(),
     };
     Ok(ListActionsResponse {
         actions: Action::ALL.iter().filter(offered).map(Action::to_string).collect(),

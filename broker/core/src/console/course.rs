@@ -1,10 +1,11 @@
-//! The course of one cursor's lag over the last hours, in little memory: a point only where it changed, and fewer of the old ones. Pure.
+//! A compact time series of one cursor's lag over the last hours. It stores a point only for a change, and thins out old points.
+//! Pure.
 
 use std::collections::VecDeque;
 
 use geminga_proto::admin::v1::Lag;
 
-/// How far back it reaches.
+/// The time span that is kept.
 pub(super) const KEPT_MS: u64 = 4 * 3_600_000;
 /// Every change is kept for so long; of the older ones the last of each stretch.
 const FINE_MS: u64 = 5 * 60_000;
@@ -38,9 +39,9 @@ pub(super) fn add(sum: &mut Lag, part: Lag) {
 
 /// Each point holds from its time until the next.
 #[derive(Debug, Default)]
-pub(super) struct Course(VecDeque<(u64, Behind)>);
+pub(super) struct TimeSeries(VecDeque<(u64, Behind)>);
 
-impl Course {
+impl TimeSeries {
     pub(super) fn note(&mut self, now_ms: u64, behind: Behind) {
         let points = &mut self.0;
         // The clock was set back.
@@ -89,47 +90,47 @@ mod tests {
 
     #[test]
     fn a_lag_that_stands_costs_one_point_and_grows_old_and_before_it_is_a_gap() {
-        let mut course = Course::default();
-        (1..10_000).for_each(|n| course.note(n * 5_000, behind(3)));
-        assert_eq!((course.0.len(), course.at(4_999)), (1, None));
+        let mut series = TimeSeries::default();
+        (1..10_000).for_each(|n| series.note(n * 5_000, behind(3)));
+        assert_eq!((series.0.len(), series.at(4_999)), (1, None));
         assert_eq!(
-            course.at(61_000),
+            series.at(61_000),
             Some(Lag { messages: 3, bytes: 30, age_ms: 60_000, delayed_messages: 0 })
         );
     }
 
     #[test]
     fn a_day_of_changes_stays_small_with_the_last_minutes_exact_and_the_last_hours_near() {
-        let (mut course, last) = (Course::default(), 17_280);
-        (1..=last).for_each(|n| course.note(n * 5_000, behind(n)));
-        assert!(course.0.len() < 190, "{}", course.0.len());
+        let (mut series, last) = (TimeSeries::default(), 17_280);
+        (1..=last).for_each(|n| series.note(n * 5_000, behind(n)));
+        assert!(series.0.len() < 190, "{}", series.0.len());
         for n in last - KEPT_MS / 5_000..=last {
-            let told = course.at(n * 5_000).expect("no gap").messages;
+            let shown = series.at(n * 5_000).expect("no gap").messages;
             let late = if (last - n) * 5_000 < FINE_MS { 0 } else { STRETCH_MS / 5_000 };
-            assert!((n - late..=n).contains(&told), "{told} at {n}");
+            assert!((n - late..=n).contains(&shown), "{shown} at {n}");
         }
     }
 
     #[test]
     fn a_steady_age_stays_steady_where_points_were_thinned() {
-        let mut course = Course::default();
+        let mut series = TimeSeries::default();
         for now in (10_000..3_600_000).step_by(5_000) {
-            course.note(now, Behind { oldest_ms: now - 3_000, ..behind(1) });
+            series.note(now, Behind { oldest_ms: now - 3_000, ..behind(1) });
         }
         assert!(
             (10_000..3_000_000)
                 .step_by(7_000)
-                .all(|time| course.at(time).expect("no gap").age_ms == 3_000)
+                .all(|time| series.at(time).expect("no gap").age_ms == 3_000)
         );
     }
 
     #[test]
     fn a_clock_that_is_set_back_leaves_no_point_in_the_future() {
-        let mut course = Course::default();
+        let mut series = TimeSeries::default();
         for (time, messages) in [(10_000, 1), (90_000, 2), (20_000, 3)] {
-            course.note(time, behind(messages));
+            series.note(time, behind(messages));
         }
-        let told = [10_000, 99_000].map(|time| course.at(time).map(|lag| lag.messages));
-        assert_eq!(told, [Some(1), Some(3)]);
+        let reported = [10_000, 99_000].map(|time| series.at(time).map(|lag| lag.messages));
+        assert_eq!(reported, [Some(1), Some(3)]);
     }
 }

@@ -1,4 +1,4 @@
-//! Whether a message is one that a search looks for. Pure.
+//! Matches messages against the conditions of a search. Pure.
 
 use std::fmt;
 
@@ -26,7 +26,7 @@ enum Step {
 
 impl<'a> Filter<'a> {
     /// # Errors
-    /// What is wrong with the conditions.
+    /// A description of the invalid condition.
     pub(super) fn new(asked: &'a SearchMessagesRequest) -> Result<Self, String> {
         if asked.header.is_empty() && asked.header_value.is_some() {
             return Err("header_value needs header".to_owned());
@@ -78,7 +78,7 @@ impl<'a> Filter<'a> {
     }
 }
 
-/// None for what is no path, or may name several places.
+/// None if the text is not a path, or may match several values.
 fn steps(path: &str) -> Option<Vec<Step>> {
     let dotted = if path.starts_with(['$', '.', '[']) { String::new() } else { format!(".{path}") };
     let mut rest = if dotted.is_empty() { path.strip_prefix('$').unwrap_or(path) } else { &dotted };
@@ -103,7 +103,7 @@ fn steps(path: &str) -> Option<Vec<Step>> {
     (steps.len() <= STEPS_MAX).then_some(steps)
 }
 
-/// The JSON at a place. Nothing is built of what lies around it.
+/// The JSON value at a path. The surrounding document is not built in memory.
 fn place<'v>(value: &'v [u8], path: &[Step]) -> Option<&'v RawValue> {
     let whole =
         serde_json::from_slice(value.strip_prefix(b"\xef\xbb\xbf").unwrap_or(value)).ok()?;
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_single_place_is_refused() {
+    fn a_path_that_is_invalid_or_matches_several_values_is_refused() {
         for path in
             ["$..a", "$.*", "$[*]", "$[-1]", "$[0", "$[\"a", "$['a]", "$a", &".a".repeat(17)]
         {

@@ -1,4 +1,4 @@
-//! A page of a census: what matches and the caller may see, in the order that was asked for.
+//! Builds one page from a snapshot: the rows that match and that the caller may see, in the requested order.
 
 use std::{cmp::Reverse, sync::Arc};
 
@@ -12,29 +12,29 @@ use geminga_proto::{
 use tokio::task::yield_now;
 
 use super::{
-    census::{Census, Censuses, LagRow, TOPICS_A_TURN, TopicRow},
     course::KEPT_MS,
+    snapshot::{LagRow, Snapshot, Snapshots, TOPICS_A_TURN, TopicRow},
 };
 use crate::{context::SharedContext, errors::Refusal, listener::Connection};
 
 const PAGE_SIZE: u32 = 100;
 const PAGE_SIZE_MAX: u32 = 500;
-/// Points of a course: of one subscription alone, and in a list.
+/// The points in a time series: for a single subscription, and for each row of a list.
 const POINTS_ALONE: u64 = 240;
 const POINTS_IN_LIST: u64 = 48;
 
 pub(crate) async fn topics(
     context: &SharedContext,
     connection: &Connection,
-    censuses: &Arc<Censuses>,
+    snapshots: &Arc<Snapshots>,
     request: ListTopicActivityRequest,
 ) -> Result<ListTopicActivityResponse, Refusal> {
     let order = TopicOrder::try_from(request.order).map_err(|_| unknown_order(request.order))?;
     let size = page_size(request.page_size, PAGE_SIZE_MAX)?;
-    let (census, scopes) = census_for(context, connection, censuses).await?;
+    let (snapshot, scopes) = snapshot_for(context, connection, snapshots).await?;
     let matches = |row: &TopicRow| row.shown.name.contains(&request.contains);
     let scope = |row: &TopicRow| Scope::Topic((*row.name).clone());
-    let found = visible(&scopes, &census.topics, matches, scope).await;
+    let found = visible(&scopes, &snapshot.topics, matches, scope).await;
     let mut sum = TopicActivity::default();
     for TopicRow { shown, .. } in &found {
         sum.segments += shown.segments;
@@ -58,14 +58,14 @@ pub(crate) async fn topics(
         topics: page.into_iter().map(|row| row.shown.clone()).collect(),
         total: found.len() as u64,
         sum: Some(sum),
-        silent_brokers: census.silent_brokers.clone(),
+        silent_brokers: snapshot.silent_brokers.clone(),
     })
 }
 
 pub(crate) async fn lag(
     context: &SharedContext,
     connection: &Connection,
-    censuses: &Arc<Censuses>,
+    snapshots: &Arc<Snapshots>,
     request: ListLagRequest,
 ) -> Result<ListLagResponse, Refusal> {
     let order = LagOrder::try_from(request.order).map_err(|_| unknown_order(request.order))?;
@@ -74,9 +74,9 @@ pub(crate) async fn lag(
         if request.course_ms > 0 { PAGE_SIZE } else { PAGE_SIZE_MAX },
     )?;
     if request.course_ms > KEPT_MS {
-        return Err(Refusal::request(format!("course_ms is at most {KEPT_MS}")));
+        return Err(Refusal::request(format!("`course_ms` must be at most {KEPT_MS}")));
     }
-    let (census, scopes) = census_for(context, connection, censuses).await?;
+    let (snapshot, scopes) = snapshot_for(context, connection, snapshots).await?;
     let is = |asked: &str, name: &str| asked.is_empty() || asked == name;
     let matches = |LagRow { shown, .. }: &LagRow| {
         let has_text = match request.contains.split_once(':') {
@@ -88,7 +88,7 @@ pub(crate) async fn lag(
         has_text && is(&request.topic, &shown.topic) && is(&request.subscription, &shown.name)
     };
     let scope = |row: &LagRow| Scope::Subscription((*row.topic).clone(), row.name.clone());
-    let found = visible(&scopes, &census.subscriptions, matches, scope).await;
+    let found = visible(&scopes, &snapshot.subscriptions, matches, scope).await;
     let weight = |LagRow { shown, .. }: &LagRow| match (order, shown.lag.unwrap_or_default()) {
         (LagOrder::Unspecified, _) => 0,
         (LagOrder::Messages, lag) => lag.messages.saturating_sub(lag.delayed_messages),
@@ -99,7 +99,7 @@ pub(crate) async fn lag(
     let page = page(&found, weight, request.skip as usize, size);
     let mut response = ListLagResponse {
         total: found.len() as u64,
-        silent_brokers: census.silent_brokers.clone(),
+        silent_brokers: snapshot.silent_brokers.clone(),
         ..ListLagResponse::default()
     };
     let mut courses = Vec::new();
@@ -109,7 +109,7 @@ pub(crate) async fn lag(
         let from = context.catalog.now_ms().saturating_sub(points * step);
         (response.course_from_ms, response.course_step_ms) = (from, step);
         let times = (0..=points).map(|n| from + n * step).collect();
-        courses = censuses.courses(context, (&page, &census.silent_brokers), times).await;
+        courses = snapshots.courses(context, (&page, &snapshot.silent_brokers), times).await;
     }
     let mut courses = courses.into_iter();
     let shown = |row: &LagRow| SubscriptionLag {
@@ -128,22 +128,23 @@ fn page_size(asked: u32, most: u32) -> Result<usize, Refusal> {
     match asked {
         0 => Ok(PAGE_SIZE as usize),
         _ if asked <= most => Ok(asked as usize),
-        _ => Err(Refusal::request(format!("page_size is at most {most}"))),
+        _ => Err(Refusal::request(format!("page_size must be at most {most}"))),
     }
 }
 
-/// The census, and the scopes that the caller may describe. Who has none causes no census, and earns no lasting place.
-async fn census_for(
+/// The snapshot, and the scopes that the caller may describe. A caller with no such scope triggers no snapshot, and its connection
+/// is not marked as admitted.
+async fn snapshot_for(
     context: &SharedContext,
     connection: &Connection,
-    censuses: &Arc<Censuses>,
-) -> Result<(Arc<Census>, Vec<Scope>), Refusal> {
-    let scopes = context.gate.scopes(&connection.pass().caller, Action::Describe);
+    snapshots: &Arc<Snapshots>,
+) -> Result<(Arc<Snapshot>, Vec<Scope>), Refusal> {
+    let scopes = context.authorizer.scopes(&connection.pass().caller, Action::Describe);
     if scopes.is_empty() {
         return Ok((Arc::default(), scopes));
     }
     connection.count_for(context.tenant(connection.pass(), None))?;
-    Ok((censuses.current(context).await?, scopes))
+    Ok((snapshots.current(context).await?, scopes))
 }
 
 /// The rows that match, within these scopes (S17).
@@ -171,7 +172,7 @@ async fn visible<'a, R>(
     found
 }
 
-/// The heaviest first, equal ones as they stand. Only the page itself is sorted.
+/// Sorts by descending weight, and keeps the order of equal rows. Only the page itself is sorted.
 fn page<'a, R>(rows: &[&'a R], weight: impl Fn(&R) -> u64, skip: usize, size: usize) -> Vec<&'a R> {
     if skip >= rows.len() {
         return Vec::new();

@@ -1,4 +1,4 @@
-//! What a seek would change.
+//! Previews the effect of a seek.
 
 use futures::{StreamExt, TryStreamExt, stream};
 use geminga_proto::{
@@ -43,7 +43,7 @@ pub(crate) async fn preview(
         && segments.iter().all(|effect| effect.to_offset < offset)
     {
         return Err(Refusal::request(format!(
-            "offset {offset} lies beyond the end; a time is given as time_ms"
+            "offset {offset} is beyond the end; to seek to a time, use time_ms"
         )));
     }
     Ok(PreviewSeekResponse { segments })
@@ -84,16 +84,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_skipped_and_repeated_is_counted_around_the_holes() {
+    fn skipped_and_repeated_messages_are_counted_around_the_holes() {
         let is_settled = |offset: &u64| matches!(offset, 0..3 | 5..=6 | 9);
         let mut settled = OffsetSet::default();
         settled.extend([(5, 7), (9, 10)]);
         for to in 0..=12 {
-            let told = effect((3, &settled), 12, to);
+            let reported = effect((3, &settled), 12, to);
             let skipped = (0..to).filter(|offset| !is_settled(offset)).count() as u64;
             let repeated = (to..12).filter(is_settled).count() as u64;
             assert_eq!(
-                (told.skipped_messages, told.repeated_messages, told.backlog_messages_after),
+                (
+                    reported.skipped_messages,
+                    reported.repeated_messages,
+                    reported.backlog_messages_after
+                ),
                 (skipped, repeated, 12 - to)
             );
         }

@@ -1,4 +1,4 @@
-//! Looks through a segment by peeks, until enough is found or the budget is used up.
+//! Searches a segment with peeks, until enough messages are found or the budget is used up.
 
 use std::{slice, time::Duration};
 
@@ -20,9 +20,9 @@ use crate::{
 
 /// No further batch is begun after this time.
 const TIME_MAX: Duration = Duration::from_secs(2);
-/// Nor a further message shown after so many bytes.
+/// No further message is added after this many bytes.
 const ANSWER_BYTES_MAX: usize = 2 << 20;
-/// What a header costs beside its name and value.
+/// The cost of a header in addition to its name and value.
 const HEADER_BYTES: usize = 8;
 const PEEK_MESSAGES: u32 = 1_000;
 
@@ -47,7 +47,7 @@ pub(crate) async fn search(
         };
         let peeked = match subscription::peek_admitted(shared, connection, peek).await {
             Ok(peeked) => peeked,
-            Err(_) if found.searched_messages > 0 => return Ok(found), // the next call tells why
+            Err(_) if found.searched_messages > 0 => return Ok(found), // the next call reports the error
             Err(refusal) => return Err(refusal),
         };
         (found.first_offset, found.next_offset) = (peeked.first_offset, peeked.next_offset);
@@ -89,7 +89,7 @@ pub(super) fn within(name: &str, asked: u64, usual: u64, most: u64) -> Result<u6
     match asked {
         0 => Ok(usual),
         _ if asked <= most => Ok(asked),
-        _ => Err(Refusal::request(format!("{name} is at most {most}"))),
+        _ => Err(Refusal::request(format!("{name} must be at most {most}"))),
     }
 }
 
@@ -114,16 +114,16 @@ pub(super) fn shown(seen: Seen<'_>, bytes_max: usize) -> FoundMessage {
     let texts = record.headers.iter().map(|(name, value)| (name, value.as_bytes()));
     let mut texts: Vec<_> = texts.collect();
     texts.sort_unstable();
-    let (mut headers, mut room) = (Vec::new(), bytes_max);
+    let (mut headers, mut capacity) = (Vec::new(), bytes_max);
     for (name, value) in
         texts.into_iter().chain(record.more_headers.iter().map(|one| (&one.name, &one.value[..])))
     {
-        let Some(left) = room.checked_sub(name.len() + HEADER_BYTES) else {
+        let Some(left) = capacity.checked_sub(name.len() + HEADER_BYTES) else {
             message.cut = true;
             break;
         };
         let value = cut(value, left);
-        room = left - value.len();
+        capacity = left - value.len();
         headers.push(Header { name: name.clone(), value });
     }
     let value_bytes = record.value.map_or(0, |value| value.len() as u64);

@@ -1,4 +1,4 @@
-//! What a broker remembers of its own segments: their rates, and the course of each lag. It begins anew with each load.
+//! Tracks the rates of this broker's segments, and the time series of each lag. Tracking restarts whenever a segment is loaded.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -7,7 +7,9 @@ use geminga_proto::{
     ids::{Epoch, Offset, SegmentId, SubscriptionId, TopicId},
     internal::v1::{
         ReportReply, ReportRequest,
-        report_reply::{Course as ToldCourse, Cursor as ToldCursor, Segment as ToldSegment},
+        report_reply::{
+            Course as ReportedSeries, Cursor as ReportedCursor, Segment as ReportedSegment,
+        },
         report_request::Of,
     },
 };
@@ -24,7 +26,7 @@ use crate::{
     subscription,
 };
 
-/// Time between two looks; rates are taken over it.
+/// The sampling interval, over which rates are computed.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 /// Clones share it.
@@ -66,7 +68,7 @@ impl Tracker {
         }
     }
 
-    /// The courses that are asked for; without any, the figures of all segments.
+    /// The requested time series or, if none are requested, the statistics of all segments.
     pub(crate) async fn report(&self, context: &Context, request: &ReportRequest) -> ReportReply {
         let mut reply = ReportReply::default();
         for of in &request.courses {
@@ -76,18 +78,18 @@ impl Tracker {
         if request.courses.is_empty() {
             for segment in context.ownership.served() {
                 consume_budget().await;
-                reply.segments.push(self.figures(&segment, context.catalog.now_ms()));
+                reply.segments.push(self.statistics(&segment, context.catalog.now_ms()));
             }
         }
         reply
     }
 
-    /// Rates are of the last look; the rest is of now.
-    fn figures(&self, segment: &Segment, now_ms: u64) -> ToldSegment {
+    /// Rates are from the last sample; everything else is current.
+    fn statistics(&self, segment: &Segment, now_ms: u64) -> ReportedSegment {
         let (all, stats) = (self.0.lock(), segment.ledger().stats());
         let tracked = all.get(&segment.id()).filter(|tracked| tracked.epoch == segment.epoch());
         let cursor = |(id, _): (SubscriptionId, _)| {
-            Some(ToldCursor {
+            Some(ReportedCursor {
                 subscription: id.0,
                 lag: Some(behind(segment, id)?.at(now_ms)),
                 settled_messages_per_s: tracked
@@ -97,7 +99,7 @@ impl Tracker {
                 dead_letters: subscription::dead_letters(segment, id),
             })
         };
-        ToldSegment {
+        ReportedSegment {
             topic: segment.id().topic.0,
             segment: segment.id().segment,
             epoch: segment.epoch().0,
@@ -110,7 +112,7 @@ impl Tracker {
     }
 
     /// The sum over the segments that are here; a gap where one of them has one.
-    fn course(&self, context: &Context, of: Of, times_ms: &[u64]) -> ToldCourse {
+    fn course(&self, context: &Context, of: Of, times_ms: &[u64]) -> ReportedSeries {
         let (all, topic) = (self.0.lock(), TopicId(of.topic));
         let here =
             all.range(SegmentId { topic, segment: 0 }..=SegmentId { topic, segment: u32::MAX });
@@ -129,7 +131,10 @@ impl Tracker {
             });
             CoursePoint { lag: sum }
         };
-        ToldCourse { segments: courses.len() as u64, points: times_ms.iter().map(point).collect() }
+        ReportedSeries {
+            segments: courses.len() as u64,
+            points: times_ms.iter().map(point).collect(),
+        }
     }
 }
 

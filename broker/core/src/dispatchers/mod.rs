@@ -38,7 +38,7 @@ const COMMANDS_MAX: usize = 64;
 
 /// Frames as they come from the transport.
 pub(crate) type Frames = BoxStream<'static, Result<ConsumeFrame, Refusal>>;
-/// Where the answer to a command goes.
+/// The channel for the answer to a command.
 pub(crate) type Answer<T> = oneshot::Sender<Result<T, Refusal>>;
 
 /// A consume stream that a dispatcher takes over whole.
@@ -49,7 +49,7 @@ pub(crate) struct Attach {
     pub segments: u32,
     pub frames: Frames,
     pub outbox: Outbox<ConsumeReply>,
-    /// Told how the stream ended.
+    /// Receives the result of the stream.
     pub ended: Answer<()>,
 }
 
@@ -102,7 +102,7 @@ pub(crate) enum Command {
     Resume,
 }
 
-/// What metrics and the admin API show of a dispatcher.
+/// A dispatcher's state, as metrics and the admin API show it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Seen {
     /// The consumer that gets the messages.
@@ -110,7 +110,7 @@ pub(crate) struct Seen {
     pub consumers: u32,
     pub dead_letters: u64,
     pub delayed: u64,
-    /// What holds the next message up, as of some seconds ago; none if no message waits, or it is on its way.
+    /// The cause that blocked the next message a few seconds ago; none if no message waits, or it is being delivered.
     pub blocked: Option<&'static str>,
 }
 
@@ -143,7 +143,7 @@ struct Attending {
     valid_until: Instant,
 }
 
-/// What a dispatcher is started with.
+/// The inputs of a new dispatcher.
 pub(crate) struct Starting {
     pub commands: mpsc::Receiver<Command>,
     pub settings: watch::Receiver<SettingsRead>,
@@ -156,7 +156,7 @@ impl Dispatchers {
     /// The queue of the subscription's dispatcher; `start` starts one if none runs.
     ///
     /// # Errors
-    /// What `start` says; nothing is entered then.
+    /// An error of `start`; nothing is registered then.
     pub(crate) fn running(
         &self,
         subscription: &Subscription,
@@ -172,10 +172,10 @@ impl Dispatchers {
         let seen: Arc<Mutex<Seen>> = Arc::default();
         let deleted = CancellationToken::new();
         let read = (subscription.revision, subscription.settings.clone());
-        let (settings, told) = watch::channel(read);
+        let (settings, updates) = watch::channel(read);
         start(Starting {
             commands: received,
-            settings: told,
+            settings: updates,
             seen: Arc::clone(&seen),
             deleted: deleted.clone(),
         })?;
@@ -211,13 +211,13 @@ impl Dispatchers {
         entries.values().map(|entry| (entry.name.clone(), entry.settings.borrow().0)).collect()
     }
 
-    /// Tells the subscription's dispatcher, if it runs, these settings, unless it has later ones.
+    /// Sends these settings to the subscription's dispatcher, if it runs and has no later ones.
     pub(crate) fn tell_settings(&self, subscription: &Subscription) {
         let Some(entry) = self.entries.lock().get(&subscription.id).cloned() else { return };
-        entry.settings.send_if_modified(|told| {
-            let later = subscription.revision > told.0;
+        entry.settings.send_if_modified(|updates| {
+            let later = subscription.revision > updates.0;
             if later {
-                *told = (subscription.revision, subscription.settings.clone());
+                *updates = (subscription.revision, subscription.settings.clone());
             }
             later
         });
@@ -250,7 +250,8 @@ impl Dispatchers {
         members.get(&id).filter(|one| Instant::now() < one.valid_until).and_then(read)
     }
 
-    /// Notes the member that reads the segment; without one nothing changes. False: native consumers are there, and it does not.
+    /// Records the external consumer that reads the segment; without one nothing changes. False if native consumers are attached,
+    /// in which case nothing is recorded.
     pub(crate) fn attend(&self, asked: &Attend) -> bool {
         let id = SubscriptionId(asked.subscription);
         let is_free =
@@ -265,7 +266,7 @@ impl Dispatchers {
         is_free
     }
 
-    /// What can be seen of every dispatcher that runs.
+    /// The state of every running dispatcher.
     pub(crate) fn all_seen(&self) -> Vec<Seen> {
         self.entries.lock().values().map(|entry| entry.seen.lock().clone()).collect()
     }

@@ -1,4 +1,4 @@
-//! What clients ask of a dispatcher, checked before anything is built from it (S4).
+//! Validates clients' requests to a dispatcher, before anything is built from them (S4).
 
 use bytes::Bytes;
 use geminga_proto::v1::{

@@ -1,4 +1,4 @@
-//! What policies limit on a segment: rates and counts.
+//! The limits that policies set on a segment: rates and counts.
 //!
 //! - `segment`: the limits of one segment, as the policy keeper sets them; `publish`: producers wait for their turn;
 //! - `producers`: how many producers a segment has; `readers`: the delivery rate of readers without a stream.

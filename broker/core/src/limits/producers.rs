@@ -1,4 +1,5 @@
-//! The producers that are connected to a segment. It remembers more, for their sequences; those are not counted.
+//! Counts the producers that are connected to a segment. The segment also remembers the sequences of disconnected ones, which are
+//! not counted.
 
 use std::{collections::BTreeMap, sync::Arc};
 

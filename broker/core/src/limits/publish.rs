@@ -104,7 +104,7 @@ impl PublishRate {
     }
 
     /// # Errors
-    /// How long to wait; none: until the rate is changed.
+    /// The time to wait; none means until the rate is changed.
     fn take(&self, messages: u64, bytes: u64) -> Result<(), Option<Duration>> {
         let mut throttle = self.throttle.lock();
         if !throttle.limits() {
@@ -149,7 +149,7 @@ impl PublishRate {
         }
     }
 
-    /// How long a batch that came at this moment would wait if it were the only one; none: until the rate is changed.
+    /// The time that a batch arriving now would wait if it were the only one; none means until the rate is changed.
     pub(crate) fn wait(&self) -> Option<Duration> {
         let now = self.now_ms();
         self.throttle.lock().wait_ms(now).map(Duration::from_millis)

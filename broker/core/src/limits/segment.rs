@@ -3,7 +3,7 @@
 use crate::catalog::{Limit, SetPolicies};
 use geminga_dispatcher::{Rate, Rates};
 
-/// What the topic's policies limit on a segment. The default limits nothing.
+/// The limits that a topic's policies set on a segment. The default limits nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SegmentLimits {
     pub publish: Rates,

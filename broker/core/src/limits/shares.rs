@@ -1,7 +1,7 @@
-//! Fair shares of what all tenants use together (S8).
+//! Fair shares of the resources that all tenants use together (S8).
 //!
-//! A tenant may hold up to `8 × weight × what is still free`. Alone it gets eight ninths; tenants that all want more end up in the proportion of
-//! their weights; and something is always left for the next one, so nothing that is held has to be taken away.
+//! A tenant may hold up to `8 × weight × what is still free`. Alone it gets eight ninths. Tenants that all want more end up with
+//! shares in proportion to their weights. Some capacity always remains for the next tenant, so nothing has to be revoked.
 
 use std::{
     collections::BTreeMap,
@@ -80,7 +80,7 @@ struct Holder {
     queues: [tokio::sync::Mutex<()>; POOLS],
 }
 
-/// Whose share a request uses. The default has no limits.
+/// The tenant whose share a request uses. The default has no limits.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tenant(Option<Arc<Holder>>);
 
@@ -151,7 +151,8 @@ impl Common {
 }
 
 impl Holder {
-    /// Who holds nothing gets what he asks for. That, and two takers at once, may exceed the total: its hard bound is kept elsewhere.
+    /// A tenant that holds nothing gets the full amount. This, and two concurrent callers, may exceed the total, whose hard limit
+    /// is enforced elsewhere.
     fn take(&self, pool: Pool, amount: u64) -> bool {
         let (common, at) = (&self.common, pool as usize);
         let left = common.totals[at].saturating_sub(common.used[at].load(SeqCst) + amount);
@@ -222,7 +223,7 @@ impl Tenant {
         Share { of: self.clone(), pool, amount }
     }
 
-    /// Whether so much of it lies in the bookies' queues that other tenants, who publish too, would wait behind it.
+    /// Whether the tenant has so many bytes in the bookies' queues that other publishing tenants would wait behind them.
     pub(crate) fn is_ahead(&self) -> bool {
         self.0.as_ref().is_some_and(|holder| {
             let common = &holder.common;
@@ -267,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn alone_a_tenant_gets_most_and_two_floods_end_up_by_their_weights_with_room_for_a_third() {
+    fn one_tenant_gets_most_and_two_share_by_weight_leaving_capacity_for_a_third() {
         let [light, heavy, quiet] = tenants();
         let mut floods = [(&light, all(&light).collect::<Vec<_>>()), (&heavy, Vec::new())];
         assert_eq!(floods[0].1.len(), 8_000);

@@ -1,4 +1,5 @@
-//! A request on its connection: who made it, whose share it uses, and the connection's own bounds on streams and bytes in flight (S6).
+//! A request and its connection: the caller, the tenant whose share it uses, and the connection's limits on streams and bytes in
+//! flight (S6).
 
 use std::{
     net::SocketAddr,
@@ -19,7 +20,7 @@ use crate::{
     limits::{Pool, Share, Tenant},
 };
 
-/// The address of what a broker does by itself.
+/// The peer address of the broker's own internal requests.
 pub(crate) const NOWHERE: SocketAddr =
     SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::UNSPECIFIED), 0);
 
@@ -36,7 +37,7 @@ struct Inner {
     handshake: Handshake,
     /// Of the tenant of the first request that was admitted.
     share: OnceLock<Share>,
-    /// Whether a request on it got past the door.
+    /// Whether a request on it got past the auth layer.
     has_entered: AtomicBool,
     streams: AtomicUsize,
     streams_max: usize,
@@ -122,7 +123,7 @@ impl Connection {
         &self.inner.handshake
     }
 
-    /// For whom the request is made: the caller, or the one that a relay names (S2).
+    /// The caller of the request, or the caller that a relaying broker names (S2).
     pub(crate) fn pass(&self) -> &Pass {
         &self.request.pass
     }
@@ -178,7 +179,9 @@ impl Connection {
         let taken = self.inner.streams.fetch_add(1, Ordering::Relaxed);
         let slot = StreamSlot(self.clone()); // gives the place back also when it is refused
         if taken >= self.inner.streams_max {
-            let message = format!("the connection has {taken} streams, as many as it may");
+            let message = format!(
+                "the connection is at its limit of {taken} streams; close unused ones, or open another connection"
+            );
             return Err(Refusal::new(Reason::TooManyStreams, message)
                 .with("streams_max", self.inner.streams_max));
         }

@@ -1,4 +1,4 @@
-//! How every stream begins: with one frame, in time (S6); and how frames that this version does not know are answered.
+//! Reads the opening frame of a stream within a deadline (S6), and handles frames that this version does not know.
 
 use std::time::Duration;
 
@@ -24,7 +24,10 @@ pub(crate) async fn first_frame<F>(
     deadline: Duration,
 ) -> Result<Option<F>, Refusal> {
     match timeout(deadline, inbound.next()).await {
-        Err(_) => Err(Refusal::new(Reason::UnexpectedFrame, "no open frame came in time")),
+        Err(_) => Err(Refusal::new(
+            Reason::UnexpectedFrame,
+            "timed out waiting for the stream's open frame",
+        )),
         Ok(frame) => frame.transpose(),
     }
 }
@@ -76,6 +79,6 @@ pub(crate) fn known_frames<F: Frame>(
 
 /// Refuses a frame that is unknown at the client's own feature level.
 pub(crate) fn unknown_frame() -> Refusal {
-    let message = "a frame of a kind that is not known at the feature level of the open frame";
+    let message = "the frame's kind is unknown at the feature level of the open frame";
     Refusal::new(Reason::UnexpectedFrame, message).with("feature_level", FEATURE_LEVEL)
 }

@@ -1,5 +1,5 @@
-//! Accepts connections, so many of one address and of all, and ends those that are late with their first bytes, with a proof, or with
-//! reading (S6).
+//! Accepts connections within the per-address and total limits. Closes those that are too slow to send their first bytes, to
+//! authenticate, or to read (S6).
 
 use std::{
     collections::BTreeMap,
@@ -24,26 +24,26 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use super::Connection;
 use crate::{
-    auth::{Gate, unproven},
+    auth::{Authorizer, unauthenticated},
     config::{Limits, Mode},
     metrics::Metrics,
 };
 
 /// Length of the HTTP/2 preface, bytes: a peer that has sent as many has begun to speak.
 const PREFACE_BYTES: usize = 24;
-/// More time, once, for the first request of somebody with a name.
+/// Extra time, granted once, for the first request of an authenticated client.
 const FIRST_BODY_MAX: Duration = Duration::from_secs(30);
 /// Pause after a failed accept (no file descriptors, for instance).
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// What the listener needs.
+/// The dependencies of a listener.
 #[derive(Clone, Debug)]
 pub(crate) struct ListenerParts {
     /// Bounds.
     pub limits: Limits,
     pub open: OpenConnections,
     pub tls: Option<ServerTls>,
-    pub gate: Arc<Gate>,
+    pub authorizer: Arc<Authorizer>,
     /// Counts connections.
     pub metrics: Metrics,
     /// No connection is accepted any more.
@@ -66,7 +66,7 @@ impl OpenConnections {
     }
 }
 
-/// Connections by the address they come from, so that one address leaves room for the others (S6).
+/// Counts connections by source address, so that one address cannot use up all of them (S6).
 #[derive(Clone, Debug, Default)]
 struct Addresses(Arc<Mutex<BTreeMap<IpAddr, usize>>>);
 
@@ -116,7 +116,7 @@ pub(crate) fn incoming(
                 let (stream, peer) = match accepted {
                     Ok(accepted) => accepted,
                     Err(error) => {
-                        tracing::warn!(%error, "connection not accepted");
+                        tracing::warn!(%error, "failed to accept a connection");
                         sleep(ACCEPT_PAUSE).await;
                         continue;
                     }
@@ -139,7 +139,7 @@ pub(crate) fn incoming(
 /// A connection's bytes, with deadlines for its first bytes and for stalled writes (S6).
 pub(crate) struct Incoming {
     stream: tls::Stream,
-    gate: Arc<Gate>,
+    authorizer: Arc<Authorizer>,
     connection: Connection,
     metrics: Metrics,
     killed: Pin<Box<WaitForCancellationFutureOwned>>,
@@ -161,7 +161,7 @@ impl Incoming {
         let (stream, handshake) = tls::Stream::accept(stream, parts.tls.as_ref());
         Self {
             stream,
-            gate: Arc::clone(&parts.gate),
+            authorizer: Arc::clone(&parts.authorizer),
             connection: Connection::new(peer, handshake, &parts.limits),
             metrics: parts.metrics.clone(),
             killed: Box::pin(parts.killed.clone().cancelled_owned()),
@@ -190,7 +190,7 @@ impl Incoming {
         let deadline = Instant::now() + self.write_stall_max;
         let timer = self.stalled.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
         if timer.as_mut().poll(cx).is_ready() {
-            tracing::info!(peer = %self.connection.peer(), "connection that reads nothing is closed");
+            tracing::info!(peer = %self.connection.peer(), "closing a connection whose client has stopped reading");
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }
         Poll::Pending
@@ -201,9 +201,9 @@ impl Drop for Incoming {
     fn drop(&mut self) {
         self.metrics.connections.dec();
         if let Some(why) = self.connection.handshake().failure() {
-            self.gate.failed_proof(
+            self.authorizer.authentication_failed(
                 self.connection.peer(),
-                unproven(format!("no TLS handshake: {why}")),
+                unauthenticated(format!("no TLS handshake: {why}")),
                 true,
             );
         }
@@ -222,9 +222,9 @@ impl AsyncRead for Incoming {
         let polled = Pin::new(&mut this.stream).poll_read(cx, buf);
         if let Some((seen, deadline)) = &mut this.hello {
             *seen += buf.filled().len() - before;
-            // Where names are asked for, nobody keeps a connection on which nothing was ever admitted.
+            // With authentication on, a connection is closed if none of its requests was ever admitted.
             if *seen >= PREFACE_BYTES
-                && (this.gate.mode() != Mode::On || this.connection.is_admitted())
+                && (this.authorizer.mode() != Mode::On || this.connection.is_admitted())
             {
                 this.hello = None;
             } else if deadline.as_mut().poll(cx).is_ready() {

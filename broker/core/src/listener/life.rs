@@ -1,13 +1,13 @@
-//! How a stream stays alive: heartbeats both ways, and an end in bounded time. Pure: time is handed in.
+//! Stream liveness: heartbeats in both directions, and a maximum age. Pure: the caller passes the time in.
 //!
 //! ```text
-//! opened ── beats ── heard nothing for 3 intervals: STREAM_SILENT
-//!    └── its age is over: GoAway ── drain_by ── what was accepted is answered: the end
+//! opened ── heartbeats ── nothing received for 3 intervals: STREAM_SILENT
+//!    └── maximum age: GoAway ── drain_by ── accepted work is answered: the end
 //! ```
 
 use std::time::Duration;
 
-use geminga_metadata::Standing;
+use geminga_metadata::LeaseStatus;
 use geminga_proto::reason::Reason;
 use tokio::time::Instant;
 
@@ -18,18 +18,19 @@ const HEARTBEAT_MS_MIN: u32 = 1_000;
 /// Time between two beats, as a fraction of the interval (2/5). After a reply the next pong comes at the second beat at the
 /// latest, which is still within the interval.
 const BEATS: (u32, u32) = (2, 5);
-/// Part of a stream's age after which it is looked at again when it could not be sent away.
+/// The fraction of its age after which a stream that could not be asked to leave is checked again.
 const RESPITE: u32 = 10;
 /// Beats without a sign of life: more than three intervals, less than four.
 const QUIET_MAX: u32 = 8;
 
-/// What an open frame may ask for.
+/// Validates the heartbeat interval of an open frame.
 ///
 /// # Errors
 /// INVALID_REQUEST for an interval below a second that is not 0.
 pub(crate) fn check_heartbeat(heartbeat_ms: u32) -> Result<(), Refusal> {
     if heartbeat_ms > 0 && heartbeat_ms < HEARTBEAT_MS_MIN {
-        let message = format!("heartbeat_ms is {heartbeat_ms}, at least {HEARTBEAT_MS_MIN} or 0");
+        let message =
+            format!("heartbeat_ms is {heartbeat_ms}, but must be 0 or at least {HEARTBEAT_MS_MIN}");
         return Err(Refusal::request(message).with("heartbeat_ms_min", HEARTBEAT_MS_MIN));
     }
     Ok(())
@@ -52,20 +53,20 @@ pub(crate) struct Traffic {
     pub taken: u64,
 }
 
-/// What the stream's task has to do.
+/// An action that the stream's task must carry out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Due {
-    /// Send a pong, so that the client hears something.
+    /// Send a pong, so that the client knows that the server is alive.
     Say,
-    /// End the stream: the client has said nothing for too long.
+    /// End the stream: the client has been silent for too long.
     Silent,
-    /// Tell the client to go, by this time.
+    /// Ask the client to reconnect by this time.
     Go(Instant),
     /// End the stream: its time to leave is over.
     Leave,
 }
 
-/// The life of one stream.
+/// The liveness state of one stream.
 #[derive(Clone, Debug)]
 pub(crate) struct Life {
     beat: Option<Duration>,
@@ -77,17 +78,17 @@ pub(crate) struct Life {
     leave_at: Option<Instant>,
     drain: Duration,
     age: Duration,
-    standing: Standing,
+    lease_status: LeaseStatus,
 }
 
 impl Life {
-    /// A life that begins at `now`, with this heartbeat (0: none). At `age` the client is told to go, and has `drain` to leave.
-    /// No client is sent away while claims are provisional (O3): to come back it may need the store.
+    /// Starts at `now`, with this heartbeat interval (0: none). At `age` the client is asked to reconnect, and has `drain` to do
+    /// so. No client is asked while claims are provisional (O3), because reconnecting may need the store.
     pub(crate) fn new(
         now: Instant,
         heartbeat_ms: u32,
         (age, drain): (Duration, Duration),
-        standing: Standing,
+        lease_status: LeaseStatus,
     ) -> Self {
         let interval = Duration::from_millis(u64::from(heartbeat_ms));
         let beat = (heartbeat_ms > 0).then(|| interval * BEATS.0 / BEATS.1);
@@ -101,29 +102,29 @@ impl Life {
             leave_at: None,
             drain,
             age,
-            standing,
+            lease_status,
         }
     }
 
-    /// Tells the client to go at the next look. A client without a heartbeat is left alone: it may be a program on bare stubs that
-    /// does not resume.
+    /// Asks the client to reconnect at the next check. A client without a heartbeat is left alone: it may use bare generated stubs,
+    /// and not resume.
     pub(crate) fn go_early(&mut self, now: Instant) {
         if self.beat.is_some() {
             self.go_at = self.go_at.map(|at| at.min(now));
         }
     }
 
-    /// A frame came.
+    /// Records that a frame arrived.
     pub(crate) fn heard(&mut self) {
         self.heard = true;
     }
 
-    /// When to look next; none if nothing will ever be due.
+    /// The time of the next check; none if nothing will ever be due.
     pub(crate) fn next(&self) -> Option<Instant> {
         [self.beat_at, self.go_at, self.leave_at].into_iter().flatten().min()
     }
 
-    /// Resolves when it is time to look. Cancel-safe.
+    /// Resolves when a check is due. Cancel-safe.
     pub(crate) async fn due(&self) {
         match self.next() {
             Some(at) => tokio::time::sleep_until(at).await,
@@ -131,19 +132,19 @@ impl Life {
         }
     }
 
-    /// What is due by now; call it until it returns none.
+    /// The next action that is due; call it until it returns none.
     pub(crate) fn look(&mut self, now: Instant, traffic: Traffic, hearing: Hearing) -> Option<Due> {
         let reached = |at: &mut Option<Instant>| at.take_if(|at| *at <= now).is_some();
         if reached(&mut self.leave_at) {
             return Some(Due::Leave);
         }
         if reached(&mut self.go_at) {
-            if self.standing.confirmed() {
+            if self.lease_status.confirmed() {
                 let by = now + self.drain;
                 self.leave_at = Some(by);
                 return Some(Due::Go(by));
             }
-            // Each stream looks again at a time of its own, so that not all of them go when an outage ends.
+            // Each stream picks its own time for the next check, so that they do not all reconnect when an outage ends.
             self.go_at = now.checked_add(respite(self.age));
         }
         if reached(&mut self.beat_at) {
@@ -178,7 +179,7 @@ pub(crate) fn respite(age: Duration) -> Duration {
 
 /// Refuses a client that has been silent for too long.
 pub(crate) fn silent() -> Refusal {
-    let message = "nothing came on the stream for three of the intervals that it promised";
+    let message = "the client sent nothing for three heartbeat intervals";
     Refusal::new(Reason::StreamSilent, message)
 }
 
@@ -192,10 +193,10 @@ mod tests {
 
     fn life() -> (Instant, Life) {
         let now = Instant::now();
-        (now, Life::new(now, 1_000, (HOUR, DRAIN), Standing::always()))
+        (now, Life::new(now, 1_000, (HOUR, DRAIN), LeaseStatus::always()))
     }
 
-    /// What is due over so many milliseconds, with when.
+    /// The actions that come due within this many milliseconds, with their times.
     fn over(
         (began, life): (Instant, &mut Life),
         (from, until): (u64, u64),
@@ -279,7 +280,7 @@ mod tests {
     async fn without_a_heartbeat_nothing_is_said_and_the_end_comes_all_the_same() {
         let began = Instant::now();
         let age = Duration::from_secs(10);
-        let mut life = Life::new(began, 0, (age, DRAIN), Standing::always());
+        let mut life = Life::new(began, 0, (age, DRAIN), LeaseStatus::always());
         let listens = |_: &mut Life, _| (QUIET, Hearing::Listens);
         let due = over((began, &mut life), (0, 60_000), listens);
         assert_eq!(due, [(10_000, Due::Go(began + Duration::from_secs(12))), (12_000, Due::Leave)]);
@@ -289,8 +290,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn nobody_is_sent_away_while_claims_are_provisional() {
         let (began, age) = (Instant::now(), Duration::from_secs(10));
-        let (setter, standing) = Standing::new();
-        let mut life = Life::new(began, 0, (age, DRAIN), standing);
+        let (setter, lease_status) = LeaseStatus::new();
+        let mut life = Life::new(began, 0, (age, DRAIN), lease_status);
         setter.set(false);
         let listens = |_: &mut Life, _| (QUIET, Hearing::Listens);
         assert_eq!(over((began, &mut life), (0, 25_500), listens), []);

@@ -1,5 +1,5 @@
-//! The outgoing buffer of one stream, bounded in bytes: a client that does not read stops only itself. What lies in it holds
-//! its share of the broker's budget until the transport takes it.
+//! The outgoing buffer of one stream, bounded in bytes, so that a client that does not read blocks only itself. A buffered reply
+//! holds its share of the broker's budget until the transport takes it.
 //!
 //! The stream's task puts replies in while the outbox is open. The transport takes them out as fast as the connection allows, and packs
 //! waiting ones into one frame of the transport. A full outbox still takes a reply, so the task must look at [`Outbox::is_open`]
@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 use super::Traffic;
 use crate::errors::Refusal;
 
-/// What a reply costs beside its payload.
+/// The cost of a reply in addition to its payload.
 const REPLY_BYTES: usize = 64;
 
 /// The end that the stream's task writes to.
@@ -49,8 +49,8 @@ struct State<T> {
     end: Option<Result<(), Box<Refusal>>>,
     /// The transport has taken the end of the stream.
     ended: bool,
-    /// Told this number whenever `changed` is notified.
-    told: Option<(Arc<OutboxNews>, u64)>,
+    /// Receives this number whenever `changed` is notified.
+    updates: Option<(Arc<OutboxNews>, u64)>,
     gone: bool,
     waker: Option<Waker>,
 }
@@ -64,14 +64,14 @@ struct Waiting<T> {
 
 impl<T> State<T> {
     fn tell(&self) {
-        if let Some((news, number)) = &self.told {
+        if let Some((news, number)) = &self.updates {
             news.changed.lock().insert(*number);
             news.any.notify_one();
         }
     }
 }
 
-/// Which of a task's many outboxes have changed.
+/// Tracks the changed ones among a task's many outboxes.
 #[derive(Debug, Default)]
 pub(crate) struct OutboxNews {
     changed: Mutex<BTreeSet<u64>>,
@@ -95,7 +95,7 @@ pub(crate) fn outbox<T>(bytes_max: usize) -> (Outbox<T>, OutboxStream<T>) {
         traffic: Traffic::default(),
         end: None,
         ended: false,
-        told: None,
+        updates: None,
         gone: false,
         waker: None,
     };
@@ -158,7 +158,7 @@ impl<T> Outbox<T> {
         back.into_iter().map(|one| one.reply).collect()
     }
 
-    /// How many replies were put in, and how many the transport took.
+    /// The numbers of replies pushed, and taken by the transport.
     pub(crate) fn traffic(&self) -> Traffic {
         self.0.state.lock().traffic
     }
@@ -166,7 +166,7 @@ impl<T> Outbox<T> {
     /// From here on `news` hears this number whenever [`Self::changed`] would resolve.
     pub(crate) fn tell(&self, news: Arc<OutboxNews>, number: u64) {
         let mut state = self.0.state.lock();
-        state.told = Some((news, number));
+        state.updates = Some((news, number));
         if state.gone {
             state.tell();
         }
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_waits_in_it_holds_its_budget_and_emptiness_can_be_waited_for() {
+    async fn buffered_replies_hold_their_budget_and_a_task_can_wait_until_they_are_sent() {
         let budget = geminga_runtime::budget::ByteBudget::new(100);
         let (outbox, mut stream) = outbox(1_000);
         outbox.push_holding(1, 60, budget.try_acquire(60).map(Arc::new));
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_that_hears_the_last_word_is_told_from_one_that_leaves_before() {
+    async fn a_client_that_reads_the_end_is_distinguished_from_one_that_leaves_earlier() {
         for hears in [true, false] {
             let (outbox, mut stream) = outbox::<u8>(10);
             outbox.close();
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_the_transport_has_not_taken_can_be_taken_back_also_when_the_client_has_left() {
+    async fn unsent_replies_can_be_taken_back_even_after_the_client_has_left() {
         for leaves in [false, true] {
             let (outbox, mut stream) = outbox(1_000);
             (1..=4).for_each(|number| outbox.push(number, 100));

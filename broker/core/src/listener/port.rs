@@ -1,4 +1,4 @@
-//! Binds a listener's port, and derives the address that its clients are told.
+//! Binds a listener's port, and derives the address that is advertised to its clients.
 
 use std::{io, net::SocketAddr, time::Duration};
 
@@ -36,7 +36,7 @@ impl Port {
         let (address, socket) = match bound.and_then(|socket| Ok((socket.local_addr()?, socket))) {
             Ok((address, socket)) => (address, Some(socket)),
             Err(error) if is_optional && error.kind() == io::ErrorKind::AddrInUse => {
-                tracing::warn!(protocol, %listen, "the port is in use: retrying for 2 minutes; --{protocol}-listen names another");
+                tracing::warn!(protocol, %listen, "the port is in use: retrying for 2 minutes; choose another with --{protocol}-listen");
                 (listen, None)
             }
             Err(error) => return Err(error),
@@ -58,7 +58,7 @@ impl Port {
         let deadline = Instant::now() + RETRY_FOR;
         while socket.is_none() {
             if Instant::now() >= deadline {
-                tracing::warn!(protocol, %address, "the port stays in use: going on without this listener; --{protocol}-listen names another");
+                tracing::warn!(protocol, %address, "the port is still in use: continuing without this listener; choose another with --{protocol}-listen");
                 return None;
             }
             sleep(RETRY_PAUSE).await;

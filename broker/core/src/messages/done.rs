@@ -1,5 +1,5 @@
-//! `Done`: one settle for the ids of one delivery and verb. A settle counts whole or not at all, so the ids of one that is refused
-//! for a late message are tried one by one.
+//! Implements `Done` with one settle for each delivery and verb. A settle is atomic, so if one is refused because of a late
+//! message, its ids are retried one by one.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ enum Verb {
     Extend(u64),
 }
 
-/// What ids must share to go in one settle.
+/// The fields that ids must share to go into one settle.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Alike {
     segment: u32,
@@ -67,8 +67,7 @@ pub(crate) async fn done(
                 groups.entry(Alike { segment, handle, verb }).or_default().push((place, offset));
             }
             None => {
-                refused
-                    .push((place, Refusal::new(Reason::InvalidHandle, "the id was never given")));
+                refused.push((place, Refusal::new(Reason::InvalidHandle, "the id is invalid")));
             }
         }
         outcomes.push(Outcome { id, ..Outcome::default() });
@@ -124,7 +123,7 @@ impl Settler<'_> {
             settle: Some(Settle { token: 0, verb: Some(on_the_wire(&group)) }),
         };
         let settled = Box::pin(settle_admitted(self.shared, self.connection, &self.of, request));
-        let late = |_| Err(Refusal::new(Reason::DeadlineExceeded, "it was not done in time"));
+        let late = |_| Err(Refusal::new(Reason::DeadlineExceeded, "the request timed out"));
         let settled = timeout_at(self.deadline, settled).await.unwrap_or_else(late);
         settled.map(drop).map_err(|refusal| (group, refusal))
     }

@@ -1,4 +1,4 @@
-//! Splits the messages of a call by segment, and what is too large for one batch by size. Pure.
+//! Splits the messages of a call into batches, by segment and by size. Pure.
 
 use std::collections::BTreeMap;
 

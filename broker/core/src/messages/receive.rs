@@ -1,4 +1,4 @@
-//! `Receive`: a pull, taken apart.
+//! Implements `Receive`: pulls batches, and splits them into single messages.
 
 use geminga_proto::v1::{
     DoneRequest, PullRequest, PullResponse, ReceiveRequest, ReceiveResponse, Received,
@@ -15,9 +15,9 @@ use crate::{
     subscription,
 };
 
-/// A larger answer would be refused by a gRPC client as it comes, each time, until its messages are dead letters.
+/// A gRPC client with default limits would refuse a larger answer every time, until its messages became dead letters.
 const ANSWER_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// What frames a message in the answer, at most.
+/// The largest framing overhead of a message in the answer.
 const FRAMING_BYTES: usize = 6;
 
 pub(crate) async fn receive(
@@ -47,7 +47,7 @@ pub(crate) async fn receive(
     if !(rest.release.is_empty() && rest.reject.is_empty())
         && let Err(refusal) = done(shared, connection, rest).await
     {
-        tracing::debug!(%refusal, "messages that were not handed out come again after their lease");
+        tracing::debug!(%refusal, "failed to release undelivered messages; they are redelivered when their lease expires");
     }
     Ok(ReceiveResponse { messages })
 }

@@ -1,4 +1,4 @@
-//! The one string by which `Messages` names a delivery. Pure.
+//! The delivery id that the `Messages` service gives to clients: one string. Pure.
 
 use std::fmt;
 
@@ -9,8 +9,8 @@ use geminga_proto::{key_hash::key_hash, v1::done_request::Release};
 /// Far more than an id has; a longer text is not decoded.
 const TEXT_BYTES_MAX: usize = 512;
 
-/// What a settle of one message needs. The handle's signature is what gives the right to settle. A checksum is over all of it, since
-/// a damaged offset would else settle a neighbour under the same handle.
+/// The data needed to settle one message. The handle's signature authorizes the settlement. A checksum covers all of it, because a
+/// corrupt offset would otherwise settle a neighbouring message under the same handle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReceivedId {
     pub segment: u32,
@@ -19,7 +19,7 @@ pub struct ReceivedId {
 }
 
 impl ReceivedId {
-    /// None for a text that was never given.
+    /// None for a text that is not a valid id.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         if text.len() > TEXT_BYTES_MAX {
@@ -33,7 +33,7 @@ impl ReceivedId {
         Some(Self { segment, offset, handle: bytes })
     }
 
-    /// The release of a message that nobody has seen.
+    /// The release for a message that no consumer has seen.
     #[must_use]
     pub fn given_back(&self) -> Release {
         Release { id: self.to_string(), give_back: true, ..Release::default() }

@@ -1,5 +1,5 @@
-//! Delivered or peeked messages, one by one. A batch that cannot be decoded hides none: each of its messages is listed, so that
-//! it can be settled, and the first one has the stored bytes.
+//! Splits delivered or peeked batches into single messages. If a batch cannot be decoded, each of its messages is still listed so
+//! that it can be settled, and the first one carries the stored bytes.
 
 use bytes::Bytes;
 use geminga_proto::{
@@ -23,7 +23,7 @@ pub struct Seen<'a> {
 }
 
 impl Seen<'_> {
-    /// What names this delivery of it in `Done`.
+    /// The id of this delivery in a `Done` request.
     #[must_use]
     pub fn id(&self) -> ReceivedId {
         let handle = self.delivery.handle.clone();
@@ -31,7 +31,7 @@ impl Seen<'_> {
     }
 }
 
-/// Stored bytes that are no message.
+/// Stored bytes that cannot be decoded as a message.
 #[derive(Debug, PartialEq)]
 pub struct Undecodable {
     pub why: String,
@@ -39,8 +39,8 @@ pub struct Undecodable {
     pub bytes: Option<Bytes>,
 }
 
-/// The first deliveries that are at most so large when they are inflated, but one at least; and the others. Pulls and peeks count
-/// bytes as they are stored, and a few hundred of those may stand for megabytes.
+/// Splits off the first deliveries that fit the limit when decompressed, and at least one. Pulls and peeks count stored bytes, and
+/// a few hundred of those may decompress to megabytes.
 #[must_use]
 pub fn within(deliveries: &[Delivery], bytes_max: usize) -> (&[Delivery], &[Delivery]) {
     let mut bytes = 0;
@@ -51,7 +51,7 @@ pub fn within(deliveries: &[Delivery], bytes_max: usize) -> (&[Delivery], &[Deli
     deliveries.split_at(fitting.count().max(1).min(deliveries.len()))
 }
 
-/// What gives all messages of these deliveries back, uncounted and unopened.
+/// Releases for all messages of these deliveries. They use up no attempt, and the batches are not decoded.
 #[must_use]
 pub fn given_back(segment: u32, deliveries: &[Delivery]) -> Vec<Release> {
     let mut releases = Vec::new();
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_inflate_too_far_is_given_back_unopened_but_for_the_first() {
+    fn deliveries_beyond_the_decompressed_limit_are_released_except_the_first() {
         let large = Delivery { uncompressed_size: 600, ..delivery("junk".into(), 3) };
         let three = [large.clone(), large.clone(), large];
         assert_eq!([0, 1_200, 1_800].map(|most| within(&three, most).0.len()), [1, 2, 3]);

@@ -1,4 +1,4 @@
-//! `Send`: segments side by side, the batches of one segment in turn.
+//! Implements `Send`: segments are written concurrently, and the batches of one segment in order.
 
 use futures::{StreamExt, stream};
 use geminga_proto::{
@@ -35,8 +35,8 @@ pub(crate) async fn send(
     let messages: Vec<Outgoing> = request.messages.drain(..).map(Outgoing::from).collect();
     check(&request, &messages, limits)?;
     let name = TopicName::parse(&request.topic)?;
-    // The mirror will do: each batch is routed again by its keys, and refused if they turn out to be of several segments.
-    let topic = match shared.hub.topic_named(&name) {
+    // The cache is enough: each batch is routed again by its keys, and is refused if they belong to several segments.
+    let topic = match shared.metadata_cache.topic_named(&name) {
         Some(seen) => seen,
         None => lifecycle::topic_for(shared, connection, &name, true).await?,
     };
@@ -55,7 +55,7 @@ pub(crate) async fn send(
     };
     let count = messages.len();
     let segments = split(messages, segment_of, limits.batch_bytes_max).into_iter();
-    // Where keys move, each batch goes by the layout that the name is of.
+    // If keys can move between segments, each batch uses the layout that the producer name belongs to.
     let fixed = |parts: &[Part]| {
         (topic.partitioner == Partitioner::Kafka).then(|| segment_of(&parts[0].messages[0]))
     };
@@ -94,7 +94,7 @@ fn check(request: &SendRequest, messages: &[Outgoing], limits: &Limits) -> Resul
     }
     if !request.producer_name.is_empty() {
         ProducerName::parse(&request.producer_name)?;
-        // One batch for each segment: of two, the first could not be told from an overtaken one when the call is repeated.
+        // One batch per segment: with two, a repeated call could not distinguish the first from an overtaken batch.
         let (bytes, most) =
             (messages.iter().map(Outgoing::bytes).sum::<u64>(), limits.batch_bytes_max);
         if bytes > most {
@@ -103,7 +103,7 @@ fn check(request: &SendRequest, messages: &[Outgoing], limits: &Limits) -> Resul
         }
     }
     if request.first_sequence.checked_add(messages.len() as u64).is_none() {
-        return Err(Refusal::request("first_sequence leaves no room for the messages"));
+        return Err(Refusal::request("first_sequence is too large for this number of messages"));
     }
     let bytes_max = limits.message_bytes_max;
     match messages.iter().map(Outgoing::bytes).enumerate().find(|(_, bytes)| *bytes > bytes_max) {

@@ -41,20 +41,16 @@ impl AuthMetrics {
         for (name, help, counter) in [
             (
                 "auth_failed_proofs",
-                "Tokens, certificates and handshakes that did not count",
+                "Failed authentications: invalid tokens, certificates and TLS handshakes",
                 &self.failed_proofs,
             ),
             (
                 "auth_key_fetch_failures",
-                "Times that an issuer's keys were not fetched",
+                "Failed fetches of an issuer's keys",
                 &self.key_fetch_failures,
             ),
             ("plain_requests", "Calls and streams that came without TLS", &self.plain_requests),
-            (
-                "audit_lost",
-                "Lines of the audit that did not get where they belong",
-                &self.audit_lost,
-            ),
+            ("audit_lost", "Audit log lines that could not be written", &self.audit_lost),
             (
                 "shares_reached",
                 "Times that a tenant was refused or had to wait at its fair share",

@@ -1,5 +1,5 @@
-//! The producer behind unary calls that name none: one session per segment, whose sequences the broker chooses. Nothing is
-//! deduplicated between such calls; the chain only keeps their order.
+//! The anonymous producer, for unary calls that name no producer: one session per segment, whose sequences the broker assigns. Such
+//! calls are not deduplicated; the sequence chain only keeps their order.
 
 use geminga_managed_ledger::{ManagedLedger, ProducerIdentity, ProducerOpen, ProducerOpened};
 use geminga_proto::v1::Batch;
@@ -31,7 +31,7 @@ impl Anonymous {
     /// of the session as well.
     ///
     /// # Errors
-    /// What kept the session from being opened.
+    /// An error from opening the session.
     pub(crate) async fn publish<T>(
         &self,
         ledger: &ManagedLedger,

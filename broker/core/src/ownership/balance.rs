@@ -1,4 +1,4 @@
-//! Which of this broker's bundles should go to another broker. Pure.
+//! Chooses the bundles that this broker should hand to other brokers. Pure.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -10,14 +10,14 @@ use super::placement::{Member, View};
 /// Most bundles that one round gives away for balance.
 const MOVES_MAX: usize = 16;
 
-/// What the decision is made from.
+/// The inputs of the decision.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Situation<'a> {
     pub(super) view: &'a View,
     pub(super) me: &'a str,
     /// Whether this broker gives all its bundles away.
     pub(super) drains: bool,
-    /// When the set of members last changed.
+    /// The time of the last change in the set of brokers.
     pub(super) stable_since: Instant,
     /// Bundles held, and since when.
     pub(super) held: &'a BTreeMap<Bundle, Instant>,
@@ -28,8 +28,8 @@ pub(super) struct Situation<'a> {
 /// A bundle and the broker that it should go to.
 pub(super) type Move = (Bundle, String, Member);
 
-/// A broker that drains gives all its bundles away at once. Another one gives a bundle to the member that it belongs to only
-/// after the members have been the same for 2 TTL and it has held the bundle for 2 TTL, and a few bundles at a time. So no bundle
+/// A draining broker gives all its bundles away at once. Any other broker gives a bundle to its preferred owner only after the set
+/// of brokers has been stable for 2 TTL and it has held the bundle for 2 TTL, and moves a few bundles at a time. So no bundle
 /// changes owner twice in 2 TTL (I20).
 pub(super) fn plan(situation: &Situation<'_>) -> Vec<Move> {
     let Situation { view, me, drains, stable_since, held, ttl, now } = *situation;
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_drains_gives_everything_away_at_once_and_keeps_it_when_nobody_is_there() {
+    async fn a_draining_broker_hands_over_everything_at_once_unless_it_is_alone() {
         let at_once = moves(&view(&["a", "b", "c"]), true, Duration::ZERO, Duration::ZERO);
         assert_eq!(at_once.len(), 64);
         assert!(at_once.iter().all(|(_, id, _)| id != "a"));

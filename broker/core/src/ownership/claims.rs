@@ -1,5 +1,5 @@
-//! This broker's claims on bundles, under its lease (O1): made where there is none, confirmed, made again when the lease ran out,
-//! given back.
+//! This broker's claims on bundles, held under its lease (O1). It creates, confirms and releases them, and creates them again after
+//! the lease has expired.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use prost::Message;
 use tokio::time::Instant;
 
 use super::OwnershipParts;
-use crate::{catalog::Record, errors::Refusal, mirror::read_all, presence::Identity};
+use crate::{catalog::Record, errors::Refusal, presence::Identity, store_watch::read_all};
 
 /// This broker's claims.
 #[derive(Debug)]
@@ -43,15 +43,15 @@ pub(super) struct Held {
     pub(super) since: Instant,
 }
 
-/// A claim in the store, of any broker.
+/// A stored claim, of any broker.
 #[derive(Clone, Debug)]
-pub(super) struct Standing {
+pub(super) struct StoredClaim {
     pub(super) claim: Claim,
     pub(super) create_revision: Revision,
     pub(super) lease: Option<LeaseId>,
 }
 
-/// What a look at all claims in the store found.
+/// The result of comparing all claims in the store with the held ones.
 #[derive(Debug, Default)]
 pub(super) struct Review {
     /// Bundles that another instance claims.
@@ -63,7 +63,7 @@ pub(super) struct Review {
 /// The result of a try to make a claim.
 pub(super) enum Made {
     Ours(LedgerClaim),
-    Theirs(Standing),
+    Theirs(StoredClaim),
 }
 
 impl Claims {
@@ -105,24 +105,30 @@ impl Claims {
         held.insert(bundle, Hold::Held(Held { lease, create_revision, since }));
     }
 
-    /// The claim as it stands in the store.
-    pub(super) async fn read(&self, bundle: Bundle) -> Result<Option<Standing>, Refusal> {
+    /// The claim as it is stored.
+    pub(super) async fn read(&self, bundle: Bundle) -> Result<Option<StoredClaim>, Refusal> {
         let (_, found) = self.store.get(&keys::owner(bundle)).await?;
-        found.map(|found| standing(&found)).transpose()
+        found.map(|found| lease_status(&found)).transpose()
     }
 
     /// Whether a claim is of this run of the broker.
-    pub(super) fn is_mine(&self, standing: &Standing) -> bool {
-        standing.claim.instance == self.me.instance
+    pub(super) fn is_mine(&self, lease_status: &StoredClaim) -> bool {
+        lease_status.claim.instance == self.me.instance
     }
 
     /// Counts a claim as held that was found in the store.
-    pub(super) fn adopt(&self, bundle: Bundle, lease: LeaseId, standing: &Standing) -> LedgerClaim {
-        self.hold(bundle, lease, standing.create_revision);
-        ledger_claim(bundle, standing.create_revision)
+    pub(super) fn adopt(
+        &self,
+        bundle: Bundle,
+        lease: LeaseId,
+        lease_status: &StoredClaim,
+    ) -> LedgerClaim {
+        self.hold(bundle, lease, lease_status.create_revision);
+        ledger_claim(bundle, lease_status.create_revision)
     }
 
-    /// Makes the claim if there is none. Without an answer it may land later, and [`Self::review`] then gives it back (MD3).
+    /// Creates the claim if there is none. Without an answer the write may commit later, and [`Self::review`] then releases it
+    /// (MD3).
     pub(super) async fn make(&self, bundle: Bundle, lease: LeaseId) -> Result<Made, Refusal> {
         self.held.lock().entry(bundle).or_insert(Hold::Making);
         let key = keys::owner(bundle);
@@ -143,8 +149,10 @@ impl Claims {
                 match other? {
                     TxnOutcome::Conflict { found, .. } => {
                         match found.into_iter().next().flatten() {
-                            Some(found) => Ok(Made::Theirs(standing(&found)?)),
-                            None => Err(Refusal::internal("a claim is neither there nor absent")),
+                            Some(found) => Ok(Made::Theirs(lease_status(&found)?)),
+                            None => {
+                                Err(Refusal::internal("a claim could be neither read nor created"))
+                            }
                         }
                     }
                     TxnOutcome::Done(_) => unreachable!("handled above"),
@@ -161,7 +169,7 @@ impl Claims {
         let mut stand = BTreeMap::new();
         for found in &all {
             if let Some(keys::ParsedKey::Owner(bundle)) = keys::parse(&found.key) {
-                stand.insert(bundle, standing(found)?);
+                stand.insert(bundle, lease_status(found)?);
             }
         }
         let mut review = Review::default();
@@ -170,18 +178,18 @@ impl Claims {
             match stand.get(bundle) {
                 Some(found) if !self.is_mine(found) => review.foreign.push(*bundle),
                 Some(found) if found.lease == Some(lease) => {}
-                // The claim is under an earlier lease. It falls with that lease, and is made again then.
+                // The claim is under an earlier lease. It expires with that lease, and is created again then.
                 Some(_) => {}
                 None => review.missing.push(*bundle),
             }
         }
-        let unexpected = |(bundle, found): &(&Bundle, &Standing)| {
+        let unexpected = |(bundle, found): &(&Bundle, &StoredClaim)| {
             self.is_mine(found)
                 && !before.contains_key(bundle)
                 && !self.held.lock().contains_key(bundle)
         };
         for (bundle, found) in stand.iter().filter(unexpected) {
-            tracing::warn!(bundle = bundle.0, "a claim that was not expected is given back");
+            tracing::warn!(bundle = bundle.0, "releasing an unexpected claim");
             self.delete(*bundle, found.create_revision).await?;
         }
         let held = self.held.lock();
@@ -217,7 +225,7 @@ impl Claims {
                     let mut taken = Vec::new();
                     for (bundle, found) in batch.iter().zip(found) {
                         let Some(found) = found else { continue };
-                        let found = standing(&found)?;
+                        let found = lease_status(&found)?;
                         if self.is_mine(&found) && found.lease == Some(lease) {
                             self.adopt(*bundle, lease, &found); // an earlier try landed
                             again.push(*bundle);
@@ -234,10 +242,10 @@ impl Claims {
         Ok((again, lost))
     }
 
-    /// Gives a claim back. Its create revision is compared, so that no later claim falls. False: it was not held.
+    /// Releases a claim. Its create revision is compared, so that no later claim is deleted. False if it was not held.
     ///
     /// # Errors
-    /// What the store answers; the claim counts as held again, since it may stand.
+    /// An error of the metadata store. The claim is then treated as held, since it may still exist.
     pub(super) async fn release(&self, bundle: Bundle) -> Result<bool, Refusal> {
         let hold = self.held.lock().get(&bundle).copied();
         let Some(hold @ Hold::Held(Held { create_revision, .. })) = hold else { return Ok(false) };
@@ -288,7 +296,7 @@ fn ledger_claim(bundle: Bundle, create_revision: Revision) -> LedgerClaim {
     LedgerClaim { key: keys::owner(bundle), create_revision }
 }
 
-fn standing(found: &KeyValue) -> Result<Standing, Refusal> {
+fn lease_status(found: &KeyValue) -> Result<StoredClaim, Refusal> {
     let claim = Claim::decode_value(found)?;
-    Ok(Standing { claim, create_revision: found.create_revision, lease: found.lease })
+    Ok(StoredClaim { claim, create_revision: found.create_revision, lease: found.lease })
 }

@@ -1,4 +1,4 @@
-//! A subscription's cursor on a loaded segment: made when its first consumer comes, or before the segment is served (C6).
+//! Creates a subscription's cursor on a loaded segment, when its first consumer arrives or before the segment is served (C6).
 
 use geminga_managed_ledger::{Settlement, Start as CursorStart, cursor::NO_OFFSET};
 use geminga_proto::{ids::SubscriptionId, reason::Reason, v1::SubscriptionType};
@@ -101,7 +101,7 @@ async fn restore_external(segment: &Segment, id: SubscriptionId) -> Result<(), R
 /// Before a segment is served every subscription gets its cursor, and those that are being deleted or do not exist lose theirs (C6).
 ///
 /// # Errors
-/// What kept it; the segment is not served then.
+/// Any error of these steps; the segment is not served then.
 pub(crate) async fn restore(catalog: &Catalog, segment: &Segment) -> Result<(), Refusal> {
     let subscriptions = catalog.all_subscriptions_of(segment.id().topic).await?;
     let mut unknown = segment.ledger().subscriptions();

@@ -1,5 +1,5 @@
-//! A mirror of `brokers/`, `draining/brokers/` and `owners/`: the registered brokers, those that are to drain, and the claims. A
-//! hint only (MD2): it says where to send a client and which broker should have a bundle, never that a claim is held.
+//! A cache of `brokers/`, `draining/brokers/` and `owners/`: the registered brokers, the drain requests and the claims. It is only
+//! a hint (MD2): it says where to send a client and which broker should have a bundle, never that a claim is held.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,10 +27,10 @@ use super::placement::{LEFT_TO_LAST_OWNER, Member, Vacated, Verdict, View};
 use crate::{
     catalog::Record,
     followers::{Followers, Following},
-    mirror::{self, Seen},
+    store_watch::{self, Seen},
 };
 
-/// How long a claim that fell is remembered.
+/// The time for which an ended claim is remembered.
 const VACATED_KEPT: Duration = Duration::from_secs(2);
 
 /// A claim as last seen.
@@ -42,11 +42,11 @@ pub(crate) struct ClaimSeen {
     pub create_revision: Revision,
 }
 
-/// The mirror. Clones share it.
+/// The cache. Clones share it.
 #[derive(Clone, Debug)]
 pub(crate) struct Members {
     me: Arc<(String, Member)>,
-    mirror: Arc<Mutex<Mirror>>,
+    store_watch: Arc<Mutex<Cached>>,
     version: watch::Sender<u64>,
     /// Followers of a bundle's owner.
     of_bundle: Followers<Bundle>,
@@ -55,7 +55,7 @@ pub(crate) struct Members {
 }
 
 #[derive(Debug)]
-struct Mirror {
+struct Cached {
     view: View,
     claims: BTreeMap<Bundle, ClaimSeen>,
     vacated: BTreeMap<Bundle, Vacated>,
@@ -68,7 +68,7 @@ impl Members {
     /// Starts to follow the store. `me` always counts as registered.
     pub(crate) fn start(store: &SharedStore, me: (String, Member), tasks: &Tasks) -> Self {
         let view = View { brokers: BTreeMap::from([me.clone()]), wishes: BTreeSet::new() };
-        let mirror = Mirror {
+        let store_watch = Cached {
             view,
             claims: BTreeMap::new(),
             vacated: BTreeMap::new(),
@@ -77,7 +77,7 @@ impl Members {
         };
         let this = Self {
             me: Arc::new(me),
-            mirror: Arc::new(Mutex::new(mirror)),
+            store_watch: Arc::new(Mutex::new(store_watch)),
             version: watch::Sender::new(0),
             of_bundle: Followers::default(),
             seen: watch::Sender::new(BTreeSet::new()),
@@ -90,50 +90,50 @@ impl Members {
         for (name, prefix) in watched {
             let (range, that) = (prefix.clone(), this.clone());
             let apply = move |seen: Seen<'_>| that.apply(&range, seen);
-            tasks.spawn(name, mirror::follow(store.clone(), prefix, apply));
+            tasks.spawn(name, store_watch::follow(store.clone(), prefix, apply));
         }
         this
     }
 
-    /// Resolves when every range was read once: before that this broker would take itself for the only one. Cancel-safe.
+    /// Resolves when every range has been read once. Before that, this broker would assume that it is the only one. Cancel-safe.
     pub(crate) async fn caught_up(&self) {
         let mut seen = self.seen.subscribe();
         let _ended = seen.wait_for(|seen| seen.len() == 3).await;
     }
 
-    /// Changes with every change of the mirror.
+    /// Changes with every change of the cache.
     pub(crate) fn version(&self) -> watch::Receiver<u64> {
         self.version.subscribe()
     }
 
-    /// From here on `told` is notified when one of these bundles may have got another owner.
+    /// From here on `updates` is notified when one of these bundles may have got another owner.
     pub(crate) fn follow(
         &self,
         bundles: impl IntoIterator<Item = Bundle>,
-        told: &Arc<Notify>,
+        updates: &Arc<Notify>,
     ) -> Following<Bundle> {
-        self.of_bundle.follow(bundles, told)
+        self.of_bundle.follow(bundles, updates)
     }
 
-    /// The registered brokers, and the operator's wishes.
+    /// The registered brokers, and the operator's drain requests.
     pub(crate) fn view(&self) -> View {
-        self.mirror.lock().view.clone()
+        self.store_watch.lock().view.clone()
     }
 
-    /// Looks at them for a moment. Nothing that waits may happen inside.
+    /// Calls `look` with the view. It must not block.
     pub(crate) fn with<T>(&self, look: impl FnOnce(&View) -> T) -> T {
-        look(&self.mirror.lock().view)
+        look(&self.store_watch.lock().view)
     }
 
-    /// When the set of members last changed.
+    /// The time of the last change in the set of brokers.
     pub(crate) fn stable_since(&self) -> Instant {
-        self.mirror.lock().stable_since
+        self.store_watch.lock().stable_since
     }
 
     /// Whether this run of a broker is registered.
     pub(crate) fn is_registered(&self, broker: &str, instance: &Bytes) -> bool {
-        let mirror = self.mirror.lock();
-        mirror.view.brokers.get(broker).is_some_and(|member| member.instance == *instance)
+        let store_watch = self.store_watch.lock();
+        store_watch.view.brokers.get(broker).is_some_and(|member| member.instance == *instance)
     }
 
     /// Resolves when the broker at this address, the bundle's owner, has lost its registration and has not come back in time (O3).
@@ -141,8 +141,8 @@ impl Members {
         let news = Arc::new(Notify::new());
         let _following = self.follow([bundle], &news);
         let is_there =
-            || self.mirror.lock().view.brokers.values().any(|one| one.address == address);
-        // The store may have named one that the mirror does not know yet.
+            || self.store_watch.lock().view.brokers.values().any(|one| one.address == address);
+        // The store may have named a broker that is not cached yet.
         while !is_there() {
             news.notified().await;
         }
@@ -156,14 +156,14 @@ impl Members {
 
     /// The claim on a bundle.
     pub(crate) fn claim_of(&self, bundle: Bundle) -> Option<ClaimSeen> {
-        self.mirror.lock().claims.get(&bundle).cloned()
+        self.store_watch.lock().claims.get(&bundle).cloned()
     }
 
     /// Whether another instance has claimed one of these bundles.
     pub(crate) fn any_foreign(&self, mine: impl IntoIterator<Item = (Bundle, Revision)>) -> bool {
-        let mirror = self.mirror.lock();
+        let store_watch = self.store_watch.lock();
         mine.into_iter().any(|(bundle, revision)| {
-            mirror.claims.get(&bundle).is_some_and(|claim| {
+            store_watch.claims.get(&bundle).is_some_and(|claim| {
                 claim.instance != self.me.1.instance && claim.create_revision > revision
             })
         })
@@ -171,41 +171,46 @@ impl Members {
 
     /// The preferred owner of a bundle, with or without this broker among the candidates.
     pub(crate) fn preferred(&self, bundle: Bundle, not_me: bool) -> Option<(String, Member)> {
-        let mirror = self.mirror.lock();
+        let store_watch = self.store_watch.lock();
         let without = not_me.then_some(self.me.0.as_str());
-        mirror.view.preferred(bundle, without).map(|(id, member)| (id.clone(), member.clone()))
+        store_watch.view.preferred(bundle, without).map(|(id, member)| (id.clone(), member.clone()))
     }
 
-    /// What this broker does with a bundle that nobody claims.
+    /// This broker's decision about an unclaimed bundle.
     pub(crate) fn unclaimed(&self, bundle: Bundle) -> Verdict {
-        let mirror = self.mirror.lock();
-        mirror.view.unclaimed(&self.me.0, bundle, mirror.vacated.get(&bundle), Instant::now())
+        let store_watch = self.store_watch.lock();
+        store_watch.view.unclaimed(
+            &self.me.0,
+            bundle,
+            store_watch.vacated.get(&bundle),
+            Instant::now(),
+        )
     }
 
-    /// Whether the operator wishes this broker to drain.
+    /// Whether the operator has asked this broker to drain.
     pub(crate) fn wished_away(&self) -> bool {
-        self.mirror.lock().view.wishes.contains(&self.me.0)
+        self.store_watch.lock().view.wishes.contains(&self.me.0)
     }
 
     fn apply(&self, prefix: &Key, seen: Seen<'_>) {
-        let mut mirror = self.mirror.lock();
-        let before = mirror.view.clone();
+        let mut store_watch = self.store_watch.lock();
+        let before = store_watch.view.clone();
         let (mut claimed, anew) = (BTreeSet::new(), matches!(seen, Seen::All(..)));
         match seen {
             Seen::All(all, _) => {
-                mirror.keep_only(prefix, all);
-                all.iter().for_each(|item| mirror.put(item));
+                store_watch.keep_only(prefix, all);
+                all.iter().for_each(|item| store_watch.put(item));
                 self.seen.send_if_modified(|seen| seen.insert(prefix.clone()));
             }
             Seen::Changes(changes) => {
                 for change in changes {
                     let key = match change {
                         Change::Put(item) => {
-                            mirror.put(item);
+                            store_watch.put(item);
                             &item.key
                         }
                         Change::Deleted { key, .. } => {
-                            mirror.delete(key);
+                            store_watch.delete(key);
                             key
                         }
                     };
@@ -216,14 +221,14 @@ impl Members {
             }
         }
         let (id, own) = &*self.me;
-        mirror.view.brokers.entry(id.clone()).or_insert_with(|| own.clone());
+        store_watch.view.brokers.entry(id.clone()).or_insert_with(|| own.clone());
         // The preferred owner of a bundle without a claim depends on the members.
-        let moved = mirror.view != before;
+        let moved = store_watch.view != before;
         if moved {
-            mirror.stable_since = Instant::now();
+            store_watch.stable_since = Instant::now();
         }
-        mirror.vacated.retain(|_, vacated| vacated.at.elapsed() < VACATED_KEPT);
-        drop(mirror);
+        store_watch.vacated.retain(|_, vacated| vacated.at.elapsed() < VACATED_KEPT);
+        drop(store_watch);
         self.version.send_modify(|version| *version += 1);
         if moved || anew {
             self.of_bundle.tell_all();
@@ -233,7 +238,7 @@ impl Members {
     }
 }
 
-impl Mirror {
+impl Cached {
     fn put(&mut self, item: &KeyValue) {
         match keys::parse(&item.key) {
             Some(ParsedKey::Broker(id)) => {

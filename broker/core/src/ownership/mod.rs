@@ -1,30 +1,30 @@
-//! Which broker owns which segments. Claims on bundles under this broker's lease are a hint (O1). What makes ownership safe is in
-//! the managed ledger: the epoch in the list value and the fencing of ledgers (O2, O4).
+//! Assigns segments to brokers. Claims on bundles under this broker's lease are only a hint (O1). The managed ledger makes
+//! ownership safe, through the epoch in the ledger list and the fencing of ledgers (O2, O4).
 //!
 //! ```text
-//! placement   whose a bundle should be, and when a dead owner's may be taken (pure)
-//! members     who is there, who claims what: a mirror, for hints
-//! claims      our claims: made, confirmed, made again, given back
-//! standing    confirms them in time, or says that they are provisional (O3)
-//! turns       how many segments are loaded at once; unload: which leave memory again
-//! balance     which bundles should be another broker's (pure), moves hands them over
+//! placement   a bundle's preferred owner, and when a dead owner's bundle may be taken (pure)
+//! members     a cache of the registered brokers and their claims, used for hints
+//! claims      this broker's claims: created, confirmed, created again, released
+//! `lease_status`  confirms them in time, or marks them as provisional (O3)
+//! turns       limits concurrent segment loads; unload: removes idle segments from memory
+//! balance     chooses bundles for other brokers (pure); moves hands them over
 //! ```
-//! `segment` is a segment in service, with `cursors` for its subscriptions and the `anonymous` producer of single calls.
-//! [`Ownership::segment`] is the one way to a segment: it claims the bundle if it is this broker's to claim, loads the segment on
-//! first use, one load at a time, and hands out the loaded one until it is fenced, moved, or its topic is deleted.
-//! [`Ownership::find`] says where a segment is instead, for callers that can go there.
+//! `segment` is a loaded segment, with `cursors` for its subscriptions and the `anonymous` producer of unary calls.
+//! [`Ownership::segment`] is the only way to get a segment. It claims the bundle if this broker should, loads the segment on first
+//! use, one load at a time, and returns the loaded segment until that is fenced or moved, or its topic is deleted.
+//! [`Ownership::find`] instead locates a segment, for callers that can be redirected.
 
 mod anonymous;
 mod balance;
 mod claims;
 mod cursors;
+mod lease_status;
 mod members;
 mod moves;
 mod placement;
 mod registry;
 mod repair;
 mod segment;
-mod standing;
 mod turns;
 mod unload;
 
@@ -32,7 +32,7 @@ use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use geminga_managed_ledger::{Claim as LedgerClaim, LoadError, ManagedLedgers};
-use geminga_metadata::{LeaseKeeper, SharedStore, Standing, StandingSetter};
+use geminga_metadata::{LeaseKeeper, LeaseStatus, LeaseStatusSetter, SharedStore};
 use geminga_proto::{
     ids::{Bundle, SegmentId},
     reason::Reason,
@@ -52,29 +52,31 @@ use crate::{
     followers::Following,
     metrics::{BlockedBy, Metrics},
     peers::Peers,
-    presence::{Addresses, GrpcDial, Identity, Registration, Witness, WitnessParts},
+    presence::{
+        Addresses, FailureDetector, FailureDetectorParts, GrpcDial, Identity, Registration,
+    },
 };
 
 use claims::{Claims, Made};
+use lease_status::Confirmed;
 pub(crate) use members::{ClaimSeen, Members};
 use placement::Verdict;
 use registry::{Registry, Turn};
-use standing::Confirmed;
 use turns::Turns;
 
 pub(crate) use cursors::{make as make_cursor, open as open_cursor};
 pub(crate) use placement::{Member, View};
 pub(crate) use segment::Segment;
 
-/// How often the backlog metrics are brought up to date.
+/// The interval between updates of the backlog metrics.
 const BACKLOG_INTERVAL: Duration = Duration::from_secs(5);
 /// Time for writing the exact lease tables of a segment that ends cleanly (L4); without them messages are delivered again.
 const LEASES_MAX: Duration = Duration::from_secs(3);
 /// Tries of one claim; each failed one means that another broker wrote the key.
 const TRIES_MAX: u32 = 8;
-/// A claim that is about to fall is looked at again after so long, also if the mirror tells of nothing.
+/// A claim that is about to end is checked again after this time, even if the cache reports no change.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
-/// For so long after the line to an owner broke, callers wait for its claims to fall instead of being sent there (O5).
+/// For this long after the connection to an owner broke, callers wait for its claims to end instead of being redirected to it (O5).
 const VERDICT_MAX: Duration = Duration::from_millis(600);
 
 /// The segments of this broker. Clones are handles to the same ones.
@@ -83,7 +85,7 @@ pub(crate) struct Ownership {
     inner: Arc<Inner>,
 }
 
-/// What ownership needs.
+/// The dependencies of [`Ownership`].
 #[derive(Debug)]
 pub(crate) struct OwnershipParts {
     pub config: BrokerConfig,
@@ -91,7 +93,7 @@ pub(crate) struct OwnershipParts {
     pub instance: [u8; 16],
     /// `host:port` for clients.
     pub address: String,
-    /// Where nobody but this process answers.
+    /// An address at which only this process answers.
     pub own_address: Option<SocketAddr>,
     /// `host:port` of the other listeners.
     pub addresses: Addresses,
@@ -101,10 +103,10 @@ pub(crate) struct OwnershipParts {
     pub managed: ManagedLedgers,
     pub lease: LeaseKeeper,
     /// Tells the ledger client whether the claims are confirmed (O3); none with an embedded store, which never fails alone.
-    pub told: Option<StandingSetter>,
+    pub updates: Option<LeaseStatusSetter>,
     /// Tells the broker's own parts the same: set here, read by the catalog.
-    pub setter: StandingSetter,
-    pub standing: Standing,
+    pub setter: LeaseStatusSetter,
+    pub lease_status: LeaseStatus,
     pub peers: Peers,
     pub metrics: Metrics,
     pub tasks: Tasks,
@@ -117,7 +119,7 @@ struct Inner {
     members: Members,
     claims: Claims,
     registration: Registration,
-    witness: Witness,
+    failure_detector: FailureDetector,
     turns: Turns,
     registry: Registry,
     confirmed: Confirmed,
@@ -131,7 +133,7 @@ struct Inner {
     stopping: watch::Sender<bool>,
 }
 
-/// Where a segment is.
+/// The location of a segment.
 #[derive(Clone, Debug)]
 pub(crate) enum Found {
     Here(Arc<Segment>),
@@ -159,7 +161,7 @@ impl Ownership {
         };
         let members = Members::start(&parts.store, (me.broker.clone(), member), &parts.tasks);
         let registration = Registration::new(parts.store.clone(), me.clone(), parts.lease.ttl());
-        let witness = Witness::start(WitnessParts {
+        let failure_detector = FailureDetector::start(FailureDetectorParts {
             broker: me.broker.clone(),
             store: parts.store.clone(),
             lease: parts.lease.clone(),
@@ -175,7 +177,7 @@ impl Ownership {
             members,
             claims,
             registration,
-            witness,
+            failure_detector,
             turns: Turns::default(),
             registry: Registry::default(),
             confirmed: Confirmed::default(),
@@ -185,7 +187,7 @@ impl Ownership {
             stopping: watch::Sender::new(false),
         };
         let this = Self { inner: Arc::new(inner) };
-        tasks.spawn("claims", this.clone().keep_standing());
+        tasks.spawn("claims", this.clone().track_lease_status());
         tasks.spawn("unload", this.clone().unload_unused());
         tasks.spawn("balance", this.clone().keep_balance());
         tasks.spawn("repair asks", this.clone().roll_what_lacks_copies());
@@ -248,8 +250,8 @@ impl Ownership {
         }
     }
 
-    /// Where the segment is: here, loaded, or at the broker that claims it or should. A claim in the mirror is enough to send a
-    /// client there, also while the store is away; without one the store is read.
+    /// Locates a segment: loaded here, or at the broker that claims it or should. A cached claim is enough to redirect a client,
+    /// even while the store is unavailable; without one the store is read.
     ///
     /// # Errors
     /// As [`Self::segment`], without NOT_OWNER.
@@ -264,7 +266,8 @@ impl Ownership {
         let _following = self.follow([id].into_iter(), &news);
         while let Some(owner) = self.claimed_elsewhere(id) {
             let claim = self.inner.members.claim_of(self.bundle(id));
-            let broke_at = claim.and_then(|claim| self.inner.witness.broke_at(&claim.broker));
+            let broke_at =
+                claim.and_then(|claim| self.inner.failure_detector.broke_at(&claim.broker));
             if broke_at.is_none_or(|at| at.elapsed() >= VERDICT_MAX) {
                 return Ok(Found::Elsewhere(owner));
             }
@@ -273,19 +276,19 @@ impl Ownership {
         self.find_again(id).await
     }
 
-    /// Loads a segment that nobody waits for, behind those that somebody does.
+    /// Loads a segment in the background, after those that clients are waiting for.
     pub(crate) fn take(&self, id: SegmentId) {
         let this = self.clone();
         self.inner.parts.tasks.spawn("segment taken", async move {
-            // A load says by itself why it failed.
+            // A failed load logs its own error.
             drop(this.inner.turns.unasked(this.segment(id)).await);
         });
     }
 
-    /// As [`Self::find`], by the store alone: for callers that the mirror misled.
+    /// As [`Self::find`], but uses only the store: for callers that the cache misled.
     ///
     /// # Errors
-    /// The same.
+    /// As [`Self::find`].
     pub(crate) async fn find_again(&self, id: SegmentId) -> Result<Found, Refusal> {
         match self.segment(id).await {
             Ok(segment) => Ok(Found::Here(segment)),
@@ -296,8 +299,8 @@ impl Ownership {
         }
     }
 
-    /// The registered broker, other than this one, that claims the segment's bundle in the mirror. None when it has announced
-    /// that it gives the bundle to this one.
+    /// The registered broker, other than this one, with a cached claim on the segment's bundle. None if it has announced that it is
+    /// handing the bundle to this one.
     pub(crate) fn claimed_elsewhere(&self, id: SegmentId) -> Option<OwnerHint> {
         let inner = &self.inner;
         if self.expects(self.bundle(id)) {
@@ -309,7 +312,7 @@ impl Ownership {
         stands.then(|| hint(id, address))
     }
 
-    /// Where clients find a segment: at the broker that claims its bundle, else at the preferred one.
+    /// The broker that clients should use for a segment: the one that claims its bundle, otherwise the preferred one.
     pub(crate) fn hint(&self, id: SegmentId, layout_epoch: u64) -> OwnerHint {
         let members = &self.inner.members;
         let claimed = members.claim_of(self.bundle(id)).map(|claim| claim.address);
@@ -318,20 +321,20 @@ impl Ownership {
         OwnerHint { segment: id.segment, address, layout_epoch }
     }
 
-    /// From here on `told` is notified when the answer of [`Self::hint`] for one of these segments may have changed.
+    /// From here on `updates` is notified when the answer of [`Self::hint`] for one of these segments may have changed.
     pub(crate) fn follow(
         &self,
         segments: impl Iterator<Item = SegmentId>,
-        told: &Arc<Notify>,
+        updates: &Arc<Notify>,
     ) -> Following<Bundle> {
-        self.inner.members.follow(segments.map(|id| self.bundle(id)), told)
+        self.inner.members.follow(segments.map(|id| self.bundle(id)), updates)
     }
 
     /// Waits for the answer of a segment's owner, but not beyond its lease: a lost host never answers, and another broker has the segment
     /// by then.
     ///
     /// # Errors
-    /// What `answer` says; SEGMENT_FENCED, with an unknown outcome, when the owner is gone.
+    /// An error of `answer`; SEGMENT_FENCED, with an unknown outcome, if the owner is gone.
     pub(crate) async fn while_there<T>(
         &self,
         (id, address): (SegmentId, &str),
@@ -347,7 +350,7 @@ impl Ownership {
         }
     }
 
-    /// Where a segment goes when this broker stops; none if there is no other broker.
+    /// The segment's next owner when this broker stops; none if there is no other broker.
     pub(crate) fn next_owner(&self, id: SegmentId) -> Option<OwnerHint> {
         let (_, member) = self.inner.members.preferred(self.bundle(id), true)?;
         Some(hint(id, member.address))
@@ -396,10 +399,10 @@ impl Ownership {
         }
     }
 
-    /// Deletes a segment's ledgers and list value (MD4). Safe to repeat.
+    /// Deletes a segment's ledgers and ledger list (MD4). Safe to repeat.
     ///
     /// # Errors
-    /// NOT_OWNER with the owner; what kept it; the deletion goes on when called again.
+    /// NOT_OWNER with the owner; any error that interrupted the deletion, which the next call resumes.
     pub(crate) async fn delete_segment(&self, id: SegmentId, why: Refusal) -> Result<(), Refusal> {
         if let Some(to) = self.leaving(id) {
             return Err(not_owner(id, &to));
@@ -424,7 +427,7 @@ impl Ownership {
     /// The claim on the segment's bundle: a held one, or one made here if the bundle is this broker's to claim.
     async fn claim(&self, id: SegmentId) -> Result<LedgerClaim, Refusal> {
         let (inner, bundle) = (&self.inner, self.bundle(id));
-        if !inner.parts.standing.confirmed() {
+        if !inner.parts.lease_status.confirmed() {
             return Err(provisional());
         }
         let Some(lease) = inner.parts.lease.current() else {
@@ -441,7 +444,7 @@ impl Ownership {
         let news = Arc::new(Notify::new());
         let _following = inner.members.follow([bundle], &news);
         while tries < TRIES_MAX {
-            // Where the bundle looks free, the transaction that claims it is also the read.
+            // If the bundle looks free, the transaction that claims it also serves as the read.
             let looks_free =
                 inner.members.claim_of(bundle).is_none() && self.unclaimed(bundle) == Verdict::Take;
             let read = if looks_free { None } else { inner.claims.read(bundle).await? };
@@ -513,7 +516,7 @@ impl Ownership {
                 metrics
                     .segment_load_failures
                     .inc_by(u64::from(refusal.reason != Reason::TopicNotFound));
-                tracing::warn!(topic = %id.topic, segment = id.segment, %refusal, "segment not loaded");
+                tracing::warn!(topic = %id.topic, segment = id.segment, %refusal, "failed to load a segment");
             }
         }
         let served = result.is_ok();
@@ -580,7 +583,7 @@ impl Ownership {
                 family.clear();
             }
             let now_ms = self.inner.parts.catalog.now_ms();
-            // Causes that hold nothing up are reported as 0; without a value their last one would stand.
+            // Causes that block nothing are reported as 0; otherwise the gauge would keep its last value.
             for by in (2..).map_while(|number| HeldBy::try_from(number).ok()) {
                 metrics.blocked.get_or_create(&BlockedBy { by: by.as_str_name() }).set(0);
             }

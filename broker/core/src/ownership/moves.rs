@@ -50,7 +50,7 @@ impl Ownership {
         loop {
             sleep(ttl / 4).await;
             // A broker that stops hands over its bundles in `stop`; one whose claims are provisional changes nothing (O3).
-            if !*self.inner.stopping.borrow() && self.inner.parts.standing.confirmed() {
+            if !*self.inner.stopping.borrow() && self.inner.parts.lease_status.confirmed() {
                 self.hand_over_all(self.moves(ttl), drain).await;
             }
         }
@@ -63,7 +63,7 @@ impl Ownership {
         let hand_over = async {
             self.registration_is_old(); // readiness falls first
             if let Some(lease) = self.inner.parts.lease.current() {
-                let _told_or_late =
+                let _notified_or_late =
                     timeout(TELL_MAX, self.inner.registration.register(lease, true, true)).await;
             }
             let left = deadline.saturating_duration_since(Instant::now());
@@ -74,7 +74,7 @@ impl Ownership {
             self.hand_over_all(self.moves(config.lease_ttl), drain).await;
         };
         if tokio::time::timeout_at(deadline, hand_over).await.is_err() {
-            tracing::warn!("not everything was handed over in time");
+            tracing::warn!("timed out handing over bundles");
         }
     }
 
@@ -85,7 +85,9 @@ impl Ownership {
         let ttl = self.inner.parts.config.lease_ttl;
         let nobody = || !self.served().is_empty() && self.moves(ttl).is_empty();
         if nobody() && Instant::now() < end {
-            tracing::info!("no other broker is there: serving on until one comes, for a while");
+            tracing::info!(
+                "no other broker is there: serving until one joins or the wait times out"
+            );
         }
         while nobody() {
             if !matches!(tokio::time::timeout_at(end, version.changed()).await, Ok(Ok(()))) {
@@ -116,7 +118,7 @@ impl Ownership {
                     tracing::info!(bundle = bundle.0, to, "bundle handed over");
                 }
                 Err(refusal) => {
-                    tracing::warn!(bundle = bundle.0, to, %refusal, "bundle not handed over");
+                    tracing::warn!(bundle = bundle.0, to, %refusal, "failed to hand over a bundle");
                 }
             }
             self.inner.leaving.lock().remove(&bundle);
@@ -161,7 +163,7 @@ impl Ownership {
             let (this, address) = (self.clone(), to.address.clone());
             let take = async move {
                 if let Err(refusal) = this.tell(&address, segment.id(), Verb::Take(Take {})).await {
-                    tracing::debug!(%refusal, "the next owner was not told; clients will");
+                    tracing::debug!(%refusal, "failed to notify the next owner; clients will make it load the segments");
                 }
             };
             inner.parts.tasks.spawn("move", take);
@@ -181,7 +183,7 @@ impl Ownership {
             removed.ledger().close().await;
         };
         if timeout(CLOSE_MAX, close).await.is_err() {
-            tracing::warn!(topic = %id.topic, segment = id.segment, "segment moved without a clean end");
+            tracing::warn!(topic = %id.topic, segment = id.segment, "segment moved without a clean close");
         }
         removed.end(not_owner(id, &hint(id, to.address.clone())));
     }
@@ -206,7 +208,7 @@ impl Ownership {
     /// SHUTTING_DOWN when this broker gives bundles away itself.
     pub(crate) fn expect(&self, id: SegmentId, within: Duration) -> Result<(), Refusal> {
         if self.drains() {
-            let message = "the broker gives its own bundles away";
+            let message = "the broker is draining, and accepts no bundles";
             return Err(Refusal::new(Reason::ShuttingDown, message));
         }
         let now = Instant::now();

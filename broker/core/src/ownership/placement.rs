@@ -1,8 +1,8 @@
-//! Which broker a bundle belongs to, and when an unclaimed bundle may be claimed. Pure.
+//! Decides the preferred owner of a bundle, and when an unclaimed bundle may be claimed. Pure.
 //!
-//! Every bundle has a preferred owner: the broker with the highest score for it (rendezvous hashing). All brokers that see the
-//! same members agree without talking, and a member that comes or goes moves only its own share. Brokers that see different
-//! members may disagree for a moment: each sends the client to the other, or both try to make the claim, and one succeeds (O1).
+//! Every bundle has a preferred owner: the broker with the highest score for it (rendezvous hashing). All brokers that see the same
+//! registrations agree without communicating, and a broker that joins or leaves moves only its own share. Brokers with different
+//! views may disagree briefly: each redirects the client to the other, or both try to claim the bundle and one succeeds (O1).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::presence::Addresses;
 
-/// How long an expired claim is left to its last owner (O3).
+/// The time for which an expired claim is reserved for its last owner (O3).
 pub(crate) const LEFT_TO_LAST_OWNER: Duration = Duration::from_millis(500);
 
 /// A registered broker.
@@ -30,25 +30,25 @@ pub(crate) struct Member {
     pub draining: bool,
 }
 
-/// The registered brokers, and the operator's wishes.
+/// The registered brokers, and the operator's drain requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct View {
     pub brokers: BTreeMap<String, Member>,
-    /// Brokers that the operator wants to give their bundles away.
+    /// Brokers that the operator has asked to drain.
     pub wishes: BTreeSet<String>,
 }
 
 /// The end of a claim after which nobody has claimed the bundle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Vacated {
-    /// Who held it.
+    /// The broker that held it.
     pub by: String,
     pub at: Instant,
     /// Whether the holder gave the claim away: it was draining, or had announced the move.
     pub given: bool,
 }
 
-/// What to do with a bundle that nobody claims.
+/// The decision about an unclaimed bundle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     /// Claim it.
@@ -88,7 +88,7 @@ impl View {
         candidates.max_by_key(|(id, _)| (!self.drains(id), score(bundle, id), *id))
     }
 
-    /// What `me` does with a bundle that nobody claims. If all brokers drain, the broker that is asked serves it.
+    /// The decision of `me` about an unclaimed bundle. If all brokers are draining, the broker that is asked serves it.
     pub(crate) fn unclaimed(
         &self,
         me: &str,
@@ -103,8 +103,8 @@ impl View {
     }
 }
 
-/// The only function that says when a bundle may be claimed after its claim fell. A claim that ran out is left to its last owner
-/// for 500 ms; one that was given away is not (O3).
+/// The only function that decides when a bundle may be claimed after its claim ended. An expired claim is reserved for its last
+/// owner for 500 ms; a released one is not (O3).
 fn may_take(me: &str, vacated: Option<&Vacated>, now: Instant) -> Verdict {
     match vacated {
         Some(vacated) if vacated.by != me && !vacated.given => {

@@ -18,7 +18,7 @@ const HOLDERS_AT_REST: usize = 2;
 
 pub(super) type LoadResult = Option<Result<Arc<Segment>, Refusal>>;
 
-/// What a caller that asks for a segment has to do.
+/// The next step for a caller that asks for a segment.
 pub(super) enum Turn {
     /// Use the segment: it is served.
     Served(Arc<Segment>),
@@ -210,7 +210,7 @@ mod tests {
             assert!(matches!(registry.ask(ID), Turn::Load(_)));
             let Turn::Wait(mut waiter) = registry.ask(ID) else { panic!("only one loads") };
             registry.loaded_with(ID, Err(Refusal::new(Reason::NotEnoughBookies, "none")));
-            waiter.wait_for(Option::is_some).await.expect("told");
+            waiter.wait_for(Option::is_some).await.expect("reported");
             let Turn::Refused(refusal) = registry.ask(ID) else { panic!("it rests") };
             let pause = refusal.retry_after.expect("a delay");
             pauses.push(pause);
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_will_never_load_is_not_remembered() {
+    async fn a_segment_that_can_never_load_is_not_remembered() {
         let registry = Registry::default();
         assert!(matches!(registry.ask(ID), Turn::Load(_)));
         registry.loaded_with(ID, Err(Refusal::new(Reason::TopicNotFound, "gone")));

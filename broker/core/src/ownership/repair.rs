@@ -1,5 +1,5 @@
-//! Rolls open ledgers that lack copies. The replicator never touches an open ledger (A3): its owner rolls it once enough bookies
-//! are writable, and the closed ledger is copied then.
+//! Rolls over open ledgers that are under-replicated. The replicator never touches an open ledger (A3): its owner rolls it over
+//! once enough bookies are writable, and the closed ledger is then re-replicated.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Ownership;
 
-/// How often the listings are looked at.
+/// The interval between checks of the under-replicated ledgers.
 const INTERVAL: Duration = Duration::from_secs(10);
 
 /// A ledger that is not closed and lacks copies, and the segment it belongs to.
@@ -30,11 +30,11 @@ impl Ownership {
     pub(super) async fn roll_what_lacks_copies(self) {
         loop {
             sleep(INTERVAL).await;
-            if !self.inner.parts.standing.confirmed() {
+            if !self.inner.parts.lease_status.confirmed() {
                 continue;
             }
             if let Err(error) = self.roll_listed().await {
-                tracing::debug!(%error, "ledgers that lack copies are looked at later");
+                tracing::debug!(%error, "failed to check for under-replicated ledgers; will retry");
             }
         }
     }
@@ -95,11 +95,11 @@ impl Ownership {
     async fn roll(&self, short: &[Short], writable: u32) {
         for Short { ledger, segment, .. } in short.iter().filter(|s| writable >= s.ensemble) {
             // Loading the segment closes the ledgers of an earlier owner; then there is nothing to roll.
-            let patience = self.inner.parts.config.limits.load_deadline;
-            match timeout(patience, self.segment(*segment)).await {
+            let time_limit = self.inner.parts.config.limits.load_deadline;
+            match timeout(time_limit, self.segment(*segment)).await {
                 Ok(Ok(loaded)) => loaded.ledger().roll(*ledger),
                 Ok(Err(refusal)) => {
-                    tracing::debug!(topic = %segment.topic, segment = segment.segment, %refusal, "segment not rolled yet");
+                    tracing::debug!(topic = %segment.topic, segment = segment.segment, %refusal, "failed to roll over a segment's ledger; will retry");
                 }
                 Err(_) => {}
             }

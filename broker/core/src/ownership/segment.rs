@@ -1,4 +1,4 @@
-//! A segment in service: its log, its topic, its producers and its consumers.
+//! A loaded segment: its log, its topic, its producers and its consumers.
 
 use std::{
     collections::BTreeMap,
@@ -123,7 +123,7 @@ impl Segment {
         &self.anonymous
     }
 
-    /// What policies limit on the segment, and each change of it.
+    /// The limits that policies set on the segment, and each change of them.
     pub(crate) fn limits(&self) -> watch::Receiver<SegmentLimits> {
         self.limits.subscribe()
     }
@@ -209,8 +209,8 @@ impl Segment {
         *self.streams.borrow() > 0 || !self.dispatchers.is_empty()
     }
 
-    /// The last frame for consumers and readers, if the segment moves. They have nothing to finish here: what they hold they claim at the
-    /// next owner (L4).
+    /// The last frame for consumers and readers, if the segment moves. They have nothing to finish here, because they claim their
+    /// held messages at the next owner (L4).
     pub(crate) fn moved(&self) -> Option<GoAway> {
         let owner = self.moving.borrow().as_ref()?.to.clone();
         Some(GoAway { drain_by_ms: 0, owner: Some(owner) })

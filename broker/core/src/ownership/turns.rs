@@ -1,4 +1,4 @@
-//! Loads take turns. Thousands at once would queue in the metadata store in front of everybody's claims and leases.
+//! Limits concurrent segment loads. Thousands at once would queue in the metadata store ahead of all brokers' claims and leases.
 
 use std::{pin::pin, time::Duration};
 

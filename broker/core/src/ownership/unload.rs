@@ -1,5 +1,5 @@
-//! A segment that nobody has asked for in a long time, and at which nothing is to be done, leaves memory. Its claim stays, and the next
-//! request loads it as after a move.
+//! Unloads a segment that has been unused for a long time and has no pending work. Its claim stays, and the next request loads it
+//! as after a move.
 
 use tokio::time::{sleep, timeout};
 
@@ -18,8 +18,9 @@ impl Ownership {
             for id in served {
                 tokio::task::coop::consume_budget().await;
                 // Without the store it could not be loaded again (O3).
-                let may =
-                    |segment: &Segment| inner.parts.standing.confirmed() && has_no_duties(segment);
+                let may = |segment: &Segment| {
+                    inner.parts.lease_status.confirmed() && has_no_duties(segment)
+                };
                 if let Some(segment) = inner.registry.remove_unused(id, unused_for, may) {
                     inner.parts.metrics.segments.dec();
                     segment.end(loading(id));

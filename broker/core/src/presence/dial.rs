@@ -1,4 +1,4 @@
-//! A line to another broker: a connection of its own, on which nothing is said after the greeting.
+//! A dedicated connection to another broker, which stays idle after the greeting.
 
 use std::{error::Error, fmt, io, net::SocketAddr};
 
@@ -8,17 +8,17 @@ use geminga_proto::internal::v1::{PresenceRequest, segments_client::SegmentsClie
 
 use crate::peers::Peers;
 
-/// What a dial found.
+/// The result of a dial.
 pub enum Dialed {
-    /// This instance is there; `broken` resolves when the line to it ends.
+    /// This instance answered; `broken` resolves when the connection to it ends.
     Answered { instance: Bytes, broken: BoxFuture<'static, ()> },
-    /// The host says that nobody listens.
+    /// The host refused the connection.
     Refused,
     /// Everything else: it proves nothing (T48).
     Unknown,
 }
 
-/// The way to other brokers.
+/// Connects to other brokers.
 #[tonic::async_trait]
 pub trait Dial: fmt::Debug + Send + Sync {
     /// Makes a new connection, and asks who is there. The caller sets the deadline.

@@ -1,14 +1,14 @@
-//! When a broker may end the lease of another one (O5). Pure.
+//! Decides whether a broker may revoke another broker's lease (O5). Pure.
 //!
-//! A wrong revocation loses nothing (O1), but stops the topics of a healthy broker; and a firewall refuses just as a host without the
-//! process does.
+//! A wrong revocation loses no data (O1), but interrupts the topics of a healthy broker. And a firewall can refuse connections just
+//! like a host whose process has died.
 
 use geminga_proto::storage::v1::Broker;
 
-/// For so many lease lengths a revocation is remembered, by its victim and by the others.
+/// A revocation is remembered for this many lease lengths, by the revoked broker and by the others.
 pub(super) const WARY_LEASES: u32 = 10;
 
-/// What two dials found at an address where an instance had answered until a moment before.
+/// The result of two dials to an address at which an instance had answered until just before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Evidence {
     Refused,
@@ -16,15 +16,15 @@ pub(super) enum Evidence {
     Replaced,
 }
 
-/// What a witness knows when it decides.
+/// The facts from which a failure detector decides.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Case<'a> {
     pub(super) evidence: Evidence,
     pub(super) accused: &'a Broker,
-    pub(super) witness: &'a Broker,
-    /// The witness has renewed its own lease in time.
+    pub(super) failure_detector: &'a Broker,
+    /// The detecting broker has renewed its own lease in time.
     pub(super) punctual: bool,
-    /// Brokers to which the witness has a line, and itself.
+    /// The brokers to which the detecting broker is connected, including itself.
     pub(super) in_touch: usize,
     /// Brokers that are registered, or were revoked lately.
     pub(super) brokers: usize,
@@ -33,12 +33,12 @@ pub(super) struct Case<'a> {
 impl Case<'_> {
     /// Why the lease is left to run out; none: it is revoked.
     pub(super) fn objection(&self) -> Option<&'static str> {
-        if !self.punctual || self.witness.revoked {
-            Some("this broker is not sure of its own lease")
+        if !self.punctual || self.failure_detector.revoked {
+            Some("this broker's own lease was renewed late, or was revoked")
         } else if self.evidence == Evidence::Replaced {
             None
-        } else if self.accused.survived || self.witness.survived {
-            Some("one of the two was taken for dead a short while ago")
+        } else if self.accused.survived || self.failure_detector.survived {
+            Some("one of the two brokers recently had its lease revoked")
         } else if self.in_touch * 2 < self.brokers {
             Some("this broker reaches less than half of the cluster")
         } else {
@@ -60,7 +60,7 @@ mod tests {
         let case = Case {
             evidence,
             accused: plain,
-            witness: plain,
+            failure_detector: plain,
             punctual: true,
             in_touch: 1,
             brokers: 2,
@@ -71,9 +71,9 @@ mod tests {
         };
         assert_eq!(holds(case), [true, true]);
         assert_eq!(holds(Case { accused: survived, ..case }), [false, true]);
-        assert_eq!(holds(Case { witness: survived, ..case }), [false, true]);
+        assert_eq!(holds(Case { failure_detector: survived, ..case }), [false, true]);
         assert_eq!(holds(Case { brokers: 3, ..case }), [false, true]);
-        assert_eq!(holds(Case { witness: revoked, ..case }), [false, false]);
+        assert_eq!(holds(Case { failure_detector: revoked, ..case }), [false, false]);
         assert_eq!(holds(Case { punctual: false, ..case }), [false, false]);
     }
 }

@@ -1,21 +1,21 @@
-//! Which brokers are there: each registers under its lease, and ends the lease of another one that has provably crashed, so that nobody
-//! waits for it to run out (O5).
+//! Broker liveness. Each broker registers under its lease, and revokes the lease of a broker that has provably crashed, so that
+//! nobody waits for it to expire (O5).
 //!
 //! ```text
 //! registration   this broker's key
-//! witness        keeps a line to each other broker; when one breaks it dials again, and revokes
-//! evidence       when what the dials found is enough (pure)
-//! dial           the line, over gRPC
+//! `failure_detector`      keeps a connection to each other broker; when one breaks it dials again, and revokes
+//! evidence       decides whether the dials prove a crash (pure)
+//! dial           the connection, over gRPC
 //! ```
 
 mod dial;
 mod evidence;
+mod failure_detector;
 mod registration;
-mod witness;
 
 pub(crate) use dial::GrpcDial;
 pub use dial::{Dial, Dialed};
+pub use failure_detector::{FailureDetector, FailureDetectorParts};
 pub(crate) use registration::own_address;
 pub(crate) use registration::{Addresses, addresses_of};
 pub use registration::{Identity, Registration};
-pub use witness::{Witness, WitnessParts};

@@ -38,7 +38,7 @@ pub struct Identity {
     pub instance: Bytes,
     /// `host:port` for clients and brokers.
     pub address: String,
-    /// Where nobody but this process answers, if it knows that.
+    /// An address at which only this process answers, if one is known.
     pub own_address: Option<SocketAddr>,
     pub addresses: Addresses,
     pub started_at_ms: u64,
@@ -83,13 +83,13 @@ impl Registration {
         Self { store, me, ttl, past: Mutex::default() }
     }
 
-    /// Writes `brokers/<id>` under this lease. A registration of another instance at this broker's address proves that the
-    /// earlier run is over, so its lease is revoked and its claims fall at once (O5). A late write of that run is replaced in the
-    /// next round. `anew`: this broker was not registered like this before, and replaces another broker of the same name at
-    /// another address; that one does not replace it in turn.
+    /// Writes `brokers/<id>` under this lease. A registration of another instance at this broker's address proves that the earlier
+    /// run is over, so its lease is revoked and its claims end at once (O5). A late write of that run is replaced in the next
+    /// round. With `anew`, this broker was not registered like this before, and replaces another broker of the same name at another
+    /// address; that broker does not replace it in turn.
     ///
     /// # Errors
-    /// What the store answers.
+    /// An error of the metadata store.
     pub async fn register(
         &self,
         lease: LeaseId,
@@ -110,7 +110,7 @@ impl Registration {
                 && other.address == self.me.address
                 && let Some(dead) = found.lease
             {
-                tracing::info!("an earlier run's lease is revoked");
+                tracing::info!("revoked the lease of this broker's previous run");
                 revoke(&self.store, dead).await?;
             }
         }

@@ -25,7 +25,7 @@ pub(super) fn admission(batch: &Batch) -> Admission {
     Admission::new(batch.count, batch.payload.len() as u64, index as u64)
 }
 
-/// Who publishes the batch.
+/// The publisher of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Of {
     Client,
@@ -33,8 +33,8 @@ pub(super) enum Of {
     Broker,
 }
 
-/// Checks a batch against the limits and the cluster's feature level: fields that an older member would drop when it copies
-/// messages are refused. The segment's owner checks the sequence chain (DD5).
+/// Checks a batch against the limits and the cluster's feature level: fields that an older node would drop when it copies messages
+/// are refused. The segment's owner checks the sequence chain (DD5).
 ///
 /// # Errors
 /// MESSAGE_TOO_LARGE, INVALID_REQUEST.
@@ -80,7 +80,7 @@ pub(super) fn check(batch: &Batch, of: Of, limits: &Limits) -> Result<(), Refusa
     let payload = native::Batch::sent(batch).map_err(|why| Refusal::request(why.0))?;
     if batch.lo_sequence == 0 || batch.hi_sequence < batch.lo_sequence {
         let message = format!(
-            "sequences {}..={} are not a range from 1 on",
+            "sequences {}..={} are not a valid range of numbers from 1 upwards",
             batch.lo_sequence, batch.hi_sequence
         );
         return Err(Refusal::request(message));
@@ -122,8 +122,8 @@ pub(super) fn unreadable(damaged: Damaged) -> Refusal {
     Refusal::request(format!("the payload cannot be read: {damaged}"))
 }
 
-/// The feature level that every member must have before this batch may be stored (U2), where `now` is the cluster's. The payload is
-/// inflated for it, but only during an upgrade from a version that lacks them.
+/// The feature level that every node must have before this batch may be stored (U2), where `now` is the cluster's. This
+/// decompresses the payload, but only during an upgrade from a version that lacks those fields.
 pub(super) fn feature_level(batch: &Batch, now: u32) -> u32 {
     if now >= payload::MORE_HEADERS_SINCE {
         return 1;
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_older_member_would_drop_needs_the_level_of_its_headers() {
+    fn fields_that_an_older_node_would_drop_need_their_feature_level() {
         let header = Header { name: "a".into(), value: Bytes::from_static(b"\xff") };
         let newer = Record { more_headers: vec![header], ..Record::default() };
         let payload = RecordBatch { records: vec![Record::default(), newer] }.encode_to_vec();

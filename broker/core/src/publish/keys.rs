@@ -125,7 +125,7 @@ pub(crate) async fn admit_misplaced(
             }
         }
     }
-    if !topic.is_placed_by_ranges() && !shared.standing.confirmed() {
+    if !topic.is_placed_by_ranges() && !shared.lease_status.confirmed() {
         // Messages flow while the store is away. A later batch sets the mark.
         return if holds_native { Err(would_split(topic)) } else { Ok(None) };
     }
@@ -143,7 +143,7 @@ pub(crate) async fn admit_misplaced(
         Ok(())
     };
     let changed = shared.catalog.change_topic(topic, mark).await?;
-    tracing::info!(topic = %changed.name, is_custom = keys.is_custom, "topic takes keys where its Kafka producers place them");
+    tracing::info!(topic = %changed.name, is_custom = keys.is_custom, "topic now accepts the key placement of its Kafka producers");
     Ok(Some(changed))
 }
 
@@ -167,7 +167,7 @@ pub(super) fn needs_admission(shared: &Context, segment: &Segment, batch: &Batch
     if !batch.index.as_ref().is_some_and(|index| index.has_key.contains(&true)) {
         return false;
     }
-    let cached = shared.hub.with_topic(segment.id().topic, |topic| {
+    let cached = shared.metadata_cache.with_topic(segment.id().topic, |topic| {
         (has_rule(shared, topic), topic.kafka.key_placement(), topic.is_placed_by_ranges())
     });
     // Only other protocols misplace keys: a cluster without them writes no mark.
@@ -194,14 +194,14 @@ pub(super) async fn admit_native(
     batch: &Batch,
 ) -> Result<(), Refusal> {
     let is_refused = |refusal: &Refusal| refusal.reason == Reason::InvalidRequest;
-    if shared.standing.confirmed() {
+    if shared.lease_status.confirmed() {
         match timeout(MARK_WAIT_MAX, mark_native(shared, segment, Some(batch))).await {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(refusal)) if is_refused(&refusal) => return Err(refusal),
             Ok(Err(_)) | Err(_) => {}
         }
     }
-    shared.hub.with_topic(segment.id().topic, check_not_custom).transpose()?;
+    shared.metadata_cache.with_topic(segment.id().topic, check_not_custom).transpose()?;
     if !segment.defers_key_mark().swap(true, Relaxed) {
         let (context, segment) = (Arc::clone(shared), Arc::downgrade(segment));
         let mark_later = async move {
@@ -224,7 +224,7 @@ async fn mark_native(
     batch: Option<&Batch>,
 ) -> Result<(), Refusal> {
     let id = segment.id();
-    let topic = match shared.hub.topic(id.topic) {
+    let topic = match shared.metadata_cache.topic(id.topic) {
         Some(cached) => cached,
         None => shared.catalog.topic(segment.topic()).await?,
     };

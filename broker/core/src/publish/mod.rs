@@ -1,4 +1,4 @@
-//! From a client's batch to its receipt: check, reserve its bytes, put it in order, answer in order.
+//! The publish path, from a client's batch to its receipt: validate, reserve bytes, append in order, answer in order.
 
 mod admission;
 mod batch;
@@ -59,13 +59,13 @@ pub(crate) fn elsewhere(topic: &Topic, id: SegmentId, mut owner: OwnerHint) -> R
 /// Checks that a request was routed by the current layout; 0 means that it does not say.
 ///
 /// # Errors
-/// LAYOUT_CHANGED with the epoch that stands.
+/// LAYOUT_CHANGED with the current epoch.
 pub(crate) fn check_layout(topic: &Topic, layout_epoch: u64) -> Result<(), Refusal> {
     if layout_epoch == 0 || layout_epoch == topic.layout_epoch {
         return Ok(());
     }
     let message = format!(
-        "the layout of {} stands at epoch {}, not {layout_epoch}",
+        "the layout of {} is at epoch {}, not {layout_epoch}",
         topic.name, topic.layout_epoch
     );
     Err(Refusal::new(Reason::LayoutChanged, message).with("layout_epoch", topic.layout_epoch))

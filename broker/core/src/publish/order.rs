@@ -9,7 +9,7 @@ use geminga_proto::v1::PublishCredit;
 
 use crate::errors::Refusal;
 
-/// How one batch ended.
+/// The outcome of one batch.
 #[derive(Debug)]
 pub(super) struct Outcome {
     pub(super) hi_sequence: u64,
@@ -51,7 +51,7 @@ impl InFlight {
     }
 }
 
-/// What a producer may have sent, as totals of its stream. A batch may begin while some byte credit is left.
+/// A producer's credit, as totals for its stream. A batch may begin while any byte credit is left.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Window {
     batches: u64,

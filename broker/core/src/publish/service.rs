@@ -46,7 +46,7 @@ pub(crate) async fn serve(
     let Some(first) = first_frame(&mut inbound, deadline).await? else { return Ok(()) };
     let PublishFrame { frame: Some(Frame::Open(open)) } = first else { return Err(not_opened()) };
     let span = tracing::info_span!("publish", topic = open.topic, segment = open.segment);
-    // In a box: the stream would keep room all its life for what is done once.
+    // Boxed, so that the stream's future does not keep space for this one-time step.
     let opening = Box::pin(async {
         shared.admit(&connection, &open)?;
         let (identity, access) = (identity(&open)?, access(&open)?);
@@ -88,7 +88,7 @@ pub(crate) async fn serve(
     stream.run(outbox).await
 }
 
-/// What a checked open frame says.
+/// The content of a validated open frame.
 struct Opening {
     topic: Topic,
     open: ProducerOpen,
@@ -149,7 +149,7 @@ async fn open_stream<I>(
 fn identity(open: &OpenPublish) -> Result<ProducerIdentity, Refusal> {
     match (open.producer_name.as_str(), open.resume_token.is_empty()) {
         (_, false) if open.resume_token.len() > TOKEN_BYTES_MAX => {
-            Err(Refusal::request("the resume token was never given"))
+            Err(Refusal::request("the resume token is invalid"))
         }
         (_, false) => Ok(ProducerIdentity::Resume(open.resume_token.clone())),
         ("", true) => Ok(ProducerIdentity::Session),

@@ -1,4 +1,4 @@
-//! A batch on its way into the log, and what its producer hears of it: the same for streams and single calls.
+//! Converts a batch for the log, and its outcome for the producer. Streams and single calls share this.
 
 use bytes::Bytes;
 use geminga_managed_ledger::{ProducerOpened, PublishBatch, Stored};

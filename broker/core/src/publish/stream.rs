@@ -1,5 +1,5 @@
-//! The task of one publish stream: wait for the topic's rate, reserve the bytes of each batch, hand it to the segment in order,
-//! answer in order. While one batch waits nothing more is read, so that a stream holds one batch beyond its budget at most.
+//! The task of one publish stream: waits for the topic's rate, reserves each batch's bytes, appends in order and answers in order.
+//! While a batch waits nothing more is read, so a stream exceeds its budget by at most one batch.
 
 use std::{pin::Pin, sync::Arc};
 
@@ -86,9 +86,9 @@ impl<I: Stream<Item = Result<PublishFrame, Refusal>> + Unpin> PublishStream<I> {
         let segment = Arc::clone(&self.segment);
         let mut in_flight = InFlight::default();
         let mut waiting: Option<(Batch, Reserving)> = None;
-        let (mut told, mut half_closed, mut leaves) = (false, false, false);
+        let (mut notified, mut half_closed, mut leaves) = (false, false, false);
         let mut ended = Seldom::new(segment.ended());
-        let mut told_to_go = Seldom::new(shared.told_to_go(&segment));
+        let mut asked_to_leave = Seldom::new(shared.asked_to_leave(&segment));
         let (mut woken, mut alarm) = (Seldom::new(outbox.changed()), Alarm::default());
         let _attending = segment.attend();
         loop {
@@ -102,7 +102,7 @@ impl<I: Stream<Item = Result<PublishFrame, Refusal>> + Unpin> PublishStream<I> {
                 biased;
                 outcome = in_flight.next() => Event::Answer(outcome),
                 why = &mut ended => return Err(why),
-                go_away = &mut told_to_go, if !told => Event::GoAway(go_away),
+                go_away = &mut asked_to_leave, if !notified => Event::GoAway(go_away),
                 () = &mut woken => Event::Woken,
                 reserved = reserved(&mut waiting) => Event::Reserved(reserved),
                 () = alarm.until(self.life.next()) => Event::Due,
@@ -111,7 +111,7 @@ impl<I: Stream<Item = Result<PublishFrame, Refusal>> + Unpin> PublishStream<I> {
             match event {
                 Event::Woken => woken = Seldom::new(outbox.changed()),
                 Event::GoAway(go_away) => {
-                    told = true;
+                    notified = true;
                     outbox.push(reply(Reply::GoAway(go_away)), 0);
                 }
                 Event::Due => {
@@ -192,7 +192,7 @@ impl<I: Stream<Item = Result<PublishFrame, Refusal>> + Unpin> PublishStream<I> {
             Some(Frame::Batch(batch)) => return self.accept(in_flight, batch),
             Some(Frame::Ping(ping)) => outbox.push(reply(Reply::Pong(ping)), 0),
             Some(Frame::Open(_)) => {
-                return Err(Refusal::new(Reason::UnexpectedFrame, "the stream is open already"));
+                return Err(Refusal::new(Reason::UnexpectedFrame, "the stream is already open"));
             }
             None => return Err(unknown_frame()),
         }
@@ -208,7 +208,7 @@ impl<I: Stream<Item = Result<PublishFrame, Refusal>> + Unpin> PublishStream<I> {
     ) -> Result<Option<(Batch, Reserving)>, Refusal> {
         let bytes = batch.payload.len() as u64;
         if !self.window.take(bytes) {
-            let message = "a batch came beyond the granted totals";
+            let message = "the batch exceeds the granted publish credit";
             return Err(Refusal::new(Reason::CreditExceeded, message));
         }
         if let Err(refusal) = batch::check_of_client(&batch, &self.shared.config) {
@@ -258,8 +258,9 @@ impl<I: Stream<Item = Result<PublishFrame, Refusal>> + Unpin> PublishStream<I> {
     fn misplaces_keys(&self, batch: &Batch) -> bool {
         let has_keys = || batch.index.as_ref().is_some_and(|index| index.has_key.contains(&true));
         let has_switched = || {
-            let hub = &self.shared.hub;
-            hub.with_topic(self.segment.id().topic, Topic::is_placed_by_ranges) == Some(false)
+            let metadata_cache = &self.shared.metadata_cache;
+            metadata_cache.with_topic(self.segment.id().topic, Topic::is_placed_by_ranges)
+                == Some(false)
         };
         match self.keys {
             KeyPlacement::Right => false,
@@ -290,7 +291,7 @@ impl<I: Stream<Item = Result<PublishFrame, Refusal>> + Unpin> PublishStream<I> {
     /// Sends the answer to one batch.
     ///
     /// # Errors
-    /// What ends the stream: the outcome is unknown, or this producer may not go on.
+    /// An error that ends the stream: the outcome is unknown, or this producer may not continue.
     fn answer(&mut self, outbox: &Outbox<PublishReply>, outcome: Outcome) -> Result<(), Refusal> {
         self.window.answered(outcome.payload_bytes);
         match outcome.result {

@@ -44,7 +44,7 @@ use crate::{
 
 /// Sessions of the anonymous producer that one call tries.
 const SESSIONS_MAX: u32 = 3;
-/// How often one call looks for a segment that is being moved.
+/// The most lookups that one call makes for a segment that is being moved.
 const OWNERS_MAX: u32 = 20;
 /// Pause before it looks again.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
@@ -58,7 +58,7 @@ static TURN: AtomicU64 = AtomicU64::new(0);
 /// Publishes a batch that passed the permission check, or one of the broker itself.
 ///
 /// # Errors
-/// What kept it from being stored.
+/// The reason why the batch was not stored.
 pub(crate) async fn admitted(
     shared: &SharedContext,
     connection: &Connection,
@@ -86,7 +86,7 @@ pub(crate) async fn admitted(
     }
     let gaps = request.sequences_have_gaps && name.is_some();
     if gaps {
-        let words = "Send takes a producer name once every member is upgraded";
+        let words = "Send does not accept a producer name until every node is upgraded";
         shared.feature_level.check(GAPS_SINCE, words, shared.catalog.store()).await?;
     }
     for _ in 0..OWNERS_MAX {
@@ -145,8 +145,8 @@ async fn store(
     })
 }
 
-/// The segment that a batch goes to. The mirror of topics is enough to route by, so that calls for loaded segments go on while
-/// the store is away. If the mirror does not know the topic or is wrong, the store is read.
+/// Chooses the segment for a batch. Routing uses the topic cache, so that calls for loaded segments continue while the store is
+/// unavailable. If the cache lacks the topic or is wrong, the store is read.
 async fn route_to(
     shared: &SharedContext,
     connection: &Connection,
@@ -156,7 +156,7 @@ async fn route_to(
 ) -> Result<(SegmentId, Found), Refusal> {
     let topic = TopicName::parse(&request.topic)?;
     let number = |topic: &Topic| request.segment.map_or_else(|| route(topic, batch, name), Ok);
-    if let Some(seen) = shared.hub.topic_named(&topic)
+    if let Some(seen) = shared.metadata_cache.topic_named(&topic)
         && let Ok(id) = seen.segment(number(&seen)?)
     {
         if let Some(loaded) = shared.ownership.used(id) {
@@ -200,10 +200,10 @@ pub(super) async fn named(
     // The call holds no stream, so a later stream of this name need not wait for it.
     ledger.producer_gone(&producer.id, stream_number);
     let stored = stored.await.map_err(|error| storage_errors::of_publish(&error))?;
-    // Between gaps a low sequence does not prove that its batch was stored: only being the last one does, or a remembered place.
+    // With gaps, a low sequence does not prove that its batch was stored. Only being the last sequence does, or a remembered
+    // offset.
     if gaps && stored.base_offset.is_none() && hi_sequence != producer.persisted {
-        let message = "a later call of this producer name was stored first; this one stored nothing, and whether an \
-                       earlier try of it did is not known. Give each name one call at a time";
+        let message = "a later call with this producer name was stored first; this call stored nothing, and an earlier attempt of it may or may not have. Use each name for one call at a time";
         return Err(Refusal::new(Reason::SequenceConflict, message)
             .with(OVERTAKEN_BY, producer.persisted.max(hi_sequence)));
     }
@@ -249,7 +249,7 @@ async fn anonymous(
             }
         }
     }
-    let message = "the calls before this one keep failing; nothing of the batch was stored";
+    let message = "earlier calls on this segment keep failing; nothing of the batch was stored";
     Err(Refusal::new(Reason::Busy, message))
 }
 

@@ -1,4 +1,4 @@
-//! What the life cycle and the admin API ask of a segment: done here if this broker owns it, else asked of the owner.
+//! Requests from lifecycle steps and the admin API to a segment. They run here if this broker owns it, and otherwise at its owner.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(50);
 /// Asks the owner of a segment, here or elsewhere; waits while the segment is being moved or recovered.
 ///
 /// # Errors
-/// What the owner refuses; SEGMENT_LOADING when it is not reached within the load deadline.
+/// The owner's refusal; SEGMENT_LOADING if the owner is not reached within the load deadline.
 pub(crate) async fn ask(
     context: &SharedContext,
     id: SegmentId,

@@ -2,11 +2,10 @@
 //!
 //! - `streams`: a publish or consume stream, forwarded both ways; `unary`: one batch, one settle.
 //! - `walk`: work on a segment's objects or messages, reported step by step.
-//! - `ask`: what the life cycle and the admin API ask of a segment. The owner's end is `segments`.
+//! - `ask`: requests from lifecycle steps and the admin API to a segment. The owner's end is `segments`.
 //!
-//! A relayed request names the principal that it is made for, and the owner authorises that principal. Only
-//! brokers may relay, and that grants nothing else (S2). A request is relayed once: the next broker
-//! refuses it and names the owner.
+//! A relayed request names the principal that it is made for, and the owner authorizes that principal. Only brokers may relay, and
+//! that right grants nothing else (S2). A request is relayed only once: the next broker refuses it and names the owner.
 
 mod ask;
 mod streams;
@@ -28,6 +27,6 @@ pub(crate) fn relayed<T>(
     connection: &Connection,
 ) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
-    context.gate.relay(connection.pass(), request.metadata_mut());
+    context.authorizer.relay(connection.pass(), request.metadata_mut());
     request
 }

@@ -1,5 +1,5 @@
-//! A client's stream, opened again at the segment's owner; frames go both ways, in order, within a byte budget. Neither side is
-//! told a higher feature level than this broker's, since it could not pass on frames that it does not know.
+//! Relays a client's stream to the segment's owner. Frames go both ways, in order, within a byte budget. Neither side is sent a
+//! higher feature level than this broker's, since it could not forward frames that it does not know.
 
 use std::{
     pin::{Pin, pin},
@@ -99,7 +99,7 @@ struct Line<F, R> {
 /// Relays a publish stream to the segment's owner until either side ends it.
 ///
 /// # Errors
-/// What the owner refuses; SEGMENT_LOADING when it cannot be reached; SEGMENT_FENCED when the way to it broke.
+/// The owner's refusal; SEGMENT_LOADING if the owner cannot be reached; SEGMENT_FENCED if the connection to it broke.
 pub(crate) async fn publish<I>(
     shared: &SharedContext,
     connection: &Connection,
@@ -185,7 +185,7 @@ where
     loop {
         let address = owner.address.clone();
         let (frames, queue) = mpsc::channel::<Queued<F>>(FRAMES_MAX);
-        frames.try_send((first.clone(), None)).expect("a new queue has room");
+        frames.try_send((first.clone(), None)).expect("a new queue is not full");
         let opening = async {
             let request = relayed(shared, ToOwner(queue), connection);
             let mut replies = at_owner(address.clone(), request).await?;
@@ -226,8 +226,8 @@ enum Event<F, R> {
     Sent(bool),
     Frame(Option<Result<F, Refusal>>),
     Reply(Option<Result<R, Status>>),
-    /// There is room for the waiting reply.
-    Room(Option<Permit>),
+    /// There is capacity for the waiting reply.
+    Reservation(Option<Permit>),
 }
 
 type Sending = Pin<Box<dyn Future<Output = bool> + Send>>;
@@ -250,24 +250,24 @@ where
     let mut to_owner = Some(frames);
     let mut sending: Option<Sending> = None;
     let mut held: Option<(R, Making)> = None;
-    let mut told = false;
+    let mut notified = false;
     let mut draining = pin!(shared.draining.started());
     outbox.push(first, 0);
     loop {
         let takes_frames = sending.is_none() && to_owner.is_some();
         let event = tokio::select! {
             biased;
-            () = &mut draining, if !told => Event::GoAway,
+            () = &mut draining, if !notified => Event::GoAway,
             () = outbox.changed() => Event::Woken,
             sent = waits(&mut sending) => Event::Sent(sent),
-            room = room(&mut held) => Event::Room(room),
+            reservation = reservation(&mut held) => Event::Reservation(reservation),
             reply = replies.next(), if held.is_none() && outbox.is_open() => Event::Reply(reply),
             frame = inbound.next(), if takes_frames => Event::Frame(frame),
         };
         match event {
             Event::Woken => {}
             Event::GoAway => {
-                told = true;
+                notified = true;
                 let next = shared.ownership.hint(id, 0);
                 outbox.push(go_away(shared.draining.go_away(Some(next))), 0);
             }
@@ -297,11 +297,11 @@ where
                 if bytes == 0 {
                     outbox.push(reply, 0);
                 } else {
-                    let making = make_room(outbox, shared.relay_bytes.to_client.clone(), bytes);
+                    let making = make_space(outbox, shared.relay_bytes.to_client.clone(), bytes);
                     held = Some((reply, making));
                 }
             }
-            Event::Room(permit) => {
+            Event::Reservation(permit) => {
                 let (reply, _) = held.take().expect("it was waited for");
                 let bytes = reply.payload_bytes() as usize;
                 outbox.push_holding(reply, bytes, permit.map(Arc::new));
@@ -333,9 +333,9 @@ fn send<F: Weighed + Send + 'static>(
     })
 }
 
-/// Waits for room for a reply's payload: in the budget, or beyond it once the client has taken everything before. So clients that
-/// do not read cannot stop the others.
-fn make_room<R: Send + 'static>(outbox: &Outbox<R>, budget: ByteBudget, bytes: u64) -> Making {
+/// Waits for capacity for a reply's payload: within the budget, or beyond it once the client has taken all earlier replies. So
+/// clients that do not read cannot block the others.
+fn make_space<R: Send + 'static>(outbox: &Outbox<R>, budget: ByteBudget, bytes: u64) -> Making {
     let drained = outbox.drained();
     Box::pin(async move {
         if let Some(permit) = budget.try_acquire(bytes) {
@@ -352,7 +352,7 @@ fn make_room<R: Send + 'static>(outbox: &Outbox<R>, budget: ByteBudget, bytes: u
 /// The refusal that the owner gave, or one that says that the connection to it broke: what was in flight has an unknown outcome.
 pub(super) fn broken(id: SegmentId, status: &Status) -> Refusal {
     crate::errors::of_peer(status).unwrap_or_else(|| {
-        let message = format!("the way to the owner of segment {} broke", id.segment);
+        let message = format!("the connection to the owner of segment {} broke", id.segment);
         Refusal::new(Reason::SegmentFenced, format!("{message}: {}", status.message()))
     })
 }
@@ -364,7 +364,7 @@ async fn waits(sending: &mut Option<Sending>) -> bool {
     }
 }
 
-async fn room<R>(held: &mut Option<(R, Making)>) -> Option<Permit> {
+async fn reservation<R>(held: &mut Option<(R, Making)>) -> Option<Permit> {
     match held {
         Some((_, making)) => making.as_mut().await,
         None => std::future::pending().await,

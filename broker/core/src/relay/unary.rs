@@ -1,4 +1,4 @@
-//! One call, a batch, a settle, a pull or a peek, relayed to the segment's owner.
+//! Relays a single publish, settle, pull or peek call to the segment's owner.
 
 use std::time::Duration;
 
@@ -32,8 +32,8 @@ const LOOK_AGAIN: Duration = Duration::from_millis(50);
 /// Relays a batch. Its segment is named, so that the owner does not route it again.
 ///
 /// # Errors
-/// What the owner refuses; BUSY within the byte budget; SEGMENT_LOADING when the owner cannot be reached; NOT_OWNER when the
-/// call was relayed already; DEADLINE_EXCEEDED when the outcome is unknown.
+/// The owner's refusal; BUSY if the byte budget is used up; SEGMENT_LOADING if the owner cannot be reached; NOT_OWNER if the call
+/// was already relayed; DEADLINE_EXCEEDED if the outcome is unknown.
 pub(crate) async fn publish(
     shared: &SharedContext,
     connection: &Connection,

@@ -1,5 +1,5 @@
-//! A walk over a segment's messages or objects: an offload, a verification or a compaction. It runs at the owner and reports its
-//! steps, to a client there or to the broker that was asked.
+//! A *walk* is a long operation over a segment's messages or objects: an offload, a verification or a compaction. It runs at the
+//! owner and reports its progress, to a client there or to the relaying broker.
 
 use std::{
     sync::atomic::{AtomicBool, Ordering},
@@ -26,11 +26,11 @@ use crate::{
 /// Steps that wait for a slow client.
 const STEPS_MAX: usize = 64;
 /// Longest time without a step: one ledger must be uploaded, or one object read, within it.
-const STEP_PATIENCE: Duration = Duration::from_secs(30 * 60);
+const STEP_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// The steps that a client reads.
 pub type Steps = BoxStream<'static, Result<TierProgress, Refusal>>;
-/// Where the steps are sent.
+/// The channel for the progress steps.
 pub(crate) type ToClient = mpsc::Sender<Result<TierProgress, Refusal>>;
 
 /// Runs `walk` as a stream of its own. It ends when the walk ends, the client leaves, or the broker stops.
@@ -57,8 +57,8 @@ where
         if let Err(refusal) = ended {
             shared.count_refusal(&refusal);
             // A client that does not read must not keep the broker from stopping.
-            let told = timeout(shared.config.limits.write_stall_max, sender.send(Err(refusal)));
-            let _gone = told.await;
+            let reported = timeout(shared.config.limits.write_stall_max, sender.send(Err(refusal)));
+            let _gone = reported.await;
         }
     });
     let next = |mut steps: mpsc::Receiver<_>| async move { Some((steps.recv().await?, steps)) };
@@ -69,8 +69,8 @@ where
 /// loss of the owner ends the walk. The call may be repeated: what is done stays done.
 ///
 /// # Errors
-/// What the owner refuses; SEGMENT_LOADING when it is not reached within the load deadline; SEGMENT_FENCED or NOT_OWNER when
-/// it is lost on the way; DEADLINE_EXCEEDED without a step for too long.
+/// The owner's refusal; SEGMENT_LOADING if the owner is not reached within the load deadline; SEGMENT_FENCED or NOT_OWNER if it is
+/// lost meanwhile; DEADLINE_EXCEEDED after too long without a step.
 pub(crate) async fn walk(
     context: &Context,
     id: SegmentId,
@@ -117,8 +117,8 @@ async fn await_compaction_rules(context: &Context, segment: &Segment) -> Result<
     let topic = [(segment.id().topic, segment.topic().clone())];
     let set = context.catalog.set_policies_of(&topic).await?.pop().flatten();
     let Some(set) = set.filter(|set| set.compaction.roll_ms.is_some()) else { return Ok(()) };
-    let told = segment.ledger().until_compacts_by(set.compaction);
-    timeout(context.config.limits.load_deadline, told).await.map_err(|_| {
+    let reported = segment.ledger().until_compacts_by(set.compaction);
+    timeout(context.config.limits.load_deadline, reported).await.map_err(|_| {
         let words = "the topic's configuration has not reached its segment yet; try again";
         Refusal::new(Reason::MetadataUnavailable, words)
     })
@@ -139,13 +139,17 @@ async fn walk_begun(
             await_compaction_rules(context, &segment).await?;
             segment.ledger().compact_now()
         }
-        _ => return Err(Refusal::request("this is asked for, and is no walk")),
+        _ => {
+            return Err(Refusal::request(
+                "this verb reports no progress: send it as a single request",
+            ));
+        }
     };
     let mut steps = steps.map_err(|error| storage_errors::of_tier(&error))?;
     loop {
         let step = tokio::select! {
             biased;
-            step = timeout(STEP_PATIENCE, steps.recv()) => step.map_err(|_| no_step(id))?,
+            step = timeout(STEP_TIMEOUT, steps.recv()) => step.map_err(|_| no_step(id))?,
             why = segment.fenced() => return Err(why),
         };
         let Some(step) = step else {
@@ -178,7 +182,7 @@ async fn walk_there(
     let mut steps = context.peers.walk(address, request).await?;
     context.metrics.relayed.inc();
     loop {
-        let step = timeout(STEP_PATIENCE, steps.message()).await.map_err(|_| no_step(id))?;
+        let step = timeout(STEP_TIMEOUT, steps.message()).await.map_err(|_| no_step(id))?;
         match step {
             Ok(Some(step)) => {
                 begun.store(true, Ordering::Relaxed);
@@ -193,7 +197,9 @@ async fn walk_there(
 }
 
 fn no_step(id: SegmentId) -> Refusal {
-    let message =
-        format!("segment {} told no step within {STEP_PATIENCE:?}; it may go on", id.segment);
+    let message = format!(
+        "segment {} reported no progress within {STEP_TIMEOUT:?}; the operation may still be running",
+        id.segment
+    );
     Refusal::new(Reason::DeadlineExceeded, message)
 }

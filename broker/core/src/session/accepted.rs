@@ -14,8 +14,8 @@ use super::Session;
 use crate::{
     auth::{
         Pass,
-        sasl::{Exchange, MECHANISMS, Proof, Step},
-        unproven,
+        sasl::{Exchange, MECHANISMS, SaslCredentials, Step},
+        unauthenticated,
     },
     context::SharedContext,
     errors::Refusal,
@@ -30,7 +30,7 @@ pub enum Credentials<'a> {
     /// The headers of an HTTP or gRPC request: a bearer token or a broker's signature, otherwise the certificate.
     Headers(&'a MetadataMap),
     /// The result of a SASL exchange.
-    Sasl(Proof),
+    Sasl(SaslCredentials),
 }
 
 /// A connection that the listener has accepted and counted, before authentication. Cheap to clone.
@@ -90,7 +90,7 @@ impl Accepted {
         let (shared, count) =
             (&self.shared, |refusal: &Refusal| self.shared.count_refusal(refusal));
         let pass = self.identify(credentials).await.inspect_err(count)?;
-        let granted = shared.gate.scopes(&pass.caller, Action::Lookup);
+        let granted = shared.authorizer.scopes(&pass.caller, Action::Lookup);
         let belongs = granted
             .iter()
             .any(|scope| scope.tenant().is_none_or(|tenant| tenant == namespace.tenant()));
@@ -109,20 +109,23 @@ impl Accepted {
     }
 
     async fn identify(&self, credentials: Credentials<'_>) -> Result<Pass, Refusal> {
-        let (gate, peer) = (&self.shared.gate, self.connection.handshake().peer());
+        let (authorizer, peer) = (&self.shared.authorizer, self.connection.handshake().peer());
         match credentials {
-            Credentials::Headers(headers) => gate.identify(headers, peer, self.peer()).await,
+            Credentials::Headers(headers) => authorizer.identify(headers, peer, self.peer()).await,
             // Boxed, so that the future of each HTTP request does not reserve space for them.
-            Credentials::Certificate => Box::pin(gate.identify_by(None, peer, self.peer())).await,
-            Credentials::Sasl(proof) => {
-                Box::pin(gate.identify_by(Some(proof), peer, self.peer())).await
+            Credentials::Certificate => {
+                Box::pin(authorizer.identify_by(None, peer, self.peer())).await
+            }
+            Credentials::Sasl(sasl_credentials) => {
+                Box::pin(authorizer.identify_by(Some(sasl_credentials), peer, self.peer())).await
             }
         }
     }
 
     /// Counts and audits a failed authentication.
     fn failed(&self, why: String) -> Refusal {
-        let refusal = self.shared.gate.failed_proof(self.peer(), unproven(why), true);
+        let refusal =
+            self.shared.authorizer.authentication_failed(self.peer(), unauthenticated(why), true);
         self.shared.count_refusal(&refusal);
         refusal
     }
@@ -157,12 +160,12 @@ impl Sasl {
     /// # Errors
     /// UNAUTHENTICATED; INVALID_NAME for the namespace that the client named.
     pub fn step(&mut self, message: &[u8]) -> Result<SaslStep, Refusal> {
-        let gate = &self.accepted.shared.gate;
-        let step = self.exchange.step(message, |user| gate.scram_keys_of(user));
+        let authorizer = &self.accepted.shared.authorizer;
+        let step = self.exchange.step(message, |user| authorizer.scram_keys_of(user));
         Ok(match step.map_err(|why| self.accepted.failed(why.to_string()))? {
             Step::Challenge(challenge) => SaslStep::Challenge(challenge),
-            Step::Done { proof, namespace, answer } => SaslStep::Done {
-                credentials: Credentials::Sasl(proof),
+            Step::Done { sasl_credentials, namespace, answer } => SaslStep::Done {
+                credentials: Credentials::Sasl(sasl_credentials),
                 namespace: namespace.as_deref().map(NamespaceName::parse).transpose()?,
                 answer,
             },

@@ -64,10 +64,10 @@ impl Session {
             );
             let from = Grant::of_text(&page.token);
             if from.is_none() && !page.token.is_empty() {
-                return Err(Refusal::request("the page token was never given"));
+                return Err(Refusal::request("invalid page token: use one from the previous page"));
             }
             rights::current(&s).await?;
-            let rights = s.gate.rights();
+            let rights = s.authorizer.rights();
             let is_wanted = |grant: &&Grant| {
                 of.as_ref().is_none_or(|of| grant.principal == *of) && within.contains(&grant.scope)
             };
@@ -135,23 +135,24 @@ impl Session {
             let (name, now) = (Principal::parse(&r.name)?, s.catalog.now_ms());
             if (r.void_tokens || r.disabled == Some(true)) && s.config.auth.admins.contains(&name) {
                 return Err(Refusal::request(format!(
-                    "nothing that is stored locks {name} out: take it out of auth.admins"
+                    "cannot lock out {name}: remove it from auth.admins first"
                 )));
             }
             if r.void_tokens && name.is_group() {
                 return Err(Refusal::request(
-                    "a group has no tokens: disable it, or void those of its members",
+                    "a group has no tokens: disable the group, or void its members' tokens",
                 ));
             }
             if r.void_tokens || r.disabled == Some(true) {
                 rights::check_issuer(&s, &name)?;
             }
-            // JWTs and certificates tell whole seconds. The call ends when the next has begun, so that what is issued after it counts.
+            // JWTs and certificates have whole seconds. The call returns once the next second has begun, so that credentials issued
+            // afterwards are valid.
             let next_second = (now + 1).next_multiple_of(1_000);
             let edit = |value: &mut PrincipalValue| {
                 value.disabled = r.disabled.unwrap_or(value.disabled);
                 if r.void_tokens {
-                    // Also what a broker made whose clock is ahead.
+                    // Also covers tokens created by a broker whose clock is ahead.
                     value.tokens_after_ms = value
                         .tokens
                         .iter()
@@ -173,7 +174,10 @@ impl Session {
             if r.void_tokens {
                 sleep(Duration::from_millis(next_second - now)).await;
             }
-            Ok(principal(&name, s.gate.rights().principals.get(&name).cloned().unwrap_or_default()))
+            Ok(principal(
+                &name,
+                s.authorizer.rights().principals.get(&name).cloned().unwrap_or_default(),
+            ))
         })
     }
 
@@ -194,7 +198,7 @@ impl Session {
         self.call(request, |s, r| async move {
             let (only, page) = (named(&r.name)?, page(&s, r.page_size, r.page_token));
             rights::current(&s).await?;
-            let rights = s.gate.rights();
+            let rights = s.authorizer.rights();
             let mut found = rights.principals.iter().filter(|(name, _)| {
                 *name.as_str() >= *page.token
                     && only.as_ref().is_none_or(|only| only == *name)
@@ -214,13 +218,13 @@ impl Session {
 
     pub fn who_am_i(&self, request: pb::WhoAmIRequest) -> Call<'_, pb::WhoAmIResponse> {
         self.call_with(request, |s, connection, _| async move {
-            let (caller, rights) = (&connection.pass().caller, s.gate.rights());
+            let (caller, rights) = (&connection.pass().caller, s.authorizer.rights());
             let grants = caller.names().flat_map(|name| rights.grants_of(name));
             Ok(pb::WhoAmIResponse {
                 principal: caller.principal.to_string(),
                 groups: caller.groups.iter().map(ToString::to_string).collect(),
                 expires_at_ms: caller.expires_at_ms.unwrap_or(0),
-                mode: s.gate.mode().to_string(),
+                mode: s.authorizer.mode().to_string(),
                 grants: grants.take(s.config.limits.page_items_max).map(Into::into).collect(),
                 problem: connection.pass().problem.clone().unwrap_or_default(),
             })
@@ -236,7 +240,7 @@ impl Session {
                 "" => connection.pass().caller.clone(),
                 name => Caller { groups, ..Caller::named(Principal::parse_any(name)?) },
             };
-            let (allowed, why, grant) = match s.gate.decide(&caller, action, &scope) {
+            let (allowed, why, grant) = match s.authorizer.decide(&caller, action, &scope) {
                 Ok(Allowed::Grant(grant)) => (
                     true,
                     format!("by the grant {grant}, which covers {}", scope.in_words()),

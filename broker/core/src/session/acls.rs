@@ -22,14 +22,17 @@ impl Session {
         let (shared, pass) = (&self.shared, self.connection.pass());
         let _turn = self.connection.tenant().take(Pool::Calls, 1).await;
         rights::current(shared).await?;
-        let inert = match shared.gate.may(pass, Action::Grant, &Scope::Namespace(namespace.clone()))
-        {
+        let inert = match shared.authorizer.may(
+            pass,
+            Action::Grant,
+            &Scope::Namespace(namespace.clone()),
+        ) {
             true => shared.catalog.kafka_acls(namespace).await?,
             false => Vec::new(),
         };
-        let own = shared.gate.scopes(&pass.caller, Action::Grant);
+        let own = shared.authorizer.scopes(&pass.caller, Action::Grant);
         let is_own = |grant: &&Grant| own.iter().any(|own| own.contains(&grant.scope));
-        let grants = shared.gate.rights().grants.iter().filter(is_own).cloned().collect();
+        let grants = shared.authorizer.rights().grants.iter().filter(is_own).cloned().collect();
         Ok((grants, inert))
     }
 
@@ -46,8 +49,7 @@ impl Session {
         let shared = &self.shared;
         let request = SetKafkaAcl { namespace: namespace.to_string(), acl: acl.clone(), is_wanted };
         let change = async {
-            let words =
-                "ACLs of groups and transactional ids can be stored once every member is upgraded";
+            let words = "ACLs for groups and transactional ids cannot be stored until every node is upgraded";
             let store = shared.catalog.store();
             shared.feature_level.check(KAFKA_APPLICATIONS_SINCE, words, store).await?;
             shared.catalog.set_kafka_acl(namespace, acl, is_wanted).await

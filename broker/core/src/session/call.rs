@@ -66,7 +66,7 @@ impl Session {
     ) -> Result<Admitted<'_>, Refusal> {
         self.shared.admit(connection, request)?;
         Ok(Admitted {
-            change: self.shared.gate.change(connection.pass(), request),
+            change: self.shared.authorizer.change(connection.pass(), request),
             tenant: connection.tenant(),
             pool: if R::IS_CHANGE { Pool::Changes } else { Pool::Calls },
         })
@@ -96,5 +96,5 @@ impl Session {
 
 /// A step that the deadline cuts off can be repeated: the next call finishes what is half done (C6).
 fn too_late() -> Refusal {
-    Refusal::new(Reason::DeadlineExceeded, "not done in time; the call may be repeated")
+    Refusal::new(Reason::DeadlineExceeded, "the call timed out; it is safe to retry")
 }

@@ -141,7 +141,9 @@ impl CoreHandle {
 
     /// All topics of a namespace, from the metadata cache.
     pub fn namespace_topics(&self, namespace: &NamespaceName) -> impl Iterator<Item = Topic> {
-        let page = |after: Option<&TopicName>| self.shared.hub.topics_of(namespace, after, PAGE);
+        let page = |after: Option<&TopicName>| {
+            self.shared.metadata_cache.topics_of(namespace, after, PAGE)
+        };
         std::iter::successors(Some(page(None)), move |before| {
             before.get(PAGE - 1).map(|last| page(Some(&last.name)))
         })
@@ -151,7 +153,7 @@ impl CoreHandle {
     /// Changes whenever [`Self::namespace_topics`] does.
     #[must_use]
     pub fn namespace_version(&self, namespace: &NamespaceName) -> u64 {
-        self.shared.hub.namespace_version(namespace)
+        self.shared.metadata_cache.namespace_version(namespace)
     }
 
     #[must_use]
@@ -251,7 +253,7 @@ impl StateStore<'_> {
                 }
                 Committed::Undecided => break None,
                 Committed::Doubtful(error) | Committed::Refused(error) => {
-                    tracing::debug!(%namespace, id, %error, "a coordinator's state is stored later");
+                    tracing::debug!(%namespace, id, %error, "failed to store a coordinator's state; will retry");
                     sleep(RETRY_AFTER).await;
                 }
             }

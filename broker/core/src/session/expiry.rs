@@ -32,10 +32,10 @@ impl CoreHandle {
             Some(at) => now_ms.abs_diff(at) >= self.activity_interval_ms(),
             None => !subscription.used_by_group,
         };
-        if is_due && shared.standing.confirmed() {
+        if is_due && shared.lease_status.confirmed() {
             let noted = Box::pin(shared.catalog.note_group(subscription, Some(now_ms)));
             if let Ok(Err(refusal)) = timeout(NOTE_TIMEOUT, noted).await {
-                tracing::debug!(subscription = %subscription.name, %refusal, "the activity of its external consumer is stored later");
+                tracing::debug!(subscription = %subscription.name, %refusal, "failed to store the external consumer's activity; will retry");
             }
         }
     }
@@ -49,8 +49,8 @@ impl CoreHandle {
         loop {
             sleep(pause).await;
             let (before, mut last) = (std::mem::take(&mut suspects), None);
-            while shared.standing.confirmed() {
-                let topics = shared.hub.listed_after(last.as_deref(), ROWS_AT_ONCE);
+            while shared.lease_status.confirmed() {
+                let topics = shared.metadata_cache.listed_after(last.as_deref(), ROWS_AT_ONCE);
                 let Some(end) = topics.last() else { break };
                 last = Some(end.name.clone());
                 for found in topics.into_iter().flat_map(|topic| topic.subscriptions) {
@@ -64,7 +64,7 @@ impl CoreHandle {
                         suspects.insert(found.id, found.group_seen_at_ms);
                     } else if let Err(refusal) = Box::pin(delete(shared, &found, &on_expired)).await
                     {
-                        tracing::warn!(topic = %found.topic, subscription = %found.name, %refusal, "an idle group's subscription stays for now");
+                        tracing::warn!(topic = %found.topic, subscription = %found.name, %refusal, "failed to delete an idle group's subscription; will retry");
                     }
                 }
                 tokio::task::yield_now().await;

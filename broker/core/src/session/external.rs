@@ -64,7 +64,7 @@ impl Session {
     /// # Errors
     /// PERMISSION_DENIED, which is counted and audited.
     pub fn authorize(&self, action: Action, scope: Scope) -> Result<(), Refusal> {
-        self.shared.gate.check(self.connection.pass(), &Need(action, scope))
+        self.shared.authorizer.check(self.connection.pass(), &Need(action, scope))
     }
 
     /// [`Self::authorize`] for a subscription.
@@ -93,14 +93,17 @@ impl Session {
         topic: &Topic,
         name: &SubscriptionName,
     ) -> Option<Subscription> {
-        let found = self.shared.hub.subscription(topic.id, name)?;
+        let found = self.shared.metadata_cache.subscription(topic.id, name)?;
         let scope = Scope::Subscription(topic.name.clone(), name.clone());
-        self.shared.gate.may(self.connection.pass(), Action::Describe, &scope).then_some(found)
+        self.shared
+            .authorizer
+            .may(self.connection.pass(), Action::Describe, &scope)
+            .then_some(found)
     }
 
     /// As [`Self::cached_subscription`], for all subscriptions of a topic.
     pub fn cached_subscriptions(&self, topic: &Topic) -> impl Iterator<Item = Subscription> {
-        let names = self.shared.hub.subscription_names(topic.id);
+        let names = self.shared.metadata_cache.subscription_names(topic.id);
         names.into_iter().filter_map(|name| self.cached_subscription(topic, &name))
     }
 
@@ -120,7 +123,7 @@ impl Session {
 
     /// Waits briefly for the metadata cache to show a change of subscriptions, so that the caller's next request sees it.
     pub async fn until_subscriptions(&self, are_cached: impl Fn() -> bool) {
-        let mut version = self.shared.hub.subscriptions_version();
+        let mut version = self.shared.metadata_cache.subscriptions_version();
         let _or_later = timeout(CACHE_TIMEOUT, version.wait_for(|_| are_cached())).await.map(drop);
     }
 
@@ -185,7 +188,7 @@ impl Session {
             made.filter(is_made).ok_or_else(has_changed)
         };
         let made = self.administer(&request, create).await?;
-        let cached = || shared.hub.subscription(topic.id, name);
+        let cached = || shared.metadata_cache.subscription(topic.id, name);
         self.until_subscriptions(|| cached().is_some_and(|found| found.state == State::Ready))
             .await;
         Ok(made)
@@ -210,7 +213,8 @@ impl Session {
             lifecycle::delete_subscription(shared, topic, name).await
         };
         self.administer(&request, delete).await?;
-        self.until_subscriptions(|| shared.hub.subscription(topic.id, name).is_none()).await;
+        self.until_subscriptions(|| shared.metadata_cache.subscription(topic.id, name).is_none())
+            .await;
         Ok(())
     }
 
@@ -239,7 +243,7 @@ impl Session {
         let request =
             WithDetail(SetPoliciesRequest { scope, ..Default::default() }, (group, detail));
         let change = async {
-            let words = "groups can be configured once every member is upgraded";
+            let words = "groups cannot be configured until every node is upgraded";
             let store = shared.catalog.store();
             shared.feature_level.check(KAFKA_APPLICATIONS_SINCE, words, store).await?;
             shared.catalog.change_group_configs(namespace, group, edit).await
@@ -256,8 +260,8 @@ impl CoreHandle {
         topic: &TopicName,
         name: &SubscriptionName,
     ) -> Option<(Topic, Subscription)> {
-        let topic = self.shared.hub.topic_named(topic)?;
-        let found = self.shared.hub.subscription(topic.id, name)?;
+        let topic = self.shared.metadata_cache.topic_named(topic)?;
+        let found = self.shared.metadata_cache.subscription(topic.id, name)?;
         (found.state == State::Ready).then_some((topic, found))
     }
 

@@ -133,13 +133,13 @@ impl Session {
     /// Whether the caller may do this. Nothing is counted or audited.
     #[must_use]
     pub fn may(&self, action: Action, scope: &Scope) -> bool {
-        self.shared.gate.may(self.connection.pass(), action, scope)
+        self.shared.authorizer.may(self.connection.pass(), action, scope)
     }
 
     /// The scopes within which the caller may do this.
     #[must_use]
     pub fn scopes(&self, action: Action) -> Vec<Scope> {
-        self.shared.gate.scopes(&self.connection.pass().caller, action)
+        self.shared.authorizer.scopes(&self.connection.pass().caller, action)
     }
 
     /// Whether the caller may do this in any scope.
@@ -165,7 +165,7 @@ impl Session {
 
     pub(super) fn check_lookup(&self, name: &TopicName) -> Result<(), Refusal> {
         let request = LocateTopicRequest { name: name.to_string() };
-        self.shared.gate.check(self.connection.pass(), &request)
+        self.shared.authorizer.check(self.connection.pass(), &request)
     }
 
     /// Reads the store only if the cache lacks the topic or that segment. The caller has authorized the request.
@@ -174,7 +174,7 @@ impl Session {
         name: &TopicName,
         highest: u32,
     ) -> Result<Topic, Refusal> {
-        let cached = self.shared.hub.topic_named(name);
+        let cached = self.shared.metadata_cache.topic_named(name);
         match cached.filter(|topic| (highest as usize) < topic.segments.len()) {
             Some(topic) => Ok(topic),
             None => {
@@ -188,7 +188,7 @@ impl Session {
     /// # Errors
     /// METADATA_UNAVAILABLE.
     pub async fn lookup_by_id(&self, id: TopicId) -> Result<Option<Topic>, Refusal> {
-        let found = match self.shared.hub.topic(id) {
+        let found = match self.shared.metadata_cache.topic(id) {
             None => {
                 let _turn = self.connection.tenant().take(Pool::Lookups, 1).await;
                 self.shared.catalog.topic_by_id(id).await?
@@ -200,7 +200,9 @@ impl Session {
 
     /// The cached topics of a namespace that the caller may look up.
     pub fn visible_topics(&self, namespace: &NamespaceName) -> impl Iterator<Item = Topic> {
-        let page = |after: Option<&TopicName>| self.shared.hub.topics_of(namespace, after, PAGE);
+        let page = |after: Option<&TopicName>| {
+            self.shared.metadata_cache.topics_of(namespace, after, PAGE)
+        };
         let pages = std::iter::successors(Some(page(None)), move |before| {
             before.get(PAGE - 1).map(|last| page(Some(&last.name)))
         });

@@ -103,11 +103,12 @@ impl CoreHandle {
 
     /// Checks that a request to the health listener may read the metrics.
     pub fn authorize_metrics(&self, visitor: Visitor, headers: HeaderMap) -> Call<'static, ()> {
-        let gate = Arc::clone(&self.shared.gate);
+        let authorizer = Arc::clone(&self.shared.authorizer);
         Box::pin(async move {
             let headers = MetadataMap::from_headers(headers);
-            let pass = gate.identify(&headers, visitor.handshake.peer(), visitor.address).await?;
-            gate.check(&pass, &ReadMetrics)
+            let pass =
+                authorizer.identify(&headers, visitor.handshake.peer(), visitor.address).await?;
+            authorizer.check(&pass, &ReadMetrics)
         })
     }
 
@@ -162,12 +163,12 @@ impl Session {
     /// # Errors
     /// UNAUTHENTICATED.
     pub fn check_credentials(&self) -> Result<(), Refusal> {
-        self.counted(self.shared.gate.still_stands(self.connection.pass()))
+        self.counted(self.shared.authorizer.still_valid(self.connection.pass()))
     }
 
     /// The time until the credentials expire, if they do and that ends the session.
     #[must_use]
     pub fn credentials_expire_in(&self) -> Option<Duration> {
-        self.shared.gate.time_left(self.connection.pass())
+        self.shared.authorizer.time_left(self.connection.pass())
     }
 }

@@ -160,7 +160,7 @@ impl Session {
         highest: u32,
     ) -> Result<Publisher<'_>, Refusal> {
         let request = PublishRequest { topic: name.to_string(), ..PublishRequest::default() };
-        self.counted(self.shared.gate.check(self.connection.pass(), &request))?;
+        self.counted(self.shared.authorizer.check(self.connection.pass(), &request))?;
         Ok(Publisher { session: self, topic: self.counted(self.find_topic(name, highest).await)? })
     }
 }

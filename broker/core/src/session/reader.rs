@@ -106,7 +106,7 @@ impl Session {
 
     fn check_read(&self, name: &TopicName) -> Result<(), Refusal> {
         let request = PeekRequest { topic: name.to_string(), ..PeekRequest::default() };
-        self.shared.gate.check(self.connection.pass(), &request)
+        self.shared.authorizer.check(self.connection.pass(), &request)
     }
 
     /// A segment's first and next offset. The right to look the topic up is enough: a producer learns both from its receipts.
@@ -334,7 +334,7 @@ impl Reader<'_> {
         let (base, end) = (stored.base_offset, stored.end());
         let (topic, segment) = (self.segment.topic(), self.segment.id().segment);
         let batch = format.encode(stored).map_err(|why| {
-            tracing::warn!(%topic, segment, %base, next = %end, %why, "a client cannot read a batch: seek behind it");
+            tracing::warn!(%topic, segment, %base, next = %end, %why, "a client cannot read a batch: seek past it");
             let message = format!("the batch from {base} to {end} cannot be read: {why}");
             Refusal::new(Reason::ReadDamaged, message)
         })?;

@@ -164,7 +164,10 @@ impl BatchRelay {
         };
         let send = shared.ownership.while_there((owner.segment, &owner.address), send);
         let Ok(Ok(Some(stream))) = timeout(shared.config.limits.unary_deadline, send).await else {
-            return Err(Refusal::new(Reason::NotOwner, "the segment's owner takes no batch now"));
+            return Err(Refusal::new(
+                Reason::NotOwner,
+                "the segment's owner is not accepting batches; retry",
+            ));
         };
         let receipts = Arc::clone(&stream.receipts);
         self.0.insert(owner.address.clone(), stream);

@@ -38,9 +38,9 @@ impl Session {
     pub fn cached_topic(&self, name: &TopicName) -> Option<Topic> {
         let (pass, scope) = (self.connection.pass(), Scope::Topic(name.clone()));
         self.shared
-            .hub
+            .metadata_cache
             .topic_named(name)
-            .filter(|_| self.shared.gate.may(pass, Action::Lookup, &scope))
+            .filter(|_| self.shared.authorizer.may(pass, Action::Lookup, &scope))
     }
 
     /// A topic from the metadata store.
@@ -55,12 +55,13 @@ impl Session {
     /// Waits briefly until the metadata cache has a topic as it is now, or has lost it if it is `deleting`. The caller's next request
     /// then sees its own change.
     pub async fn until_cached(&self, topic: &Topic) {
-        let hub = &self.shared.hub;
+        let metadata_cache = &self.shared.metadata_cache;
         let is_cached = |_: &u64| match topic.deleting {
-            true => hub.revision(topic.id).is_none(),
-            false => hub.has_seen(topic.revision),
+            true => metadata_cache.revision(topic.id).is_none(),
+            false => metadata_cache.has_seen(topic.revision),
         };
-        let _or_later = timeout(CACHE_TIMEOUT, hub.version().wait_for(is_cached)).await.map(drop);
+        let _or_later =
+            timeout(CACHE_TIMEOUT, metadata_cache.version().wait_for(is_cached)).await.map(drop);
     }
 
     /// Whether the broker and the namespace allow the creation of this topic on its first use.

@@ -1,4 +1,4 @@
-//! Calls around a subscription: settle, seek, explain, peek. The segment's owner carries them out.
+//! The unary calls on a subscription: settle, seek, explain and peek. The segment's owner carries them out.
 
 use std::{sync::Arc, time::Duration};
 
@@ -71,7 +71,7 @@ pub(super) async fn ask<T>(
     };
     match timeout(deadline, asked).await {
         Ok(result) => result,
-        Err(_) => Err(Refusal::new(Reason::DeadlineExceeded, "the call was not done in time")),
+        Err(_) => Err(Refusal::new(Reason::DeadlineExceeded, "the call timed out")),
     }
 }
 
@@ -117,7 +117,7 @@ pub(crate) async fn seek(
 ) -> Result<SeekResponse, Refusal> {
     shared.admit(connection, &request)?;
     shared
-        .gate
+        .authorizer
         .change(connection.pass(), &request)
         .ended(admitted_seek(shared, connection, request).await)
         .await
@@ -128,9 +128,9 @@ async fn admitted_seek(
     connection: &Connection,
     request: SeekRequest,
 ) -> Result<SeekResponse, Refusal> {
-    let to = request.to.ok_or_else(|| Refusal::request("the place to seek to is missing"))?;
+    let to = request.to.ok_or_else(|| Refusal::request("the position to seek to is missing"))?;
     if to.from.is_none() {
-        return Err(Refusal::request("the place to seek to is missing"));
+        return Err(Refusal::request("the position to seek to is missing"));
     }
     let (topic, subscription) =
         subscription_for(shared, connection, &request.topic, &request.subscription).await?;
@@ -171,7 +171,7 @@ async fn admitted_seek(
 /// As [`seek`], on a segment that is here.
 ///
 /// # Errors
-/// What kept it.
+/// The reason why the seek failed.
 pub(crate) async fn seek_here(
     shared: &SharedContext,
     segment: &Arc<Segment>,
@@ -208,11 +208,11 @@ pub(crate) async fn explain(
         Some(segment) => vec![topic.segment(segment)?],
         None => topic.segment_ids().collect(),
     };
-    let patience = shared.config.limits.busy_after;
+    let time_limit = shared.config.limits.busy_after;
     let asked = ids.into_iter().map(|id| {
         let verb = Verb::Explain(ExplainSegment { name: subscription.name.to_string() });
         async move {
-            match timeout(patience, relay::ask(shared, id, verb)).await {
+            match timeout(time_limit, relay::ask(shared, id, verb)).await {
                 Ok(Ok(reply)) => reply.explained.unwrap_or_else(|| explain_moving(id)),
                 _ => explain_moving(id),
             }
@@ -233,7 +233,7 @@ pub(crate) fn explain_moving(id: SegmentId) -> SegmentExplained {
 /// As [`explain`], on a segment that is here.
 ///
 /// # Errors
-/// What kept it.
+/// The reason why the subscription cannot be inspected.
 pub(crate) async fn explain_here(
     shared: &SharedContext,
     segment: &Arc<Segment>,
@@ -268,7 +268,7 @@ pub(crate) async fn peek_admitted(
             let peeked = reader::peek(shared, &segment, request);
             match timeout(shared.config.limits.unary_deadline, peeked).await {
                 Ok(peeked) => peeked,
-                Err(_) => Err(Refusal::new(Reason::DeadlineExceeded, "nothing was read in time")),
+                Err(_) => Err(Refusal::new(Reason::DeadlineExceeded, "the read timed out")),
             }
         }
         Found::Elsewhere(owner) if connection.is_relayed() => Err(elsewhere(&topic, id, owner)),

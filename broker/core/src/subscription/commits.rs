@@ -21,14 +21,15 @@ use crate::{
 /// The fact by which the refusal of an outdated commit names the cursor's fence.
 pub(crate) const FENCE: &str = "fence";
 
-/// By the mirror where that has it: groups commit all the time.
+/// Uses the metadata cache if possible, because groups commit constantly.
 pub(super) async fn find(
     shared: &SharedContext,
     segment: &Arc<Segment>,
     (name, id): (&str, u64),
 ) -> Result<Subscription, Refusal> {
     let is_it = |found: &Subscription| found.id == SubscriptionId(id);
-    let seen = shared.hub.subscription(segment.id().topic, &SubscriptionName::parse(name)?);
+    let seen =
+        shared.metadata_cache.subscription(segment.id().topic, &SubscriptionName::parse(name)?);
     match seen.filter(|seen| is_it(seen) && seen.state == State::Ready) {
         Some(seen) => Ok(seen),
         None => Some(calls::here(shared, segment, name).await?).filter(is_it).ok_or_else(deleted),
@@ -38,7 +39,7 @@ pub(super) async fn find(
 /// Answers once the commit is durable.
 ///
 /// # Errors
-/// CONSUMER_EXISTS beside native consumers; what kept it.
+/// CONSUMER_EXISTS if native consumers are attached; any other reason why the commit failed.
 pub(crate) async fn commit_here(
     shared: &SharedContext,
     segment: &Arc<Segment>,
@@ -52,7 +53,7 @@ pub(crate) async fn commit_here(
 /// The group's offset, if it has one; and where the cursor stands.
 ///
 /// # Errors
-/// What kept it.
+/// The reason why the offset cannot be read.
 pub(crate) async fn read_commit_here(
     shared: &SharedContext,
     segment: &Arc<Segment>,

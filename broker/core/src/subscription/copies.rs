@@ -1,4 +1,4 @@
-//! The copy of a dead letter: the message with headers that say where it is from. The headers never make a copy impossible, and a
+//! Builds the copy of a dead letter: the message plus headers that describe its origin. The headers never prevent a copy, and a
 //! message that cannot be decoded is copied as it is stored.
 
 use geminga_proto::{
@@ -16,7 +16,7 @@ use geminga_dispatcher::DeadLetter;
 /// Longest reason for a missing message in its copy, bytes.
 const WHY_BYTES_MAX: usize = 300;
 
-/// How much of a dead letter goes into its copy: less when the whole is refused as too large.
+/// The parts of a dead letter that go into its copy. Fewer are tried if the whole is refused as too large.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Extent {
     /// The message, with all headers.
@@ -30,7 +30,7 @@ pub(super) enum Extent {
 }
 
 impl Extent {
-    /// What is tried after a copy that was too large; none if nothing is left to leave out.
+    /// The next smaller extent to try after a copy was too large; none if nothing more can be left out.
     pub(super) fn less(&self) -> Option<Self> {
         match self {
             Self::Whole => Some(Self::Placed),
@@ -47,7 +47,7 @@ impl Extent {
     }
 }
 
-/// Where dead letters are from.
+/// The origin of dead letters.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Origin<'a> {
     pub(super) topic: &'a TopicName,
@@ -59,7 +59,7 @@ pub(super) struct Origin<'a> {
 #[derive(Debug)]
 pub(super) struct Source {
     stored: StoredBatch,
-    /// The encoded records, as far as they can be told apart.
+    /// The encoded records, as far as they can be separated.
     records: Vec<bytes::Bytes>,
 }
 

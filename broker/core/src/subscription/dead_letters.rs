@@ -1,5 +1,5 @@
-//! The copies of dead letters: published in batches through their topic's owner by a named producer. The number of a dead letter is
-//! its sequence, so a copy that is published again after a crash is stored once (L1).
+//! Publishes the copies of dead letters in batches, through their topic's owner, as a named producer. A dead letter's number is its
+//! sequence, so a copy that is published again after a crash is stored once (L1).
 
 use std::{sync::Arc, time::Duration};
 
@@ -41,12 +41,12 @@ const BATCH_BYTES_MAX: u64 = 1 << 20;
 /// Pauses between tries of one batch.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-/// Pause between two looks for dead letters that no dispatcher publishes.
+/// Pause between two checks for dead letters that no dispatcher is publishing.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
-/// Shortest such pause, so that many loads make one look.
+/// The shortest such pause, so that many loads share one check.
 const LOOK_PAUSE: Duration = Duration::from_millis(200);
 
-/// Where a subscription's dead letters go.
+/// The destination of a subscription's dead letters.
 #[derive(Clone, Debug)]
 pub(super) struct DeadLetters {
     /// Full name of the dead-letter topic; changes with the settings.
@@ -97,9 +97,9 @@ impl DeadLetters {
         *self.topic.lock() = named.unwrap_or_else(|| self.default_topic.clone());
     }
 
-    /// Stores the copies of the first of these letters, whose numbers follow each other; resolves with the last number stored. A
-    /// failure that concerns all dead letters is waited out for ever. One that concerns only one message holds up the others no
-    /// longer than `letter_patience`; then the copy is stored without the message, and says why.
+    /// Stores the copies of the first of these dead letters, whose numbers are consecutive, and resolves with the last number
+    /// stored. A failure that affects all dead letters is retried for ever. One that affects a single message blocks the others for
+    /// at most `letter_timeout`; then the copy is stored without the message, and says why.
     pub(super) fn publish(
         &self,
         shared: &SharedContext,
@@ -110,8 +110,8 @@ impl DeadLetters {
         Box::pin(async move {
             let (letter, mut letters) = (&letters[0], &letters[..]);
             let (mut pause, mut prev, mut extent) = (PAUSE_MIN, letter.number - 1, Extent::Whole);
-            let patience = shared.config.limits.letter_patience;
-            let mut over = Instant::now() + patience;
+            let timeout = shared.config.limits.letter_timeout;
+            let mut over = Instant::now() + timeout;
             loop {
                 let tried = this.try_publish(&shared, &segment, letters, (prev, &extent)).await;
                 let refusal = match tried {
@@ -131,7 +131,7 @@ impl DeadLetters {
                     continue;
                 }
                 if Instant::now() >= over && is_its_own(refusal.reason) {
-                    over = Instant::now() + patience;
+                    over = Instant::now() + timeout;
                     extent = Extent::absent(&refusal);
                     continue;
                 }
@@ -148,7 +148,7 @@ impl DeadLetters {
                 let id = segment.id();
                 tracing::warn!(
                     topic = %id.topic, segment = id.segment, subscription = %this.subscription,
-                    offset = letter.offset, %refusal, "dead letter is not stored yet"
+                    offset = letter.offset, %refusal, "failed to store a dead letter; will retry"
                 );
                 shared.metrics.refuse(refusal.reason);
                 sleep(pause).await;
@@ -157,7 +157,8 @@ impl DeadLetters {
         })
     }
 
-    /// Who named this topic, and must still be allowed to publish there (S1). None for the subscription's own one.
+    /// The caller that configured this topic, and that must still be allowed to publish there (S1). None for the subscription's
+    /// default topic.
     async fn namer(
         &self,
         shared: &SharedContext,
@@ -165,7 +166,7 @@ impl DeadLetters {
         topic: &TopicName,
     ) -> Result<Option<Pass>, Refusal> {
         let topic = topic.to_string();
-        if topic == self.default_topic || shared.gate.mode() == Mode::Open {
+        if topic == self.default_topic || shared.authorizer.mode() == Mode::Open {
             return Ok(None);
         }
         let stands = shared.catalog.subscription_of(segment.id().topic, &self.subscription).await?;
@@ -248,7 +249,7 @@ impl DeadLetters {
         };
         let namer = self.namer(shared, segment, &name).await?;
         if let Some(namer) = &namer {
-            shared.gate.check(
+            shared.authorizer.check(
                 namer,
                 &PublishRequest { topic: name.to_string(), ..PublishRequest::default() },
             )?;
@@ -316,8 +317,8 @@ pub(crate) fn decided(segment: &Segment, id: SubscriptionId) -> u64 {
     segment.ledger().dead_letters(id).map_or(0, |letters| letters.decided)
 }
 
-/// Copies of dead letters must be stored also when the subscription has no consumers: looks through the loaded segments after
-/// each load and from time to time, and starts their dispatchers.
+/// Dead letters must be copied even if the subscription has no consumers. This scans the loaded segments after each load and
+/// periodically, and starts their dispatchers.
 pub(crate) async fn resume(shared: SharedContext) {
     let mut loads = shared.ownership.loads();
     loop {
@@ -328,7 +329,7 @@ pub(crate) async fn resume(shared: SharedContext) {
                     && let Err(refusal) = start(&shared, &segment, &name).await
                 {
                     let topic = segment.id().topic;
-                    tracing::warn!(%topic, subscription = %name, %refusal, "dead letters wait");
+                    tracing::warn!(%topic, subscription = %name, %refusal, "failed to resume publishing dead letters; will retry");
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! Lists and cancels messages that wait for a time: those that the dispatcher knows, and those further on in the log.
+//! Lists and cancels delayed messages: those that the dispatcher knows, and those further on in the log.
 
 use std::sync::Arc;
 
@@ -51,7 +51,7 @@ pub(crate) async fn list_delayed(
 /// offset.
 ///
 /// # Errors
-/// INVALID_REQUEST for a foreign page token; what kept a read.
+/// INVALID_REQUEST for an invalid page token; a read error.
 pub(crate) async fn list_delayed_here(
     shared: &SharedContext,
     segment: &Arc<Segment>,
@@ -100,7 +100,7 @@ pub(crate) async fn list_delayed_here(
     Ok(response)
 }
 
-/// Where a page of delayed messages ended.
+/// The position at which a page of delayed messages ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Token {
     /// Behind this (due, offset) among the messages that the dispatcher knows.
@@ -114,7 +114,7 @@ impl Token {
         if text.is_empty() {
             return Ok(Self::Known(0, 0));
         }
-        let bad = || Refusal::request("the page token was never given");
+        let bad = || Refusal::request("invalid page token: use one from the previous page");
         let mut parts = text.split('.');
         let mut number = || parts.next().and_then(|part| part.parse().ok()).ok_or_else(bad);
         Ok(match number()? {
@@ -205,7 +205,7 @@ pub(crate) async fn cancel_delayed(
 /// time. A call that fails on the way may be repeated: what is settled stays settled.
 ///
 /// # Errors
-/// INVALID_REQUEST; what kept a read, or a record.
+/// INVALID_REQUEST; an error from reading the log or writing the cursor.
 pub(crate) async fn cancel_delayed_here(
     shared: &SharedContext,
     segment: &Arc<Segment>,

@@ -1,6 +1,6 @@
-//! What a delivery carries and a settle presents. A handle is bound to the owner epoch, the subscription, the consumer, the
-//! attempt and the number of seeks, since a seek begins the attempts anew. It is signed with the segment's key (L4). So a late
-//! settle settles nothing of a later delivery, and nobody can invent a handle.
+//! The handle that a delivery carries and a settle presents. It is bound to the owner epoch, the subscription, the consumer, the
+//! attempt and the number of seeks, since a seek resets the attempts. It is signed with the segment's key (L4). So a late settle
+//! cannot affect a later delivery, and nobody can forge a handle.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use geminga_proto::{
@@ -77,13 +77,13 @@ impl Signer {
     /// INVALID_HANDLE for anything else.
     pub(crate) fn decode(&self, bytes: &[u8]) -> Result<Handle, Refusal> {
         if bytes.len() != FIELDS + SIGNATURE {
-            return Err(invalid("the handle was never given"));
+            return Err(invalid("the handle is malformed"));
         }
         let (fields, signature) = bytes.split_at(FIELDS);
         // Compared in constant time, so that the time does not tell how much of a guess is right.
         let differs = self.signature(fields).iter().zip(signature).fold(0, |d, (a, b)| d | (a ^ b));
         if differs != 0 {
-            return Err(invalid("the handle was never given on this segment"));
+            return Err(invalid("the handle was not issued by this segment"));
         }
         let number =
             |at: usize| u64::from_be_bytes(fields[at..at + 8].try_into().expect("8 bytes"));
@@ -111,10 +111,10 @@ impl Signer {
     ) -> Result<Option<Presented>, Refusal> {
         let handle = self.decode(bytes)?;
         if handle.subscription != subscription {
-            return Err(invalid("the handle is of another subscription"));
+            return Err(invalid("the handle belongs to another subscription"));
         }
         if handle.epoch > epoch {
-            return Err(invalid("the handle is of a later owner epoch of the segment"));
+            return Err(invalid("the handle belongs to a later owner epoch of the segment"));
         }
         let earlier = handle.epoch < epoch;
         let presented = Presented { consumer: handle.consumer, attempt: handle.attempt, earlier };

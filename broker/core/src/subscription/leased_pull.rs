@@ -157,7 +157,7 @@ async fn settle(
         let command = |answer| Command::Settle(wanted, answer);
         let deadline = shared.config.limits.unary_deadline;
         if let Err(refusal) = ask(shared, segment, subscription, command, deadline).await {
-            return tracing::debug!(%refusal, "messages that were not handed out stay leased");
+            return tracing::debug!(%refusal, "failed to release undelivered messages; they stay leased");
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Subscriptions in service: one dispatcher task per subscription of a segment, and the calls around them.
 //!
-//! - `start`: the first command starts a dispatcher's task, which ends when there is nothing to do; `settings`: tells it changed
-//!   settings;
-//! - `task`: owns the pure core and the consumers; `gate`: which frames it takes; `durable`: between core and cursor log;
-//! - `handle`: what a delivery carries;
-//! - `dead_letters`: publishes their `copies`; `service`, `calls`, `pull`, `delayed`, `reader` (with its `pace`): the RPCs;
+//! - `start`: the first command starts a dispatcher's task, which ends when it is idle; `settings`: sends it changed settings;
+//! - `task`: owns the pure core and the consumers; `valve`: pauses a consumer's frames; `durable`: converts between core and cursor
+//!   log;
+//! - `handle`: the signed handle of a delivery;
+//! - `dead_letters`: publishes their `copies`; `service`, `calls`, `pull`, `delayed`, `reader` (with its `reader_throttle`): the RPCs;
 //! - `commits`: the offsets of external consumers; `leased_pull`: pulls that return stored batches.
 
 mod calls;
@@ -13,17 +13,17 @@ mod copies;
 mod dead_letters;
 mod delayed;
 pub(crate) mod durable;
-mod gate;
 mod handle;
 mod leased_pull;
-mod pace;
 mod pull;
 mod reader;
+mod reader_throttle;
 mod service;
 mod settings;
 mod start;
 mod takeover;
 mod task;
+mod valve;
 
 pub(crate) use calls::{
     explain, explain_here, peek, peek_admitted, seek, seek_here, settle, settle_admitted,

@@ -38,7 +38,8 @@ const PULL_MESSAGES_MAX: u32 = 10_000;
 const TURN: Duration = Duration::from_millis(500);
 /// The same on shared subscriptions. A caller has nothing to keep there, but is not woken when a delivery rate has refilled.
 const TURN_SHARED: Duration = Duration::from_secs(1);
-/// Waits at other brokers. They share a connection with all other requests between brokers, and must leave room for those.
+/// Limits waits at other brokers. They share a connection with all other requests between brokers, and must leave capacity for
+/// those.
 static REMOTE_WAITS: Semaphore = Semaphore::const_new(256);
 
 /// Takes some messages at once.
@@ -61,7 +62,7 @@ pub(crate) async fn pull_admitted(
         biased;
         pulled = Box::pin(pull_anywhere(shared, connection, request)) => pulled,
         // The wait ends with nothing, and the next call shows the next token.
-        _ = shared.gate.lapsed(connection.pass()) => Ok(PullResponse::default()),
+        _ = shared.authorizer.lapsed(connection.pass()) => Ok(PullResponse::default()),
     }
 }
 
@@ -74,11 +75,11 @@ async fn pull_anywhere(
         ConsumerName::parse(&request.consumer_name)?;
     }
     if request.wait_ms > PULL_WAIT_MS_MAX {
-        let message = format!("wait_ms is at most {PULL_WAIT_MS_MAX}");
+        let message = format!("wait_ms must be at most {PULL_WAIT_MS_MAX}");
         return Err(Refusal::request(message).with("wait_ms_max", PULL_WAIT_MS_MAX));
     }
     if request.messages_max > PULL_MESSAGES_MAX {
-        let message = format!("messages_max is at most {PULL_MESSAGES_MAX}");
+        let message = format!("messages_max must be at most {PULL_MESSAGES_MAX}");
         return Err(Refusal::request(message).with("messages_max", PULL_MESSAGES_MAX));
     }
     lease(request.lease_ms)?;
@@ -161,7 +162,7 @@ pub(crate) async fn await_messages_here(
 ) -> Result<bool, Refusal> {
     // The answer is only a hint, so the metadata cache is good enough.
     let name = SubscriptionName::parse(&asked.name)?;
-    let subscription = match shared.hub.subscription(segment.id().topic, &name) {
+    let subscription = match shared.metadata_cache.subscription(segment.id().topic, &name) {
         Some(cached) => cached,
         None => here(shared, segment, &asked.name).await?,
     };

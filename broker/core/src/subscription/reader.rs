@@ -1,4 +1,4 @@
-//! Reading without a subscription: a stream from a place on, and a peek. It moves no cursor, settles nothing, and delays no
+//! Reads without a subscription: a stream from a given position, and a peek. Neither moves a cursor, settles anything or delays a
 //! consumer.
 
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use geminga_proto::{
 use geminga_runtime::waits::Seldom;
 use tokio::time::{Duration, sleep};
 
-use super::{handle::invalid, pace::Pace};
+use super::{handle::invalid, reader_throttle::ReaderThrottle};
 use crate::{
     context::{Context, SharedContext},
     dispatchers::Frames,
@@ -59,16 +59,16 @@ pub(super) fn as_stored(stored: &StoredBatch) -> Delivery {
     }
 }
 
-/// The offset that a place stands for at this moment: the first one kept for a trimmed place, the end for one beyond it. So a
-/// reader of many segments can begin at the same number in all of them.
+/// Resolves a position to an offset: the first retained one for a trimmed position, and the end for one beyond it. So a reader of
+/// many segments can start at the same number in all of them.
 ///
 /// # Errors
-/// INVALID_REQUEST for no place or an unknown one; what kept a read.
+/// INVALID_REQUEST for a missing or unknown position; a read error.
 pub(crate) async fn offset_of(segment: &Segment, from: Option<ReadFrom>) -> Result<u64, Refusal> {
     let ledger = segment.ledger();
     let (first, end) = (ledger.first_offset().0, ledger.end().borrow().0);
     match from.and_then(|from| from.from) {
-        None => Err(Refusal::request("the place to read from is missing")),
+        None => Err(Refusal::request("the position to read from is missing")),
         Some(Place::Offset(offset)) => Ok(offset.clamp(first, end)),
         Some(Place::At(at)) => match SubscriptionStart::try_from(at) {
             Ok(SubscriptionStart::Earliest) => Ok(first),
@@ -93,7 +93,7 @@ pub(super) async fn sought(segment: &Segment, to: Option<ReadFrom>) -> Result<u6
         && offset > end
     {
         let message = format!(
-            "offset {offset} lies beyond the end of segment {}, whose next offset is {end}; a time is given as time_ms",
+            "offset {offset} is beyond the end of segment {}, whose next offset is {end}; to seek to a time, use time_ms",
             segment.id().segment
         );
         return Err(Refusal::request(message).with(NEXT_OFFSET, end));
@@ -101,8 +101,8 @@ pub(super) async fn sought(segment: &Segment, to: Option<ReadFrom>) -> Result<u6
     offset_of(segment, to).await
 }
 
-/// Where a compacted reader begins, since a trimmed place may live on in the view; and the horizon of the compaction when it
-/// began. No horizon for one that begins at an offset, since it may continue an earlier stream.
+/// The start of a compacted reader, since a trimmed position may still exist in the view; and the compaction horizon at that time.
+/// A reader that starts at an offset has no horizon, since it may continue an earlier stream.
 async fn compacted_from(
     segment: &Segment,
     from: Option<ReadFrom>,
@@ -126,7 +126,7 @@ async fn compacted_from(
 /// Messages as they are stored.
 ///
 /// # Errors
-/// INVALID_REQUEST; what kept a read.
+/// INVALID_REQUEST; a read error.
 pub(super) async fn peek(
     context: &Context,
     segment: &Segment,
@@ -194,7 +194,7 @@ pub(super) struct Reader {
     pub(super) compacted: Option<Compacted>,
     pub(super) granted: (u64, u64),
     pub(super) used: (u64, u64),
-    pub(super) pace: Pace,
+    pub(super) reader_throttle: ReaderThrottle,
 }
 
 /// For a compacted reader: the horizon when it began; none for one that may continue an earlier stream.
@@ -203,7 +203,7 @@ pub(super) struct Compacted {
     since: Option<Offset>,
 }
 
-/// Where a reader begins, and how it reads.
+/// Determines the start and the mode of a reader.
 ///
 /// # Errors
 /// As [`offset_of`].
@@ -221,7 +221,7 @@ pub(super) async fn begin(
 #[expect(clippy::large_enum_variant, reason = "one at a time, on the stack")]
 enum Event {
     Woken,
-    Pace,
+    ReaderThrottle,
     Frame(Option<Result<ConsumeFrame, Refusal>>),
 }
 
@@ -249,7 +249,7 @@ impl Reader {
         let (shared, segment) = (Arc::clone(&self.shared), Arc::clone(&self.segment));
         let mut end = segment.ledger().end();
         let mut ended = Seldom::new(segment.ended());
-        let mut told_to_go = Seldom::new(shared.told_of_stop(&segment));
+        let mut asked_to_leave = Seldom::new(shared.stop_notice(&segment));
         outbox.push(self.opened(), 0);
         loop {
             let last = end.borrow_and_update().0;
@@ -270,12 +270,12 @@ impl Reader {
             let event = tokio::select! {
                 biased;
                 why = &mut ended => return Err(why),
-                go_away = &mut told_to_go => {
+                go_away = &mut asked_to_leave => {
                     outbox.push(ConsumeReply { reply: Some(Reply::GoAway(go_away)) }, 0);
                     return Ok(());
                 }
                 () = outbox.changed() => Event::Woken,
-                () = self.pace.changed() => Event::Pace,
+                () = self.reader_throttle.changed() => Event::ReaderThrottle,
                 frame = frames.next(), if outbox.is_open() => Event::Frame(frame),
                 changed = end.changed() => match changed {
                     Ok(()) => Event::Woken,
@@ -285,8 +285,8 @@ impl Reader {
             };
             match event {
                 Event::Woken => {}
-                Event::Pace => {
-                    if self.pace.look(&shared, &segment, outbox)? {
+                Event::ReaderThrottle => {
+                    if self.reader_throttle.look(&shared, &segment, outbox)? {
                         return Ok(());
                     }
                 }
@@ -323,7 +323,7 @@ impl Reader {
     /// Whether the reader reads on: there are messages, its credit and its rate allow them, and the outbox is open.
     fn goes_on(&mut self, end: u64, outbox: &Outbox<ConsumeReply>) -> bool {
         let wanted = self.wants(end) && outbox.is_open();
-        self.pace.passes(wanted, &self.shared.metrics) && wanted
+        self.reader_throttle.passes(wanted, &self.shared.metrics) && wanted
     }
 
     /// Reads and delivers what the credit allows. True: nothing was read, try again after a pause.
@@ -338,7 +338,7 @@ impl Reader {
         let CompactedRead { batches, next } = match self.batches(bytes, messages).await {
             Ok(read) => read,
             Err(CompactedReadError::Superseded) => {
-                let why = "the compacted view that this reader began with was replaced too long ago: read anew";
+                let why = "the compacted view that this reader began with was replaced too long ago: start reading again";
                 return Err(Refusal::request(why));
             }
             Err(CompactedReadError::Read(
@@ -361,7 +361,7 @@ impl Reader {
         let mut all = true;
         for stored in batches {
             let left = self.granted.0 - self.used.0;
-            let passes = self.pace.passes(true, &self.shared.metrics);
+            let passes = self.reader_throttle.passes(true, &self.shared.metrics);
             if left == 0 || self.used.1 >= self.granted.1 || !passes {
                 return Ok(false);
             }
@@ -376,7 +376,7 @@ impl Reader {
             // After its last kept message the rest of a batch is skipped.
             all = last == Some(end);
             self.next = if all { stored.end().0 } else { end + 1 };
-            self.pace.took(messages, bytes as u64, &self.shared.metrics);
+            self.reader_throttle.took(messages, bytes as u64, &self.shared.metrics);
             self.shared.metrics.dispatch_messages.inc_by(messages);
             self.shared.metrics.dispatch_bytes.inc_by(bytes as u64);
             let reply = ConsumeReply { reply: Some(Reply::Delivery(delivery)) };
@@ -411,7 +411,7 @@ impl Reader {
     }
 
     fn frame(&mut self, outbox: &Outbox<ConsumeReply>, frame: ConsumeFrame) -> Result<(), Refusal> {
-        self.pace.heard();
+        self.reader_throttle.heard();
         match frame.frame {
             Some(Frame::Credit(Credit { messages, bytes })) => {
                 self.granted = (self.granted.0.max(messages), self.granted.1.max(bytes));
@@ -433,7 +433,7 @@ impl Reader {
             // A reader holds nothing that could be given back.
             Some(Frame::Leave(_)) => {}
             Some(Frame::Open(_)) => {
-                return Err(Refusal::new(Reason::UnexpectedFrame, "the stream is open already"));
+                return Err(Refusal::new(Reason::UnexpectedFrame, "the stream is already open"));
             }
             None => {
                 return Err(Refusal::new(Reason::UnexpectedFrame, "a frame of an unknown kind"));

@@ -14,8 +14,8 @@ use tokio::sync::oneshot;
 use tracing::Instrument;
 
 use super::{
-    pace::Pace,
     reader::{self, Reader},
+    reader_throttle::ReaderThrottle,
     start, takeover,
 };
 use crate::{
@@ -52,7 +52,7 @@ pub(crate) async fn serve(
             segment = open.segment,
             subscription = open.subscription
         );
-        // In a box: the stream would keep room all its life for what is done once.
+        // Boxed, so that the stream's future does not keep space for this one-time step.
         let opening = Box::pin(open_stream(shared, connection, open, inbound, &mut outbox));
         let Some(end) = opening.instrument(span).await? else { return Ok(()) };
         end.await.map_err(|_| Refusal::new(Reason::Internal, "the dispatcher ended early"))?
@@ -64,7 +64,7 @@ pub(crate) async fn serve(
     result
 }
 
-/// How a stream ends that a dispatcher serves.
+/// Receives the result of a stream that a dispatcher serves.
 type End = oneshot::Receiver<Result<(), Refusal>>;
 
 /// None: the stream was served here, to its end.
@@ -93,9 +93,19 @@ async fn open_stream(
     if open.reader.is_some() {
         let (next, compacted) = reader::begin(&segment, &open).await?;
         let (shared, layout_epoch) = (shared.clone(), topic.layout_epoch);
-        let pace = Pace::new(&segment, shared.life(connection, open.heartbeat_ms));
+        let reader_throttle =
+            ReaderThrottle::new(&segment, shared.life(connection, open.heartbeat_ms));
         let (granted, used) = ((0, 0), (0, 0));
-        let reader = Reader { shared, segment, layout_epoch, next, compacted, granted, used, pace };
+        let reader = Reader {
+            shared,
+            segment,
+            layout_epoch,
+            next,
+            compacted,
+            granted,
+            used,
+            reader_throttle,
+        };
         let Some(outbox) = outbox else { return Ok(None) };
         return reader.run(inbound, outbox).await.map(|()| None);
     }
@@ -179,8 +189,8 @@ fn check_claims(claims: &[Claim], limits: &Limits) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The subscription of an open frame; created if it is missing and the frame asks for that. An existing one needs no change of
-/// the store, so it opens also while the store is away.
+/// The subscription of an open frame; created if it is missing and the frame asks for that. An existing one needs no write, so it
+/// opens even while the store is unavailable.
 async fn subscription(
     shared: &SharedContext,
     connection: &Connection,
@@ -216,7 +226,7 @@ async fn subscription(
         start,
         settings,
     };
-    let change = shared.gate.change(connection.pass(), &asked);
+    let change = shared.authorizer.change(connection.pass(), &asked);
     let (start, settings) = ((start_of(start)?, true), asked.settings.as_ref());
     change
         .ended(

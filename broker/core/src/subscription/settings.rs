@@ -1,4 +1,4 @@
-//! Tells running dispatchers about changed settings: by the mirror of subscriptions, which may lag, and at once by the call that
+//! Sends changed settings to running dispatchers: through the subscription cache, which may lag, and at once from the call that
 //! changes them. Settings are always read from the store, and never replace later ones.
 
 use std::{collections::BTreeSet, time::Duration};
@@ -17,11 +17,11 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// Tells dispatchers changed settings until it is dropped.
 pub(crate) async fn keep(shared: SharedContext) {
-    let mut changed = shared.hub.subscriptions_version();
+    let mut changed = shared.metadata_cache.subscriptions_version();
     let mut due = BTreeSet::new();
     loop {
         changed.borrow_and_update();
-        due.extend(shared.hub.take_changed());
+        due.extend(shared.metadata_cache.take_changed());
         due = round(&shared, &due).await;
         if !due.is_empty() {
             sleep(RETRY).await;
@@ -46,12 +46,12 @@ async fn round(
     for segment in shared.ownership.served() {
         for (name, known) in segment.dispatchers().running_settings() {
             let key = (segment.id().topic, name);
-            let seen = shared.hub.subscription_revision(&key);
+            let seen = shared.metadata_cache.subscription_revision(&key);
             if !due.contains(&key) || seen.is_none_or(|seen| seen <= known) {
                 continue;
             }
             if let Err(refusal) = reread(shared, &segment, &key.1).await {
-                tracing::debug!(%refusal, "settings not read; they are tried again");
+                tracing::debug!(%refusal, "failed to read subscription settings; will retry");
                 left.insert(key);
             }
         }
@@ -62,7 +62,7 @@ async fn round(
 /// Reads a subscription, and tells its dispatcher on this segment the settings.
 ///
 /// # Errors
-/// What the store answers.
+/// An error of the metadata store.
 pub(crate) async fn reread(
     shared: &SharedContext,
     segment: &Segment,

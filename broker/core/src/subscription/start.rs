@@ -50,9 +50,9 @@ fn start(
     let parts = (seen, deleted, settings);
     let dispatcher =
         Box::new(Dispatcher::new(shared.clone(), Arc::clone(segment), subscription, parts)?);
-    // From here on the dispatcher is told of changes; earlier ones are in the mirror.
+    // From here on the dispatcher is notified of changes; earlier ones are in the cache.
     let key = (segment.id().topic, subscription.name.clone());
-    shared.hub.has_settings_of(key, subscription.revision);
+    shared.metadata_cache.has_settings_of(key, subscription.revision);
     let (dispatchers, id) = (segment.dispatchers().clone(), subscription.id);
     shared.streams.spawn("dispatcher", async move {
         dispatcher.run(commands, |commands| dispatchers.leave(id, commands)).await;

@@ -1,5 +1,5 @@
-//! A native consumer takes over from an external consumer that has no offset on a segment. As in Kafka, the newcomer's own rule says where
-//! it begins there, and the default is not to read the history.
+//! A native consumer takes over from an external consumer that has no offset on a segment. As in Kafka, the new consumer's own
+//! setting determines its start there, and the default is to skip the history.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::{
 /// Moves such a cursor to the first message since the group's first commit, unless the consumer asks for the earliest.
 ///
 /// # Errors
-/// CONSUMER_EXISTS while the group has members; what kept the seek.
+/// CONSUMER_EXISTS while the group has members; an error of the seek.
 pub(super) async fn place(
     shared: &SharedContext,
     segment: &Arc<Segment>,
@@ -36,7 +36,7 @@ pub(super) async fn place(
             segment = segment.id().segment,
             subscription = %subscription.name,
             offset = since.0,
-            "the Kafka group had no offset here: a native consumer begins behind the messages from before the group's first commit"
+            "the Kafka group had no offset here: the native consumer skips the messages from before the group's first commit"
         );
     }
     Ok(())

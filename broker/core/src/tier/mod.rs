@@ -1,6 +1,6 @@
 //! Retention and offload, as the broker drives them; the managed ledger does the work (docs/internals/protocol.md, "Offload").
 //!
-//! - `policies`: tells every served segment what is set for cluster, tenant, namespace and topic. A segment without any such
+//! - `policies`: sends every served segment the policies of its cluster, tenant, namespace and topic. A segment without any such
 //!   policy is neither trimmed nor offloaded.
 //! - `unasked`: loads the segments that have such a policy, and that no client asks for.
 //! - `sweep`: the janitor's rounds over cold storage (X4), which the brokers of a cluster share.

@@ -1,7 +1,7 @@
-//! The policy keeper tells segments their policies: after each load, after each change of a level, and from time to time anyway.
+//! Sends segments their policies: after each load, after each change at any level, and periodically.
 //!
-//! Watches are hints (MD2): they say which policy to read again. A segment is told what was read from the store, with all levels
-//! at one revision. If the store cannot be read, the policy stays, and is read again soon.
+//! Watches are only hints (MD2) that say which policy to read again. A segment gets the policy that was read from the store, with
+//! all levels at one revision. If the store cannot be read, the policy is kept and read again soon.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -27,8 +27,8 @@ use crate::{
     context::SharedContext,
     errors::Refusal,
     limits::limits_of,
-    mirror::{self, Seen},
     ownership::Segment,
+    store_watch::{self, Seen},
 };
 
 /// Every policy is read again this often, whatever the watches say.
@@ -67,7 +67,7 @@ impl Levels {
         for (name, prefix) in watched {
             let (range, that) = (prefix.clone(), this.clone());
             let apply = move |seen: Seen<'_>| that.apply(&range, seen);
-            tasks.spawn(name, mirror::follow(store.clone(), prefix, apply));
+            tasks.spawn(name, store_watch::follow(store.clone(), prefix, apply));
         }
         this
     }
@@ -136,9 +136,9 @@ pub(super) type Hint = [Option<Revision>; 4];
 
 /// Tells segments their policies until it is dropped.
 pub(super) async fn keep(shared: SharedContext, levels: Levels) {
-    let (mut topics, mut loads) = (shared.hub.version(), shared.ownership.loads());
+    let (mut topics, mut loads) = (shared.metadata_cache.version(), shared.ownership.loads());
     let mut above = levels.version.subscribe();
-    let mut keeper = Keeper { shared, levels, told: BTreeMap::new() };
+    let mut keeper = Keeper { shared, levels, reported: BTreeMap::new() };
     let mut reread_at = Instant::now() + REREAD;
     loop {
         topics.borrow_and_update();
@@ -164,8 +164,8 @@ pub(super) async fn keep(shared: SharedContext, levels: Levels) {
 struct Keeper {
     shared: SharedContext,
     levels: Levels,
-    /// Segments that were told their policy, and the hint from before it was read.
-    told: BTreeMap<(SegmentId, Epoch), Hint>,
+    /// Segments that have their policy, with the hint from before it was read.
+    reported: BTreeMap<(SegmentId, Epoch), Hint>,
 }
 
 impl Keeper {
@@ -176,14 +176,14 @@ impl Keeper {
         let mut due: BTreeMap<TopicId, Vec<(Arc<Segment>, Hint)>> = BTreeMap::new();
         for segment in served {
             let (key, hint) = ((segment.id(), segment.epoch()), self.hint(&segment));
-            match self.told.get(&key) {
-                Some(told) if *told == hint && !all => drop(stand.insert(key, hint)),
+            match self.reported.get(&key) {
+                Some(reported) if *reported == hint && !all => drop(stand.insert(key, hint)),
                 _ => due.entry(segment.id().topic).or_default().push((segment, hint)),
             }
         }
-        self.told = stand;
+        self.reported = stand;
         for (id, segments) in &due {
-            let Some(topic) = self.shared.hub.topic(*id) else { continue };
+            let Some(topic) = self.shared.metadata_cache.topic(*id) else { continue };
             for (segment, _) in segments {
                 segment.ledger().set_origin(topic.origin_of(segment.id().segment));
             }
@@ -196,12 +196,12 @@ impl Keeper {
                     for (segments, set) in topics.iter().zip(policies) {
                         for (segment, hint) in segments {
                             tell(segment, set.as_ref());
-                            self.told.insert((segment.id(), segment.epoch()), *hint);
+                            self.reported.insert((segment.id(), segment.epoch()), *hint);
                         }
                     }
                 }
                 Err(refusal) => {
-                    tracing::debug!(%refusal, "policies not read; they are tried again");
+                    tracing::debug!(%refusal, "failed to read policies; will retry");
                     done = false;
                 }
             }
@@ -210,7 +210,7 @@ impl Keeper {
     }
 
     fn hint(&self, segment: &Segment) -> Hint {
-        self.levels.hint(segment.topic(), self.shared.hub.revision(segment.id().topic))
+        self.levels.hint(segment.topic(), self.shared.metadata_cache.revision(segment.id().topic))
     }
 
     async fn read(
@@ -255,7 +255,7 @@ fn tell(segment: &Segment, set: Option<&SetPolicies>) {
     }
 }
 
-/// What a segment is to trim and offload.
+/// A segment's rules for trimming and offloading.
 pub(super) fn policy_of(set: &SetPolicies, segment: u32) -> Option<TierPolicy> {
     // Without this policy, retention would trim keys of a compacted Kafka topic that no view has.
     let of_kafka = set.compaction.roll_ms.map(|_| COMPACT_AFTER_BYTES);
@@ -264,7 +264,7 @@ pub(super) fn policy_of(set: &SetPolicies, segment: u32) -> Option<TierPolicy> {
         .map(|policy| TierPolicy { compaction: set.compaction, ..policy })
         .map(|policy| if set.is_log { kept_when_read(policy) } else { policy });
     let Some(below) = set.deleted_below.get(&segment) else { return policy };
-    // Where no policy is set, nothing else goes with them.
+    // Without a policy, no other messages are deleted with them.
     let keeps_all = || TierPolicy { retention_bytes: Some(u64::MAX), ..TierPolicy::default() };
     Some(TierPolicy { deleted_below: Offset(*below), ..policy.unwrap_or_else(keeps_all) })
 }
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_set_is_the_default_of_the_managed_ledger_and_zero_is_not_absent() {
+    fn unset_fields_use_the_defaults_of_the_managed_ledger_and_zero_is_not_unset() {
         assert_eq!(tier_policy(&Policies::default()), None);
         let limits = Policies {
             producers_max: Some(3),

@@ -1,5 +1,5 @@
-//! The janitor's rounds (X4). They start from the objects in cold storage, not from the catalog: so any broker finds the objects
-//! of deleted topics, however often brokers died in between.
+//! The janitor's sweeps of cold storage (X4). They start from the stored objects and not from the catalog, so any broker finds the
+//! objects of deleted topics, however often brokers crashed in between.
 //!
 //! Each broker takes the topics whose first segment is placed with it. If two brokers take the same topic, or none does, no harm
 //! is done: every removal is decided by a read of the store, and the next round follows.
@@ -25,7 +25,7 @@ pub(super) async fn keep_sweeping(shared: SharedContext) {
         sleep(interval / 2 + Duration::from_millis(shared.random.below(spread))).await;
         if let Err(error) = round(&shared).await {
             shared.metrics.sweep_failures.inc();
-            tracing::info!(%error, "cold storage not looked through");
+            tracing::info!(%error, "failed to scan cold storage");
         }
     }
 }
@@ -38,7 +38,7 @@ async fn round(context: &Context) -> Result<(), SweepError> {
         }
         if let Err(error) = sweep_topic(context, topic).await {
             context.metrics.sweep_failures.inc();
-            tracing::info!(topic = topic.0, %error, "objects of a topic not swept");
+            tracing::info!(topic = topic.0, %error, "failed to sweep a topic's objects");
         }
     }
     context.metrics.sweeps.inc();

@@ -1,5 +1,6 @@
-//! Policies act on loaded segments, and after a restart or a crash nobody may ever ask for one. So each broker loads those that are
-//! placed with it, have a policy and keep messages: one after the other, since nobody waits.
+//! Loads segments that no client asks for. Policies act only on loaded segments, and after a restart or a crash a segment may never
+//! be requested. So each broker loads those that are placed on it, have a policy and hold messages, one at a time since nobody is
+//! waiting.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +38,7 @@ pub(super) async fn keep_loading(shared: SharedContext, levels: Levels) {
         }
         for some in candidates(&shared, &levels, &mut needless).await.chunks(TOPICS_PER_READ) {
             if let Err(refusal) = load(&shared, some, &mut needless).await {
-                tracing::debug!(%refusal, "segments that nobody asks for are looked at later");
+                tracing::debug!(%refusal, "failed to check for segments that no client has loaded; will retry");
                 break;
             }
         }
@@ -48,7 +49,7 @@ pub(super) async fn keep_loading(shared: SharedContext, levels: Levels) {
 async fn candidates(context: &Context, levels: &Levels, needless: &mut Needless) -> Vec<Candidate> {
     let (before, mut found, mut last) = (std::mem::take(needless), Vec::new(), None);
     let ownership = &context.ownership;
-    while let Some(topic) = context.hub.topic_after(last) {
+    while let Some(topic) = context.metadata_cache.topic_after(last) {
         tokio::task::coop::consume_budget().await;
         last = Some(topic.id);
         let hint = levels.hint(&topic.name, Some(topic.revision));
@@ -74,7 +75,7 @@ async fn load(
     for (one, set) in some.iter().zip(context.catalog.set_policies_of(&topics).await?) {
         let has_policy = set.is_some_and(|set| policy_of(&set, one.id.segment).is_some());
         if has_policy && context.ownership.managed().keeps_messages(one.id).await? {
-            // A load says by itself why it failed, and the next round tries again.
+            // A failed load logs its own error, and the next round tries again.
             drop(context.ownership.segment(one.id).await);
         } else {
             needless.insert(one.id, one.hint);

@@ -1,4 +1,4 @@
-//! How data of a content type is written in a JSON event.
+//! The representation of an event's data in JSON, by content type.
 
 use serde_json::value::RawValue;
 

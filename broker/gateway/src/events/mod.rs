@@ -1,8 +1,8 @@
 //! CloudEvents 1.0 over HTTP: structured, batched and binary content, mapped to messages as the Kafka binding maps them:
 //! attributes are headers `ce_NAME`, `partitionkey` is the key, the data is the value, and an event without data has none.
 //!
-//! Headers hold texts only. One more header therefore names the members of the JSON event that had another form than a reader
-//! would give them.
+//! Headers hold only strings. One more header therefore names the members of the JSON event whose type a reader would otherwise get
+//! wrong.
 
 mod data;
 mod read;

@@ -98,7 +98,9 @@ fn structured(mut event: Fields<'_>) -> Result<Record, Wrong> {
                 forms.push(name);
             }
         } else {
-            return Err(Wrong::new("an attribute is a text, a number or a flag").at(&name));
+            return Err(
+                Wrong::new("an attribute must be a string, a number or a boolean").at(&name)
+            );
         }
     }
     record.value = match (data, encoded) {
@@ -141,7 +143,9 @@ fn of_data(record: &mut Record, data: &RawValue) -> Result<Option<Bytes>, Wrong>
 
 fn attribute(record: &mut Record, name: &str, value: String) -> Result<(), Wrong> {
     if !is_name(name) {
-        let message = format!("{name:?} is no attribute name: lower-case letters and digits only");
+        let message = format!(
+            "{name:?} is not a valid attribute name: use lower-case letters and digits only"
+        );
         return Err(Wrong::new(message));
     }
     if name == "partitionkey" {
@@ -153,7 +157,7 @@ fn attribute(record: &mut Record, name: &str, value: String) -> Result<(), Wrong
         _ => format!("{ATTRIBUTE}{name}"),
     };
     match record.headers.insert(header, value) {
-        Some(_) => Err(Wrong::new(format!("the attribute {name} is there twice"))),
+        Some(_) => Err(Wrong::new(format!("the attribute {name} occurs twice"))),
         None => Ok(()),
     }
 }

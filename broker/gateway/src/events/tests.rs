@@ -116,7 +116,7 @@ fn attributes_in_headers_are_unquoted_and_decoded_once() {
 }
 
 #[test]
-fn what_is_no_event_is_refused_by_name() {
+fn an_invalid_event_is_refused_with_the_name_of_its_fault() {
     for missing in REQUIRED {
         let mut event_of: Map<String, Value> = serde_json::from_str(EVENT).expect("JSON");
         event_of.remove(missing);

@@ -129,7 +129,7 @@ fn delivery(payload: Bytes) -> Delivery {
 }
 
 #[test]
-fn what_cannot_be_decoded_is_shown_with_what_settles_it() {
+fn an_undecodable_message_is_shown_with_the_fields_that_settle_it() {
     let records = [Some("a".into()), None].map(|value| Record { value, ..Record::default() });
     let good = delivery(RecordBatch { records: records.into() }.encode_to_vec().into());
     let bad = delivery(Bytes::from_static(b"no record batch"));

@@ -1,4 +1,4 @@
-//! Kafka's error codes, as far as they are given.
+//! The Kafka error codes that this server returns.
 
 use crate::wire::{Malformed, Reader, Wire, Writer};
 

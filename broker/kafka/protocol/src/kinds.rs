@@ -1,4 +1,4 @@
-//! The kinds of requests that are answered, with their versions; and what stands around a request and an answer.
+//! The supported request types and their versions, and the framing of requests and responses.
 
 use std::ops::RangeInclusive;
 
@@ -124,7 +124,7 @@ impl Kind {
     }
 }
 
-/// What every request begins with.
+/// The header of every request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHeader {
     pub key: i16,

@@ -1,7 +1,7 @@
-//! Kafka's protocol, as far as it needs no I/O: requests and answers, and the membership of groups.
+//! The parts of Kafka's protocol that need no I/O: requests, responses and group membership.
 //!
-//! Promise: nothing that comes from the network allocates before it is checked against the bytes that are there (S4), and nothing of it
-//! panics.
+//! Guarantee: input from the network never causes a panic, nor an allocation before its lengths are checked against the bytes
+//! received (S4).
 //!
 //! It knows no topics, segments or principals: the crate `geminga-kafka` serves the requests, and `geminga-records` has the format
 //! of a batch.

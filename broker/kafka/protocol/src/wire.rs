@@ -1,4 +1,4 @@
-//! Numbers, texts and lists as Kafka encodes them, and messages as tables of their fields by version.
+//! Kafka's encoding of numbers, strings and arrays, and messages described as tables of their fields by version.
 //!
 //! In a message's *flexible* versions lengths are varints, one too high so that 0 is null, and every structure ends with tagged fields.
 //! None of those is needed here: they are skipped and never written.
@@ -13,22 +13,22 @@ const TEXT_BYTES_MAX: usize = i16::MAX as usize;
 /// Smaller records are copied into an answer; larger ones are written from where they lie.
 const COPIED_BELOW_BYTES: usize = 2_048;
 
-/// Bytes that are no message of this kind and version.
+/// Bytes that are not a valid message of this type and version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
     #[error("it ends in the middle")]
     Short,
-    #[error("a length makes no sense")]
+    #[error("it has an invalid length")]
     Length,
-    #[error("a field that must be there is null")]
+    #[error("a required field is null")]
     Null,
     #[error("its lists have more than {ITEMS_MAX} items")]
     TooMany,
-    #[error("its kind is not answered here")]
+    #[error("its request type is not supported")]
     Kind,
 }
 
-/// What has a form on the wire.
+/// A type with a wire encoding.
 pub trait Wire: Sized {
     /// # Errors
     /// [`Malformed`].

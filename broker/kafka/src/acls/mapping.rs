@@ -103,7 +103,7 @@ fn grant(
     namespace: &NamespaceName,
 ) -> Result<Grant, String> {
     let (_, role) = ROLES.iter().find(|(operation, _)| *operation == acl.operation).ok_or(
-        "a topic takes READ, WRITE, DESCRIBE and ALL. DESCRIBE includes DESCRIBE_CONFIGS; only ALL allows to create, delete and alter",
+        "a topic takes READ, WRITE, DESCRIBE and ALL. DESCRIBE includes DESCRIBE_CONFIGS; only ALL allows creating, deleting and altering",
     )?;
     let name = &acl.resource_name;
     let full = if name.contains('/') { name.clone() } else { format!("{namespace}/{name}") };

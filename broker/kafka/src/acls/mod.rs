@@ -81,7 +81,7 @@ pub(super) async fn delete(client: &Client, request: DeleteAclsRequest) -> Delet
         ..=FILTERS_MAX => entries(client).await,
         _ => Err(Failure::new(
             Code::INVALID_REQUEST,
-            format!("a request has at most {FILTERS_MAX} filters"),
+            format!("a request may have at most {FILTERS_MAX} filters"),
         )),
     };
     let mut filter_results = Vec::with_capacity(request.filters.len());

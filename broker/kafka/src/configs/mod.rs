@@ -37,7 +37,7 @@ use geminga_core::{Refusal, Topic};
 /// Kinds of resources.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
-/// What an incremental change does.
+/// The operations of an incremental change.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 const APPEND: i8 = 2;
@@ -155,7 +155,7 @@ fn of_broker(client: &Client) -> Vec<DescribedConfig> {
     all.map(config).into()
 }
 
-/// What is not named goes back to its default.
+/// Settings that the request omits return to their defaults.
 pub(super) async fn replace(client: &Client, request: AlterConfigsRequest) -> AlterConfigsResponse {
     let mut response = AlterConfigsResponse::default();
     for asked in request.resources {
@@ -247,7 +247,7 @@ fn value_after(topic: &Topic, change: &ChangedConfig) -> Result<Option<String>, 
             Ok(Some(after.join(",")))
         }
         _ => Err(invalid(format!(
-            "the change of {} is no DELETE, and no SET, APPEND or SUBTRACT with a value",
+            "the change of {} must be a DELETE, or a SET, APPEND or SUBTRACT with a value",
             change.name
         ))),
     }
@@ -263,7 +263,7 @@ async fn altered(
         if resource_type != TOPIC {
             return Err(Failure::new(
                 Code::INVALID_REQUEST,
-                "only topics and groups are configured here; brokers have their settings",
+                "only topics and groups are configured here; change a broker through its settings",
             ));
         }
         let (session, name) = (&client.session, client.name_of(name)?);

@@ -1,8 +1,8 @@
 //! Maps Kafka's configuration of a topic onto its policies, and back. Pure.
 //!
-//! Kafka deletes by age whatever groups have read, and Geminga nothing that a subscription has not settled: `retention_ms` and `ttl_ms`
-//! together are Kafka's rule. The policies decide; the names that a client set are stored beside them. Compaction and Produce read
-//! their names from there.
+//! Kafka deletes by age regardless of what groups have read, while Geminga deletes nothing that a subscription has not settled. So
+//! `retention_ms` and `ttl_ms` together implement Kafka's rule. The policies decide; the configuration that a client set is stored
+//! beside them, and compaction and Produce read theirs from there.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,7 @@ pub(super) const OF_DEFAULT: i8 = 5;
 pub(crate) enum Made {
     Now,
     ForKafka,
-    /// It keeps everything unless it is told otherwise.
+    /// The topic keeps everything unless it is configured otherwise.
     Natively,
 }
 

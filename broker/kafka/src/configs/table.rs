@@ -101,7 +101,7 @@ fn known(name: &str) -> Result<(Option<&'static str>, Values), Failure> {
 pub(super) fn default_list(name: &str) -> Result<&'static str, Failure> {
     match known(name)? {
         (Some(default), Cleanups | Replicas) => Ok(default),
-        _ => Err(invalid(format!("{name} is no list: set it to a value, or delete it"))),
+        _ => Err(invalid(format!("{name} is not a list: set it to a value, or delete it"))),
     }
 }
 
@@ -109,7 +109,7 @@ pub(super) fn default_list(name: &str) -> Result<&'static str, Failure> {
 pub(super) fn checked(name: &str, value: &str) -> Result<String, Failure> {
     let (value, (_, values)) = (value.trim(), known(name)?);
     if value.len() > VALUE_BYTES_MAX {
-        return Err(invalid(format!("a value of {name} has at most {VALUE_BYTES_MAX} bytes")));
+        return Err(invalid(format!("a value of {name} may have at most {VALUE_BYTES_MAX} bytes")));
     }
     let number = |least: i64, most: i64| {
         let number = value.parse().ok().filter(|number| (least..=most).contains(number));

@@ -110,7 +110,7 @@ impl Fetch<'_> {
         &mut self.response.responses[topic].partitions[partition]
     }
 
-    /// What was read before a failure is given: the client meets that with its next request.
+    /// Batches that were read before a failure are returned; the client gets the failure with its next request.
     fn fail(&mut self, at: (usize, usize), failure: Failure) {
         if self.answer(at).records.0.is_empty() {
             self.answer(at).error_code = self.client.tell(failure.of_read()).0;
@@ -164,12 +164,12 @@ impl Fetch<'_> {
             .peekable();
         let began = Instant::now();
         while due.peek().is_some() && self.bytes < self.bytes_max && began.elapsed() < PLACING_MAX {
-            let (mut room, mut wave) = (self.bytes_max - self.bytes, Vec::new());
-            while room > 0
+            let (mut capacity, mut wave) = (self.bytes_max - self.bytes, Vec::new());
+            while capacity > 0
                 && wave.len() < READS_AT_ONCE
                 && let Some(n) = due.next()
             {
-                let bytes = self.parts[n].bytes_left.min(room);
+                let bytes = self.parts[n].bytes_left.min(capacity);
                 let held = session.try_reserve_delivery(bytes as u64);
                 // Beyond the budget an answer has one batch.
                 if held.is_none() {
@@ -179,7 +179,7 @@ impl Fetch<'_> {
                 } else {
                     wave.push((n, bytes, held));
                 }
-                room -= bytes;
+                capacity -= bytes;
             }
             let reads = wave.iter().map(|(n, bytes, _)| {
                 timeout(READ_MAX, self.parts[*n].reader.read(&format, self.parts[*n].next, *bytes))
@@ -198,7 +198,8 @@ impl Fetch<'_> {
         self.is_due |= self.bytes >= self.bytes_max;
     }
 
-    /// The first batch of an answer is given whatever its size, and that of a partition if the answer has room: nobody is stuck before one.
+    /// The first batch of an answer is returned whatever its size, and the first of a partition if the answer has space for it. So
+    /// no client gets stuck at a large batch.
     fn take(&mut self, n: usize, batches: Vec<ReadBatch<Served>>, held: Option<Permit>) {
         let (before, part) = (self.bytes, &mut self.parts[n]);
         let records = &mut self.response.responses[part.at.0].partitions[part.at.1].records.0;

@@ -1,4 +1,5 @@
-//! Fetch: stored batches as they are, as soon as there are enough. There are no sessions: every request names its partitions.
+//! Fetch: returns stored batches unchanged, as soon as there are enough. There are no fetch sessions: every request names its
+//! partitions.
 
 mod format;
 mod here;

@@ -1,4 +1,4 @@
-//! Groups for admin clients. A native subscription is none, unless a Kafka group has committed to it last.
+//! Groups for admin clients. A native subscription is not a group, unless a Kafka group was the last to commit to it.
 
 use std::collections::BTreeMap;
 
@@ -96,7 +96,7 @@ impl Coordinated<'_> {
                 return Err(in_use());
             }
         }
-        // A session may have ended since the keeper's last look.
+        // A session may have expired since the last timer check.
         client.kafka.groups.with(&self.key, 0, |members, now_ms| members.tick(now_ms))?;
         self.flush().await?;
         client.kafka.groups.forget(&self.key).ok_or_else(in_use)?;
@@ -107,7 +107,7 @@ impl Coordinated<'_> {
     }
 }
 
-/// Clients ask every node for its own groups; the one node of a front asks for them.
+/// Clients ask every node for its own groups. Behind a front there is only one node, which asks the others for them.
 pub(crate) async fn list(
     client: &Client,
     request: ListGroupsRequest,

@@ -1,5 +1,5 @@
-//! Members read without their subscription, so its owners hear from the coordinator who they are: to show them, and to keep native
-//! consumers out meanwhile. What is not said again is forgotten.
+//! Reports a group's members to the owners of their segments. Members read without using their subscription, so the owners need
+//! this to show them and to keep native consumers out. A report expires unless it is repeated.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -23,7 +23,7 @@ const VALID_MS: u32 = 20_000;
 const TELL_MAX: Duration = Duration::from_secs(3);
 const MEMBERS_SHOWN_MAX: usize = 1_000;
 
-/// What the segments of a group were told last.
+/// The last report that was sent to a group's segments.
 #[derive(Default)]
 pub(super) struct Attended {
     members: BTreeMap<(SegmentId, SubscriptionId), String>,
@@ -103,9 +103,11 @@ pub(super) async fn tell(kafka: Arc<Kafka>, key: Key, mut attended: OwnedMutexGu
         }
     }
     let before = std::mem::replace(&mut attended.members, members);
-    let left =
-        before.iter().filter(|(at, _)| !attended.members.contains_key(at)).map(|told| (told, 0));
-    let told = left.chain(attended.members.iter().map(|told| (told, VALID_MS))).map(
+    let left = before
+        .iter()
+        .filter(|(at, _)| !attended.members.contains_key(at))
+        .map(|reported| (reported, 0));
+    let reported = left.chain(attended.members.iter().map(|reported| (reported, VALID_MS))).map(
         |(((id, subscription), member), valid_ms)| {
             let presence =
                 Presence { consumer: member.clone(), valid_ms, group: groups.get(id).cloned() };
@@ -113,21 +115,21 @@ pub(super) async fn tell(kafka: Arc<Kafka>, key: Key, mut attended: OwnedMutexGu
         },
     );
     let is_taken =
-        in_turns(told.collect()).await.into_iter().any(|reply| matches!(reply, Ok(Ok(false))));
+        in_turns(reported.collect()).await.into_iter().any(|reply| matches!(reply, Ok(Ok(false))));
     kafka.groups.look(&key, |entry| entry.is_taken = is_taken);
     let again_ms = AGAIN_AFTER_MS.min(core.activity_interval_ms());
     (attended.revision, attended.next_ms) = (revision, kafka.groups.now_ms() + again_ms);
 }
 
 impl Coordinated<'_> {
-    /// Tells the segments before a request is answered: what its client does next finds them told.
+    /// Notifies the segments before a request is answered, so that they are up to date for the client's next step.
     pub(super) async fn attend(&self) {
         let kafka = &self.client.kafka;
         if let Some(attended) = kafka.groups.look(&self.key, |entry| Arc::clone(&entry.attended)) {
-            let told = async {
+            let reported = async {
                 tell(Arc::clone(kafka), self.key.clone(), attended.lock_owned().await).await
             };
-            let _or_by_the_keeper = timeout(TELL_MAX, Box::pin(told)).await;
+            let _or_by_the_keeper = timeout(TELL_MAX, Box::pin(reported)).await;
         }
     }
 
@@ -163,7 +165,7 @@ impl Coordinated<'_> {
                 tracing::info!(
                     group = self.key.1,
                     topic,
-                    "a Kafka member is refused beside native consumers"
+                    "refused a Kafka group member because the subscription has native consumers"
                 );
                 return Err(Failure::new(Code::INCONSISTENT_GROUP_PROTOCOL, words));
             }

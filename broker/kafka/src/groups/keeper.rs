@@ -1,4 +1,5 @@
-//! Time for the groups: sessions and rebalances end, segments hear who reads them, and what another broker coordinates now is let go.
+//! The groups' timers: expires sessions and rebalances, reports readers to segments, and drops groups that another broker now
+//! coordinates.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,4 +1,4 @@
-//! The requests by which members come, stay and go.
+//! The requests with which members join, send heartbeats and leave.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use crate::{
 };
 use geminga_core::Topic;
 
-/// What a member takes beside what it says of itself, bytes.
+/// The memory of a member in addition to its metadata, in bytes.
 const MEMBER_BYTES: usize = 1_024;
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 
@@ -39,7 +39,7 @@ macro_rules! here {
 pub(super) use here;
 
 impl Coordinated<'_> {
-    /// Who asks, and an id in case he needs one.
+    /// The client of a request, and a new member id in case it needs one.
     fn member(&self, header: &RequestHeader) -> (group::Client, String) {
         let id = &header.client_id[..header.client_id.floor_char_boundary(200)];
         let host = format!("/{}", self.client.session.client_address());
@@ -77,7 +77,7 @@ pub(crate) async fn join(
                 group.check(topics.iter())?;
                 group.check_free(topics.into_iter().collect()).await?;
             }
-            // Workers of Connect and the like: nothing says whose they are.
+            // Connect workers and the like read no topics, so nothing shows whose they are.
             None if !client
                 .session
                 .may(Action::Consume, &Scope::Namespace(client.namespace.clone())) =>
@@ -194,7 +194,7 @@ pub(crate) async fn consumer_heartbeat(
             request.subscribed_topic_regex.as_deref().filter(|pattern| !pattern.is_empty())
         {
             matching(client, pattern).map_err(|code| {
-                Failure::new(code, "the pattern is no regular expression, or too large")
+                Failure::new(code, "the pattern is not a valid regular expression, or is too large")
             })?;
         }
         let (member, new_id) = group.member(header);

@@ -1,8 +1,9 @@
-//! Kafka's consumer groups (docs/clients/kafka-groups.md). One broker, the coordinator, keeps a group's members in memory and in the metadata
-//! store; the group's offsets are the cursors of the subscriptions that have its name. Two coordinators at once cause repeats, never loss.
+//! Kafka's consumer groups (docs/clients/kafka-groups.md). One broker, the coordinator, keeps a group's members in memory and in
+//! the metadata store. The group's offsets are the cursors of the subscriptions that have its name. Two coordinators at once can
+//! cause duplicates, but never loss.
 //!
 //! - `stored`: loads and writes the members, within the tenant's `budget`;
-//! - `table`: the groups of this broker; `keeper`: their timers; `attend`: tells segments who reads them;
+//! - `table`: the groups of this broker; `keeper`: their timers; `attend`: reports their readers to segments;
 //! - `names`: a group's subscription; `members`, `offsets`, `admin`: the requests.
 
 mod admin;
@@ -41,7 +42,7 @@ struct Coordinated<'a> {
     subscription: SubscriptionName,
 }
 
-/// Where a group's request is answered.
+/// The place where a group's request is answered.
 enum Turn<'a, R> {
     Here(Coordinated<'a>),
     /// By the coordinator behind the front.
@@ -120,8 +121,8 @@ impl Coordinated<'_> {
         Box::pin(stored::flush(&self.client.kafka, &self.key)).await
     }
 
-    /// Who takes part in a group can hold up all of it, so he needs its subscription on every topic that its members read, and on those
-    /// that he brings.
+    /// A member can stall its whole group. So it needs permission for the subscription on every topic that the group's members
+    /// read, and on those that it adds.
     fn check<'t>(&self, brings: impl Iterator<Item = &'t String>) -> Result<(), Failure> {
         let (client, topics) = (self.client, self.client.kafka.groups.topics(&self.key));
         for topic in brings
@@ -134,8 +135,9 @@ impl Coordinated<'_> {
         self.check_name(Action::Consume)
     }
 
-    /// A group's id is its namespace's, whichever topics it reads: the client must be allowed this with a subscription of that name there.
-    /// Where members are no consumers nothing says whose they are, and he needs the whole namespace.
+    /// A group id belongs to its namespace, whichever topics the group reads, so the client needs this permission for a
+    /// subscription of that name there. If the members are not consumers, nothing shows whose they are, and the client needs it for
+    /// the whole namespace.
     fn check_name(&self, action: Action) -> Result<(), Failure> {
         let (client, namespace) = (self.client, Scope::Namespace(self.client.namespace.clone()));
         let consumes =

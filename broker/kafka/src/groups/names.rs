@@ -1,4 +1,5 @@
-//! A group's id is any text, the name of its subscription has few characters: the others stand as `~` and two hexadecimal digits. Pure.
+//! Converts between group ids and subscription names. An id is any text but a name allows few characters, so the others are escaped
+//! as `~` and two hexadecimal digits. Pure.
 
 use std::fmt::Write as _;
 

@@ -55,7 +55,7 @@ pub(crate) async fn commit(
         if verdict != Code::NONE {
             return Err(Failure::new(
                 verdict,
-                "the commit is not from a member of the present generation",
+                "the commit is not from a member of the current generation",
             ));
         }
         let all = request.topics.iter().map(|topic| async {
@@ -121,7 +121,7 @@ impl Coordinated<'_> {
                     if metadata.len() > METADATA_BYTES_MAX {
                         return Err(Failure::new(
                             Code::OFFSET_METADATA_TOO_LARGE,
-                            format!("metadata has at most {METADATA_BYTES_MAX} bytes"),
+                            format!("metadata may have at most {METADATA_BYTES_MAX} bytes"),
                         ));
                     }
                     let commit = Commit {
@@ -168,7 +168,7 @@ impl Coordinated<'_> {
         Ok(made)
     }
 
-    /// Deletes the group's subscription of a topic. The store decides whether it is the group's own, since the mirror may be late.
+    /// Deletes the group's subscription of a topic. The store decides whether it is the group's own, since the cache may lag.
     pub(super) async fn delete_subscription(&self, topic: &Topic) -> Result<(), Failure> {
         let session = &self.client.session;
         let Some(found) = session.stored_subscription(topic, &self.subscription).await? else {
@@ -272,7 +272,8 @@ pub(crate) async fn fetch_offsets(
     response
 }
 
-/// Without topics: every offset that the group has. What passes is said for the whole group, since only there clients try again.
+/// Without topics it returns every offset of the group. A transient error is reported for the whole group, since clients retry only
+/// at that level.
 async fn of_group(
     client: &Client,
     group_id: String,
@@ -358,7 +359,7 @@ pub(super) fn native(code: Code, topic: &Topic, subscription: &Subscription) -> 
     Failure::new(code, words)
 }
 
-/// By the store and not by the mirror: a member that hears "none" may skip all that there is.
+/// Reads the store and not the cache: a member that gets "no offset" may skip all existing records.
 async fn of_topic(
     client: &Client,
     (topic, name): (&str, &SubscriptionName),

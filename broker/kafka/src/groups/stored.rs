@@ -261,7 +261,7 @@ impl Task {
         };
         let plain = unpack(&packed);
         let group = plain.and_then(|plain| Members::load(plain, kafka.groups.now_ms()).ok());
-        if !kafka.groups.has_room(&self.key, group.as_ref().map_or(0, Members::bytes)) {
+        if !kafka.groups.has_capacity(&self.key, group.as_ref().map_or(0, Members::bytes)) {
             return None;
         }
         let members = group.is_some().then_some(packed);
@@ -273,7 +273,7 @@ impl Task {
                 tracing::info!(%namespace, group = id, generation = group.generation(), members = group.members(), "a Kafka group continues on this broker");
             }
             None => {
-                tracing::warn!(%namespace, group = id, "the members of a Kafka group were not stored, or predate a restore: they join again");
+                tracing::warn!(%namespace, group = id, "the members of a Kafka group were not stored, or predate a restore: they must rejoin");
             }
         }
         self.install(group.unwrap_or_default(), version, written.fence)

@@ -21,11 +21,11 @@ use crate::failure::Failure;
 use geminga_core::Topic;
 
 const PATTERNS_KEPT: usize = 256;
-/// What a group takes beside its members, bytes.
+/// The memory of a group in addition to its members, in bytes.
 const GROUP_BYTES: usize = 2_048;
-/// A tenant holds at most so many times what is free, as with all shares (S8).
+/// A tenant holds at most this many times the free memory, as with all fair shares (S8).
 const TIMES_FREE: usize = 8;
-/// Of what members said of themselves and were assigned, all groups together.
+/// The limit on members' metadata and assignments, for all groups together.
 const BYTES_MAX: usize = 256 << 20;
 
 /// A group's id counts within the namespace of its clients.
@@ -42,7 +42,7 @@ pub(crate) struct Groups {
     pub(super) some: Notify,
     /// A group that may be stored has left the table.
     pub(super) incomplete: Notify,
-    /// What the patterns of members match, as of a version of their namespace.
+    /// The topics that members' patterns match, as of a version of their namespace.
     pub(super) patterns: quick_cache::sync::Cache<(NamespaceName, String), Matched>,
 }
 
@@ -82,7 +82,7 @@ impl Held {
         (*of_tenant, self.of_all) = (*of_tenant + now - before, self.of_all + now - before);
     }
 
-    fn has_room(&self, (namespace, _): &Key, adds: usize) -> bool {
+    fn has_capacity(&self, (namespace, _): &Key, adds: usize) -> bool {
         let of_tenant = self.of_tenants.get(namespace.tenant()).unwrap_or(&0);
         of_tenant + adds <= TIMES_FREE * BYTES_MAX.saturating_sub(self.of_all + adds)
     }
@@ -99,9 +99,9 @@ pub(super) struct Entry {
     pub(super) counted: i32,
     /// Its members' topics, as of this revision of the group.
     topics: Option<(u64, Arc<BTreeSet<String>>)>,
-    /// What segments were told; one telling at a time.
+    /// The last report to the segments; the lock allows one report at a time.
     pub(super) attended: Arc<tokio::sync::Mutex<Attended>>,
-    /// The last telling found native consumers.
+    /// The last report found native consumers.
     pub(super) is_taken: bool,
 }
 
@@ -147,7 +147,7 @@ impl Groups {
     ) -> Result<T, Failure> {
         let table = &mut *self.table.lock();
         if !table.entries.contains_key(key) {
-            if !table.held.has_room(key, GROUP_BYTES) {
+            if !table.held.has_capacity(key, GROUP_BYTES) {
                 return Err(full(key));
             }
             table.held.change(key, 0, GROUP_BYTES);
@@ -158,8 +158,8 @@ impl Groups {
         Ok(work(entry))
     }
 
-    pub(super) fn has_room(&self, key: &Key, adds: usize) -> bool {
-        self.table.lock().held.has_room(key, adds)
+    pub(super) fn has_capacity(&self, key: &Key, adds: usize) -> bool {
+        self.table.lock().held.has_capacity(key, adds)
     }
 
     /// Gives a request to a loaded group. `adds`: about what it leaves there, bytes.
@@ -180,7 +180,7 @@ impl Groups {
         work: impl FnOnce(&mut Members, u64) -> T,
     ) -> Result<(T, u64), Failure> {
         let table = &mut *self.table.lock();
-        if adds > 0 && !table.held.has_room(key, adds) {
+        if adds > 0 && !table.held.has_capacity(key, adds) {
             return Err(full(key));
         }
         let entry = table.entries.get_mut(key).filter(|entry| entry.is_loaded());
@@ -244,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tenant_that_makes_all_the_groups_it_can_leaves_room_for_another() {
+    fn a_tenant_at_its_group_limit_leaves_capacity_for_another() {
         let groups = Groups::default();
         let makes = |namespace: &str, n: usize| {
             let key = (NamespaceName::parse(namespace).expect("a name"), n.to_string());

@@ -95,7 +95,7 @@ async fn change(
             SET => {
                 return Err(invalid(format!("a group has no {name}; it has {}", names.join(", "))));
             }
-            _ => return Err(invalid(format!("{name} is no list: set or delete it"))),
+            _ => return Err(invalid(format!("{name} is not a list: set or delete it"))),
         }
     }
     let edit = |configs: &mut GroupConfig| {

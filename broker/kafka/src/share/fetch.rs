@@ -1,5 +1,5 @@
-//! ShareFetch. An answer has the records of one partition, as that of a native pull: the dispatcher's search for a poison message
-//! relies on it (L7). Partitions take turns.
+//! ShareFetch. An answer has the records of one partition, like that of a native pull: the dispatcher's search for a poison message
+//! relies on that (L7). Partitions are served round robin.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -114,7 +114,7 @@ async fn session<'a>(
             topic.partitions.iter().any(|one| !one.acknowledgement_batches.is_empty())
         };
         if request.topics.iter().any(acknowledges) {
-            let words = "the first request of a share session has no acknowledgements";
+            let words = "the first request of a share session must have no acknowledgements";
             return Err(Failure::new(Code::INVALID_REQUEST, words));
         }
         group.check_upgraded().await?;
@@ -135,7 +135,7 @@ async fn session<'a>(
         .flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_id, *index)));
     open.session
         .change(&added.collect::<Vec<_>>(), &removed.collect::<Vec<_>>())
-        .map_err(|code| Failure::new(code, "the share session has as many partitions as it may"))?;
+        .map_err(|code| Failure::new(code, "the share session is at its limit of partitions"))?;
     Ok(open)
 }
 
@@ -163,9 +163,9 @@ impl Fetch<'_> {
     }
 
     fn fail(&mut self, partition: Partition, failure: Failure) {
-        let told = self.group.client.tell(failure.of_read());
+        let reported = self.group.client.tell(failure.of_read());
         let answer = self.answer(partition);
-        (answer.error_code, answer.error_message) = told;
+        (answer.error_code, answer.error_message) = reported;
         self.has_failed = true;
     }
 
@@ -205,7 +205,7 @@ impl Fetch<'_> {
     async fn acquire(&mut self, request: &ShareFetchRequest) {
         let (began, group) = (Instant::now(), self.group);
         let wait = Duration::from_millis(request.max_wait_ms.max(0) as u64).min(WAIT_MAX);
-        let messages_max = self.open.session.room().min(request.max_records as u64) as u32;
+        let messages_max = self.open.session.capacity().min(request.max_records as u64) as u32;
         let mut sources = if messages_max > 0 { self.sources().await } else { Vec::new() };
         let pulls_end = Instant::now() + wait + PULLS_MAX;
         loop {

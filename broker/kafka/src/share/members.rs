@@ -1,4 +1,4 @@
-//! The requests by which members come, stay and go, and by which tools see them.
+//! The requests with which share group members join, send heartbeats and leave, and with which tools describe them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,7 @@ const CLIENT_ID_BYTES_MAX: usize = 200;
 
 pub(super) fn check_member_id(id: &str) -> Result<(), Failure> {
     if id.is_empty() || id.len() > MEMBER_ID_BYTES_MAX {
-        let words = format!("a member id has 1 to {MEMBER_ID_BYTES_MAX} bytes");
+        let words = format!("a member id must have 1 to {MEMBER_ID_BYTES_MAX} bytes");
         return Err(Failure::new(Code::INVALID_REQUEST, words));
     }
     Ok(())
@@ -76,7 +76,7 @@ impl Group<'_> {
                 return Err(Failure::new(Code::UNKNOWN_MEMBER_ID, "the member has to join again"));
             }
             _ => {
-                let words = "a member joins with epoch 0 and at least one topic";
+                let words = "a joining member must give epoch 0 and at least one topic";
                 return Err(Failure::new(Code::INVALID_REQUEST, words));
             }
         };

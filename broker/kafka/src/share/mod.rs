@@ -61,7 +61,7 @@ impl<'a> Group<'a> {
 
     /// An earlier release would expire the group's subscriptions, and drop its configuration.
     async fn check_upgraded(&self) -> Result<(), Refusal> {
-        let words = "share groups are served once every member is upgraded";
+        let words = "share groups are not available until every node is upgraded";
         self.client.kafka.core.require_feature_level(KAFKA_APPLICATIONS_SINCE, words).await
     }
 }

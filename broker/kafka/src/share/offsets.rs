@@ -207,7 +207,7 @@ impl Group<'_> {
 
     async fn start_at(&self, topic: &Topic, start: &ShareStart) -> Result<(), Failure> {
         let id = partition(topic, start.partition_index)?;
-        let negative = |_| Failure::new(Code::INVALID_REQUEST, "a start offset is 0 or more");
+        let negative = |_| Failure::new(Code::INVALID_REQUEST, "a start offset must be 0 or more");
         let to = From::Offset(u64::try_from(start.start_offset).map_err(negative)?);
         self.check_in_log(topic, id, to).await?;
         let request = SeekRequest {

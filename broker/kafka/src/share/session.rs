@@ -145,7 +145,7 @@ impl Open {
             group.check_consumer(&queue.0.name)?;
         }
         self.session.acknowledged(partition, batches).map_err(|code| {
-            let words = "acknowledgements go by rising offsets, with one type from 0 to 4 for a batch or for each of its offsets";
+            let words = "acknowledgements must be in ascending offset order, with one type from 0 to 4 for a batch or for each of its offsets";
             Failure::new(code, words)
         })
     }
@@ -183,7 +183,7 @@ impl Open {
         })
     }
 
-    /// Ends a session at its client's wish.
+    /// Ends a session at its client's request.
     pub(super) async fn close(slot: &mut Option<Self>) {
         if let Some(freed) = slot.take().and_then(|mut open| open.end(Departure::Orderly)) {
             freed.await;

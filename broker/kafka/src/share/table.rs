@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::failure::Failure;
 
 const BYTES_MAX: usize = 64 << 20;
-/// A tenant holds at most so many times what is free, as with all shares (S8).
+/// A tenant holds at most this many times the free memory, as with all fair shares (S8).
 const TIMES_FREE: usize = 8;
 const SWEEP_EVERY_MS: u64 = 500;
 
@@ -88,7 +88,7 @@ impl ShareGroups {
             if *of_tenant + adds > TIMES_FREE * free {
                 return Err(Failure::new(
                     Code::COORDINATOR_NOT_AVAILABLE,
-                    "this broker coordinates as many share group members of the tenant as it may",
+                    "the tenant is at this broker's limit for share group members; close unused ones",
                 ));
             }
             *of_tenant += adds;
@@ -96,6 +96,6 @@ impl ShareGroups {
         let group = table.groups.entry(key.clone()).or_default();
         group
             .heartbeat(request, member, self.now_ms())
-            .map_err(|code| Failure::new(code, "the share group has as many members as it may"))
+            .map_err(|code| Failure::new(code, "the share group is at its limit of members"))
     }
 }

@@ -1,5 +1,5 @@
-//! Rows of the list go into a chapter and come back (M6). The chapter's ledger is listed from its creation (M4), and written between two
-//! changes of the list; one that was not finished is deleted like a view that was given up.
+//! Moves rows of the list into an index ledger and back (M6). The index ledger is listed from its creation (M4), and written
+//! between two changes of the list. An unfinished one is deleted like an abandoned view.
 
 use std::{ops::Range, time::Duration};
 
@@ -9,23 +9,23 @@ use tokio::time::timeout;
 
 use super::{ChangeError, Changer, Current, not_now};
 use crate::{
-    birth::Family,
+    birth::Lineage,
     list::{List, Listed, Log},
 };
 
 /// Other changes of the list wait for so long at most.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The list as it stands now, and why the rows are not in a chapter, if they are not.
+/// The current list and, if the rows were not moved into an index ledger, the reason.
 pub(crate) type Bound = (Current, Option<String>);
 
 impl Changer {
-    /// These rows go into a chapter.
+    /// Moves these rows into an index ledger.
     pub(crate) async fn bind(
         &self,
         current: Current,
         rows: Range<usize>,
-        family: &Family,
+        lineage: &Lineage,
     ) -> Result<Bound, ChangeError> {
         let bound = current.list.data[rows.clone()].to_vec();
         let Some(first) = bound.first() else { return Ok((current, None)) };
@@ -34,14 +34,14 @@ impl Changer {
             Ok(())
         };
         let (current, writer) = self.create(current, Log::Data, begin).await?;
-        let sealed = match timeout(PATIENCE, write(&writer, family, &bound)).await {
+        let sealed = match timeout(TIMEOUT, write(&writer, lineage, &bound)).await {
             Ok(Ok(sealed)) => sealed,
             Ok(Err(why)) => return Ok((current, Some(why))),
             Err(_) => return Ok((current, Some("bookies take too long".to_owned()))),
         };
         let mut list = current.list.clone();
         list.bind(writer.id(), rows);
-        let lost = |id| not_now(format!("ledger {id} was closed by somebody else"));
+        let lost = |id| not_now(format!("ledger {id} was closed by another node"));
         match self.commit_close(current.revision, list, sealed, None, lost).await {
             Ok((bound, _)) => Ok((bound, None)),
             Err(ChangeError::NotNow(why)) => Ok((current, Some(why))),
@@ -49,7 +49,7 @@ impl Changer {
         }
     }
 
-    /// The rows of a chapter come back into the list, and its ledger is deleted, in one transaction.
+    /// Moves the rows of an index ledger back into the list and deletes that ledger, in one transaction.
     pub(crate) async fn unbind(
         &self,
         current: Current,
@@ -66,8 +66,12 @@ impl Changer {
 }
 
 /// Writes whose the ledger is, and the rows.
-async fn write(writer: &LedgerWriter, family: &Family, rows: &[Listed]) -> Result<Sealed, String> {
-    for append in family.chapter(rows).map(|entry| writer.append(entry)) {
+async fn write(
+    writer: &LedgerWriter,
+    lineage: &Lineage,
+    rows: &[Listed],
+) -> Result<Sealed, String> {
+    for append in lineage.chapter(rows).map(|entry| writer.append(entry)) {
         append.await.map_err(|error| error.to_string())?;
     }
     writer.seal().await.map_err(|error| error.to_string())

@@ -1,4 +1,4 @@
-//! A list change is one transaction, carried to an end whatever answers are lost (MD3), and judged where it conflicts (M1).
+//! Commits a list change as one transaction, repeats it if answers are lost (MD3), and resolves conflicts (M1).
 
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ enum Concluded {
 }
 
 impl Changer {
-    /// One transaction {Open -> Closed; the next ledger, if any; list}, built anew while only a replicator moves the key.
-    /// `lost`: what it means that somebody else closed the ledger.
+    /// One transaction {Open -> Closed; the next ledger, if any; list}, rebuilt as long as only a replicator changes the key.
+    /// `lost` gives the error for a ledger that another node closed.
     pub(super) async fn commit_close(
         &self,
         read_at: Revision,
@@ -64,7 +64,7 @@ impl Changer {
         Err(ChangeError::Fenced("the ledger's metadata keeps changing".to_owned()))
     }
 
-    /// One transaction {list; more}, where nobody but another owner can be in the way.
+    /// One transaction {list; more}, with which only another owner can conflict.
     pub(super) async fn commit_list(
         &self,
         read_at: Revision,
@@ -111,10 +111,10 @@ impl Changer {
                     )),
                 }
             }
-            Committed::Undecided => {
-                Err(ChangeError::Fenced("stopped while a change was unsettled".to_owned()))
-            }
-            // The change may land late, among others that know nothing of it: whoever loads the segment next reads what stands.
+            Committed::Undecided => Err(ChangeError::Fenced(
+                "stopped while the outcome of a change was unknown".to_owned(),
+            )),
+            // The change may commit late, among others that do not know of it. The next load of the segment reads the stored state.
             Committed::Doubtful(error) => Err(ChangeError::Fenced(error.to_string())),
             Committed::Refused(error) => Err(ChangeError::NotNow(error.to_string())),
         }

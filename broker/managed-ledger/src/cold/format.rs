@@ -37,8 +37,8 @@ const FOOTER_MAGIC: [u8; 8] = *b"GMGAIDX\x01";
 const CODEC_NONE: u8 = 0;
 const CODEC_ZSTD: u8 = 1;
 
-/// Which object: its name follows from this alone, so no text of a user ever gets into one, and the uuid is drawn for one
-/// upload only, so no name is ever used twice (X1).
+/// Identifies an object. Its name depends on this alone, so it never contains a user's text. Each upload has its own uuid, so no
+/// name is reused (X1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ObjectId {
     pub(crate) segment: SegmentId,
@@ -69,12 +69,12 @@ impl ObjectId {
     }
 }
 
-/// Where a segment's objects lie.
+/// The name prefix of a segment's objects.
 pub(crate) fn segment_prefix(segment: SegmentId) -> String {
     format!("{:016x}/{}", segment.topic.0, segment.segment)
 }
 
-/// The topic whose objects lie in this folder; none for somebody else's.
+/// The topic whose objects are in this folder; none for a foreign folder.
 pub(crate) fn topic(folder: &str) -> Option<TopicId> {
     let id = TopicId(u64::from_str_radix(folder, 16).ok()?);
     (format!("{:016x}", id.0) == folder).then_some(id)
@@ -86,7 +86,7 @@ pub(crate) struct Row {
     pub(crate) first_entry: EntryId,
     /// The base offset of its first entry.
     pub(crate) first_offset: Offset,
-    /// Where it begins in the object, bytes.
+    /// Its start in the object, in bytes.
     pub(crate) position: u64,
     /// With its header, as stored, bytes.
     pub(crate) length: u32,
@@ -95,7 +95,7 @@ pub(crate) struct Row {
     pub(crate) entries: u32,
 }
 
-/// Where the index lies.
+/// The location of the index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Footer {
     pub(crate) first_entry: EntryId,
@@ -110,7 +110,7 @@ impl Footer {
     }
 }
 
-/// An object whose bytes are not what they should be: which object, and what is wrong.
+/// A damaged object, and the damage.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("object {object} of ledger {ledger} {why}")]
 pub(crate) struct ObjectDamage {

@@ -1,4 +1,4 @@
-//! A small cache with a bound: what was not used for longest leaves first.
+//! A small bounded cache that evicts the least recently used item first.
 
 use std::collections::BTreeMap;
 
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_not_used_for_longest_leaves_and_the_bound_holds() {
+    fn the_least_recently_used_item_is_evicted_and_the_bound_holds() {
         let lru = Lru::new(10);
         for key in 0..5 {
             lru.insert(key, key, 2);

@@ -1,4 +1,4 @@
-//! Cold storage: objects in the format of [`format`] lie in a [`store`], and [`reader`] gives the entries in them back.
+//! Cold storage: a [`store`] holds objects in the format of [`format`], and [`reader`] reads their entries.
 
 pub(crate) mod format;
 mod lru;

@@ -70,7 +70,7 @@ impl ColdReader {
         Self { storage, indexes, blocks, metrics }
     }
 
-    /// Where the objects lie.
+    /// The storage that holds the objects.
     pub(crate) fn storage(&self) -> &ColdStorage {
         &self.storage
     }
@@ -162,7 +162,7 @@ impl ColdReader {
         Ok(found)
     }
 
-    /// Where the blocks of an object lie; fetched once.
+    /// The positions of an object's blocks; fetched once.
     pub(crate) async fn index(
         &self,
         ledger: &ObjectLedger,

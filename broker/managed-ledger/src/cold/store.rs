@@ -1,8 +1,8 @@
 //! Cold storage: immutable objects in a bucket or a directory, behind `object_store`.
 //!
-//! Contract, the same in every form (`store/tests.rs` is the exam): an object is written once and whole, it never changes,
-//! and a read gives exactly the bytes asked for or an error. A write whose answer was lost may have happened. Every request
-//! has a deadline; what may pass is tried a bounded number of times.
+//! Every implementation has the same contract, checked by the conformance suite in `store/tests.rs`. An object is written once and
+//! whole, and never changes. A read returns exactly the requested bytes or an error. A write whose answer was lost may have
+//! happened. Every request has a deadline, and transient failures are retried a bounded number of times.
 
 mod connect;
 pub mod faulty;
@@ -37,11 +37,11 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(10);
 pub struct ColdStorageConfig {
     /// A single request, one part of an upload included, ends after this.
     pub request_timeout: Duration,
-    /// How often a request that may succeed later is sent in all.
+    /// The total number of tries for a request that fails transiently.
     pub tries: u32,
     /// Pause before the second try; doubled for each further one, up to 10 s.
     pub retry_pause: Duration,
-    /// How often a part of an upload is sent in all: more is lost by giving up.
+    /// The total number of tries for a part of an upload, where giving up loses more work.
     pub part_tries: u32,
     /// Making one object of its parts ends after this; a store may take minutes for a large one.
     pub complete_timeout: Duration,
@@ -49,7 +49,7 @@ pub struct ColdStorageConfig {
     pub part_bytes: usize,
     /// A ledger's next object begins once one has this size, bytes.
     pub object_bytes: u64,
-    /// What is compressed, checked and fetched as one, bytes of entries; at most 1 MiB.
+    /// The bytes of entries that are compressed, checked and fetched as one block; at most 1 MiB.
     pub block_bytes: usize,
 }
 
@@ -68,11 +68,11 @@ impl Default for ColdStorageConfig {
     }
 }
 
-/// Where offloaded ledgers lie. Clones share it.
+/// The storage for offloaded ledgers. Clones share it.
 #[derive(Clone, Debug)]
 pub struct ColdStorage {
     store: Arc<dyn ObjectStore>,
-    /// Where parts are sent; none: the store has a way of its own.
+    /// The destination of upload parts; none if the store has its own mechanism.
     uploads: Option<Uploads>,
     /// Of a store in a directory.
     directory: Option<PathBuf>,
@@ -131,7 +131,7 @@ impl ColdStorage {
         Self { store, uploads: None, directory: None, root, config: Arc::new(config) }
     }
 
-    /// Cold storage over a store that takes parts by themselves: each may be sent again, and who finds an upload may end it.
+    /// Cold storage over a store with multipart uploads: each part may be resent, and any node that finds an upload may abort it.
     #[must_use]
     pub fn over_parts<S: ObjectStore + MultipartStore>(
         store: Arc<S>,
@@ -160,8 +160,8 @@ impl ColdStorage {
         ))
     }
 
-    /// Writes a small object. One of that name and size counts as written: an earlier try of ours whose answer was lost. What a
-    /// refused write means is told by what stands: S3 also answers 409 while another write of the name is under way.
+    /// Writes a small object. An existing one with that name and size counts as written, by an earlier try whose answer was lost. A
+    /// refused write is judged by what is stored, because S3 also answers 409 while another write of that name is in progress.
     pub(crate) async fn put(&self, name: &str, bytes: Bytes) -> Result<(), ColdError> {
         let path = self.path(name);
         let put = || async {
@@ -260,7 +260,7 @@ impl ColdStorage {
         }
     }
 
-    /// Tries what may pass again, each try with a deadline.
+    /// Retries transient failures, with a deadline for each try.
     async fn retry<T, F: Future<Output = Result<T, StoreError>>>(
         &self,
         name: &str,

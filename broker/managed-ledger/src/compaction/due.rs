@@ -1,4 +1,4 @@
-//! When a compaction is due, and where retention by size ends on a compacted segment. Pure.
+//! Decides when a compaction is due, and where retention by size ends on a compacted segment. Pure.
 
 use geminga_proto::ids::Offset;
 
@@ -48,8 +48,8 @@ pub(crate) fn is_purge_due(
     })
 }
 
-/// The highest start of a ledger from which on the view and the dirty messages still have `bytes`; 0 if nothing can go. The log below
-/// the horizon does not count: a size limit applies to the segment after compaction.
+/// The highest start of a ledger from which the view and the dirty messages still total `bytes`; 0 if nothing can be deleted. The
+/// log below the horizon is ignored, because a size limit applies to the segment after compaction.
 pub(crate) fn start_by_size(list: &List, open: &Counts, bytes: u64) -> Offset {
     let horizon = list.compacted_to;
     let mut kept = 0;

@@ -1,17 +1,17 @@
-//! Where the latest message of each key is, among messages that are newer than a view. Pure.
+//! The offset of each key's latest message, among the messages that are newer than a view. Pure.
 //!
-//! Only the keys of what is new are held: a view has each key once, so that all it needs is which of its keys are newer
-//! elsewhere. A view may thus have any number of keys, and every round gets on.
+//! Only the keys of new messages are held. A view has each key once, so it only needs to know which of its keys have newer
+//! messages. A view may therefore have any number of keys, and every round makes progress.
 
 use std::collections::BTreeMap;
 
 use geminga_proto::ids::Offset;
 use sha2::{Digest, Sha256};
 
-/// What a key in the table takes, bytes: hash, offset, and its part of a half-filled tree.
+/// The memory of one key in the table, in bytes: hash, offset, and its share of a half-filled tree.
 const KEY_BYTES: u64 = 48;
 
-/// A key, by 128 bits of SHA-256: nobody finds two keys that are taken for one.
+/// A key, identified by 128 bits of SHA-256, so that collisions cannot be found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct KeyHash([u8; 16]);
 

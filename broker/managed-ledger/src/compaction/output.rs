@@ -65,8 +65,8 @@ impl<'a> Output<'a> {
                 })?;
                 let (in_flight, counts) = (FuturesOrdered::new(), Counts::default());
                 let writing = open.insert(Writing { writer, in_flight, base_offset, counts });
-                if let Some(family) = &self.run.family {
-                    let birth = family.first_view_entry(&batch.header, self.written.is_empty());
+                if let Some(lineage) = &self.run.lineage {
+                    let birth = lineage.first_view_entry(&batch.header, self.written.is_empty());
                     writing.append_entry(birth).await?; // not counted: it is no part of the view
                 }
                 writing
@@ -99,7 +99,7 @@ impl<'a> Output<'a> {
 }
 
 impl Writing {
-    /// Sends the batch, as soon as there is room for it (W5).
+    /// Sends the batch as soon as the writer has capacity for it (W5).
     async fn append(&mut self, batch: StoredBatch, messages: u64) -> Result<(), CompactionError> {
         self.counts.time_bound_ms = time_index::after(&self.counts, time_index::of_batch(&batch));
         let StoredBatch { header, payload, .. } = batch;

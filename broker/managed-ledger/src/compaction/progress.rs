@@ -1,4 +1,4 @@
-//! How far a compaction is, for those who listen.
+//! Reports a compaction's progress to watchers.
 
 use geminga_proto::ids::LedgerId;
 use parking_lot::Mutex;
@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 
 use crate::types::TierProgress;
 
-/// Who listens, and how far it is; shared with the owner.
+/// The watchers and the progress; shared with the owner.
 #[derive(Debug, Default)]
 pub(crate) struct Progress(Mutex<Steps>);
 
@@ -57,7 +57,7 @@ impl Progress {
 impl Steps {
     fn tell(&self, problem: &str) {
         for watcher in &self.watchers {
-            // A watcher that is behind misses a step of the progress; the end is told by the end of the channel.
+            // A slow watcher misses a progress step. Closing the channel signals the end.
             let _ = watcher.try_send(TierProgress {
                 ledger: LedgerId(0),
                 bytes_done: self.bytes_done,

@@ -41,7 +41,7 @@ pub(crate) fn observe(table: &mut KeyTable, batch: &StoredBatch) {
     }
 }
 
-/// What of a batch goes into the next view.
+/// The part of a batch that goes into the next view.
 #[derive(Debug)]
 pub(crate) struct Rewritten {
     pub(crate) batch: StoredBatch,

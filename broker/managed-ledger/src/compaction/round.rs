@@ -13,13 +13,13 @@ use super::{
     due::{self, Dirty},
     keys::KeyTable,
     output::Output,
-    pace::Pacer,
     progress::Progress,
     rewrite::{KeptFrom, observe, rewrite},
+    throttle::Throttle,
 };
 use crate::{
     backlog,
-    birth::Family,
+    birth::Lineage,
     entry_header,
     error::{LoadError, ReadError},
     list::{Counts, List, Listed, Tombstones},
@@ -40,7 +40,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// A compaction that waits for its turn tells its watchers this often that it is there.
 const SIGN_OF_LIFE: Duration = Duration::from_secs(60);
 
-/// Why a compaction did not reach its end. What it wrote is read by nobody; it may be begun again.
+/// The reason why a compaction did not finish. Its output is never read, and it may be restarted.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CompactionError {
     #[error(transparent)]
@@ -63,13 +63,13 @@ pub(crate) enum Change {
     /// A ledger for a view, from this offset on.
     Open(Offset),
     Close(Box<Sealed>, Counts),
-    /// What was written takes the place of the view; the new horizon.
+    /// Replaces the view by the written ledgers, with this new horizon.
     Swap(Offset, Tombstones),
     /// Ledgers listed as being written are deleted: at most 50, all closed.
     Drop,
 }
 
-/// What the owner is asked; the answer has a writer if one was asked for, or says why nothing happened.
+/// A request to the owner. The answer has a writer if one was requested, or says why nothing happened.
 #[derive(Debug)]
 pub(crate) struct Ask {
     pub(crate) change: Change,
@@ -92,8 +92,8 @@ pub(crate) struct Compaction {
     /// The confirmed end when it began, and the counts of the open ledger then.
     pub(crate) end: Offset,
     pub(crate) open: Counts,
-    /// Whose the view's ledgers are, if their first entries are to say so (M5).
-    pub(crate) family: Option<Family>,
+    /// The shared header fields of the view's ledgers, if they get header entries (M5).
+    pub(crate) lineage: Option<Lineage>,
 }
 
 /// The result of a compaction that reached its end.
@@ -108,7 +108,7 @@ pub(crate) struct Finished {
 }
 
 impl Compaction {
-    /// Removes what an earlier one left, then goes round by round until the horizon is where it should be.
+    /// Removes the leftovers of an earlier compaction, then runs rounds until the horizon reaches its target.
     pub(crate) async fn run(self) -> Result<Finished, CompactionError> {
         self.clear().await?;
         let mut finished = Finished { forced: Offset(0), dirty_since_ms: 0, dropped_below: None };
@@ -139,9 +139,9 @@ impl Compaction {
                 Err(_) => self.progress.read(0),
             }
         };
-        let mut pacer = Pacer::new(Arc::clone(&self.resources));
+        let mut throttle = Throttle::new(Arc::clone(&self.resources));
         while let Some(target) = next_target(&mut finished) {
-            finished.dropped_below = Some(self.round(target, &mut pacer).await?);
+            finished.dropped_below = Some(self.round(target, &mut throttle).await?);
             self.clear().await?; // the swap leaves ledgers of a large view
         }
         Ok(finished)
@@ -169,7 +169,7 @@ impl Compaction {
         Ok(Dirty { bytes, oldest_ms: first.map_or(0, |batch| batch.header.publish_time_ms) })
     }
 
-    /// Deletes what the list names as being written: nobody writes it any more.
+    /// Deletes the ledgers that are listed as being written; they no longer have a writer.
     async fn clear(&self) -> Result<(), CompactionError> {
         loop {
             let list = self.view.list();
@@ -182,7 +182,11 @@ impl Compaction {
     }
 
     /// Returns the log start, below which the new view has nothing.
-    async fn round(&self, target: Offset, pacer: &mut Pacer) -> Result<Offset, CompactionError> {
+    async fn round(
+        &self,
+        target: Offset,
+        throttle: &mut Throttle,
+    ) -> Result<Offset, CompactionError> {
         let metrics = &self.resources.metrics;
         let config = &self.resources.config;
         let (list, start) = (self.view.list(), self.view.log_start().min(self.end));
@@ -206,7 +210,7 @@ impl Compaction {
                 horizon = batch.end();
                 tokio::task::yield_now().await;
             }
-            pacer.step(bytes).await;
+            throttle.step(bytes).await;
         }
 
         let kept_ms = self.policy.compaction.tombstones_kept_ms;
@@ -224,7 +228,7 @@ impl Compaction {
                 for batch in batches {
                     output.take(rewrite(&table, batch, true, kept_from)).await?;
                 }
-                pacer.step(bytes).await;
+                throttle.step(bytes).await;
             }
         }
         let mut next = from;
@@ -235,7 +239,7 @@ impl Compaction {
             for batch in batches {
                 output.take(rewrite(&table, batch, false, kept_from)).await?;
             }
-            pacer.step(bytes).await;
+            throttle.step(bytes).await;
         }
         let written = output.end().await?;
         for (listed, bytes) in written {

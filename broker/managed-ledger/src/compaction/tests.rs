@@ -172,7 +172,7 @@ fn table(batches: &[StoredBatch]) -> Table {
 #[derive(Clone, Debug)]
 enum Step {
     Publish(Vec<Say>, bool),
-    /// How far of the way to the end, in 16ths; how many keys fit.
+    /// The distance towards the end, in 16ths, and the number of keys that fit.
     Round(u64, u64),
     /// So many batches by a reader that goes on.
     Read(usize),
@@ -225,9 +225,9 @@ proptest! {
                     }
                 }
                 Step::Read(most) => {
-                    let told_from = segment.tombstones.from;
-                    if at < told_from && since < told_from {
-                        // It is told to begin anew; that takes longer than tombstones are kept.
+                    let reported_from = segment.tombstones.from;
+                    if at < reported_from && since < reported_from {
+                        // The reader must start over, which happens only if it took longer than tombstones are kept.
                         prop_assert!(now_ms >= began_ms + KEPT_MS);
                         (at, since, built, began_ms) = (Offset(0), segment.horizon, Table::new(), now_ms);
                     }
@@ -244,8 +244,8 @@ proptest! {
             }
         }
         for _ in 0..100 {
-            let told_from = segment.tombstones.from;
-            if at < told_from && since < told_from {
+            let reported_from = segment.tombstones.from;
+            if at < reported_from && since < reported_from {
                 (at, since, built) = (Offset(0), segment.horizon, Table::new());
             }
             let (found, next) = segment.read(at, since, 1_000);
@@ -260,7 +260,7 @@ proptest! {
 }
 
 #[test]
-fn what_is_left_out_is_an_empty_record_and_the_rest_is_as_it_was_sent() {
+fn an_omitted_record_becomes_empty_and_the_rest_is_unchanged() {
     let says = [(Some(1), 200), (Some(2), 200), (Some(1), 7), (None, 9), (Some(3), 0)];
     let sent = batch(40, &says, Codec::Unspecified);
     let mut table = KeyTable::new(1 << 10);

@@ -34,7 +34,7 @@ impl MarkDelete {
         &self.above
     }
 
-    /// How many runs settling `first..end` would join: it leaves one in their place.
+    /// The number of runs that settling `first..end` would merge into one.
     #[must_use]
     pub(crate) fn joined_by(&self, first: u64, end: u64) -> usize {
         self.above.within(first.saturating_sub(1), end.saturating_add(1)).count()

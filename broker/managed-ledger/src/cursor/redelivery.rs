@@ -1,5 +1,5 @@
-//! The redelivery state of one cursor (C1, L1..L5): what waits for another attempt, what is with whom, what is decided to be
-//! dead, and who owns which keys. Pure; kept as runs, so that its size follows the runs, not the messages.
+//! The redelivery state of one cursor (C1, L1..L5): messages that wait for another attempt, leases, dead-letter decisions and the
+//! key table. Pure. It is stored as runs, so its size depends on the number of runs, not of messages.
 //!
 //! ```text
 //! offsets   10 .......... 20 .......... 30        mark-delete 10
@@ -7,7 +7,7 @@
 //! leases          [13..19 with c, attempt 2]      a lease covers a pending entry and does not remove it: whoever loses the
 //! dead                         23 = number 7      lease finds the attempt unchanged (L4)
 //! ```
-//! Only offsets that are not settled are in it. What settles them takes them out.
+//! It holds only unsettled offsets. Settling removes them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -79,7 +79,7 @@ impl RedeliveryState {
         Self { dead_letters, ..Self::default() }
     }
 
-    /// Runs of what waits for another attempt or is decided to be dead; leases make room for them.
+    /// The number of runs that wait for another attempt or are to be dead-lettered. Leases are dropped to make space for them.
     pub(crate) fn runs(&self) -> usize {
         self.pending.len() + self.dead.len()
     }
@@ -238,7 +238,7 @@ impl RedeliveryState {
         more
     }
 
-    /// Reads what stands in a cursor's full state. `open` gives the parts of a range that are not settled.
+    /// Decodes a cursor's full state. `open` returns the unsettled parts of a range.
     pub(crate) fn decode(state: &CursorState, open: impl Fn(u64, u64) -> Vec<(u64, u64)>) -> Self {
         let mut decoded = Self::after_decisions(state.dead_letters);
         decoded.keys = state.keys.iter().map(key_owner).collect();
@@ -299,12 +299,12 @@ impl RedeliveryState {
         dead
     }
 
-    /// How many decisions there are, without the copies that [`Self::view`] makes.
+    /// The numbers of decisions, without the copying that [`Self::view`] does.
     pub(crate) fn dead_letter_counts(&self) -> DeadLetterCounts {
         DeadLetterCounts { decided: self.dead_letters, waiting: !self.dead.is_empty() }
     }
 
-    /// What callers see.
+    /// The state as callers see it.
     pub(crate) fn view(&self, reset_epoch: u64) -> RedeliveryView {
         let pending = self.pending.iter().map(|(first, end, pending)| Redelivery {
             first: Offset(first),

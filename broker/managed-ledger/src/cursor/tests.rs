@@ -153,7 +153,7 @@ proptest! {
     fn a_lost_record_costs_redelivery_and_never_skips(
         steps in prop::collection::vec(step(), 1..30), lost in 0usize..30
     ) {
-        // What the log says, with and without one entry; a reset is said twice, so that no single entry holds it alone.
+        // Replays the log with and without one entry. A reset is written twice, so that it never depends on a single entry.
         let mut cursor = Cursor::starting_at(Offset(3), 0);
         let mut damaged = cursor.clone();
         let mut entry = 0;
@@ -221,7 +221,7 @@ fn a_dead_letter_whose_copy_is_stored_is_settled_at_the_limit_too() {
     let one = |at| Settlement::Accept(vec![(Offset(at), Offset(at))]);
     let dead = DeadLetter { number: 1, offset: Offset(20), attempt: 1, reason: String::new() };
     for step in [one(5), one(9), Settlement::DeadLetter(vec![dead])] {
-        let record = cursor.settle(ID, &step, &bounds(2)).expect("there is room").record;
+        let record = cursor.settle(ID, &step, &bounds(2)).expect("there is capacity").record;
         cursor.apply(&record);
     }
     assert_eq!(cursor.settle(ID, &one(15), &bounds(2)), Err(CursorError::TooManyRuns { limit: 2 }));
@@ -281,7 +281,7 @@ fn more_redelivery_state_than_fits_one_record_goes_into_several() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused() {
+fn invalid_settlements_are_refused() {
     let cursor = Cursor::default();
     let out = |settlement: Settlement| {
         let bounds = Bounds { end: Offset(5), ..bounds(10) };

@@ -1,5 +1,5 @@
-//! Who may publish (DD4): streams of producers are opened, named ones under an epoch of their own; one producer may have the
-//! segment for itself.
+//! Producer access (DD4): opens the streams of producers, gives each named one its own epoch, and lets one producer have exclusive
+//! access to the segment.
 //!
 //! ```text
 //! epoch    a number of each named producer: it rises with each stream; a Grant in the log says so before the stream begins
@@ -12,12 +12,12 @@ use geminga_proto::storage::v1::entry_header::Grant;
 
 use super::{Producer, ProducerId, Window};
 
-/// Who may publish to the segment beside a producer.
+/// The access mode, which decides whether other producers may publish to the segment too.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Access {
     #[default]
     Shared,
-    /// Nobody else publishes while the producer's stream is open. Refused while a stream of another producer is open.
+    /// No other producer publishes while this producer's stream is open. Refused while a stream of another producer is open.
     Exclusive,
     /// As exclusive, but producers with open streams are fenced instead of being a reason for refusal. That outlives the owner: a
     /// fenced session, or a named producer that goes on from an epoch it holds, stays out. For named producers only.
@@ -34,20 +34,20 @@ pub struct Open<'a> {
     /// False for a resume: one that finds no window is refused.
     pub may_create: bool,
     pub access: Access,
-    /// The epoch that this producer was told by an earlier owner or for an earlier stream, if it goes on from there.
+    /// The epoch that this producer received from an earlier owner or for an earlier stream, if it resumes from there.
     pub held_epoch: Option<u64>,
     pub now_ms: u64,
     pub producers_max: usize,
 }
 
-/// How an open goes on.
+/// The next step of an open.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Opened {
     /// The stream may start after this sequence.
     At { epoch: u64, persisted: u64 },
-    /// Batches of an earlier stream are on their way: see [`Window::reopen`].
+    /// Batches of an earlier stream are in flight: see [`Window::reopen`].
     Pending,
-    /// The stream opens once this grant is stored, behind what is on its way: see [`Window::reopen`].
+    /// The stream opens once this grant is stored, after the batches in flight: see [`Window::reopen`].
     Grant(Grant),
 }
 
@@ -71,9 +71,9 @@ pub enum OpenRefused {
 }
 
 impl Window {
-    /// Opens a stream; batches of the producer's older streams are refused from here on. While some of them are on their way
-    /// nothing is answered: who is told a `persisted` below them could give their sequences to other messages, and would
-    /// take their receipts for his (DD4).
+    /// Opens a stream; batches of the producer's older streams are refused from now on. The answer waits while any of those are in
+    /// flight. A producer that received a `persisted` below them could give their sequences to other messages, and would mistake
+    /// their receipts for its own (DD4).
     ///
     /// # Errors
     /// [`OpenRefused`].
@@ -119,10 +119,10 @@ impl Window {
         }))
     }
 
-    /// Goes on with an open that waited for what was on its way, or for its grant.
+    /// Continues an open that waited for batches in flight, or for its grant.
     ///
     /// # Errors
-    /// [`OpenRefused`]: a later stream was opened meanwhile, or somebody took the segment for itself.
+    /// [`OpenRefused`]: a later stream was opened meanwhile, or another producer took exclusive access.
     pub fn reopen(&self, id: &ProducerId, stream: u64) -> Result<Opened, OpenRefused> {
         let producer = self.producers.get(id).ok_or(OpenRefused::Unknown)?;
         if stream < producer.stream {

@@ -42,7 +42,7 @@ fn a_repeat_of_what_is_only_pushed_is_no_duplicate() {
 }
 
 #[test]
-fn what_was_pipelined_behind_a_refusal_is_refused() {
+fn batches_pipelined_behind_a_refusal_are_refused() {
     // 1..2 was refused by a quota, and 3..4 must not be stored before it (T41).
     let (mut window, id) = opened();
     assert_eq!(window.check(&id, 0, batch(2, 3, 4), 0), Verdict::OutOfSequence { pushed: 0 });
@@ -262,7 +262,7 @@ mod access {
     }
 
     #[test]
-    fn who_was_fenced_stays_out_and_may_only_begin_anew() {
+    fn a_fenced_producer_stays_locked_out_and_may_only_start_over() {
         let (mut window, [a, b, _]) = (Window::default(), ids());
         let s = ProducerId::from_static(b"session:1");
         assert!(window.open(&session(&s, 0, true)).is_ok());
@@ -274,7 +274,7 @@ mod access {
         assert_eq!((second.epoch, second.fence), (1, 1));
         let refused = window.open(&Open { session: true, ..fencing });
         assert_eq!(refused, Err(OpenRefused::NotNamed));
-        // What a later owner finds: a snapshot of any moment, and all grants again.
+        // A later owner finds a snapshot of any moment, and replays all grants.
         let mut replayed = Window::default();
         replayed.replay(&s, true, 1, Offset(0), 0);
         replayed.replay_grant(&first, 0);
@@ -302,7 +302,7 @@ mod access {
     }
 
     #[test]
-    fn who_fences_while_another_does_is_the_last_one() {
+    fn of_two_concurrent_fencing_producers_the_last_one_wins() {
         let (mut window, [a, b, c]) = (Window::default(), ids());
         let grants =
             [&a, &b, &c].map(|id| grant(window.open(&named(id, 1, Access::ExclusiveWithFencing))));

@@ -43,8 +43,8 @@ impl Producer {
 }
 
 impl Window {
-    /// As [`Self::check`], for a chain of [`WrappingSequence`], which becomes the one to store. `OldStream` is an older epoch; `Unknown`: the
-    /// window has no room.
+    /// Like [`Self::check`], for a chain of [`WrappingSequence`], which is converted to the chain to store. `OldStream` means an
+    /// older epoch; `Unknown` means that the window is full.
     pub fn check_wrapping(
         &mut self,
         id: &ProducerId,
@@ -112,7 +112,8 @@ impl Window {
         }
     }
 
-    /// Replays the batch with which a producer of this rule began: what the window has of it was forgotten by then (DD2).
+    /// Replays the batch with which a producer of this rule began. The window's earlier state for it had been forgotten by then
+    /// (DD2).
     pub fn replay_beginning(&mut self, id: &ProducerId, lo: u64, at_ms: u64) {
         self.producers
             .insert(id.clone(), Producer { first: lo, ..Producer::new(true, 0, 0, at_ms) });

@@ -1,12 +1,12 @@
-//! Chapters: a run of old ledgers is one row of the list, and lies listed in a ledger of its own (M6). So the list stays small,
-//! however long a segment is kept.
+//! Index ledgers: a run of old ledgers becomes one row of the list, and their own rows are stored in a separate ledger (M6). So the
+//! list stays small, however long a segment is kept.
 //!
 //! ```text
-//! ledger ledger | chapter chapter chapter | ledger ledger ledger
+//! ledger ledger |  index   index   index  | ledger ledger ledger
 //! on their way out         old                    recent
 //! ```
-//! The oldest chapter is opened when its first ledger is to go, and what came out of it stays in front: no row goes in twice. Where
-//! there are many chapters they make higher ones.
+//! The oldest index ledger is expanded when its first ledger is due for deletion. Its rows then stay at the front, so no row is
+//! indexed twice. Many index ledgers are combined into one of a higher level.
 
 use std::ops::Range;
 
@@ -22,10 +22,10 @@ use crate::newer::Newer;
 
 const FORMAT: u32 = 1;
 
-/// What the list tells of the ledgers in a chapter.
+/// The list's summary of the ledgers in an index ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Chapter {
-    /// 1: its rows are ledgers; else they are chapters one lower.
+    /// 1 if its rows are ledgers; otherwise they are index ledgers of the next lower level.
     pub height: u32,
     pub ledgers: u64,
     /// Of these, whose objects are the only copy.
@@ -33,7 +33,7 @@ pub struct Chapter {
     pub object_bytes: u64,
     /// Payload bytes of the others.
     pub bookie_bytes: u64,
-    /// What the oldest ledger holds; of its entries and its first time nothing is kept.
+    /// The counts of the oldest ledger, without its number of entries and its first time.
     pub oldest: Counts,
 }
 
@@ -69,13 +69,13 @@ impl Chapter {
 }
 
 impl Listed {
-    /// How many chapters lie in one another here; 0 for a ledger.
+    /// The number of nested levels of index ledgers; 0 for a plain ledger.
     #[must_use]
     pub fn height(&self) -> u32 {
         self.chapter.map_or(0, |chapter| chapter.height)
     }
 
-    /// How many ledgers the row stands for.
+    /// The number of ledgers that the row stands for.
     #[must_use]
     pub fn ledgers(&self) -> u64 {
         self.chapter.map_or(1, |chapter| chapter.ledgers)
@@ -109,13 +109,13 @@ impl Listed {
         }
     }
 
-    /// What the oldest ledger holds that the row stands for.
+    /// The counts of the oldest ledger that the row stands for.
     #[must_use]
     pub fn oldest(&self) -> Counts {
         self.chapter.map_or(self.counts, |chapter| chapter.oldest)
     }
 
-    /// The row of a chapter with these, which are not empty, in the ledger `id`.
+    /// The row for the index ledger `id`, which holds these rows. They must not be empty.
     pub(crate) fn chapter_of(id: LedgerId, rows: &[Self]) -> Self {
         let sum = |of: fn(&Self) -> u64| rows.iter().map(of).sum();
         let chapter = Chapter {
@@ -152,8 +152,8 @@ impl Listed {
 }
 
 impl List {
-    /// The next `size` neighbours of one height that go into a chapter. Where nothing higher lies behind them as many stay as recent ones,
-    /// and where nothing higher lies before them as many that may be on their way out.
+    /// The next `size` adjacent rows of one height that go into an index ledger. If no higher row follows them, as many stay in the
+    /// list as recent rows. If no higher row precedes them, as many stay as rows that may soon be trimmed.
     pub(crate) fn to_bind(
         &self,
         size: usize,
@@ -181,51 +181,51 @@ impl List {
         None
     }
 
-    /// Lists the ledger of a chapter that is being written (M4).
+    /// Lists an index ledger that is being written (M4).
     pub(crate) fn begin_chapter(&mut self, id: LedgerId, base_offset: Offset) {
         self.compacting.push(Listed::new(id, base_offset));
     }
 
-    /// The chapter is written: its row takes the place of these.
+    /// Replaces these rows by the row of the finished index ledger.
     pub(crate) fn bind(&mut self, id: LedgerId, rows: Range<usize>) {
         self.compacting.retain(|listed| listed.id != id);
         let chapter = Listed::chapter_of(id, &self.data[rows.clone()]);
         self.data.splice(rows, [chapter]);
     }
 
-    /// The rows of a chapter take its place.
+    /// Replaces an index ledger by its rows.
     ///
     /// # Errors
-    /// [`ListError`] when these are not its rows, or there is no room for them.
+    /// [`ListError`] when these are not its rows, or they do not fit.
     pub(crate) fn unbind(&mut self, id: LedgerId, rows: &[Listed]) -> Result<(), ListError> {
         let at = self.data.iter().position(|listed| listed.id == id);
         let at = at.filter(|at| {
-            // A search by time may have found the chapter's bound later, or an earlier version dropped it.
+            // A search by time may have found the index ledger's bound later, or an earlier version dropped it.
             let mut chapter = Listed::chapter_of(id, rows);
             chapter.counts.time_bound_ms = self.data[*at].counts.time_bound_ms;
             self.data[*at] == chapter
         });
         let Some(at) = at else {
-            return Err(ListError::Wrong(format!("has no chapter {id} with such rows")));
+            return Err(ListError::Wrong(format!("has no index ledger {id} with these rows")));
         };
         self.data.splice(at..=at, rows.iter().cloned());
-        self.check_room(0)
+        self.check_capacity(0)
     }
 }
 
-/// The stored form of a chapter's rows.
+/// The stored form of an index ledger's rows.
 pub(crate) fn encode_rows(rows: &[Listed]) -> Bytes {
     let rows = rows.iter().map(stored::to_wire).collect();
     wire::ChapterRows { format: FORMAT, rows }.encode_to_vec().into()
 }
 
-/// Reads the stored form of a chapter's rows.
+/// Decodes the stored form of an index ledger's rows.
 pub(crate) fn decode_rows(bytes: &[u8]) -> Result<Vec<Listed>, ListError> {
     let value = wire::ChapterRows::decode(bytes)
-        .map_err(|error| ListError::Wrong(format!("has a chapter that is damaged: {error}")))?;
+        .map_err(|error| ListError::Wrong(format!("has a damaged index ledger: {error}")))?;
     if value.format > FORMAT {
         let number = value.format.into();
-        return Err(Newer { what: "the format of chapters", number }.into());
+        return Err(Newer { what: "the index ledger format", number }.into());
     }
     value.rows.into_iter().map(stored::from_wire).collect()
 }

@@ -1,4 +1,4 @@
-//! How far a listed ledger's way to cold storage has come (docs/internals/protocol.md, "Offload"), and its stored form.
+//! The offload state of a listed ledger (docs/internals/protocol.md, "Offload"), and its stored form.
 //!
 //! ```text
 //! None ──► Uploading{uuid} ──► Uploaded{uuid, objects, digests} ──► LedgerDeleted
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use geminga_proto::{ids::EntryId, storage::v1 as wire};
 
-/// Where the entries of a ledger are, besides or instead of bookies.
+/// The location of a ledger's entries, in addition to or instead of bookies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Offload {
     pub stage: Stage,
@@ -25,7 +25,7 @@ pub struct Offload {
 /// See [`Offload`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
-    /// Objects of this uuid may exist; nobody counts on them.
+    /// Objects with this uuid may exist; nothing relies on them.
     Uploading,
     /// The objects were read back and are whole (X2); the ledger is still on bookies.
     Uploaded,
@@ -86,7 +86,8 @@ impl Offload {
             if object.first_entry != next || object.entries == 0 {
                 return Err("objects with a hole");
             }
-            next = next.checked_add(object.entries).ok_or("objects past the end of numbers")?;
+            next =
+                next.checked_add(object.entries).ok_or("objects whose entry numbers overflow")?;
         }
         if (stage == Stage::Uploading && next != 0)
             || (stage != Stage::Uploading && next != entries)

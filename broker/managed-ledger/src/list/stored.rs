@@ -1,4 +1,4 @@
-//! The stored form of the list value, and what is refused when it is read.
+//! The stored form of the ledger list, and its validation.
 
 use bytes::Bytes;
 use geminga_proto::{
@@ -71,7 +71,7 @@ impl List {
             .map_err(|error| ListError::Wrong(format!("cannot be decoded: {error}")))?;
         if value.format > FORMAT {
             let number = value.format.into();
-            return Err(Newer { what: "the format of list values", number }.into());
+            return Err(Newer { what: "the ledger list format", number }.into());
         }
         if value.format < FORMAT {
             return Err(ListError::Wrong(format!("has the unknown format {}", value.format)));
@@ -206,7 +206,7 @@ pub(super) fn from_wire(entry: wire::LedgerEntry) -> Result<Listed, ListError> {
     if chapter.is_some_and(|chapter| chapter.height == 0 || chapter.ledgers == 0)
         || (chapter.is_some() && (offload.is_some() || state != ListedState::Closed))
     {
-        return Err(ListError::Wrong(format!("has the impossible chapter {}", entry.ledger)));
+        return Err(ListError::Wrong(format!("has the invalid index ledger {}", entry.ledger)));
     }
     Ok(Listed { id: LedgerId(entry.ledger), base_offset, state, counts, offload, chapter })
 }

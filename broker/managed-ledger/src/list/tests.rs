@@ -41,7 +41,7 @@ proptest! {
         for step in steps {
             match step {
                 Step::Open(log) => if !unfinished(&list).iter().any(|(open, _)| *open == log) {
-                    list.open(log, LedgerId(next_id)).expect("room");
+                    list.open(log, LedgerId(next_id)).expect("capacity");
                     next_id += 1;
                 },
                 Step::CloseAll(n) => for (log, id) in unfinished(&list) {
@@ -74,7 +74,7 @@ proptest! {
                 Step::BeginView(at) => {
                     let base = list.compacting.last().map_or(0, |last| last.base_offset.0) + at;
                     if list.compacting.iter().all(|l| l.state == ListedState::Closed) && base < records {
-                        list.open_view(LedgerId(next_id), Offset(base)).expect("room");
+                        list.open_view(LedgerId(next_id), Offset(base)).expect("capacity");
                         list.close(LedgerId(next_id), Counts { entries: 1, records: 1, ..Counts::default() });
                         next_id += 1;
                     }
@@ -111,7 +111,7 @@ proptest! {
 #[test]
 fn a_format_or_state_of_a_later_version_is_named_by_its_number() {
     let mut list = List::empty();
-    list.open(Log::Data, LedgerId(1)).expect("room");
+    list.open(Log::Data, LedgerId(1)).expect("capacity");
     list.close(LedgerId(1), Counts { entries: 1, ..Counts::default() });
     list.begin_upload(LedgerId(1), [1; 16], 5, 1).expect("closed");
     let newer = |change: fn(&mut wire::ListValue)| {
@@ -130,15 +130,15 @@ fn a_format_or_state_of_a_later_version_is_named_by_its_number() {
 #[test]
 fn a_hole_between_ledgers_is_refused() {
     let mut list = List::empty();
-    list.open(Log::Data, LedgerId(1)).expect("room");
+    list.open(Log::Data, LedgerId(1)).expect("capacity");
     list.close(LedgerId(1), Counts { records: 5, ..Counts::default() });
-    list.open(Log::Data, LedgerId(2)).expect("room");
+    list.open(Log::Data, LedgerId(2)).expect("capacity");
     list.data[1].base_offset = Offset(6);
     assert!(List::decode(&list.encode().expect("small")).is_err());
 }
 
 #[test]
-fn a_list_without_room_takes_no_ledger_and_what_it_has_can_still_be_closed() {
+fn a_full_list_takes_no_ledger_and_its_ledgers_can_still_be_closed() {
     let mut list = List::empty();
     let counts = Counts {
         entries: u64::MAX,

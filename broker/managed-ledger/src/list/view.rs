@@ -12,8 +12,8 @@ use prost::Message;
 use super::{LIST_BYTES_MAX, List, ListError, Listed, ListedState};
 use crate::moment::Moment;
 
-/// Which deleted keys a view still tells of: messages with an empty value at or above `from` are in it, for readers that
-/// began with an earlier view and must hear that the key is gone.
+/// The tombstones that a view keeps: messages with an empty value at or above `from`. Readers that began with an earlier view need
+/// them to learn that the key was deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tombstones {
     pub from: Offset,
@@ -52,7 +52,7 @@ impl List {
     pub fn open_view(&mut self, id: LedgerId, base_offset: Offset) -> Result<(), ListError> {
         let bytes = self.to_wire().encoded_len();
         if bytes > LIST_BYTES_MAX / 2 {
-            let why = format!("has {bytes} bytes, which leaves no room for a compacted view");
+            let why = format!("has {bytes} bytes, which leaves no space for a compacted view");
             return Err(ListError::Wrong(why));
         }
         assert!(
@@ -63,8 +63,8 @@ impl List {
         Ok(())
     }
 
-    /// The view that was written takes the place of the one before. Of that one the ledgers that are returned, at most `max`,
-    /// are unlisted: they are to be deleted with this change. What exceeds that is left to be deleted by later ones.
+    /// Replaces the previous view by the written one. At most `max` of the previous view's ledgers are unlisted and returned, to be
+    /// deleted with this change. Later changes delete the rest.
     pub fn swap_view(
         &mut self,
         horizon: Offset,
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_list_takes_no_view_and_keeps_room_for_the_log() {
+    fn a_full_list_takes_no_view_and_keeps_space_for_the_log() {
         let mut list = List::empty();
         let mut id = 1 << 60;
         while list.open_view(LedgerId(id), Offset(0)).is_ok() {
@@ -153,14 +153,14 @@ mod tests {
             id += 1;
         }
         assert!(list.compacting.len() > 1_000);
-        list.open(super::super::Log::Data, LedgerId(id)).expect("room for the log");
+        list.open(super::super::Log::Data, LedgerId(id)).expect("space for the log");
     }
 
     #[test]
     fn a_view_that_is_open_out_of_order_or_behind_its_horizon_is_refused() {
         let mut list = List::empty();
         for (id, base) in [(1, 3), (2, 5)] {
-            list.open_view(LedgerId(id), Offset(base)).expect("room");
+            list.open_view(LedgerId(id), Offset(base)).expect("capacity");
             list.close(LedgerId(id), Counts { records: 1, ..Counts::default() });
         }
         assert_eq!(list.swap_view(Offset(6), Tombstones::default(), 50), []);

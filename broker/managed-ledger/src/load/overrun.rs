@@ -1,5 +1,5 @@
-//! A segment whose cursors lie beyond its end: its last messages were lost, such as with the only copy of an entry. New messages would get
-//! their offsets, and count as settled.
+//! Handles a segment whose cursors are beyond its end because its last messages were lost, for example with the only copy of an
+//! entry. Otherwise new messages would reuse those offsets and count as settled.
 
 use std::sync::atomic::Ordering;
 
@@ -45,7 +45,7 @@ pub(super) async fn skip_used_offsets(
         segment = segment.segment,
         from = end.0,
         next = used.0,
-        "the last messages of the segment are lost: new ones get offsets behind them"
+        "the last messages of the segment are lost: new messages get offsets after them"
     );
     Ok(true)
 }

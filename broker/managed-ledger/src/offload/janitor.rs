@@ -1,9 +1,9 @@
-//! Removes objects that no list names (X4): those of uploads that failed, of trimmed ledgers, of deleted segments; and what was
-//! sent of objects that never came to be.
+//! Removes objects that no list names (X4): those of failed uploads, trimmed ledgers and deleted segments, and the parts of
+//! unfinished objects.
 //!
-//! An object goes only if it is older than a day *and* a linearizable read of its segment's list, made after the listing,
-//! names its uuid nowhere. A uuid is listed before the first object of it is written, and once it has left the list it never
-//! comes back; so an object that passes is nobody's for ever. Errors, odd names and unreadable lists delete nothing.
+//! An object is deleted only if it is older than a day *and* a linearizable read of its segment's list, made after the listing,
+//! does not contain its uuid. A uuid is listed before its first object is written, and never returns once it has left the list, so
+//! such an object stays unreferenced forever. Errors, unexpected names and unreadable lists delete nothing.
 
 use std::{collections::BTreeSet, sync::Arc};
 

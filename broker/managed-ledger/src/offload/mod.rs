@@ -1,15 +1,15 @@
 //! Offload: closed ledgers move to cold storage (docs/internals/protocol.md, "Offload", X1 to X5).
 //!
-//! Promise: a ledger is deleted on bookies only after the lag has passed and [`check`] has read its objects back again (X2, X3); an
-//! object is deleted only by [`janitor`], which must have read the list and found its uuid nowhere (X4). Whatever fails or
-//! stays unknown in between leaves more copies than needed, never fewer.
+//! Guarantee: a ledger is deleted on bookies only after the lag has passed and [`check`] has read its objects back again (X2, X3).
+//! Only [`janitor`] deletes an object, after it has read the list and not found the object's uuid (X4). A failure or unknown
+//! outcome in between leaves more copies than needed, never fewer.
 //!
-//! Main path: [`plan`] says what is due; the segment's owner (`segment/offload.rs`) makes each step of an [`Offload`] one change
-//! of the list; [`upload`] writes the objects into cold storage (`cold/`), where `read.rs` finds them.
-//! What it deliberately does not know: topics' names, tenants, who reads.
+//! Main path: [`plan`] decides what is due; the segment's owner (`segment/offload.rs`) makes each step of an [`Offload`] one change
+//! of the list; [`upload`] writes the objects into cold storage (`cold/`), where `read.rs` finds them. The module deliberately does
+//! not know about topic names, tenants or readers.
 
-pub(crate) mod census;
 pub(crate) mod check;
+pub(crate) mod inventory;
 pub(crate) mod janitor;
 pub(crate) mod plan;
 pub(crate) mod upload;

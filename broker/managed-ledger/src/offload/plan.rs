@@ -1,4 +1,4 @@
-//! What to do next about a segment's old ledgers. Pure: list, policy and time in, steps out.
+//! Plans the next steps for a segment's old ledgers. Pure: list, policy and time in, steps out.
 
 use std::{collections::BTreeSet, ops::Range};
 
@@ -10,7 +10,7 @@ use crate::{
     policy::TierPolicy,
 };
 
-/// What is known when steps are planned.
+/// The inputs of a plan.
 #[derive(Clone, Debug)]
 pub(crate) struct Situation<'a> {
     pub(crate) list: &'a List,
@@ -29,7 +29,7 @@ pub(crate) struct Situation<'a> {
     pub(crate) forced: &'a BTreeSet<LedgerId>,
     /// There is cold storage.
     pub(crate) cold: bool,
-    /// Rows of a chapter; none: no version may find one yet (U2).
+    /// Rows per index ledger; none if the cluster's versions do not allow index ledgers yet (U2).
     pub(crate) chapter_rows: Option<usize>,
 }
 
@@ -52,13 +52,13 @@ pub(crate) struct Plan {
     pub(crate) trim: usize,
     /// The only ledger could leave the list if it were not the last: an empty one is to follow it (M3).
     pub(crate) follow: bool,
-    /// The rows of this chapter come back into the list: its ledgers are to be trimmed or uploaded.
+    /// An index ledger to expand into the list, because its ledgers are to be trimmed or uploaded.
     pub(crate) unbind: Option<LedgerId>,
     /// Ledgers leave bookies, each once its objects were found intact (X3).
     pub(crate) delete: Vec<LedgerId>,
     /// The ledger to upload next (X1).
     pub(crate) upload: Option<LedgerId>,
-    /// These rows go into a chapter (M6).
+    /// Rows to move into an index ledger (M6).
     pub(crate) bind: Option<Range<usize>>,
 }
 
@@ -86,9 +86,9 @@ pub(crate) fn plan(situation: &Situation<'_>) -> Plan {
     }
 }
 
-/// How many ledgers a trim takes (M3): a contiguous prefix of so many `rows`, never past a cursor or the deduplication
-/// snapshot; nor past the compaction horizon, where a policy wants everything compacted first or a compaction runs. And the chapter that
-/// comes first, if its oldest ledger is to go.
+/// The number of ledgers that a trim removes (M3): a contiguous prefix of up to `rows`. It never passes a cursor or the
+/// deduplication snapshot, nor the compaction horizon if a policy requires compaction first or a compaction is running. Also
+/// returns the leading index ledger, if its oldest ledger is due for deletion.
 fn trim(situation: &Situation<'_>, rows: usize) -> (usize, Option<LedgerId>) {
     let Situation { list, policy: Some(policy), .. } = situation else { return (0, None) };
     let retention = policy.retention_ms.is_some() || policy.retention_bytes.is_some();
@@ -166,14 +166,14 @@ fn is_wanted_cold(situation: &Situation<'_>, listed: &Listed, alone: u64) -> boo
 
 /// The ledger to upload: the oldest closed one that should be in cold storage and is not (X1).
 fn upload(situation: &Situation<'_>, kept: &[Listed], alone: u64) -> Option<LedgerId> {
-    // A ledger that somebody waits for goes first: one that fails again and again must not stand in its way.
+    // A ledger that a caller waits for is uploaded first, so that a repeatedly failing one does not block it.
     let mut waiting = kept.iter().filter(|listed| listed.chapter.is_none() && waits(listed));
     let forced = waiting.clone().find(|listed| situation.forced.contains(&listed.id));
     let next = forced.or_else(|| waiting.find(|one| is_wanted_cold(situation, one, alone)));
     next.map(|listed| listed.id)
 }
 
-/// The oldest chapter with a ledger that should be in cold storage and is not, if the list has room for its rows.
+/// The oldest index ledger with a ledger that is due for offload, if the list has space for its rows.
 fn chapter_to_upload(situation: &Situation<'_>, kept: &[Listed], alone: u64) -> Option<LedgerId> {
     let ledgers = kept.iter().filter(|listed| listed.chapter.is_none()).count();
     if situation.chapter_rows.is_none_or(|size| ledgers > ROOMY * size) {
@@ -187,12 +187,13 @@ fn chapter_to_upload(situation: &Situation<'_>, kept: &[Listed], alone: u64) -> 
     waiting.find(wanted).map(|listed| listed.id)
 }
 
-/// A list with the rows of so many chapters has room for those of one more: uploaded ledgers stay listed until they leave the bookies.
+/// A list with the rows of this many index ledgers has space for those of one more. Uploaded ledgers stay listed until they leave
+/// the bookies.
 const ROOMY: usize = 12;
-/// At so many the list is crowded: also what waits for its upload goes into chapters.
+/// At this many the list is nearly full, and ledgers that wait for their upload go into index ledgers too.
 pub(crate) const CROWDED: usize = 16;
 
-/// The rows that go into a chapter next: of ledgers that nothing more is to be done with, and that no load replays.
+/// The next rows to move into an index ledger: those of ledgers that need no further work and that no load replays.
 fn bind(situation: &Situation<'_>) -> Option<Range<usize>> {
     let Situation { list, chapter_rows: Some(size), .. } = *situation else { return None };
     let crowded = list.data.len() > CROWDED * size;
@@ -243,7 +244,7 @@ mod tests {
         let mut list = List::empty();
         for (n, one) in ledgers.iter().enumerate() {
             let id = LedgerId(n as u64 + 1);
-            list.open(Log::Data, id).expect("room");
+            list.open(Log::Data, id).expect("capacity");
             let counts = Counts {
                 entries: one.records,
                 records: one.records,
@@ -266,7 +267,7 @@ mod tests {
             }
         }
         if open {
-            list.open(Log::Data, LedgerId(1_000)).expect("room");
+            list.open(Log::Data, LedgerId(1_000)).expect("capacity");
         }
         list
     }
@@ -350,7 +351,7 @@ mod tests {
                 prop_assert!(listed.state == ListedState::Closed && listed.stage() <= Some(Stage::Uploading), "X1");
                 prop_assert!(policy.is_some() || forced.contains(&id));
             }
-            // What was forced and waits is not forgotten.
+            // A forced upload that still waits is not forgotten.
             let waits = list.data[plan.trim..].iter().any(|l| forced.contains(&l.id) && l.counts.entries > 0 && l.stage() <= Some(Stage::Uploading));
             prop_assert!(!waits || plan.upload.is_some());
         }

@@ -24,8 +24,7 @@ pub(super) const READ_BYTES: usize = 4 << 20;
 /// Bytes read back at a time.
 const VERIFY_BYTES: u64 = 4 << 20;
 
-/// What an upload holds in memory at most, bytes: what was read and what is read ahead, a block and what it is packed to,
-/// and twice a part.
+/// The maximum memory of an upload, in bytes: the current read and the read-ahead, a block and its compressed form, and two parts.
 pub(crate) fn upload_memory_bytes(cold: &ColdStorage) -> u64 {
     // An answer may exceed what was asked for by one entry of the largest size.
     let read = 2 * (READ_BYTES + (12 << 20));

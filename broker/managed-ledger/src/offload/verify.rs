@@ -1,4 +1,4 @@
-//! Walks through a segment's objects and checks every byte of them, for an operator who wants to know.
+//! Verifies every byte of a segment's objects, at an operator's request.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::{
     types::TierProgress,
 };
 
-/// Tells progress after each ledger and each damage; ends early when nobody listens. Changes nothing.
+/// Reports progress after each ledger and each damage, and ends early when the receiver is gone. Changes nothing.
 pub(crate) async fn verify(
     reader: Arc<ColdReader>,
     view: Arc<View>,
@@ -28,8 +28,9 @@ pub(crate) async fn verify(
         Ok(offloaded) => offloaded,
         Err(error) => {
             let problem = error.to_string();
-            let told = TierProgress { ledger: LedgerId(0), bytes_done: 0, bytes_total: 0, problem };
-            return drop(watcher.send(told).await);
+            let reported =
+                TierProgress { ledger: LedgerId(0), bytes_done: 0, bytes_total: 0, problem };
+            return drop(watcher.send(reported).await);
         }
     };
     let ledgers: Vec<ObjectLedger> = offloaded
@@ -45,13 +46,13 @@ pub(crate) async fn verify(
         for (part, object) in ledger.offload.objects.iter().enumerate() {
             let problem = verify_object(&reader, &ledger, part).await.err();
             bytes_done += object.bytes;
-            let told = TierProgress {
+            let reported = TierProgress {
                 ledger: ledger.ledger,
                 bytes_done,
                 bytes_total,
                 problem: problem.map(|error| error.to_string()).unwrap_or_default(),
             };
-            if watcher.send(told).await.is_err() {
+            if watcher.send(reported).await.is_err() {
                 return;
             }
         }

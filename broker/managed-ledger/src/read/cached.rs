@@ -1,4 +1,4 @@
-//! Reading through what is kept in memory: the tail, then what was read behind it a moment ago, then bookies or objects.
+//! Reads through the caches: first the tail cache, then the catch-up cache, then bookies or objects.
 
 use geminga_proto::ids::Offset;
 

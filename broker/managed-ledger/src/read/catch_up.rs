@@ -1,6 +1,6 @@
-//! Batches read from bookies or objects, kept a short while beside the tail's: several subscriptions that go through the same
-//! old range ask bookies once, and those that come while it is being read share that read. With a budget of its own over all
-//! segments, so that who reads old messages pushes out nothing at the tail.
+//! The catch-up cache briefly keeps batches that were read from bookies or objects. Subscriptions that read the same old range ask
+//! the bookies once, and share a read that is in flight. It has its own budget over all segments, so readers of old messages evict
+//! nothing from the tail cache.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -16,7 +16,7 @@ use tokio::{sync::watch, time::Instant};
 use super::entry_cache::{Collected, OVERHEAD_BYTES};
 use crate::types::StoredBatch;
 
-/// How long a batch is kept: readers of the same old range are mostly closer together than this, or very far apart.
+/// The time for which a batch is kept. Readers of the same old range are usually closer together than this, or very far apart.
 const KEPT: Duration = Duration::from_secs(10);
 
 /// See the module's text.
@@ -56,7 +56,7 @@ struct UnderWay {
     answer: watch::Receiver<Answer>,
 }
 
-/// What to do about a range that is not kept.
+/// The action to take on a cache miss.
 pub(crate) enum Missed {
     /// Read it; the others hear of it by this.
     Read(Reading),
@@ -120,7 +120,7 @@ impl CatchUp {
         Missed::Read(Reading { reads, from: from.0, answer: sender })
     }
 
-    /// The read has an answer: it is kept, as far as there is room, and given to those who wait.
+    /// Completes a read: its batches are cached as far as they fit, and handed to the waiting readers.
     pub(crate) fn done(&self, reading: Reading, batches: &[StoredBatch]) {
         let mut contents = self.contents.lock();
         contents.expire();
@@ -151,7 +151,7 @@ impl CatchUp {
         contents.batches.insert(batch.base_offset.0, Kept { batch: batch.clone(), permit, at });
     }
 
-    /// Gives back what was kept long enough; for a segment that nobody reads any more.
+    /// Frees the expired batches of a segment that is no longer read.
     pub(crate) fn expire(&self) {
         self.contents.lock().expire();
     }
@@ -181,7 +181,7 @@ impl Contents {
     }
 }
 
-/// Waits for somebody else's read: what of it is wanted here, or nothing if it failed or ended elsewhere. Cancel-safe.
+/// Waits for another reader's read. Returns the wanted part of it, or nothing if it failed or ended elsewhere. Cancel-safe.
 pub(crate) async fn wait(
     mut answer: watch::Receiver<Answer>,
     from: Offset,
@@ -251,12 +251,12 @@ mod tests {
         assert_eq!(budget.in_use(), 0);
         let others = budget.try_acquire(10_000);
         fill(&catch_up, &batches([0]));
-        assert!(catch_up.read(Offset(0), 1, 1).is_empty(), "without room nothing is kept");
+        assert!(catch_up.read(Offset(0), 1, 1).is_empty(), "without space nothing is kept");
         drop(others);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn whoever_misses_the_same_range_waits_for_the_read_under_way() {
+    async fn readers_that_miss_the_same_range_wait_for_the_read_in_flight() {
         let catch_up = CatchUp::new(ByteBudget::new(1), 1);
         let Missed::Read(reading) = catch_up.missed(Offset(0), 30) else {
             panic!("the first reads")
@@ -266,7 +266,7 @@ mod tests {
         let Missed::Wait(edge) = catch_up.missed(Offset(29), 1) else { panic!("about inside") };
         let Missed::Read(other) = catch_up.missed(Offset(30), 30) else { panic!("behind it") };
         catch_up.done(reading, &batches([0, 10]));
-        assert_eq!(bases(&wait(same, Offset(0), 1_000, 1_000).await), [0, 10], "without any room");
+        assert_eq!(bases(&wait(same, Offset(0), 1_000, 1_000).await), [0, 10], "without any space");
         assert_eq!(bases(&wait(inside, Offset(15), 1_000, 1_000).await), [10]);
         assert!(wait(edge, Offset(29), 1_000, 1_000).await.is_empty(), "it ended before");
         let Missed::Wait(left) = catch_up.missed(Offset(31), 1) else { panic!("inside of it") };

@@ -1,4 +1,4 @@
-//! The rows of chapters: whoever looks for an old ledger finds it through them (M6).
+//! Reads the rows of index ledgers, through which old ledgers are found (M6).
 
 use std::sync::Arc;
 
@@ -13,17 +13,18 @@ use crate::{
     list::{List, Listed, decode_rows},
 };
 
-/// What a row takes in memory, about.
+/// The approximate memory of one row.
 const ROW_BYTES: u64 = 200;
 
 impl View {
-    /// The rows of a chapter, in offset order.
+    /// The rows of an index ledger, in offset order.
     pub(crate) async fn rows(&self, chapter: &Listed) -> Result<Arc<Vec<Listed>>, ReadError> {
         if let Some(rows) = self.resources.chapters.get(&chapter.id) {
             return Ok(rows);
         }
         let place = self.place_of(chapter).await?;
-        let last = place.last().ok_or_else(|| damaged(chapter.id, "a chapter without entries"))?;
+        let last =
+            place.last().ok_or_else(|| damaged(chapter.id, "an index ledger without entries"))?;
         let mut rows = Vec::new();
         for entry in self.read_range(&place, EntryRange { first: EntryId(0), last }).await? {
             let (_, payload) =
@@ -55,18 +56,20 @@ impl View {
             let rows = self.rows(&listed).await?;
             let after = rows.partition_point(|row| row.base_offset <= offset);
             let found = rows[..after].last().cloned();
-            listed = found.ok_or_else(|| damaged(listed.id, "a chapter of other ledgers"))?;
+            listed = found
+                .ok_or_else(|| damaged(listed.id, "an index ledger that lists other ledgers"))?;
         }
         Ok(Some(listed))
     }
 
-    /// The data ledgers that are wanted, in offset order; of a chapter its row is asked first.
+    /// The wanted data ledgers, in offset order. For an index ledger, its own row is tested first.
     pub(crate) fn ledgers<'a>(
         &'a self,
         list: &'a List,
         wanted: impl Fn(&Listed) -> bool + Send + Sync + 'a,
     ) -> BoxFuture<'a, Result<Vec<Listed>, ReadError>> {
-        // Boxed: an object that is missing asks for all ledgers, whose chapters are read in the same way.
+        // Boxed because it is recursive: a missing object triggers a lookup of all ledgers, whose index ledgers are read in the
+        // same way.
         async move {
             let mut left: Vec<Listed> = list.data.iter().rev().cloned().collect();
             let mut found = Vec::new();

@@ -12,10 +12,10 @@ use crate::{
     types::{CompactedRead, StoredBatch},
 };
 
-/// How often a read begins again because the view was replaced under it.
+/// The maximum number of restarts of a read whose view is replaced meanwhile.
 const TRIES_MAX: u32 = 8;
 
-/// What is asked for.
+/// The parameters of a read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wanted {
     pub(crate) from: Offset,
@@ -42,8 +42,10 @@ impl View {
                 return self.read_on(wanted.from, &wanted).await;
             }
             // The view does not tell any more which keys were deleted since this reader began.
-            let told_from = list.tombstones.from;
-            if wanted.from < told_from && wanted.since.is_some_and(|since| since < told_from) {
+            let reported_from = list.tombstones.from;
+            if wanted.from < reported_from
+                && wanted.since.is_some_and(|since| since < reported_from)
+            {
                 return Err(CompactedReadError::Superseded);
             }
             let horizon = list.compacted_to;
@@ -202,8 +204,8 @@ impl View {
     }
 }
 
-/// The batch as a reader at `from` gets it from the view: without what lies before, and without messages that delete a key
-/// unless they are at or above `since`, the horizon when the reader began. None if nothing is left.
+/// The batch as a reader at `from` gets it from the view: without earlier messages, and without tombstones unless they are at or
+/// above `since`, the horizon when the reader began. None if nothing is left.
 pub(crate) fn as_read(mut batch: StoredBatch, from: Offset, since: Offset) -> Option<StoredBatch> {
     let count = batch.header.count;
     let tombstones = std::mem::take(&mut batch.header.tombstone_runs);

@@ -28,7 +28,7 @@ struct Contents {
 /// A segment only pushes out its own batches. Without an age, one that was busy once would keep its share for ever.
 const KEPT: Duration = Duration::from_secs(30);
 
-/// What a batch costs beyond its payload.
+/// The memory of a batch beyond its payload.
 pub(crate) const OVERHEAD_BYTES: u64 = 512;
 
 impl EntryCache {
@@ -36,7 +36,7 @@ impl EntryCache {
         Self { shared, bytes_max, contents: Mutex::default() }
     }
 
-    /// Keeps the newest batch; the oldest ones leave for it. Without room it is not kept.
+    /// Keeps the newest batch, and evicts the oldest ones for it. It is not kept if it does not fit.
     pub(crate) fn insert(&self, batch: StoredBatch) {
         let bytes = batch.payload.len() as u64 + OVERHEAD_BYTES;
         let mut contents = self.contents.lock();
@@ -60,8 +60,8 @@ impl EntryCache {
         let old = contents.batches.partition_point(|(.., at)| at.elapsed() >= KEPT);
         let freed: u64 = contents.batches.drain(..old).map(|(_, permit, _)| permit.bytes()).sum();
         contents.bytes -= freed;
-        let room = contents.batches.len() * 2;
-        contents.batches.shrink_to(room);
+        let capacity = contents.batches.len() * 2;
+        contents.batches.shrink_to(capacity);
     }
 
     /// Neighbouring batches from the one that contains `from` on; empty if that one is not here.

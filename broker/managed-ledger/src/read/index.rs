@@ -1,4 +1,4 @@
-//! Where offsets lie in a ledger: some places are remembered, the others found by halving.
+//! Finds offsets in a ledger: some positions are remembered, and the others are found by binary search.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Where a ledger's entries are to be had: on bookies, in objects, or in both. The list says which; a copy that cannot give
-//! an entry sends the reader to the other one (X5, I16).
+//! Locates a ledger's entries: on bookies, in objects, or in both, according to the list. If one copy cannot supply an entry, the
+//! reader tries the other (X5, I16).
 
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ impl Place {
 }
 
 impl View {
-    /// Where a listed ledger can be read.
+    /// The places from which a listed ledger can be read.
     pub(crate) async fn place_of(&self, listed: &Listed) -> Result<Place, ReadError> {
         if listed.state != ListedState::Closed
             && let Some(open) =
@@ -215,7 +215,9 @@ impl View {
     fn cold(&self, objects: &ObjectLedger) -> Result<&ColdReader, ReadError> {
         self.resources.cold.as_deref().ok_or_else(|| {
             let id = objects.ledger;
-            ReadError::Unavailable(format!("ledger {id} is in cold storage, and none is set up"))
+            ReadError::Unavailable(format!(
+                "ledger {id} is in cold storage, but no cold storage is configured"
+            ))
         })
     }
 }

@@ -18,9 +18,8 @@ use crate::{
 const REPLAY_LOST_MAX: u32 = 32_768;
 
 impl View {
-    /// Every entry of a closed ledger that may hold offsets from `from` on, control entries included, in order; for the
-    /// replay of a load (DD2). Entries that are lost, or that nobody can read, keep no segment from being loaded: what their
-    /// producers send again is stored again.
+    /// Every entry of a closed ledger that may hold offsets from `from` on, including control entries, in order, for the replay of
+    /// a load (DD2). Lost or unreadable entries do not prevent the load; if their producers resend them, they are stored again.
     pub(crate) async fn replay(
         &self,
         listed: &Listed,

@@ -1,4 +1,4 @@
-//! Search by timestamp, through the index of `time_index.rs`: the list tells the ledger, and halving it tells the entry.
+//! Search by timestamp, through the index of `time_index.rs`: the list identifies the ledger, and a binary search finds the entry.
 //!
 //! A ledger without that index is read once, in blocks. The bound of each block stays in memory, so a search that is cancelled goes on
 //! where it was, and the owner stores the bound of the whole ledger in the list.
@@ -28,7 +28,7 @@ const FIRST_READ_BYTES: usize = 1;
 /// An offset and its timestamp.
 type Found = Option<(Offset, i64)>;
 
-/// Time bounds that searches have found out, by ledger or chapter.
+/// Time bounds that searches have found, by ledger or index ledger.
 #[derive(Debug, Default)]
 pub(super) struct FoundBounds(BTreeMap<LedgerId, Bounds>);
 
@@ -67,7 +67,7 @@ impl Bounds {
     }
 }
 
-/// A ledger or a chapter, and the first offset in it that counts.
+/// A ledger or an index ledger, and the first relevant offset in it.
 #[derive(Clone)]
 struct Part {
     row: Listed,
@@ -237,7 +237,7 @@ impl View {
         Ok(found.map_or(UNKNOWN, |(_, header)| header.time_bound_ms))
     }
 
-    /// The time bound of a ledger or a chapter; never [`UNKNOWN`].
+    /// The time bound of a ledger or an index ledger; never [`UNKNOWN`].
     fn bound_of<'a>(&'a self, row: &'a Listed) -> BoxFuture<'a, Result<u64, ReadError>> {
         async move {
             if row.counts.time_bound_ms != UNKNOWN {

@@ -19,16 +19,16 @@ use crate::{
     list::{Counts, LEDGERS_PER_CHANGE, Listed, ListedState, Log, Stage},
 };
 
-/// Rows of a chapter that is written anew, if they are not too many.
+/// Rows per rewritten index ledger, unless there are too many.
 const CHAPTER_ROWS: usize = 128;
-/// Chapters that are written in one change.
+/// The maximum number of index ledgers that are written in one change.
 const CHAPTERS_MAX: usize = 30;
 
 /// Why no bookie holds a ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Absent {
     Deleted,
-    /// Whoever had it is gone for good.
+    /// Every bookie that had it is permanently gone.
     Lost,
 }
 
@@ -44,7 +44,7 @@ impl Change<'_> {
         }
     }
 
-    /// Takes out of the list what is gone, and keeps what is in cold storage.
+    /// Removes missing ledgers from the list, and keeps those that are in cold storage.
     pub(super) async fn judge_absent(&mut self) -> Result<(), SalvageError> {
         let mut at = 0;
         while at < self.list.data.len() && self.txn.changes.len() < LEDGERS_PER_CHANGE {
@@ -98,7 +98,7 @@ impl Change<'_> {
         Ok(count)
     }
 
-    /// The ledger as it lies in cold storage; what is missing at its end is lost.
+    /// The ledger as it is in cold storage; entries missing at its end are lost.
     async fn in_cold_storage(
         &self,
         row: &Listed,
@@ -137,7 +137,7 @@ impl Change<'_> {
         }
     }
 
-    /// The rows of a chapter that is gone, from what its ledgers say; between them what is lost.
+    /// Rebuilds the rows of a missing index ledger from its ledgers, with rows for lost messages between them.
     async fn rows_of_chapter(&self, chapter: &Listed) -> Result<Vec<Listed>, SalvageError> {
         let listed: BTreeSet<LedgerId> = self.list.all_ledgers().map(|listed| listed.id).collect();
         let mut found = self.uploads.rows(self.salvage, &listed).await?.to_vec();
@@ -189,14 +189,14 @@ impl Change<'_> {
         Ok(Some(Listed { id, base_offset, state, counts, offload: None, chapter: None }))
     }
 
-    /// These rows as one, in chapters.
+    /// Combines these rows into one, through index ledgers.
     async fn bound(&mut self, mut rows: Vec<Listed>) -> Result<Vec<Listed>, SalvageError> {
-        let family = self.salvage.family(self.segment, &self.list).await?;
+        let lineage = self.salvage.lineage(self.segment, &self.list).await?;
         while rows.len() > 1 {
             let size = CHAPTER_ROWS.max(rows.len().div_ceil(CHAPTERS_MAX));
             let mut higher = Vec::new();
             for rows in rows.chunks(size) {
-                let entries = family.chapter(rows).to_vec();
+                let entries = lineage.chapter(rows).to_vec();
                 let written = self.salvage.write(self.segment, &self.list, entries, false).await?;
                 higher.push(Listed::chapter_of(written.id, rows));
                 self.put(&written, None);
@@ -206,7 +206,8 @@ impl Change<'_> {
         Ok(rows)
     }
 
-    /// Superseded ledgers go. For lost ones stands one that tells of it; if none is left it has the copy that lies in cold storage.
+    /// Removes superseded ledgers. Lost ones are replaced by a ledger that records the loss; if no ledger is left, it holds the
+    /// copy from cold storage.
     async fn judge_cursor_log(&mut self) -> Result<(), SalvageError> {
         let (mut deleted, mut lost) = (Vec::new(), Vec::new());
         for row in &self.list.cursor_log {
@@ -224,8 +225,8 @@ impl Change<'_> {
             };
             let mut entries = Vec::new();
             if let Some(copy) = copy {
-                let family = self.salvage.family(self.segment, &self.list).await?;
-                entries.push(family.first_log_entry(self.list.closed_end()));
+                let lineage = self.salvage.lineage(self.segment, &self.list).await?;
+                entries.push(lineage.first_log_entry(self.list.closed_end()));
                 entries.extend(copy.into_iter().map(Into::into));
             }
             let row = self.torn_log(entries).await?;
@@ -240,7 +241,7 @@ impl Change<'_> {
         Ok(())
     }
 
-    /// A ledger of the cursor log with these entries, and one that nobody has: whoever loads it knows that something is missing (C4).
+    /// A cursor-log ledger with these entries and one that no bookie has, so that a load knows that something is missing (C4).
     pub(super) async fn torn_log(&mut self, entries: Vec<Payload>) -> Result<Listed, SalvageError> {
         let count = entries.len() as u64 + 1;
         let written = self.salvage.write(self.segment, &self.list, entries, true).await?;

@@ -1,4 +1,4 @@
-//! Who holds which entries of a ledger, and its copies made complete.
+//! Finds which bookies hold which entries of a ledger, and completes its copies.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ pub(super) struct Copies {
     held: BTreeMap<Incarnation, EntrySet>,
     /// Entries that nobody has, before others.
     lost: EntrySet,
-    /// What was put in their place.
+    /// The entries that replace them.
     made: BTreeMap<EntryId, Entry>,
 }
 
@@ -83,8 +83,9 @@ impl Copies {
         }
     }
 
-    /// Where the ledger ends: no bookie has the next entry. Whether that is certain: too few are unsure for it to be acknowledged. Where
-    /// it is not, and that is accepted, entries that somebody has behind it belong to the ledger.
+    /// Finds the end of the ledger, where no bookie has the next entry, and whether it is certain: too few bookies are unsure for
+    /// that entry to have been acknowledged. If an uncertain end is accepted, later entries that any bookie has belong to the
+    /// ledger.
     pub(super) async fn end(
         &mut self,
         salvage: &Salvage,
@@ -103,7 +104,7 @@ impl Copies {
                         self.held.entry(holder).or_default().insert(next);
                         found = true;
                     }
-                    // Who gave its copy away did so when others had it.
+                    // A bookie that dropped its copy did so when others had it.
                     EntryAnswer::Absent | EntryAnswer::Unknown(Unknown::Dropped) => {}
                     EntryAnswer::Unknown(_) => uncertain += 1,
                 }
@@ -136,10 +137,10 @@ impl Copies {
         self.made.insert(id, Entry::seal(self.ledger, id, lac, 0, payload));
     }
 
-    /// An entry, from whoever has it whole; none if nobody does.
+    /// An entry from any bookie that has it intact; none if no bookie does.
     ///
     /// # Errors
-    /// [`SalvageError::Silent`] when it was not found, and somebody who should have it did not answer.
+    /// [`SalvageError::Silent`] when it was not found, and a bookie that should have it did not answer.
     pub(super) async fn entry(
         &self,
         salvage: &Salvage,
@@ -298,7 +299,7 @@ impl Copies {
         id: EntryId,
         to: Incarnation,
     ) -> Result<bool, SalvageError> {
-        // Without a copy anywhere the entry is lost: readers hear of it, and a repair goes on looking.
+        // An entry without any copy is lost: readers get an error, and a repair keeps looking for it.
         let Some(entry) = self.entry(salvage, id).await? else { return Ok(true) };
         let mut last = String::new();
         for _ in 0..TRIES {
@@ -333,7 +334,7 @@ fn passes(why: &Unknown) -> bool {
     matches!(why, Unknown::Timeout | Unknown::Disconnected | Unknown::Busy)
 }
 
-/// What a bookie says of one entry.
+/// A bookie's answer for one entry.
 async fn read(salvage: &Salvage, to: Incarnation, ledger: LedgerId, id: EntryId) -> EntryAnswer {
     let range = EntryRange { first: id, last: id };
     let mut last = EntryAnswer::Unknown(Unknown::Timeout);

@@ -1,5 +1,5 @@
-//! Where a segment goes on whose last ledgers were trimmed after the backup (G5). Bookies have dropped them, and their offsets must not
-//! be given again.
+//! Finds the offset at which a segment continues if its last ledgers were trimmed after the backup (G5). Bookies have dropped them,
+//! and their offsets must not be reused.
 
 use geminga_proto::ids::Offset;
 
@@ -19,8 +19,8 @@ impl Change<'_> {
         let state = cursors::state(self.salvage, &self.list).await?;
         let end = self.list.closed_end();
         let mut next = end.max(state.offsets_used());
-        // No trim passes the deduplication snapshot (M3), so the current cursor log knows the end. One that came to rest in the list
-        // value (C6) was lost with the store.
+        // No trim passes the deduplication snapshot (M3), so the current cursor log knows the end. A snapshot that had moved into
+        // the ledger list (C6) was lost with the store.
         if !self.is_current(&self.list.cursor_log) || state.lost > 0 {
             next = next.advance(OFFSETS_OF_UNKNOWN_END);
             self.done.open_ends += 1;

@@ -1,4 +1,4 @@
-//! Which ledgers the bookies hold.
+//! Finds the ledgers that the bookies hold.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -32,7 +32,7 @@ const COUNTER_MAX: u64 = (1 << 56) - 1;
 #[derive(Clone, Debug, PartialEq)]
 pub struct Unlisted {
     pub id: LedgerId,
-    /// What its first entry says.
+    /// The content of its header entry.
     pub birth: Birth,
 }
 
@@ -48,7 +48,7 @@ impl Unlisted {
     }
 }
 
-/// What all bookies hold together.
+/// The ledgers on all bookies together.
 #[derive(Debug, Default)]
 pub(super) struct Holdings {
     held: BTreeMap<LedgerId, Vec<Incarnation>>,

@@ -1,4 +1,4 @@
-//! Brings segments back onto what bookies hold, after the metadata store was restored from a backup (docs/operate/backup.md).
+//! Rebuilds segments from the data on the bookies, after the metadata store was restored from a backup (docs/operate/backup.md).
 //!
 //! ```text
 //! holdings.rs  which ledgers bookies hold, and which of them the restored store does not know
@@ -54,7 +54,7 @@ use crate::{
 
 /// Time for one request to a bookie.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often a request is sent that may succeed later.
+/// The number of tries for a request that fails transiently.
 const TRIES: u32 = 12;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
@@ -62,20 +62,20 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const DROPPED_NOTE: &str = "ledgers-dropped";
 const LOSS_NOTE: &str = "messages-lost";
 
-/// What is needed to ask bookies and to write what they say.
+/// The dependencies for querying bookies and storing the results.
 #[derive(Clone, Debug)]
 pub struct SalvageParts {
     pub store: SharedStore,
     pub bookies: SharedBookies,
-    /// How many are not, and may hold what nobody else does.
+    /// The number of absent bookies, which may hold data that no other has.
     pub away: usize,
     /// The restored cluster's generation: ledgers of all earlier ones are looked for.
     pub generation: u8,
-    /// Go on where acknowledged entries may be lost.
+    /// Continue even if acknowledged entries may be lost.
     pub accept_loss: bool,
     /// Shape of the ledgers that are written.
     pub quorum: Quorum,
-    /// Where the cluster's offloaded ledgers lie.
+    /// The storage of the cluster's offloaded ledgers.
     pub cold: Option<ColdStorage>,
     pub random: Random,
 }
@@ -109,7 +109,7 @@ pub enum SalvageError {
     /// Fewer bookies are there than a ledger needs.
     #[error("{there} bookies are there, ledger {ledger} needs more")]
     TooFewBookies { ledger: LedgerId, there: usize },
-    /// Enough bookies are there, but too few of them have room.
+    /// Enough bookies are available, but too few of them have free space.
     #[error(
         "{refusing} bookies refuse a copy of ledger {ledger}, and too few others are there: free disk space on them, or start another bookie"
     )]
@@ -119,7 +119,7 @@ pub enum SalvageError {
     Damaged(String),
 }
 
-/// What was done for a segment.
+/// The result of salvaging a segment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Salvaged {
     /// Ledgers that were open in the backup, or made after it.
@@ -130,9 +130,9 @@ pub struct Salvaged {
     pub lost_messages: u64,
     /// Ledgers that were deleted after the backup, or are in cold storage alone.
     pub deleted: u64,
-    /// Segments of which nobody knows how far they went: their offsets go on far behind.
+    /// Segments whose end is unknown. Their offsets continue after a large gap.
     pub open_ends: u64,
-    /// Those of them that may have lost their last messages, which nobody can count. In the others they were trimmed.
+    /// Those of them that may have lost an unknown number of final messages. In the others the final messages were trimmed.
     pub uncounted_losses: u64,
 }
 
@@ -141,7 +141,7 @@ pub struct Salvaged {
 pub struct Audit {
     /// The subscriptions that have a cursor; none if the cursor log could not be read whole.
     pub cursors: Option<BTreeSet<SubscriptionId>>,
-    /// Ledgers with messages that bookies hold, that nobody deleted, and that fit nowhere in the segment's list.
+    /// Ledgers with messages that bookies hold, that were never deleted, and that fit nowhere in the segment's list.
     pub unplaced_ledgers: u64,
 }
 
@@ -164,7 +164,7 @@ pub struct Salvage {
     /// The bookies that are part of the generation.
     there: Vec<Available>,
     holdings: Holdings,
-    /// What the restored store knows of each segment, also in chapters.
+    /// The ledgers that the restored store knows for each segment, including those in index ledgers.
     recorded: BTreeMap<SegmentId, Vec<LedgerId>>,
     /// The backup knows all topics below this number.
     next_topic: u64,
@@ -249,7 +249,7 @@ impl Salvage {
         })
     }
 
-    /// Whether an earlier run of this restore has lost messages, which this one does not count again.
+    /// Whether an earlier run of this restore lost messages, which this run leaves out of its counts.
     #[must_use]
     pub fn lost_earlier(&self) -> bool {
         self.lost_earlier
@@ -271,7 +271,7 @@ impl Salvage {
         holdings::unlisted(self).await
     }
 
-    /// Ledgers that nobody whom the store names holds, since they moved after the backup: gives them to who does.
+    /// Reassigns ledgers that moved after the backup, so that none of the recorded bookies holds them, to the bookies that do.
     ///
     /// # Errors
     /// [`SalvageError`].

@@ -1,6 +1,6 @@
-//! A segment's logs from what bookies hold: the last ledger that the backup knows, and those that came after it, in the order in which
-//! they were made. Each ends where no bookie has the next entry, and at the latest where the next one begins: what an owner could not get
-//! acknowledged it sent again there (M2), and would come twice.
+//! Rebuilds a segment's logs from the bookies: the last ledger that the backup knows, and the later ones in the order of their
+//! creation. Each ends where no bookie has the next entry, and at the latest where the next ledger begins. An owner resent
+//! unacknowledged entries there (M2), and they would otherwise appear twice.
 
 use std::collections::BTreeSet;
 
@@ -123,7 +123,7 @@ async fn offloaded_since(
     Ok(found)
 }
 
-/// The rows in a chapter's ledger; none if it is gone.
+/// The rows in an index ledger; none if it is gone.
 async fn rows_of(salvage: &Salvage, chapter: LedgerId) -> Result<Vec<Listed>, SalvageError> {
     let (copies, mut rows) = (Copies::ask(salvage, chapter).await?, Vec::new());
     for id in (0..).map(EntryId) {
@@ -211,7 +211,7 @@ impl Change<'_> {
         Ok(tails)
     }
 
-    /// Where the last listed data ledger begins that is not closed, or the next one would.
+    /// The start of the last listed data ledger that is not closed, or else of the next one.
     fn start(&self) -> Offset {
         let open = self.list.data.last().filter(|last| last.state != ListedState::Closed);
         open.map_or(self.list.closed_end(), |open| open.base_offset)
@@ -262,7 +262,7 @@ impl Change<'_> {
         }
     }
 
-    /// Nobody has the messages up to here; the next change goes on behind them.
+    /// Records the messages up to here as lost; the next change continues after them.
     async fn note_lost(&mut self, next: Offset) -> Result<(), SalvageError> {
         let end = self.list.closed_end();
         let lost = self.lost_between(end, next).await?;
@@ -271,7 +271,7 @@ impl Change<'_> {
         Ok(())
     }
 
-    /// Closes a ledger that lies on bookies; says what it holds, and whether that is certainly all.
+    /// Closes a ledger on bookies. Returns its counts, and whether they are certainly complete.
     async fn close(
         &mut self,
         log: Log,
@@ -307,7 +307,7 @@ impl Change<'_> {
         Ok((counts, is_certain))
     }
 
-    /// Entries that say that messages are lost, where some are before others: who reads on goes on behind them.
+    /// Entries that mark a gap of lost messages before others, so that readers continue after the gap.
     pub(super) async fn fill(
         &mut self,
         copies: &mut Copies,
@@ -363,7 +363,7 @@ impl Change<'_> {
         Ok(())
     }
 
-    /// Nobody knows how much was written to the cursor log behind what is left of it.
+    /// Marks that an unknown amount was written to the cursor log after its remaining part.
     async fn tear_log(&mut self) -> Result<(), SalvageError> {
         if !self.list.cursor_log.last().is_some_and(|last| self.is_new(last.id)) {
             let torn = self.torn_log(Vec::new()).await?;

@@ -1,5 +1,5 @@
-//! Ledgers that lie in cold storage and of which the restored list says nothing: they were offloaded after the backup, or were listed in
-//! a chapter that is gone. Their objects are read whole (X2), and say whose they are.
+//! Ledgers in cold storage that the restored list does not name: they were offloaded after the backup, or were listed in an index
+//! ledger that is gone. Their objects are read whole (X2), and identify their ledger.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,7 @@ use crate::{
     list::{Counts, Listed, ListedState, Object, Offload, Stage},
 };
 
-/// What is there of a segment, by ledger.
+/// A segment's objects in cold storage, by ledger.
 #[derive(Debug, Default)]
 pub(super) struct Uploads {
     segment: Option<SegmentId>,
@@ -113,7 +113,7 @@ impl Uploads {
         self.rows.get_or_try_init(read).await.map(|rows| &rows[..])
     }
 
-    /// What the ledger's first entry says.
+    /// The content of the ledger's header entry.
     pub(super) async fn birth(
         &self,
         salvage: &Salvage,
@@ -144,7 +144,7 @@ impl Uploads {
     }
 }
 
-/// Where the blocks of an object lie, and its size; none if there is no such object, or it is damaged.
+/// The positions of an object's blocks, and its size; none if the object is missing or damaged.
 async fn index(
     cold: &ColdStorage,
     id: &ObjectId,

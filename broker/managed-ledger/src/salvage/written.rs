@@ -1,4 +1,4 @@
-//! Ledgers that a restore writes: chapters, and the cursor log from its copy in cold storage.
+//! Ledgers that a restore writes: index ledgers, and the cursor log from its copy in cold storage.
 
 use geminga_ledger::{
     LedgerMetadata, LedgerOwner, LedgerState,
@@ -12,7 +12,7 @@ use geminga_proto::{
 use prost::Message;
 
 use super::{Salvage, SalvageError, copies::Copies};
-use crate::{birth::Family, list::List, types::Origin};
+use crate::{birth::Lineage, list::List, types::Origin};
 
 impl Salvage {
     /// The id of a new ledger.
@@ -26,8 +26,8 @@ impl Salvage {
         }
     }
 
-    /// Writes a closed ledger. With `torn` one more entry belongs to it that nobody has: whoever reads it takes note that something is
-    /// missing.
+    /// Writes a closed ledger. With `torn` it includes one more entry that no bookie has, so that its reader notices that something
+    /// is missing.
     pub(super) async fn write(
         &self,
         segment: SegmentId,
@@ -55,12 +55,12 @@ impl Salvage {
         })
     }
 
-    /// Whose such ledgers are.
-    pub(super) async fn family(
+    /// The shared header fields of such ledgers.
+    pub(super) async fn lineage(
         &self,
         segment: SegmentId,
         list: &List,
-    ) -> Result<Family, SalvageError> {
+    ) -> Result<Lineage, SalvageError> {
         let found = self.parts.store.get(&keys::topic(segment.topic)).await?.1;
         let topic = found.and_then(|found| TopicValue::decode(&found.value[..]).ok());
         let topic = topic.unwrap_or_default();
@@ -72,6 +72,6 @@ impl Salvage {
             last_hash: range.map_or(0, |range| range.last),
             partitioner: topic.partitioner,
         };
-        Ok(Family::new(segment, list.epoch, origin, self.parts.quorum))
+        Ok(Lineage::new(segment, list.epoch, origin, self.parts.quorum))
     }
 }

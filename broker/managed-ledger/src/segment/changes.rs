@@ -1,4 +1,4 @@
-//! The list as it stands, and the one change of it that may be under way (M1).
+//! The current list, and the one change of it that may be in progress (M1).
 
 use std::time::Duration;
 
@@ -17,8 +17,8 @@ const UNDISTURBED: u32 = 4;
 /// A piece of work beside the owner's loop, which ends with a change of the list.
 pub(super) type Job = BoxFuture<'static, Done>;
 
-/// At most one job runs at a time, and it began with `current`: nobody else changes the list in our epoch, so what the job
-/// returns takes the place of `current`.
+/// At most one job runs at a time, and it began with `current`. No other node changes the list in our epoch, so the job's result
+/// replaces `current`.
 pub(super) struct Changes {
     current: Current,
     job: Option<Job>,

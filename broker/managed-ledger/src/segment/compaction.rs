@@ -1,5 +1,5 @@
-//! The owner's part in a compaction: it says when one runs, and makes its list changes between its own, the least urgent of
-//! all. What a compaction does stands in `compaction/`.
+//! The owner's part in a compaction: it decides when one runs, and makes its list changes at the lowest priority. The compaction
+//! itself is in `compaction/`.
 
 use std::{sync::Arc, time::Duration};
 
@@ -28,7 +28,7 @@ use crate::{
 /// Pause after a compaction that failed; doubled for each further one.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(300);
-/// Where a search found too few messages older than the minimum lag, the next one waits for this part of the lag.
+/// If a search found too few messages older than the minimum lag, the next one waits for this fraction of the lag.
 const LAG_PART: u32 = 16;
 
 /// One compaction at a time runs, and pauses between compactions that fail grow.
@@ -97,7 +97,7 @@ impl Compacting {
         self.due = true;
     }
 
-    /// What happens next here. Cancel-safe; pending for ever if nothing can.
+    /// Waits for the next event. Cancel-safe; pending forever if none can occur.
     pub(super) async fn next(&mut self) -> CompactionEvent {
         let Some(running) = &mut self.running else { return std::future::pending().await };
         let ended = tokio::select! {
@@ -177,7 +177,7 @@ impl Owner {
             progress: Arc::clone(&self.compaction.progress),
             end,
             open: *self.shared.open_counts.lock(),
-            family: self.shared.family(),
+            lineage: self.shared.lineage(),
         };
         let tasks = &self.shared.resources.tasks;
         let task = tasks.spawn_returning("compaction", compaction.run());
@@ -229,7 +229,7 @@ impl Owner {
                 let pause = RETRY_PAUSE.saturating_mul(1 << compact.failures.min(8));
                 (compact.failures, compact.due) = (compact.failures + 1, true);
                 compact.not_before = Some(Instant::now() + pause.min(RETRY_PAUSE_MAX));
-                // Whoever asked hears of it and may ask again.
+                // The requester is notified and may ask again.
                 compact.forced = Offset(0);
                 compact.progress.end(&why);
                 self.shared.errors.lock().compaction = why;
@@ -271,7 +271,7 @@ impl Owner {
 
     pub(super) fn view_changed(&mut self, changed: ViewChanged) {
         let ViewChanged { result, answer } = changed;
-        let told = match result {
+        let reported = match result {
             Ok((current, writer)) => {
                 self.changes.made(current);
                 self.old_ledgers.look_again(); // what was held for the compaction may go
@@ -282,6 +282,6 @@ impl Owner {
             Err(ChangeError::NotNow(why)) => Err(why),
         };
         // Unheard if the compaction was stopped: what it wrote is listed, and deleted later.
-        let _unheard = answer.send(told);
+        let _unheard = answer.send(reported);
     }
 }

@@ -1,4 +1,4 @@
-//! What comes of the owner's work on the list: ledgers open and close, or whoever waits for one is told that there is none.
+//! Applies the results of the owner's list changes: ledgers open and close, or waiting callers learn that no ledger is available.
 
 use futures::FutureExt;
 use geminga_ledger::{LedgerWriter, Sealed};
@@ -128,30 +128,30 @@ impl Owner {
     pub(super) fn note_waiting(&mut self) {
         let data = &mut self.publishing.lane;
         data.note_waiting(!data.is_empty());
-        // Nobody waits for leases, so they do not shorten the patience with what others wait for.
+        // No caller waits for leases, so they do not start the timeout that applies to awaited changes.
         let awaited = self.settling.is_awaited() || self.replay.is_wanted();
         let log = &mut self.settling.lane;
         log.note_waiting(awaited || !log.is_empty());
     }
 
-    pub(super) fn patience_ends(&self) -> Option<Instant> {
+    pub(super) fn timeout_at(&self) -> Option<Instant> {
         let lanes = [self.publishing.lane.waiting_since(), self.settling.lane.waiting_since()];
         let since = lanes.into_iter().flatten().min()?;
-        Some(since + self.shared.config().create_patience)
+        Some(since + self.shared.config().create_timeout)
     }
 
-    /// No ledger could be made for long: whoever waits for one is told. What waits is certain not to be stored: it was never sent,
-    /// or the ledger it was sent to was closed without it.
-    pub(super) fn out_of_patience(&mut self) {
-        let patience = self.shared.config().create_patience;
-        let over = |since: Option<Instant>| since.is_some_and(|since| since.elapsed() >= patience);
+    /// Fails the waiting callers, because no ledger could be created in time. Their entries are certainly not stored: they were
+    /// never sent, or their ledger was closed without them.
+    pub(super) fn timed_out(&mut self) {
+        let timeout = self.shared.config().create_timeout;
+        let over = |since: Option<Instant>| since.is_some_and(|since| since.elapsed() >= timeout);
         let why = self.changes.refusal();
         let segment = self.shared.segment;
         tracing::warn!(
             topic = segment.topic.0,
             segment = segment.segment,
             why,
-            "no ledger for what waits"
+            "no ledger is available for the waiting entries"
         );
         if over(self.publishing.lane.waiting_since()) {
             let closed_end = self.changes.list().closed_end();

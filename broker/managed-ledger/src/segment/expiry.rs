@@ -1,4 +1,4 @@
-//! Messages that are too old count as settled for every subscription; those that wait for their time do not.
+//! Expires old messages by settling them for every subscription. Delayed messages that are not due yet are exempt.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -62,7 +62,7 @@ impl Expiry {
         self.shared.dues.lock().forget_below(first);
     }
 
-    /// What the policy decided for this cursor is durable.
+    /// The policy's change of this cursor is durable.
     pub(super) fn moved(&mut self, id: SubscriptionId) {
         self.moving.remove(&id);
     }

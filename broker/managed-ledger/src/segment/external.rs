@@ -58,14 +58,15 @@ impl ManagedLedger {
         }
     }
 
-    /// An external consumer of the subscription counts as connected for so long from now.
+    /// Treats an external consumer of the subscription as connected for this long from now.
     pub fn attend_external(&self, subscription: SubscriptionId, time: Duration) {
         if let Some(until) = self.shared.external.lock().get_mut(&subscription) {
             *until = Instant::now() + time;
         }
     }
 
-    /// Whether an external consumer made the subscription and has no offset on this segment, and nobody else has placed the cursor.
+    /// Whether an external consumer created the subscription and has no offset on this segment, and nothing else has positioned the
+    /// cursor.
     #[must_use]
     pub fn has_no_offset(&self, subscription: SubscriptionId) -> bool {
         let cursors = self.shared.cursors.lock();

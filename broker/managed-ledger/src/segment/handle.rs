@@ -1,5 +1,5 @@
-//! What a segment's holder may say and ask: publish, settle, figures, the end. Reading stands in `reads.rs`;
-//! policy, offload and compaction in `storage.rs`.
+//! The handle of a segment: publish, settle, statistics and shutdown. Reading is in `reads.rs`; policy, offload and compaction are
+//! in `storage.rs`.
 
 use bytes::Bytes;
 use geminga_proto::{
@@ -30,7 +30,7 @@ impl ManagedLedger {
         self.shared.epoch
     }
 
-    /// What a receipt of this segment promises.
+    /// The durability that a receipt of this segment guarantees.
     #[must_use]
     pub fn level(&self) -> DurabilityLevel {
         if self.shared.ack_quorum >= 2 { DurabilityLevel::Quorum } else { DurabilityLevel::OneCopy }
@@ -42,7 +42,7 @@ impl ManagedLedger {
         self.shared.status.subscribe()
     }
 
-    /// The confirmed end: the offset after the last acknowledged message. Wakes whoever waits for more.
+    /// The confirmed end: the offset after the last acknowledged message. Wakes the readers that wait for more.
     #[must_use]
     pub fn end(&self) -> watch::Receiver<Offset> {
         self.shared.end.subscribe()
@@ -54,7 +54,7 @@ impl ManagedLedger {
         self.shared.view.first_offset()
     }
 
-    /// Figures.
+    /// Statistics.
     #[must_use]
     pub fn stats(&self) -> Stats {
         let list = self.shared.view.list();
@@ -67,8 +67,8 @@ impl ManagedLedger {
         }
     }
 
-    /// Stores a batch (DD1, DD3, DD5). Batches are taken up in the order of the calls; the future resolves when the batch is
-    /// durable, or is certain or unable to be. Dropping it abandons the answer, not the batch.
+    /// Stores a batch (DD1, DD3, DD5). Batches are accepted in the order of the calls. The future resolves when the batch is
+    /// durable, has certainly failed, or has an unknown outcome. Dropping it abandons the answer, not the batch.
     #[must_use]
     pub fn publish(&self, batch: PublishBatch) -> Outcome<Stored, PublishError> {
         let (answer, outcome) = oneshot::channel();
@@ -132,14 +132,14 @@ impl ManagedLedger {
         self.shared.cursors.lock().get(&subscription).map(Cursor::redelivery)
     }
 
-    /// How many messages of a cursor were decided to be dead letters, and whether some still wait for their copy.
+    /// The number of a cursor's messages that were decided to be dead letters, and whether some still wait for their copy.
     #[must_use]
     pub fn dead_letters(&self, subscription: SubscriptionId) -> Option<DeadLetterCounts> {
         self.shared.cursors.lock().get(&subscription).map(Cursor::dead_letters)
     }
 
-    /// How many messages of a cursor the time to live or a backlog quota settled, and not a consumer, since this owner loaded
-    /// the segment.
+    /// The number of a cursor's messages that were settled by the time to live or a backlog quota, since this owner loaded the
+    /// segment.
     #[must_use]
     pub fn evicted(&self, subscription: SubscriptionId) -> u64 {
         self.shared.evicted.lock().get(&subscription).copied().unwrap_or(0)
@@ -175,8 +175,8 @@ impl ManagedLedger {
         self.shared.handle_key.0
     }
 
-    /// Runs of a cursor that had more than one attempt, and how many runs it may have settled above mark-delete. The first are
-    /// always taken: whoever delivers gives nothing new while they are as many as that.
+    /// The number of a cursor's runs with more than one attempt, and its limit of settled runs above mark-delete. The former are
+    /// always accepted, so the dispatcher delivers nothing new while they are at that limit.
     #[must_use]
     pub fn cursor_runs(&self, subscription: SubscriptionId) -> Option<(usize, usize)> {
         let holes_max = self.shared.holes_max();
@@ -233,7 +233,7 @@ impl ManagedLedger {
         self.shared.cursors.lock().get(&subscription).map(|cursor| cursor.view(end))
     }
 
-    /// What a subscription has not settled; bytes and age are of everything from its first such message on.
+    /// A subscription's backlog. Bytes and age cover everything from its first unsettled message on.
     #[must_use]
     pub fn backlog_of(&self, subscription: SubscriptionId) -> Option<Backlog> {
         let end = *self.shared.end.borrow();
@@ -280,8 +280,8 @@ impl ManagedLedger {
         backlog::estimate(&self.shared.view.list(), &open, from)
     }
 
-    /// Closes this ledger, data or cursor log, and goes on in the next, if it is the open one: its missing copies can be made
-    /// then (A3). Asks only; whoever needs it asks again.
+    /// Rolls this data or cursor-log ledger if it is the open one, so that its missing copies can be re-replicated (A3). This is
+    /// only a request; the caller repeats it if needed.
     pub fn roll(&self, ledger: LedgerId) {
         let _asked_again_later = self.commands.try_send(Command::Roll(ledger));
     }
@@ -289,12 +289,12 @@ impl ManagedLedger {
     /// Reports the topic's present layout. After a switch of the partitioner the log goes on in a new ledger whose first entry
     /// records it, so that a restore from an older backup finds the switch (M5). The caller repeats the call from time to time.
     pub fn set_origin(&self, origin: Origin) {
-        if self.shared.family.lock().is_outdated_by(&origin) {
+        if self.shared.lineage.lock().is_outdated_by(&origin) {
             let _asked_again_later = self.commands.try_send(Command::SetOrigin(Box::new(origin)));
         }
     }
 
-    /// Clean end: what is pending is finished, the ledgers are closed. Idempotent.
+    /// Closes cleanly: finishes pending work and closes the ledgers. Idempotent.
     pub async fn close(&self) {
         let (answer, done) = oneshot::channel();
         if self.commands.send(Command::Close(answer)).await.is_ok() {

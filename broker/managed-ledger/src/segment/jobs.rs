@@ -1,5 +1,5 @@
-//! The owner's work on the list: ledgers are opened, closed and rolled beside the loop, one change at a time (M1), the most
-//! urgent first. What comes of a change stands in `done.rs`.
+//! The owner's work on the list: ledgers are opened, closed and rolled outside the loop, one change at a time (M1), the most urgent
+//! first. The results are applied in `done.rs`.
 
 use std::sync::Arc;
 
@@ -23,11 +23,11 @@ pub(super) enum Done {
         sealed: Result<Sealed, SealError>,
     },
     Closed(Log, Result<(Current, Option<LedgerWriter>), ChangeError>),
-    /// Ledgers of the cursor log are gone. If its state went into the list value: so many data bytes need no replay any more,
-    /// up to this offset.
+    /// Ledgers of the cursor log were deleted. If its state moved into the ledger list: the data bytes that no longer need a
+    /// replay, and the offset at which they end.
     Trimmed(Result<Current, ChangeError>, Option<(u64, Offset)>),
     OldLedgers(OldLedgersChanged),
-    /// Rows of the list went into a chapter, or did not.
+    /// The result of moving rows of the list into an index ledger.
     Bound(Result<Bound, ChangeError>),
     /// A list change of a compaction.
     View(ViewChanged),
@@ -101,7 +101,7 @@ impl Owner {
         self.settling.log_state(self.publishing.dedup_state(self.changes.list()))
     }
 
-    /// Idle, or on the way out: the data ledger is closed, then the cursor log; a small snapshot goes into the list value (C6).
+    /// When idle or shutting down: closes the data ledger, then the cursor log. A small snapshot moves into the ledger list (C6).
     fn rest(&mut self) -> Option<Job> {
         if self.publishing.lane.is_open() {
             return self.begin_closing(Log::Data, false);

@@ -1,7 +1,7 @@
-//! One of a segment's two logs, as its owner drives it: the open ledger, and what waits for an acknowledgement in it.
+//! One of a segment's two logs, as its owner drives it: the open ledger, and the entries that wait for an acknowledgement in it.
 //!
 //! ```text
-//! pending   a b c | d e        a b c are sent to the open ledger, in order; d e wait (no ledger, no room, or a roll)
+//! pending   a b c | d e        a b c are sent to the open ledger, in order; d e wait (no ledger, no capacity, or a roll)
 //!           `sent`
 //! ```
 //! After a write failure everything not acknowledged is sent again to the next ledger, once the old one is closed (M2).
@@ -19,8 +19,8 @@ use geminga_proto::ids::EntryId;
 use geminga_runtime::waits::Seldom;
 use tokio::time::Instant;
 
-/// Where a log's entries go. The first `sent` of `pending` are in flight, in order; everything in `pending` is stored in this
-/// order and once, whatever happens to a ledger.
+/// The write queue of a log. The first `sent` of `pending` are in flight, in order. Everything in `pending` is stored once and in
+/// this order, whatever happens to a ledger.
 pub(super) struct Lane<T> {
     phase: Phase,
     pending: VecDeque<T>,
@@ -29,7 +29,7 @@ pub(super) struct Lane<T> {
     roll: bool,
     in_flight: VecDeque<AppendFuture>,
     birth: Birth,
-    /// The writer took no more; its room is waited for.
+    /// The writer is full; this resolves when it has capacity again.
     blocked: Option<Seldom<'static, ()>>,
     poisoned: Option<Seldom<'static, Poison>>,
     /// Since when something waits and no ledger is open for it.
@@ -38,7 +38,7 @@ pub(super) struct Lane<T> {
     silent_since: Option<Instant>,
 }
 
-/// How far the first entry of the open ledger is, which says whose it is (M5).
+/// The state of the open ledger's header entry (M5).
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Birth {
     /// It goes in front of the next entry.
@@ -48,7 +48,7 @@ enum Birth {
     Done,
 }
 
-/// How far the lane's ledger is.
+/// The state of the lane's ledger.
 #[derive(Clone, Debug)]
 enum Phase {
     /// No ledger is open.
@@ -61,17 +61,17 @@ enum Phase {
     Closing(LedgerWriter),
 }
 
-/// What happens in a lane.
+/// An event in a lane.
 pub(super) enum LaneEvent {
     /// The open ledger's writer acknowledges nothing any more.
     Poisoned(Poison),
     /// The outcome of the oldest entry sent.
     Appended(Appended),
-    /// There is room for what was refused.
-    Room,
+    /// The writer has capacity for the entry that it refused.
+    Capacity,
 }
 
-/// What became of the oldest entry sent.
+/// The outcome of the oldest entry sent.
 pub(super) enum Appended {
     Stored(EntryId),
     /// The ledger's own first entry is stored.
@@ -201,29 +201,29 @@ impl<T> Lane<T> {
         self.pending.is_empty()
     }
 
-    /// How much was never sent to the open ledger.
+    /// The number of entries not yet sent to the open ledger.
     pub(super) fn waiting(&self) -> usize {
         self.pending.len() - self.sent
     }
 
-    /// Remembers since when something waits for a ledger. While one is being closed nobody knows what is stored, so that
-    /// does not count (MD3).
+    /// Records since when entries have waited for a ledger. Time during a close is excluded, because it is then unknown what is
+    /// stored (MD3).
     pub(super) fn note_waiting(&mut self, something: bool) {
         let waits = something && matches!(self.phase, Phase::Idle | Phase::Opening);
         self.waiting_since = waits.then(|| self.waiting_since.unwrap_or_else(Instant::now));
     }
 
     /// Whether entries are in flight and none was answered for this long.
-    pub(super) fn overdue(&self, patience: Duration) -> bool {
-        self.silent_since.is_some_and(|since| since.elapsed() > patience)
+    pub(super) fn overdue(&self, timeout: Duration) -> bool {
+        self.silent_since.is_some_and(|since| since.elapsed() > timeout)
     }
 
     pub(super) fn waiting_since(&self) -> Option<Instant> {
         self.waiting_since
     }
 
-    /// Sends what waits, in order, as far as there is room (W5). `birth` is the first entry of a ledger, in front of what comes next.
-    /// An entry for which `needs_next_ledger` holds starts a roll and waits for it.
+    /// Sends the waiting entries in order, as far as the writer has capacity (W5). `birth` gives a ledger's header entry, which
+    /// precedes the next entry. An entry for which `needs_next_ledger` holds starts a roll and waits for it.
     pub(super) fn send(
         &mut self,
         birth: impl Fn(&T) -> Option<Payload>,
@@ -263,7 +263,7 @@ impl<T> Lane<T> {
         }
     }
 
-    /// What happens next in this lane. Cancel-safe; pending for ever if nothing can.
+    /// Waits for the lane's next event. Cancel-safe; pending forever if none can occur.
     pub(super) fn next(&mut self) -> impl Future<Output = LaneEvent> {
         poll_fn(|context| {
             if let Poll::Ready(poison) = poll_once(&mut self.poisoned, context) {
@@ -272,7 +272,7 @@ impl<T> Lane<T> {
             if let Poll::Ready(Some(appended)) = self.poll_appended(context) {
                 return Poll::Ready(LaneEvent::Appended(appended));
             }
-            poll_once(&mut self.blocked, context).map(|()| LaneEvent::Room)
+            poll_once(&mut self.blocked, context).map(|()| LaneEvent::Capacity)
         })
     }
 

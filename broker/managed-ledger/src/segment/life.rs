@@ -1,4 +1,4 @@
-//! Whether a segment is served here, and how that ends.
+//! A segment's lifecycle: whether it is served here, and how its service ends.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,16 +10,16 @@ use crate::types::Status;
 /// However often a segment was woken, it goes to rest after so long without use.
 const IDLE_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// A segment is served until it is fenced, or until somebody asked for its end and its ledgers are closed. Both are for good.
+/// A segment is served until it is fenced, or until a close was requested and its ledgers are closed. Both are final.
 pub(super) struct Life {
     last_activity: Instant,
-    /// The ledgers are to be closed: nobody uses the segment, or its end was asked for.
+    /// The ledgers are to be closed, because the segment is idle or a close was requested.
     to_rest: bool,
     /// The ledgers were closed, and nobody has used the segment since.
     rests: bool,
-    /// How often it was woken: each time costs new ledgers, so it stays up longer after that.
+    /// The number of times that it was woken. Each time costs new ledgers, so it stays awake longer afterwards.
     wakes: u32,
-    /// Who waits for the end; none: nobody has asked for it.
+    /// The callers that wait for the close; none if no close was requested.
     closing: Option<Vec<oneshot::Sender<()>>>,
     fenced: Option<String>,
     /// The last handle is gone.
@@ -75,7 +75,7 @@ impl Life {
 
     // ---- the end ----
 
-    /// Somebody wants the end, and waits for it if there is an `answer`.
+    /// Requests a close. The caller waits for it if there is an `answer`.
     pub(super) fn close(&mut self, answer: Option<oneshot::Sender<()>>) {
         self.closing.get_or_insert_with(Vec::new).extend(answer);
         self.to_rest = true;
@@ -103,7 +103,7 @@ impl Life {
         self.fenced.as_deref()
     }
 
-    /// The end is there: those who wait for it hear of it.
+    /// The segment has closed: notifies the waiting callers.
     pub(super) fn ended(&mut self) {
         for answer in self.closing.take().into_iter().flatten() {
             let _ = answer.send(());
@@ -128,8 +128,7 @@ impl Life {
     }
 }
 
-/// Tells those who hold the segment that they have to load it anew when its owner ends in a way it was not meant to: by a panic,
-/// or by an abort before its task ever ran.
+/// Signals the segment's holders to reload it if its owner ends unexpectedly: by a panic, or by an abort before its task ever ran.
 struct Serving(Arc<Shared>);
 
 impl Drop for Serving {

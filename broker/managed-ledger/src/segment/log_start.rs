@@ -1,4 +1,4 @@
-//! The log start: nobody reads below it, by any protocol, though the messages stay stored until their ledger is trimmed (M7).
+//! The log start: no protocol reads below it, although the messages stay stored until their ledger is trimmed (M7).
 //!
 //! Expiry moves it by a change of the list, and readers obey it once that is durable, so it never moves back. A deletion is stored by
 //! the caller, who repeats it after each load.

@@ -1,4 +1,4 @@
-//! A segment in service: a handle for many, and one task that owns the state (`owner.rs`).
+//! A segment in service: a shared handle, and one task that owns the state (`owner.rs`).
 //!
 //! ```text
 //! publish ─┐                       ┌─► data ledger      ─► end moves, receipt
@@ -43,7 +43,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::{
-    birth::{BIRTHS_SINCE, CHAPTERS_SINCE, Family},
+    birth::{BIRTHS_SINCE, CHAPTERS_SINCE, Lineage},
     change::Current,
     config::ManagedLedgerConfig,
     cursor::Cursor,
@@ -83,14 +83,14 @@ pub(crate) struct Shared {
     policy: watch::Sender<Option<TierPolicy>>,
     errors: Mutex<offload::StepErrors>,
     end: watch::Sender<Offset>,
-    /// What is confirmed in the open data ledger.
+    /// The confirmed counts of the open data ledger.
     open_counts: Mutex<Counts>,
     status: watch::Sender<Status>,
     /// The cursors as they are durable.
     cursors: Mutex<BTreeMap<SubscriptionId, Cursor>>,
     /// Delayed messages. It is locked before `cursors` where both are.
     dues: Mutex<Dues>,
-    /// How many messages of each cursor the policy settled.
+    /// The number of messages that the policy settled, by cursor.
     evicted: Mutex<BTreeMap<SubscriptionId, u64>>,
     /// Subscriptions of external consumers, and until when each has one connected. It is locked after `cursors` where both are.
     external: Mutex<BTreeMap<SubscriptionId, tokio::time::Instant>>,
@@ -98,7 +98,7 @@ pub(crate) struct Shared {
     followed_until: Mutex<Option<tokio::time::Instant>>,
     /// Streams of producers that ended, until the owner takes note: no more than there were streams.
     ended_streams: Mutex<Vec<(ProducerId, u64)>>,
-    family: Mutex<Family>,
+    lineage: Mutex<Lineage>,
     cursor_copies: tokio::sync::Mutex<cursor_copies::Copies>,
 }
 
@@ -115,20 +115,20 @@ impl Shared {
         self.resources.moment().now_ms
     }
 
-    /// Whose a new ledger is, for its first entry: once every version in the cluster reads that (U2).
-    fn family(&self) -> Option<Family> {
+    /// The shared fields of new ledgers' header entries, once every version in the cluster can read them (U2).
+    fn lineage(&self) -> Option<Lineage> {
         let level = self.resources.feature_level.load(Ordering::Relaxed);
-        (level >= BIRTHS_SINCE).then(|| self.family.lock().clone())
+        (level >= BIRTHS_SINCE).then(|| self.lineage.lock().clone())
     }
 
-    /// How many rows a chapter of the list gets, once every version in the cluster finds them there (U2).
+    /// The number of rows per index ledger, once every version in the cluster can read index ledgers (U2).
     fn chapter_rows(&self) -> Option<usize> {
         let level = self.resources.feature_level.load(Ordering::Relaxed);
         (level >= CHAPTERS_SINCE).then_some(self.config().chapter_rows.max(2))
     }
 }
 
-/// What the owner is asked. Small, since even an empty queue has room for 32.
+/// A request to the owner. It is kept small, since even an empty queue allocates space for 32.
 #[derive(Debug)]
 enum Command {
     Publish(Box<PublishBatch>, oneshot::Sender<Result<Stored, PublishError>>),
@@ -142,7 +142,7 @@ enum Command {
     Offload(bool, mpsc::Sender<TierProgress>),
     /// Compact up to the end; and who listens.
     Compact(mpsc::Sender<TierProgress>),
-    /// What a snapshot of the cursor log says now.
+    /// Requests the state that a snapshot of the cursor log would hold now.
     State(oneshot::Sender<LogState>),
     /// Find out which of the oldest messages of this subscription are delayed.
     LookForDelays(SubscriptionId),
@@ -161,14 +161,14 @@ enum CursorChange {
     Settle(SubscriptionId, Settlement),
 }
 
-/// What a load found.
+/// The result of a load.
 pub(crate) struct Loaded {
     pub(crate) current: Current,
     pub(crate) window: Window,
     pub(crate) dues: Dues,
     /// Data bytes that were replayed, as the next load would (DD2).
     pub(crate) replayed_bytes: u64,
-    /// Where that replay began: trims never pass it.
+    /// The start of that replay, which trims never pass.
     pub(crate) dedup_next: Offset,
     /// Entries of the cursor log that are lost.
     pub(crate) lost: u64,
@@ -181,7 +181,7 @@ pub(crate) fn start(
     view: Arc<View>,
     cursors: BTreeMap<SubscriptionId, Cursor>,
     loaded: Loaded,
-    family: Family,
+    lineage: Lineage,
 ) -> ManagedLedger {
     let config = &resources.config;
     let (commands, received) = mpsc::channel(config.commands_max);
@@ -204,7 +204,7 @@ pub(crate) fn start(
         external: Mutex::default(),
         followed_until: Mutex::default(),
         ended_streams: Mutex::default(),
-        family: Mutex::new(family),
+        lineage: Mutex::new(lineage),
         cursor_copies: tokio::sync::Mutex::default(),
     });
     let owner = owner::Owner::new(Arc::clone(&shared), loaded);

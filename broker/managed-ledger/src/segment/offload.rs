@@ -1,5 +1,5 @@
-//! The owner's work on old ledgers: each step of an offload, each trim, and what goes into chapters or comes out of them, is a list
-//! change, the least urgent of all; uploads and checks of objects run beside the owner.
+//! The owner's work on old ledgers. Each offload step, each trim, and each creation or expansion of an index ledger is a list
+//! change of the lowest priority. Uploads and object checks run outside the owner's task.
 
 use std::{
     ops::Range,
@@ -31,7 +31,7 @@ use crate::{
     types::TierProgress,
 };
 
-const NO_COLD_STORAGE: &str = "no cold storage is set up";
+const NO_COLD_STORAGE: &str = "no cold storage is configured";
 
 /// Why the last steps failed; empty for those that did not.
 #[derive(Debug, Default)]
@@ -50,7 +50,7 @@ pub(super) struct OldLedgersChanged {
     pub(super) result: Result<Current, ChangeError>,
 }
 
-/// What the list change was about.
+/// The purpose of the list change.
 pub(super) enum Step {
     BeginUpload(LedgerId, [u8; 16]),
     ListUpload(LedgerId),
@@ -59,7 +59,7 @@ pub(super) enum Step {
     Trim(usize),
     /// Messages below this offset have expired (M7).
     LogStart(Offset),
-    /// The rows of a chapter came back into the list.
+    /// An index ledger was expanded into the list.
     Unbind(LedgerId, Arc<Vec<Listed>>),
 }
 
@@ -81,7 +81,7 @@ impl Owner {
             return None;
         }
         let Plan { snapshot, trim, follow, unbind, delete, upload, bind } = self.plan_old_ledgers();
-        // Where nobody settles anything, nothing else has led to a snapshot.
+        // Without settles, nothing else has triggered a snapshot.
         if snapshot {
             self.replay.want();
         }
@@ -110,17 +110,17 @@ impl Owner {
         self.changes.list().data.iter().find(|listed| listed.id == id).cloned()
     }
 
-    /// Whether the list is so long that its old rows go into chapters before anything else is done.
+    /// Whether the list is so long that its old rows go into index ledgers before any other work.
     pub(super) fn is_crowded(&self) -> bool {
         let rows = self.shared.chapter_rows();
         rows.is_some_and(|rows| self.changes.list().data.len() > CROWDED * rows)
     }
 
-    /// These rows go into a chapter.
+    /// Moves these rows into an index ledger.
     fn bind(&self, rows: Range<usize>) -> Option<Job> {
-        let family = self.shared.family()?;
+        let lineage = self.shared.lineage()?;
         let (changer, current) = (self.changer(), self.changes.current());
-        Some(async move { Done::Bound(changer.bind(current, rows, &family).await) }.boxed())
+        Some(async move { Done::Bound(changer.bind(current, rows, &lineage).await) }.boxed())
     }
 
     pub(super) fn bound(&mut self, result: Result<Bound, ChangeError>) {
@@ -136,14 +136,18 @@ impl Owner {
         };
         match why {
             Some(why) => {
-                tracing::info!(topic = self.shared.segment.topic.0, why, "no chapter made");
+                tracing::info!(
+                    topic = self.shared.segment.topic.0,
+                    why,
+                    "index ledger not created"
+                );
                 self.changes.pause();
             }
             None => drop(self.shared.metrics().chapters.inc()),
         }
     }
 
-    /// The rows of a chapter come back into the list, for the oldest of its ledgers is due.
+    /// Expands an index ledger into the list, because its oldest ledger is due.
     fn unbind(&mut self, chapter: Listed) -> Job {
         let preempt = self.changes.preemptible();
         let (changer, current) = (self.changer(), self.changes.current());

@@ -1,5 +1,5 @@
-//! What the owner knows of its old ledgers, besides the list: whether something is due, the upload and the check under way, and what
-//! somebody wants in cold storage now.
+//! The owner's state for old ledgers, besides the list: whether work is due, the upload and the check in progress, and requests to
+//! offload now.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -57,7 +57,7 @@ pub(super) enum OldLedgersEvent {
     Checked(LedgerId, Verdict),
 }
 
-/// What somebody wants uploaded now.
+/// A request to upload now.
 #[derive(Default)]
 struct Forced {
     ledgers: BTreeSet<LedgerId>,
@@ -93,7 +93,7 @@ impl OldLedgers {
         std::mem::take(&mut self.due)
     }
 
-    /// What happens next here. Cancel-safe; pending for ever if nothing can.
+    /// Waits for the next event. Cancel-safe; pending forever if none can occur.
     pub(super) async fn next(&mut self) -> OldLedgersEvent {
         let upload = async {
             let Some(running) = &mut self.upload else { return std::future::pending().await };
@@ -210,7 +210,7 @@ impl OldLedgers {
         &self.forced.ledgers
     }
 
-    /// Who listens to the upload of this ledger, and how many bytes were uploaded before it, of how many.
+    /// The watchers of this ledger's upload, the bytes uploaded before it, and the total bytes.
     pub(super) fn watchers(&self, ledger: LedgerId) -> (Vec<mpsc::Sender<TierProgress>>, u64, u64) {
         let Forced { ledgers, watchers, bytes_done, bytes_total, .. } = &self.forced;
         let watchers = if ledgers.contains(&ledger) { watchers.clone() } else { Vec::new() };
@@ -222,7 +222,7 @@ impl OldLedgers {
         self.forced.after_roll = open;
     }
 
-    /// The rows of a chapter are in the list: who wanted it uploaded wants these.
+    /// An index ledger was expanded, so a request to upload it now applies to its rows.
     pub(super) fn unbound(&mut self, chapter: LedgerId, rows: &[Listed]) {
         if self.forced.ledgers.remove(&chapter) {
             let bytes: u64 = rows.iter().map(Listed::bookie_bytes).sum();

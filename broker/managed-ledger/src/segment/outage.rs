@@ -1,4 +1,4 @@
-//! What a segment does while its claim is provisional, because the metadata store does not answer (O3).
+//! A segment's behaviour while its claim is provisional because the metadata store does not answer (O3).
 //!
 //! No list change is started. Traffic on open ledgers goes on, and idle ones are probed every second: an add that succeeds tells
 //! this owner, without the store, that nobody has fenced the ledger. Requests that need a list change are refused, and may be
@@ -12,9 +12,9 @@ use tokio::time::Instant;
 
 use super::{lane::Lane, owner::Owner};
 
-/// How often an idle ledger is probed.
+/// The interval between probes of an idle ledger.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-/// How many times its size limit a ledger may reach while it cannot be rolled.
+/// The multiple of its size limit that a ledger may reach while it cannot be rolled.
 const STRETCH: u64 = 4;
 /// The same for the cursor log, whose ledgers are small so that a load has little to read.
 const CURSOR_STRETCH: u64 = 32;
@@ -22,24 +22,24 @@ const CURSOR_STRETCH: u64 = 32;
 impl Owner {
     /// Whether a list change may be started now.
     pub(super) fn may_change(&self) -> bool {
-        self.shared.resources.client.standing().confirmed()
+        self.shared.resources.client.lease_status().confirmed()
     }
 
     /// Waits until the answer of [`Self::may_change`] is another one than now.
-    pub(super) fn standing_turns(&self) -> Seldom<'static, ()> {
-        self.shared.resources.client.standing().turns(self.may_change())
+    pub(super) fn lease_status_changes(&self) -> Seldom<'static, ()> {
+        self.shared.resources.client.lease_status().turns(self.may_change())
     }
 
-    /// Publishing needs an open data ledger with room, or a change under way that will give one.
+    /// Publishing needs an open data ledger with space, or a change in progress that will provide one.
     pub(super) fn refuses_batches(&self) -> bool {
         let roll_bytes = self.shared.config().roll_bytes;
-        self.changes_nothing() && !has_room(&self.publishing.lane, roll_bytes, STRETCH)
+        self.changes_nothing() && !has_capacity(&self.publishing.lane, roll_bytes, STRETCH)
     }
 
     /// Settling needs an open cursor log.
     pub(super) fn refuses_settles(&self) -> bool {
         self.changes_nothing()
-            && !has_room(&self.settling.lane, self.settling.roll_bytes(), CURSOR_STRETCH)
+            && !has_capacity(&self.settling.lane, self.settling.roll_bytes(), CURSOR_STRETCH)
     }
 
     fn changes_nothing(&self) -> bool {
@@ -82,6 +82,6 @@ impl Owner {
     }
 }
 
-fn has_room<T>(lane: &Lane<T>, roll_bytes: u64, stretch: u64) -> bool {
+fn has_capacity<T>(lane: &Lane<T>, roll_bytes: u64, stretch: u64) -> bool {
     lane.is_open() && lane.length() < roll_bytes.saturating_mul(stretch)
 }

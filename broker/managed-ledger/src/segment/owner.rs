@@ -1,5 +1,5 @@
-//! The owner of a segment's state: one task, one loop; every event is applied at once. The state lies in parts, each with a
-//! file of its own; what concerns several of them is decided here and in `publish.rs`, `settle.rs`, `jobs.rs` and `offload.rs`.
+//! The owner of a segment's state: one task with one loop, which applies every event at once. The state is divided into parts, each
+//! in its own file. Decisions that span several parts are made here and in `publish.rs`, `settle.rs`, `jobs.rs` and `offload.rs`.
 
 use std::{sync::Arc, time::Duration};
 
@@ -32,7 +32,7 @@ use crate::{
     types::Status,
 };
 
-/// How often time-driven duties are looked at.
+/// The interval between checks of time-driven work.
 const TICK: Duration = Duration::from_secs(10);
 /// A ledger with less than this part of its limit is small.
 const SMALL_PART: u64 = 64;
@@ -54,13 +54,13 @@ pub(super) struct Owner {
     pub(super) life: Life,
 }
 
-/// What time brings about; of two at the same time the earlier one here comes first.
+/// Time-driven work. If two are due at the same time, the one declared first runs first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Due {
     Held,
     Probe,
     Retry,
-    Patience,
+    Timeout,
     Tick,
 }
 
@@ -90,7 +90,7 @@ impl Owner {
         policy: watch::Receiver<Option<TierPolicy>>,
     ) {
         let mut stopped = Seldom::new(self.shared.resources.tasks.token().cancelled_owned());
-        let mut standing_turns = self.standing_turns();
+        let mut lease_status_changes = self.lease_status_changes();
         let mut policy = Changed::new(policy);
         let (mut alarm, mut tick_at) = (Alarm::default(), Instant::now() + TICK);
         while self.life.fenced().is_none() {
@@ -106,12 +106,12 @@ impl Owner {
                 event = self.publishing.lane.next() => match event {
                     LaneEvent::Poisoned(poison) => self.poisoned(Log::Data, poison),
                     LaneEvent::Appended(outcome) => self.data_appended(outcome),
-                    LaneEvent::Room => {}
+                    LaneEvent::Capacity => {}
                 },
                 event = self.settling.lane.next() => match event {
                     LaneEvent::Poisoned(poison) => self.poisoned(Log::Cursor, poison),
                     LaneEvent::Appended(outcome) => self.log_appended(outcome),
-                    LaneEvent::Room => {}
+                    LaneEvent::Capacity => {}
                 },
                 command = commands.recv(), if self.takes_commands() => match command {
                     Some(command) => {
@@ -134,15 +134,15 @@ impl Owner {
                 found = self.expiry.searched() => self.searched(found),
                 found = self.log_start.searched() => self.log_start_searched(found),
                 found = self.publishing.names.searched() => self.publishing.names_found(found),
-                () = &mut standing_turns => {
+                () = &mut lease_status_changes => {
                     self.life.forget_probes();
-                    standing_turns = self.standing_turns();
+                    lease_status_changes = self.lease_status_changes();
                 }
                 () = alarm.until(Some(due_at)) => match due {
                     Due::Held => self.refuse_held(),
                     Due::Probe => self.probe(),
                     Due::Retry => {}
-                    Due::Patience => self.out_of_patience(),
+                    Due::Timeout => self.timed_out(),
                     Due::Tick => {
                         tick_at = Instant::now() + TICK;
                         self.on_tick();
@@ -153,19 +153,19 @@ impl Owner {
         self.end(commands);
     }
 
-    /// What is due first, and when.
+    /// The work that is due first, and its time.
     fn next_due(&self, tick_at: Instant) -> (Instant, Due) {
         let others = [
             (self.quota.hold_ends(), Due::Held),
             (self.probe_at(), Due::Probe),
             (self.changes.retry_at(), Due::Retry),
-            (self.patience_ends(), Due::Patience),
+            (self.timeout_at(), Due::Timeout),
         ];
         let others = others.into_iter().filter_map(|(at, due)| Some((at?, due)));
         others.fold((tick_at, Due::Tick), Ord::min)
     }
 
-    /// So many batches and changes may wait here: past that the queue of commands fills up, and callers hear `Busy`.
+    /// Whether more batches and changes may wait here. Beyond the limit the command queue fills up, and callers get `Busy`.
     fn takes_commands(&self) -> bool {
         let waiting_max = self.shared.config().commands_max;
         !self.life.is_abandoned()
@@ -207,8 +207,7 @@ impl Owner {
                 self.settling.lane.writer()
             }
         };
-        // Where a ledger failed before it took a single entry the next one may fail as well: without a pause each would cost a
-        // round trip.
+        // If a ledger failed before it stored any entry, the next one may fail too. Without a pause each would cost a round trip.
         if writer.is_some_and(|writer| writer.lac().is_none()) {
             self.changes.pause();
         }
@@ -266,8 +265,8 @@ impl Owner {
         self.publishing.expire_sessions();
     }
 
-    /// At which age the open ledger is followed by another. A small one grows older where the log reaches far back, so that a slow topic
-    /// is not made of ever more ledgers; what a retention keeps too long for it is a sixteenth.
+    /// The age at which the open ledger is rolled. A small ledger may grow older if the log reaches far back, so that a slow topic
+    /// does not accumulate ever more ledgers. Retention then keeps data at most a sixteenth too long.
     fn roll_age(&self) -> Duration {
         let config = self.shared.config();
         let is_small = self.publishing.counts().bytes < config.roll_bytes / SMALL_PART;

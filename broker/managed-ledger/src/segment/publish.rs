@@ -1,5 +1,5 @@
-//! The owner's part in publishing: it lets a batch in or refuses it, and sees to what durable batches bring about. How a batch
-//! gets its offset and its answer stands in `publishing.rs`.
+//! The owner's part in publishing: it admits or refuses a batch, and handles the effects of durable batches. Offsets and answers
+//! are assigned in `publishing.rs`.
 
 use geminga_proto::storage::v1::entry_header::{Probe, control::Kind};
 
@@ -13,7 +13,8 @@ use crate::{
     types::{Origin, ProducerOpen, ProducerOpened, PublishBatch, Stored},
 };
 
-/// For each so many producers the state of deduplication waits for as much data again: it stays a small part of what is written.
+/// For each this many producers, the deduplication snapshot waits for as much data again, so that it stays a small part of the
+/// writes.
 const SNAPSHOT_PRODUCERS: usize = 4_096;
 
 impl Owner {
@@ -32,7 +33,7 @@ impl Owner {
         }
     }
 
-    /// The batch is held if batches must wait, and behind those that are held already; else it is taken up or refused.
+    /// Holds the batch if batches must wait or others are already held; otherwise accepts or refuses it.
     pub(super) fn publish(&mut self, batch: PublishBatch, answer: Answer<Stored, PublishError>) {
         match !self.life.is_closing() && self.quota.holds_next() {
             true => self.quota.hold(batch, answer),
@@ -40,7 +41,7 @@ impl Owner {
         }
     }
 
-    /// A batch that follows what its producer sent before (DD5), and that nothing speaks against, is taken up.
+    /// Accepts a batch that follows its producer's previous one (DD5), unless there is a reason to refuse it.
     pub(super) fn take_up_or_refuse(
         &mut self,
         batch: PublishBatch,
@@ -66,7 +67,7 @@ impl Owner {
         }
     }
 
-    /// Why a batch that follows is not taken up, if it is not.
+    /// The reason to refuse a batch that is in sequence, if any.
     fn refusal_of_new(&self, batch: &PublishBatch) -> Option<PublishError> {
         let next = self.publishing.next_offset();
         if self.refuses_batches() {
@@ -81,10 +82,10 @@ impl Owner {
     /// Records a switch of the partitioner in the first entry of a new ledger. A ledger gets that entry only with its next one, so a
     /// probe follows.
     pub(super) fn set_origin(&mut self, origin: Origin) {
-        if self.life.is_closing() || !self.shared.family.lock().is_outdated_by(&origin) {
+        if self.life.is_closing() || !self.shared.lineage.lock().is_outdated_by(&origin) {
             return;
         }
-        self.shared.family.lock().set_origin(origin);
+        self.shared.lineage.lock().set_origin(origin);
         self.publishing.end_ledger();
         self.publishing.push_control(Kind::Probe(Probe {}), None);
     }

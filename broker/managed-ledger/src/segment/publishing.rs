@@ -46,9 +46,9 @@ pub(super) struct Publishing {
     /// The data log. Its ledgers are opened and closed by the owner; what goes into it is decided here.
     pub(super) lane: Lane<Item>,
     window: Window,
-    /// The offset of the next batch taken up.
+    /// The offset of the next accepted batch.
     next_offset: Offset,
-    /// The publish time of the last entry taken up.
+    /// The publish time of the last accepted entry.
     last_publish_ms: u64,
     /// Streams that open once the batches of their producers' earlier streams have an outcome.
     openings: Vec<Opening>,
@@ -56,7 +56,7 @@ pub(super) struct Publishing {
     pub(super) names: Names,
     /// When the open ledger was opened.
     opened_at: Option<Instant>,
-    /// What is confirmed in the open ledger.
+    /// The confirmed counts of the open ledger.
     counts: Counts,
     /// The time bound of the last entry that was sent to it.
     time_bound_ms: u64,
@@ -65,7 +65,7 @@ pub(super) struct Publishing {
     earliest_ms: u64,
 }
 
-/// What goes into the data log.
+/// An item for the data log.
 pub(super) enum Item {
     Batch(Box<Batch>),
     /// An entry without messages, at the offset of the next batch: a probe (O3) or a grant (DD4); and who waits for it.
@@ -81,7 +81,7 @@ impl Item {
     }
 }
 
-/// A batch taken up: it has its offset and waits for its acknowledgement.
+/// An accepted batch, which has its offset and waits for its acknowledgement.
 pub(super) struct Batch {
     producer: ProducerId,
     hi: u64,
@@ -125,7 +125,7 @@ impl Publishing {
         self.lane.open(writer);
     }
 
-    /// What is confirmed in the ledger that was opened last.
+    /// The confirmed counts of the most recently opened ledger.
     pub(super) fn counts(&self) -> Counts {
         self.counts
     }
@@ -144,12 +144,12 @@ impl Publishing {
     /// Sends what waits.
     pub(super) fn send(&mut self) {
         let shared = &self.shared;
-        let birth = |item: &Item| Some(shared.family()?.first_entry(Log::Messages, item.header()));
+        let birth = |item: &Item| Some(shared.lineage()?.first_entry(Log::Messages, item.header()));
         let earliest_ms = Cell::from_mut(&mut self.earliest_ms);
         // No ledger opens while the metadata store does not answer, and publishing goes on then (O3).
         let needs_next_ledger = |item: &Item| {
             item.header().publish_time_ms < earliest_ms.get()
-                && shared.resources.client.standing().confirmed()
+                && shared.resources.client.lease_status().confirmed()
         };
         let bound = &mut self.time_bound_ms;
         self.lane.send(birth, needs_next_ledger, |item| {
@@ -180,7 +180,7 @@ impl Publishing {
         DedupSnapshot { ledger: ledger.0, entries, ..snapshot }
     }
 
-    /// How many producers are remembered.
+    /// The number of remembered producers.
     pub(super) fn producers(&self) -> usize {
         self.window.len()
     }
@@ -190,15 +190,15 @@ impl Publishing {
         self.window.stored(producer)
     }
 
-    // ---- taking up ----
+    // ---- accepting ----
 
     /// The offset that the next batch gets.
     pub(super) fn next_offset(&self) -> Offset {
         self.next_offset
     }
 
-    /// Judges a batch by what its producer sent before (DD5). One that follows is returned: it is to be taken up, or taken back.
-    /// Any other one is answered, or will be with the batch that it repeats.
+    /// Checks a batch against its producer's earlier ones (DD5). A batch that is in sequence is returned, and the caller must
+    /// accept it or take it back. Any other batch is answered now, or together with the batch that it repeats.
     pub(super) fn judge(
         &mut self,
         mut batch: PublishBatch,
@@ -246,12 +246,13 @@ impl Publishing {
         None
     }
 
-    /// A batch that follows is not taken up after all: its producer may send it again.
+    /// Takes back a batch that is in sequence but is not accepted after all. Its producer may resend it.
     pub(super) fn take_back(&mut self, batch: &PublishBatch) {
         self.window.take_back(&batch.producer, chain(batch));
     }
 
-    /// A batch that follows gets its offset and goes into the log; whether it does, for one that no entry can hold is refused.
+    /// Gives a batch that is in sequence its offset and appends it. Returns whether it did, since a batch too large for an entry is
+    /// refused.
     pub(super) fn take_up(
         &mut self,
         mut batch: PublishBatch,
@@ -288,7 +289,8 @@ impl Publishing {
             traceparent: entry_header::traceparent(batch.traceparent),
             ..EntryHeader::default()
         };
-        // Every later owner has to read what is taken up: a segment with an entry that none can read is served by nobody.
+        // Every later owner must be able to read an accepted batch, because no broker serves a segment with an entry that it cannot
+        // read.
         let level = self.shared.resources.feature_level.load(std::sync::atomic::Ordering::Relaxed);
         if let Err(TooLarge { bytes }) = entry_header::check(&header, batch.payload.len(), level) {
             self.window.take_back(&batch.producer, chain);
@@ -324,8 +326,8 @@ impl Publishing {
         self.lane.push(Item::Control(Box::new(header), opening));
     }
 
-    /// The publish time of an entry taken up now. Times do not fall, unless the clock was set back by so much that no honest one
-    /// could have stamped what is stored.
+    /// The publish time of an entry that is accepted now. Times never decrease, unless the clock was set back so far that no
+    /// correct clock could have stamped the stored entries.
     fn stamp(&mut self, now_ms: u64) -> u64 {
         let behind_ms = self.last_publish_ms.saturating_sub(now_ms);
         if behind_ms == 0 || behind_ms > CLOCK_STEP_MS_MAX {

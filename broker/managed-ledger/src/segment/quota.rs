@@ -1,5 +1,5 @@
-//! A segment's backlog against its quota: where too much waits, producers are refused or made to wait, or the slowest
-//! subscriptions lose the oldest messages. The judgements stand in `limits.rs`.
+//! Enforces a segment's backlog quota: producers are refused or held, or the slowest subscriptions lose their oldest messages. The
+//! decisions are in `limits.rs`.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -23,7 +23,7 @@ const QUOTA_PARTS: u64 = 16;
 /// order in which they came, and none that comes later passes them.
 pub(super) struct Quota {
     shared: Arc<Shared>,
-    /// What is too much, as last judged; none: nothing is, or it is being evicted.
+    /// The backlog that exceeded the quota at the last check; none if it is within the quota or being evicted.
     over: Option<Backlog>,
     bytes_unjudged: u64,
     /// Batches whose answers come late; the clock of each runs from when it came.
@@ -43,7 +43,7 @@ impl Quota {
         Self { shared, over: None, bytes_unjudged: 0, held: VecDeque::new(), evicting: false }
     }
 
-    /// Why a new batch is not taken up, if it is not.
+    /// The reason to refuse a new batch, if any.
     pub(super) fn refusal(&self) -> Option<PublishError> {
         let over = self.over?;
         let now_ms = self.shared.now_ms();
@@ -51,7 +51,7 @@ impl Quota {
         Some(PublishError::BacklogQuota { bytes: over.bytes, age_ms })
     }
 
-    /// Which quota is exceeded.
+    /// The name of the exceeded quota.
     pub(super) fn exceeded(&self) -> &'static str {
         let most = self.shared.policy.borrow().as_ref().and_then(|one| one.backlog_quota_bytes);
         let bytes = self.over.map_or(0, |over| over.bytes);
@@ -81,10 +81,10 @@ impl Quota {
 
     /// When the oldest batch held is refused.
     pub(super) fn hold_ends(&self) -> Option<Instant> {
-        self.held.front().map(|held| held.since + self.shared.config().create_patience)
+        self.held.front().map(|held| held.since + self.shared.config().create_timeout)
     }
 
-    /// Nothing held is taken up any more.
+    /// Fails all held batches.
     pub(super) fn fail_held(&mut self, error: &PublishError) {
         for held in std::mem::take(&mut self.held) {
             let _ = held.answer.send(Err(error.clone()));
@@ -93,8 +93,8 @@ impl Quota {
 }
 
 impl Owner {
-    /// Looks at the backlog of each cursor. Over quota the oldest messages are evicted, or producers hear of it; under it those
-    /// that were held go on.
+    /// Checks each cursor's backlog. Over the quota, the oldest messages are evicted or producers are stopped; under it, held
+    /// producers continue.
     pub(super) fn judge_backlog(&mut self) {
         self.quota.bytes_unjudged = 0;
         let policy = self.shared.policy.borrow().clone();
@@ -112,7 +112,7 @@ impl Owner {
         self.release_held();
     }
 
-    /// The subscriptions that have more to settle than the policy allows; one is enough where producers are to hear of it.
+    /// The subscriptions whose backlog exceeds the policy. One is enough if the action is to stop producers.
     fn over_by_now(&mut self, policy: &TierPolicy) -> Vec<(SubscriptionId, Backlog)> {
         let now = self.shared.resources.moment();
         let (open, end) = (*self.shared.open_counts.lock(), *self.shared.end.borrow());
@@ -133,8 +133,8 @@ impl Owner {
             if !limits::is_over(policy, &all, now) {
                 continue;
             }
-            // After a load, messages that nobody has looked at may not be due, or be for another subscription. Nothing is evicted
-            // until all are looked at, and producers are stopped only by those that are.
+            // After a load, messages that were not inspected yet may not be due, or may be for another subscription. Nothing is
+            // evicted until all are inspected, and only inspected ones stop producers.
             let first_unseen = dues.first_unseen(&[(mark.0, end.0)]);
             if policy.backlog_action == BacklogAction::EvictOldest && first_unseen.is_some() {
                 unseen = first_unseen;

@@ -1,5 +1,5 @@
-//! What a segment's holder may read: everything, by offset or time, or the compacted view. Reads run beside the owner, on what is
-//! confirmed.
+//! Reads through a segment's handle: the whole log by offset or time, or the compacted view. Reads run outside the owner's task, on
+//! confirmed entries.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ impl Shared {
 }
 
 impl ManagedLedger {
-    /// Somebody without a cursor reads at the end: new batches stay in memory for a while.
+    /// Notes that a reader without a cursor follows the tail, so new batches stay in memory for a while.
     pub fn follow(&self) {
         *self.shared.followed_until.lock() = Some(Instant::now() + FOLLOWED_FOR);
     }

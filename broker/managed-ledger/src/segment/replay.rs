@@ -1,4 +1,5 @@
-//! From where a load would replay the log (DD2), and when the state of deduplication is written so that it has less to replay.
+//! Tracks the offset from which a load would replay the log (DD2), and decides when to write the deduplication state to shorten
+//! that replay.
 
 use geminga_ledger::bookie_rpc::EntryRange;
 use geminga_proto::ids::{LedgerId, Offset};
@@ -7,7 +8,7 @@ use geminga_proto::ids::{LedgerId, Offset};
 /// ledger that holds offsets from `next` on may be trimmed, nor one before it while the state at `at` cannot be read (C4).
 pub(super) struct Replay {
     next: Offset,
-    /// None: the state is in the list value, or was read when the segment was loaded.
+    /// None if the state is in the ledger list, or was read when the segment was loaded.
     at: Option<(LedgerId, EntryRange)>,
     /// A state became durable since [`Self::take_written`] was last called.
     written: bool,
@@ -27,7 +28,7 @@ impl Replay {
         self.next
     }
 
-    /// Where the state is to be read back before anything is trimmed.
+    /// The location from which the state must be read back before any trim.
     pub(super) fn at(&self) -> Option<(LedgerId, EntryRange)> {
         self.at
     }
@@ -65,7 +66,7 @@ impl Replay {
         (self.next, self.at, self.written) = (next, Some(at), true);
     }
 
-    /// The state went into the list value, and covers so many bytes.
+    /// The state moved into the ledger list, and covers this many bytes.
     pub(super) fn inline(&mut self, next: Offset, bytes: u64) {
         (self.next, self.at, self.written) = (next, None, true);
         self.bytes = self.bytes.saturating_sub(bytes);

@@ -1,5 +1,5 @@
-//! The owner's part in settling: it lets a change of a cursor in or refuses it, and sees to what durable changes bring about.
-//! How a change is decided and written stands in `settling.rs`.
+//! The owner's part in settling: it admits or refuses a cursor change, and handles the effects of durable changes. Changes are
+//! decided and written in `settling.rs`.
 
 use geminga_proto::{
     ids::{EntryId, Offset, SubscriptionId},

@@ -39,8 +39,8 @@ impl Shared {
     }
 }
 
-/// Changes apply in the order in which they were decided: those in the lane first, then those that wait. A change in either is
-/// counted in `queued`, or in `queued_leases` if nobody waits for it, so that a cursor's limits hold for what is on its way.
+/// Changes apply in the order in which they were decided: those in the lane first, then the waiting ones. A change in either is
+/// counted in `queued`, or in `queued_leases` if no caller waits for it, so that a cursor's limits include changes in flight.
 pub(super) struct Settling {
     shared: Arc<Shared>,
     /// The cursor log. Its ledgers are opened and closed by the owner; what goes into it is decided here.
@@ -49,7 +49,7 @@ pub(super) struct Settling {
     queued: BTreeMap<SubscriptionId, Queued>,
     /// Runs of leases that are on their way.
     queued_leases: usize,
-    /// How many of `waiting` are records of leases.
+    /// The number of lease records in `waiting`.
     lease_records: usize,
     /// Cursors that were reset, until their state is written once more.
     restate: BTreeSet<SubscriptionId>,
@@ -77,7 +77,7 @@ impl Waiting {
     }
 }
 
-/// What is on its way to the log of one cursor: it counts against the cursor's limits.
+/// One cursor's changes in flight to the log, which count against the cursor's limits.
 #[derive(Debug, Default)]
 struct Queued {
     runs: usize,
@@ -126,8 +126,8 @@ impl Settling {
         self.snapshot_wanted = true;
     }
 
-    /// How large a ledger gets: beyond the snapshot that it began with, for a large one alone is no reason for another ledger
-    /// that begins with it.
+    /// The size at which a ledger rolls. It excludes the initial snapshot, because a large snapshot alone is no reason to start
+    /// another ledger with the same snapshot.
     pub(super) fn roll_bytes(&self) -> u64 {
         self.shared.config().cursor_roll_bytes + self.snapshot_bytes
     }
@@ -140,7 +140,7 @@ impl Settling {
 
     // ---- what waits ----
 
-    /// How many changes wait for their turn.
+    /// The number of queued changes.
     pub(super) fn waiting(&self) -> usize {
         self.waiting.len()
     }
@@ -155,7 +155,7 @@ impl Settling {
         self.waiting.len() > self.lease_records
     }
 
-    /// What a snapshot of the cursor log says now.
+    /// The state that a snapshot of the cursor log would hold now.
     pub(super) fn log_state(&self, dedup: DedupSnapshot) -> LogState {
         LogState { cursors: self.shared.cursors.lock().clone(), dedup, lost: 0 }
     }
@@ -239,7 +239,7 @@ impl Settling {
         }
     }
 
-    /// The change waits for its record; whoever asked for it hears of it once that is durable.
+    /// Queues the change for its record. The caller is answered once that is durable.
     pub(super) fn queue(&mut self, change: Resolved, answer: Option<Answer<Offset, SettleError>>) {
         if let Resolved::Record(id, decided) = &change
             && !decided.is_droppable()

@@ -1,4 +1,4 @@
-//! What a segment's holder may say and ask about where and how long its messages are kept: policy, offload, compaction.
+//! The storage operations of a segment's handle: policy, offload and compaction.
 
 use std::sync::Arc;
 
@@ -48,7 +48,7 @@ impl ManagedLedger {
         drop(self.shared.policy.subscribe().wait_for(has_rules).await);
     }
 
-    /// Where the segment's closed ledgers are.
+    /// The storage tiers of the segment's closed ledgers.
     #[must_use]
     pub fn tier_status(&self) -> TierStatus {
         let list = self.shared.view.list();
@@ -115,7 +115,7 @@ impl ManagedLedger {
         let (answer, state) = oneshot::channel();
         self.commands.send(Command::State(answer)).await.map_err(|_| TierError::Fenced)?;
         let mut state = state.await.map_err(|_| TierError::Fenced)?;
-        // Where it stands in a ledger says nothing once bookies are gone.
+        // A position in a ledger is meaningless once the bookies are gone.
         (state.dedup.ledger, state.dedup.entries) = (0, 0);
         let written = copies.write(cold, *segment, *epoch, &state).await;
         written.map_err(|error| TierError::Unavailable(error.to_string()))
@@ -149,7 +149,7 @@ impl ManagedLedger {
         Ok(receiver)
     }
 
-    /// Where the segment's compaction stands.
+    /// The status of the segment's compaction.
     #[must_use]
     pub fn compaction(&self) -> CompactionStatus {
         let list = self.shared.view.list();

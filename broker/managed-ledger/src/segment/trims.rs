@@ -1,4 +1,4 @@
-//! Trims: the oldest ledgers leave the list, once what a load would begin with instead was read back.
+//! Trims remove the oldest ledgers from the list, after the snapshot that a load would start from has been read back.
 
 use std::sync::Arc;
 
@@ -74,7 +74,7 @@ impl Owner {
         async move {
             let trimmed =
                 |result| Done::OldLedgers(OldLedgersChanged { step: Step::Trim(count), result });
-            // What a load would replay from must be readable before older entries go (C4).
+            // The state from which a load would replay must be readable before older entries are deleted (C4).
             if let Some((ledger, range)) = state_at {
                 let listed = current.list.cursor_log.iter().find(|listed| listed.id == ledger);
                 let read = async {
@@ -102,7 +102,7 @@ fn not_now(why: &str) -> ChangeError {
     ChangeError::NotNow(why.to_owned())
 }
 
-/// What these entries of the cursor log say; none if one of them cannot be understood.
+/// The state in these entries of the cursor log; none if one of them cannot be decoded.
 fn fold(entries: &[Entry]) -> Option<Fold> {
     let mut fold = Fold::default();
     let whole = entries.iter().all(|entry| fold.apply(&entry.payload.to_bytes()).is_ok());

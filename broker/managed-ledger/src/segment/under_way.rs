@@ -1,4 +1,4 @@
-//! One future at a time that may be under way.
+//! A slot for at most one running future.
 
 use futures::future::BoxFuture;
 

@@ -1,4 +1,4 @@
-//! Each ledger begins with an entry that says whose it is, once every version in the cluster reads that.
+//! Each ledger begins with a header entry that identifies it, once every version in the cluster can read that.
 
 use std::sync::atomic::Ordering;
 
@@ -14,7 +14,7 @@ use prost::Message;
 use super::harness::*;
 use crate::{Origin, Start, entry_header};
 
-/// What the first entry of each closed ledger says.
+/// The header entry of each closed ledger.
 async fn births(world: &World, node: &Node) -> Vec<Birth> {
     let mut births = Vec::new();
     let list = world.list().await;

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use super::harness::*;
 use crate::{ManagedLedger, Origin, Settlement, Start};
 
-/// What the outside knows.
+/// The facts that clients have observed.
 #[derive(Default)]
 struct Known {
     /// Batches as first cut: (lo, hi), each sent after the one before.

@@ -1,4 +1,4 @@
-//! A segment that is kept for years: its list stays small, and what it was is found (M6).
+//! A segment that is kept for years: its list stays small, and its old ledgers are still found (M6).
 
 use std::sync::atomic::Ordering;
 
@@ -67,7 +67,7 @@ async fn a_segment_with_hundreds_of_ledgers_has_a_short_list_and_all_its_message
     let log = node.load().await;
     assert_eq!(read_all(&log).await, before, "the next owner finds all of it");
     assert_eq!(Producer::named(&log, "p", 2).await.last, 1_800);
-    // Retention opens one chapter after the other, and every ledger goes.
+    // Retention expands one index ledger after the other, and deletes every ledger.
     log.create_cursor(SUB, Start::Earliest).await.expect("made");
     log.set_policy(TierPolicy { retention_bytes: Some(2_000), ..TierPolicy::default() });
     pass(10.0).await;
@@ -84,7 +84,7 @@ async fn a_segment_with_hundreds_of_ledgers_has_a_short_list_and_all_its_message
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deleted_segment_takes_the_ledgers_of_its_chapters_along() {
+async fn deleting_a_segment_deletes_the_ledgers_in_its_index_ledgers() {
     let world = World::new().await;
     let node = years(&world);
     let log = node.load().await;
@@ -98,7 +98,7 @@ async fn a_deleted_segment_takes_the_ledgers_of_its_chapters_along() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_chapter_whose_change_has_no_answer_is_made_once_or_not_at_all() {
+async fn an_index_ledger_whose_change_has_no_answer_is_created_at_most_once() {
     let world = World::new().await;
     let node = years(&world);
     let log = node.load().await;
@@ -110,7 +110,7 @@ async fn a_chapter_whose_change_has_no_answer_is_made_once_or_not_at_all() {
         }
         fill_ledgers(&log, &mut producer, 2).await;
     }
-    // While bookies refuse, a chapter is begun and given up; what is left of it goes.
+    // While bookies refuse, an index ledger is begun and abandoned, and its remains are deleted.
     for bookie in world.bookies.values() {
         bookie.set_mode(geminga_ledger::bookie_rpc::memory::AddMode::Busy);
     }
@@ -127,7 +127,7 @@ async fn a_chapter_whose_change_has_no_answer_is_made_once_or_not_at_all() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_lies_in_chapters_is_offloaded_once_a_policy_says_so_and_found_by_who_sweeps() {
+async fn indexed_ledgers_are_offloaded_once_a_policy_says_so_and_the_janitor_finds_them() {
     let (world, cold) = cold_world().await;
     let node = years(&world);
     let log = node.load().await;
@@ -163,7 +163,7 @@ async fn what_lies_in_chapters_is_offloaded_once_a_policy_says_so_and_found_by_w
     assert_eq!(node.ledgers.sweep_objects(SEGMENT).await.expect("swept"), 0, "all are named");
 }
 
-/// What the first release left: a message a ledger, until the list was full.
+/// The state that the first release left: one message per ledger, until the list was full.
 #[tokio::test(start_paused = true)]
 async fn a_full_list_of_the_first_release_takes_messages_again() {
     let world = World::new().await;

@@ -125,7 +125,7 @@ async fn compacted_table(log: &ManagedLedger) -> Table {
 
 /// Waits for the end of a compaction; its steps.
 async fn compact(log: &ManagedLedger) -> Vec<TierProgress> {
-    let mut steps = log.compact_now().expect("taken up");
+    let mut steps = log.compact_now().expect("accepted");
     let mut all = Vec::new();
     while let Some(step) = steps.recv().await {
         all.push(step);
@@ -154,7 +154,7 @@ async fn a_compacted_read_gives_the_latest_of_each_key_and_then_everything() {
 
     let steps = compact(&log).await;
     assert!(steps.iter().all(|step| step.problem.is_empty() && step.ledger.0 == 0), "{steps:?}");
-    let last = steps.last().expect("it told of its steps");
+    let last = steps.last().expect("it reported its steps");
     assert!(last.bytes_done > 1_000 && last.bytes_done == last.bytes_total, "{last:?}");
     assert!(
         steps.is_sorted_by(|a, b| a.bytes_done <= b.bytes_done && b.bytes_done <= b.bytes_total)
@@ -170,7 +170,7 @@ async fn a_compacted_read_gives_the_latest_of_each_key_and_then_everything() {
     assert_eq!(table_of_log(&log).await, all, "the log is as it was");
     world.check_metadata().await;
 
-    // What comes after the horizon is read whole, and goes into the next view.
+    // Messages after the horizon are all read, and go into the next view.
     fill_keys(&log, &mut producer, &random, 40).await;
     assert_eq!(compacted_table(&log).await, table_of_log(&log).await);
     let before = world.list().await.compacted;
@@ -309,7 +309,7 @@ async fn a_reader_in_the_middle_of_a_view_that_is_replaced_still_ends_with_the_r
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reader_that_takes_longer_than_deleted_keys_are_told_of_is_sent_back() {
+async fn a_reader_that_takes_longer_than_tombstones_are_kept_must_start_over() {
     let world = World::new().await;
     let node = world.node_with(small);
     let log = node.load().await;
@@ -335,7 +335,7 @@ async fn a_reader_that_takes_longer_than_deleted_keys_are_told_of_is_sent_back()
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_takes_over_in_the_middle_of_a_compaction_leaves_nothing_of_it() {
+async fn a_takeover_during_a_compaction_leaves_nothing_of_it() {
     let mut interrupted = 0;
     for seed in 0..40 {
         let world = World::with_bookies(3, seed).await;
@@ -352,7 +352,7 @@ async fn whoever_takes_over_in_the_middle_of_a_compaction_leaves_nothing_of_it()
         compact(&old).await;
         fill_keys(&old, &mut producer, &random, 50).await;
         let all = table_of_log(&old).await;
-        drop(old.compact_now().expect("taken up"));
+        drop(old.compact_now().expect("accepted"));
         pass(0.001 * random.below(250) as f64).await;
         let before = world.list().await;
         interrupted += u32::from(!before.compacting.is_empty());
@@ -391,7 +391,7 @@ async fn a_stale_owner_that_goes_on_compacting_changes_nothing() {
     let mut producer = Producer::named(&old, "p", 1).await;
     fill_keys(&old, &mut producer, &Random::from_seed(4), 60).await;
     let all = table_of_log(&old).await;
-    let mut steps = old.compact_now().expect("taken up");
+    let mut steps = old.compact_now().expect("accepted");
     let until = |list: &List| list.compacting.iter().any(Listed::is_open);
     while !until(&world.list().await) {
         pass(1.0).await;
@@ -478,7 +478,7 @@ async fn one_segment_of_a_broker_is_compacted_at_a_time_and_traffic_slows_it() {
     let mut producer = Producer::named(&log, "p", 1).await;
     fill_keys(&log, &mut producer, &Random::from_seed(4), 60).await;
     let turn = node.ledgers.0.compaction_turn().await;
-    let mut steps = log.compact_now().expect("taken up");
+    let mut steps = log.compact_now().expect("accepted");
     for _ in 0..3 {
         let step = steps.recv().await.expect("a sign of life");
         assert_eq!((step.bytes_done, &step.problem[..]), (0, ""));
@@ -516,7 +516,7 @@ async fn deleting_a_segment_deletes_its_view_and_the_one_being_written() {
     fill_keys(&log, &mut producer, &Random::from_seed(4), 60).await;
     compact(&log).await;
     fill_keys(&log, &mut producer, &Random::from_seed(4), 60).await;
-    drop(log.compact_now().expect("taken up"));
+    drop(log.compact_now().expect("accepted"));
     let open = |list: &List| list.compacting.iter().any(|one| one.state == ListedState::Open);
     while !open(&world.list().await) {
         pass(0.1).await;
@@ -572,7 +572,7 @@ async fn a_view_that_cannot_be_read_back_takes_no_place() {
     let all = table_of_log(&log).await;
     let (lost, slow) = world.slow_and_forgetful();
     *slow.lock() = Duration::from_millis(20);
-    let mut steps = log.compact_now().expect("taken up");
+    let mut steps = log.compact_now().expect("accepted");
     let mut written = None;
     for _ in 0..10_000 {
         pass(0.001).await;

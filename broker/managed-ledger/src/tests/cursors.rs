@@ -158,7 +158,7 @@ async fn many_large_settles_at_once_fit_their_entries() {
         let answer = answer.expect("answered");
         assert!(matches!(answer, Ok(_) | Err(SettleError::TooManyHoles { .. })), "{answer:?}");
     }
-    // Repeats and what is settled already take no room in the log.
+    // Repeats and already settled offsets take no space in the log.
     let below: Vec<(u64, u64)> = (0..300_000).map(|n| (n % 7, n % 7)).collect();
     let settle = log.settle(SUB, accept(&below));
     let answer = tokio::time::timeout(Duration::from_secs(60), settle).await;
@@ -298,7 +298,7 @@ async fn deltas_are_followed_by_a_snapshot() {
 
 #[tokio::test(start_paused = true)]
 async fn an_idle_segment_rests_with_its_snapshot_in_the_list() {
-    // After a time without use the ledgers are closed (O4), and a small snapshot goes into the list value (C6).
+    // After an idle period the ledgers are closed (O4), and a small snapshot moves into the ledger list (C6).
     let world = World::new().await;
     let node = world.node();
     let log = node.load().await;
@@ -378,7 +378,7 @@ async fn a_hundred_thousand_holes_in_ten_million_messages_take_less_than_a_megab
     let log = node.load().await;
     many_holes(&log).await;
     let before = log.cursor(SUB);
-    // What waits for another attempt is always taken: one run for each hole.
+    // Redeliveries are always accepted: one run for each hole.
     let all = Settlement::Redeliver(vec![crate::Redelivery {
         first: offset(0),
         last: offset(9_999_999),
@@ -399,9 +399,9 @@ async fn a_hundred_thousand_holes_in_ten_million_messages_take_less_than_a_megab
     assert!(bytes < 1_000_000, "{bytes}");
 }
 
-/// Prints figures: `cargo test --release --workspace --lib -- --ignored --nocapture reload_of_a_hundred_thousand_holes`.
+/// Prints measurements: `cargo test --release --workspace --lib -- --ignored --nocapture reload_of_a_hundred_thousand_holes`.
 #[tokio::test]
-#[ignore = "prints figures of this machine"]
+#[ignore = "prints measurements of this machine"]
 async fn reload_of_a_hundred_thousand_holes() {
     let world = World::new().await;
     let node = world.node();

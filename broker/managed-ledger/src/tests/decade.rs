@@ -1,5 +1,6 @@
-//! Ten years of a topic: what the metadata store has of it, and what a takeover costs, stay small. Every time span is a 2,400th of the real
-//! one. Ledgers roll once a day here; `ROLLS_A_DAY=6` is as every 4 hours. `SEED` chooses the faults. docs/reference/limits.md has the bounds.
+//! Ten years of a topic: its metadata and the cost of a takeover stay small. Every time span is a 2,400th of the real one. Ledgers
+//! roll once a day here; `ROLLS_A_DAY=6` corresponds to every 4 hours. `SEED` chooses the faults. docs/reference/limits.md has the
+//! bounds.
 
 mod counted;
 
@@ -36,7 +37,7 @@ fn number(variable: &str) -> u64 {
     std::env::var(variable).map_or(1, |number| number.parse().expect("a number"))
 }
 
-/// What the metadata store has of a segment, and what it cost.
+/// A segment's data in the metadata store, and its cost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Burden {
     list_bytes: usize,
@@ -70,7 +71,7 @@ async fn burden(world: &World) -> Burden {
     }
 }
 
-/// What a takeover costs, the most of each over some of them: where the last snapshots lie differs from one to the next.
+/// The cost of a takeover: the maximum of each number over several, because the positions of the last snapshots vary.
 #[derive(Clone, Copy, Debug, Default)]
 struct Takeover {
     writes: i64,
@@ -204,14 +205,14 @@ async fn live(world: World, policy: TierPolicy, batches: u64) -> (Burden, usize)
     let list = topic.world.list().await;
     let chapters = list.data.iter().filter(|row| row.chapter.is_some()).count();
     let on_bookies: u64 = list.all_ledgers().map(|row| row.ledgers() - row.object_only()).sum();
-    println!("the list has {chapters} chapters, and {on_bookies} other ledgers on bookies");
+    println!("the list has {chapters} index ledgers, and {on_bookies} other ledgers on bookies");
     topic.kill_owner().await;
     let all = read_all(&topic.log).await;
     assert!(all[0].0 == 0 && all[all.len() - 1].2 >= topic.stored, "all that has a receipt");
     assert!(all.iter().all(|(base, count, last)| base + u64::from(*count) == *last), "each once");
     assert!(tenth.writes <= 2 && old.writes < 30 * year as i64);
     assert!(tenth.keys_read <= first.keys_read && tenth.object_reads <= first.object_reads);
-    // What came after the last snapshots, whatever lies before them.
+    // Only the entries after the last snapshots are read, however many precede them.
     assert!(first.entries_read < 300 && tenth.entries_read < 300);
     (old, 10 * year as usize)
 }

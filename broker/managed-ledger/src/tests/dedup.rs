@@ -1,4 +1,4 @@
-//! Each sequence once (DD1..DD5, I13).
+//! Each sequence is stored once (DD1..DD5, I13).
 
 use std::time::Duration;
 
@@ -66,8 +66,8 @@ async fn a_repeat_of_what_is_on_its_way_waits_for_the_same_outcome() {
     assert_eq!(sequences(&log).await, [1, 3]);
 }
 
-/// Another process of the same name must not give the sequences on their way to messages of its own: it would be told that
-/// they are stored (DD1, DD4).
+/// Another process with the same name must not reuse the sequences in flight for its own messages, which would then be reported as
+/// stored (DD1, DD4).
 #[tokio::test(start_paused = true)]
 async fn a_stream_opens_only_when_what_an_earlier_one_sent_is_settled() {
     let world = World::new().await;
@@ -127,7 +127,7 @@ async fn another_cut_of_stored_sequences_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_pipelined_behind_a_refusal_is_refused_until_it_is_sent_again() {
+async fn batches_pipelined_behind_a_refusal_are_refused_until_it_is_resent() {
     // 1 is refused for its size while 2 and 3 are on their way: they must not be stored without it (T41).
     let world = World::new().await;
     let log = world.node().load().await;
@@ -250,7 +250,7 @@ async fn a_full_window_gives_up_the_names_idle_for_longest_and_every_owner_has_f
         visit(&log, name, 5).await;
         pass(1.0).await;
     }
-    assert_eq!(visit(&log, "fourth", 1).await, 0, "there is room");
+    assert_eq!(visit(&log, "fourth", 1).await, 0, "there is capacity");
     assert_eq!(node.metrics.names_forgotten.get(), 1);
     assert_eq!(visit(&log, "first", 1).await, 0, "it begins anew, under any stream number");
     // Its new messages are no repeats of the old ones, also for the next owner.

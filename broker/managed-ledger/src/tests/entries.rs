@@ -1,4 +1,4 @@
-//! Whatever is taken up is read again by everybody, and what cannot be read is skipped, not stumbled over.
+//! Every accepted batch can be read by all readers, and unreadable entries are skipped without blocking them.
 
 use std::sync::Arc;
 
@@ -134,7 +134,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
     #[test]
-    fn whatever_is_taken_up_is_read_by_readers_owners_compaction_and_offload(
+    fn every_accepted_batch_is_read_by_readers_owners_compaction_and_offload(
         shapes in prop::collection::vec(shape(), 1..5)
     ) {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
@@ -299,7 +299,7 @@ async fn losing_the_last_confirmed_entry_does_not_keep_the_segment_from_loading(
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_later_version_wrote_is_refused_with_its_number_and_not_guessed_at() {
+async fn data_of_a_later_version_is_refused_with_its_number_and_not_guessed_at() {
     let later = |entry: Vec<u8>| async move {
         let world = World::new().await;
         world.leave(vec![message(0, ""), Payload::from(Bytes::from(entry))]).await;

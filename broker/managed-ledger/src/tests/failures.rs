@@ -12,9 +12,9 @@ use crate::{
 };
 
 #[tokio::test(start_paused = true)]
-async fn what_a_failed_ledger_did_not_store_goes_to_the_next_in_order_and_once() {
+async fn entries_that_a_failed_ledger_did_not_store_go_to_the_next_in_order_and_once() {
     let world = World::new().await;
-    let node = world.node_with(|config| config.create_patience = Duration::from_secs(600));
+    let node = world.node_with(|config| config.create_timeout = Duration::from_secs(600));
     let log = node.load().await;
     log.create_cursor(SUB, Start::Earliest).await.expect("made");
     let mut producer = Producer::named(&log, "p", 1).await;
@@ -60,7 +60,7 @@ async fn what_a_failed_ledger_did_not_store_goes_to_the_next_in_order_and_once()
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_bookies_a_batch_is_refused_after_patience_and_its_chain_goes_on_later() {
+async fn without_bookies_a_batch_is_refused_after_a_timeout_and_its_chain_continues_later() {
     let world = World::new().await;
     let log = world.node().load().await;
     log.create_cursor(SUB, Start::Earliest).await.expect("made");
@@ -80,7 +80,7 @@ async fn without_bookies_a_batch_is_refused_after_patience_and_its_chain_goes_on
         world.start(bookie);
         world.register(bookie, true).await;
     }
-    // What was pipelined behind the refusal is refused (DD5); the refused one may come again.
+    // Batches pipelined behind the refusal are refused (DD5); the refused one may be resent.
     let behind = log.publish(producer.batch(8, 9, 9));
     assert_eq!(behind.await, Err(PublishError::OutOfSequence { pushed: 6 }));
     producer.last = 6;
@@ -93,7 +93,7 @@ async fn without_bookies_a_batch_is_refused_after_patience_and_its_chain_goes_on
 #[tokio::test(start_paused = true)]
 async fn a_settle_is_answered_though_publishers_keep_asking_for_a_ledger() {
     let world = World::new().await;
-    let node = world.node_with(|config| config.create_patience = Duration::from_secs(3));
+    let node = world.node_with(|config| config.create_timeout = Duration::from_secs(3));
     let log = node.load().await;
     log.create_cursor(SUB, Start::Earliest).await.expect("made");
     let mut producer = Producer::named(&log, "p", 1).await;
@@ -153,7 +153,7 @@ async fn a_store_outage_does_not_stop_an_open_ledger() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_waits_is_bounded_and_the_rest_is_refused_at_once() {
+async fn the_queue_is_bounded_and_the_rest_is_refused_at_once() {
     let world = World::new().await;
     let log = world.node_with(|config| config.commands_max = 8).load().await;
     log.create_cursor(SUB, Start::Earliest).await.expect("made");
@@ -205,7 +205,7 @@ async fn a_closed_segment_takes_nothing_more() {
     for bookie in world.bookies.values() {
         bookie.set_mode(AddMode::Writable);
     }
-    assert!(pending.await.is_ok(), "what was taken up is finished");
+    assert!(pending.await.is_ok(), "accepted batches are finished");
     closing.await.expect("runs");
     assert_eq!(*log.status().borrow(), Status::Closed);
 }

@@ -15,8 +15,8 @@ use geminga_ledger::{
     },
 };
 use geminga_metadata::{
-    Backup, BackupReader, Cluster, FaultPlan, FaultyStore, Key, MemoryStore, MetadataStore, Op,
-    SharedStore, Standing, Txn, TxnOutcome, keys,
+    Backup, BackupReader, Cluster, FaultPlan, FaultyStore, Key, LeaseStatus, MemoryStore,
+    MetadataStore, Op, SharedStore, Txn, TxnOutcome, keys,
 };
 use geminga_proto::{
     ids::{Bundle, EntryId, Incarnation, LedgerId, Offset, SegmentId, SubscriptionId, TopicId},
@@ -58,9 +58,9 @@ pub(super) struct World {
     pub(super) random: Random,
     pub(super) clock: ManualClock,
     pub(super) claim: Claim,
-    /// What nodes made from now on have as cold storage.
+    /// The cold storage of nodes that are created from now on.
     pub(super) cold: Option<ColdStorage>,
-    pub(super) standing: Standing,
+    pub(super) lease_status: LeaseStatus,
 }
 
 /// The cluster's record.
@@ -109,7 +109,7 @@ impl World {
             clock: ManualClock::new(Timestamp(1_000_000)),
             claim: Claim { key: owner, create_revision },
             cold: None,
-            standing: Standing::always(),
+            lease_status: LeaseStatus::always(),
         };
         for bookie in 1..=bookies {
             world.bookies.insert(bookie, MemoryBookie::new(Incarnation(bookie)));
@@ -140,7 +140,7 @@ impl World {
             clock: self.clock.clone(),
             claim: Claim { key: owner, create_revision },
             cold: self.cold.clone(),
-            standing: Standing::always(),
+            lease_status: LeaseStatus::always(),
         };
         for (key, value) in &backup.keys {
             if *key != world.claim.key {
@@ -154,7 +154,7 @@ impl World {
         world
     }
 
-    /// What a backup of the store has now.
+    /// A backup of the store's current content.
     pub(super) async fn backup(&self) -> Backup {
         let mut reader = BackupReader::new(Arc::new(self.store.clone()), 0).await.expect("read");
         let mut bytes = Vec::new();
@@ -218,7 +218,7 @@ impl World {
             tasks: tasks.child("ledgers"),
             config: LedgerClientConfig::default(),
             metrics: ClientMetrics::default(),
-            standing: self.standing.clone(),
+            lease_status: self.lease_status.clone(),
         });
         // Time passes by setting the clock, except where a test is about that.
         let mut config =
@@ -299,7 +299,7 @@ impl Node {
         self.ledgers.load(SEGMENT, self.claim.clone(), Origin::default()).await.expect("loads")
     }
 
-    /// What the cursor log holds, as a load would find it; and the end of the log.
+    /// The state of the cursor log as a load would find it, and the end of the log.
     pub(super) async fn log_state(&self) -> (LogState, Offset) {
         let taken = take_over(&self.ledgers.0, SEGMENT, None).await.expect("taken over");
         let view = View::new(Arc::clone(&self.ledgers.0), SEGMENT, taken.list.clone());
@@ -351,7 +351,7 @@ impl Producer {
 
     pub(super) fn batch(&self, prev: u64, lo: u64, hi: u64) -> PublishBatch {
         let payload = Bytes::from(text(hi));
-        let permit = ByteBudget::new(1 << 20).try_acquire(payload.len() as u64).expect("room");
+        let permit = ByteBudget::new(1 << 20).try_acquire(payload.len() as u64).expect("capacity");
         PublishBatch {
             producer: self.id.clone(),
             stream_number: self.stream,
@@ -395,7 +395,7 @@ impl Producer {
     }
 }
 
-/// What a batch that ends in this sequence carries.
+/// The payload of a batch that ends in this sequence.
 pub(super) fn text(hi: u64) -> String {
     format!("payload of {hi}")
 }

@@ -1,4 +1,5 @@
-//! What Kafka's clients need of a segment: batches stored once, commits, compaction, deleted records, a tail without a cursor.
+//! Segment features for Kafka's clients: batches stored once, commits, compaction, deleted records, and tail reads without a
+//! cursor.
 
 use geminga_proto::{
     ids::Offset,
@@ -44,7 +45,7 @@ pub(super) fn produce(
         checkpoint: bytes::Bytes::new(),
         traceparent: String::new(),
         trace: None,
-        permit: ByteBudget::new(1 << 20).try_acquire(payload.len() as u64).expect("room"),
+        permit: ByteBudget::new(1 << 20).try_acquire(payload.len() as u64).expect("capacity"),
         payload,
     })
 }
@@ -214,19 +215,19 @@ async fn a_commit_gives_way_to_a_seek_and_to_what_native_consumers_settle() {
     assert_committed(&world.node().load().await, 0, 0, "");
 }
 
-/// Compacts, and asserts what a reader of each family then gets: offsets, keys and values.
+/// Compacts, and asserts the offsets, keys and values that a reader of each protocol then gets.
 async fn assert_compacted(
     log: &ManagedLedger,
-    told_of_deletions: bool,
+    notified_of_deletions: bool,
     wanted: &[(u64, &str, Option<&str>)],
 ) {
-    let mut steps = log.compact_now().expect("taken up");
+    let mut steps = log.compact_now().expect("accepted");
     while let Some(step) = steps.recv().await {
         assert_eq!(step.problem, "");
     }
     let end = *log.end().borrow();
     assert_eq!(log.compaction().compacted_to, end);
-    let since = Some(if told_of_deletions { Offset(0) } else { end });
+    let since = Some(if notified_of_deletions { Offset(0) } else { end });
     let wanted: Vec<_> = wanted.iter().map(|(at, key, value)| (*at, said(key, *value))).collect();
     let (mut of_kafka, mut next) = (Vec::new(), Offset(0));
     while next < end {
@@ -287,7 +288,7 @@ async fn compaction_keeps_the_latest_of_each_key_where_only_null_deletes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_lies_below_a_deletion_is_settled_and_trimmed_whatever_retention_says() {
+async fn messages_below_a_deletion_are_settled_and_trimmed_regardless_of_retention() {
     for (has_cursors, retention_bytes) in
         [(true, Some(1 << 30)), (true, None), (false, Some(1 << 30)), (false, None)]
     {

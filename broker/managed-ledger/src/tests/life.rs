@@ -89,7 +89,7 @@ async fn a_deleted_segment_is_gone_with_its_ledgers_and_deleting_it_again_is_fin
 #[tokio::test(start_paused = true)]
 async fn a_deletion_without_bookies_waits_and_goes_on_later() {
     let world = World::new().await;
-    let node = world.node_with(|config| config.load_patience = Duration::from_secs(2));
+    let node = world.node_with(|config| config.load_timeout = Duration::from_secs(2));
     let log = node.load().await;
     Producer::named(&log, "p", 1).await.store(&log, 3).await;
     for bookie in 1..=3 {
@@ -105,8 +105,8 @@ async fn a_deletion_without_bookies_waits_and_goes_on_later() {
     assert!(world.find_list().await.is_none());
 }
 
-/// A list with room for so many more ledgers; each one listed has one message, long gone, which no load replays.
-pub(super) fn nearly_full(room: usize) -> List {
+/// A list with space for this many more ledgers. Each listed ledger has one long-deleted message, which no load replays.
+pub(super) fn nearly_full(capacity: usize) -> List {
     let mut list = List::empty();
     let counts = Counts {
         entries: 1,
@@ -122,7 +122,7 @@ pub(super) fn nearly_full(room: usize) -> List {
         }
         list.close(LedgerId(id), counts);
     }
-    list.data.truncate(list.data.len() - room);
+    list.data.truncate(list.data.len() - capacity);
     let last = list.data.last().expect("there are many");
     let dedup = DedupSnapshot {
         next_offset: list.closed_end().0,
@@ -136,7 +136,7 @@ pub(super) fn nearly_full(room: usize) -> List {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_list_without_room_refuses_new_ledgers_and_is_loaded_all_the_same() {
+async fn a_full_list_refuses_new_ledgers_and_still_loads() {
     let world = World::new().await;
     let list = nearly_full(0);
     world.put(keys::segment_list(SEGMENT), list.encode().expect("fits")).await;
@@ -144,7 +144,7 @@ async fn a_list_without_room_refuses_new_ledgers_and_is_loaded_all_the_same() {
     let mut producer = Producer::open(&log, ProducerIdentity::Session, 1).await;
     let refused = producer.send(&log, 1).await;
     let Err(PublishError::NotEnoughBookies(why)) = refused else { panic!("{refused:?}") };
-    assert!(why.contains("list value"), "{why}");
+    assert!(why.contains("ledger list"), "{why}");
     assert_eq!(*log.status().borrow(), Status::Serving);
 }
 

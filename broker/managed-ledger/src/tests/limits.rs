@@ -90,7 +90,7 @@ async fn over_its_quota_a_segment_refuses_batches_until_its_subscriptions_settle
     assert_eq!(mark(&log), 0, "nothing is lost");
     log.settle(SUB, Settlement::UpTo(Offset(stored / 2))).await.expect("settled");
     producer.last = stored;
-    producer.send(&log, 1).await.expect("there is room");
+    producer.send(&log, 1).await.expect("there is capacity");
     log.clear_policy();
     pass(0.1).await;
     producer.store(&log, 100).await;
@@ -107,7 +107,7 @@ async fn over_its_quota_a_segment_refuses_batches_until_its_subscriptions_settle
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_held_batch_is_stored_once_there_is_room_in_order_and_refused_in_the_end() {
+async fn a_held_batch_is_stored_in_order_once_there_is_capacity_or_finally_refused() {
     let world = World::new().await;
     let node = world.node_with(|config| config.commands_max = 64);
     let (log, mut producer) = serving(&node, quota(600, BacklogAction::Hold)).await;
@@ -144,7 +144,7 @@ async fn a_held_batch_is_stored_once_there_is_room_in_order_and_refused_in_the_e
         }
     }
     assert!(chained > 0 && busy > 0, "{chained} {busy}");
-    // Who is held when the segment closes is told.
+    // A producer that is held when the segment closes gets an error.
     let held = producer.send(&log, 1);
     pass(1.0).await;
     log.close().await;

@@ -10,7 +10,7 @@ use super::harness::*;
 use crate::{PublishError, Settlement, Start, Status, list::ListedState};
 
 #[tokio::test(start_paused = true)]
-async fn what_was_stored_and_settled_is_there_after_a_crash() {
+async fn stored_messages_and_settles_survive_a_crash() {
     let world = World::new().await;
     let node = world.node();
     let log = node.load().await;
@@ -128,7 +128,7 @@ async fn nothing_is_accepted_that_could_not_be_read_back() {
     let mut batch = producer.batch(0, 1, 1);
     batch.count = 0;
     assert!(matches!(log.publish(batch).await, Err(PublishError::Invalid(_))));
-    // What was refused took no sequence.
+    // The refused batch consumed no sequence.
     producer.store(&log, 3).await;
     assert_eq!(sequences(&log).await, [1, 3, 6]);
 }
@@ -153,7 +153,7 @@ async fn damage_in_one_ledger_does_not_hide_what_lies_before_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_has_a_receipt_finds_the_message() {
+async fn a_client_with_a_receipt_finds_the_message() {
     let world = World::new().await;
     let log = world.node_with(|config| config.roll_bytes = 4_000).load().await;
     let mut producer = Producer::named(&log, "p", 1).await;

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use geminga_ledger::LedgerState;
-use geminga_metadata::Standing;
+use geminga_metadata::LeaseStatus;
 use geminga_proto::ids::{EntryId, Offset};
 use object_store::{ObjectStore, ObjectStoreExt, memory::InMemory, path::Path};
 
@@ -159,7 +159,7 @@ async fn ledgers_move_to_cold_storage_and_readers_do_not_notice() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_cannot_be_read_on_bookies_is_read_from_objects_and_the_other_way_round() {
+async fn entries_unreadable_on_bookies_are_read_from_objects_and_vice_versa() {
     let (world, cold) = cold_world().await;
     let node = world.cold_node();
     let log = node.load().await;
@@ -238,8 +238,8 @@ async fn an_offload_on_demand_rolls_and_tells_its_progress() {
 #[tokio::test(start_paused = true)]
 async fn without_cold_storage_or_with_a_provisional_claim_nothing_moves() {
     let (mut world, cold) = cold_world().await;
-    let (setter, standing) = Standing::new();
-    world.standing = standing;
+    let (setter, lease_status) = LeaseStatus::new();
+    world.lease_status = lease_status;
     let node = world.cold_node();
     let log = node.load().await;
     fill(&log).await;
@@ -301,7 +301,7 @@ async fn offload_trim_and_readers_from_the_start_get_along() {
         }
     };
     tokio::time::timeout(Duration::from_secs(10_000), trimmed).await.expect("trimmed");
-    // What the trim left behind is the janitor's after a day.
+    // The janitor deletes the objects that the trim left behind after a day.
     let names = cold.names().await;
     assert!(names.len() > 10);
     assert_eq!(node.ledgers.sweep_objects(SEGMENT).await.expect("swept"), 0, "too young");

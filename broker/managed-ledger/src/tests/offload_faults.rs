@@ -270,7 +270,7 @@ async fn failing_uploads_never_hold_up_a_roll() {
         let mut producer = Producer::named(&log, "p", 1).await;
         let mut longest = Duration::ZERO;
         for n in 0..400u64 {
-            // Whoever wants everything offloaded now has failed uploads follow one another without a pause.
+            // A request to offload everything now retries failed uploads without a pause.
             if n % 5 == 0 {
                 drop(log.offload_now(n % 10 == 0));
             }

@@ -1,16 +1,16 @@
-//! What goes on while the metadata store does not answer (O3).
+//! A segment's behaviour while the metadata store does not answer (O3).
 
 use std::time::Duration;
 
-use geminga_metadata::{Standing, StandingSetter};
+use geminga_metadata::{LeaseStatus, LeaseStatusSetter};
 
 use super::harness::*;
 use crate::{ProducerIdentity, PublishError, SettleError, Settlement, Start, Status};
 
-async fn world() -> (World, StandingSetter) {
+async fn world() -> (World, LeaseStatusSetter) {
     let mut world = World::new().await;
-    let (setter, standing) = Standing::new();
-    world.standing = standing;
+    let (setter, lease_status) = LeaseStatus::new();
+    world.lease_status = lease_status;
     (world, setter)
 }
 
@@ -49,7 +49,7 @@ async fn open_ledgers_go_on_are_probed_and_stretch_to_four_times_their_size() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_needs_a_ledger_that_is_not_open_is_refused_and_without_any_the_segment_ends() {
+async fn requests_that_need_a_new_ledger_are_refused_and_a_segment_with_none_open_stops() {
     let (world, setter) = world().await;
     let node = world.node();
     let log = node.load().await;
@@ -82,14 +82,14 @@ async fn a_probe_tells_an_owner_that_it_was_fenced_and_long_silence_ends_it() {
     pass(5.0).await;
     assert_eq!(*log.status().borrow(), Status::Serving);
     // Somebody else, whose store answers, takes the segment.
-    let mut other = World { standing: Standing::always(), ..world };
+    let mut other = World { lease_status: LeaseStatus::always(), ..world };
     let next = other.node().load().await;
     tokio::time::timeout(Duration::from_secs(2), until_fenced(&log))
         .await
         .expect("by the next probe");
 
-    let (setter, standing) = Standing::new();
-    other.standing = standing;
+    let (setter, lease_status) = LeaseStatus::new();
+    other.lease_status = lease_status;
     drop(next);
     let log = other.node().load().await;
     Producer::named(&log, "q", 1).await.store(&log, 1).await;

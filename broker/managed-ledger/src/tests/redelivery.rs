@@ -1,4 +1,4 @@
-//! Redelivery state over a real segment (C1, C3, C6, L1..L5): what was durable is there for every later owner.
+//! Redelivery state over a real segment (C1, C3, C6, L1..L5): every later owner finds the durable state.
 
 use std::time::Duration;
 
@@ -166,7 +166,7 @@ async fn a_seek_whose_record_is_damaged_still_skips_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_ends_an_attempt_is_taken_at_the_limit_too_and_leases_are_dropped_first() {
+async fn the_end_of_an_attempt_is_recorded_even_at_the_limit_and_leases_are_dropped_first() {
     let world = World::new().await;
     let node = world.node_with(|config| config.holes_max = 4);
     let log = serving(&node).await;
@@ -180,7 +180,7 @@ async fn what_ends_an_attempt_is_taken_at_the_limit_too_and_leases_are_dropped_f
     let before = node.metrics.leases_dropped.get();
     log.log_leases(SUB, vec![lease(4, 6, 6, 1)]);
     log.settle(SUB, Settlement::UpTo(offset(0))).await.expect("settled");
-    assert_eq!(node.metrics.leases_dropped.get(), before + 1, "leases make room");
+    assert_eq!(node.metrics.leases_dropped.get(), before + 1, "leases are dropped to make space");
     let view = log.redelivery(SUB).expect("there");
     assert_eq!((view.pending.len(), view.leases.len()), (6, 2));
     let far = LeaseRecord { ranges: vec![(offset(0), offset(u64::MAX))], ..lease(5, 0, 0, 1) };

@@ -1,4 +1,4 @@
-//! Segments on a restored store: what was acknowledged after the backup is there.
+//! Segments on a restored store keep the messages that were acknowledged after the backup.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -62,7 +62,7 @@ async fn salvage_with(
     .await
 }
 
-/// Where each batch begins, and how many messages it has; without what stands for lost ones.
+/// The start and message count of each batch, without the placeholders for lost messages.
 async fn present(log: &ManagedLedger) -> Vec<(Offset, u64)> {
     let (end, mut next, mut all) = (*log.end().borrow(), log.first_offset(), Vec::new());
     while next < end {
@@ -92,7 +92,7 @@ async fn bring_back(world: &World, away: &[u32]) -> Result<Salvaged, SalvageErro
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_acknowledged_after_the_backup_is_there_and_the_old_owner_gets_no_receipt() {
+async fn messages_acknowledged_after_the_backup_survive_and_the_old_owner_gets_no_receipt() {
     for away in [&[][..], &[2]] {
         let world = World::with_bookies(4, 5).await;
         let before = node(&world, 0);
@@ -184,7 +184,7 @@ async fn with_too_many_bookies_away_nothing_is_cut_off_unless_that_is_accepted()
 }
 
 #[tokio::test(start_paused = true)]
-async fn lost_ledgers_are_told_as_lost_messages_and_what_follows_is_read() {
+async fn lost_ledgers_are_reported_as_lost_messages_and_later_ones_are_read() {
     let world = World::with_bookies(3, 8).await;
     let log = node(&world, 0).load().await;
     let mut producer = Producer::named(&log, "p", 1).await;
@@ -213,7 +213,7 @@ async fn lost_ledgers_are_told_as_lost_messages_and_what_follows_is_read() {
     let behind = log.read(lost.end(), 1 << 20, 10).await.expect("readable");
     assert_eq!(behind[0].base_offset, lost.end());
     restored.put(keys::cluster(), cluster(1, 1)).await;
-    let mut steps = log.compact_now().expect("taken up");
+    let mut steps = log.compact_now().expect("accepted");
     while steps.recv().await.is_some() {}
     assert_eq!(log.compaction().compacted_to, end, "a compaction skips them too");
 }
@@ -386,7 +386,7 @@ async fn offsets_that_were_trimmed_after_the_backup_are_not_given_again() {
         assert_eq!(world.list().await.first_offset, end, "all is trimmed");
         if at_rest {
             log.close().await;
-            assert!(world.list().await.cursor_log.is_empty(), "the cursors are in the list value");
+            assert!(world.list().await.cursor_log.is_empty(), "the cursors are in the ledger list");
         }
         collect_garbage(&world).await;
 

@@ -12,7 +12,7 @@ use crate::{
     Status,
 };
 
-/// What an owner told a producer, and when.
+/// An owner's answer to a producer, and its time.
 type Receipt = (u64, Result<Offset, PublishError>, Instant);
 
 #[tokio::test(start_paused = true)]
@@ -124,7 +124,7 @@ async fn a_load_waits_for_bookies_and_may_be_repeated() {
     node.kill();
     world.kill(1);
     world.kill(2);
-    let node = world.node_with(|config| config.load_patience = Duration::from_secs(5));
+    let node = world.node_with(|config| config.load_timeout = Duration::from_secs(5));
     let refused = node.ledgers.load(SEGMENT, world.claim.clone(), Origin::default()).await;
     assert!(matches!(refused, Err(LoadError::Unavailable(_))), "{refused:?}");
     world.start(1);

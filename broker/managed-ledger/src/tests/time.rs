@@ -96,7 +96,7 @@ async fn where_a_clock_was_hours_ahead_times_fall_once_and_nothing_at_or_after_t
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_trimmed_is_no_answer_and_what_cannot_be_read_is_said() {
+async fn a_search_skips_trimmed_messages_and_reports_unreadable_ones() {
     let world = World::new().await;
     let node = world.node_with(|config| config.roll_bytes = 600);
     let log = node.load().await;

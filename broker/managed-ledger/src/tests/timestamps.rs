@@ -99,7 +99,7 @@ async fn check(log: &ManagedLedger, model: &Model, horizon: usize, what: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_timestamp_is_found_exactly_in_chapters_objects_and_views_and_behind_deletions() {
+async fn a_timestamp_is_found_exactly_in_index_ledgers_objects_and_views_and_after_deletions() {
     for seed in 0..4 {
         let ((world, _cold), random) = (cold_world().await, Random::from_seed(seed));
         let start = || {

@@ -1,4 +1,4 @@
-//! Trims: what goes, what stays, and what counts as gone meanwhile (M3).
+//! Trims: which ledgers are deleted, which stay, and which are treated as deleted meanwhile (M3).
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ async fn settle_all(log: &ManagedLedger) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_all_subscriptions_settled_goes_once_a_policy_is_set() {
+async fn messages_that_all_subscriptions_settled_are_deleted_once_a_policy_is_set() {
     let (world, _cold) = cold_world().await;
     let node = world.cold_node();
     let log = node.load().await;

@@ -1,4 +1,4 @@
-//! Kafka's four compressions. No size that a batch declares is believed (S5). Pure.
+//! Kafka's four compression codecs. Sizes that a batch declares are never trusted (S5). Pure.
 
 use std::io::Read;
 
@@ -9,7 +9,7 @@ use super::damaged;
 
 /// Java's producer bounds a batch by its compressed size, and reckons with a twentieth at best.
 pub const INFLATED_BYTES_MAX: usize = 64 << 20;
-/// What zstd's highest level asks for when it does not know the size.
+/// The window that zstd's highest level requires when it does not know the input size.
 const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 /// Java frames snappy: this, two versions of 4 bytes, then blocks behind their lengths. librdkafka sends one bare block.
 pub(super) const XERIAL: &[u8] = b"\x82SNAPPY\0";

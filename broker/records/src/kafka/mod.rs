@@ -38,7 +38,7 @@ pub use crate::{Record, convert::as_kafka};
 use crate::{damaged, native};
 
 const MAGIC: u8 = 2;
-/// Where fields begin.
+/// Byte positions of the fields.
 const LENGTH_AT: usize = 8;
 const MAGIC_AT: usize = 16;
 const CRC_AT: usize = 17;
@@ -63,7 +63,7 @@ const OF_TRANSACTION: u16 = 0x30;
 /// The largest batch of a producer, bytes: 10.5 MiB. An entry holds it, with the header that compaction may give it.
 pub const BYTES_MAX: usize = 21 << 19;
 
-/// Most records of a batch: a compacted view says which are kept in the entry's header.
+/// The maximum number of records in a batch, because a compacted view lists the kept ones in the entry's header.
 pub const RECORDS_MAX: u32 = 500_000;
 
 /// Why a producer's batch is not stored.

@@ -59,7 +59,7 @@ pub(crate) fn produced(
     batch.freeze()
 }
 
-/// What a Kafka consumer reads, by offset.
+/// The records that a Kafka consumer reads, by offset.
 pub(crate) fn fetched(served: Served, base_offset: Offset) -> Vec<(u64, Said)> {
     let mut bytes = Bytes::from(served.at(base_offset).concat());
     let set = RecordBatchDecoder::decode(&mut bytes).expect("they read it");
@@ -75,7 +75,7 @@ pub(crate) fn fetched(served: Served, base_offset: Offset) -> Vec<(u64, Said)> {
     set.records.into_iter().map(said).collect()
 }
 
-/// What a native consumer reads, by offset.
+/// The records that a native consumer reads, by offset.
 pub(crate) fn consumed(batch: &StoredBatch) -> Vec<(u64, v1::Record)> {
     let (header, kept) = (&batch.header, batch.kept());
     assert_eq!(

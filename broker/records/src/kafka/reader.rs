@@ -50,7 +50,8 @@ impl Records {
         self.plain.len()
     }
 
-    /// As many as the batch says, in rising places, and nothing behind them; else the last item is an error.
+    /// Yields as many records as the batch declares, at rising positions and with no trailing bytes; otherwise the last item is an
+    /// error.
     pub fn iter(&self) -> impl Iterator<Item = Result<Record<'_>, Damaged>> {
         let mut position = Position::default();
         std::iter::from_fn(move || self.read(&mut position))

@@ -84,7 +84,8 @@ fn numbered(all: &[Said]) -> Vec<(u64, Said)> {
     (BASE.0..).zip(all.iter().cloned()).collect()
 }
 
-/// What the native form keeps: of headers not the order of different names, nor null; for no time the publish time.
+/// Reduces records to what the native format keeps. It loses null headers and the order of headers with different names, and
+/// replaces a missing time by the publish time.
 fn levelled(mut all: Vec<(u64, Said)>) -> Vec<(u64, Said)> {
     for (_, said) in &mut all {
         said.headers.sort();
@@ -140,7 +141,7 @@ proptest! {
     }
 
     #[test]
-    fn both_families_read_what_a_view_keeps_at_its_old_offsets(
+    fn both_protocols_read_the_records_of_a_view_at_their_old_offsets(
         all in any_records(),
         packing in sample::select(PACKINGS),
         mut kept in collection::vec(any::<bool>(), 12),

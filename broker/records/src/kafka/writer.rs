@@ -75,15 +75,15 @@ impl Writer<'_> for BatchWriter {
     }
 }
 
-/// A batch of so many offsets and no record: its reader goes on behind it.
+/// A batch with this many offsets and no record. Its reader continues after it.
 #[must_use]
 pub fn gap(offsets: u64) -> Served {
     Served(sealed(empty(offsets.clamp(1, i32::MAX as u64) as u32, 0)))
 }
 
 /// The head of a batch without producer, times and records.
-fn empty(offsets: u32, room: usize) -> BytesMut {
-    let mut batch = BytesMut::with_capacity(RECORDS_AT + room);
+fn empty(offsets: u32, capacity: usize) -> BytesMut {
+    let mut batch = BytesMut::with_capacity(RECORDS_AT + capacity);
     batch.put_bytes(0, RECORDS_AT);
     batch[MAGIC_AT] = MAGIC;
     set(&mut batch, LAST_DELTA_AT, offsets.saturating_sub(1).to_be_bytes());

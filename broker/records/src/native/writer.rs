@@ -15,7 +15,7 @@ use crate::{Record, StoredBatch, kept_runs, payload::Writer};
 
 /// Only a single record makes a larger native batch: the SDKs of 7e01a7a decode no more.
 const PART_BYTES_MAX: usize = 6 << 20;
-/// Most messages of a native batch, and most headers of one of them that are told apart by name.
+/// The maximum number of messages in a native batch, and of headers per message that are distinguished by name.
 const NATIVE_RECORDS_MAX: usize = 65_536;
 const MAPPED_HEADERS_MAX: usize = 1_024;
 /// Keys of protobuf fields: of `RecordBatch`, of `Record`, of a header.

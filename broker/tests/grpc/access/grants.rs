@@ -17,10 +17,10 @@ use tokio::{
 };
 
 use super::{TOPIC, grant, name, on};
-use crate::harness::{Cluster, PATIENCE, batch, eventually, refused};
+use crate::harness::{Cluster, TIMEOUT, batch, eventually, refused};
 
 #[tokio::test]
-async fn whoever_may_publish_but_not_create_makes_no_topic_by_publishing_or_looking() {
+async fn a_caller_that_may_publish_but_not_create_cannot_auto_create_a_topic() {
     let cluster = Cluster::start_with(on).await;
     let client = cluster
         .showing(&cluster.user("a", &["publish public", "manage public/default/own-*"]).await)
@@ -51,7 +51,7 @@ async fn whoever_may_publish_but_not_create_makes_no_topic_by_publishing_or_look
 }
 
 #[tokio::test]
-async fn a_client_without_any_grant_is_told_the_one_that_lets_it_in() {
+async fn a_client_without_any_grant_learns_the_grant_that_it_needs() {
     let cluster = Cluster::start_with(on).await;
     let token = cluster.user("a", &[]).await;
     let client = cluster.sdk().token(&token).build().await.expect("a client");
@@ -150,7 +150,7 @@ async fn rights_outlast_a_crash_and_an_outage_and_a_damaged_record_lets_nobody_i
 }
 
 #[tokio::test]
-async fn nobody_is_refused_before_his_body_and_keeps_no_connection() {
+async fn an_anonymous_caller_is_refused_before_its_body_and_keeps_no_connection() {
     let cluster = Cluster::start_with(|config| {
         on(config);
         config.limits.open_deadline = Duration::from_secs(2);
@@ -167,7 +167,7 @@ async fn nobody_is_refused_before_his_body_and_keeps_no_connection() {
             .write_all(format!("{request}\r\nhost: localhost\r\n\r\n").as_bytes())
             .await
             .expect("sent");
-        timeout(PATIENCE, stream.read_to_string(&mut answer))
+        timeout(TIMEOUT, stream.read_to_string(&mut answer))
             .await
             .expect("it is closed")
             .expect("text");
@@ -176,7 +176,7 @@ async fn nobody_is_refused_before_his_body_and_keeps_no_connection() {
 }
 
 #[tokio::test]
-async fn a_request_without_a_body_needs_no_room_for_one() {
+async fn a_request_without_a_body_reserves_no_memory_for_one() {
     let cluster = Cluster::start_with(|config| config.limits.http_bodies_bytes_max = 1_000).await;
     let mut open = Vec::new();
     for (request, status) in [

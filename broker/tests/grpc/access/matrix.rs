@@ -93,7 +93,7 @@ async fn every_request_is_allowed_to_just_those_whom_the_matrix_names_directly_r
         table.lines().skip(1).map(|row| row.split('|').map(str::trim).collect()).collect();
     let (pool, mut wrong) =
         (DescriptorPool::decode(FILE_DESCRIPTOR_SET).expect("sound"), Vec::new());
-    // What is passed on for Kafka clients needs what their requests need: see kafka/access.rs.
+    // Requests relayed for Kafka clients need the permissions of the original requests: see kafka/access.rs.
     let services = pool.services().filter(|service| service.name() != "KafkaRelay");
     for method in services.flat_map(|service| service.methods().collect::<Vec<_>>()) {
         let its: Vec<_> = rows.iter().filter(|row| row[0] == method.name()).collect();

@@ -30,7 +30,7 @@ use tonic::{
 
 use crate::harness::{Client, Cluster};
 
-/// What clients of the harness show unless they are told otherwise.
+/// The token that the harness's clients present by default.
 pub(crate) const ADMIN_TOKEN: &str = "gmt_of_the_admin";
 const TOPIC: &str = "public/default/t";
 
@@ -74,26 +74,28 @@ impl Headers {
     }
 
     fn relayed_for(mut self, principal: &str) -> Self {
-        let told = OnBehalf {
+        let on_behalf = OnBehalf {
             names: vec![principal.into()],
             address: "127.0.0.1:1".into(),
             ..OnBehalf::default()
         };
-        self.0
-            .insert_bin("geminga-on-behalf-bin", MetadataValue::from_bytes(&told.encode_to_vec()));
+        self.0.insert_bin(
+            "geminga-on-behalf-bin",
+            MetadataValue::from_bytes(&on_behalf.encode_to_vec()),
+        );
         self.with("geminga-relayed-for", "anonymous")
     }
 
     /// As brokers do it; those of other versions rely on just these bytes.
     fn signed(mut self, key: &[u8], ago_ms: u64) -> Self {
         let time = (SystemClock.now().0 - ago_ms).to_be_bytes();
-        let told = self
+        let on_behalf = self
             .0
             .get_bin("geminga-on-behalf-bin")
             .map_or(&[][..], MetadataValue::as_encoded_bytes);
         let mac = Hmac::<sha2::Sha256>::new_from_slice(key)
             .expect("a key")
-            .chain_update([&time[..], &[u8::from(!told.is_empty()), 0], told].concat());
+            .chain_update([&time[..], &[u8::from(!on_behalf.is_empty()), 0], on_behalf].concat());
         self.0.insert_bin(
             "geminga-broker-proof-bin",
             MetadataValue::from_bytes(&[&time[..], &mac.finalize().into_bytes()].concat()),

@@ -14,7 +14,7 @@ use geminga_runtime::secret::Secret;
 use tokio::time::timeout;
 
 use super::{TOPIC, grant, name, on};
-use crate::harness::{Cluster, PATIENCE, eventually, reason, refused};
+use crate::harness::{Cluster, TIMEOUT, eventually, reason, refused};
 
 async fn started() -> Cluster {
     let cluster = Cluster::start_with(on).await;
@@ -88,8 +88,7 @@ async fn every_way_to_take_a_right_ends_every_kind_of_stream_and_no_other_s() {
 }
 
 #[tokio::test]
-async fn a_stream_is_told_to_go_before_its_token_ends_and_is_ended_if_it_comes_back_with_the_same()
-{
+async fn a_stream_must_reconnect_before_its_token_expires_and_is_ended_if_it_reuses_it() {
     let cluster = started().await;
     cluster.grant("user:a publish public").await;
     let made =
@@ -135,18 +134,18 @@ async fn the_sdk_goes_on_with_a_renewed_token_and_names_the_grant_that_it_has_lo
     assert_eq!(consumer.next().await.expect("one").expect("delivered").id.offset, 1);
 
     cluster.revoke("user:a consume public").await;
-    let error = timeout(PATIENCE, consumer.next())
+    let error = timeout(TIMEOUT, consumer.next())
         .await
         .expect("in time")
         .expect("one")
         .expect_err("refused");
     assert_eq!(error.missing_grant(), Some(grant("user:a consume public/default/t:s")), "{error}");
-    // What was sent before the end may be stored, and must not be called refused.
+    // A batch sent before the end may be stored, and must not be reported as refused.
     cluster.cut_bookies_off(true);
     let pending = producer.send(Message::new("in doubt")).await.expect("taken");
     eventually("it is on its way", async || cluster.broker().held().publish_bytes > 0).await;
     cluster.revoke("user:a publish public").await;
-    let error = timeout(PATIENCE, pending).await.expect("in time").expect_err("no receipt");
+    let error = timeout(TIMEOUT, pending).await.expect("in time").expect_err("no receipt");
     assert!(matches!(error, Error::Indeterminate(_)), "{error:?}");
     assert_eq!(
         send().await.expect_err("refused").missing_grant(),

@@ -29,7 +29,7 @@ async fn publish(cluster: &Cluster, headers: Headers, segment: u32) -> Option<Re
         .map(|status| reason(&status))
 }
 
-fn unproven() -> Headers {
+fn unauthenticated() -> Headers {
     Headers::default()
         .with("geminga-relayed-for", "anonymous")
         .with("geminga-relayed-internal", "true")
@@ -42,7 +42,7 @@ async fn even_in_an_open_cluster_no_client_passes_for_a_broker() {
     let signed = |key: &[u8], ago_ms| Headers::default().relayed_for("user:a").signed(key, ago_ms);
     assert_eq!(publish(&cluster, signed(&key, 0), 0).await, None);
     for forged in [
-        unproven(),
+        unauthenticated(),
         signed(b"guessed", 0),
         signed(&key, 4_000_000),
         signed(&key, 0).relayed_for("user:b"),
@@ -55,14 +55,14 @@ async fn even_in_an_open_cluster_no_client_passes_for_a_broker() {
 }
 
 #[tokio::test]
-async fn headers_without_proof_count_until_the_last_older_broker_has_left() {
+async fn unsigned_broker_headers_are_accepted_until_the_last_older_broker_has_left() {
     let mut cluster = Cluster::start().await;
     kill_and_hold_level(&mut cluster, 6).await;
     cluster.start_broker(|_| {}).await;
-    assert_eq!(publish(&cluster, unproven(), 0).await, None);
+    assert_eq!(publish(&cluster, unauthenticated(), 0).await, None);
     remove_older_broker(&cluster).await;
     eventually("they count no longer", async || {
-        publish(&cluster, unproven(), 0).await == Some(Reason::PermissionDenied)
+        publish(&cluster, unauthenticated(), 0).await == Some(Reason::PermissionDenied)
     })
     .await;
 }

@@ -181,7 +181,7 @@ async fn each_role_may_do_just_its_part_at_the_owner_and_behind_a_front() {
 }
 
 #[tokio::test]
-async fn nobody_joins_a_group_that_reads_what_he_may_not() {
+async fn a_client_cannot_join_a_group_that_reads_topics_that_it_may_not() {
     let cluster = Cluster::start_with(asks_for_names).await;
     let (ours, theirs) = (
         cluster.user("ours", &["consume public/default/t"]).await,
@@ -223,7 +223,7 @@ async fn a_group_is_closed_to_other_tenants_and_subscriptions_and_one_of_workers
 }
 
 #[tokio::test]
-async fn nobody_takes_room_for_a_large_request_without_a_grant_for_it() {
+async fn a_large_request_reserves_no_memory_without_a_grant_for_it() {
     let cluster = Cluster::start_with(asks_for_names).await;
     for (user, grants, bytes) in [("none", &[][..], 1 << 20), ("view", &["view public"], 9 << 20)] {
         let token = cluster.user(user, grants).await;
@@ -235,7 +235,7 @@ async fn nobody_takes_room_for_a_large_request_without_a_grant_for_it() {
 }
 
 #[tokio::test]
-async fn without_a_proof_that_counts_a_connection_ends() {
+async fn a_connection_without_valid_credentials_ends() {
     let cluster = Cluster::start_with(asks_for_names).await;
     assert_eq!(
         logged_in(cluster.broker(), "app", "wrong").await.err(),

@@ -51,7 +51,7 @@ async fn described(wire: &mut Wire) -> Result<Vec<(i8, String, i8)>, Code> {
     if answer.error_code == Code::NONE { Ok(entries.collect()) } else { Err(answer.error_code) }
 }
 
-/// How many entries were deleted.
+/// The number of deleted entries.
 async fn delete_all(wire: &mut Wire) -> Result<usize, Code> {
     let filters = vec![AclFilter {
         resource_type_filter: ANY,
@@ -130,13 +130,13 @@ async fn authorized_operations_follow_the_role() {
                 groups: vec!["g".into()],
                 include_authorized_operations: is_asked,
             };
-            let told = [
+            let answered = [
                 wire.ask(topics).await.topics[0].topic_authorized_operations,
                 wire.ask(brokers).await.cluster_authorized_operations,
                 wire.ask(groups).await.groups[0].authorized_operations,
             ];
             let expected = [of_topic, of_cluster, of_group].map(bits);
-            assert_eq!(told, if is_asked { expected } else { [i32::MIN; 3] }, "{role}");
+            assert_eq!(answered, if is_asked { expected } else { [i32::MIN; 3] }, "{role}");
         }
     }
 }

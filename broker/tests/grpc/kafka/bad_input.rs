@@ -1,4 +1,4 @@
-//! What is no request ends its own connection; what is a wrong one gets its code.
+//! Malformed input ends its own connection; an invalid request gets its error code.
 
 use geminga_kafka_protocol::Kind;
 
@@ -34,14 +34,14 @@ async fn bytes_that_are_no_request_end_their_connection_alone() {
 }
 
 #[tokio::test]
-async fn a_newer_client_is_told_the_versions_in_version_0() {
+async fn a_newer_client_gets_the_supported_versions_in_version_0() {
     let cluster = Cluster::start_with(listens).await;
     let mut wire = Wire::to(cluster.broker()).await;
     wire.frame(Kind::ApiVersions as i16, 99, b"whatever").await;
-    let told: ApiVersionsResponse =
+    let answered: ApiVersionsResponse =
         Kind::ApiVersions.decode(wire.answer().await.expect("answered"), 0).expect("version 0");
     assert_eq!(
-        (told.error_code, told.api_keys.len()),
+        (answered.error_code, answered.api_keys.len()),
         (Code::UNSUPPORTED_VERSION, Kind::ALL.len())
     );
     assert_eq!(wire.create("t", 1, &[]).await, Code::NONE, "the connection goes on");
@@ -89,12 +89,12 @@ async fn each_wrong_request_gets_the_code_that_kafka_gives() {
 async fn a_topic_that_is_named_again_and_again_is_described_once() {
     let cluster = Cluster::start_with(listens).await;
     let topics = Some(vec![MetadataTopic { name: Some("t".into()), topic_id: 0 }; 10_000]);
-    let told = Wire::to(cluster.broker())
+    let answered = Wire::to(cluster.broker())
         .await
         .ask(MetadataRequest { topics, ..Default::default() })
         .await;
     assert_eq!(
-        told.topics.iter().map(|topic| topic.partitions.len()).collect::<Vec<_>>(),
+        answered.topics.iter().map(|topic| topic.partitions.len()).collect::<Vec<_>>(),
         [1],
         "made on its first use"
     );

@@ -29,7 +29,7 @@ async fn compact(cluster: &Cluster) {
     let request = CompactTopicRequest { topic: "public/default/t".into() };
     let begun = cluster.client().await.admin().compact_topic(request).await;
     let mut steps = begun.expect("begun").into_inner();
-    while timeout(PATIENCE, steps.message()).await.expect("in time").expect("good").is_some() {}
+    while timeout(TIMEOUT, steps.message()).await.expect("in time").expect("good").is_some() {}
 }
 
 #[tokio::test]

@@ -203,7 +203,8 @@ async fn a_topic_that_loses_its_retention_keeps_what_was_read() {
     set_policies(&client, TOPIC, Policies::default(), &["retention_ms", "ttl_ms"]).await;
     eventually("the owner keeps everything", async || {
         let status = client.admin().tier_status(TierStatusRequest { topic: TOPIC.into() }).await;
-        let policy = status.expect("told").into_inner().segments[0].in_force.unwrap_or_default();
+        let policy =
+            status.expect("reported").into_inner().segments[0].in_force.unwrap_or_default();
         policy.ttl_ms == ttl.ttl_ms && policy.retention_bytes.is_some()
     })
     .await;
@@ -217,7 +218,7 @@ async fn the_ttl_and_quota_of_kafkas_retention_grow_with_a_native_retention_and_
     let after = async |scope: &str, policies: Policies, unset: &[&str]| {
         set_policies(&client, scope, policies, unset).await;
         let found = client.admin().get_policies(GetPoliciesRequest { scope: scope.into() }).await;
-        let own = found.expect("told").into_inner().own.unwrap_or_default();
+        let own = found.expect("reported").into_inner().own.unwrap_or_default();
         [own.ttl_ms, own.backlog_quota_bytes]
     };
     let none = Policies::default();
@@ -251,7 +252,7 @@ async fn no_edit_gives_a_native_backlog_a_ttl_or_a_quota() {
     set_policies(&client, TOPIC, kept, &[]).await;
     let own = async || {
         let found = client.admin().get_policies(GetPoliciesRequest { scope: TOPIC.into() }).await;
-        found.expect("told").into_inner().own
+        found.expect("reported").into_inner().own
     };
     let all = described(&mut wire).await.into_iter();
     let all = all.map(|one| NamedValue { name: one.name, value: one.value }).collect();

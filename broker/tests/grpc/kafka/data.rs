@@ -141,7 +141,7 @@ async fn no_group_empties_a_shared_subscription() {
         .expect("made");
     wire.produce("t", 0, plain(&["a"])).await;
     assert_eq!(wire.commit("queue", "t", 0, 1).await, Code::INVALID_GROUP_ID);
-    eventually("the mirror has it", async || {
+    eventually("the cache has it", async || {
         Wire::to(cluster.broker()).await.ask(access::join("queue", "t")).await.error_code
             == Code::INVALID_GROUP_ID
     })

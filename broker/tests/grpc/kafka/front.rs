@@ -28,11 +28,11 @@ async fn a_client_is_sent_to_the_owner_and_to_the_coordinator() {
         (Wire::to(pair.cluster.broker()).await, Wire::to(&pair.other).await);
     here.create("t", 16, &[]).await;
     let index = pair.segment_of_other("public/default/t").await.cast_signed();
-    let told = metadata(&mut here).await;
-    let leader = told
+    let answered = metadata(&mut here).await;
+    let leader = answered
         .brokers
         .iter()
-        .find(|node| node.node_id == told.topics[0].partitions[index as usize].leader_id);
+        .find(|node| node.node_id == answered.topics[0].partitions[index as usize].leader_id);
     assert_eq!(
         leader.map(|node| node.port),
         pair.other.kafka_address().map(|address| address.port().into())
@@ -110,10 +110,10 @@ async fn while_the_listener_is_rolled_out_a_broker_stands_in_for_one_without_it(
         placed(cluster.broker()).await.is_some() && placed(&other).await.is_some()
     })
     .await;
-    let (index, told) = (placed(&other).await.expect("seen"), metadata(&mut wire).await);
+    let (index, answered) = (placed(&other).await.expect("seen"), metadata(&mut wire).await);
     assert_eq!(
-        (told.brokers.len(), told.topics[0].partitions[index].leader_id),
-        (1, told.brokers[0].node_id)
+        (answered.brokers.len(), answered.topics[0].partitions[index].leader_id),
+        (1, answered.brokers[0].node_id)
     );
     assert_eq!(wire.produce("t", index as i32, plain(&["x"])).await, (Code::NONE, 0));
     assert_eq!(values(&wire.fetch("t", index as i32, 0).await), [(0, "x".to_owned())]);

@@ -26,7 +26,7 @@ async fn a_batch_over_the_rate_is_stored_and_its_connection_pauses_also_behind_a
         .await;
     for broker in [&pair.other, pair.cluster.broker()] {
         let mut wire = Wire::to(broker).await;
-        let (sent, pause) = timeout(PATIENCE, async {
+        let (sent, pause) = timeout(TIMEOUT, async {
             loop {
                 let sent = Instant::now();
                 let answer = wire.ask(produce("t", index, plain(&["x"; 150]))).await;
@@ -44,7 +44,7 @@ async fn a_batch_over_the_rate_is_stored_and_its_connection_pauses_also_behind_a
 }
 
 #[tokio::test]
-async fn a_fetch_over_the_rate_is_told_to_pause_unless_it_also_reads_a_topic_without_one() {
+async fn a_fetch_over_the_rate_is_throttled_unless_it_also_reads_a_topic_without_one() {
     let cluster = Cluster::start_with(listens).await;
     let mut wire = Wire::to(cluster.broker()).await;
     for topic in ["t", "free"] {

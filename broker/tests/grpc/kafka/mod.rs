@@ -34,7 +34,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::harness::PATIENCE;
+use crate::harness::TIMEOUT;
 
 fn listener() -> ListenerConfig {
     ListenerConfig::new(KAFKA, SocketAddr::from(([127, 0, 0, 1], 0)))
@@ -72,7 +72,7 @@ impl Wire {
             assert_eq!(frame[..4], [0, 0, 0, 7]);
             Some(Bytes::from(frame).slice(4..))
         };
-        timeout(PATIENCE, read).await.expect("an answer or an end")
+        timeout(TIMEOUT, read).await.expect("an answer or an end")
     }
 
     /// Whether the latest version has tagged fields in its headers.

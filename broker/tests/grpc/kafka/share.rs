@@ -108,7 +108,7 @@ impl Member {
                 }
             }
         };
-        timeout(PATIENCE, fetches).await.expect("records come")
+        timeout(TIMEOUT, fetches).await.expect("records come")
     }
 
     async fn take(&mut self, count: usize) -> Vec<Got> {
@@ -347,8 +347,8 @@ async fn until_tier(cluster: &Cluster, policies: Policies, holds: impl Fn(&Segme
         SetPoliciesRequest { scope: TOPIC.into(), policies: Some(policies), ..Default::default() };
     client.admin().set_policies(request).await.expect("set");
     eventually("the policies take effect", async || {
-        let told = client.admin().tier_status(TierStatusRequest { topic: TOPIC.into() }).await;
-        holds(&told.expect("told").into_inner().segments[0])
+        let answered = client.admin().tier_status(TierStatusRequest { topic: TOPIC.into() }).await;
+        holds(&answered.expect("reported").into_inner().segments[0])
     })
     .await;
 }
@@ -381,7 +381,7 @@ async fn a_start_that_would_miss_keys_of_a_compacted_topic_is_refused() {
     let request = CompactTopicRequest { topic: TOPIC.into() };
     let begun = cluster.client().await.admin().compact_topic(request).await;
     let mut steps = begun.expect("begun").into_inner();
-    while timeout(PATIENCE, steps.message()).await.expect("in time").expect("good").is_some() {}
+    while timeout(TIMEOUT, steps.message()).await.expect("in time").expect("good").is_some() {}
     assert_eq!(wire.start_share_group_at(0).await, Code::NONE, "the log has all keys");
     assert_eq!(wire.delete_share_group().await, Code::NONE);
 
@@ -536,11 +536,11 @@ async fn a_member_is_sent_to_the_coordinator_and_to_the_owner_of_each_partition(
     (member.wire, member.partitions) = (Wire::to(&pair.other).await, vec![index]);
     assert_eq!(counts(&member.take(1).await), [("x", 1)]);
     (member.wire, member.epoch) = (Wire::to(pair.cluster.broker()).await, -1);
-    let told = async {
-        // This broker's mirror may not have the subscription yet.
+    let answered = async {
+        // This broker's cache may not have the subscription yet.
         while member.fetch(1).await[0].error_code != Code::NOT_LEADER_OR_FOLLOWER {}
     };
-    timeout(PATIENCE, told).await.expect("it is sent away");
+    timeout(TIMEOUT, answered).await.expect("it is sent away");
 }
 
 #[tokio::test]
@@ -684,7 +684,7 @@ async fn members_wait_until_the_last_broker_is_upgraded() {
     kill_and_hold_level(&mut cluster, 10).await;
     cluster.start_broker(|settings| listens(&mut settings.broker)).await;
     let joins = async || Wire::to(cluster.broker()).await.ask(beat("m", 0)).await.error_code;
-    eventually("it is told to wait", async || joins().await == Code::COORDINATOR_LOAD_IN_PROGRESS)
+    eventually("it is asked to wait", async || joins().await == Code::COORDINATOR_LOAD_IN_PROGRESS)
         .await;
     let mut wire = Wire::to(cluster.broker()).await;
     assert_eq!(wire.configure_share_group(&[EARLIEST]).await, Code::REQUEST_TIMED_OUT);

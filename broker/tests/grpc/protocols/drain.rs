@@ -1,9 +1,9 @@
 //! A broker that stops answers the requests that it has accepted, and its clients go on at another broker.
 
-use geminga_proto::admin::v1::DrainBrokerRequest;
+use geminga_proto::v1::WatchRequest;
 
 use super::*;
-use crate::harness::{Client, eventually, refused};
+use crate::harness::{eventually, reason};
 
 pub(super) async fn a_stopping_owner_finishes_an_accepted_publish_and_sends_its_client_on<
     A: Adapter,
@@ -16,18 +16,15 @@ pub(super) async fn a_stopping_owner_finishes_an_accepted_publish_and_sends_its_
 }
 
 pub(super) async fn a_stopping_broker_finishes_a_publish_that_it_relays<A: Adapter>() {
-    let (pair, [_, remote]) =
-        two_brokers::<A>(|config| config.limits.open_deadline = PATIENCE).await;
-    let client = Client::of(pair.cluster.broker()).await;
-    // A handover needs the bookies, so the broker gives its own segments away first.
-    eventually("it owns nothing", async || {
-        let drain = DrainBrokerRequest { id: "broker-0".into(), cancel: false };
-        client.admin().drain_broker(drain).await.expect("accepted").into_inner().bundles_left == 0
-    })
-    .await;
-    // A stream that is not open ends as soon as the broker drains its connections.
-    let mut unopened = client.raw_publish().await.expect("accepted");
-    let is_draining = async { assert_eq!(refused(unopened.reply().await), Reason::ShuttingDown) };
+    let (pair, [_, remote]) = two_brokers::<A>(|_| {}).await;
+    // A watch ends as soon as the broker drains its connections.
+    let request = WatchRequest { topic: TOPIC.into(), ..WatchRequest::default() };
+    let watch = pair.cluster.client().await.discovery().watch(request).await;
+    let mut watch = watch.expect("opened").into_inner();
+    let is_draining = async {
+        let ended = until("the watch ends", async || watch.message().await.err()).await;
+        assert_eq!(reason(&ended), Reason::ShuttingDown);
+    };
     stop_during_a_publish::<A>(pair, remote, is_draining).await;
 }
 
@@ -46,7 +43,8 @@ async fn stop_during_a_publish<A: Adapter>(
     cluster.cut_bookies_off(true);
     client.send(segment, Message::of("during")).await.expect("sent");
     eventually("the message is accepted", async || held() > 0).await;
-    #[allow(non_snake_case)] let GRACE = if std::env::var_os("RED").is_some() { Duration::ZERO } else { PATIENCE }; // RED
+    #[allow(non_snake_case)]
+    let GRACE = if std::env::var_os("RED").is_some() { Duration::ZERO } else { TIMEOUT }; // RED
     let answered = async {
         release.await;
         cluster.cut_bookies_off(false);

@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::{
     access::{ADMIN_TOKEN, on},
-    harness::{Cluster, PATIENCE, Pair},
+    harness::{Cluster, Pair, TIMEOUT},
 };
 
 /// Declares every test of the suite for one adapter, in a module of this name.
@@ -137,7 +137,13 @@ fn configure<A: Adapter>(config: &mut BrokerConfig, change: impl FnOnce(&mut Bro
     on(config);
     change(config);
     A::configure(config);
-    if std::env::var_os("RED").is_some() { config.auth.mode = geminga_broker::config::Mode::Observe; config.limits.connections_max += 100; config.limits.pipelined_bytes = 1 << 30; config.limits.message_bytes_max = 1 << 20; config.kafka.message_bytes = 1 << 20; } // RED
+    if std::env::var_os("RED").is_some() {
+        config.auth.mode = geminga_broker::config::Mode::Observe;
+        config.limits.connections_max += 100;
+        config.limits.pipelined_bytes = 1 << 30;
+        config.limits.message_bytes_max = 1 << 20;
+        config.kafka.message_bytes = 1 << 20;
+    } // RED
 }
 
 /// One broker with access control, and the topic with one segment.
@@ -151,7 +157,7 @@ async fn one_broker<A: Adapter>(change: impl FnOnce(&mut BrokerConfig)) -> Clust
 async fn two_brokers<A: Adapter>(change: impl Fn(&mut BrokerConfig)) -> (Pair, [Segment; 2]) {
     let pair = Pair::start(|config| {
         // No test here waits for a lease to expire.
-        config.lease_ttl = PATIENCE;
+        config.lease_ttl = TIMEOUT;
         configure::<A>(config, &change);
     })
     .await;
@@ -194,7 +200,7 @@ async fn until<T>(what: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> T 
             }
         }
     };
-    timeout(PATIENCE, repeat).await.unwrap_or_else(|_| panic!("never: {what}"))
+    timeout(TIMEOUT, repeat).await.unwrap_or_else(|_| panic!("never: {what}"))
 }
 
 /// Repeats a request while its refusal is retriable, as a client does.

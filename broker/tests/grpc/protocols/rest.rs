@@ -10,7 +10,7 @@ use tokio::{
 };
 
 use super::{Adapter, Message, Refused, Segment};
-use crate::harness::PATIENCE;
+use crate::harness::TIMEOUT;
 
 pub(super) struct Rest {
     stream: BufReader<TcpStream>,
@@ -27,7 +27,7 @@ impl Rest {
     }
 
     async fn response(&mut self) -> Result<Value, Refused> {
-        let body = timeout(PATIENCE, self.body()).await.expect("a response or an end");
+        let body = timeout(TIMEOUT, self.body()).await.expect("a response or an end");
         let body: Value = serde_json::from_slice(&body.ok_or(Refused::Closed)?).expect("JSON");
         match body.get("error") {
             None => Ok(body),

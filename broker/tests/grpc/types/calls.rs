@@ -114,9 +114,9 @@ async fn a_seek_moves_the_subscription_and_revokes_what_is_held() {
     let (mut revoked, mut again) = (0, Vec::new());
     while again.len() < 8 {
         match consumer.reply().await.expect("no refusal") {
-            Some(Reply::Revoked(told)) => {
+            Some(Reply::Revoked(answered)) => {
                 revoked +=
-                    told.ranges.iter().map(|range| range.last + 1 - range.first).sum::<u64>();
+                    answered.ranges.iter().map(|range| range.last + 1 - range.first).sum::<u64>();
             }
             Some(Reply::Delivery(delivery)) => {
                 assert_eq!(delivery.attempt, 1);

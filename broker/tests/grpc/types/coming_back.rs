@@ -16,7 +16,7 @@ use super::{
     Doomed, TOPIC, come_back, consumer, delivery, explain, held, offsets, one, open, publish,
     records, release, reopened, retrying, settings, settle, started,
 };
-use crate::harness::{Client, Cluster, Consumer, PATIENCE, eventually, refused};
+use crate::harness::{Client, Cluster, Consumer, TIMEOUT, eventually, refused};
 
 #[tokio::test]
 async fn a_consumer_that_comes_back_goes_on_with_what_it_holds() {
@@ -152,7 +152,7 @@ async fn messages_of_a_lost_consumer_come_again_as_a_new_attempt_and_of_one_that
     let mut three = consumer(&client, "three", &shared).await;
     let Consumer { frames, mut replies, .. } = two;
     drop(frames); // half-close
-    while timeout(PATIENCE, replies.message()).await.expect("in time").expect("well").is_some() {}
+    while timeout(TIMEOUT, replies.message()).await.expect("in time").expect("well").is_some() {}
     assert_eq!(delivery(&mut three).await.attempt, 2, "given back, not failed");
 }
 
@@ -182,7 +182,7 @@ async fn a_consumer_that_resumes_gets_what_it_never_saw_though_one_attempt_is_al
 
 /// A consumer reads nothing, so the connection takes only some of its messages. The others count as never delivered.
 #[tokio::test]
-async fn what_the_connection_never_took_is_no_failed_attempt() {
+async fn a_delivery_that_the_connection_never_took_is_not_a_failed_attempt() {
     let (cluster, client) = started().await;
     let shared = settings(SubscriptionType::Shared);
     let doomed = Doomed::of(&cluster).await;

@@ -54,7 +54,7 @@ async fn settings_are_kept_shown_compared_and_changed_but_never_the_type() {
 }
 
 #[tokio::test]
-async fn what_makes_no_sense_is_refused_and_harms_nobody() {
+async fn invalid_settings_are_refused_and_harm_nobody() {
     let (_cluster, client) = started().await;
     let mut consumer = consumer(&client, "one", &settings(SubscriptionType::Shared)).await;
     publish(&client, 1, 4).await;

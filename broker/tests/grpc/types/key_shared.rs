@@ -62,7 +62,7 @@ async fn a_released_message_of_a_key_takes_the_later_ones_of_its_key_with_it() {
     let (mut revoked, mut settled) = (Vec::new(), false);
     while revoked.is_empty() || !settled {
         match one.reply().await.expect("no refusal") {
-            Some(Reply::Revoked(told)) => revoked.extend(told.ranges),
+            Some(Reply::Revoked(answered)) => revoked.extend(answered.ranges),
             Some(Reply::Settled(_)) => settled = true,
             other => panic!("neither: {other:?}"),
         }

@@ -24,7 +24,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::harness::{Client, Cluster, Consumer, PATIENCE, batch, eventually, open_consume};
+use crate::harness::{Client, Cluster, Consumer, TIMEOUT, batch, eventually, open_consume};
 
 pub(crate) const TOPIC: &str = "public/default/t";
 
@@ -198,7 +198,7 @@ pub(crate) async fn reopened(client: &Client, open: OpenConsume) -> Consumer {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    let consumer = timeout(PATIENCE, opening).await.expect("served again in time");
+    let consumer = timeout(TIMEOUT, opening).await.expect("served again in time");
     consumer.credit(1 << 40, 1 << 40).await;
     consumer
 }
@@ -240,5 +240,5 @@ pub(crate) async fn come_back(
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    timeout(PATIENCE, opening).await.expect("served again in time")
+    timeout(TIMEOUT, opening).await.expect("served again in time")
 }

@@ -67,7 +67,7 @@ async fn a_counted_release_is_a_new_attempt_and_an_uncounted_one_is_not() {
 }
 
 #[tokio::test]
-async fn a_lease_that_runs_out_is_told_and_the_message_comes_again() {
+async fn an_expired_lease_is_reported_and_the_message_is_redelivered() {
     let (_cluster, client) = started().await;
     let short = SubscriptionSettings { lease_ms: 300, ..settings(SubscriptionType::Shared) };
     let mut slow = consumer(&client, "slow", &short).await;
@@ -79,7 +79,7 @@ async fn a_lease_that_runs_out_is_told_and_the_message_comes_again() {
     let mut revoked = Vec::new();
     let again = loop {
         match slow.reply().await.expect("no refusal") {
-            Some(Reply::Revoked(told)) => revoked.extend(told.ranges),
+            Some(Reply::Revoked(answered)) => revoked.extend(answered.ranges),
             Some(Reply::Delivery(delivery)) => break delivery,
             other => panic!("neither: {other:?}"),
         }

@@ -1,9 +1,9 @@
 //! The requests to one bookie that wait to be sent or to be answered. Pure.
 //!
 //! ```text
-//! push --> queue --next--> on its way --answer--> told
+//! push --> queue --next--> in flight ---answer--> completed
 //!            |                 |
-//!            +--- expire, fail_all: told that nothing is known
+//!            +--- expire, fail_all: completed as unknown
 //! ```
 
 use std::{
@@ -19,12 +19,12 @@ use crate::bookie_rpc::{
     wire::{Reply, Request},
 };
 
-/// What a request is charged besides its payload, bytes.
+/// The bytes that a request is charged besides its payload.
 const CALL_BYTES: usize = 256;
-/// A WRITE_LAC that could not be sent for so long is dropped: a later one tells more.
+/// A WRITE_LAC that could not be sent for this long is dropped, since a later one supersedes it.
 const WRITE_LAC_FOR: Duration = Duration::from_secs(5);
 
-/// Who waits for an answer.
+/// The caller that waits for an answer.
 #[derive(Debug)]
 pub(super) enum Waiter {
     Add(oneshot::Sender<AddAnswer>),
@@ -39,7 +39,7 @@ pub(super) enum Waiter {
 
 impl Waiter {
     /// False if the answer is to another kind of request.
-    fn tell(self, reply: Reply) -> bool {
+    fn sender(self, reply: Reply) -> bool {
         // Sending fails if the caller has dropped the future: it wants no answer.
         match (self, reply) {
             (Self::Add(waiter), Reply::Add(answer)) => drop(waiter.send(answer)),
@@ -80,7 +80,7 @@ struct Call {
     bytes: usize,
 }
 
-/// See the module's text.
+/// The pending requests to one bookie; see the module documentation.
 #[derive(Debug)]
 pub(super) struct Calls {
     bytes_max: usize,
@@ -94,10 +94,10 @@ pub(super) struct Calls {
     waiting_since: Option<Instant>,
 }
 
-/// How a pushed request fared.
+/// The outcome of pushing a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pushed {
-    /// No room; it was not taken.
+    /// The queue is full, and the request was refused.
     Full,
     /// Taken. `wake`: the connection's task may sleep until a later moment than this request needs, and has to be woken.
     Taken { wake: bool },
@@ -116,7 +116,7 @@ impl Calls {
         }
     }
 
-    /// Takes a request up. Adds fill at most 15/16 of the room, because adds that pile up must not keep out the fences and
+    /// Enqueues a request. Adds fill at most 15/16 of the capacity, because a backlog of adds must not keep out the fences and
     /// reads of a recovery.
     pub(super) fn push(&mut self, request: Request, waiter: Waiter, now: Instant) -> Pushed {
         let (to, deadline, payload) = match &request {
@@ -161,7 +161,7 @@ impl Calls {
 
     /// Hands an answer out; false if it is of another kind than the request. An answer to an expired request is ignored.
     pub(super) fn answer(&mut self, id: u64, reply: Reply) -> bool {
-        self.remove(id).is_none_or(|call| call.waiter.tell(reply))
+        self.remove(id).is_none_or(|call| call.waiter.sender(reply))
     }
 
     /// Whether the request that waits under this id names the incarnation.
@@ -241,10 +241,10 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever happens in whatever order: every call is told exactly one thing, by its deadline at the latest; requests
-        /// leave in the order of the calls; the charge is what waits.
+        /// For any sequence of events: every call gets exactly one answer, by its deadline at the latest; requests are sent in call
+        /// order; and the charge equals the waiting requests.
         #[test]
-        fn every_call_is_told_once_and_leaves_in_order(steps in prop::collection::vec((0u8..6, 0u64..40), 1..80)) {
+        fn every_call_is_answered_once_and_sent_in_order(steps in prop::collection::vec((0u8..6, 0u64..40), 1..80)) {
             let mut now = Instant::now();
             let mut calls = Calls::new(4_000);
             let mut waiting = Vec::new();
@@ -253,10 +253,10 @@ mod tests {
                 match step {
                     0 | 1 => {
                         let deadline = now + Duration::from_millis(n);
-                        let (tell, told) = oneshot::channel();
+                        let (sender, receiver) = oneshot::channel();
                         let request = add(pushed, n as usize * 10, deadline);
-                        match calls.push(request, Waiter::Add(tell), now) {
-                            Pushed::Taken { .. } => waiting.push((deadline, told)),
+                        match calls.push(request, Waiter::Add(sender), now) {
+                            Pushed::Taken { .. } => waiting.push((deadline, receiver)),
                             Pushed::Full => prop_assert!(calls.bytes + n as usize * 10 > 3_000),
                         }
                         pushed += 1;
@@ -276,15 +276,15 @@ mod tests {
                     5 if n == 0 => calls.fail_all(&Unknown::Disconnected),
                     _ => {}
                 }
-                for (deadline, told) in &mut waiting {
-                    let answer = told.now_or_never();
+                for (deadline, receiver) in &mut waiting {
+                    let answer = receiver.now_or_never();
                     prop_assert!(!matches!(answer, Some(Err(_))), "nobody is dropped without a word");
                     if answer.is_some() {
                         let (_, never) = oneshot::channel();
-                        *told = never;
+                        *receiver = never;
                         *deadline = now + Duration::from_secs(3_600);
                     } else {
-                        prop_assert!(*deadline > now || step != 4, "told by the deadline");
+                        prop_assert!(*deadline > now || step != 4, "answered by the deadline");
                     }
                 }
                 waiting.retain(|(deadline, _)| *deadline < now + Duration::from_secs(3_000));
@@ -300,16 +300,16 @@ mod tests {
     fn an_answer_of_another_kind_is_noticed() {
         let now = Instant::now();
         let mut calls = Calls::new(4_000);
-        let (tell, told) = oneshot::channel();
-        calls.push(add(0, 1, now), Waiter::Add(tell), now);
+        let (sender, receiver) = oneshot::channel();
+        calls.push(add(0, 1, now), Waiter::Add(sender), now);
         let (id, _) = calls.next().expect("queued");
         assert!(!calls.answer(id, Reply::ReadLac(LacAnswer::Known(None))));
-        let told = told.now_or_never().expect("told").expect("told");
-        assert_eq!(told, AddAnswer::Unknown(Unknown::Disconnected));
+        let receiver = receiver.now_or_never().expect("reported").expect("reported");
+        assert_eq!(receiver, AddAnswer::Unknown(Unknown::Disconnected));
     }
 
     #[test]
-    fn adds_that_pile_up_leave_room_for_a_fence() {
+    fn a_backlog_of_adds_leaves_capacity_for_a_fence() {
         let now = Instant::now();
         let mut calls = Calls::new(100_000);
         while calls.push(add(0, 1_000, now), Waiter::Nobody, now) != Pushed::Full {}

@@ -238,7 +238,7 @@ fn is_wrong_incarnation(reply: &Reply) -> bool {
     }
 }
 
-/// Whether the peer still lives, judged by when it was last heard.
+/// Tracks whether the peer is alive, by the time when it last sent something.
 struct Life {
     heard: Instant,
     pinged: Option<Instant>,

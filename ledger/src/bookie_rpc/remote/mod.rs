@@ -37,7 +37,7 @@ pub struct RemoteConfig {
     pub links: Links,
     /// Bytes queued for one bookie and on their way to it; beyond that a request is answered `Unknown(Busy)` at once.
     pub bytes_max: usize,
-    /// How long finding the address and connecting may take, and then the handshake.
+    /// The timeout for resolving the address and connecting, and again for the handshake.
     pub connect_timeout: Duration,
     /// A peer that is silent for so long while something waits ends the connection.
     pub silence_max: Duration,
@@ -130,7 +130,7 @@ impl Bookies for RemoteBookies {
     }
 }
 
-/// What [`RemoteBookies`] hands out.
+/// The handle that [`RemoteBookies`] returns.
 #[derive(Debug)]
 struct Handle(Arc<Peer>);
 
@@ -141,7 +141,7 @@ impl Peer {
         Self { incarnation, shared, state: Mutex::new(state), wake: Notify::new() }
     }
 
-    /// Takes a request up, or answers at once why not.
+    /// Enqueues a request, or returns the reason for refusing it.
     fn send(self: &Arc<Self>, request: Request, waiter: Waiter) -> Result<(), Unknown> {
         let now = Instant::now();
         let mut state = self.state.lock();
@@ -172,9 +172,9 @@ impl Handle {
         waiter: fn(oneshot::Sender<T>) -> Waiter,
         unknown: fn(Unknown) -> T,
     ) -> Answer<T> {
-        let (tell, told) = oneshot::channel();
-        match self.0.send(request, waiter(tell)) {
-            Ok(()) => told
+        let (sender, receiver) = oneshot::channel();
+        match self.0.send(request, waiter(sender)) {
+            Ok(()) => receiver
                 .map(move |answer| answer.unwrap_or_else(|_| unknown(Unknown::Disconnected)))
                 .boxed(),
             Err(why) => ready(unknown(why)).boxed(),
@@ -187,7 +187,7 @@ impl BookieRpc for Handle {
         self.call(Request::Add(request), Waiter::Add, AddAnswer::Unknown)
     }
 
-    /// Ready once it is queued: nobody learns whether it arrived.
+    /// Completes once it is queued. Its arrival is never confirmed.
     fn write_lac(&self, to: Incarnation, ledger: LedgerId, lac: EntryId) -> Answer<()> {
         let _ = self.0.send(Request::WriteLac { to, ledger, lac }, Waiter::Nobody);
         ready(()).boxed()

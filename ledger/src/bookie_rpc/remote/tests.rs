@@ -92,8 +92,8 @@ fn add(id: u64, bytes: usize, seconds: u64) -> AddRequest {
 }
 
 #[tokio::test]
-async fn passes_the_exam_of_every_bookie_over_a_socket() {
-    conformance::exam(async || {
+async fn passes_the_bookie_conformance_suite_over_a_socket() {
+    conformance::run_suite(async || {
         let server = Server::start(Arc::new(MemoryBookie::new(ME)), "127.0.0.1:0").await;
         let addresses = Addresses::default();
         addresses.known.lock().insert(ME, server.address.clone());
@@ -198,7 +198,7 @@ async fn a_lost_connection_changes_no_ensemble_and_what_is_missing_is_sent_again
     assert_eq!(world.read_all().await, names(80));
 }
 
-/// What the other end of a connection sees and says, in virtual time.
+/// The other end of a connection, in virtual time.
 struct FarEnd {
     stream: DuplexStream,
     inbox: Inbox,
@@ -214,7 +214,7 @@ impl FarEnd {
                 let (id, request) = Request::decode(frame, Instant::now()).expect("a request");
                 return (id.expect("one with an answer"), request);
             }
-            assert_ne!(self.stream.read_buf(self.inbox.room()).await.expect("open"), 0);
+            assert_ne!(self.stream.read_buf(self.inbox.spare_mut()).await.expect("open"), 0);
         }
     }
 
@@ -264,7 +264,7 @@ async fn a_silent_peer_is_left_after_ten_seconds_and_a_talking_one_is_not() {
     let waiting = handle.add(add(0, 1, 600));
     for n in 1..=4 {
         pass(6.0).await;
-        let told = handle.add(add(n, 1, 600));
+        let reported = handle.add(add(n, 1, 600));
         let id = loop {
             let (id, Request::Add(request)) = far.request().await else { continue };
             if request.entry.id == EntryId(n) {
@@ -272,7 +272,7 @@ async fn a_silent_peer_is_left_after_ten_seconds_and_a_talking_one_is_not() {
             }
         };
         far.answer(id, AddAnswer::Ok).await;
-        assert_eq!(told.await, AddAnswer::Ok, "out of order");
+        assert_eq!(reported.await, AddAnswer::Ok, "out of order");
     }
     assert_eq!(waiting.await, AddAnswer::Unknown(Unknown::Disconnected));
     assert_eq!(ended.await.expect("ended"), "the bookie is silent");
@@ -295,11 +295,11 @@ async fn bytes_beyond_the_limit_are_busy_at_once_and_free_again_when_answered() 
     let (id, _) = far.request().await;
     far.answer(id, AddAnswer::Ok).await;
     assert_eq!(waiting.remove(0).await, AddAnswer::Ok);
-    assert!(handle.add(add(99, 1_000, 60)).now_or_never().is_none(), "there is room again");
+    assert!(handle.add(add(99, 1_000, 60)).now_or_never().is_none(), "there is capacity again");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_connection_is_told_at_once_and_the_next_one_waits_a_moment() {
+async fn a_lost_connection_is_reported_at_once_and_the_next_one_waits_a_moment() {
     let (handle, far, ended) = piped(1 << 20, |_| {});
     let start = Instant::now();
     let waiting: Vec<_> = (0..3).map(|n| handle.add(add(n, 1, 60))).collect();
@@ -346,7 +346,7 @@ async fn idle_connections_show_that_they_live_and_end_when_the_bookie_is_gone() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn when_the_process_stops_everybody_is_told() {
+async fn all_callers_are_answered_when_the_process_stops() {
     let addresses = Addresses::default();
     let tasks = Tasks::new("client");
     let bookies = RemoteBookies::new(

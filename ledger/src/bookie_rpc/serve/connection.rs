@@ -1,4 +1,4 @@
-//! One connection of the bookie's side. One loop; the answers of the bookie come in whatever order.
+//! One connection on the bookie's side, served by one loop. The bookie's answers may complete in any order.
 
 use std::{collections::VecDeque, convert::Infallible, io, pin::pin};
 
@@ -17,13 +17,13 @@ use crate::bookie_rpc::{
     wire::{Reply, Request},
 };
 
-/// What a request is charged besides its bytes, bytes.
+/// The bytes that a request is charged besides its own size.
 const REQUEST_BYTES: usize = 512;
 /// A READ is cut to this many payload bytes (and one entry more), so that its answer fits a frame, bytes.
 const READ_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Reads that wait for room; beyond that nothing more is read from the connection.
+/// The maximum number of reads that wait for capacity. Beyond that, nothing more is read from the connection.
 const READS_WAITING_MAX: usize = 1_024;
-/// What an answer with a list is charged ahead; most are far smaller, bytes.
+/// The bytes charged in advance for an answer with a list. Most are far smaller.
 const LIST_BYTES: usize = 64 * 1024;
 /// Answers taken in one turn before the socket gets its turn.
 const ANSWERS_PER_TURN: usize = 256;
@@ -59,7 +59,7 @@ pub(super) struct Connection<'a> {
     outbox: Outbox,
     /// Requests that are not answered.
     held: Held,
-    /// Reads may use half of the room; those beyond wait here, and the adds behind them do not.
+    /// Reads may use half of the capacity. Further reads wait here, without blocking the adds behind them.
     reads_waiting: VecDeque<(u64, ReadRequest)>,
     reads_held: usize,
 }
@@ -99,7 +99,7 @@ impl<'a> Connection<'a> {
         loop {
             let here = self.held.bytes + self.outbox.remaining() < config.connection_bytes_max
                 && self.reads_waiting.len() < READS_WAITING_MAX;
-            let reads = here && memory.has_room();
+            let reads = here && memory.has_capacity();
             let now = Instant::now();
             stalled = self.outbox.has_remaining().then(|| stalled.unwrap_or(now));
             let cut_at = stalled.map(|since| since + config.write_stall);
@@ -125,7 +125,7 @@ impl<'a> Connection<'a> {
                     continue;
                 }
                 moved = transfer(reader, inbox_now, writer, &mut self.outbox) => moved?,
-                () = memory.room(), if here && !reads => continue,
+                () = memory.capacity(), if here && !reads => continue,
                 () = &mut timer => continue,
             };
             if moved.written > 0 {
@@ -188,9 +188,9 @@ impl<'a> Connection<'a> {
     }
 
     fn reads_are_many(&self, next: &ReadRequest) -> bool {
-        let room = self.shared.config.connection_bytes_max / 2;
+        let capacity = self.shared.config.connection_bytes_max / 2;
         !self.reads_waiting.is_empty()
-            || (self.reads_held > 0 && self.reads_held + read_charge(next) > room)
+            || (self.reads_held > 0 && self.reads_held + read_charge(next) > capacity)
     }
 
     fn read(&mut self, id: u64, mut read: ReadRequest) -> Result<(), End> {
@@ -224,8 +224,8 @@ impl<'a> Connection<'a> {
             self.answer(answered)?;
         }
         while let Some((_, next)) = self.reads_waiting.front() {
-            let room = self.shared.config.connection_bytes_max / 2;
-            if self.reads_held > 0 && self.reads_held + read_charge(next) > room {
+            let capacity = self.shared.config.connection_bytes_max / 2;
+            if self.reads_held > 0 && self.reads_held + read_charge(next) > capacity {
                 break;
             }
             let Some((id, read)) = self.reads_waiting.pop_front() else { break };
@@ -245,7 +245,7 @@ impl<'a> Connection<'a> {
     }
 }
 
-/// What its answer may hold, bytes.
+/// The maximum size of the read's answer, in bytes.
 fn read_charge(read: &ReadRequest) -> usize {
     read.bytes_max.min(READ_BYTES_MAX) + REQUEST_BYTES
 }

@@ -10,13 +10,13 @@ use tokio::sync::Notify;
 pub(super) struct InFlight {
     limit: usize,
     held: AtomicUsize,
-    room: Notify,
+    capacity: Notify,
     gauge: Gauge,
 }
 
 impl InFlight {
     pub(super) fn new(limit: usize, gauge: Gauge) -> Self {
-        Self { limit, held: AtomicUsize::new(0), room: Notify::new(), gauge }
+        Self { limit, held: AtomicUsize::new(0), capacity: Notify::new(), gauge }
     }
 
     pub(super) fn take(&self, bytes: usize) {
@@ -28,24 +28,24 @@ impl InFlight {
         let before = self.held.fetch_sub(bytes, Ordering::AcqRel);
         self.gauge.dec_by(bytes as i64);
         if before >= self.limit && before - bytes < self.limit {
-            self.room.notify_waiters();
+            self.capacity.notify_waiters();
         }
     }
 
     /// Whether the limit is not reached.
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_capacity(&self) -> bool {
         self.held.load(Ordering::Acquire) < self.limit
     }
 
     /// Waits while the limit is reached. Cancel-safe.
-    pub(super) async fn room(&self) {
+    pub(super) async fn capacity(&self) {
         loop {
-            let mut room = std::pin::pin!(self.room.notified());
-            room.as_mut().enable();
-            if self.has_room() {
+            let mut capacity = std::pin::pin!(self.capacity.notified());
+            capacity.as_mut().enable();
+            if self.has_capacity() {
                 return;
             }
-            room.await;
+            capacity.await;
         }
     }
 }

@@ -4,7 +4,7 @@
 //! serve --accept--> connection task (one each): handshake, then
 //!     Inbox --decode--> bookie.add(..), in order --> answers, as they come --encode--> Outbox
 //! ```
-//! What goes wrong on one connection ends that one: bad bytes, a silent or slow peer, even a panic.
+//! A failure on one connection closes only that connection: bad bytes, a silent or slow peer, or even a panic.
 
 mod connection;
 mod memory;
@@ -38,7 +38,7 @@ use crate::metrics::{Counted, RpcMetrics};
 /// Settings of the bookie's side.
 #[derive(Clone, Debug)]
 pub struct ServeConfig {
-    /// Members of other clusters are refused.
+    /// Nodes of other clusters are refused.
     pub cluster_id: String,
     pub links: Links,
     /// Connections beyond it are refused by the handshake.
@@ -48,9 +48,9 @@ pub struct ServeConfig {
     pub connection_bytes_max: usize,
     /// The same for all connections together; exceeded by one frame per connection at most.
     pub total_bytes_max: usize,
-    /// How long a peer may take to say who it is.
+    /// The time that a peer may take to identify itself.
     pub handshake_timeout: Duration,
-    /// A peer that takes none of its answers for so long is cut.
+    /// A peer that reads none of its answers for this long is disconnected.
     pub write_stall: Duration,
     /// A peer that sends nothing for so long is taken for dead; three times the pause between a client's idle pings.
     pub silence_max: Duration,
@@ -73,7 +73,7 @@ impl ServeConfig {
     }
 }
 
-/// What all connections share.
+/// The state shared by all connections.
 #[derive(Debug)]
 struct Server {
     bookie: Arc<dyn BookieRpc>,
@@ -124,7 +124,7 @@ pub async fn serve(
     }
 }
 
-/// A connection's place among `connections_max`. A refused connection has a place beyond that until it was told so.
+/// A connection's permit among `connections_max`. A refused connection holds an extra permit until the refusal was sent.
 struct Place {
     connections: Arc<AtomicUsize>,
     number: usize,
@@ -150,7 +150,7 @@ async fn receive(shared: Arc<Server>, stream: TcpStream, place: Place) {
         metrics.handshakes_refused.inc();
         return; // no time to tell it why
     }
-    let has_room = place.number <= config.connections_max;
+    let has_capacity = place.number <= config.connections_max;
     let late = || io::Error::from(io::ErrorKind::TimedOut);
     let (address, _only_slower_without) = (stream.peer_addr().ok(), stream.set_nodelay(true));
     let (mut stream, tls) = Stream::accept(stream, config.links.tls.as_ref());
@@ -168,7 +168,7 @@ async fn receive(shared: Arc<Server>, stream: TcpStream, place: Place) {
             }
             _ => return Err(HandshakeError::NoMember("it has no certificate of one".to_owned())),
         }
-        handshake::answer(&mut stream, &config.cluster_id, has_room).await
+        handshake::answer(&mut stream, &config.cluster_id, has_capacity).await
     };
     let shaken = tokio::select! {
         biased;

@@ -70,7 +70,7 @@ async fn next_reply(stream: &mut DuplexStream, inbox: &mut Inbox) -> (u64, Reply
         if let Some(frame) = inbox.next_frame().expect("frames") {
             return Reply::decode(frame).expect("an answer");
         }
-        assert_ne!(stream.read_buf(inbox.room()).await.expect("open"), 0);
+        assert_ne!(stream.read_buf(inbox.spare_mut()).await.expect("open"), 0);
     }
 }
 
@@ -107,7 +107,7 @@ async fn malformed_bytes_end_their_connection_and_no_other() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_takes_no_answers_is_cut_and_its_bytes_are_free() {
+async fn a_peer_that_reads_no_answers_is_disconnected_and_its_memory_freed() {
     let bookie = MemoryBookie::new(ME);
     let shared = shared(Arc::new(bookie), |_| {});
     let (mut stream, ended) = connect(&shared, 1_000);
@@ -177,13 +177,13 @@ async fn nothing_more_is_read_while_too_many_bytes_are_in_flight() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn reads_beyond_their_room_wait_and_adds_pass_them() {
+async fn reads_beyond_their_capacity_wait_and_adds_pass_them() {
     let (silent, mut calls) = ScriptedBookies::new();
     let shared = shared(silent.bookie(ME), |config| config.connection_bytes_max = 100_000);
     let (mut stream, _ended) = connect(&shared, 1 << 20);
     let mut requests: Vec<Request> = (0..10).map(|n| read(n, n, false, 20_000)).collect();
     requests.push(add(0, 10));
-    requests.push(read(9, 9, true, 1)); // a fencing read does not wait for room
+    requests.push(read(9, 9, true, 1)); // a fencing read does not wait for capacity
     stream.write_all(&bytes(requests)).await.expect("open");
     let arrived = settle(&mut calls).await;
     let seen: Vec<String> = arrived
@@ -260,7 +260,7 @@ async fn asked(stream: &mut TcpStream, id: u64) -> Option<Reply> {
         if let Some(frame) = inbox.next_frame().expect("frames") {
             return Some(Reply::decode(frame).expect("an answer").1);
         }
-        if stream.read_buf(inbox.room()).await.ok()? == 0 {
+        if stream.read_buf(inbox.spare_mut()).await.ok()? == 0 {
             return None;
         }
     }
@@ -282,7 +282,7 @@ async fn a_panic_in_one_connection_ends_only_that_one() {
 }
 
 #[tokio::test]
-async fn refused_handshakes_are_counted_and_leave_room_for_others() {
+async fn refused_handshakes_are_counted_and_leave_capacity_for_others() {
     let config = ServeConfig { connections_max: 1, ..ServeConfig::new("c1") };
     let (address, metrics, tasks) = tcp(Arc::new(MemoryBookie::new(ME)), config).await;
     let refused = dial(&address, "c2").await;
@@ -290,12 +290,12 @@ async fn refused_handshakes_are_counted_and_leave_room_for_others() {
     let mut kept = loop {
         match dial(&address, "c1").await {
             Ok(stream) => break stream,
-            Err(HandshakeError::NoRoom(_)) => {} // the refused connection still holds its place
+            Err(HandshakeError::NoCapacity(_)) => {} // the refused connection still holds its place
             Err(other) => panic!("{other}"),
         }
     };
     let refused = dial(&address, "c1").await;
-    assert!(matches!(refused, Err(HandshakeError::NoRoom(_))), "{refused:?}");
+    assert!(matches!(refused, Err(HandshakeError::NoCapacity(_))), "{refused:?}");
     assert_eq!(asked(&mut kept, 0).await, Some(Reply::Add(AddAnswer::Ok)));
     assert!(metrics.handshakes_refused.get() >= 2);
     tasks.token().cancel();
@@ -304,7 +304,7 @@ async fn refused_handshakes_are_counted_and_leave_room_for_others() {
 }
 
 #[tokio::test]
-async fn who_does_not_say_who_he_is_loses_his_place() {
+async fn a_peer_that_does_not_identify_itself_loses_its_connection() {
     let handshake_timeout = Duration::from_millis(50);
     let config = ServeConfig { handshake_timeout, ..ServeConfig::new("c1") };
     let (address, metrics, _tasks) = tcp(Arc::new(MemoryBookie::new(ME)), config).await;

@@ -119,8 +119,8 @@ impl WriterCore {
         owed_by_healthy.then(|| oldest.pushed_at + self.config.add_timeout / OVERDUE_SHARE)
     }
 
-    /// Slots to be filled: the failing ones first, then those that only wish for it: vacant, given up (EC7), or slow or
-    /// draining, which are replaced at once (EC1) but go on while nobody can take their place.
+    /// The slots to be filled: failing ones first, then those for which a replacement is only desirable. Those are vacant, given up
+    /// (EC7), slow or draining; the last two are replaced at once (EC1), but stay in use while there is no replacement.
     pub(super) fn wanted(&self, short: bool, available: &[Available], now: Instant) -> Vec<usize> {
         let pressed = self.is_pressed();
         let drains = |slot: &SlotState| {
@@ -219,8 +219,9 @@ impl WriterCore {
                 state.holder.is_some() && !state.hard
             };
             let hopeless = self.tracker.short_of_quorum(soft).is_some();
-            let waited =
-                self.short_since.is_some_and(|since| now >= since + self.config.short_patience);
+            let waited = self
+                .short_since
+                .is_some_and(|since| now >= since + self.config.short_quorum_timeout);
             if store_answers && (hopeless || waited) {
                 self.end(Poison::WriteFailure);
             }

@@ -1,4 +1,4 @@
-//! How a writer ends: poisoned (W6), or sealed at its LAC ("Closing by the writer"). And when it tells its LAC (W3).
+//! Ending a writer: poisoned (W6), or sealed at its LAC ("Closing by the writer"). Also decides when to send the LAC (W3).
 
 use geminga_proto::ids::EntryId;
 use tokio::time::Instant;
@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use super::{Action, AppendError, Copy, Poison, Sealing, SlotState, WriterCore};
 
 impl WriterCore {
-    /// Poisons the writer: nothing is acknowledged ever after (W6).
+    /// Poisons the writer, so that nothing is ever acknowledged again (W6).
     pub(super) fn end(&mut self, poison: Poison) {
         if self.poison.is_some() || self.sealed {
             return;
@@ -39,8 +39,8 @@ impl WriterCore {
         }
     }
 
-    /// Seals the ledger if it may end: after a write failure at once, else when all is acknowledged and every slot answered,
-    /// or when the patience for that is over. Never while a change is undecided (MD3).
+    /// Seals the ledger if it may end: at once after a write failure, otherwise when all entries are acknowledged and every slot
+    /// has answered, or when the timeout for that expires. Never while a change is undecided (MD3).
     pub(super) fn advance_seal(&mut self, now: Instant) {
         let Some(sealing) = self.sealing else { return };
         if self.is_changing()
@@ -53,7 +53,7 @@ impl WriterCore {
         // From the acknowledgement on, so that a bookie which has hung for a while is not waited for anew.
         let oldest = self.in_flight.values().next().and_then(|oldest| oldest.confirmed_at);
         let stragglers_by =
-            all_acked.then(|| oldest.unwrap_or(now) + self.config.straggler_patience);
+            all_acked.then(|| oldest.unwrap_or(now) + self.config.straggler_timeout);
         self.sealing = Some(Sealing { stragglers_by, ..sealing });
         let none_owed = self.in_flight.is_empty() || !self.slots.iter().any(|slot| self.owes(slot));
         let done = self.poison == Some(Poison::WriteFailure)
@@ -82,8 +82,8 @@ impl WriterCore {
     }
 
     pub(super) fn lac_due(&self) -> Option<Instant> {
-        let untold = self.tracker.lac() > self.lac_told;
+        let unsent = self.tracker.lac() > self.lac_sent;
         let serving = self.poison.is_none() && self.sealing.is_none() && !self.sealed;
-        (untold && serving).then(|| self.last_activity + self.config.lac_delay)
+        (unsent && serving).then(|| self.last_activity + self.config.lac_delay)
     }
 }

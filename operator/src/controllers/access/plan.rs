@@ -1,9 +1,10 @@
-//! What to do about a Grant or a Principal. Pure.
+//! Plans the steps for a Grant or a Principal. Pure.
 //!
 //! ```text
 //! take back what is held and not wished for, unless another object holds it ─► finalizer ─► note ─► add what is missing
 //! ```
-//! A deletion waits for a server that is silent or refuses, however long: an object that is gone must mean a right that is gone.
+//! A deletion waits indefinitely for a server that is unreachable or refuses: once the object is gone, its permission must be gone
+//! too.
 
 use std::fmt;
 
@@ -16,14 +17,14 @@ use crate::{
     server::ServerError,
 };
 
-/// What was seen.
+/// The observed state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observed {
     /// There is no such GemingaCluster or GemingaConnection, or it is being deleted.
     pub gone: bool,
-    /// Which of the rules that are wished for the server has.
+    /// The requested rules that the server already has.
     pub found: Result<Rules, ServerError>,
-    /// What other objects of the same cluster hold and go on wishing for.
+    /// The rules that other objects of the same cluster hold and still request.
     pub of_others: Rules,
 }
 
@@ -52,18 +53,18 @@ impl fmt::Display for Action {
     }
 }
 
-/// What to do, and what to say once it is done.
+/// The steps to take, and the status to report afterwards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
     /// In order; each is only taken when those before it succeeded.
     pub actions: Vec<Action>,
     /// The status when all of them succeeded.
     pub report: StatusReport,
-    /// What the object holds then.
+    /// The rules that the object holds afterwards.
     pub held: Rules,
 }
 
-/// The rules that an object stands for now. Neither a deletion nor a mistake lets anybody in: they leave only a ban.
+/// The rules that an object requests now. A deleted or invalid object never grants access: only its `Disabled` rule remains.
 pub(super) fn wished(object: &impl Ruling, marks: &Marks) -> Rules {
     match object.wish() {
         Ok(rules) if marks.deleting_since_ms.is_none() => rules,
@@ -87,7 +88,7 @@ pub fn plan(object: &impl Ruling, marks: &Marks, observed: &Observed, now: Times
         // A server outlives a connection to it.
         let cut_off = observed.gone && object.cluster_ref().kind == ClusterKind::GemingaConnection;
         if cut_off && !left_alone && !actions.is_empty() && now.since(Timestamp(since)) < LET_GO {
-            let why = "its GemingaConnection is gone: bring it back, or what status.held names stays in force";
+            let why = "its GemingaConnection is gone: recreate it, or every rule in status.held stays in force";
             return only(StatusReport::stalled(false, Reason::ClusterNotFound, why));
         }
         if left_alone || observed.gone {
@@ -103,7 +104,7 @@ pub fn plan(object: &impl Ruling, marks: &Marks, observed: &Observed, now: Times
         let why = "the cluster that spec.clusterRef names does not exist";
         return only(StatusReport::working(false, Reason::ClusterNotFound, why));
     }
-    // What is stale goes, even if nothing can come in its place.
+    // Stale rules are removed even if their replacements cannot be added.
     let report = match (object.wish(), &observed.found) {
         (Err(why), _) => StatusReport::stalled(false, Reason::InvalidSpec, why),
         (_, Err(error)) => Error::from(error.clone()).report(),

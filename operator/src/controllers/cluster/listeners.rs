@@ -1,7 +1,7 @@
 //! Decides which Services of the listeners to apply and which to delete. Pure.
 //!
-//! Charts of Kafka itself call their Service NAME-kafka too, and during a migration it stands in the same namespace: one
-//! that is not of this cluster is neither taken over nor deleted.
+//! Kafka's own charts also name their Service NAME-kafka, and during a migration it is in the same namespace. A Service that does
+//! not belong to this cluster is neither taken over nor deleted.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ pub(super) struct Services {
     pub(super) wanted: Vec<Manifest>,
     /// Ours, and no longer asked for: name and uid.
     pub(super) left: Vec<(String, String)>,
-    /// What stands in the way of one that is asked for, and what to do.
+    /// The conflict that blocks a requested Service, and the next step.
     pub(super) conflict: Option<String>,
 }
 

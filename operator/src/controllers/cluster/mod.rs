@@ -1,4 +1,4 @@
-//! Clusters.
+//! The controller for clusters.
 
 mod listeners;
 mod observe;

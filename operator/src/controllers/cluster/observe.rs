@@ -1,4 +1,4 @@
-//! What there is of a cluster. Reads only.
+//! Observes a cluster's current state. Read-only.
 
 use k8s_openapi::api::{
     apps::v1::Deployment,
@@ -105,7 +105,7 @@ fn brokers_seen(live: &Value) -> BrokersSeen {
         .find(|condition| condition["type"] == "ReplicaFailure" && condition["status"] == "True");
     let trouble = refused.map(|condition| {
         let word = |key: &str| condition[key].as_str().unwrap_or_default();
-        format!("no pod can be made: {}: {}", word("reason"), word("message"))
+        format!("no pod can be created: {}: {}", word("reason"), word("message"))
     });
     BrokersSeen {
         trouble,

@@ -1,8 +1,8 @@
-//! What to do about a cluster: its brokers, its Services, its policies. Pure.
+//! Plans the steps for a cluster: its brokers, Services and policies. Pure.
 //!
-//! An upgrade goes bottom up: as long as a bookie pool does not run the cluster's image throughout, the brokers keep theirs,
-//! unless none of them can run with it. Brokers need no gate of their own: their Deployment brings a new one up first, and an
-//! old one hands its topics over on SIGTERM.
+//! Upgrades run bottom up: the brokers keep their image until every bookie pool fully runs the cluster's image, unless no broker
+//! can run with the old one. Brokers need no safety check of their own: their Deployment starts a new pod first, and an old one
+//! hands its topics over on SIGTERM.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -27,7 +27,7 @@ use crate::{
     },
 };
 
-/// What was seen. Everything is read after the cluster's own object.
+/// The observed state. Everything is read after the cluster's own object.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Observed {
@@ -37,7 +37,7 @@ pub struct Observed {
     pub objects: BTreeMap<String, Value>,
     /// The cluster's pools.
     pub pools: Vec<PoolSeen>,
-    /// What the server says.
+    /// The state that the server reports.
     pub server: ServerSeen,
     /// Policies that the cluster's level has set; only read where the server answers.
     pub own_policies: PolicyValues,
@@ -57,7 +57,7 @@ pub struct BrokersSeen {
     pub updated: i32,
     /// Its controller has seen its present spec.
     pub settled: bool,
-    /// What keeps a pod from its work, or from being made, and may not pass by itself.
+    /// A problem that keeps a pod from running or from being created, and that may need intervention.
     pub trouble: Option<String>,
 }
 
@@ -120,14 +120,14 @@ impl fmt::Display for Action {
     }
 }
 
-/// What to do, and what to say.
+/// The steps to take, and the status to report.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Plan {
     /// In order; each is only taken when those before it succeeded.
     pub actions: Vec<Action>,
     /// The whole status, without conditions and plan.
     pub status: GemingaClusterStatus,
-    /// What the conditions are to say.
+    /// The basis for the conditions.
     pub report: StatusReport,
 }
 
@@ -147,7 +147,7 @@ pub fn plan(
     let mut status = counted(owner, before, observed, facts.ok());
     let only = |status, report| Plan { actions: Vec::new(), status, report };
     if marks.deleting_since_ms.is_some() {
-        let why = "brokers go with it; bookies' volumes stay";
+        let why = "brokers are deleted with it; bookies' volumes are kept";
         return only(status, StatusReport::working(false, Reason::Deleting, why));
     }
     if marks.paused {
@@ -273,7 +273,11 @@ fn report(
         return StatusReport::working(serves, Reason::WaitingForBookies, why);
     }
     if applies {
-        return StatusReport::working(serves, Reason::Applying, "objects are created or corrected");
+        return StatusReport::working(
+            serves,
+            Reason::Applying,
+            "objects are being created or updated",
+        );
     }
     if brokers.ready < wanted {
         let why = format!("{} of {wanted} brokers are ready", brokers.ready);

@@ -1,4 +1,4 @@
-//! How many bookies there are to be: a bookie goes only with a proof (DC1). Pure.
+//! Decides the number of bookies. A bookie is removed only after its drain is confirmed (DC1). Pure.
 
 use super::plan::{Action, View, Work, bookie, ordinal};
 use crate::{
@@ -7,14 +7,14 @@ use crate::{
 };
 
 impl View<'_> {
-    /// How many bookies there are to be now: notes, drains, volumes of those that are gone.
+    /// Returns the number of bookies to run now, and plans drain notes, drains, and the deletion of removed bookies' volumes.
     pub(super) fn members(&self, work: &mut Work) -> i32 {
         let wanted = self.spec.replicas;
         work.notes.clone_from(&self.before.drains);
         let Some(set) = &self.observed.set else { return self.first_members(work, wanted) };
         let facts = match self.same_cluster() {
             Ok(facts) => facts,
-            // More bookies need no proof from the server.
+            // Adding bookies needs no confirmation from the server.
             Err(_) if set.replicas <= wanted && work.notes.is_empty() => return wanted,
             Err((reason, why)) => {
                 work.working.push((reason, why));
@@ -22,7 +22,8 @@ impl View<'_> {
             }
         };
         self.refresh(facts, work);
-        // A bookie with a proof goes, whatever is wanted now; those above it go first, each through its own drain.
+        // A bookie whose drain is confirmed is removed whatever the spec now says. Higher ordinals are removed first, each through
+        // its own drain.
         let wanted = wanted.min(self.lowest_proven(&work.notes));
         let mut replicas = set.replicas.max(wanted);
         self.take_back(facts, replicas.min(wanted), work);
@@ -54,7 +55,7 @@ impl View<'_> {
         wanted.min(self.lowest_proven(&work.notes)).max(there)
     }
 
-    /// Brings the notes up to date. A bookie whose drain we asked for and that has no cookie any more went with a proof.
+    /// Updates the drain notes. If the operator requested a bookie's drain and its cookie is gone, the drain is confirmed.
     fn refresh(&self, facts: &ClusterFacts, work: &mut Work) {
         for note in &mut work.notes {
             match bookie(facts, &note.bookie) {
@@ -103,8 +104,8 @@ impl View<'_> {
         if self.drain(found, work) { current - 1 } else { current }
     }
 
-    /// A bookie that has a cookie and no place any more: it joined while its pod was being taken away, or somebody took the
-    /// pod. Its ledgers are moved off it like those of any other, from the copies that others have.
+    /// Drains bookies that have a cookie but no ordinal: they joined while their pod was being removed, or their pod was deleted
+    /// externally. Their ledgers are re-replicated from the other bookies' copies, as in any drain.
     fn drain_strays(&self, facts: &ClusterFacts, replicas: i32, work: &mut Work) {
         let stray = |bookie: &&BookieFacts| {
             ordinal(&self.set, &bookie.id).is_some_and(|ordinal| ordinal >= replicas)
@@ -117,7 +118,7 @@ impl View<'_> {
         }
     }
 
-    /// One step of a drain; whether there is the proof.
+    /// Advances a drain by one step, and returns whether it is confirmed.
     fn drain(&self, found: &BookieFacts, work: &mut Work) -> bool {
         let name = found.id.as_str();
         match &found.drain {
@@ -127,17 +128,17 @@ impl View<'_> {
             }
             Some(drain) if !drain.blocked.is_empty() => {
                 work.note(name, drain.bytes_left, drain.ledgers_left, &drain.blocked, false);
-                let why = format!("the drain of {name} does not go on: {}", drain.blocked);
+                let why = format!("the drain of {name} is blocked: {}", drain.blocked);
                 work.working.push((Reason::DrainBlocked, why));
             }
             Some(drain) => {
                 work.note(name, drain.bytes_left, drain.ledgers_left, "", false);
                 let why = match (drain.ledgers_left, drain.bytes_left) {
                     (0, _) => format!(
-                        "{name} is drained: no ledger names it; a second look, a minute later, proves that"
+                        "{name} is draining: no ledger references it; a second scan, a minute later, confirms that"
                     ),
                     (ledgers, bytes) => {
-                        format!("{name} is drained: {ledgers} ledgers and {bytes} bytes are left")
+                        format!("{name} is draining: {ledgers} ledgers and {bytes} bytes are left")
                     }
                 };
                 work.working.push((Reason::Draining, why));
@@ -151,7 +152,7 @@ impl View<'_> {
         false
     }
 
-    /// Deletes volumes of bookies that went with a proof, once the pod is gone and the server knows them no more.
+    /// Deletes the volumes of bookies whose drain is confirmed, once the pod is gone and the server no longer lists them.
     fn delete_claims(&self, facts: &ClusterFacts, work: &mut Work) {
         for note in work.notes.iter().filter(|note| note.proven) {
             let pod_gone = self.pod(&note.bookie).is_none();
@@ -161,7 +162,7 @@ impl View<'_> {
                 work.then.push(Action::DeleteClaim(claim.name.clone()));
             }
             let why =
-                format!("{} is proven to be empty: its pod goes, then its volume", note.bookie);
+                format!("{} is confirmed empty: its pod is deleted, then its volume", note.bookie);
             work.working.push((Reason::Draining, why));
         }
     }

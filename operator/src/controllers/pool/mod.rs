@@ -1,4 +1,4 @@
-//! Bookie pools.
+//! The controller for bookie pools.
 
 mod members;
 mod observe;

@@ -1,4 +1,4 @@
-//! What there is of a pool. Reads only.
+//! Observes a pool's current state. Read-only.
 
 use std::collections::BTreeMap;
 
@@ -69,7 +69,7 @@ pub(super) async fn observe(
     Ok(observed)
 }
 
-/// What keeps other pools of the cluster from being whole: at most one bookie of a cluster is replaced at a time.
+/// The reason why another pool of the cluster is not fully ready, if any. At most one bookie of a cluster is replaced at a time.
 async fn others(
     kubernetes: &Namespace<'_>,
     cluster: &str,

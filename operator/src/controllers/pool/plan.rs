@@ -1,14 +1,14 @@
-//! What to do about a bookie pool. Pure.
+//! Plans the steps for a bookie pool. Pure.
 //!
-//! Two gates guard the data:
-//! - **A bookie goes only with a proof** (DC1). Fewer replicas drain the highest ordinal first, one at a time. The drain is
-//!   noted in the status before the server is asked, so that a restart of the operator goes on with it, and raising the
-//!   number again takes it back. Once the proof is seen there is no way back: the pod goes, then its volume, and only then may
-//!   the ordinal return, with an empty volume. The proof is the server's word (`proven`), or that a bookie whose drain we
-//!   asked for has no cookie any more. A server of another cluster proves nothing.
-//! - **A bookie is replaced only while every copy is whole** (U1): nothing is under-replicated or lost, every bookie of the
-//!   cluster is registered and none is in limbo, every pod of every pool is there and ready. A pod that is down anyway may
-//!   be replaced at once: one whose process does not run, as Kubernetes says, or that is not ready and holds no lease.
+//! Two rules protect the data:
+//! - **A bookie is removed only after its drain is confirmed** (DC1). Scaling down drains the highest ordinal first, one at a time.
+//!   The drain is recorded in the status before the server is asked, so that a restarted operator continues it, and raising the
+//!   number again cancels it. A confirmed drain cannot be cancelled: the pod is deleted, then its volume, and only then may the
+//!   ordinal return, with an empty volume. A drain is confirmed when the server reports `proven`, or when a bookie whose drain the
+//!   operator requested no longer has a cookie. A server of another cluster confirms nothing.
+//! - **A bookie is replaced only while all data is fully replicated** (U1): nothing is under-replicated or lost, every bookie of
+//!   the cluster is registered and none is in limbo, and every pod of every pool exists and is ready. A pod that is already down
+//!   may be replaced at once: one whose process Kubernetes reports as not running, or that is not ready and holds no lease.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -26,7 +26,7 @@ use crate::{
     workloads::{Owner, bookie_service, bookie_set, pool_selector, set_name, template_hash},
 };
 
-/// What was seen. Everything is read after the pool itself.
+/// The observed state. Everything is read after the pool itself.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Observed {
@@ -40,9 +40,9 @@ pub struct Observed {
     pub pods: Vec<PodSeen>,
     /// The pool's volume claims.
     pub claims: Vec<ClaimSeen>,
-    /// What keeps the other pools of the cluster from being whole; none: nothing does.
+    /// The reason why another pool of the cluster is not fully ready, if any.
     pub others: Option<String>,
-    /// What the server says.
+    /// The state that the server reports.
     pub server: ServerSeen,
 }
 
@@ -84,17 +84,17 @@ pub struct PodSeen {
 pub struct ClaimSeen {
     /// Its name.
     pub name: String,
-    /// What it asks for.
+    /// The requested size.
     pub requested: String,
-    /// What it has; empty while it is not bound.
+    /// The actual size; empty while the claim is not bound.
     pub capacity: String,
-    /// What Kubernetes says of its growth, if anything.
+    /// Kubernetes' report on its expansion, if any.
     pub growth: Option<String>,
     /// It is being deleted.
     pub terminating: bool,
 }
 
-/// What the server says.
+/// The state that the server reports.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum ServerSeen {
@@ -106,7 +106,7 @@ pub enum ServerSeen {
 
 impl Default for ServerSeen {
     fn default() -> Self {
-        Self::Silent("nobody was asked".into())
+        Self::Silent("the server was not queried".into())
     }
 }
 
@@ -167,14 +167,14 @@ impl fmt::Display for Action {
     }
 }
 
-/// What to do, and what to say.
+/// The steps to take, and the status to report.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Plan {
     /// In order; each is only taken when those before it succeeded.
     pub actions: Vec<Action>,
     /// The whole status, without conditions and plan.
     pub status: BookiePoolStatus,
-    /// What the conditions are to say.
+    /// The basis for the conditions.
     pub report: StatusReport,
 }
 
@@ -289,7 +289,7 @@ fn counted(
     }
 }
 
-/// What a plan is made from.
+/// The inputs of a plan.
 pub(super) struct View<'a> {
     pub(super) set: String,
     pub(super) spec: &'a BookiePoolSpec,
@@ -308,7 +308,7 @@ pub(super) struct Work {
     pub(super) notes: Vec<DrainNote>,
     /// Going on by itself, the weightiest first.
     pub(super) working: Vec<(Reason, String)>,
-    /// What does not go on without help.
+    /// Problems that need intervention.
     pub(super) stuck: Vec<(Reason, String)>,
     /// The end of a sentence about pods that the StatefulSet did not make.
     missing: Option<String>,
@@ -352,13 +352,13 @@ impl View<'_> {
         }
     }
 
-    /// What the cluster says, if it is the one that the pool joined.
+    /// The cluster's state, if it is the cluster that the pool joined.
     pub(super) fn same_cluster(&self) -> Result<&ClusterFacts, (Reason, String)> {
         let facts = self.facts.map_err(|why| (Reason::ServerUnreachable, why.to_owned()))?;
         match &self.before.cluster_id {
             Some(joined) if *joined != facts.id => {
                 let why = format!(
-                    "the bookies joined cluster {joined}, the server is of {}: no bookie is drained or removed on its word",
+                    "the bookies joined cluster {joined}, but the server belongs to {}: no bookie is drained or removed based on its answers",
                     facts.id
                 );
                 Err((Reason::ClusterChanged, why))
@@ -423,7 +423,7 @@ impl Work {
                 ..StatusReport::unknown(Reason::ServerUnreachable, why)
             },
             Ok(_) if self.first.is_empty() => StatusReport::ready(),
-            Ok(_) => StatusReport::working(true, Reason::Applying, "objects are corrected"),
+            Ok(_) => StatusReport::working(true, Reason::Applying, "objects are being updated"),
         }
     }
 }

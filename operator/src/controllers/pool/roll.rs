@@ -1,10 +1,10 @@
-//! Which pod is replaced next: one at a time, while every copy is whole (U1). Pure.
+//! Chooses the next pod to replace: one at a time, and only while all data is fully replicated (U1). Pure.
 
 use super::plan::{Action, PodSeen, View, Work, bookie, count, ordinal};
 use crate::crd::Reason;
 
 impl View<'_> {
-    /// At most one pod is replaced at a time, and only through the gate (U1).
+    /// Replaces at most one pod at a time, and only if the safety check passes (U1).
     pub(super) fn rolls(&self, template: &str, replicas: i32, work: &mut Work) {
         let mut pods: Vec<(i32, &PodSeen)> = self
             .observed
@@ -21,13 +21,13 @@ impl View<'_> {
         }
         let so_far = format!("{left} of {} pods are to be replaced", pods.len());
         if let Some((_, pod)) = pods.iter().find(|(_, pod)| pod.terminating) {
-            work.working.push((Reason::Rolling, format!("{so_far}; {} is going", pod.name)));
+            work.working.push((Reason::Rolling, format!("{so_far}; {} is terminating", pod.name)));
             return;
         }
-        // What is down loses nothing by being replaced, and may be down because of its old template.
+        // Replacing a pod that is down loses nothing, and its old template may be the reason why it is down.
         let is_down = |pod: &PodSeen| !pod.ready && (pod.stopped || !self.serves(pod));
         let down = pods.iter().rev().filter(outdated).find(|(_, pod)| is_down(pod));
-        let next = match (down, self.gate(&pods, replicas)) {
+        let next = match (down, self.readiness_check(&pods, replicas)) {
             (Some((_, pod)), _) => pod,
             (None, Some(why)) => {
                 work.working.push((Reason::RollBlocked, format!("{so_far}; waiting: {why}")));
@@ -47,14 +47,14 @@ impl View<'_> {
         self.facts.map_or(true, |facts| bookie(facts, &pod.name).is_some_and(|b| b.registered))
     }
 
-    /// What keeps the next pod from being replaced; none: nothing does (U1).
-    fn gate(&self, pods: &[(i32, &PodSeen)], replicas: i32) -> Option<String> {
+    /// The reason why the next pod cannot be replaced yet, if any (U1).
+    fn readiness_check(&self, pods: &[(i32, &PodSeen)], replicas: i32) -> Option<String> {
         let facts = match self.same_cluster() {
             Ok(facts) => facts,
             Err((_, why)) => return Some(why),
         };
         if facts.under_replicated > 0 {
-            return Some(format!("{} ledgers lack copies", facts.under_replicated));
+            return Some(format!("{} ledgers are under-replicated", facts.under_replicated));
         }
         if facts.lost > 0 {
             return Some(format!(

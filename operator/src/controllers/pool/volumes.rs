@@ -9,7 +9,7 @@ impl View<'_> {
         let size = &self.spec.storage.size;
         let set = self.observed.set.as_ref();
         let Some(wanted) = quantity::bytes(size) else {
-            let why = format!("spec.storage.size: {size:?} is no size");
+            let why = format!("spec.storage.size: {size:?} is not a valid size");
             work.stuck.push((Reason::InvalidSpec, why));
             return set.map_or_else(|| size.clone(), |set| set.storage.clone());
         };
@@ -27,7 +27,8 @@ impl View<'_> {
             Some(has) if has < wanted => {
                 work.orphans = true;
                 work.then.push(Action::Orphan(self.set.clone()));
-                work.working.push((Reason::GrowingVolumes, "the StatefulSet is made anew".into()));
+                work.working
+                    .push((Reason::GrowingVolumes, "the StatefulSet is being recreated".into()));
                 size.clone()
             }
             // As it is written there: the same size in other words would be a change that the API refuses.

@@ -19,7 +19,7 @@ use crate::{
     server_resource::{Described, Wish},
 };
 
-/// What is on the server, or why that is not known.
+/// The resource's state on the server, or the reason why it is unknown.
 async fn observe(
     namespace: &str,
     cluster: &ClusterRef,
@@ -68,7 +68,7 @@ async fn planned<K: Described>(
         let wish = wish.as_ref().ok();
         let managed = &before.managed_policies;
         match observe(&namespace, object.cluster_ref(), wish, managed, context).await {
-            // A server that refuses even a look must not keep the object for ever.
+            // A server that refuses even reads must not block the object's deletion forever.
             Err(Error::Server(error)) if marks.deleting_since_ms.is_some() => Observed {
                 target: Target::Silent(error.to_string()),
                 found: None,
@@ -112,7 +112,7 @@ async fn taken<K: Described>(
         Action::SetPolicies { scope, set, unset } => server.set_policies(scope, set, unset).await?,
         Action::Delete { resource, last_try } => match server.delete(resource).await {
             Err(error) if *last_try => {
-                tracing::warn!(%error, %resource, "not deleted, and let go");
+                tracing::warn!(%error, %resource, "not deleted on the server; removing the finalizer anyway");
             }
             done => done?,
         },

@@ -1,4 +1,4 @@
-//! What to do about a tenant, namespace, topic or subscription. Pure.
+//! Plans the steps for a tenant, namespace, topic or subscription. Pure.
 //!
 //! ```text
 //! being deleted ──► Retain: let go │ Delete: delete, then let go │ cluster gone, or silent for LET_GO: let go
@@ -17,7 +17,7 @@ use crate::{
     server_resource::{Compared, Found, ServerResource, Wish},
 };
 
-/// How long the deletion of an object waits for a server that does not answer, or that refuses, before it lets go.
+/// The time that a deletion waits for an unreachable or refusing server before the finalizer is removed anyway.
 pub const LET_GO: Duration = Duration::from_secs(300);
 
 /// Whether the cluster that the object names can be asked.
@@ -32,13 +32,13 @@ pub enum Target {
     Answers,
 }
 
-/// What was seen on the server.
+/// The state observed on the server.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Observed {
     /// The cluster.
     pub target: Target,
-    /// What exists under the name.
+    /// The resource that exists under this name.
     #[serde(default)]
     pub found: Option<Found>,
     /// Policies that its level has set.
@@ -70,7 +70,7 @@ pub enum Action {
     },
     /// Deletes it with everything in it.
     Delete {
-        /// What.
+        /// The resource to delete.
         resource: ServerResource,
         /// The last try: the object is let go even if the server refuses.
         last_try: bool,
@@ -98,7 +98,7 @@ impl fmt::Display for Action {
     }
 }
 
-/// What to do, and what to say once it is done.
+/// The steps to take, and the status to report afterwards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
     /// In order; each is only taken when those before it succeeded.
@@ -178,7 +178,8 @@ fn policies(wish: &Wish, managed: &[String], own: &PolicyValues) -> Vec<Action> 
     actions
 }
 
-/// A finalizer always lets go: at once where nothing is to be deleted or no server is left to ask, else after [`LET_GO`].
+/// The finalizer is always removed eventually: at once if there is nothing to delete or no server to ask, otherwise after
+/// [`LET_GO`].
 fn deletion(
     wish: Option<&Wish>,
     marks: &Marks,
@@ -196,15 +197,15 @@ fn deletion(
     }
     let let_go = |message| plan(vec![Action::RemoveFinalizer], message);
     let Some(wish) = wish.filter(|wish| wish.deletion == DeletionPolicy::Delete) else {
-        return let_go("what is on the server stays");
+        return let_go("the resource stays on the server");
     };
     if marks.paused || marks.dry_run {
-        return let_go("paused or dry-run: what is on the server stays");
+        return let_go("paused or dry-run: the resource stays on the server");
     }
     match (&observed.target, &observed.found) {
-        (Target::Gone, _) => let_go("the cluster is gone, and what was on it"),
+        (Target::Gone, _) => let_go("the cluster is gone, together with its resources"),
         (Target::Silent(_), _) if waited >= LET_GO => {
-            let_go("the server does not answer: what is on it stays")
+            let_go("the server does not answer: the resource stays on it")
         }
         (Target::Silent(why), _) => Plan {
             actions: Vec::new(),

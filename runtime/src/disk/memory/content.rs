@@ -1,4 +1,4 @@
-//! One file's bytes: what reads see, and what else the platter may hold of each sector.
+//! The bytes of one file: the version that reads see, and the other versions that each sector may have on the platter.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -15,7 +15,7 @@ type Sector = Box<[u8; SECTOR_BYTES]>;
 /// Bytes of one file and their unsynced past.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Content {
-    /// What reads see.
+    /// The bytes that reads see.
     cached: Vec<u8>,
     /// Per sector written since the last sync: what it may hold instead, the durable version first.
     unsynced: BTreeMap<usize, Vec<Sector>>,

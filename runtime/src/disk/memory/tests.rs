@@ -1,4 +1,4 @@
-//! What power cuts take and what they leave.
+//! The data that power cuts lose and keep.
 
 use proptest::prelude::*;
 
@@ -28,8 +28,8 @@ fn durable(disk: &MemoryDisk, name: &str, bytes: &[u8]) -> MemoryFile {
 }
 
 #[test]
-fn it_passes_the_exam() {
-    super::super::conformance::exam(&(Arc::new(disk(0)) as Arc<dyn Disk>));
+fn the_memory_disk_passes_the_conformance_suite() {
+    super::super::conformance::run_suite(&(Arc::new(disk(0)) as Arc<dyn Disk>));
 }
 
 #[test]
@@ -198,7 +198,7 @@ fn a_failed_sync_loses_pages_that_later_syncs_report_as_written() {
 }
 
 #[test]
-fn open_handles_of_a_removed_file_stay_usable_and_its_room_is_freed() {
+fn open_handles_of_a_removed_file_stay_usable_and_its_space_is_freed() {
     let disk = disk(0);
     let file = durable(&disk, "a", b"abc");
     disk.remove("a").unwrap();

@@ -1,7 +1,7 @@
-//! A file that is written block by block: each write past the page cache, and durable when it returns.
+//! A file for direct, block-aligned writes. Each write bypasses the page cache and is durable when it returns.
 //!
-//! Into blocks that were written before that is one command to the device, where a buffered write and its sync are two and a copy.
-//! Reads go through the page cache, which the kernel keeps in step.
+//! For blocks that were written before, that takes one device command, whereas a buffered write and its sync take two commands and
+//! a copy. Reads go through the page cache, which the kernel keeps consistent.
 
 use std::{
     fs::File,
@@ -13,7 +13,7 @@ use rustix::io::{Errno, ReadWriteFlags, pwritev2};
 
 use super::{
     super::{DiskFile, blocks::are_blocks},
-    RealFile, is_not_offered, told,
+    RealFile, is_not_offered, with_context,
 };
 
 #[derive(Debug)]
@@ -62,7 +62,7 @@ impl DiskFile for JournalFile {
         {
             match write_durably(direct, bytes, position) {
                 Err(error) if is_not_offered(&error) => self.refused.store(true, Ordering::Relaxed),
-                written => return written.map_err(told),
+                written => return written.map_err(with_context),
             }
         }
         self.owes_sync.store(true, Ordering::Release);

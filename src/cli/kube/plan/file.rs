@@ -27,7 +27,7 @@ pub(super) async fn subjects(file: &Path, access: &Access) -> Result<Vec<Subject
         objects.extend(as_applied(document, access).await?);
     }
     if objects.is_empty() {
-        let words = format!("{}: there is no object of ours", file.display());
+        let words = format!("{} contains no Geminga object", file.display());
         return Err(Failure::new(Code::Usage, words, "kubectl explain gemingacluster"));
     }
     let live = followers(&objects, access).await?;
@@ -65,7 +65,7 @@ async fn as_applied(mut document: Value, access: &Access) -> Result<Option<Objec
     let (kind, name) = (text(&document["kind"]), text(&document["metadata"]["name"]));
     let ours = text(&document["apiVersion"]).starts_with("geminga.io/");
     let Some(resource) = kind_of(&kind).filter(|_| ours) else {
-        output::note(&format!("{kind} {name} is not of our kinds and left out"));
+        output::note(&format!("{kind} {name} is not a Geminga object and is skipped"));
         return Ok(None);
     };
     if name.is_empty() {
@@ -96,7 +96,7 @@ fn merged(document: Value, live: Option<Value>) -> Value {
     object
 }
 
-/// What the API server would store. If this user may only read, the object is taken as it is.
+/// The object as the API server would store it. If this user has only read access, the object is used unchanged.
 async fn checked(
     api: &Api<DynamicObject>,
     name: &str,

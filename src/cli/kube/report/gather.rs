@@ -1,4 +1,4 @@
-//! Reads the contents of a report one by one, so that only one of them is in memory.
+//! Collects the contents of a report one at a time, so that only one item is in memory.
 
 use std::{collections::BTreeSet, fs::File, future::Future, io::BufWriter, time::Duration};
 
@@ -37,7 +37,7 @@ const OUR_NAMES: [&str; 3] = ["geminga", "geminga-operator", "geminga-cluster"];
 /// Most bytes of one log or metrics page.
 const TEXT_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// Time for one request: those to nodes that are away hang.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A report in the making.
 pub(super) struct Gather<'a> {
@@ -115,10 +115,10 @@ impl<'a> Gather<'a> {
         name: &str,
         request: impl Future<Output = kube::Result<T>>,
     ) -> Option<T> {
-        let why = match timeout(PATIENCE, request).await {
+        let why = match timeout(TIMEOUT, request).await {
             Ok(Ok(found)) => return Some(found),
             Ok(Err(error)) => words(&error),
-            Err(_) => format!("no answer within {} s", PATIENCE.as_secs()),
+            Err(_) => format!("no answer within {} s", TIMEOUT.as_secs()),
         };
         self.errors.push(format!("{name}: {}", why.replace('\n', " ")));
         None

@@ -1,4 +1,4 @@
-//! Reads the facts of a status, typed as the operator writes them.
+//! Reads the state that the status command shows, in the operator's own types.
 
 use std::collections::BTreeSet;
 
@@ -38,14 +38,14 @@ pub(super) struct State {
     pub(super) ready: bool,
     pub(super) clusters: Vec<Cluster>,
     pub(super) connections: Vec<ObjectState>,
-    /// How many tenants, namespaces, topics and subscriptions there are.
+    /// The number of tenants, namespaces, topics and subscriptions.
     pub(super) objects: usize,
     /// Objects that are not Ready, and pools whose cluster does not exist.
     pub(super) not_ready: Vec<ObjectState>,
     pub(super) warnings: Vec<Warning>,
 }
 
-/// What an object's conditions say.
+/// A summary of an object's conditions.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Said {
     pub(super) ready: ConditionStatus,
@@ -143,7 +143,7 @@ impl Said {
             ready: ConditionStatus::Unknown,
             stalled: false,
             reason: None,
-            message: "the operator has not looked at it yet".into(),
+            message: "the operator has not reconciled it yet".into(),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Shows a status to people.
+//! Formats a status for people.
 
 use std::{fmt::Write, io};
 
@@ -99,7 +99,7 @@ fn image(cluster: &Cluster) -> String {
     if !others.is_empty() {
         words = format!("{words}; pods still run {}", others.join(", "));
     }
-    if cluster.rolling { format!("{words}; a roll is under way") } else { words }
+    if cluster.rolling { format!("{words}; a rolling update is in progress") } else { words }
 }
 
 fn pool_words(pool: &Pool) -> String {
@@ -117,7 +117,7 @@ fn pool_words(pool: &Pool) -> String {
 /// The progress of a drain.
 pub(in crate::cli::kube) fn drain_words(drain: &DrainNote) -> String {
     if drain.proven {
-        return "proven: no ledger names it; its pod goes, then its volume".into();
+        return "proven empty: no ledger references it; its pod is deleted, then its volume".into();
     }
     let left = format!("{} ledgers, {} left", drain.ledgers_left, size(drain.bytes_left));
     if drain.blocked.is_empty() { left } else { format!("{left}; blocked: {}", drain.blocked) }

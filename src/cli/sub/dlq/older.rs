@@ -1,5 +1,5 @@
-//! Lists and replays dead letters from the client's side, for clusters below feature level 10. Those cannot pick letters, or deliver
-//! them to one subscription.
+//! Lists and replays dead letters on the client side, for clusters below feature level 10. Those clusters cannot filter dead
+//! letters, or deliver them to a single subscription.
 
 use std::sync::Arc;
 
@@ -100,7 +100,8 @@ pub(super) async fn replay(
         let (origin, of) = (header(dead_letter::ORIGIN_TOPIC), header(dead_letter::SUBSCRIPTION));
         let ours = origin == topic.to_string() && of == name.as_str();
         if !ours {
-            *foreign.lock() = Some(format!("{} is of {origin}, subscription {of}", received.id));
+            *foreign.lock() =
+                Some(format!("{} comes from {origin}, subscription {of}", received.id));
         }
         record.headers.retain(|(name, _)| !dead_letter::is_note(name));
         std::future::ready(if ours { Ok(vec![record]) } else { Err(geminga_client::Error::Closed) })

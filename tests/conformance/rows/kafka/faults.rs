@@ -194,13 +194,14 @@ impl Story {
             // The library would fall back to the classic protocol without a word.
             let describe = if kip848 { key::CONSUMER_GROUP_DESCRIBE } else { key::DESCRIBE_GROUPS };
             eventually_ok(async || {
-                let (_, told) = self.kafka.try_request(describe, json!({"Groups": [group]})).await;
-                let has_both = told["Groups"][0]["Members"]
+                let (_, answered) =
+                    self.kafka.try_request(describe, json!({"Groups": [group]})).await;
+                let has_both = answered["Groups"][0]["Members"]
                     .as_array()
                     .is_some_and(|members| members.len() == 2);
                 has_both
                     .then_some(())
-                    .ok_or_else(|| format!("two members by their protocol: {told}"))
+                    .ok_or_else(|| format!("two members by their protocol: {answered}"))
             })
             .await;
         }

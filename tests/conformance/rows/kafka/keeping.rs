@@ -1,4 +1,4 @@
-//! What is forgotten, and when: records by retention, deletion and compaction, and idle groups.
+//! Removal of records by retention, deletion and compaction, and expiry of idle groups.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,4 +1,4 @@
-//! Both families put a key into the same partition.
+//! Both protocols put a key into the same partition.
 
 use std::{collections::BTreeMap, slice, sync::Arc};
 
@@ -19,23 +19,24 @@ fn keys() -> impl Iterator<Item = Vec<u8>> {
     (0..40u8).map(|number| vec![number.wrapping_mul(37); usize::from(number % 9) + 1])
 }
 
-/// Waits until every broker tells both families of so many partitions.
+/// Waits until every broker reports this many partitions through both protocols.
 async fn all_know(world: &World, kafka: &Kafka, partitions: u32) {
     for seed in &world.kafka_seeds {
         let mut kafka = Kafka::start(slice::from_ref(seed), &kafka.topic);
         let body = json!({"Topics": [{"Topic": kafka.topic}]});
         eventually("Metadata shows the partitions", async || {
-            let told = kafka.request(key::METADATA, body.clone()).await;
-            (told["Topics"][0]["Partitions"].as_array()?.len() == partitions as usize).then_some(())
+            let answered = kafka.request(key::METADATA, body.clone()).await;
+            (answered["Topics"][0]["Partitions"].as_array()?.len() == partitions as usize)
+                .then_some(())
         })
         .await;
     }
     for address in world.addresses().await {
         eventually("the layout has the segments", async || {
             let request = DescribeTopicRequest { name: kafka.native_topic() };
-            let told =
+            let answered =
                 Client::connect(&address).await?.admin().describe_topic(request).await.ok()?;
-            (told.into_inner().layout?.segments.len() == partitions as usize).then_some(())
+            (answered.into_inner().layout?.segments.len() == partitions as usize).then_some(())
         })
         .await;
     }

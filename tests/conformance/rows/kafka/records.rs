@@ -1,4 +1,4 @@
-//! One copy of the data: each family reads what the other wrote.
+//! One copy of the data: clients of each protocol read what those of the other wrote.
 
 use std::{
     collections::BTreeMap,
@@ -21,7 +21,7 @@ use crate::{
 
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 
-/// Messages with all that could be lost on the way from one family to the other.
+/// Messages with every feature that could be lost in a conversion between the protocols.
 fn awkward(mark: &str) -> Vec<Message> {
     let messages = [
         // A client sends a batch as it is unless compression makes it smaller.

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use geminga_metadata::{MetadataStore, StandingSetter, keys};
+use geminga_metadata::{LeaseStatusSetter, MetadataStore, keys};
 use geminga_proto::ids::Bundle;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -15,7 +15,7 @@ use super::{
 const TTL: Duration = Duration::from_secs(5);
 
 /// Confirms the claims until the process ends.
-pub(crate) async fn confirm(world: Arc<World>, node: ClientNode, setter: StandingSetter) {
+pub(crate) async fn confirm(world: Arc<World>, node: ClientNode, setter: LeaseStatusSetter) {
     let claim = keys::owner(Bundle(0));
     let mut confirmed = Instant::now();
     loop {
@@ -24,7 +24,7 @@ pub(crate) async fn confirm(world: Arc<World>, node: ClientNode, setter: Standin
             confirmed = sent;
         }
         let stands = confirmed.elapsed() < TTL * 4 / 5;
-        if stands != node.standing.confirmed() {
+        if stands != node.lease_status.confirmed() {
             world.history.saw_if(!stands, Seen::Provisional);
             world.history.note(format!("claims of client {} are confirmed: {stands}", node.number));
             setter.set(stands);

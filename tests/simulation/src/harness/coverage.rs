@@ -57,7 +57,7 @@ kinds! {
     BookieStoreCut: "bookie cut from the store",
     StoreUnavailable: "store call refused",
     TxnUnknown: "transaction of unknown outcome",
-    TxnLandedLate: "transaction landed after its caller was told unknown (T49)",
+    TxnLandedLate: "transaction committed after its caller got unknown (T49)",
     TxnOwnNonce: "repeat of a transaction conflicted with its own earlier try (MD3)",
     // The protocol, bookies.
     FencedAdd: "plain add refused after a fence",
@@ -82,7 +82,7 @@ kinds! {
     RecoveryAborted: "recovery that could not decide (R3)",
     WriteBack: "write-back to a bookie that lacked the entry (R4)",
     MemoryShort: "writers of one client short of memory (W5)",
-    LacTold: "LAC told by WRITE_LAC",
+    LacSent: "LAC sent by WRITE_LAC",
     TailRead: "tail read of an Open ledger",
     ListedShort: "ledger listed as under-replicated",
     // The protocol, auto-recovery and GC.
@@ -126,7 +126,7 @@ kinds! {
     Duplicate: "batch answered as duplicate",
     OutOfSequence: "batch refused out of sequence (DD5)",
     DataRoll: "data ledger rolled (M2)",
-    Chapter: "old ledgers of a segment in a chapter (M6)",
+    Chapter: "old ledgers of a segment in an index ledger (M6)",
     LogRoll: "cursor-log ledger rolled",
     LogTrimmed: "superseded cursor-log ledger deleted (C4)",
     Settled: "settle confirmed",
@@ -189,7 +189,7 @@ kinds! {
     KafkaBrokerKilled: "broker killed under Kafka clients",
 }
 
-/// How often each kind was seen.
+/// The number of times that each kind was seen.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Coverage(BTreeMap<Seen, u64>);
 
@@ -276,7 +276,7 @@ impl Coverage {
                 let deleted = before.ledgers.value(*ledger).is_some_and(deleted);
                 self.saw(if deleted { Seen::DroppedDeleted } else { Seen::DroppedMoved });
             }
-            Event::WriteLacAsked { .. } => self.saw(Seen::LacTold),
+            Event::WriteLacAsked { .. } => self.saw(Seen::LacSent),
             Event::Settled { .. } => self.saw(Seen::Settled),
             Event::Published { duplicate: true, .. } => self.saw(Seen::Duplicate),
             _ => {}

@@ -25,12 +25,12 @@ use geminga_runtime::{
 
 use super::{coverage::Seen, history::History, nodes::Life, store_view::StoreView, world::World};
 
-/// Room on a disk that is not full.
+/// The capacity of a disk that is not full.
 const CAPACITY_BYTES: u64 = 256 << 20;
 /// The last group of a journal file is smaller than this.
 const LAST_GROUPS_BYTES: u64 = 24 << 10;
 /// A start that takes longer is given up and tried again.
-const START_PATIENCE: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One node.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ pub(crate) struct DiskNode {
     faults: Faults,
     pub(crate) store: StoreView,
     crash: Arc<Countdown>,
-    /// How long a disk call takes at most, microseconds; 0 for none.
+    /// The maximum duration of a disk call, in microseconds; 0 for none.
     slow_us: u64,
     bookie: Option<Bookie>,
     /// The incarnation of the directory, and whether its bytes were ever changed.
@@ -63,7 +63,7 @@ impl DiskNode {
             checkpoint_interval: Duration::from_millis(200 + random.below(30_000)),
             checkpoint_rows_max: 1 + random.below(200) as usize,
             free_files_max: random.below(4) as usize,
-            upkeep_interval: Duration::from_millis(500 + random.below(10_000)),
+            maintenance_interval: Duration::from_millis(500 + random.below(10_000)),
             move_after: Duration::from_secs([0, 5, 30][random.below(3) as usize]),
             move_bytes: 20_000 + random.below(200_000),
             short_bytes: [0, 2_000][random.below(2) as usize],
@@ -93,8 +93,8 @@ impl DiskNode {
         self.metrics.moved_bytes.get() > 0
     }
 
-    /// What the disk holds too much, after some quiet minutes: files beyond what lives.
-    pub(crate) fn crowd(&self) -> Option<String> {
+    /// The excess on the disk after some quiet minutes: files beyond the live data.
+    pub(crate) fn congestion(&self) -> Option<String> {
         let files = self.disk.list().ok()?;
         let is_file = |name: &&String| name.starts_with("journal-") || name.starts_with("run-");
         let files = files.iter().filter(is_file).count() as u64;
@@ -129,7 +129,7 @@ impl DiskNode {
             disk: Arc::new(FaultyDisk::over_memory(self.disk.clone(), self.faults.clone())),
             journal_io: self.io(),
             read_io: self.io(),
-            upkeep_io: self.io(),
+            maintenance_io: self.io(),
             store: Arc::new(self.store.clone()),
             clock: world.shared_clock(),
             random: self.random.fork(),
@@ -137,7 +137,7 @@ impl DiskNode {
             metrics: self.metrics.clone(),
             crash_points: CrashPoints::new(Arc::clone(&self.crash) as Arc<dyn CrashHook>),
         };
-        match tokio::time::timeout(START_PATIENCE, Bookie::start(parts)).await {
+        match tokio::time::timeout(START_TIMEOUT, Bookie::start(parts)).await {
             Ok(Ok(bookie)) => {
                 self.bookie = Some(bookie.clone());
                 let (incarnation, history) = (bookie.incarnation(), world.history.clone());
@@ -211,8 +211,8 @@ impl DiskNode {
         (self.last, self.damaged) = (None, false);
     }
 
-    /// Makes one read fail, or flips one bit in some file. The last groups of the newest journal file are spared: a flip in the
-    /// very last one cannot be told from a torn tail (D4).
+    /// Makes one read fail, or flips one bit in some file. The last groups of the newest journal file are spared, because a flip in
+    /// the very last one is indistinguishable from a torn tail (D4).
     pub(crate) fn damage(&mut self, world: &World) {
         self.damaged = true;
         if self.random.chance(0.3) {
@@ -254,8 +254,8 @@ impl DiskNode {
     pub(crate) fn fill(&mut self, full: bool) {
         let Ok(space) = self.disk.space() else { return };
         let used = space.total - space.free.min(space.total);
-        let room = self.random.below(16 << 10);
-        self.disk.set_capacity(if full { used + room } else { CAPACITY_BYTES });
+        let capacity = self.random.below(16 << 10);
+        self.disk.set_capacity(if full { used + capacity } else { CAPACITY_BYTES });
     }
 
     pub(crate) fn break_disk(&mut self, world: &World) {
@@ -284,10 +284,10 @@ impl DiskNode {
         world.history.note(format!("{} opens no file for {for_ms} ms", self.config.id));
         world.history.saw(Seen::NoDescriptors);
         let faults = self.faults.clone();
-        faults.set_chance(Fault::Open, 1.0);
+        faults.set_probability(Fault::Open, 1.0);
         world.ether.spawn("descriptors", async move {
             tokio::time::sleep(Duration::from_millis(for_ms)).await;
-            faults.set_chance(Fault::Open, 0.0);
+            faults.set_probability(Fault::Open, 0.0);
         });
     }
 

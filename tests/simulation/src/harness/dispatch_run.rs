@@ -25,7 +25,7 @@ use super::{
     coverage::Seen,
     history::Event,
     plan::DispatchPlan,
-    segment_run::{CALLER_PATIENCE, Segment, Serving},
+    segment_run::{CALLER_TIMEOUT, Segment, Serving},
     world::{ClientNode, World},
 };
 
@@ -34,7 +34,7 @@ const ID: SubscriptionId = SubscriptionId(0);
 /// Pause after a read or a record failed.
 const RETRY: Duration = Duration::from_millis(250);
 /// Longest time until everything is accepted or dead, after all is healed (I12, I20), virtual time.
-const HEALED_PATIENCE: Duration = Duration::from_secs(300);
+const HEALED_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The subscription, shared by its owners and consumers.
 #[derive(Debug)]
@@ -94,7 +94,7 @@ impl Batch for Queued {
 
 /// The result of something that the loop waited for.
 enum Done {
-    /// `too_much`: the cursor has no room for the record, and would not have any at the next try.
+    /// `too_much`: the record does not fit in the cursor, and would not at the next try either.
     Record {
         id: u64,
         result: Result<u64, RecordFailed>,
@@ -131,7 +131,7 @@ struct Dispatch<'a> {
     changes: BTreeMap<u64, Change>,
     /// The messages that an accept up to an offset covers, by record: the consumer may have left before it is durable.
     up_to: BTreeMap<u64, Vec<u64>>,
-    /// Streams whose consumers have left, as the core was told.
+    /// Streams whose consumers have left, as reported to the core.
     left: BTreeSet<u64>,
     retry_at: Option<Instant>,
     now_ms: u64,
@@ -156,7 +156,7 @@ pub(crate) async fn own(
                 continue;
             }
         };
-        let made = timeout(CALLER_PATIENCE, serving.ledger.create_cursor(ID, Start::Earliest));
+        let made = timeout(CALLER_TIMEOUT, serving.ledger.create_cursor(ID, Start::Earliest));
         if !matches!(made.await, Ok(Ok(()))) {
             continue;
         }
@@ -173,7 +173,7 @@ pub(crate) async fn own(
         match random.below(4) {
             0 => {
                 dispatch.hand_over().await;
-                let closed = timeout(CALLER_PATIENCE, serving.ledger.close()).await.is_ok();
+                let closed = timeout(CALLER_TIMEOUT, serving.ledger.close()).await.is_ok();
                 history.saw_if(closed, Seen::LeasesHandedOver);
             }
             1 => {
@@ -197,7 +197,7 @@ pub(crate) async fn inspect(
     let ledgers = segment.factory(node);
     // The clock had jumped, so messages with a deliver-at could wait as long as it went back.
     segment.world.clock.set(segment.world.clock.now().plus(Duration::from_secs(24 * 3_600)));
-    let deadline = Instant::now() + HEALED_PATIENCE;
+    let deadline = Instant::now() + HEALED_TIMEOUT;
     while history.violation().is_none() {
         if Instant::now() > deadline {
             return history.fail("I20", "messages are left though all is healed");
@@ -493,7 +493,7 @@ impl<'a> Dispatch<'a> {
                 }
                 let up_to = self.up_to.remove(&id).unwrap_or_default();
                 if result.is_ok() {
-                    self.told(&change, up_to);
+                    self.reported(&change, up_to);
                     self.look_at_runs();
                 } else {
                     self.retry_at = Some(Instant::now() + RETRY);
@@ -526,22 +526,22 @@ impl<'a> Dispatch<'a> {
     }
 
     /// Records a change that is durable: every later owner must find it (I14).
-    fn told(&self, change: &Change, up_to: Vec<u64>) {
+    fn reported(&self, change: &Change, up_to: Vec<u64>) {
         let owner = self.owner();
         let event = match change {
             Change::Accept(runs) => {
                 let offsets = runs.iter().flat_map(|run| run.0..run.1).collect();
-                Event::AcceptTold { owner, offsets }
+                Event::AcceptReported { owner, offsets }
             }
-            Change::UpTo(_) => Event::AcceptTold { owner, offsets: up_to },
+            Change::UpTo(_) => Event::AcceptReported { owner, offsets: up_to },
             Change::DeadLetter(letters) => {
                 let offsets = letters.iter().map(|letter| letter.offset).collect();
-                Event::DeadTold { owner, offsets }
+                Event::DeadReported { owner, offsets }
             }
             Change::Redeliver(items) => {
                 let items =
                     items.iter().map(|item| (item.start, item.end, item.attempt, item.due_ms));
-                Event::FailureTold { owner, items: items.collect() }
+                Event::FailureReported { owner, items: items.collect() }
             }
             _ => return,
         };
@@ -703,7 +703,7 @@ impl<'a> Dispatch<'a> {
         }
         if decision == Decision::Now {
             let offsets = mine.iter().map(|held| held.offset).collect();
-            history.record(Event::AcceptTold { owner, offsets });
+            history.record(Event::AcceptReported { owner, offsets });
         }
     }
 
@@ -753,7 +753,7 @@ impl<'a> Dispatch<'a> {
                 history.saw(Seen::RejectWaits);
                 history.note(format!("too many dead letters wait for {}", held.offset));
             }
-            // A consumer is told of every message that it loses, so it may settle those that it still holds.
+            // A consumer is notified of every message that it loses, so it may settle those that it still holds.
             Err(refused) => history.fail("settle", format!("{verb:?} of {held:?}: {refused}")),
         }
     }
@@ -762,7 +762,7 @@ impl<'a> Dispatch<'a> {
     async fn hand_over(&mut self) {
         let leases = self.core.stop().into_iter().map(lease_record).collect();
         let written = self.serving.ledger.settle(ID, Settlement::Leases(leases));
-        let _as_far_as_possible = timeout(CALLER_PATIENCE, written).await;
+        let _as_far_as_possible = timeout(CALLER_TIMEOUT, written).await;
     }
 }
 

@@ -1,4 +1,4 @@
-//! Breaks parts of the world, and mends them after a while.
+//! Breaks parts of the world, and repairs them after a while.
 
 use std::{sync::Arc, time::Duration};
 
@@ -43,7 +43,7 @@ enum Mend {
     NodeStoreBack(usize),
     Calm,
     Resume(u32),
-    Room(usize),
+    Capacity(usize),
 }
 
 /// A process as the faults see it: its links, its views of the store, and how the store fails when nothing is broken.
@@ -193,7 +193,7 @@ impl Faults {
             }
             17 => {
                 self.nodes.fill(node, true).await;
-                self.later(10_000, Mend::Room(node));
+                self.later(10_000, Mend::Capacity(node));
             }
             18 if self.losses > 0 => {
                 self.losses -= 1;
@@ -270,7 +270,7 @@ impl Faults {
                 self.world.network.resume(client);
             }
             Mend::Calm => self.world.network.set_weather(Default::default()),
-            Mend::Room(node) => self.nodes.fill(node, false).await,
+            Mend::Capacity(node) => self.nodes.fill(node, false).await,
         }
     }
 }

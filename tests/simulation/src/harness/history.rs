@@ -1,4 +1,4 @@
-//! What happened in one run, as observed between the parts and by the callers: the checkers look at nothing else.
+//! The history of one run, as observed between the parts and by the callers. The checkers look at nothing else.
 //!
 //! A run's history is hashed event by event, so that two runs of one seed can be compared.
 
@@ -79,7 +79,7 @@ pub(crate) struct LogBatch {
     pub(crate) payload: u64,
 }
 
-/// A ledger in a list value: its number, and whether the list says that it is closed.
+/// A ledger in a ledger list: its number, and whether the list says that it is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Listed {
     pub(crate) ledger: u64,
@@ -218,14 +218,14 @@ pub(crate) enum Event {
         epoch: u64,
     },
 
-    /// A caller was told that its append is safe.
+    /// An append was acknowledged to its caller.
     Acknowledged {
         ledger: u64,
         entry: u64,
         payload: u64,
     },
-    /// A caller was told where the ledger ends.
-    EndTold {
+    /// A ledger's end was reported to a caller.
+    EndReported {
         ledger: u64,
         last: i64,
         length: u64,
@@ -237,7 +237,7 @@ pub(crate) enum Event {
         payload: u64,
     },
 
-    /// A producer was told that its batch is stored.
+    /// A producer got a receipt for its batch.
     Published {
         segment: (u64, u32),
         epoch: u64,
@@ -305,8 +305,8 @@ pub(crate) enum Event {
         shown: Option<CursorShown>,
     },
 
-    /// What the run's subscription promises: order by key, or of all messages; at most so many attempts (0: no limit); nothing
-    /// before its deliver-at.
+    /// The guarantees of the run's subscription: order by key, or of all messages; a maximum of attempts (0: no limit); no delivery
+    /// before a message's deliver-at.
     Promised {
         key_order: bool,
         in_order: bool,
@@ -343,18 +343,18 @@ pub(crate) enum Event {
         offset: u64,
         key: u32,
     },
-    /// A dispatcher was told that these are settled.
-    AcceptTold {
+    /// A dispatcher was notified that these are settled.
+    AcceptReported {
         owner: u32,
         offsets: Vec<u64>,
     },
-    /// A dispatcher was told that these attempts ended: half-open runs, the next attempt, and when it is due.
-    FailureTold {
+    /// A dispatcher was notified that these attempts ended: half-open runs, the next attempt, and when it is due.
+    FailureReported {
         owner: u32,
         items: Vec<(u64, u64, u32, u64)>,
     },
-    /// A dispatcher was told that these messages are dead letters.
-    DeadTold {
+    /// A dispatcher was notified that these messages are dead letters.
+    DeadReported {
         owner: u32,
         offsets: Vec<u64>,
     },
@@ -461,7 +461,7 @@ impl History {
         happened
     }
 
-    /// How often each kind of fault and step occurred.
+    /// The number of times that each kind of fault and step occurred.
     pub(crate) fn coverage(&self) -> Coverage {
         self.lock().coverage.clone()
     }

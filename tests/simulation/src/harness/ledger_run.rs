@@ -22,7 +22,7 @@ use super::{
 };
 
 /// Longest time that anything may take after all is healed (I20), virtual time.
-const HEALED_PATIENCE: Duration = Duration::from_secs(300);
+const HEALED_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Writes ledger after ledger, until the plan is done or the ledger is taken away.
 pub(crate) async fn write(world: Arc<World>, node: ClientNode, plan: LedgerPlan, random: Random) {
@@ -75,7 +75,7 @@ async fn create(world: &World, node: &ClientNode, plan: &LedgerPlan) -> Option<L
     let new = loop {
         match node.client.plan_create(id, quorum, owner).await {
             Ok(new) => break new,
-            Err(error) if started.elapsed() < HEALED_PATIENCE => {
+            Err(error) if started.elapsed() < HEALED_TIMEOUT => {
                 world.history.note(format!("no ensemble for ledger {id}: {error}"));
                 sleep(Duration::from_millis(500)).await;
             }
@@ -119,7 +119,7 @@ async fn fill(
         if pending.len() > plan.outstanding {
             verdict = settle_oldest(world, writer, &mut pending, payloads).await;
         }
-        if random.chance(plan.gap_chance) {
+        if random.chance(plan.gap_probability) {
             sleep(Duration::from_millis(random.below(plan.gap_ms_max + 1))).await;
         }
     }
@@ -232,7 +232,7 @@ async fn close(
         match verdict {
             CloseVerdict::Ours | CloseVerdict::SameEnd => {
                 let last = geminga_ledger::entry::encode_lac(sealed.last);
-                world.history.record(Event::EndTold {
+                world.history.record(Event::EndReported {
                     ledger: ledger.0,
                     last,
                     length: sealed.length,
@@ -271,9 +271,9 @@ pub(crate) async fn recover_rival(
         let epoch = Epoch(epochs.start + random.below(epochs.end - epochs.start));
         if random.chance(0.2) {
             // The recoverer dies half way.
-            let patience = Duration::from_millis(random.below(200));
+            let time_limit = Duration::from_millis(random.below(200));
             let _ =
-                tokio::time::timeout(patience, recover_once(&world, &node, ledger, epoch)).await;
+                tokio::time::timeout(time_limit, recover_once(&world, &node, ledger, epoch)).await;
             world.history.saw(Seen::ClientKilled);
             node.tasks.abort();
             return;
@@ -294,7 +294,7 @@ async fn recover_once(
         Ok(closed) => {
             let last = geminga_ledger::entry::encode_lac(closed.last);
             let length = closed.length;
-            world.history.record(Event::EndTold { ledger: ledger.0, last, length });
+            world.history.record(Event::EndReported { ledger: ledger.0, last, length });
             Some(closed.metadata)
         }
         Err(error @ RecoveryError::Metadata(_)) => {
@@ -415,7 +415,7 @@ pub(crate) async fn read_everything(world: &Arc<World>, node: &ClientNode) {
     });
     for ledger in ledgers {
         let id = LedgerId(ledger);
-        let deadline = Instant::now() + HEALED_PATIENCE;
+        let deadline = Instant::now() + HEALED_TIMEOUT;
         let metadata = loop {
             if let Some(metadata) = recover_once(world, node, id, Epoch(9)).await {
                 break metadata;

@@ -15,7 +15,7 @@ use super::{nodes::Life, world::World};
 pub(crate) struct MemoryNode {
     name: String,
     full: bool,
-    /// Room on its disk, bytes: some bookies have many times that of others.
+    /// The free space on its disk, in bytes. Some bookies have many times as much as others.
     free: u64,
     bookie: MemoryBookie,
 }

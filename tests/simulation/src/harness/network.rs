@@ -22,7 +22,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout_at},
 };
 
-/// How messages fare. Probabilities from 0.0 to 1.0, times in milliseconds.
+/// Network conditions. Probabilities from 0.0 to 1.0, times in milliseconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Weather {
     pub(crate) delay_max: u64,
@@ -35,7 +35,7 @@ pub(crate) struct Weather {
     pub(crate) late_max: u64,
 }
 
-/// What a cut between a client and a bookie stops.
+/// The traffic that a cut between a client and a bookie stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cut {
     Both,
@@ -220,7 +220,7 @@ impl Sender {
         let weather = self.network.state(|state| state.weather);
         let now = Instant::now();
         let send: Send_<T> = Arc::new(send);
-        let patience = deadline.saturating_duration_since(now);
+        let timeout = deadline.saturating_duration_since(now);
         let (answer, wait) = oneshot::channel();
         let ms = |max: u64| Duration::from_millis(random.below(max + 1));
         let there = ms(weather.delay_max);
@@ -237,7 +237,7 @@ impl Sender {
         // The sender of a lost message sees a reset, or nothing.
         let silent = random.chance(0.5);
         if repeated {
-            let copy = self.carry(Arc::clone(&send), patience, Duration::ZERO, None);
+            let copy = self.carry(Arc::clone(&send), timeout, Duration::ZERO, None);
             let at = now + there + late;
             self.network.0.tasks.spawn("late copy", async move {
                 sleep_until(at).await;
@@ -246,7 +246,7 @@ impl Sender {
         }
         if !lost {
             let answer = (!answer_lost).then_some(answer);
-            let delivery = self.carry(send, patience, back, answer);
+            let delivery = self.carry(send, timeout, back, answer);
             if reordered {
                 let at = now + there + late;
                 self.network.0.tasks.spawn("reordered", async move {
@@ -279,7 +279,7 @@ impl Sender {
     fn carry<T: Send + 'static>(
         &self,
         send: Send_<T>,
-        patience: Duration,
+        timeout: Duration,
         back: Duration,
         answer: Option<oneshot::Sender<T>>,
     ) -> Delivery {
@@ -291,7 +291,7 @@ impl Sender {
             let lives_there = network.state(|state| state.moved.get(&link.1).copied());
             let bookie = network.0.loopback.bookie(lives_there.unwrap_or(link.1));
             // The receiver counts the deadline from the arrival, as a remote bookie does.
-            let pending = send(&*bookie, Instant::now() + patience);
+            let pending = send(&*bookie, Instant::now() + timeout);
             let tasks = network.0.tasks.clone();
             tasks.spawn("answer", async move {
                 let result = pending.await;

@@ -12,11 +12,11 @@ use geminga_ledger::bookie_rpc::BookieRpc;
 use geminga_proto::ids::Incarnation;
 
 use super::{
-    coverage::Seen, disk_node::DiskNode, history::Event, memory_node::MemoryNode,
-    observe::ObservedBookie, store_view::StoreView, upkeep::Upkeep, world::World,
+    coverage::Seen, disk_node::DiskNode, history::Event, maintenance::Maintenance,
+    memory_node::MemoryNode, observe::ObservedBookie, store_view::StoreView, world::World,
 };
 
-/// Which bookies a run has.
+/// The kind of bookies in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
     /// The small in-memory one: quick, for the protocol of ledger clients and segments.
@@ -31,7 +31,7 @@ pub(crate) struct Nodes {
     world: Arc<World>,
     nodes: Vec<Node>,
     /// Auto-recovery in every process, in runs that have it.
-    pub(crate) upkeep: Option<Upkeep>,
+    pub(crate) maintenance: Option<Maintenance>,
 }
 
 #[derive(Debug)]
@@ -68,7 +68,7 @@ impl Nodes {
             };
             Node { body, incarnation: Incarnation(0), up: Arc::default(), gone: false }
         });
-        Self { world: Arc::clone(world), nodes: nodes.collect(), upkeep: None }
+        Self { world: Arc::clone(world), nodes: nodes.collect(), maintenance: None }
     }
 
     /// The number of nodes, those that are gone included.
@@ -94,14 +94,14 @@ impl Nodes {
     }
 
     /// From their next start on all processes run auto-recovery (A1, A2), and collect garbage often.
-    pub(crate) fn keep_up(&mut self, upkeep: Upkeep) {
+    pub(crate) fn keep_up(&mut self, maintenance: Maintenance) {
         let random = self.world.random.fork();
         for node in &mut self.nodes {
             if let Body::Disk(body) = &mut node.body {
                 body.collect_often(&random);
             }
         }
-        self.upkeep = Some(upkeep);
+        self.maintenance = Some(maintenance);
     }
 
     /// Whether the node never comes back.
@@ -122,8 +122,8 @@ impl Nodes {
         if self.is_up(node) || self.is_gone(node) {
             return true;
         }
-        if let Some(upkeep) = &self.upkeep
-            && upkeep.is_drained(&self.world, node).await
+        if let Some(maintenance) = &self.maintenance
+            && maintenance.is_drained(&self.world, node).await
         {
             // The bookie is drained and its volume may go (DC1): it is never started again.
             self.world.history.note(format!("bookie {node} is drained, and gone"));
@@ -153,8 +153,8 @@ impl Nodes {
         let observed = ObservedBookie::new(incarnation, bookie, history.clone());
         loopback.attach(incarnation, Arc::new(observed));
         let up = Arc::clone(&this.up);
-        let upkeep = match (&mut self.upkeep, &this.body) {
-            (Some(upkeep), Body::Disk(body)) => upkeep.start(world, node, body),
+        let maintenance = match (&mut self.maintenance, &this.body) {
+            (Some(maintenance), Body::Disk(body)) => maintenance.start(world, node, body),
             _ => None,
         };
         world.ether.spawn("obituary", async move {
@@ -163,8 +163,8 @@ impl Nodes {
                 history.saw(Seen::EndedByItself);
                 history.note(format!("bookie {incarnation} ended: {cause}"));
                 loopback.detach(incarnation);
-                if let Some(upkeep) = upkeep {
-                    upkeep.abort();
+                if let Some(maintenance) = maintenance {
+                    maintenance.abort();
                 }
             }
         });
@@ -179,8 +179,8 @@ impl Nodes {
         world.history.saw(if power_cut { Seen::PowerCut } else { Seen::BookieKilled });
         this.up.store(false, Ordering::Relaxed);
         world.loopback.detach(at);
-        if let Some(upkeep) = &mut self.upkeep {
-            upkeep.end(world, node);
+        if let Some(maintenance) = &mut self.maintenance {
+            maintenance.end(world, node);
         }
         match &mut this.body {
             Body::Memory(body) => body.kill(world, power_cut).await,
@@ -211,7 +211,7 @@ impl Nodes {
         }
     }
 
-    /// Fills the disk up, or makes room again.
+    /// Fills the disk, or frees its space again.
     pub(crate) async fn fill(&mut self, node: usize, full: bool) {
         let (world, this) = (&self.world, &mut self.nodes[node]);
         world.history.note(format!("bookie {node} full: {full}"));
@@ -252,13 +252,13 @@ impl Nodes {
             if body.has_moved() {
                 self.world.history.saw(Seen::EntriesMoved);
             }
-            if let Some(crowd) = body.crowd().filter(|_| self.is_up(number)) {
-                self.world.history.fail("space", format!("bookie {number} keeps {crowd}"));
+            if let Some(congestion) = body.congestion().filter(|_| self.is_up(number)) {
+                self.world.history.fail("space", format!("bookie {number} keeps {congestion}"));
             }
         }
     }
 
-    /// Starts every node, with room on its disk.
+    /// Starts every node, with free space on its disk.
     pub(crate) async fn heal(&mut self) {
         for node in 0..self.count() {
             if self.is_gone(node) {

@@ -1,5 +1,5 @@
-//! Writes the history, by wrappers around each bookie, below the network, and around the store, below its faults. So the history
-//! has what really happened, not what callers were told.
+//! Records the history through wrappers around each bookie, below the network, and around the store, below its faults. So the
+//! history has the real events, not the answers that callers got.
 
 use std::{sync::Arc, time::Duration};
 
@@ -231,7 +231,7 @@ impl ObservedStore {
 
     fn happened(&self, revision: Revision, changes: &[Op]) {
         // The changes of one transaction are recorded so that each checker sees the others first: listings before ledgers, and
-        // list values and deletions of listings and cookies after them.
+        // ledger lists and deletions of listings and cookies after them.
         let order = |change: &&Op| match (change, change.key().0.as_ref()) {
             (Op::Put { .. }, key) if key.starts_with(b"underreplicated/") => 0,
             (_, key) if key.starts_with(b"segments/") => 2,
@@ -305,7 +305,7 @@ impl ObservedStore {
 
     fn list_put(&self, revision: Revision, segment: (u64, u32), value: &[u8]) {
         let Ok(list) = wire::ListValue::decode(value) else {
-            self.history.fail("M1", format!("the list value of {segment:?} cannot be decoded"));
+            self.history.fail("M1", format!("the ledger list of {segment:?} cannot be decoded"));
             return;
         };
         if list.data.iter().any(|row| row.chapter.is_some()) {

@@ -8,8 +8,8 @@ use prost::Message;
 
 use super::{
     history::LedgerState as Stands,
+    maintenance::{bookie_id, wish},
     nodes::Nodes,
-    upkeep::{bookie_id, wish},
     world::World,
 };
 

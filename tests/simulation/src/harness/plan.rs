@@ -1,4 +1,4 @@
-//! What a seed determines: the shape of a cluster, what its callers do, and how often parts fail.
+//! The plan that a seed determines: the shape of a cluster, its callers' actions, and how often parts fail.
 //!
 //! Numbers are drawn from wide ranges: rare orders of events are reached by many different runs, not by long ones.
 
@@ -24,7 +24,7 @@ pub(crate) struct ClusterPlan {
     pub(crate) recoverers: u32,
     /// Disks that may be lost or damaged in this run: at most Qa-1 (docs/internals/protocol.md, "Faults and promise").
     pub(crate) losses: usize,
-    /// How long faults go on.
+    /// The duration of the faults.
     pub(crate) faulty_for: Duration,
     /// Mean time between two faults, milliseconds.
     pub(crate) fault_gap_ms: u64,
@@ -40,7 +40,7 @@ pub(crate) struct LedgerPlan {
     pub(crate) ledgers: u64,
     pub(crate) entries: u64,
     pub(crate) outstanding: usize,
-    pub(crate) gap_chance: f64,
+    pub(crate) gap_probability: f64,
     pub(crate) gap_ms_max: u64,
     /// The writer dies after a ledger, or pauses before it closes.
     pub(crate) dies: f64,
@@ -50,8 +50,8 @@ pub(crate) struct LedgerPlan {
 
 /// One run of the layer of auto-recovery.
 #[derive(Clone, Debug)]
-pub(crate) struct UpkeepPlan {
-    /// How often everything is broken, healed, and made whole.
+pub(crate) struct MaintenancePlan {
+    /// The number of times that everything is broken, healed and repaired.
     pub(crate) rounds: u32,
     /// Whether bytes change on one disk of the run; otherwise disks and bookies are lost, Qa-1 in each round.
     pub(crate) damages: bool,
@@ -145,7 +145,7 @@ impl LedgerPlan {
             ledgers: 1 + random.below(4),
             entries: 1 + random.below(60),
             outstanding: 1 + random.below(20) as usize,
-            gap_chance: if random.chance(0.5) { 0.1 } else { 0.8 },
+            gap_probability: if random.chance(0.5) { 0.1 } else { 0.8 },
             gap_ms_max: [3, 50, 1_000][random.below(3) as usize],
             dies: 0.3,
             pauses: 0.2,
@@ -168,8 +168,8 @@ impl SegmentPlan {
             idle_after: Duration::from_millis(pick([500, 5_000, 600_000])),
             cache_bytes: pick([0, 1_000, 1 << 20]),
             segment_cache_bytes: 1 << 20,
-            load_patience: Duration::from_millis(2_000 + random.below(30_000)),
-            create_patience: Duration::from_millis(500 + random.below(10_000)),
+            load_timeout: Duration::from_millis(2_000 + random.below(30_000)),
+            create_timeout: Duration::from_millis(500 + random.below(10_000)),
             chapter_rows: 2,
             ..ManagedLedgerConfig::default()
         };
@@ -212,7 +212,7 @@ impl DispatchPlan {
     }
 }
 
-/// How the store fails on a bad day.
+/// The store's faults during a faulty period.
 pub(crate) fn store_faults(random: &Random) -> FaultPlan {
     let part = |max: f64| max * random.below(100) as f64 / 100.0;
     FaultPlan {
@@ -228,7 +228,7 @@ pub(crate) fn store_faults(random: &Random) -> FaultPlan {
     }
 }
 
-/// How messages fare on a bad day.
+/// The network conditions during a faulty period.
 pub(crate) fn weather(random: &Random) -> Weather {
     let part = |max: f64| max * random.below(100) as f64 / 100.0;
     Weather {

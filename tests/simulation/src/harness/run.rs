@@ -18,16 +18,15 @@ use super::{
     application,
     checks::Violation,
     coverage::Coverage,
-    crowd_run,
     dispatch_run::{self, Subscription},
+    failure_detector_run,
     faults::Faults,
     history::{History, LedgerState},
-    kafka, ledger_run,
+    kafka, ledger_run, maintenance_run, many_ledgers_run,
     nodes::{Form, Nodes},
     plan::{ClusterPlan, DispatchPlan, LedgerPlan, SegmentPlan},
     restore_run,
     segment_run::{self, Producer, Segment},
-    upkeep_run, witness_run,
     world::{ClientNode, World},
 };
 
@@ -55,7 +54,7 @@ pub(crate) enum Layer {
     /// A segment on real bookies.
     Segments,
     /// Ledger clients on real bookies with auto-recovery.
-    Upkeep,
+    Maintenance,
     /// As `SegmentCores`, with owners that confirm their claims.
     LeasedCores,
     /// As `Segments`, with owners that confirm their claims.
@@ -63,13 +62,13 @@ pub(crate) enum Layer {
     /// As `SegmentCores`, with a dispatcher over it and consumers.
     Subscriptions,
     /// Many ledger writers of one client on small in-memory bookies.
-    Crowds,
+    ManyLedgers,
     /// As `SegmentCores`, with a metadata store that is lost and restored.
     Restores,
     /// A segment on real bookies that is trimmed and compacted after its backup, before the metadata store is lost or rolled back.
     Disasters,
     /// Brokers that register and watch each other.
-    Witnesses,
+    FailureDetectors,
     /// A model application over a whole broker.
     Applications,
     /// Kafka's producers and a group over a whole broker.
@@ -98,12 +97,12 @@ pub(crate) fn run(seed: u64, layer: Layer, trace: bool) -> Outcome {
                 Layer::Subscriptions => subscriptions(&world).await,
                 Layer::Restores => restores(&world).await,
                 Layer::Disasters => restore_run::disaster::run(&world).await,
-                Layer::Witnesses => witness_run::run(&world).await,
+                Layer::FailureDetectors => failure_detector_run::run(&world).await,
                 Layer::Applications => application::run(&world).await,
                 Layer::Kafka => kafka::run(&world).await,
-                Layer::Crowds => end(&world, crowd_run::run(&world).await).await,
-                Layer::Upkeep => {
-                    let clients = upkeep_run::run(&world).await;
+                Layer::ManyLedgers => end(&world, many_ledgers_run::run(&world).await).await,
+                Layer::Maintenance => {
+                    let clients = maintenance_run::run(&world).await;
                     end(&world, clients).await;
                 }
             }
@@ -298,7 +297,7 @@ async fn segment(world: &Arc<World>, form: Form, leased: bool) {
     segment.forget_strangers().await;
 }
 
-/// How long producers go on with owners that know the old store.
+/// The time for which producers continue with owners that know the old store.
 const OUTLIVES: Duration = Duration::from_secs(10);
 
 async fn restores(world: &Arc<World>) {

@@ -17,7 +17,7 @@ use super::{
 const THREADS: usize = 2;
 
 /// Seeds from here on exercise auto-recovery and GC.
-pub(crate) const UPKEEP: u64 = 1_000_000;
+pub(crate) const MAINTENANCE: u64 = 1_000_000;
 
 /// Seeds from here on exercise owners that confirm their claims.
 pub(crate) const LEASED: u64 = 2_000_000;
@@ -26,7 +26,7 @@ pub(crate) const LEASED: u64 = 2_000_000;
 pub(crate) const DISPATCH: u64 = 3_000_000;
 
 /// Seeds from here on exercise many writers with little memory.
-pub(crate) const CROWDS: u64 = 4_000_000;
+pub(crate) const MANY_LEDGERS: u64 = 4_000_000;
 
 /// Seeds from here on exercise a metadata store that is lost and restored.
 pub(crate) const RESTORES: u64 = 5_000_000;
@@ -35,7 +35,7 @@ pub(crate) const RESTORES: u64 = 5_000_000;
 pub(crate) const DISASTERS: u64 = 5_500_000;
 
 /// Seeds from here on exercise brokers that watch each other.
-pub(crate) const WITNESSES: u64 = 6_000_000;
+pub(crate) const FAILURE_DETECTORS: u64 = 6_000_000;
 
 /// Seeds from here on exercise a model application over a whole broker.
 pub(crate) const APPLICATIONS: u64 = 7_000_000;
@@ -43,19 +43,19 @@ pub(crate) const APPLICATIONS: u64 = 7_000_000;
 /// Seeds from here on exercise Kafka clients over a whole broker.
 pub(crate) const KAFKA: u64 = 8_000_000;
 
-/// Which layer a seed exercises.
+/// The layer that a seed exercises.
 pub(crate) fn layer_of(seed: u64) -> Layer {
     match seed % 4 {
         _ if seed >= KAFKA => Layer::Kafka,
         _ if seed >= APPLICATIONS => Layer::Applications,
-        _ if seed >= WITNESSES => Layer::Witnesses,
+        _ if seed >= FAILURE_DETECTORS => Layer::FailureDetectors,
         _ if seed >= DISASTERS => Layer::Disasters,
         _ if seed >= RESTORES => Layer::Restores,
-        _ if seed >= CROWDS => Layer::Crowds,
+        _ if seed >= MANY_LEDGERS => Layer::ManyLedgers,
         _ if seed >= DISPATCH => Layer::Subscriptions,
         0 | 2 if seed >= LEASED => Layer::LeasedCores,
         _ if seed >= LEASED => Layer::Leased,
-        _ if seed >= UPKEEP => Layer::Upkeep,
+        _ if seed >= MAINTENANCE => Layer::Maintenance,
         0 => Layer::Cores,
         1 => Layer::Bookies,
         2 => Layer::SegmentCores,

@@ -19,7 +19,7 @@ use geminga_managed_ledger::{
     Origin, ProducerIdentity, ProducerOpen, PublishBatch, PublishError, SettleError, Settlement,
     Start, Status, StoredBatch, TierPolicy,
 };
-use geminga_metadata::{Op, SharedStore, Standing, Txn, TxnOutcome, keys};
+use geminga_metadata::{LeaseStatus, Op, SharedStore, Txn, TxnOutcome, keys};
 use geminga_proto::{
     FEATURE_LEVEL,
     ids::{Bundle, Offset, SegmentId, SubscriptionId, TopicId},
@@ -39,9 +39,9 @@ use super::{
 };
 
 /// Longest time that anything may take after all is healed (I20), virtual time.
-const HEALED_PATIENCE: Duration = Duration::from_secs(300);
-/// How long callers wait for an answer; its owner may be paused.
-pub(super) const CALLER_PATIENCE: Duration = Duration::from_secs(40);
+const HEALED_TIMEOUT: Duration = Duration::from_secs(300);
+/// The callers' timeout for an answer; the owner may be paused.
+pub(super) const CALLER_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The segment, as its callers see it. Actors hold it in an `Arc`.
 pub(crate) struct Segment {
@@ -61,7 +61,7 @@ const SEGMENT_LEVELS: u64 = 6;
 const STRANGERS: u64 = 6;
 /// Most strangers that it remembers at once.
 const STRANGERS_KNOWN: usize = 3;
-/// How wrong the clock is, milliseconds.
+/// The error of the clock, in milliseconds.
 const WRONG_MS: i64 = 2 * 24 * 3_600_000;
 
 /// A load that succeeded.
@@ -69,7 +69,7 @@ const WRONG_MS: i64 = 2 * 24 * 3_600_000;
 pub(super) struct Serving {
     pub(super) owner: u32,
     pub(super) ledger: ManagedLedger,
-    standing: Standing,
+    lease_status: LeaseStatus,
 }
 
 impl Segment {
@@ -183,7 +183,7 @@ impl Segment {
         let ledger = loaded?;
         history.saw(Seen::Takeover);
         history.note(format!("owner {owner} serves in epoch {}", ledger.epoch()));
-        let serving = Serving { owner, ledger, standing: node.standing.clone() };
+        let serving = Serving { owner, ledger, lease_status: node.lease_status.clone() };
         for subscription in 0..self.plan.subscriptions {
             self.show_cursor(&serving, subscription);
         }
@@ -192,7 +192,7 @@ impl Segment {
         if !all.is_empty() {
             history.saw(Seen::StaleOwnerAnswered);
         }
-        history.saw_if(all.iter().any(|one| !one.standing.confirmed()), Seen::TakenProvisional);
+        history.saw_if(all.iter().any(|one| !one.lease_status.confirmed()), Seen::TakenProvisional);
         all.push(serving.clone());
         Ok(serving)
     }
@@ -222,7 +222,7 @@ pub(crate) async fn own(segment: Arc<Segment>, node: ClientNode, random: Random,
     while Instant::now() < until {
         n += 1;
         sleep(Duration::from_millis(random.below(segment.plan.takeover_ms + 1))).await;
-        node.standing.until_confirmed().await;
+        node.lease_status.until_confirmed().await;
         let wrong_ms = [0, WRONG_MS, -WRONG_MS][(n % 3) as usize];
         segment.world.clock.jump(wrong_ms);
         let _right_again = SetRight { segment: Arc::clone(&segment), wrong_ms };
@@ -250,14 +250,14 @@ pub(crate) async fn own(segment: Arc<Segment>, node: ClientNode, random: Random,
         if let Ok(Some(status)) = timeout(kept, ended).await {
             if matches!(status, Status::Fenced(_)) {
                 history.saw(Seen::OwnerFenced);
-                history.saw_if(!node.standing.confirmed(), Seen::FencedProvisional);
+                history.saw_if(!node.lease_status.confirmed(), Seen::FencedProvisional);
             }
             history.note(format!("owner {}: {status:?}", serving.owner));
             continue;
         }
         match random.below(5) {
             0 => {
-                let closed = timeout(CALLER_PATIENCE, serving.ledger.close()).await.is_ok();
+                let closed = timeout(CALLER_TIMEOUT, serving.ledger.close()).await.is_ok();
                 history.saw_if(closed, Seen::OwnerClosed);
             }
             1 => {
@@ -365,7 +365,7 @@ impl Producer {
         self.stream += 1;
         let name = ProducerName::parse(&self.name).expect("a legal name");
         let open = ProducerOpen::shared(ProducerIdentity::Named(name), self.stream);
-        let opened = timeout(CALLER_PATIENCE, serving.ledger.open_producer(open)).await;
+        let opened = timeout(CALLER_TIMEOUT, serving.ledger.open_producer(open)).await;
         let Ok(Ok(opened)) = opened else { return false };
         let (segment, owner, persisted) = (self.segment.key(), serving.owner, opened.persisted);
         if persisted == 0
@@ -392,7 +392,7 @@ impl Producer {
 
     fn stored(&mut self, serving: &Serving, cut: usize, offset: Option<u64>, duplicate: bool) {
         self.cuts[cut].stored = true;
-        if !serving.standing.confirmed() {
+        if !serving.lease_status.confirmed() {
             self.segment.world.history.saw(Seen::PublishedProvisional);
         }
         self.segment.world.history.record(Event::Published {
@@ -430,7 +430,7 @@ impl Producer {
         }
         let mut going_on = true;
         for (i, outcome) in sent {
-            let Ok(outcome) = timeout(CALLER_PATIENCE, outcome).await else { return false };
+            let Ok(outcome) = timeout(CALLER_TIMEOUT, outcome).await else { return false };
             match outcome {
                 Ok(stored) => self.stored(
                     serving,
@@ -588,8 +588,7 @@ pub(crate) async fn work_in_outage(
 async fn consume_some(segment: &Segment, serving: &Serving, subscription: u64, random: &Random) {
     let id = SubscriptionId(subscription);
     if serving.ledger.cursor(id).is_none() {
-        let made =
-            timeout(CALLER_PATIENCE, serving.ledger.create_cursor(id, Start::Earliest)).await;
+        let made = timeout(CALLER_TIMEOUT, serving.ledger.create_cursor(id, Start::Earliest)).await;
         if !matches!(made, Ok(Ok(()))) {
             return;
         }
@@ -597,7 +596,7 @@ async fn consume_some(segment: &Segment, serving: &Serving, subscription: u64, r
     }
     let next = serving.ledger.cursor(id).map_or(0, |view| view.mark_delete_next.0);
     let from = if random.chance(0.8) { next } else { random.below(next + 1) };
-    let read = timeout(CALLER_PATIENCE, serving.ledger.read(Offset(from), 2_000, 50)).await;
+    let read = timeout(CALLER_TIMEOUT, serving.ledger.read(Offset(from), 2_000, 50)).await;
     let Ok(Ok(batches)) = read else { return };
     for batch in &batches {
         let batch = seen(batch);
@@ -631,11 +630,11 @@ async fn settle_some(
     };
     let key = segment.key();
     let asked = history.record(Event::SettleAsked { segment: key, subscription, first, last });
-    match timeout(CALLER_PATIENCE, serving.ledger.settle(SubscriptionId(subscription), settlement))
+    match timeout(CALLER_TIMEOUT, serving.ledger.settle(SubscriptionId(subscription), settlement))
         .await
     {
         Ok(Ok(next)) => {
-            history.saw_if(!serving.standing.confirmed(), Seen::SettledProvisional);
+            history.saw_if(!serving.lease_status.confirmed(), Seen::SettledProvisional);
             let (epoch, owner, next) = (serving.ledger.epoch().0, serving.owner, next.0);
             history.record(Event::Settled {
                 segment: key,
@@ -678,7 +677,7 @@ pub(crate) async fn inspect(
 ) {
     let history = &segment.world.history;
     let ledgers = segment.factory(node);
-    let deadline = Instant::now() + HEALED_PATIENCE;
+    let deadline = Instant::now() + HEALED_TIMEOUT;
     while history.violation().is_none() {
         match segment.load(node, &ledgers).await {
             Ok(serving) => match inspect_once(segment, &serving, &mut producers).await {
@@ -715,7 +714,7 @@ async fn inspect_once(
                 format!("the owner does not know all batches of {}", producer.name),
             ));
         }
-        // What is not stored yet, and one more batch.
+        // The batches that are not stored yet, and one more.
         let wanted =
             producer.cuts.iter().position(|cut| !cut.stored).unwrap_or(producer.cuts.len()) + 1;
         while producer.cuts.iter().take_while(|cut| cut.stored).count() < wanted {

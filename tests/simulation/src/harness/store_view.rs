@@ -8,8 +8,8 @@ use std::{
 
 use async_trait::async_trait;
 use geminga_metadata::{
-    Change, FaultPlan, FaultyStore, Key, KeyValue, LeaseId, MetadataStore, Page, RangeRequest,
-    Revision, Standing, StoreError, Txn, TxnOutcome, Watch, WatchError,
+    Change, FaultPlan, FaultyStore, Key, KeyValue, LeaseId, LeaseStatus, MetadataStore, Page,
+    RangeRequest, Revision, StoreError, Txn, TxnOutcome, Watch, WatchError,
 };
 use tokio::time::{Instant, sleep_until};
 
@@ -18,7 +18,7 @@ use super::{
     history::{Hash, History},
 };
 
-/// How long a transaction takes; in a view by [`StoreView::apart`] it takes longer.
+/// The duration of a transaction; it is longer in a view from [`StoreView::apart`].
 const LATENCY: Duration = Duration::from_millis(3);
 
 /// Transactions by their content, with their outcomes. Clones share it.
@@ -71,10 +71,10 @@ pub(crate) struct StoreView {
     book: TxnBook,
     history: History,
     watched: Arc<Mutex<Option<Watched>>>,
-    /// Delay before a change is told to this view. Tokio wakes tasks that wait for one change in an order that no seed decides,
-    /// so processes that act on the same change must each learn of it at a time of their own.
+    /// The delay before this view learns of a change. Tokio wakes tasks that wait for one change in an order that no seed decides,
+    /// so processes that act on the same change must each learn of it at a different time.
     hears_after: Duration,
-    /// How long a transaction takes.
+    /// The duration of a transaction.
     latency: Duration,
 }
 
@@ -82,7 +82,7 @@ pub(crate) struct StoreView {
 #[derive(Debug)]
 struct Watched {
     number: u32,
-    standing: Standing,
+    lease_status: LeaseStatus,
     /// Loads under way: their changes were started before.
     loading: u32,
     /// When a change was last refused. Its next try may look different, but counts as the same change.
@@ -91,7 +91,7 @@ struct Watched {
 }
 
 /// Time in which a process notices that its claims are provisional, and acts on it.
-const STANDING_SEEN: Duration = Duration::from_millis(50);
+const LEASE_STATUS_SEEN: Duration = Duration::from_millis(50);
 /// Time in which a change that conflicted is rebuilt.
 const REBUILT: Duration = Duration::from_secs(3);
 
@@ -119,10 +119,10 @@ impl StoreView {
         self
     }
 
-    /// Checks that no change is started while `standing` is not confirmed.
-    pub(crate) fn watch_standing(&self, number: u32, standing: Standing) {
+    /// Checks that no change is started while `lease_status` is not confirmed.
+    pub(crate) fn watch_lease_status(&self, number: u32, lease_status: LeaseStatus) {
         let (refused, provisional) = (None, None);
-        let watched = Watched { number, standing, loading: 0, refused, provisional };
+        let watched = Watched { number, lease_status, loading: 0, refused, provisional };
         *self.watched.lock().expect("no panic in here") = Some(watched);
     }
 
@@ -137,7 +137,7 @@ impl StoreView {
     fn begins(&self, txn: &Txn) {
         let Some(watched) = &mut *self.watched.lock().expect("no panic in here") else { return };
         let now = Instant::now();
-        if watched.standing.confirmed() {
+        if watched.lease_status.confirmed() {
             watched.provisional = None;
             return;
         }
@@ -147,7 +147,7 @@ impl StoreView {
         if (names(b"ledgers/") || names(b"segments/"))
             && watched.loading == 0
             && !again
-            && since + STANDING_SEEN < now
+            && since + LEASE_STATUS_SEEN < now
         {
             let what = format!("client {} starts a change while provisional", watched.number);
             self.history.fail("O3", format!("{what}: {txn:?}"));
@@ -243,7 +243,7 @@ impl MetadataStore for StoreView {
 struct LateWatch {
     inner: Box<dyn Watch>,
     after: Duration,
-    /// A batch that has come, and when it is told.
+    /// A batch that has arrived, and the time at which it is delivered.
     heard: Option<(Instant, Result<Vec<Change>, WatchError>)>,
 }
 

@@ -13,7 +13,7 @@ use geminga_ledger::{
     bookie_rpc::loopback::Loopback,
 };
 use geminga_metadata::{
-    BUNDLES, Cluster, FaultPlan, FaultyStore, MemoryStore, Op, SharedStore, Standing, Txn,
+    BUNDLES, Cluster, FaultPlan, FaultyStore, LeaseStatus, MemoryStore, Op, SharedStore, Txn,
     ensure_cluster, keys,
 };
 use geminga_proto::FEATURE_LEVEL;
@@ -136,7 +136,7 @@ impl World {
         let random = self.random.fork();
         let faulty = FaultyStore::new(store, random.fork(), plan, &self.ether);
         let view = StoreView::new(faulty, self.book.clone(), self.history.clone());
-        self.client_over(number, view, random, Standing::always())
+        self.client_over(number, view, random, LeaseStatus::always())
     }
 
     /// Ends all faults of the store and the network.
@@ -152,7 +152,7 @@ impl World {
     pub(crate) fn client(&self, number: u32, plan: FaultPlan) -> ClientNode {
         let random = self.random.fork();
         let store = self.store_view(plan);
-        self.client_over(number, store, random, Standing::always())
+        self.client_over(number, store, random, LeaseStatus::always())
     }
 
     /// As [`Self::client`], over a view of the store that the process also uses for other things.
@@ -161,17 +161,17 @@ impl World {
         number: u32,
         store: StoreView,
         random: Random,
-        standing: Standing,
+        lease_status: LeaseStatus,
     ) -> ClientNode {
         let tasks = Tasks::new(format!("client-{number}"));
         let config = LedgerClientConfig {
             add_timeout: Duration::from_millis(500 + random.below(4_500)),
             read_timeout: Duration::from_millis(500 + random.below(4_500)),
             resend_for: Duration::from_millis(200 + random.below(20_000)),
-            short_patience: Duration::from_millis(500 + random.below(9_500)),
+            short_quorum_timeout: Duration::from_millis(500 + random.below(9_500)),
             lac_delay: Duration::from_millis(random.below(100)),
-            seal_patience: Duration::from_millis(100 + random.below(10_000)),
-            recovery_patience: Duration::from_millis(2_000 + random.below(30_000)),
+            seal_timeout: Duration::from_millis(100 + random.below(10_000)),
+            recovery_timeout: Duration::from_millis(2_000 + random.below(30_000)),
             writer_entries_max: 4 + random.below(200) as usize,
             recovery_window: 1 + random.below(40) as usize,
             ..LedgerClientConfig::default()
@@ -184,18 +184,18 @@ impl World {
             tasks: tasks.clone(),
             config,
             metrics: ClientMetrics::default(),
-            standing: standing.clone(),
+            lease_status: lease_status.clone(),
         });
-        ClientNode { number, client, store, tasks, standing }
+        ClientNode { number, client, store, tasks, lease_status }
     }
 
     /// A process that starts no metadata change unless its claims are confirmed, and keeps confirming them (O3).
     pub(crate) fn leased_client(self: &Arc<Self>, number: u32, plan: FaultPlan) -> ClientNode {
         let random = self.random.fork();
-        let (setter, standing) = Standing::new();
+        let (setter, lease_status) = LeaseStatus::new();
         let store = self.store_view(plan);
-        let node = self.client_over(number, store.clone(), random, standing.clone());
-        store.watch_standing(number, standing);
+        let node = self.client_over(number, store.clone(), random, lease_status.clone());
+        store.watch_lease_status(number, lease_status);
         node.tasks.spawn("claims", claims::confirm(Arc::clone(self), node.clone(), setter));
         node
     }
@@ -215,5 +215,5 @@ pub(crate) struct ClientNode {
     /// Owner of all tasks of the process: `abort` is kill -9.
     pub(crate) tasks: Tasks,
     /// Whether its claims are confirmed (O3).
-    pub(crate) standing: Standing,
+    pub(crate) lease_status: LeaseStatus,
 }

@@ -1,6 +1,6 @@
 //! SASL from the server's side: PLAIN (RFC 4616), OAUTHBEARER (RFC 7628) and SCRAM (RFC 5802, 7677). Pure.
 //!
-//! An exchange ends with what the client has shown; whether that is a principal's is for the caller to say. A user is `NAME` or
+//! An exchange ends with the client's credentials, which the caller must still match to a principal. A user is `NAME` or
 //! `NAME@TENANT/NAMESPACE`.
 
 mod scram;
@@ -15,17 +15,17 @@ use self::scram::{Challenged, Hash};
 
 pub(crate) const MECHANISMS: [&str; 4] = ["PLAIN", "OAUTHBEARER", "SCRAM-SHA-256", "SCRAM-SHA-512"];
 
-/// Room for a token of an identity provider. SCRAM keeps its first message, and hashes it once for each token of the user.
+/// Large enough for an identity provider's token. SCRAM keeps its first message, and hashes it once for each token of the user.
 const MESSAGE_BYTES_MAX: usize = 64 << 10;
 
-/// Why an exchange ends without a proof. No text repeats anything that the client sent.
+/// The reason why an exchange failed. No message repeats anything that the client sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refused {
-    #[error("this is no message of the SASL mechanism: {0}")]
+    #[error("malformed SASL message: {0}")]
     Malformed(&'static str),
-    #[error("nobody can act as another: leave the authorization id empty")]
+    #[error("acting as another user is not supported: leave the authorization id empty")]
     ActsAsAnother,
-    #[error("SCRAM is offered without channel binding and without mandatory extensions")]
+    #[error("SCRAM channel binding and mandatory extensions are not supported")]
     Unsupported,
     #[error("the user or the password is wrong")]
     Wrong,
@@ -33,16 +33,16 @@ pub(crate) enum Refused {
     Over,
 }
 
-/// What a client has shown.
+/// The credentials that a client presented.
 #[derive(Clone, PartialEq, Eq)]
-pub enum Proof {
-    /// As it was sent: it is still to be checked.
+pub enum SaslCredentials {
+    /// The token as it was sent; it still has to be checked.
     Token(String),
-    /// It knows the password behind `keys`, one of those that were given for `user`.
+    /// The client knows the password behind `keys`, which are among those supplied for `user`.
     Scram { user: String, keys: Bytes },
 }
 
-impl fmt::Debug for Proof {
+impl fmt::Debug for SaslCredentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Token(_) => f.debug_tuple("Token").finish_non_exhaustive(),
@@ -53,22 +53,22 @@ impl fmt::Debug for Proof {
     }
 }
 
-/// What follows a message of the client.
+/// The server's next step after a client message.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Step {
     /// Send this, and wait for another.
     Challenge(Bytes),
-    /// Send `answer` if the proof holds.
-    Done { proof: Proof, namespace: Option<String>, answer: Bytes },
+    /// Send `answer` if the credentials are valid.
+    Done { sasl_credentials: SaslCredentials, namespace: Option<String>, answer: Bytes },
 }
 
 impl fmt::Debug for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Challenge(_) => f.debug_tuple("Challenge").finish_non_exhaustive(),
-            Self::Done { proof, namespace, .. } => f
+            Self::Done { sasl_credentials, namespace, .. } => f
                 .debug_struct("Done")
-                .field("proof", proof)
+                .field("proof", sasl_credentials)
                 .field("namespace", namespace)
                 .finish_non_exhaustive(),
         }
@@ -134,16 +134,16 @@ impl Exchange {
     }
 }
 
-/// What is stored for SCRAM: StoredKey and ServerKey for SHA-256, then for SHA-512.
+/// The stored SCRAM keys: StoredKey and ServerKey for SHA-256, then for SHA-512.
 ///
-/// The salt follows from the name alone. So one challenge fits all tokens of a user, and tells nothing of whether there is such a user.
-/// That is sound only because a password is 256 random bits.
+/// The salt depends only on the name. So one challenge fits all of a user's tokens, and does not reveal whether the user exists.
+/// That is safe only because a password is 256 random bits.
 #[must_use]
 pub(crate) fn scram_keys(user: &str, password: &str) -> Vec<u8> {
     scram::keys(password, &scram::salt(user))
 }
 
-/// The name, and the namespace. An address of mail is a name.
+/// Splits a user into name and namespace. An email address is treated as a name.
 fn split_user(user: &str) -> (&str, Option<String>) {
     match user.rsplit_once('@') {
         Some((name, namespace)) if namespace.contains('/') => (name, Some(namespace.to_owned())),
@@ -157,7 +157,7 @@ fn plain(text: &str) -> Result<Step, Refused> {
     let (Some(acts_as), Some(user), Some(password), None) =
         (parts.next(), parts.next(), parts.next(), parts.next())
     else {
-        return Err(Refused::Malformed("PLAIN has three parts"));
+        return Err(Refused::Malformed("PLAIN requires three parts"));
     };
     if user.is_empty() || password.is_empty() {
         return Err(Refused::Malformed("the user or the password is empty"));
@@ -166,10 +166,14 @@ fn plain(text: &str) -> Result<Step, Refused> {
     if !["", user, name].contains(&acts_as) {
         return Err(Refused::ActsAsAnother);
     }
-    Ok(Step::Done { proof: Proof::Token(password.to_owned()), namespace, answer: Bytes::new() })
+    Ok(Step::Done {
+        sasl_credentials: SaslCredentials::Token(password.to_owned()),
+        namespace,
+        answer: Bytes::new(),
+    })
 }
 
-/// `n,[a=AUTHZID], 1 (KEY=VALUE 1)* 1`. The token alone says who is there: an authorization id changes nothing.
+/// `n,[a=AUTHZID], 1 (KEY=VALUE 1)* 1`. Only the token identifies the client; an authorization id is ignored.
 fn bearer(text: &str) -> Result<Step, Refused> {
     let pairs = text
         .split_once(",\x01")
@@ -187,7 +191,7 @@ fn bearer(text: &str) -> Result<Step, Refused> {
                 _ => None,
             };
         if before.is_some() {
-            return Err(Refused::Malformed("a key comes twice"));
+            return Err(Refused::Malformed("a key occurs twice"));
         }
     }
     let token = auth
@@ -198,7 +202,7 @@ fn bearer(text: &str) -> Result<Step, Refused> {
         .filter(|token| !token.is_empty())
         .ok_or(Refused::Malformed("it has no bearer token"))?;
     Ok(Step::Done {
-        proof: Proof::Token(token.to_owned()),
+        sasl_credentials: SaslCredentials::Token(token.to_owned()),
         namespace: namespace.map(str::to_owned),
         answer: Bytes::new(),
     })

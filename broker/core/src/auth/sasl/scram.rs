@@ -7,9 +7,9 @@ use bytes::Bytes;
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256, Sha512};
 
-use super::{Proof, Refused, Step, split_user};
+use super::{Refused, SaslCredentials, Step, split_user};
 
-/// The least that Kafka's clients take.
+/// The lowest count that Kafka clients accept.
 const ITERATIONS: u32 = 4_096;
 const KEYS_BYTES: usize = 2 * (32 + 64);
 
@@ -20,7 +20,7 @@ pub(super) enum Hash {
 }
 
 impl Hash {
-    /// Where its StoredKey and its ServerKey lie in what is stored.
+    /// The byte ranges of its StoredKey and ServerKey in the stored keys.
     fn places(self) -> (Range<usize>, Range<usize>) {
         match self {
             Self::Sha256 => (0..32, 32..64),
@@ -62,7 +62,7 @@ impl Hash {
     }
 }
 
-/// Stored keys depend on it: it never changes.
+/// Stored keys depend on this function, so it must never change.
 pub(super) fn salt(user: &str) -> Vec<u8> {
     Sha256::new().chain_update("geminga scram salt\0").chain_update(user).finalize()[..16].to_vec()
 }
@@ -81,10 +81,10 @@ pub(super) struct Challenged {
     hash: Hash,
     user: String,
     namespace: Option<String>,
-    /// What the last message may say in `c=`.
+    /// The values that the final message may have in `c=`.
     bindings: [String; 2],
     client_nonce: String,
-    /// The client's and ours.
+    /// The client's nonce followed by ours.
     nonce: String,
     first_bare: String,
     challenge: String,
@@ -151,10 +151,10 @@ impl Challenged {
         self.challenge.clone().into()
     }
 
-    /// Reads `c=BINDING,r=NONCE[,EXTENSIONS],p=PROOF`, and tries the proof on all keys.
+    /// Reads `c=BINDING,r=NONCE[,EXTENSIONS],p=PROOF`, and checks the `ClientProof` against all keys.
     pub(super) fn finish(&self, last: &str, keys_of_user: &[Bytes]) -> Result<Step, Refused> {
-        let (without_proof, proof) =
-            last.rsplit_once(",p=").ok_or(Refused::Malformed("it has no proof"))?;
+        let (without_proof, client_proof) =
+            last.rsplit_once(",p=").ok_or(Refused::Malformed("it has no p= attribute"))?;
         let mut attributes = without_proof.split(',');
         if !value(attributes.next(), "c=")
             .is_some_and(|binding| self.bindings.iter().any(|known| known == binding))
@@ -168,9 +168,12 @@ impl Challenged {
             return Err(Refused::Malformed("its nonce is not that of the challenge"));
         }
         let (stored_at, server_at) = self.hash.places();
-        let proof =
-            BASE64_STANDARD.decode(proof).ok().filter(|proof| proof.len() == stored_at.len());
-        let proof = proof.ok_or(Refused::Malformed("its proof is not a hash in base64"))?;
+        let client_proof = BASE64_STANDARD
+            .decode(client_proof)
+            .ok()
+            .filter(|client_proof| client_proof.len() == stored_at.len());
+        let client_proof = client_proof
+            .ok_or(Refused::Malformed("its p= attribute is not a base64-encoded hash"))?;
 
         let signed = [&self.first_bare, &self.challenge, without_proof].join(",");
         let fits = |keys: &[u8]| {
@@ -179,7 +182,7 @@ impl Challenged {
                 .hash
                 .hmac(stored, signed.as_bytes())
                 .iter()
-                .zip(&proof)
+                .zip(&client_proof)
                 .map(|(a, b)| a ^ b)
                 .collect();
             are_equal(&self.hash.digest(&client_key), stored)
@@ -195,7 +198,7 @@ impl Challenged {
             .ok_or(Refused::Wrong)?;
         let signature = BASE64_STANDARD.encode(self.hash.hmac(&keys[server_at], signed.as_bytes()));
         Ok(Step::Done {
-            proof: Proof::Scram { user: self.user.clone(), keys: keys.clone() },
+            client_proof: SaslCredentials::Scram { user: self.user.clone(), keys: keys.clone() },
             namespace: self.namespace.clone(),
             answer: format!("v={signature}").into(),
         })
@@ -215,7 +218,7 @@ fn unescaped(name: &str) -> Result<String, Refused> {
     Ok(name.replace("=2C", ",").replace("=3D", "="))
 }
 
-/// In a time that does not depend on where they differ.
+/// Compares in constant time.
 fn are_equal(a: &[u8], b: &[u8]) -> bool {
     a.len() == b.len() && a.iter().zip(b).fold(0, |differ, (a, b)| black_box(differ | (a ^ b))) == 0
 }

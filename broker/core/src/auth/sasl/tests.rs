@@ -16,7 +16,7 @@ fn first_step(mechanism: &str, message: &str) -> Result<Step, Refused> {
 
 fn token(token: &str, namespace: Option<&str>) -> Result<Step, Refused> {
     Ok(Step::Done {
-        proof: Proof::Token(token.into()),
+        client_proof: SaslCredentials::Token(token.into()),
         namespace: namespace.map(Into::into),
         answer: Bytes::new(),
     })
@@ -61,7 +61,11 @@ impl Client {
     }
 
     /// Logs in where `name` has these keys, and checks the server's signature.
-    fn log_in(&self, name: &str, keys: &[Bytes]) -> Result<(Proof, Option<String>), Refused> {
+    fn log_in(
+        &self,
+        name: &str,
+        keys: &[Bytes],
+    ) -> Result<(SaslCredentials, Option<String>), Refused> {
         let xor = |a: &[u8], b: &[u8]| a.iter().zip(b).map(|(a, b)| a ^ b).collect::<Vec<u8>>();
         let mut exchange = exchange(self.mechanism);
         let bare = format!("n={},r=theirs,tokenauth=false", self.user);
@@ -100,7 +104,7 @@ impl Client {
         let step = exchange
             .step(last.as_bytes(), |asked| if asked == name { keys.to_vec() } else { vec![] });
         assert_eq!(exchange.step(last.as_bytes(), |_| keys.to_vec()), Err(Refused::Over));
-        let Step::Done { proof, namespace, answer } = step? else { panic!("a third round") };
+        let Step::Done { client_proof, namespace, answer } = step? else { panic!("a third round") };
         assert_eq!(
             answer,
             format!(
@@ -109,7 +113,7 @@ impl Client {
                     .encode(self.hmac(&self.hmac(&salted, b"Server Key"), signed.as_bytes()))
             )
         );
-        Ok((proof, namespace))
+        Ok((client_proof, namespace))
     }
 }
 
@@ -222,7 +226,7 @@ fn scram_finds_the_token_among_those_of_the_user() {
         assert_eq!(
             shown,
             Ok((
-                Proof::Scram { user: "a,b=2C".into(), keys: all[2].clone() },
+                SaslCredentials::Scram { user: "a,b=2C".into(), keys: all[2].clone() },
                 Some("shop/eu".into())
             ))
         );
@@ -301,7 +305,7 @@ proptest::proptest! {
         static KEYS: std::sync::LazyLock<[bytes::Bytes; 2]> =
             std::sync::LazyLock::new(|| [bytes::Bytes::new(), scram_keys("user", "secret").into()]);
         let first = || "n,a=user,n=user@shop/eu,r=theirs,tokenauth=true".to_owned();
-        let last = |proof: String| format!("c=biws,r=theirsours,p={proof}");
+        let last = |client_proof: String| format!("c=biws,r=theirsours,p={client_proof}");
         let talks = [
             vec!["user\0user@shop/eu\0secret".to_owned()],
             vec!["n,a=user,\x01auth=Bearer secret\x01namespace=shop/eu\x01\x01".to_owned()],
@@ -320,7 +324,7 @@ proptest::proptest! {
             let allocated =
                 allocation_counter::measure(|| step = Some(exchange.step(&message, |_| keys.to_vec())));
             assert!(allocated.bytes_max <= 4_096 + 72 * sent_bytes);
-            assert!(!matches!(step, Some(Ok(Step::Done { proof: Proof::Scram { .. }, .. }))));
+            assert!(!matches!(step, Some(Ok(Step::Done { client_proof: SaslCredentials::Scram { .. }, .. }))));
         }
     }
 }
@@ -328,7 +332,7 @@ proptest::proptest! {
 #[test]
 fn nothing_that_is_printed_holds_a_secret() {
     let scram = Step::Done {
-        proof: Proof::Scram { user: "a".into(), keys: "secret".into() },
+        client_proof: SaslCredentials::Scram { user: "a".into(), keys: "secret".into() },
         namespace: None,
         answer: "secret".into(),
     };

@@ -1,4 +1,4 @@
-//! Lists, replays and discards the dead letters of a subscription. A letter is on the list until it is settled in the subscription
+//! Lists, replays and discards the dead letters of a subscription. A dead letter is listed until it is settled in the subscription
 //! `replay` of its dead-letter topic.
 //!
 //! ```text
@@ -107,9 +107,9 @@ pub(crate) async fn discard(
     while let Some(stretch) = queue.next(&mut pass, is_first) {
         let mut offsets = Vec::new();
         let add = |letter: Seen<'_>| {
-            let has_room = offsets.len() < LETTERS_MAX;
-            offsets.extend((has_room && queue.owns(&letter)).then_some(letter.offset));
-            has_room
+            let has_capacity = offsets.len() < LETTERS_MAX;
+            offsets.extend((has_capacity && queue.owns(&letter)).then_some(letter.offset));
+            has_capacity
         };
         stretch.next = queue.scan(*stretch, add).await?;
         if !offsets.is_empty() {

@@ -19,7 +19,8 @@ use crate::{
     storage_errors,
 };
 
-/// Settles letters in the subscription `replay`, and tells which others are open. Until that subscription exists, all are.
+/// Settles dead letters in the subscription `replay`, and returns those that are still open. Until that subscription exists, all
+/// are open.
 ///
 /// # Errors
 /// The reason why the cursor was not written.

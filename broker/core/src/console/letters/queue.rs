@@ -1,4 +1,4 @@
-//! The dead letters of one subscription, as one call sees them: finds those that are selected, and takes letters off the list.
+//! The dead-letter queue of one subscription, as one call sees it: finds the selected dead letters, and removes them from the list.
 
 use std::{slice, time::Duration};
 
@@ -35,14 +35,13 @@ use crate::{
 
 /// The feature level since which batches have addressees and checkpoints.
 const SINCE: u32 = 10;
-const NEEDS_UPGRADE: &str = "listing, discarding and replaying dead letters in the server need feature level 10: upgrade every \
-    member. Until then `geminga sub dlq ls` lists them, and `geminga sub dlq replay --all-subscriptions` replays them";
+const NEEDS_UPGRADE: &str = "listing, discarding and replaying dead letters in the server need feature level 10: upgrade every node. Until then `geminga sub dlq ls` lists them, and `geminga sub dlq replay --all-subscriptions` replays them";
 /// A call begins no further scan after this time.
 const TIME_MAX: Duration = Duration::from_secs(2);
-/// Inflated bytes after which a scan ends: the letters that it gives keep their batches in memory.
+/// A scan ends after this many decompressed bytes, because the dead letters that it returns keep their batches in memory.
 const SCAN_BYTES_MAX: u64 = 8 << 20;
 
-/// Whether a call only looks at letters, or takes them off.
+/// Whether a call only reads dead letters, or also removes them from the list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Use {
     Look,
@@ -56,7 +55,7 @@ pub(super) struct Queue<'a> {
     pub(super) subscription: Subscription,
     /// The dead-letter topic.
     pub(super) letters: Topic,
-    /// The topic's name as letters state it, and how the names of the producers of the subscription's letters begin.
+    /// The topic's name as its dead letters state it, and the prefix of their producers' names.
     origin: String,
     copier: String,
     selection: Selection,
@@ -83,7 +82,7 @@ impl<'a> Queue<'a> {
             reader: (used == Use::Look).then(ReadFrom::default),
             ..OpenConsume::default()
         };
-        shared.gate.check(connection.pass(), &consumes)?;
+        shared.authorizer.check(connection.pass(), &consumes)?;
         shared.feature_level.raise_and_check(SINCE, NEEDS_UPGRADE, shared.catalog.store()).await?;
         let selection = Selection::new(filter)?;
         let letters = match shared.catalog.topic(&TopicName::parse(&name)?).await {
@@ -106,7 +105,7 @@ impl<'a> Queue<'a> {
         }))
     }
 
-    /// What is left of a pass; without a token a new one, over the letters that are there now, of all segments or of one.
+    /// The remainder of a pass. Without a token it starts a new pass over the current dead letters, of all segments or of one.
     pub(super) async fn pass(
         &self,
         token: &str,
@@ -130,7 +129,7 @@ impl<'a> Queue<'a> {
         Ok(pass)
     }
 
-    /// The stretch to go on with; none when the pass or the call's time is over.
+    /// The range to continue with; none when the pass or the call's time is over.
     pub(super) fn next<'p>(
         &self,
         pass: &'p mut [Stretch],
@@ -160,7 +159,7 @@ impl<'a> Queue<'a> {
         self.take_off(stretch.segment, Vec::new(), within).await
     }
 
-    /// Takes letters off the list, durably; then tells which of those `within` are still on it.
+    /// Durably removes dead letters from the list, then returns those `within` that are still on it.
     pub(super) async fn take_off(
         &self,
         segment: u32,
@@ -220,7 +219,7 @@ impl<'a> Queue<'a> {
                 yield_now().await;
             }
         }
-        // The owner tells only the first runs.
+        // The owner returns only the first runs.
         Ok(if runs::count(&open) < count { end } else { stretch.end })
     }
 }

@@ -1,7 +1,8 @@
-//! Replays dead letters, each once, in whatever order they are picked.
+//! Replays each dead letter once, in whatever order they are selected.
 //!
-//! Storing letters in the topic and taking them off the list are two writes, so a crash can come between them. Each stored batch
-//! therefore names its letters in a checkpoint, which its segment keeps with the producer's last sequence. A round does this:
+//! Storing dead letters in the topic and removing them from the list are two writes, and a crash can come between them. Each stored
+//! batch therefore names its dead letters in a checkpoint, which its segment keeps with the producer's last sequence. One round
+//! does this:
 //!
 //! ```text
 //! 1. read sequence and checkpoint on each segment of the topic
@@ -9,7 +10,7 @@
 //! 3. store those, one batch a segment, each only if it follows the sequence that was read
 //! 4. take them off the list
 //! ```
-//! A checkpoint is replaced only after its letters are off the list, and of two rounds that run at once only one stores its batch.
+//! A checkpoint is replaced only after its dead letters are off the list, and of two concurrent rounds only one stores its batch.
 
 use std::collections::BTreeMap;
 
@@ -80,7 +81,7 @@ pub(crate) async fn replay(
     while let Some(stretch) = queue.next(&mut pass, is_first) {
         match Box::pin(replay.round(*stretch, &mut done)).await {
             Ok(next) => stretch.next = next,
-            Err(_) if done.replayed + done.passed_over > 0 => break, // the next call tells why
+            Err(_) if done.replayed + done.passed_over > 0 => break, // the next call reports the error
             Err(refusal) => return Err(refusal),
         }
         is_first = false;
@@ -227,7 +228,9 @@ impl Replay<'_> {
         ))
         .await?;
         let [own, in_order] = &reply.producers[..] else {
-            return Err(Refusal::internal("an owner did not tell of both producers"));
+            return Err(Refusal::internal(
+                "a segment owner's reply lacks one of the two producers",
+            ));
         };
         let checkpoint = ReplayCheckpoint::decode(own.checkpoint.clone()).map_err(|error| {
             Refusal::internal(format!("a replay's checkpoint cannot be decoded: {error}"))

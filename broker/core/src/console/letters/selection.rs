@@ -1,4 +1,4 @@
-//! The dead letters that a call is about: its filter, and how far earlier calls of its pass have come. Pure.
+//! Selects the dead letters of a call: its filter, and the progress of earlier calls in the same pass. Pure.
 
 use std::collections::BTreeMap;
 
@@ -33,14 +33,14 @@ impl Selection {
             filter.unwrap_or_default();
         if texts.len() > IDS_MAX {
             return Err(Refusal::request(format!(
-                "a filter has at most {IDS_MAX} ids or ranges of ids"
+                "a filter may have at most {IDS_MAX} ids or ranges of ids"
             )));
         }
         let mut ids: BTreeMap<u32, Vec<OffsetRange>> = BTreeMap::new();
         for text in &texts {
             let (segment, range) = place(text).ok_or_else(|| {
                 Refusal::request(format!(
-                    "{:?} is no id: write SEGMENT:OFFSET or SEGMENT:FIRST-LAST",
+                    "{:?} is not a valid id: write SEGMENT:OFFSET or SEGMENT:FIRST-LAST",
                     &text[..text.floor_char_boundary(60)]
                 ))
             })?;

@@ -1,4 +1,5 @@
-//! What consumers say to each other inside the classic protocol. Every version begins alike, and only that beginning is read.
+//! The consumer protocol that is embedded in the classic protocol: subscriptions and assignments. Only the prefix that all versions
+//! share is read.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,8 @@
 //! Pure: the membership of one group, in the classic protocol (`classic/`) or in that of KIP-848 (`consumer/`).
 //!
-//! The two do not mix: whichever has members keeps the other out. Times are monotonic milliseconds. A group is saved and loaded as
-//! bytes (`stored.rs`). Members that were not stored come to the next coordinator as strangers; `shared.rs` says what follows from that.
+//! The two do not mix: a group with members of one protocol refuses the other. Times are monotonic milliseconds. A group is saved
+//! and loaded as bytes (`stored.rs`). Members that were not stored are unknown to the next coordinator; `shared.rs` describes the
+//! consequences.
 
 mod classic;
 mod consumer;
@@ -31,7 +32,7 @@ use crate::{
     wire::{Malformed, Uuid},
 };
 
-/// Who sent a request.
+/// The sender of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Client {
     pub id: String,
@@ -49,7 +50,7 @@ pub struct Topic {
     pub partitions: i32,
 }
 
-/// What a waiter waited for.
+/// The response for a waiter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     Join(JoinGroupResponse),

@@ -1,7 +1,7 @@
 //! The parts that both protocols have: limits, the time, counts of changes, and the wait for members that were not stored.
 //!
-//! Such members of an earlier coordinator go on reading until their next heartbeat tells them that they are unknown. So a new group that
-//! has met one of them holds its first assignment back until all should have noticed.
+//! Such members of an earlier coordinator keep reading until their next heartbeat reports that they are unknown. So a new group
+//! that has seen one of them delays its first assignment until all should have noticed.
 
 use crate::Code;
 
@@ -86,7 +86,7 @@ impl Shared {
         self.revise();
     }
 
-    /// Notes a request with a member id that nobody has, and gives its answer.
+    /// Records a request with an unknown member id, and returns its error code.
     pub(super) fn stranger(&mut self, id: &str) -> Code {
         if matches!(self.past, Past::Nothing) && !id.is_empty() {
             self.past = Past::Stranger { hold_until_ms: self.after(HOLD_MS) };

@@ -1,4 +1,4 @@
-//! What a client asks first: versions, who it is, where things are.
+//! A client's first requests: API versions, authentication and metadata.
 
 use bytes::Bytes;
 

@@ -1,7 +1,6 @@
-//! Pure: the decisions about share groups (KIP-932). The broker's dispatcher decides who gets which record, as for any shared
-//! subscription.
+//! Pure: the logic of share groups (KIP-932). The broker's dispatcher assigns records to consumers, as for any shared subscription.
 //!
-//! - `members`: who is in a group; `session`: the partitions that a member fetches from one broker, and the records that it holds;
+//! - `members`: group membership; `session`: the partitions that a member fetches from one broker, and the records that it holds;
 //! - `settings`: a group's configuration.
 //!
 //! Times are monotonic milliseconds.

@@ -137,7 +137,7 @@ impl Session {
 
     /// The number of further records that it may hold.
     #[must_use]
-    pub fn room(&self) -> u64 {
+    pub fn capacity(&self) -> u64 {
         HELD_MAX.saturating_sub(self.held.iter().map(|((_, start), held)| held.end - start).sum())
     }
 

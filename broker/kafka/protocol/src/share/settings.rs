@@ -21,7 +21,7 @@ pub const CONFIGS: [(&str, &str); 6] = [
 
 const HOUR_MS: u32 = 3_600_000;
 
-/// Where a group begins on a topic.
+/// A group's start position on a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
     Latest,

@@ -27,7 +27,7 @@ fn member(partitions: i32) -> Member {
     }
 }
 
-/// The member's epoch, and its partitions if it is told them.
+/// The member's epoch, and its partitions if the response has them.
 fn beat(
     group: &mut ShareGroup,
     (id, member_epoch): (&str, i32),
@@ -37,12 +37,12 @@ fn beat(
     let request =
         ShareGroupHeartbeatRequest { member_id: id.into(), member_epoch, ..Default::default() };
     let answer = group.heartbeat(&request, member(partitions), now_ms)?;
-    let told = answer.assignment.0.map(|mut all| all.topic_partitions.remove(0).partitions);
-    Ok((answer.member_epoch, told))
+    let answered = answer.assignment.0.map(|mut all| all.topic_partitions.remove(0).partitions);
+    Ok((answer.member_epoch, answered))
 }
 
 #[test]
-fn every_member_gets_every_partition_and_is_told_until_it_has_the_epoch() {
+fn every_member_gets_every_partition_and_is_sent_them_until_it_has_the_epoch() {
     let group = &mut ShareGroup::default();
     assert_eq!(beat(group, ("a", 0), 2, 0), Ok((1, Some(vec![0, 1]))));
     assert_eq!(beat(group, ("a", 1), 2, 0), Ok((1, None)));
@@ -56,7 +56,7 @@ fn every_member_gets_every_partition_and_is_told_until_it_has_the_epoch() {
 fn a_silent_member_expires_and_a_full_group_takes_only_its_own_members() {
     let group = &mut ShareGroup::default();
     for n in 0..MEMBERS_MAX {
-        beat(group, (&n.to_string(), 0), 1, 0).expect("room");
+        beat(group, (&n.to_string(), 0), 1, 0).expect("capacity");
     }
     assert_eq!(beat(group, ("late", 0), 1, 0), Err(Code::GROUP_MAX_SIZE_REACHED));
     assert!(beat(group, ("3", 4), 1, 1).is_ok());
@@ -112,11 +112,11 @@ fn partitions_take_turns_and_are_bounded() {
 }
 
 #[test]
-fn a_record_takes_room_until_its_lease_ends_and_a_renewal_puts_that_off() {
+fn a_record_uses_capacity_until_its_lease_ends_and_a_renewal_extends_that() {
     let mut session = Session::default();
     session.hold(FIRST, &Settle { lease: lease(1), runs: vec![(0, 10)] }, 0);
     session.hold(FIRST, &Settle { lease: lease(1), runs: vec![(4, 5)] }, 50);
-    assert_eq!(session.room(), HELD_MAX - 10);
+    assert_eq!(session.capacity(), HELD_MAX - 10);
     session.expire(101);
     assert_eq!(session.close(), [(FIRST, Settle { lease: lease(1), runs: vec![(4, 5)] })]);
 }
@@ -157,7 +157,7 @@ proptest! {
             model.extend((start..start + count).map(|offset| ((partition, offset), handle)));
         }
         model.retain(|_, handle| *handle > 0);
-        prop_assert_eq!(session.room(), HELD_MAX - model.len() as u64);
+        prop_assert_eq!(session.capacity(), HELD_MAX - model.len() as u64);
 
         let asked = [batch(first as i64, first as i64 + types.len() as i64 - 1, &types)];
         let Acknowledged { settles, not_held } = session.acknowledged(SECOND, &asked).expect("well formed");

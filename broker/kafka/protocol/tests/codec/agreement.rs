@@ -8,7 +8,7 @@ use kafka_protocol::{
 };
 
 use crate::{
-    made::{Chance, Made},
+    made::{Made, Rng},
     printed::Tree,
     sides::{SIDES, Side, unknown_tags, written},
 };
@@ -30,7 +30,7 @@ fn versions(kind: Kind) -> impl Iterator<Item = i16> {
 }
 
 fn agree(side: &Side, version: i16, seed: u64) -> Result<(), String> {
-    let (message, bytes) = (side.make)(side.kind, &mut Chance(seed), version);
+    let (message, bytes) = (side.make)(side.kind, &mut Rng(seed), version);
     let (printed, echo) = (format!("{message:?}"), (side.they_read)(bytes.clone(), version)?);
     Tree::of(&printed).is_within(&Tree::of(&echo.printed))?;
     if echo.plain != bytes {
@@ -74,12 +74,12 @@ fn both_write_the_same_bytes_and_read_them_into_fields_of_the_same_names() {
 
 #[test]
 fn headers_of_requests_and_answers_agree() {
-    let mut chance = Chance(1);
+    let mut rng = Rng(1);
     for (kind, version) in
         Kind::ALL.iter().flat_map(|kind| versions(*kind).map(|version| (*kind, version)))
     {
         let (correlation_id, client_id) =
-            (i32::made(&mut chance, 0), Option::<String>::made(&mut chance, 0));
+            (i32::made(&mut rng, 0), Option::<String>::made(&mut rng, 0));
         let sent = theirs::RequestHeader::default()
             .with_request_api_key(kind as i16)
             .with_request_api_version(version)

@@ -1,4 +1,4 @@
-//! Bytes that mean harm: nothing panics, and nothing allocates more than a multiple of what was sent (S4).
+//! Malicious input: nothing panics, and nothing allocates more than a multiple of the bytes sent (S4).
 //!
 //! `FUZZ_CASES` says how many cases each test tries, `SEED` with which it begins.
 
@@ -11,7 +11,7 @@ use geminga_kafka_protocol::{
     wire::{ITEMS_MAX, Malformed},
 };
 
-use crate::{made::Chance, sides::SIDES};
+use crate::{made::Rng, sides::SIDES};
 
 /// An empty text takes one byte on the wire and 24 in a list, which lies in memory three times while it doubles.
 const BYTES_A_BYTE: u64 = 72;
@@ -38,29 +38,29 @@ fn number(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
 }
 
-fn for_each_seed(case: impl Fn(&mut Chance)) {
+fn for_each_seed(case: impl Fn(&mut Rng)) {
     for seed in (number("SEED", 0)..).take(number("FUZZ_CASES", 100_000) as usize) {
-        assert!(catch_unwind(AssertUnwindSafe(|| case(&mut Chance(seed)))).is_ok(), "SEED={seed}");
+        assert!(catch_unwind(AssertUnwindSafe(|| case(&mut Rng(seed)))).is_ok(), "SEED={seed}");
     }
 }
 
-fn mutated(valid: &[u8], chance: &mut Chance) -> Bytes {
+fn mutated(valid: &[u8], rng: &mut Rng) -> Bytes {
     let mut bytes = valid.to_vec();
-    if chance.below(10) == 0 {
-        bytes = (0..chance.below(64)).map(|_| (chance.bits() as u8) >> chance.below(8)).collect();
+    if rng.below(10) == 0 {
+        bytes = (0..rng.below(64)).map(|_| (rng.bits() as u8) >> rng.below(8)).collect();
     }
-    for _ in 0..=chance.below(3) {
-        let at = chance.below(bytes.len() + 1);
-        let (length, with) = match chance.below(12) {
+    for _ in 0..=rng.below(3) {
+        let at = rng.below(bytes.len() + 1);
+        let (length, with) = match rng.below(12) {
             0 => (bytes.len(), Vec::new()),
-            1 => (chance.below(9), Vec::new()),
-            2 => (0, bytes[chance.below(at + 1)..at].to_vec()),
+            1 => (rng.below(9), Vec::new()),
+            2 => (0, bytes[rng.below(at + 1)..at].to_vec()),
             // A count that is true, of the smallest items.
-            3 => (1, [vec![0xe8, 0x07], vec![chance.below(2) as u8; 1_000]].concat()),
-            4 => (0, chance.pick(HARMFUL).to_vec()),
-            5..8 => (1, vec![chance.bits() as u8]),
+            3 => (1, [vec![0xe8, 0x07], vec![rng.below(2) as u8; 1_000]].concat()),
+            4 => (0, rng.pick(HARMFUL).to_vec()),
+            5..8 => (1, vec![rng.bits() as u8]),
             _ => {
-                let harmful = chance.pick(HARMFUL);
+                let harmful = rng.pick(HARMFUL);
                 (harmful.len(), harmful.to_vec())
             }
         };
@@ -109,21 +109,21 @@ fn no_body_of_any_kind_and_version_does_harm() {
         .iter()
         .flat_map(|side| side.kind.versions().map(move |version| (side, version)))
         .collect();
-    for_each_seed(|chance| {
-        let (side, version) = *chance.pick(&all);
-        let bytes = mutated(&(side.make)(side.kind, chance, version).1, chance);
+    for_each_seed(|rng| {
+        let (side, version) = *rng.pick(&all);
+        let bytes = mutated(&(side.make)(side.kind, rng, version).1, rng);
         let _either = bounded(bytes.len(), || (side.we_read)(side.kind, bytes, version));
     });
 }
 
 #[test]
 fn no_header_does_harm() {
-    for_each_seed(|chance| {
+    for_each_seed(|rng| {
         let mut valid = Vec::new();
-        valid.put_i16(*chance.pick(Kind::ALL) as i16);
-        valid.put_i16(chance.below(14) as i16);
+        valid.put_i16(*rng.pick(Kind::ALL) as i16);
+        valid.put_i16(rng.below(14) as i16);
         valid.put_slice(b"\0\0\0\x07\0\x06client\x02\x00\x01a\x05\x02bcbody");
-        let bytes = mutated(&valid, chance);
+        let bytes = mutated(&valid, rng);
         bounded(bytes.len(), || {
             if let Ok((header, body)) = RequestHeader::split(bytes) {
                 drop(header.answer(body.into()));

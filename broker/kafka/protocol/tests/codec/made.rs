@@ -1,4 +1,4 @@
-//! Messages by chance, from a seed.
+//! Generates random messages from a seed.
 
 use bytes::Bytes;
 use geminga_kafka_protocol::{
@@ -7,9 +7,9 @@ use geminga_kafka_protocol::{
 };
 
 /// SplitMix64.
-pub(crate) struct Chance(pub(crate) u64);
+pub(crate) struct Rng(pub(crate) u64);
 
-impl Chance {
+impl Rng {
     pub(crate) fn bits(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ self.0 >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -36,15 +36,15 @@ impl Chance {
     }
 }
 
-/// Has chance in each field that the version has.
+/// Generates a random value for each field that the version has.
 pub(crate) trait Made {
-    fn made(chance: &mut Chance, version: i16) -> Self;
+    fn made(rng: &mut Rng, version: i16) -> Self;
 }
 
 macro_rules! leaves {
-    ($($type:ty: |$chance:ident| $made:expr,)*) => {$(
+    ($($type:ty: |$rng:ident| $made:expr,)*) => {$(
         impl Made for $type {
-            fn made($chance: &mut Chance, _: i16) -> Self {
+            fn made($rng: &mut Rng, _: i16) -> Self {
                 $made
             }
         }
@@ -52,47 +52,47 @@ macro_rules! leaves {
 }
 
 leaves! {
-    bool: |chance| chance.below(2) == 1,
-    i8: |chance| chance.bits() as i8,
-    i16: |chance| chance.bits() as i16,
-    i32: |chance| chance.bits() as i32,
-    i64: |chance| chance.bits() as i64,
-    u128: |chance| u128::from(chance.bits()) << 64 | u128::from(chance.bits()),
-    Code: |chance| Code(chance.bits() as i16),
-    String: |chance| chance.word(),
-    Bytes: |chance| chance.word().into(),
-    Records: |chance| Records(Some(Bytes::from(chance.word())).into_iter().filter(|bytes| !bytes.is_empty()).collect()),
+    bool: |rng| rng.below(2) == 1,
+    i8: |rng| rng.bits() as i8,
+    i16: |rng| rng.bits() as i16,
+    i32: |rng| rng.bits() as i32,
+    i64: |rng| rng.bits() as i64,
+    u128: |rng| u128::from(rng.bits()) << 64 | u128::from(rng.bits()),
+    Code: |rng| Code(rng.bits() as i16),
+    String: |rng| rng.word(),
+    Bytes: |rng| rng.word().into(),
+    Records: |rng| Records(Some(Bytes::from(rng.word())).into_iter().filter(|bytes| !bytes.is_empty()).collect()),
 }
 
 impl<T: Made> Made for Vec<T> {
-    fn made(chance: &mut Chance, version: i16) -> Self {
+    fn made(rng: &mut Rng, version: i16) -> Self {
         let mut items = Self::new();
-        for _ in 0..chance.below(4) {
-            items.push(T::made(chance, version));
+        for _ in 0..rng.below(4) {
+            items.push(T::made(rng, version));
         }
         items
     }
 }
 
 impl<T: Made> Made for Option<T> {
-    fn made(chance: &mut Chance, version: i16) -> Self {
-        if chance.below(4) == 0 { None } else { Some(T::made(chance, version)) }
+    fn made(rng: &mut Rng, version: i16) -> Self {
+        if rng.below(4) == 0 { None } else { Some(T::made(rng, version)) }
     }
 }
 
 impl<T: Made> Made for Nullable<T> {
-    fn made(chance: &mut Chance, version: i16) -> Self {
-        Self(Made::made(chance, version))
+    fn made(rng: &mut Rng, version: i16) -> Self {
+        Self(Made::made(rng, version))
     }
 }
 
 macro_rules! structures {
     ($($(#[$doc:meta])* $name:ident { $($field:ident: $type:ty $([$versions:expr])? $(= $default:expr)?,)* })*) => {$(
         impl $crate::made::Made for geminga_kafka_protocol::messages::$name {
-            fn made(chance: &mut $crate::made::Chance, version: i16) -> Self {
+            fn made(rng: &mut $crate::made::Rng, version: i16) -> Self {
                 let mut made = Self::default();
                 $(if structures!(@has version $($versions)?) {
-                    made.$field = $crate::made::Made::made(chance, version);
+                    made.$field = $crate::made::Made::made(rng, version);
                 })*
                 made
             }

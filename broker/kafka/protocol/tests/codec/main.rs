@@ -1,4 +1,4 @@
-//! The codec against the crate `kafka-protocol`, which is generated from Kafka's schemas; and against bytes that mean harm.
+//! Tests the codec against the crate `kafka-protocol`, which is generated from Kafka's schemas, and against malicious input.
 
 #[macro_use]
 mod made;
@@ -12,5 +12,5 @@ mod sides;
 #[path = "../../src/messages/mod.rs"]
 mod tables;
 
-// What the tables import.
+// The imports of the tables.
 use geminga_kafka_protocol::{Code, wire};

@@ -1,4 +1,4 @@
-//! What `Debug` prints, as a tree: so two messages of different types are compared by the names of their fields.
+//! Parses `Debug` output into a tree, so that two messages of different types can be compared by their field names.
 
 use std::collections::BTreeMap;
 

@@ -12,7 +12,7 @@ use kafka_protocol::{
     protocol::{self, Decodable, Encodable},
 };
 
-use crate::made::{Chance, Made};
+use crate::made::{Made, Rng};
 
 pub(crate) type Printable = Box<dyn Debug>;
 
@@ -20,13 +20,13 @@ pub(crate) type Printable = Box<dyn Debug>;
 pub(crate) struct Side {
     pub(crate) kind: Kind,
     pub(crate) is_request: bool,
-    /// A message by chance, and as we write it.
-    pub(crate) make: fn(Kind, &mut Chance, i16) -> (Printable, Bytes),
+    /// A random message, and our encoding of it.
+    pub(crate) make: fn(Kind, &mut Rng, i16) -> (Printable, Bytes),
     pub(crate) we_read: fn(Kind, Bytes, i16) -> Result<Printable, Malformed>,
     pub(crate) they_read: fn(Bytes, i16) -> Result<Echo, String>,
 }
 
-/// What they read, and how they write it: as it is, and with tagged fields that nobody knows.
+/// The message as the other crate decodes it, and encodes it again: unchanged, and with unknown tagged fields.
 pub(crate) struct Echo {
     pub(crate) printed: String,
     pub(crate) plain: Bytes,
@@ -35,10 +35,10 @@ pub(crate) struct Echo {
 
 fn make<T: Made + Wire + Debug + 'static>(
     kind: Kind,
-    chance: &mut Chance,
+    rng: &mut Rng,
     version: i16,
 ) -> (Printable, Bytes) {
-    let message = T::made(chance, version);
+    let message = T::made(rng, version);
     let bytes = kind.encode(&message, version).into_bytes();
     (Box::new(message), bytes)
 }

@@ -1,4 +1,4 @@
-//! Reading what an object's bytes say, and refusing what they cannot mean.
+//! Decodes and validates an object's bytes.
 
 use bytes::{Buf, Bytes};
 use geminga_ledger::entry::{ENTRY_HEADER_BYTES, Entry};
@@ -158,7 +158,7 @@ pub(crate) fn decode_block(
 }
 
 fn split_entries(id: &ObjectId, row: &Row, mut raw: Bytes) -> Option<Vec<Entry>> {
-    // An entry has at least a header: what the row claims is checked before room is made for it.
+    // An entry has at least a header, so the row's entry count is checked before memory is allocated for it.
     if row.entries as usize > raw.len() / ENTRY_HEADER_BYTES {
         return None;
     }

@@ -34,7 +34,7 @@ pub(crate) struct Encoder {
     crc: Digest,
 }
 
-/// What an object came to.
+/// A summary of a finished object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Finished {
     pub(crate) bytes: u64,

@@ -1,4 +1,4 @@
-//! From a URL to a store. Credentials come from the environment or from files it names, never from a tenant or the URL.
+//! Creates a store from a URL. Credentials come from the environment or from files that it names, never from a tenant or the URL.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use object_store::{
 
 use super::{ColdStorage, ColdStorageConfig};
 
-/// Why cold storage cannot be used as configured. A human looks.
+/// The reason why cold storage cannot be used as configured. An operator must fix it.
 #[derive(Debug, thiserror::Error)]
 pub enum ColdStorageError {
     /// Not one of the URLs this understands.
@@ -51,7 +51,7 @@ impl ColdStorage {
         }
     }
 
-    /// As [`Self::from_url`], for who only reads: no directory is made.
+    /// Like [`Self::from_url`], for read-only use: no directory is created.
     ///
     /// # Errors
     /// [`ColdStorageError`].
@@ -67,7 +67,7 @@ impl ColdStorage {
         };
         let (scheme, rest) = url.split_once("://").ok_or_else(|| refuse("there is no scheme"))?;
         if rest.contains(['@', '?', '#']) {
-            return Err(refuse("credentials and options do not belong into the URL"));
+            return Err(refuse("credentials and options do not belong in the URL"));
         }
         if scheme == "file" {
             if !rest.starts_with('/') {

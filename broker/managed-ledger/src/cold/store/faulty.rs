@@ -1,4 +1,4 @@
-//! The faulty form of cold storage: it may refuse, do the work and then time out, answer short, wrong or late.
+//! Cold storage with fault injection: it may refuse, do the work and then time out, or give a short, wrong or late answer.
 
 use std::{
     collections::VecDeque,
@@ -23,7 +23,7 @@ use object_store::{
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-/// What happens to one request.
+/// The fault that is injected into one request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ObjectFault {
     /// Refused by the server (a 5xx) before anything is done.

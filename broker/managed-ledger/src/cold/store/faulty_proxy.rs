@@ -1,4 +1,4 @@
-//! A proxy on the way to an S3 server, which answers some requests itself, or keeps the answer.
+//! A proxy in front of an S3 server, which answers some requests itself or withholds the answer.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
-/// What becomes of a request.
+/// The proxy's treatment of a request.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Fate {
     /// Answered with this status, and never passed on.

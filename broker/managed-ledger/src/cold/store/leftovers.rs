@@ -1,5 +1,5 @@
-//! What an upload that did not end leaves behind: parts without an object. A bucket does not list them, and a directory has them
-//! under names that are no objects'.
+//! The leftovers of unfinished uploads: parts without an object. A bucket does not list them, and a directory holds them under
+//! names that are not object names.
 //!
 //! ```text
 //! 0a/0/ledger-uuid/3          an object
@@ -15,7 +15,7 @@ use super::{ColdError, ColdStorage, Failed, Found};
 
 /// Ends the name of a note.
 const NOTE: &str = ".parts";
-/// Parts the name of what is being written in a directory.
+/// The separator in the name of a file that is being written in a directory.
 const STAGED: char = '#';
 
 /// The note beside an object in the making.
@@ -23,7 +23,7 @@ pub(super) fn note_of(object: &str) -> String {
     format!("{object}{NOTE}")
 }
 
-/// What a name says of an object that is not there.
+/// The leftover of a missing object, as identified by its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Leftover {
     Note,
@@ -42,7 +42,7 @@ impl Leftover {
 }
 
 impl ColdStorage {
-    /// What is being written in a directory below `prefix`, or was; nothing in a bucket.
+    /// The current and abandoned partial writes in a directory below `prefix`; empty for a bucket.
     pub(crate) async fn staged(&self, prefix: &str) -> Result<Vec<Found>, ColdError> {
         let Some(directory) = &self.directory else { return Ok(Vec::new()) };
         let unread = |error: std::io::Error| Failed::Later(error.to_string()).into_error(prefix);

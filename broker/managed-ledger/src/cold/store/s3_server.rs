@@ -35,7 +35,7 @@ pub(crate) async fn start(directory: &std::path::Path, tasks: &Tasks) -> String 
     address
 }
 
-/// How to reach its one bucket.
+/// The client settings for its one bucket.
 pub(crate) fn at(address: &str) -> AmazonS3Builder {
     AmazonS3Builder::new()
         .with_endpoint(format!("http://{address}"))

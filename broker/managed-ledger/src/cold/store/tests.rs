@@ -1,4 +1,4 @@
-//! The exam of cold storage: every form passes it.
+//! The conformance suite of cold storage, which every implementation passes.
 
 use std::{sync::Arc, time::Duration};
 
@@ -26,7 +26,7 @@ async fn listed(cold: &ColdStorage, prefix: &str) -> Vec<(String, String)> {
     found
 }
 
-async fn exam(cold: &ColdStorage) {
+async fn run_suite(cold: &ColdStorage) {
     let small = bytes(1_000);
     cold.put("00a/0/x-1/0", small.clone()).await.expect("written");
     assert_eq!(cold.size("00a/0/x-1/0").await.expect("there"), 1_000);
@@ -81,15 +81,15 @@ fn config() -> ColdStorageConfig {
 #[tokio::test]
 async fn memory_keeps_the_contract() {
     let store = Arc::new(InMemory::new());
-    exam(&ColdStorage::over(store.clone(), "", "one", config())).await;
-    exam(&ColdStorage::over_parts(store, "/a/prefix/", "two", config())).await;
+    run_suite(&ColdStorage::over(store.clone(), "", "one", config())).await;
+    run_suite(&ColdStorage::over_parts(store, "/a/prefix/", "two", config())).await;
 }
 
 #[tokio::test]
 async fn a_directory_keeps_the_contract() {
     let directory = tempfile::tempdir().expect("a directory");
     let url = format!("file://{}", directory.path().join("new").display());
-    exam(&ColdStorage::from_url(&url, "cluster", config()).expect("a store")).await;
+    run_suite(&ColdStorage::from_url(&url, "cluster", config()).expect("a store")).await;
 }
 
 #[tokio::test]
@@ -97,7 +97,7 @@ async fn an_s3_bucket_keeps_the_contract() {
     let directory = tempfile::tempdir().expect("a directory");
     let tasks = Tasks::new("test");
     let server = s3_server::start(directory.path(), &tasks).await;
-    exam(&bucket(&server)).await;
+    run_suite(&bucket(&server)).await;
     tasks.abort();
 }
 
@@ -148,7 +148,7 @@ async fn a_server_that_slows_down_loses_answers_and_reports_conflicts_gets_every
 }
 
 #[tokio::test]
-async fn what_a_killed_upload_sent_is_found_and_ended() {
+async fn the_parts_of_a_killed_upload_are_found_and_aborted() {
     let directory = tempfile::tempdir().expect("a directory");
     let tasks = Tasks::new("test");
     let server = s3_server::start(&directory.path().join("s3"), &tasks).await;
@@ -188,11 +188,11 @@ fn stored_bytes(directory: &std::path::Path) -> u64 {
 #[tokio::test(start_paused = true)]
 async fn the_faulty_form_without_faults_keeps_the_contract() {
     let faulty = FaultyObjects::new(Arc::new(InMemory::new()));
-    exam(&ColdStorage::over_parts(Arc::new(faulty), "", "cluster", config())).await;
+    run_suite(&ColdStorage::over_parts(Arc::new(faulty), "", "cluster", config())).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_may_pass_is_tried_again_and_what_was_done_counts() {
+async fn transient_failures_are_retried_and_completed_writes_count() {
     let faulty = FaultyObjects::new(Arc::new(InMemory::new()));
     let cold = ColdStorage::over(Arc::new(faulty.clone()), "", "cluster", config());
     faulty.fail_writes([ObjectFault::Refused, ObjectFault::DoneThenLost]);

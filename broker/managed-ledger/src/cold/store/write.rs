@@ -11,7 +11,8 @@ use tokio::time::{sleep, timeout};
 
 use super::{ColdError, ColdStorage, Failed, RETRY_PAUSE_MAX, Uploads, leftovers::note_of};
 
-/// An object on its way. Dropped before [`Self::finish`] there is no object; what was sent of it is the janitor's.
+/// An object that is being written. If it is dropped before [`Self::finish`], no object exists, and the janitor removes the parts
+/// that were sent.
 pub(crate) struct ObjectWrite {
     object: Object,
     buffer: BytesMut,
@@ -19,7 +20,7 @@ pub(crate) struct ObjectWrite {
     parts: Option<Parts>,
 }
 
-/// Where the object will be.
+/// The destination of the object.
 struct Object {
     cold: ColdStorage,
     name: String,
@@ -80,7 +81,7 @@ impl ObjectWrite {
         Ok(())
     }
 
-    /// The object is there, whole; or nobody knows (an error).
+    /// Completes the object. After an error it is unknown whether the object exists.
     pub(crate) async fn finish(mut self) -> Result<(), ColdError> {
         let rest = self.buffer.split().freeze();
         if self.parts.is_none() {
@@ -132,8 +133,8 @@ impl Object {
         };
         let id = cold.retry(name, tries, || uploads.0.create_multipart(path)).await;
         let id = id.map_err(|failed| failed.into_error(name))?;
-        // Before the first part: whoever finds the note can end what takes space. An upload without an id cannot be ended: Azure
-        // forgets its parts by itself.
+        // The note precedes the first part, so that any upload that uses space can be found and aborted. An upload without an id
+        // cannot be aborted: Azure discards its parts by itself.
         if !id.is_empty() {
             cold.put(&note_of(name), id.clone().into()).await?;
         }

@@ -7,7 +7,7 @@ use crate::list::Log;
 
 const SIZE: usize = 4;
 
-/// A segment's list as its owner keeps it, with what its chapters' ledgers hold.
+/// A segment's list as its owner keeps it, with the contents of its index ledgers.
 #[derive(Default)]
 struct Shelf {
     list: Option<List>,
@@ -15,7 +15,7 @@ struct Shelf {
     next: u64,
     /// Ledgers that are kept, oldest first.
     kept: Vec<Listed>,
-    /// How often a row went into a chapter.
+    /// The number of times that a row went into an index ledger.
     bound: u64,
     rows_max: usize,
 }
@@ -37,7 +37,7 @@ impl Shelf {
             time_bound_ms: at_ms + 10,
         };
         let list = self.list();
-        list.open(Log::Data, id).expect("room");
+        list.open(Log::Data, id).expect("capacity");
         list.close(id, counts);
         let listed = list.data.last().expect("it was opened").clone();
         self.kept.push(listed);
@@ -64,7 +64,7 @@ impl Shelf {
         self.list().drop_ledgers(&[first]);
     }
 
-    /// All ledgers, as whoever opens every chapter finds them.
+    /// All ledgers, found by expanding every index ledger.
     fn ledgers(&mut self) -> Vec<Listed> {
         let mut left: Vec<Listed> = self.list().data.iter().rev().cloned().collect();
         let mut found = Vec::new();
@@ -84,7 +84,7 @@ impl Shelf {
 
 proptest! {
     #[test]
-    fn chapters_lose_no_ledger_whatever_is_added_and_trimmed(steps in prop::collection::vec((0u64..4, 0usize..3), 1..200)) {
+    fn index_ledgers_lose_no_ledger_whatever_is_added_and_trimmed(steps in prop::collection::vec((0u64..4, 0usize..3), 1..200)) {
         let mut shelf = Shelf::default();
         for (records, trims) in steps {
             shelf.roll(records);
@@ -108,7 +108,7 @@ fn a_list_of_ten_thousand_ledgers_is_as_long_as_one_of_a_hundred() {
         shelf.roll(1);
     }
     assert!(shelf.rows_max <= 8 * 3 * SIZE, "{} rows", shelf.rows_max);
-    // Kept for so long, each row is written once, and a little more for the chapters of chapters.
+    // With this retention each row is written once, plus a little for the higher index ledgers.
     assert!(shelf.bound < 10_000 * 4 / 3 + 100, "{}", shelf.bound);
     for _ in 0..10_000 {
         shelf.roll(1);
@@ -120,7 +120,7 @@ fn a_list_of_ten_thousand_ledgers_is_as_long_as_one_of_a_hundred() {
 }
 
 #[test]
-fn rows_that_are_not_the_chapters_are_refused() {
+fn rows_of_another_index_ledger_are_refused() {
     let mut shelf = Shelf::default();
     for _ in 0..5 * SIZE {
         shelf.roll(2);

@@ -1,5 +1,5 @@
-//! Names of producers that nobody uses any more leave the window, and only in a snapshot (DD4): a name that one owner has
-//! forgotten and the next one knows would have its new messages taken for repeats.
+//! Unused producer names leave the window, and only through a snapshot (DD4). If one owner forgot a name that the next one still
+//! knew, its new messages would be mistaken for duplicates.
 //!
 //! ```text
 //! idle for days, or the window is full ──► left out of a snapshot ──► durable: forgotten
@@ -21,10 +21,10 @@ use crate::{
     types::{ProducerOpen, ProducerOpened},
 };
 
-/// How often idle names are looked for.
+/// The interval between searches for idle names.
 const LOOK_EVERY: Duration = Duration::from_secs(3600);
 /// A full window gives up this part of its names at once: each time costs a snapshot.
-const ROOM_PARTS: usize = 100;
+const CAPACITY_PARTS: usize = 100;
 
 /// Names on their way out. While `leaving` a snapshot without some of them is about to become durable, and no further name
 /// is let go.
@@ -35,9 +35,9 @@ pub(in crate::segment) struct Names {
     /// To be left out of the next snapshot.
     idle: Vec<ProducerId>,
     /// The window is full, and somebody wants to come in.
-    room_wanted: bool,
+    capacity_wanted: bool,
     leaving: bool,
-    /// Who opens a stream once names have left.
+    /// Opens that wait until names have been removed.
     waiting: Vec<(ProducerOpen, Opened)>,
 }
 
@@ -51,7 +51,7 @@ impl Names {
             next_look: Instant::now() + LOOK_EVERY,
             search: None,
             idle: Vec::new(),
-            room_wanted: false,
+            capacity_wanted: false,
             leaving: false,
             waiting: Vec::new(),
         }
@@ -96,8 +96,8 @@ impl Publishing {
     }
 
     /// The window is full: the stream is opened once names have left it.
-    pub(super) fn wait_for_room(&mut self, open: ProducerOpen, answer: Opened) {
-        self.names.room_wanted = true;
+    pub(super) fn wait_for_capacity(&mut self, open: ProducerOpen, answer: Opened) {
+        self.names.capacity_wanted = true;
         self.wait_to_open("producers", open, answer);
     }
 
@@ -129,17 +129,17 @@ impl Publishing {
         std::mem::take(&mut self.names.waiting)
     }
 
-    /// Lets names go, if some are to; whether the next state of deduplication leaves them out and is to be written. Called while
-    /// no such state is on its way: what is durable next has left them out.
+    /// Marks the names that are due for removal. Returns whether the next deduplication state omits them and must be written.
+    /// Called while no such state is in flight, so the next durable one omits them.
     pub(in crate::segment) fn let_names_go(&mut self) -> bool {
-        let wanted = self.names.room_wanted || !self.names.idle.is_empty();
+        let wanted = self.names.capacity_wanted || !self.names.idle.is_empty();
         if !wanted || self.names.leaving {
             return false;
         }
         let mut names = std::mem::take(&mut self.names.idle);
-        if std::mem::take(&mut self.names.room_wanted) {
+        if std::mem::take(&mut self.names.capacity_wanted) {
             let config = self.shared.config();
-            let count = config.producers_max.div_ceil(ROOM_PARTS);
+            let count = config.producers_max.div_ceil(CAPACITY_PARTS);
             let now_ms = self.shared.now_ms();
             let recently =
                 now_ms.saturating_sub(config.name_idle_min.as_millis() as u64) + 1..=now_ms;

@@ -1,4 +1,4 @@
-//! Batches become durable, or are certain not to: the end moves, and whoever waits hears of it.
+//! Outcomes of batches: they become durable or certainly fail, the log's end moves, and the waiting callers are answered.
 
 use geminga_ledger::LedgerWriter;
 use geminga_proto::ids::{EntryId, Offset};
@@ -11,7 +11,8 @@ use crate::{
     types::{Stored, StoredBatch},
 };
 
-/// What became durable at once. Nobody hears of it before the end has moved: who has a receipt finds its message.
+/// Batches that became durable together. They are answered only after the end has moved, so a client with a receipt can read its
+/// message.
 #[derive(Default)]
 struct Confirmed {
     /// The last entry, and the offset after it.
@@ -21,7 +22,7 @@ struct Confirmed {
     news: News,
 }
 
-/// What the owner has to know of batches that became durable.
+/// Information for the owner about batches that became durable.
 #[derive(Default)]
 pub(in crate::segment) struct News {
     /// Payload bytes.
@@ -33,7 +34,7 @@ pub(in crate::segment) struct News {
 }
 
 impl Publishing {
-    /// The oldest entry sent has an outcome, and perhaps those after it: the end moves, then whoever waits hears of it.
+    /// The oldest entry sent has an outcome, and perhaps later ones too. Moves the end, then answers the waiting callers.
     pub(in crate::segment) fn appended(&mut self, outcome: Appended) -> News {
         // Only who consumes here is served from memory.
         let keep = !self.shared.cursors.lock().is_empty() || self.shared.is_followed();
@@ -113,14 +114,15 @@ impl Publishing {
         confirmed.last = Some((entry, end.max(before)));
     }
 
-    /// No ledger could be made, so nothing taken up is stored, nor will be: offsets and sequences go on from what is (DD1).
+    /// No ledger could be created, so no pending batch is or will be stored. Offsets and sequences continue from the stored ones
+    /// (DD1).
     pub(in crate::segment) fn forget_pending(&mut self, closed_end: Offset, error: &PublishError) {
         self.next_offset = closed_end;
         self.window.forget_pending();
         self.fail(error);
     }
 
-    /// Ends everything taken up; the caller knows what that means for each.
+    /// Fails all accepted batches; the caller knows what that means for each.
     pub(in crate::segment) fn fail(&mut self, error: &PublishError) {
         for item in self.lane.take_pending() {
             match item {

@@ -1,4 +1,4 @@
-//! Streams of batches are opened: at once, or when everything on its way from their producers has an outcome.
+//! Opens streams of batches: at once, or when all in-flight batches of their producers have an outcome.
 
 use bytes::Bytes;
 use geminga_proto::storage::v1::entry_header::control::Kind;
@@ -13,7 +13,7 @@ use crate::{
 /// A colon is in no name that a user can choose.
 pub(super) const SESSION_PREFIX: &str = "session:";
 
-/// A stream about to be opened: it waits for what is on its way, or for its grant.
+/// A stream about to be opened. It waits for batches in flight, or for its grant.
 pub(in crate::segment) struct Opening {
     id: ProducerId,
     session: bool,
@@ -91,7 +91,7 @@ impl Publishing {
             producers_max: self.shared.config().producers_max,
         });
         if opened == Err(OpenRefused::Full) {
-            self.wait_for_room(open, answer);
+            self.wait_for_capacity(open, answer);
             return false;
         }
         let opening = Opening { id, session, stream, answer };
@@ -130,7 +130,7 @@ impl Publishing {
                 Ok(ProducerOpened { id, name, stream_number, token, epoch, persisted })
             }
             Ok(Opened::Pending | Opened::Grant(_)) => {
-                // Whoever asked may be gone by now: then no stream is open, and nobody waits.
+                // The requester may be gone by now. Then no stream is opened, and no caller waits.
                 match opening.answer.is_closed() {
                     true => self.window.disconnected(&opening.id, opening.stream, now_ms),
                     false => self.openings.push(opening),

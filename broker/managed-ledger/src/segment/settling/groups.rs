@@ -20,7 +20,7 @@ use crate::{
 /// Records that go into one entry: no more once they have so many bytes. One record alone is far below an entry's limit.
 const GROUP_BYTES: usize = 1 << 20;
 
-/// One entry of the cursor log: what it changes, and who waits for that.
+/// One entry of the cursor log: its changes, and the callers that wait for them.
 pub(in crate::segment) enum Group {
     Changes {
         entry: Bytes,
@@ -52,7 +52,7 @@ impl Group {
     }
 }
 
-/// What the owner has to know of a group that became durable.
+/// Information for the owner about a group that became durable.
 #[derive(Default)]
 pub(in crate::segment) struct Applied {
     /// Cursors moved.
@@ -67,7 +67,7 @@ impl Settling {
     /// Sends what was formed.
     pub(in crate::segment) fn send(&mut self) {
         let shared = &self.shared;
-        let birth = |_: &Group| Some(shared.family()?.first_log_entry(*shared.end.borrow()));
+        let birth = |_: &Group| Some(shared.lineage()?.first_log_entry(*shared.end.borrow()));
         self.lane.send(birth, |_| false, |group| group.payload());
     }
 
@@ -206,7 +206,7 @@ impl Settling {
         applied
     }
 
-    /// Where the last `entries` entries lie, which say from where a load replays.
+    /// The location of the last `entries` entries, which record where a load starts its replay.
     fn replay_mark(
         &self,
         next: Offset,
@@ -255,7 +255,7 @@ impl Settling {
         unawaited
     }
 
-    /// What was not acknowledged in the closed cursor-log ledger waits again, behind the snapshot.
+    /// Requeues the groups that were not acknowledged in the closed cursor-log ledger, after the snapshot.
     pub(super) fn requeue_groups(&mut self) {
         for group in self.lane.take_pending().into_iter().rev() {
             if let Group::Changes { changes, .. } = group {

@@ -1,4 +1,5 @@
-//! What the users of a topic see. Times are milliseconds since the run began; subscriptions, workers and messages are numbered.
+//! The events that the users of a topic see. Times are milliseconds since the run began; subscriptions, workers and messages are
+//! numbered.
 
 use geminga_proto::v1::SubscriptionType;
 
@@ -13,10 +14,10 @@ pub(crate) struct Terms {
     /// The topic's TTL, or the age at which its quota evicts a message.
     pub(crate) expires_ms: Option<u64>,
     /// The time that a worker usually needs for each message, all its handlers together.
-    pub(crate) pace_ms: u64,
+    pub(crate) interval_ms: u64,
 }
 
-/// How a handler ended.
+/// The outcome of a handler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Accept,
@@ -29,7 +30,7 @@ pub(crate) enum Outcome {
     Crash,
 }
 
-/// How a worker's process ended.
+/// The way in which a worker's process ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
     /// It finished its handlers and sent `Leave`.

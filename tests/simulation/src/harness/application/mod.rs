@@ -55,7 +55,7 @@ fn subscription_name(number: usize) -> String {
     format!("service-{number}")
 }
 
-/// What the actors of a run share.
+/// The state that the actors of a run share.
 struct Scene {
     history: History,
     plan: Plan,

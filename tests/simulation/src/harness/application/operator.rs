@@ -56,7 +56,7 @@ impl<'a> Operator<'a> {
                 attempts_max: subscription.attempts_max,
                 backoff_ms_max: subscription.backoff_ms_max(),
                 expires_ms: plan.expires_ms(),
-                pace_ms: subscription.work_ms.max(TICK_MS) / subscription.handlers as u64,
+                interval_ms: subscription.work_ms.max(TICK_MS) / subscription.handlers as u64,
             };
             let retry = RetryPolicy {
                 attempts_max: terms.attempts_max,

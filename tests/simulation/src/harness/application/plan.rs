@@ -1,4 +1,4 @@
-//! What a seed determines of an application: its subscriptions, its traffic, its bugs and deploys, and what its operator does.
+//! The plan that a seed determines for an application: its subscriptions, traffic, bugs and deploys, and its operator's actions.
 //! Features are drawn independently, so that they meet in every combination.
 
 use std::collections::BTreeMap;
@@ -65,7 +65,7 @@ pub(super) struct WorkerPlan {
     pub(super) stops: Vec<(u64, Exit)>,
 }
 
-/// What a handler does with a troublesome message.
+/// A handler's behaviour on a troublesome message.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Trouble {
     pub(super) takes_ms: u64,

@@ -16,7 +16,7 @@ use geminga_managed_ledger::{
     ManagedLedgerConfig, ManagedLedgerMetrics, ManagedLedgers, ManagedLedgersParts,
 };
 use geminga_metadata::{
-    FaultPlan, FaultyStore, MemoryStore, Op, RangeRequest, SharedStore, Standing, Txn, keys,
+    FaultPlan, FaultyStore, LeaseStatus, MemoryStore, Op, RangeRequest, SharedStore, Txn, keys,
 };
 use geminga_proto::{ids::Incarnation, storage::v1::Available};
 use geminga_runtime::{
@@ -39,7 +39,7 @@ const LOOKS_MAX: u64 = 100_000;
 #[derive(Debug)]
 struct WatchedClock {
     world: Arc<World>,
-    /// The last time that was told, and how often.
+    /// The last time that was returned, and how often.
     looks: Mutex<(Timestamp, u64)>,
 }
 
@@ -112,7 +112,7 @@ impl Server {
         let storage = Tasks::new("storage");
         let client = LedgerClient::new(LedgerClientParts {
             store: store.clone(),
-            standing: Standing::always(),
+            lease_status: LeaseStatus::always(),
             bookies: match is_for_kafka {
                 true => world.network.view(1),
                 false => Arc::new(world.loopback.clone()),
@@ -147,7 +147,7 @@ impl Server {
         let broker = Broker::start(BrokerParts {
             store: store.clone(),
             managed,
-            standing: None,
+            lease_status: None,
             clock: Arc::new(WatchedClock {
                 world: Arc::clone(&world),
                 looks: Mutex::new((Timestamp(0), 0)),

@@ -19,7 +19,7 @@ use tonic::{Status, Streaming, service::Routes};
 pub(super) struct Stream {
     frames: UnboundedSender<ConsumeFrame>,
     replies: Streaming<ConsumeReply>,
-    /// What [`Self::readable`] has read.
+    /// The reply that [`Self::readable`] has read ahead.
     ahead: Option<Result<Reply, Status>>,
 }
 

@@ -351,7 +351,7 @@ impl Process<'_> {
         }
     }
 
-    /// Asks for as many messages as the prefetch buffer has room for.
+    /// Asks for as many messages as fit in the prefetch buffer.
     fn grant_credit(&mut self) {
         let prefetched = self.count(|state| state == State::Prefetched) as u64;
         let Some(connection) = &mut self.connection else { return };

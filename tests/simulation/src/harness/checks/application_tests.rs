@@ -16,8 +16,13 @@ impl Story {
     fn new(kind: SubscriptionType) -> Self {
         let checks = ApplicationChecks::default();
         let mut story = Self { checks, now_ms: 0, deliveries: 0, broken: None };
-        let terms =
-            Terms { kind, attempts_max: 2, backoff_ms_max: 0, expires_ms: None, pace_ms: 1_000 };
+        let terms = Terms {
+            kind,
+            attempts_max: 2,
+            backoff_ms_max: 0,
+            expires_ms: None,
+            interval_ms: 1_000,
+        };
         for subscription in 0..2 {
             story.tell(AppEvent::Subscribed(terms));
             story.tell(AppEvent::Worker(subscription, 0, WorkerEvent::Connected));

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Verdict, must};
 use crate::harness::history::{AddVerdict, Event, EventNumber, ReadVerdict};
 
-/// What each incarnation ever answered about each ledger.
+/// All answers of each incarnation about each ledger.
 #[derive(Default)]
 pub(crate) struct BookieChecks {
     said: BTreeMap<(u32, u64), Said>,

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Verdict, ledger::LedgerChecks, must};
 use crate::harness::history::{AddVerdict, Event, LedgerState, LedgerValue, ReadVerdict};
 
-/// What is known of copies, listings and incarnations.
+/// The known copies, listings and incarnations.
 #[derive(Default)]
 pub(crate) struct CopyChecks {
-    /// Which incarnations ever confirmed or showed an entry of a ledger.
+    /// The incarnations that ever confirmed or returned an entry of a ledger.
     shown: BTreeMap<(u64, u64), BTreeSet<u32>>,
     listed: BTreeSet<u64>,
     lost: BTreeSet<u32>,
@@ -21,7 +21,7 @@ pub(crate) struct CopyChecks {
     seen: BTreeSet<u64>,
     /// Ledgers whose bundle has been claimed without a break since they were made.
     owned: BTreeSet<u64>,
-    /// Which incarnation dropped which ledger, as inspections found.
+    /// The ledgers that each incarnation dropped, as inspections found.
     dropped: BTreeSet<(u32, u64)>,
 }
 

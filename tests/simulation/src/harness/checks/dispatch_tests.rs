@@ -34,11 +34,11 @@ fn asked(offset: u64) -> Event {
 }
 
 fn accepted(owner: u32, offset: u64) -> Event {
-    Event::AcceptTold { owner, offsets: vec![offset] }
+    Event::AcceptReported { owner, offsets: vec![offset] }
 }
 
 fn failed(owner: u32, offset: u64, attempt: u32, due: u64) -> Event {
-    Event::FailureTold { owner, items: vec![(offset, offset + 1, attempt, due)] }
+    Event::FailureReported { owner, items: vec![(offset, offset + 1, attempt, due)] }
 }
 
 fn copied(number: u64, offset: u64, attempt: u32) -> Event {
@@ -136,7 +136,7 @@ fn each_kind_of_wrong_is_seen() {
 }
 
 #[test]
-fn what_overtakes_an_earlier_message_is_seen_where_all_is_in_order() {
+fn overtaking_an_earlier_message_is_found_on_an_ordered_subscription() {
     let to = |consumer, offset, attempt| {
         let messages = vec![(offset, 0, 0)];
         Event::Dispatched { owner: 1, consumer, attempt, now_ms: 1_000, messages }
@@ -148,10 +148,10 @@ fn what_overtakes_an_earlier_message_is_seen_where_all_is_in_order() {
         vec![
             to(1, 0, 1),
             let_go(0, true),
-            Event::DeadTold { owner: 1, offsets: vec![0] },
+            Event::DeadReported { owner: 1, offsets: vec![0] },
             to(1, 1, 1),
         ],
-        // The accept of offset 0 may be durable, though nobody was told.
+        // The accept of offset 0 may be durable, although it was never confirmed.
         vec![to(1, 0, 1), asked(0), load(2), given(2, 1, 1)],
         vec![Event::Kept { owner: 1, consumer: 2, offsets: vec![0] }, to(2, 1, 1)],
     ];

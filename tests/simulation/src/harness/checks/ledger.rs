@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Verdict, must};
 use crate::harness::history::{AddVerdict, Bytes, Event, LedgerState, LedgerValue, ReadVerdict};
 
-/// What is known of every ledger.
+/// The known state of every ledger.
 #[derive(Default)]
 pub(crate) struct LedgerChecks {
     ledgers: BTreeMap<u64, Known>,
 }
 
-/// What is known of one ledger.
+/// The known state of one ledger.
 #[derive(Default)]
 pub(crate) struct Known {
     /// The ledger as it stands in the store.
@@ -23,7 +23,7 @@ pub(crate) struct Known {
     frozen: BTreeMap<u64, Bytes>,
     /// By entry, the incarnations that ever confirmed it.
     confirmed: BTreeMap<u64, BTreeSet<u32>>,
-    /// The highest entry that a caller was told is safe, and the highest LAC that a reader may have learned; -1 for none.
+    /// The highest entry that was acknowledged to a caller, and the highest LAC that a reader may have learned; -1 for none.
     acknowledged: i64,
     lac: i64,
     seen_any: bool,
@@ -53,7 +53,7 @@ impl LedgerChecks {
             Event::AddAsked { ledger, entry, bytes, lac, .. } => {
                 let known = self.of(*ledger);
                 known.same_bytes(*ledger, *entry, *bytes)?;
-                known.lac_told(*ledger, *lac)
+                known.lac_sent(*ledger, *lac)
             }
             Event::AddAnswered { at, ledger, entry, verdict: AddVerdict::Ok, .. } => {
                 self.of(*ledger).confirmed.entry(*entry).or_default().insert(*at);
@@ -61,7 +61,7 @@ impl LedgerChecks {
             }
             Event::WriteLacAsked { ledger, lac, .. }
             | Event::FenceAnswered { ledger, lac, .. }
-            | Event::LacAnswered { ledger, lac, .. } => self.of(*ledger).lac_told(*ledger, *lac),
+            | Event::LacAnswered { ledger, lac, .. } => self.of(*ledger).lac_sent(*ledger, *lac),
             Event::EntryAnswered {
                 ledger,
                 entry,
@@ -70,7 +70,7 @@ impl LedgerChecks {
             } => {
                 let known = self.of(*ledger);
                 known.same_bytes(*ledger, *entry, *bytes)?;
-                known.lac_told(*ledger, *lac)
+                known.lac_sent(*ledger, *lac)
             }
             Event::Acknowledged { ledger, entry, payload } => {
                 let known = self.of(*ledger);
@@ -79,12 +79,12 @@ impl LedgerChecks {
                 known.not_cut(*ledger)?;
                 known.enough_copies(*ledger, *entry)
             }
-            Event::EndTold { ledger, last, length } => {
+            Event::EndReported { ledger, last, length } => {
                 let closed = self.of(*ledger).closed;
                 must!(
                     "I2",
                     closed == Some((*last, *length)),
-                    "a caller was told that ledger {ledger} ends at {last} with {length} bytes, the store has {closed:?}"
+                    "a caller learned that ledger {ledger} ends at {last} with {length} bytes, the store has {closed:?}"
                 );
                 Ok(())
             }
@@ -206,7 +206,7 @@ impl Known {
         Ok(())
     }
 
-    fn lac_told(&mut self, ledger: u64, lac: i64) -> Verdict {
+    fn lac_sent(&mut self, ledger: u64, lac: i64) -> Verdict {
         self.lac = self.lac.max(lac);
         self.not_cut(ledger)
     }

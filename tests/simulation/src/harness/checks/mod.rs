@@ -4,12 +4,12 @@
 //! - [`bookie`]: I7, I8
 //! - [`copies`]: I5, and what auto-recovery must not do (A3, DC1)
 //! - [`dispatch`]: I11 by key, I12 and I14, for what a dispatcher delivers
-//! - [`segment`]: I10 to I14, and that a list value and its ledgers change together (M2)
+//! - [`segment`]: I10 to I14, and that a ledger list and its ledgers change together (M2)
 //! - [`application`]: what the users of a topic expect
 //! - [`kafka`]: what the users of Kafka clients expect
 //! - [`shares`]: how ledgers are spread over bookies
 //!
-//! Each looks at every event as it comes, so that a violation stands beside its cause in the trace.
+//! Each checks every event as it occurs, so that a violation appears next to its cause in the trace.
 
 mod application;
 mod bookie;
@@ -33,7 +33,7 @@ use super::history::{Event, EventNumber};
 pub(crate) struct Violation {
     /// Its code in docs/internals/protocol.md, such as `I1`, or the name of the check.
     pub(crate) invariant: &'static str,
-    /// What was seen.
+    /// A description of the violation.
     pub(crate) what: String,
 }
 

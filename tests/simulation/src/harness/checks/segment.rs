@@ -1,11 +1,11 @@
-//! Checks every segment (I10 to I14), and that a list value and the ledgers that it names change together (M2).
+//! Checks every segment (I10 to I14), and that a ledger list and the ledgers that it names change together (M2).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Verdict, ledger::LedgerChecks, must};
 use crate::harness::history::{CursorShown, Event, EventNumber, LedgerState, Listed, LogBatch};
 
-/// What is known of every segment.
+/// The known state of every segment.
 #[derive(Default)]
 pub(crate) struct SegmentChecks {
     segments: BTreeMap<(u64, u32), Known>,
@@ -13,7 +13,7 @@ pub(crate) struct SegmentChecks {
 
 #[derive(Default)]
 struct Known {
-    /// The epoch and its nonce in the list value.
+    /// The epoch and its nonce in the ledger list.
     epoch: Option<(u64, u64)>,
     /// Its ledgers as last listed: data, cursor log.
     listed: (Vec<Listed>, Vec<Listed>),
@@ -28,7 +28,7 @@ struct Known {
     begun: BTreeMap<u32, Confirmed>,
 }
 
-/// What was confirmed, and must be found by every owner that begins to load later.
+/// Confirmed state, which every owner that begins to load later must find.
 #[derive(Clone, Default)]
 struct Confirmed {
     cursors: BTreeMap<u64, Cursor>,

@@ -1,4 +1,4 @@
-//! How many ledgers each bookie gets copies of: drawn by free space, three copies each, in one zone.
+//! Checks the number of ledgers of which each bookie gets a copy: drawn by free space, three copies each, in one zone.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ pub(crate) fn check(
     Ok(())
 }
 
-/// The chance of each bookie to be drawn, by weight, if `left` of them are drawn one after the other.
+/// Each bookie's probability of being drawn, by weight, if `left` of them are drawn one after the other.
 fn expected(weights: &[f64], left: usize) -> Vec<f64> {
     let sum: f64 = weights.iter().sum();
     let mut chances = vec![0.0; weights.len()];

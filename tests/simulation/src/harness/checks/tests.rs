@@ -108,15 +108,15 @@ fn i2_an_end_that_moves_is_found() {
 }
 
 #[test]
-fn i2_another_end_told_to_a_caller_is_found() {
-    let told = |last| Event::EndTold { ledger: LEDGER, last, length: 0 };
-    assert_eq!(judge(with(one_entry(), [closed(0), told(0)])), None);
-    assert_eq!(judge(with(one_entry(), [closed(0), told(1)])), Some("I2"));
-    assert_eq!(judge(with(one_entry(), [told(0)])), Some("I2"));
+fn i2_another_end_reported_to_a_caller_is_found() {
+    let reported = |last| Event::EndReported { ledger: LEDGER, last, length: 0 };
+    assert_eq!(judge(with(one_entry(), [closed(0), reported(0)])), None);
+    assert_eq!(judge(with(one_entry(), [closed(0), reported(1)])), Some("I2"));
+    assert_eq!(judge(with(one_entry(), [reported(0)])), Some("I2"));
 }
 
 #[test]
-fn i3_an_end_below_a_told_lac_is_found() {
+fn i3_an_end_below_a_reported_lac_is_found() {
     let events = vec![open([1, 2, 3]), ask(1, 5, 4), closed(-1)];
     assert_eq!(judge(events), Some("I3"));
 }
@@ -139,7 +139,7 @@ fn i4_an_acknowledgement_on_too_few_copies_is_found() {
 }
 
 #[test]
-fn i4_a_confirmation_of_a_replaced_incarnation_does_not_count() {
+fn i4_a_confirmation_of_a_replaced_incarnation_is_invalid() {
     let mut events = vec![open([1, 2, 3])];
     events.extend(added(1, 0, 1));
     events.extend(added(2, 0, 3));

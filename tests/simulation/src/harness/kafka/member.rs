@@ -151,7 +151,7 @@ impl Member {
             return None;
         }
         self.accepts("JoinGroup", joined.error_code).then_some(())?;
-        // Only the leader is told the members.
+        // Only the leader receives the list of group members.
         let assignments = joined.members.iter().zip(0..).map(|(member, first)| {
             let own = (first..self.link.scene.plan.partitions).step_by(joined.members.len());
             let assignment = embedded_with([own.len() as i32].into_iter().chain(own));

@@ -58,7 +58,7 @@ struct Plan {
     members: u64,
     is_classic: bool,
     retention_ms: Option<u64>,
-    /// The chance that a connection breaks before an answer.
+    /// The probability that a connection breaks before an answer.
     breaks: f64,
     /// A member leaves, crashes and stalls in one of so many rounds each.
     fate_one_in: u64,

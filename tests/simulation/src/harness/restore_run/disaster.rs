@@ -223,7 +223,7 @@ impl Run {
                 3..=5 => self.consume().await?,
                 6 => self.restart_owner().await.map_err(stuck)?,
                 _ => {
-                    self.log().close().await; // the cursors come to rest in the list value
+                    self.log().close().await; // the cursors move into the ledger list
                     self.restart_owner().await.map_err(stuck)?;
                 }
             }

@@ -18,8 +18,8 @@ use geminga_managed_ledger::{
     list::{List, Stage},
 };
 use geminga_metadata::{
-    BUNDLES, BoundStore, Cluster, Key, KeyValue, LeaseId, MemoryStore, MetadataStore, Op, Page,
-    RangeRequest, Revision, SharedStore, Standing, StoreError, Txn, TxnOutcome, Watch,
+    BUNDLES, BoundStore, Cluster, Key, KeyValue, LeaseId, LeaseStatus, MemoryStore, MetadataStore,
+    Op, Page, RangeRequest, Revision, SharedStore, StoreError, Txn, TxnOutcome, Watch,
     ensure_cluster, keys,
 };
 use geminga_proto::ids::{Bundle, SegmentId, TopicId};
@@ -199,7 +199,7 @@ impl Site {
             disk: Arc::new(self.disks[number].clone()),
             journal_io: Io::inline(),
             read_io: Io::inline(),
-            upkeep_io: Io::inline(),
+            maintenance_io: Io::inline(),
             store,
             clock: self.world.shared_clock(),
             random: self.world.random.fork(),
@@ -246,7 +246,7 @@ impl Site {
             tasks: process.0.clone(),
             config: LedgerClientConfig::default(),
             metrics: ClientMetrics::default(),
-            standing: Standing::always(),
+            lease_status: LeaseStatus::always(),
         });
         let config = ManagedLedgerConfig {
             generation: cluster.generation,

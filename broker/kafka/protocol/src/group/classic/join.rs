@@ -1,4 +1,4 @@
-//! JoinGroup: of a new member, of a known one, and of a static one that comes back.
+//! JoinGroup, for a new member, a known one, and a returning static one.
 
 use std::{collections::BTreeSet, ops::RangeInclusive};
 
@@ -16,7 +16,7 @@ use crate::{
 };
 
 const SESSION_MS: RangeInclusive<i32> = 1_000..=1_800_000;
-/// How long a new member may wait for its first answer.
+/// The longest time that a new member may wait for its first answer.
 const FIRST_JOIN_MS: u64 = 300_000;
 const ID_REQUIRED_FROM: i16 = 4;
 const SKIP_ASSIGNMENT_FROM: i16 = 9;
@@ -197,7 +197,8 @@ impl<W> Classic<W> {
             }
             return self.rebalance(shared);
         }
-        // A stable group takes no assignment. A leader that cannot be told so must not learn that it leads.
+        // A stable group accepts no assignment. A leader whose version cannot skip the assignment must not learn that it is the
+        // leader.
         let mut response = self.joined_as(&id);
         response.skip_assignment = leads && version >= SKIP_ASSIGNMENT_FROM;
         if leads && !response.skip_assignment {

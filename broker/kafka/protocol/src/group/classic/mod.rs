@@ -1,4 +1,5 @@
-//! The classic protocol: all members join, one of them assigns, all fetch their share. Here: who is a member, and until when.
+//! The classic protocol: all members join, the leader assigns, and all fetch their assignments. This file tracks the members and
+//! their deadlines.
 
 mod join;
 mod rebalance;
@@ -20,7 +21,7 @@ use crate::{
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     Empty,
-    /// The first rebalance of an empty group: nobody knows how many will come.
+    /// The first rebalance of an empty group, when the number of members is still unknown.
     Gathering {
         since_ms: u64,
         until_ms: u64,
@@ -34,7 +35,7 @@ enum State {
     Stable,
 }
 
-/// What a member said when it last joined.
+/// The parameters of a member's last join.
 struct Terms {
     client: Client,
     session_ms: u64,
@@ -65,7 +66,8 @@ impl<W> Member<W> {
         }
     }
 
-    /// Who waits for an answer sends no heartbeats. A new member has a limit even so: its client may long have given up.
+    /// A member that is waiting for an answer sends no heartbeats. A new member still has a deadline, since its client may have
+    /// given up long ago.
     fn is_overdue(&self, shared: &mut Shared) -> bool {
         let is_excused = !self.is_new && (self.joining.is_some() || self.syncing.is_some());
         (!is_excused && shared.reached(self.expires_ms))
@@ -89,9 +91,9 @@ pub(super) struct Classic<W> {
     instances: BTreeMap<String, String>,
     /// Ids that were given out and have not joined yet, with their expiry.
     pending: BTreeMap<String, u64>,
-    /// How many members speak each protocol.
+    /// The number of members that support each protocol.
     speakers: BTreeMap<String, usize>,
-    /// How many members wait for the answer to a join.
+    /// The number of members that are waiting for the answer to a join.
     joined: usize,
     answers: Vec<(W, Answer)>,
 }

@@ -1,4 +1,4 @@
-//! From one generation to the next.
+//! Rebalances of a classic group, from one generation to the next.
 
 use std::collections::BTreeMap;
 
@@ -101,7 +101,7 @@ impl<W> Classic<W> {
         self.members.values().map(|member| member.terms.rebalance_ms).max().unwrap_or(0)
     }
 
-    /// Of the protocols that all speak, the one that most like best.
+    /// The protocol that most members prefer, among those that all support.
     pub(super) fn vote(&self) -> String {
         let mut votes = BTreeMap::<&str, usize>::new();
         for member in self.members.values() {
@@ -118,7 +118,7 @@ impl<W> Classic<W> {
             .unwrap_or_default()
     }
 
-    /// The present generation, as this member is told of it.
+    /// The join response for this member in the current generation.
     pub(super) fn joined_as(&self, id: &str) -> JoinGroupResponse {
         let listed = |(id, member): (&String, &Member<W>)| JoinedMember {
             member_id: id.clone(),

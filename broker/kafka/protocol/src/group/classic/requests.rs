@@ -1,4 +1,4 @@
-//! What a member asks after it has joined: SyncGroup, Heartbeat, OffsetCommit, LeaveGroup.
+//! The requests of a member that has joined: SyncGroup, Heartbeat, OffsetCommit and LeaveGroup.
 
 use super::{Classic, Member, State, refused_sync};
 use crate::{

@@ -1,4 +1,4 @@
-//! A classic group to and from its stored form. A rebalance that was under way begins again.
+//! Converts a classic group to and from its stored form. A rebalance that was in progress starts again.
 
 use super::{Classic, Member, State, Terms};
 use crate::{

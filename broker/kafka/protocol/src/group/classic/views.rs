@@ -1,4 +1,4 @@
-//! What a classic group shows of itself.
+//! Read-only views of a classic group.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Who should read which partition.
+//! The server-side assignors, which map partitions to members.
 
 use std::{
     cmp::Reverse,
@@ -86,7 +86,7 @@ fn uniform(
     subscribers: &[Subscriber],
     mut audiences: Vec<(Audience, Vec<&Topic>)>,
 ) -> Vec<BTreeSet<Partition>> {
-    // What few can take is dealt first.
+    // Partitions with the fewest subscribers are assigned first.
     audiences.sort_by_key(|(audience, _)| audience.len());
     let mut owners = BTreeMap::new();
     for (member, subscriber) in subscribers.iter().enumerate() {
@@ -153,7 +153,7 @@ fn level(audiences: &[Audience], held: &mut [Vec<Held>]) -> bool {
     has_moved
 }
 
-/// Finds the lightest member of an audience without looking at all of them.
+/// Finds the least loaded member of an audience without scanning all of them.
 struct Scales {
     loads: Vec<usize>,
     /// Load and member. An entry is corrected when it comes to the top, so one that has become lighter may be seen only in the next round.

@@ -25,7 +25,7 @@ pub(in crate::group) fn refusal(error_code: Code, why: Option<&str>) -> Response
     Response { error_code, error_message: why.map(Into::into), ..Default::default() }
 }
 
-/// What is wrong with a request, whatever the group's state.
+/// Validates a request, independently of the group's state.
 fn flaw(request: &Request) -> Option<Response> {
     if request.server_assignor.as_deref().is_some_and(|name| Assignor::named(name).is_none()) {
         return Some(refusal(
@@ -37,15 +37,17 @@ fn flaw(request: &Request) -> Option<Response> {
         _ if request.instance_id.as_deref() == Some("") => "The instance id is empty.",
         ..AWAY => "The member epoch is below -2.",
         AWAY if request.instance_id.is_none() => "Only a static member leaves with epoch -2.",
-        JOINING if request.rebalance_timeout_ms < 0 => "A member joins with a rebalance timeout.",
+        JOINING if request.rebalance_timeout_ms < 0 => {
+            "A joining member must give a rebalance timeout."
+        }
         JOINING if request.topic_partitions.as_ref().is_some_and(|owned| !owned.is_empty()) => {
-            "A member joins without partitions."
+            "A joining member must own no partitions."
         }
         JOINING
             if request.subscribed_topic_names.is_none()
                 && request.subscribed_topic_regex.is_none() =>
         {
-            "A member joins with a subscription."
+            "A joining member must give a subscription."
         }
         epoch if epoch != JOINING && request.member_id.is_empty() => "The member id is empty.",
         _ => return None,

@@ -1,6 +1,8 @@
-//! KIP-848: the group computes a target for every member, and each moves towards its own, heartbeat by heartbeat.
+//! KIP-848: the group computes a target assignment for every member, and each member moves towards its target, one heartbeat at a
+//! time.
 //!
-//! Promise: a partition goes to a member only after the one before has said that it gave it up, or is no member any more.
+//! Guarantee: a member gets a partition only after the previous owner has confirmed that it gave the partition up, or has left the
+//! group.
 
 pub(super) mod assignors;
 mod heartbeat;
@@ -29,13 +31,13 @@ const LEAVING: i32 = -1;
 /// The epoch of a static member that has left and means to come back.
 const AWAY: i32 = -2;
 
-/// What a member wants. A request names only what has changed.
+/// A member's subscription. A request names only the parts that have changed.
 #[derive(Default)]
 struct Subscription {
     names: Vec<String>,
     regex: Option<String>,
     assignor: Option<Assignor>,
-    /// What names and regex come to.
+    /// The topics that the names and the regex resolve to.
     topics: BTreeSet<Uuid>,
 }
 
@@ -51,9 +53,9 @@ struct Member {
     /// The epoch that it still has if it missed the answer with the present one.
     previous_epoch: i32,
     target: BTreeSet<Partition>,
-    /// What it has been told to read.
+    /// The partitions that it has been assigned.
     assigned: BTreeSet<Partition>,
-    /// What it has been told to give up, and may still read.
+    /// The partitions that it has been asked to give up, and may still read.
     revoking: BTreeSet<Partition>,
     /// Its epoch when it got each of those two.
     given_at: BTreeMap<Partition, i32>,
@@ -80,7 +82,7 @@ pub(super) struct Consumers {
     topics: BTreeMap<Uuid, Topic>,
     /// All that members are assigned or revoking.
     taken: BTreeSet<Partition>,
-    /// How many members are settled.
+    /// The number of settled members.
     settled: usize,
 }
 

@@ -1,4 +1,5 @@
-//! New targets, and a member's steps towards its own: first it gives up, then it gets the new epoch, then what others have given up.
+//! Computes new targets, and moves each member towards its own: it first gives up partitions, then gets the new epoch, then gets
+//! the partitions that others have given up.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +17,7 @@ impl Member {
                 && owned.is_some_and(|owned| owned.iter().all(is_own)))
     }
 
-    /// It has given up what it was told to.
+    /// The member has given up its revoked partitions.
     pub(super) fn release(&mut self, taken: &mut BTreeSet<Partition>, shared: &mut Shared) {
         for partition in std::mem::take(&mut self.revoking) {
             taken.remove(&partition);

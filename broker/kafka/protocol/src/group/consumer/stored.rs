@@ -1,4 +1,4 @@
-//! A group of KIP-848 to and from its stored form. A reconciliation that was under way continues.
+//! Converts a KIP-848 group to and from its stored form. A reconciliation that was in progress continues.
 
 use super::{
     Consumers, Member, Subscription,

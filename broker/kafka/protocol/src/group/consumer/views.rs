@@ -1,4 +1,4 @@
-//! What a group of KIP-848 shows of itself.
+//! Read-only views of a KIP-848 group.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! What the assignors promise.
+//! The guarantees of the assignors.
 
 use proptest::{
     collection::{btree_set, vec},

@@ -142,7 +142,7 @@ fn only_the_leader_or_a_changed_member_rebalances_by_joining_again() {
 }
 
 #[test]
-fn who_does_not_join_again_in_time_is_dropped_and_who_waits_is_not() {
+fn a_member_that_rejoins_too_late_is_dropped_but_a_waiting_one_is_not() {
     for (rebalance_timeout_ms, waited_ms) in [(60_000, 60_000), (i32::MAX, 24 * 3_600_000)] {
         let mut bench = Bench::stable(&["a", "b"]);
         bench.join(

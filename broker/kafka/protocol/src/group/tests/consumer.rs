@@ -2,28 +2,28 @@
 
 use super::*;
 
-/// Of four partitions, `a` has been told to give two up for `b`.
+/// Of four partitions, `a` has been asked to give up two for `b`.
 fn revoking() -> Bench {
     let mut bench = Bench::with_topics(&[4]);
-    assert_eq!(told(bench.beat(entering("a"))), (1, Some(vec![0, 1, 2, 3])));
-    assert_eq!(told(bench.beat(entering("b"))), (2, Some(vec![])));
-    assert_eq!(told(bench.beat(plain("a", 1))), (1, Some(vec![0, 1])));
+    assert_eq!(answered(bench.beat(entering("a"))), (1, Some(vec![0, 1, 2, 3])));
+    assert_eq!(answered(bench.beat(entering("b"))), (2, Some(vec![])));
+    assert_eq!(answered(bench.beat(plain("a", 1))), (1, Some(vec![0, 1])));
     bench
 }
 
 #[test]
 fn a_partition_moves_only_after_its_reader_has_given_it_up() {
     let mut bench = revoking();
-    assert_eq!(told(bench.beat(plain("a", 1))), (1, None));
-    assert_eq!(told(bench.beat(owning("a", 1, &[0, 1, 2]))), (1, None));
+    assert_eq!(answered(bench.beat(plain("a", 1))), (1, None));
+    assert_eq!(answered(bench.beat(owning("a", 1, &[0, 1, 2]))), (1, None));
     let waiting = bench.beat(plain("b", 2));
     assert_eq!(
-        (waiting.heartbeat_interval_ms, told(waiting), bench.state().as_str()),
+        (waiting.heartbeat_interval_ms, answered(waiting), bench.state().as_str()),
         (300, (2, None), "Reconciling")
     );
     assert_eq!(bench.group.readers()[&("t1".into(), 3)], "a");
-    assert_eq!(told(bench.beat(owning("a", 1, &[0, 1]))), (2, None));
-    assert_eq!(told(bench.beat(plain("b", 2))), (2, Some(vec![2, 3])));
+    assert_eq!(answered(bench.beat(owning("a", 1, &[0, 1]))), (2, None));
+    assert_eq!(answered(bench.beat(plain("b", 2))), (2, Some(vec![2, 3])));
     let revision = bench.group.revision();
     assert_eq!(bench.beat(owning("b", 2, &[2, 3])).heartbeat_interval_ms, 2_000);
     assert_eq!((bench.state().as_str(), bench.group.revision()), ("Stable", revision));
@@ -33,10 +33,10 @@ fn a_partition_moves_only_after_its_reader_has_given_it_up() {
 fn a_member_that_does_not_give_up_is_fenced_at_its_rebalance_timeout() {
     let mut bench = revoking();
     bench.pass(REBALANCE_MS - 1);
-    assert_eq!(told(bench.beat(plain("a", 1))), (1, None));
+    assert_eq!(answered(bench.beat(plain("a", 1))), (1, None));
     bench.pass(1);
     assert_eq!(bench.beat(plain("a", 1)).error_code, Code::UNKNOWN_MEMBER_ID);
-    assert_eq!(told(bench.beat(plain("b", 2))), (3, Some(vec![0, 1, 2, 3])));
+    assert_eq!(answered(bench.beat(plain("b", 2))), (3, Some(vec![0, 1, 2, 3])));
 }
 
 #[test]
@@ -46,21 +46,21 @@ fn the_previous_epoch_is_good_with_partitions_that_are_the_members_own() {
     for request in [owning("a", 1, &[0, 2]), plain("a", 1), owning("a", 3, &[0])] {
         assert_eq!(bench.beat(request).error_code, Code::FENCED_MEMBER_EPOCH);
     }
-    assert_eq!(told(bench.beat(owning("a", 1, &[0, 1]))), (2, Some(vec![0, 1])));
+    assert_eq!(answered(bench.beat(owning("a", 1, &[0, 1]))), (2, Some(vec![0, 1])));
 }
 
 #[test]
 fn a_member_that_joins_again_has_given_everything_up() {
     let mut bench = revoking();
-    assert_eq!(told(bench.beat(entering("a"))), (2, Some(vec![0, 1])));
-    assert_eq!(told(bench.beat(plain("b", 2))), (2, Some(vec![2, 3])));
+    assert_eq!(answered(bench.beat(entering("a"))), (2, Some(vec![0, 1])));
+    assert_eq!(answered(bench.beat(plain("b", 2))), (2, Some(vec![2, 3])));
 }
 
 #[test]
 fn a_member_that_leaves_frees_its_partitions_and_a_silent_one_after_45_s() {
     let mut bench = revoking();
-    assert_eq!(told(bench.beat(plain("a", -1))), (-1, None));
-    assert_eq!(told(bench.beat(plain("b", 2))), (3, Some(vec![0, 1, 2, 3])));
+    assert_eq!(answered(bench.beat(plain("a", -1))), (-1, None));
+    assert_eq!(answered(bench.beat(plain("b", 2))), (3, Some(vec![0, 1, 2, 3])));
     bench.pass(44_999);
     assert_eq!(bench.group.members(), 1);
     bench.pass(1);
@@ -83,17 +83,20 @@ fn new_topics_and_partitions_raise_the_epoch_and_a_lost_topic_is_revoked() {
         subscribed_topic_regex: Some("t".into()),
         ..entering("a")
     };
-    assert_eq!(told(bench.beat(request)), (1, Some(vec![])));
+    assert_eq!(answered(bench.beat(request)), (1, Some(vec![])));
     for count in [1, 2] {
         bench.topics = vec![topic(1, count)];
-        assert_eq!(told(bench.beat(plain("a", count))), (count + 1, Some((0..count).collect())));
+        assert_eq!(
+            answered(bench.beat(plain("a", count))),
+            (count + 1, Some((0..count).collect()))
+        );
     }
     assert_eq!(
-        told(bench.beat(Beat { subscribed_topic_regex: Some(String::new()), ..plain("a", 3) })),
+        answered(bench.beat(Beat { subscribed_topic_regex: Some(String::new()), ..plain("a", 3) })),
         (3, Some(vec![]))
     );
     assert_eq!(bench.group.topics(), texts(&["t1"]));
-    assert_eq!(told(bench.beat(owning("a", 3, &[]))), (4, None));
+    assert_eq!(answered(bench.beat(owning("a", 3, &[]))), (4, None));
     assert_eq!(bench.group.topics(), texts(&[]));
 }
 
@@ -136,7 +139,7 @@ fn consumers_are_5000_at_most() {
     let mut bench = Bench::default();
     // While the first assignment is held back, joins are cheap.
     bench.beat(plain("old", 1));
-    (0..5_000).for_each(|number| _ = told(bench.beat(entering(&number.to_string()))));
+    (0..5_000).for_each(|number| _ = answered(bench.beat(entering(&number.to_string()))));
     assert_eq!(
         ["more", "7"].map(|id| bench.beat(entering(id)).error_code),
         [Code::GROUP_MAX_SIZE_REACHED, Code::NONE]
@@ -147,15 +150,15 @@ fn consumers_are_5000_at_most() {
 fn a_new_group_that_met_a_stranger_assigns_4_s_after_the_first() {
     let mut bench = Bench::with_topics(&[1]);
     assert_eq!(bench.beat(plain("a", 9)).error_code, Code::UNKNOWN_MEMBER_ID);
-    assert_eq!(told(bench.beat(entering("a"))), (1, Some(vec![])));
+    assert_eq!(answered(bench.beat(entering("a"))), (1, Some(vec![])));
     bench.pass(3_999);
     let waiting = bench.beat(plain("a", 1));
     assert_eq!(
-        (waiting.heartbeat_interval_ms, told(waiting), bench.state().as_str()),
+        (waiting.heartbeat_interval_ms, answered(waiting), bench.state().as_str()),
         (300, (1, None), "Assigning")
     );
     bench.pass(1);
-    assert_eq!(told(bench.beat(plain("a", 1))), (2, Some(vec![0])));
+    assert_eq!(answered(bench.beat(plain("a", 1))), (2, Some(vec![0])));
 }
 
 #[test]
@@ -197,7 +200,7 @@ fn the_protocols_do_not_mix_and_an_empty_group_takes_either() {
         (Code::GROUP_ID_NOT_FOUND, true)
     );
     bench.leave("a", None);
-    told(bench.beat(entering("b")));
+    answered(bench.beat(entering("b")));
     bench.join("c", joining(""), 3);
     bench.expect(&[("c", Code::INCONSISTENT_GROUP_PROTOCOL)]);
     assert_eq!(

@@ -13,7 +13,7 @@ const MEMBERS: usize = 5;
 enum Step {
     Beat(usize),
     LoseAnswer(usize),
-    /// It gives up what it was told to.
+    /// The member gives up its revoked partitions.
     Revoke(usize),
     Subscribe(usize, BTreeSet<Uuid>),
     Crash(usize),
@@ -28,7 +28,7 @@ struct App {
     id: String,
     epoch: i32,
     wishes: BTreeSet<Uuid>,
-    told: Partitions,
+    answered: Partitions,
     reads: Partitions,
     /// The wishes that the coordinator is known to have heard; none after a failure.
     reported: Option<BTreeSet<Uuid>>,
@@ -73,8 +73,8 @@ impl App {
         match response.error_code {
             Code::NONE => {
                 (self.epoch, self.reported) = (response.member_epoch, Some(self.wishes.clone()));
-                self.told = partitions(response).unwrap_or(self.told.clone());
-                self.reads.extend(&self.told);
+                self.answered = partitions(response).unwrap_or(self.answered.clone());
+                self.reads.extend(&self.answered);
                 self.has_news = response.assignment.0.is_some();
             }
             Code::UNKNOWN_MEMBER_ID | Code::UNRELEASED_INSTANCE_ID => {
@@ -112,7 +112,8 @@ impl Run {
             }
             Step::Revoke(app) => {
                 let app = &mut self.apps[app];
-                app.has_news |= std::mem::replace(&mut app.reads, app.told.clone()) != app.told;
+                app.has_news |=
+                    std::mem::replace(&mut app.reads, app.answered.clone()) != app.answered;
             }
             Step::Subscribe(app, wishes) => self.apps[app].wishes = wishes,
             Step::Crash(app) => self.restart(app),

@@ -32,7 +32,7 @@ fn a_static_member_comes_back_without_a_rebalance_and_its_old_id_is_fenced() {
 }
 
 #[test]
-fn a_returning_leader_is_told_to_skip_the_assignment_or_not_that_it_leads() {
+fn a_returning_leader_skips_the_assignment_or_does_not_learn_that_it_leads() {
     for (version, expected) in [(9, ("A2", true, 2)), (8, ("A", false, 0))] {
         let mut bench = Bench::stable(&["A", "b"]);
         bench.join("A2", returning("A", &["range"], &["t1"]), version);
@@ -97,11 +97,11 @@ fn a_static_consumer_keeps_its_partitions_while_it_is_away() {
     let mut bench = Bench::with_topics(&[2]);
     bench.beat(of_instance(entering("a")));
     assert_eq!(bench.beat(of_instance(entering("a2"))).error_code, Code::UNRELEASED_INSTANCE_ID);
-    assert_eq!(told(bench.beat(of_instance(plain("a", -2)))), (-2, None));
+    assert_eq!(answered(bench.beat(of_instance(plain("a", -2)))), (-2, None));
     assert_eq!(bench.beat(owning("a", 1, &[])).error_code, Code::FENCED_MEMBER_EPOCH);
     assert_eq!(bench.commit("a", -2), Code::STALE_MEMBER_EPOCH);
     bench.pass(44_999);
-    assert_eq!(told(bench.beat(of_instance(entering("a2")))), (1, Some(vec![0, 1])));
+    assert_eq!(answered(bench.beat(of_instance(entering("a2")))), (1, Some(vec![0, 1])));
     assert_eq!(bench.beat(of_instance(plain("a", 1))).error_code, Code::FENCED_INSTANCE_ID);
     bench.beat(of_instance(plain("a2", -2)));
     bench.pass(45_000);

@@ -270,7 +270,7 @@ fn partitions(response: &Beaten) -> Option<Partitions> {
 
 /// The epoch and the numbers of the partitions in an answer without error.
 #[track_caller]
-fn told(response: Beaten) -> (i32, Option<Vec<i32>>) {
+fn answered(response: Beaten) -> (i32, Option<Vec<i32>>) {
     assert_eq!(response.error_code, Code::NONE);
     (
         response.member_epoch,

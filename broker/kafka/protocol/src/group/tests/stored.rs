@@ -46,10 +46,10 @@ fn members_that_never_come_to_the_next_coordinator_expire_and_leave_nothing_to_s
 #[test]
 fn a_settled_consumer_continues_with_its_epoch_and_its_heartbeats_change_nothing() {
     let mut bench = Bench::with_topics(&[3]);
-    let (epoch, _) = told(bench.beat(entering("a")));
+    let (epoch, _) = answered(bench.beat(entering("a")));
     bench.take_over();
     for request in [owning("a", epoch, &[0, 1, 2]), plain("a", epoch)] {
-        assert_eq!(told(bench.beat(request)), (epoch, None));
+        assert_eq!(answered(bench.beat(request)), (epoch, None));
     }
     assert_eq!(bench.commit("a", epoch), Code::NONE);
     assert_eq!((bench.state().as_str(), bench.group.changes()), ("Stable", 0));

@@ -1,5 +1,5 @@
-//! Takes a consumer's frames only while its gate is open. A consumer that does not read its answers, or has too many settles on
-//! their way, is not listened to, and stops only itself.
+//! Pauses and resumes the reading of a consumer's frames. A consumer that does not read its answers, or has too many settles in
+//! flight, is paused, and so blocks only itself.
 
 use std::{
     pin::Pin,
@@ -13,9 +13,9 @@ use parking_lot::Mutex;
 
 use crate::{dispatchers::Frames, errors::Refusal};
 
-/// The gate of one consumer, opened and closed by the dispatcher.
+/// The switch with which the dispatcher pauses and resumes one consumer's frames.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Gate(Arc<Mutex<State>>);
+pub(super) struct Valve(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -24,7 +24,7 @@ struct State {
     waker: Option<Waker>,
 }
 
-impl Gate {
+impl Valve {
     pub(super) fn set(&self, open: bool) {
         let mut state = self.0.lock();
         state.closed = !open;
@@ -35,7 +35,7 @@ impl Gate {
     }
 }
 
-impl Gate {
+impl Valve {
     /// Ends the frames: the dispatcher wants no more.
     pub(super) fn end(&self) {
         self.0.lock().ended = true;
@@ -44,23 +44,23 @@ impl Gate {
 }
 
 /// The frames of one consumer, each with the consumer's number; none at the end.
-pub(super) struct Gated {
+pub(super) struct Valved {
     consumer: u64,
-    gate: Gate,
+    valve: Valve,
     frames: Frames,
     ended: bool,
 }
 
-impl Gated {
-    pub(super) fn new(consumer: u64, gate: Gate, frames: Frames) -> Self {
-        Self { consumer, gate, frames, ended: false }
+impl Valved {
+    pub(super) fn new(consumer: u64, valve: Valve, frames: Frames) -> Self {
+        Self { consumer, valve, frames, ended: false }
     }
 }
 
 /// One frame of one consumer, or its end.
 pub(super) type Framed = (u64, Option<Result<ConsumeFrame, Refusal>>);
 
-impl Stream for Gated {
+impl Stream for Valved {
     type Item = Framed;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Framed>> {
@@ -68,7 +68,7 @@ impl Stream for Gated {
             return Poll::Ready(None);
         }
         {
-            let mut state = self.gate.0.lock();
+            let mut state = self.valve.0.lock();
             if state.ended {
                 drop(state);
                 self.ended = true;
@@ -96,16 +96,16 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn nothing_passes_a_closed_gate_and_the_end_is_told_once() {
-        let gate = Gate::default();
+    async fn no_frame_passes_while_paused_and_the_end_is_reported_once() {
+        let valve = Valve::default();
         let frames = futures::stream::iter([Ok(ConsumeFrame::default())]).boxed();
-        let mut gated = Gated::new(7, gate.clone(), frames);
-        gate.set(false);
-        let mut next = Box::pin(gated.next());
+        let mut valved = Valved::new(7, valve.clone(), frames);
+        valve.set(false);
+        let mut next = Box::pin(valved.next());
         assert!(poll!(&mut next).is_pending());
-        gate.set(true);
+        valve.set(true);
         assert!(matches!(next.await, Some((7, Some(Ok(_))))));
-        assert!(matches!(gated.next().await, Some((7, None))));
-        assert!(gated.next().await.is_none());
+        assert!(matches!(valved.next().await, Some((7, None))));
+        assert!(valved.next().await.is_none());
     }
 }

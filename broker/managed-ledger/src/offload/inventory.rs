@@ -1,4 +1,4 @@
-//! Which segments have objects in cold storage, whether they still exist or not: where a janitor has to look (X4).
+//! Lists the segments that have objects in cold storage, including deleted segments, so that the janitor knows where to look (X4).
 
 use geminga_proto::ids::{SegmentId, TopicId};
 

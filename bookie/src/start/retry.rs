@@ -1,4 +1,4 @@
-//! A start waits for the metadata store, until its deadline.
+//! Retries metadata store calls during startup, until the deadline.
 
 use geminga_metadata::StoreError;
 use tokio::time::Instant;
@@ -16,7 +16,7 @@ pub(super) async fn pause(deadline: Instant, what: &str) -> Result<(), StartErro
 }
 
 /// Repeats a store call while the store does not answer.
-pub(super) async fn patiently<T, F: Future<Output = Result<T, StoreError>>>(
+pub(super) async fn with_retries<T, F: Future<Output = Result<T, StoreError>>>(
     deadline: Instant,
     what: &str,
     mut call: impl FnMut() -> F,

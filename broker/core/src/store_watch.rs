@@ -1,7 +1,7 @@
-//! Follows a range of the store: reads all of it once, then its changes. After a cut the watch resumes where it stopped; after a
-//! compaction the range is read again.
+//! Follows a key range of the store: reads all of it once, then watches its changes. After a disconnect the watch resumes where it
+//! stopped; after a compaction the range is read again.
 //!
-//! A mirror is a hint only: code that decides reads the store (MD2).
+//! A cache built this way is only a hint: code that makes decisions reads the store (MD2).
 
 use std::time::Duration;
 
@@ -13,15 +13,15 @@ use tokio::time::sleep;
 /// Pause before the store is asked again.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// What was seen of the range.
+/// An update of the range.
 pub(crate) enum Seen<'a> {
     /// Everything in the range at this revision; what was seen before and is missing here is deleted.
     All(&'a [KeyValue], Revision),
-    /// What changed since, in order.
+    /// The changes since the last update, in order.
     Changes(&'a [Change]),
 }
 
-/// Tells `apply` of everything below `prefix`, until it is dropped.
+/// Calls `apply` with every update below `prefix`, until it is dropped.
 pub(crate) async fn follow(
     store: SharedStore,
     prefix: Key,
@@ -34,7 +34,7 @@ pub(crate) async fn follow(
                 watch(&store, &prefix, revision, &mut apply).await;
             }
             Err(error) => {
-                tracing::debug!(%error, "range not read; it is tried again");
+                tracing::debug!(%error, "failed to read a key range; will retry");
                 sleep(RETRY).await;
             }
         }
@@ -44,7 +44,7 @@ pub(crate) async fn follow(
 /// Everything below a prefix, at one revision, linearizably.
 ///
 /// # Errors
-/// What the store answers.
+/// An error of the metadata store.
 pub(crate) async fn read_all(
     store: &SharedStore,
     prefix: &Key,
@@ -55,7 +55,7 @@ pub(crate) async fn read_all(
 /// As [`read_all`], at this revision.
 ///
 /// # Errors
-/// The same.
+/// An error of the metadata store.
 pub(crate) async fn read_all_at(
     store: &SharedStore,
     prefix: &Key,

@@ -1,12 +1,13 @@
-//! What a bookie does beside serving, so that its space follows what lives and every stored byte is looked at.
+//! Background maintenance of a bookie: compaction keeps disk usage proportional to live data, and scrubbing verifies every stored
+//! byte.
 //!
 //! ```text
-//! live.rs     counts what lives in each file, and finds files in which nothing does
-//! choose.rs   which files are worth moving (pure)
+//! live.rs     counts the live bytes in each file, and finds files without any
+//! choose.rs   chooses the files to move (pure)
 //! moving.rs   entries that outlive their journal file -> runs, sorted by ledger
 //! merging.rs  tables of extents -> fewer, without the rows of files that are gone
-//! former.rs   what an earlier incarnation of the directory left
-//! checking.rs stored bytes against their checksums; what is damaged is listed for repair
+//! former.rs   removes the files of an earlier incarnation of the directory
+//! checking.rs verifies checksums, and lists damaged ledgers for repair
 //! ```
 //! One task does one thing at a time. Nothing here is needed to serve, and a crash at any step loses only work.
 
@@ -29,22 +30,23 @@ pub(crate) use self::{
     moving::Move,
 };
 use crate::{
-    disk_guard, fencing::Room, ledger_storage::checkpoint::BY_FILE, pace::Pace, state::BookieState,
+    disk_guard, fencing::DiskLevel, ledger_storage::checkpoint::BY_FILE, state::BookieState,
+    throttle::Throttle,
 };
 
-/// Files are joined only while so much of the disk stays free, in tenths: it takes room for as many again.
+/// Files are merged only while this many tenths of the disk stay free, because a merge needs space for a second copy.
 const FREE_TENTHS: u64 = 2;
 
-/// A move takes at most this part of the room below the disk's threshold: its entries lie there twice for a while, and journals and other
-/// bookies write meanwhile.
+/// A move takes at most this fraction of the free space below the disk's threshold. Its entries are stored twice for a while, and
+/// journals and other bookies keep writing.
 const HEADROOM_PART: u64 = 16;
-/// Entries are sorted only while there is room for so many files below the threshold.
+/// Entries are sorted only while this many files still fit below the threshold.
 const HEADROOM_FILES: u64 = 4;
 
-/// What the task remembers between two turns. It may be lost with the process.
+/// The task's state between rounds. It may be lost with the process.
 #[derive(Debug)]
 pub(crate) struct Memory {
-    pace: Pace,
+    throttle: Throttle,
     /// When the tables were last read from the disk.
     tables_checked: Instant,
     /// Ledgers dropped and files there when a move that should free files did not.
@@ -53,8 +55,8 @@ pub(crate) struct Memory {
 
 impl Memory {
     pub(crate) fn new(shared: &BookieState) -> Self {
-        let pace = Pace::new(shared.config.upkeep_bytes_per_second);
-        Self { pace, tables_checked: Instant::now(), freed_nothing: None }
+        let throttle = Throttle::new(shared.config.maintenance_bytes_per_second);
+        Self { throttle, tables_checked: Instant::now(), freed_nothing: None }
     }
 }
 
@@ -62,48 +64,48 @@ impl Memory {
 pub(crate) async fn run(shared: Arc<BookieState>) -> io::Result<()> {
     let cancelled = shared.tasks.token();
     let mut memory = Memory::new(&shared);
-    while cancelled.run_until_cancelled(sleep(shared.config.upkeep_interval)).await.is_some() {
+    while cancelled.run_until_cancelled(sleep(shared.config.maintenance_interval)).await.is_some() {
         turn(&shared, &mut memory).await?;
     }
     Ok(())
 }
 
-/// Does what there is to do. What the disk refuses is tried again in a later turn.
+/// Runs one round of maintenance. Work that the disk refuses is retried in a later round.
 pub(crate) async fn turn(shared: &Arc<BookieState>, memory: &mut Memory) -> io::Result<()> {
     match work(shared, memory).await {
         Err(error) if goes_on_later(&error) => {
-            tracing::warn!(bookie_id = shared.config.id, %error, "upkeep goes on later");
+            tracing::warn!(bookie_id = shared.config.id, %error, "maintenance was interrupted; will retry");
             Ok(())
         }
         done => done,
     }
 }
 
-/// Whether what failed so is worth another try: the disk refused it, or something damaged is about to be mended.
+/// Whether this failure is worth a retry: the disk refused the operation, or damage is about to be repaired.
 pub(crate) fn goes_on_later(error: &io::Error) -> bool {
     is_refusal(error) || error.kind() == io::ErrorKind::InvalidData
 }
 
 async fn work(shared: &Arc<BookieState>, memory: &mut Memory) -> io::Result<()> {
     if !shared.keeps_rows_by_file() || shared.core().kept.0.format != BY_FILE {
-        return Ok(()); // until every member of the cluster reads what this would write (U2)
+        return Ok(()); // until every node can read the new format (U2)
     }
     merging::remake(shared).await?;
     loop {
-        shared.run(&shared.upkeep_io, find_dead).await?;
+        shared.run(&shared.maintenance_io, find_dead).await?;
         if !shared.core().counted.is_known() {
             return Ok(()); // a checkpoint counts at this moment
         }
         merging::merge(shared).await?;
-        let (room, written) = {
+        let (disk_level, written) = {
             let core = shared.core();
-            (core.room, core.written_per_second)
+            (core.disk_level, core.written_per_second)
         };
-        let budget = match room {
-            Room::Writable => shared.config.upkeep_bytes_per_second.max(2 * written),
-            Room::RecoveryOnly | Room::Full => u64::MAX,
+        let budget = match disk_level {
+            DiskLevel::Writable => shared.config.maintenance_bytes_per_second.max(2 * written),
+            DiskLevel::RecoveryOnly | DiskLevel::Full => u64::MAX,
         };
-        memory.pace.set(budget);
+        memory.throttle.set(budget);
         let now = |shared: &BookieState| {
             let core = shared.core();
             (core.ledgers.drops(), core.files.values().filter(|info| !info.dead).count())
@@ -114,7 +116,9 @@ async fn work(shared: &Arc<BookieState>, memory: &mut Memory) -> io::Result<()> 
         if count == 0 {
             break;
         }
-        let Some(runs) = moving::run(shared, files, aim, &mut memory.pace).await? else { break };
+        let Some(runs) = moving::run(shared, files, aim, &mut memory.throttle).await? else {
+            break;
+        };
         if aim == Aim::Free && runs >= count {
             memory.freed_nothing = Some(now(shared));
         }
@@ -123,7 +127,7 @@ async fn work(shared: &Arc<BookieState>, memory: &mut Memory) -> io::Result<()> 
     checking::check(shared, memory).await
 }
 
-/// Which files to move, with what is known of each. None while an earlier move waits for its checkpoint.
+/// Chooses the files to move, with their statistics. None while an earlier move waits for its checkpoint.
 fn choose_sources(shared: &BookieState, may_free: bool) -> Choice {
     let now = shared.clock.now().0;
     let config = &shared.config;
@@ -149,10 +153,10 @@ fn choose_sources(shared: &BookieState, may_free: bool) -> Choice {
             continue;
         }
         let filled = Duration::from_millis(now.saturating_sub(info.sealed_ms));
-        // What is about to go by itself is not written again.
+        // Data that is about to be deleted anyway is not rewritten.
         let goes = 2 * info.leaving > info.live;
         let age = if goes { Duration::ZERO } else { filled };
-        // What index files have of a file is not counted.
+        // Rows that are in index files are not counted.
         let live = if info.has_rows { info.live } else { config.journal_file_bytes };
         let is_short = !goes && !info.joined && info.live < info.ledgers_live * config.short_bytes;
         files.push(choose::File {
@@ -166,19 +170,19 @@ fn choose_sources(shared: &BookieState, may_free: bool) -> Choice {
     }
     let headroom = disk_guard::headroom(shared, &core);
     let (free, total) = core.space;
-    let room = (free + shared.files.free_bytes()).saturating_sub(total / 10 * FREE_TENTHS);
+    let disk_level = (free + shared.files.free_bytes()).saturating_sub(total / 10 * FREE_TENTHS);
     let limits = choose::Limits {
         move_after: config.move_after,
-        move_bytes: match core.room {
-            Room::Writable => {
+        move_bytes: match core.disk_level {
+            DiskLevel::Writable => {
                 (headroom / HEADROOM_PART).max(config.journal_file_bytes).min(config.move_bytes)
             }
-            Room::RecoveryOnly | Room::Full => config.journal_file_bytes,
+            DiskLevel::RecoveryOnly | DiskLevel::Full => config.journal_file_bytes,
         },
         may_sort: headroom >= HEADROOM_FILES * config.journal_file_bytes,
         file_bytes: config.journal_file_bytes,
         journal_bytes: total / 10,
-        room_files: room / config.journal_file_bytes,
+        space_files: disk_level / config.journal_file_bytes,
         may_free,
     };
     choose::choose(files, others, &limits)

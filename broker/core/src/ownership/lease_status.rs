@@ -1,5 +1,5 @@
-//! Whether this broker's claims are confirmed or provisional (O3), its registration, and what it does when its lease was lost:
-//! one task owns all of it.
+//! One task that confirms this broker's claims or marks them as provisional (O3), keeps its registration current, and recovers from
+//! a lost lease.
 
 use std::{collections::BTreeSet, pin::Pin, time::Duration};
 
@@ -19,10 +19,10 @@ use crate::errors::Refusal;
 /// Time for closing a segment that another broker has claimed.
 const DROP_MAX: Duration = Duration::from_secs(10);
 
-/// What is known of the broker's registration and of its claims.
+/// The known state of the broker's registration and claims.
 #[derive(Debug)]
 pub(super) struct Confirmed {
-    /// What `brokers/<id>` says: under which lease, and whether it drains.
+    /// The content of `brokers/<id>`: its lease, and whether the broker is draining.
     registered: watch::Sender<Option<(LeaseId, bool)>>,
     /// Bundles claimed again whose segments were not compared with the store yet.
     unverified: Mutex<BTreeSet<Bundle>>,
@@ -64,7 +64,7 @@ enum Event {
 impl Ownership {
     /// Confirms all claims every third of the lease by one linearizable range read, timed from when it was sent. After 0.8 of the
     /// lease without one they are provisional (O3).
-    pub(super) async fn keep_standing(self) {
+    pub(super) async fn track_lease_status(self) {
         let parts = &self.inner.parts;
         let ttl = parts.config.lease_ttl.max(Duration::from_secs(1));
         let mut lease = parts.lease.watch();
@@ -80,7 +80,7 @@ impl Ownership {
                     Ok(()) => Event::Lease,
                     Err(_) => return,
                 },
-                () = sleep_until(overdue), if parts.standing.confirmed() && parts.told.is_some() => {
+                () = sleep_until(overdue), if parts.lease_status.confirmed() && parts.updates.is_some() => {
                     Event::Overdue
                 }
                 () = sleep_until(due), if confirming.is_none() => Event::Due,
@@ -95,7 +95,7 @@ impl Ownership {
                     due = Instant::now() + if at.is_some() { ttl / 3 } else { ttl / 12 };
                     if let Some(at) = at {
                         confirmed_at = at;
-                        self.tell_standing(true);
+                        self.publish_lease_status(true);
                     }
                     if self.registration_is_old() {
                         due = Instant::now();
@@ -111,8 +111,10 @@ impl Ownership {
                     confirming = Some(confirm.map(|at| at.unwrap_or(None)).boxed());
                 }
                 Event::Overdue => {
-                    tracing::warn!("claims are provisional: the metadata store confirms nothing");
-                    self.tell_standing(false);
+                    tracing::warn!(
+                        "claims are provisional: the metadata store has not confirmed them in time"
+                    );
+                    self.publish_lease_status(false);
                 }
                 Event::Members => {
                     let held = self.inner.claims.held();
@@ -125,11 +127,11 @@ impl Ownership {
         }
     }
 
-    fn tell_standing(&self, confirmed: bool) {
+    fn publish_lease_status(&self, confirmed: bool) {
         let parts = &self.inner.parts;
         parts.setter.set(confirmed);
-        if let Some(told) = &parts.told {
-            told.set(confirmed);
+        if let Some(updates) = &parts.updates {
+            updates.set(confirmed);
         }
         parts.metrics.provisional.set(i64::from(!confirmed));
     }
@@ -158,7 +160,7 @@ impl Ownership {
         match self.try_confirm().await {
             Ok(()) => Some(sent),
             Err(refusal) => {
-                tracing::debug!(%refusal, "claims not confirmed");
+                tracing::debug!(%refusal, "failed to confirm claims");
                 None
             }
         }
@@ -183,7 +185,7 @@ impl Ownership {
         }
         if !review.missing.is_empty() {
             let (again, lost) = inner.claims.make_again(&review.missing, lease).await?;
-            tracing::warn!(again = again.len(), lost = lost.len(), "claims had run out");
+            tracing::warn!(again = again.len(), lost = lost.len(), "claims had expired");
             inner.parts.metrics.bundles_reclaimed.inc_by(again.len() as u64);
             inner.confirmed.unverified.lock().extend(again);
             for bundle in lost {
@@ -196,8 +198,9 @@ impl Ownership {
         Ok(())
     }
 
-    /// After bundles were claimed again, their segments go on if the epoch in the list value is still their own (O3). The others
-    /// are dropped, and taken over on demand (O4). Equal epochs are the same ownership, since a CAS assigns them (O2).
+    /// After bundles were claimed again, their segments continue if the epoch in the ledger list is still their own (O3). The
+    /// others are dropped, and taken over on demand (O4). Equal epochs mean the same ownership, since a compare-and-swap assigns
+    /// them (O2).
     async fn verify(&self) -> Result<(), Refusal> {
         let inner = &self.inner;
         let unverified = inner.confirmed.unverified.lock().clone();

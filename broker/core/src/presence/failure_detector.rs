@@ -1,7 +1,7 @@
-//! Keeps a line to every other broker, and revokes the lease of one that has crashed (O5).
+//! The failure detector: keeps a connection to every other broker, and revokes the lease of one that has crashed (O5).
 //!
 //! ```text
-//! line breaks ─► dial: refused ─► 50 ms, and 200 more for each witness before this one ─► dial: refused ─► mark, revoke
+//! connection breaks ─► dial: refused ─► 50 ms, plus 200 for each detector before this one ─► dial: refused ─► mark, revoke
 //! ```
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
@@ -26,12 +26,12 @@ use crate::{
     catalog::Record,
     errors::Refusal,
     metrics::Metrics,
-    mirror::{self, Seen},
+    store_watch::{self, Seen},
 };
 
 /// Pause between the two dials that make the evidence.
 const APART: Duration = Duration::from_millis(50);
-/// Each witness comes so much later than the one before it.
+/// Each failure detector waits this much longer than the one before it.
 const TURN: Duration = Duration::from_millis(200);
 /// Time for one dial.
 const DIAL_MAX: Duration = Duration::from_secs(2);
@@ -39,9 +39,9 @@ const DIAL_MAX: Duration = Duration::from_secs(2);
 const AGAIN_MIN: Duration = Duration::from_millis(5);
 const AGAIN_MAX: Duration = Duration::from_secs(2);
 
-/// What a witness is made of.
+/// The dependencies of a failure detector.
 #[derive(Debug)]
-pub struct WitnessParts {
+pub struct FailureDetectorParts {
     /// This broker's name.
     pub broker: String,
     pub store: SharedStore,
@@ -52,10 +52,10 @@ pub struct WitnessParts {
     pub tasks: Tasks,
 }
 
-/// See the module's text. Clones share it.
+/// The failure detector. Clones share it.
 #[derive(Clone, Debug)]
-pub struct Witness {
-    parts: Arc<WitnessParts>,
+pub struct FailureDetector {
+    parts: Arc<FailureDetectorParts>,
     others: Arc<Mutex<Others>>,
 }
 
@@ -67,7 +67,7 @@ struct Others {
 }
 
 impl Others {
-    /// To how many a line stands.
+    /// The number of brokers with an open connection.
     fn lines(&self) -> usize {
         self.registered.values().filter(|other| other.line == Line::Stands).count()
     }
@@ -95,19 +95,20 @@ enum Line {
     Broke(Instant),
 }
 
-impl Witness {
+impl FailureDetector {
     /// Starts to follow the registrations.
     #[must_use]
-    pub fn start(parts: WitnessParts) -> Self {
+    pub fn start(parts: FailureDetectorParts) -> Self {
         let this = Self { parts: Arc::new(parts), others: Arc::default() };
         let that = this.clone();
-        let follow =
-            mirror::follow(this.parts.store.clone(), keys::brokers(), move |seen| that.apply(seen));
-        this.parts.tasks.spawn("witness", follow);
+        let follow = store_watch::follow(this.parts.store.clone(), keys::brokers(), move |seen| {
+            that.apply(seen)
+        });
+        this.parts.tasks.spawn("failure detector", follow);
         this
     }
 
-    /// When the line to this broker broke, if there was one and there is no new one.
+    /// The time at which the connection to this broker broke, unless there was none or there is a new one.
     pub fn broke_at(&self, broker: &str) -> Option<Instant> {
         match self.others.lock().registered.get(&keys::broker(broker))?.line {
             Line::Broke(at) => Some(at),
@@ -169,7 +170,7 @@ impl Witness {
         self.parts.metrics.peers_watched.set(others.lines() as i64);
     }
 
-    /// Keeps the line to one run, until it is dropped.
+    /// Keeps a connection to one run of a broker, until it is dropped.
     async fn watch(self, run: Run, address: SocketAddr) {
         let (mut broke_at, mut first, mut pause) = (None::<Instant>, None, AGAIN_MIN);
         loop {
@@ -197,7 +198,7 @@ impl Witness {
                 (Some(_), Some(evidence)) => match self.accuse(&run, evidence).await {
                     Ok(()) => broke_at = None,
                     Err(refusal) => {
-                        tracing::debug!(%refusal, "lease of a crashed broker not revoked")
+                        tracing::debug!(%refusal, "failed to revoke the lease of a crashed broker")
                     }
                 },
                 (_, None) => {}
@@ -207,7 +208,7 @@ impl Witness {
         }
     }
 
-    /// How many witnesses come before this one.
+    /// The number of failure detectors that act before this one.
     fn rank(&self) -> u32 {
         let others = self.others.lock();
         let before = others.registered.range(..self.own_key());
@@ -223,27 +224,29 @@ impl Witness {
         1 + registered.len() + gone.count()
     }
 
-    /// Decides by both registrations as they stand (MD2), and compares both: of two that accuse each other one succeeds.
+    /// Decides from both registrations as they are stored (MD2), and makes the write conditional on both. So if two brokers accuse
+    /// each other, only one succeeds.
     async fn accuse(&self, run: &Run, evidence: Evidence) -> Result<(), Refusal> {
-        let WitnessParts { store, lease, .. } = &*self.parts;
+        let FailureDetectorParts { store, lease, .. } = &*self.parts;
         let (_, found) = store.get_many(&[run.key.clone(), self.own_key()]).await?;
         let [Some(theirs), Some(ours)] = &found[..] else { return Ok(()) };
         if theirs.lease != Some(run.lease) {
             return Ok(());
         }
-        let (accused, witness) = (Broker::decode_value(theirs)?, Broker::decode_value(ours)?);
+        let (accused, failure_detector) =
+            (Broker::decode_value(theirs)?, Broker::decode_value(ours)?);
         let in_touch = 1 + self.others.lock().lines();
         let case = Case {
             evidence,
             accused: &accused,
-            witness: &witness,
+            failure_detector: &failure_detector,
             punctual: ours.lease == lease.current() && lease.confirmed_within(lease.ttl() / 2),
             in_touch,
             brokers: self.brokers(),
         };
         let (broker, address) = (&run.key, accused.own_address.clone());
         if let Some(why) = case.objection() {
-            tracing::warn!(%broker, address, why, "broker seems to have crashed: its lease is left to run out");
+            tracing::warn!(%broker, address, why, "broker seems to have crashed: waiting for its lease to expire");
             return Ok(());
         }
         // Claims of a broker that drains are not left to it when they fall (O3), by brokers of any version.
@@ -253,7 +256,7 @@ impl Witness {
             .when(Compare::ModRevision(ours.key.clone(), ours.mod_revision))
             .then(Op::Put { key: run.key.clone(), value, lease: Some(run.lease) });
         if let TxnOutcome::Done(_) = store.txn(mark).await? {
-            // Said first: the end of the registration ends this task.
+            // Logged first, because the end of the registration ends this task.
             tracing::warn!(%broker, address, ?evidence, "broker has crashed: its lease is revoked");
             self.parts.metrics.leases_revoked.inc();
             revoke(store, run.lease).await?;

@@ -1,6 +1,7 @@
-//! Merges tables of extents, so that few have to be asked and rows of files that are gone go too.
+//! Merges extent tables, so that a lookup reads few of them and the rows of deleted files are dropped.
 //!
-//! A checkpoint merges the small tables before it into its own. Large ones are merged here, on the side, since that may take long.
+//! A checkpoint merges the preceding small tables into its own. Large ones are merged here in the background, since that may take
+//! long.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,7 +28,7 @@ const PARTS: [&str; 2] = ["part-extents-a", "part-extents-b"];
 /// Extents that are judged under one lock.
 const PER_LOCK: usize = 1_000;
 
-/// How many of the newest tables a checkpoint with so many new extents merges into its own.
+/// The number of newest tables that a checkpoint with this many new extents merges into its own.
 pub(crate) fn small_tables(new: usize, tables: &[Arc<Table<Extent>>], small_rows: u64) -> usize {
     let mut rows = new as u64;
     let small = tables.iter().take_while(|table| {
@@ -53,12 +54,12 @@ pub(super) async fn merge(shared: &Arc<BookieState>) -> io::Result<()> {
     };
     let sources = merged.clone();
     let work = move |shared: &BookieState| write(shared, &sources);
-    let written = shared.run(&shared.upkeep_io, work).await?;
+    let written = shared.run(&shared.maintenance_io, work).await?;
     let _no_checkpoint = shared.checkpointing.lock().await;
-    shared.run(&shared.upkeep_io, move |shared| install(shared, &merged, written)).await
+    shared.run(&shared.maintenance_io, move |shared| install(shared, &merged, written)).await
 }
 
-/// Makes all extents anew from the rows of the files, if a table is damaged in both copies.
+/// Rebuilds all extents from the files' rows, if a table is damaged in both copies.
 pub(super) async fn remake(shared: &Arc<BookieState>) -> io::Result<()> {
     let tables = Arc::clone(&shared.core().extents);
     if !tables.iter().any(|table| table.is_lost()) {
@@ -66,7 +67,7 @@ pub(super) async fn remake(shared: &Arc<BookieState>) -> io::Result<()> {
     }
     tracing::error!(
         bookie_id = shared.config.id,
-        "a table of extents is damaged in both copies: all are made anew"
+        "a table of extents is damaged in both copies: rebuilding all of them"
     );
     shared.metrics.damage_found.inc();
     let _no_checkpoint = shared.checkpointing.lock().await;
@@ -92,7 +93,7 @@ pub(super) async fn remake(shared: &Arc<BookieState>) -> io::Result<()> {
         shared.core().extents = Arc::new(vec![Arc::new(table)]);
         Ok(())
     };
-    shared.run(&shared.upkeep_io, work).await
+    shared.run(&shared.maintenance_io, work).await
 }
 
 /// Writes one table in place of several. Blocking.
@@ -120,8 +121,8 @@ fn write(shared: &BookieState, tables: &[Arc<Table<Extent>>]) -> io::Result<Tabl
     written
 }
 
-/// Writes the extents of several tables that count still. What does not will never count again. `new` are files that memory does not
-/// know yet.
+/// Writes the extents of several tables that are still live. A dead extent never becomes live again. `new` are files that memory
+/// does not know yet.
 pub(crate) fn write_counting(
     shared: &BookieState,
     sources: Vec<Source<'_, Extent>>,

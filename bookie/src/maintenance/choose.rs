@@ -1,32 +1,33 @@
-//! Which files are moved next. Pure.
+//! Chooses the files to compact next. Pure.
 //!
-//! Entries that live for an hour move to runs, which sorts them by ledger. What dies before that is never written twice, because its
-//! journal file is used again as it is. Beyond that, files go that are mostly dead, so that use stays below twice what lives. With
-//! thousands of active ledgers each has little in a run: such runs are joined once, many at a time.
+//! Entries that live for an hour move to runs, which are sorted by ledger. Entries that are deleted earlier are never written
+//! twice, because their journal file is reused as it is. In addition, mostly dead files are compacted, so that disk usage stays
+//! below twice the live data. With thousands of active ledgers, each has little data in a run; such runs are merged once, many at a
+//! time.
 
 use std::time::Duration;
 
 use crate::journal::format::Kind;
 
-/// What is known of a file whose rows are on disk.
+/// The statistics of a file whose rows are on disk.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct File {
     pub(super) number: u64,
     pub(super) kind: Kind,
     /// Time since it took its last entry.
     pub(super) age: Duration,
-    /// Bytes of entries that count.
+    /// Bytes of live entries.
     pub(super) live: u64,
-    /// A run in which the average ledger has little.
+    /// A run with little data per ledger on average.
     pub(super) is_short: bool,
-    /// False for a file of the first format: only its move tells what lives in it.
+    /// False for a file of the first format, whose live bytes are known only once it is moved.
     pub(super) is_counted: bool,
 }
 
-/// When a file is moved.
+/// The thresholds for moving a file.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
-    /// Entries wait so long in their journal file.
+    /// Entries stay this long in their journal file.
     pub(super) move_after: Duration,
     /// Bytes of entries that one move takes.
     pub(super) move_bytes: u64,
@@ -35,13 +36,13 @@ pub(super) struct Limits {
     pub(super) journal_bytes: u64,
     /// Whether files that are mostly dead may move: not if that freed nothing last time, and nothing has died since.
     pub(super) may_free: bool,
-    /// Whether the disk has room for a move that frees nothing.
+    /// Whether the disk has space for a move that frees nothing.
     pub(super) may_sort: bool,
-    /// Files for which the disk has room while others are joined.
-    pub(super) room_files: u64,
+    /// The number of extra files for which the disk has space during a merge.
+    pub(super) space_files: u64,
 }
 
-/// All files together may have so many bytes, in tenths of those that live, and so many files beyond that.
+/// All files together may take this many tenths of the live bytes, plus a fixed number of files.
 const TENTHS_MAX: u64 = 17;
 const FILES_BEYOND: u64 = 8;
 /// Files of one move.
@@ -50,15 +51,15 @@ const FILES_MAX: usize = 64;
 /// Runs that are worth joining.
 const JOIN_MIN: usize = 8;
 
-/// What files are moved for.
+/// The purpose of a move.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Aim {
-    /// Their entries have lived long.
+    /// The files' entries are long-lived.
     #[default]
     Sort,
-    /// They are mostly dead.
+    /// The files are mostly dead.
     Free,
-    /// The entries of each ledger lie together then. They may have more bytes than one move keeps in memory.
+    /// Makes each ledger's entries contiguous. The files may hold more bytes than one move keeps in memory.
     Join,
 }
 
@@ -105,7 +106,7 @@ pub(super) fn choose(mut files: Vec<File>, others: u64, limits: &Limits) -> Choi
         return Choice { files, aim: Aim::Sort };
     }
     let short = runs.iter().filter(|file| file.is_short).map(|file| file.number);
-    let most = usize::try_from(limits.room_files).unwrap_or(FILES_MAX).min(FILES_MAX);
+    let most = usize::try_from(limits.space_files).unwrap_or(FILES_MAX).min(FILES_MAX);
     let files: Vec<u64> = short.take(most).collect();
     if files.len() == most && most >= JOIN_MIN {
         return Choice { files, aim: Aim::Join };
@@ -113,7 +114,7 @@ pub(super) fn choose(mut files: Vec<File>, others: u64, limits: &Limits) -> Choi
     Choice::default()
 }
 
-/// How many of these files one move takes.
+/// The number of these files that fit into one move.
 fn fitting(files: &[File], limits: &Limits) -> usize {
     let mut bytes = 0;
     let more = files.iter().take(FILES_MAX).take_while(|file| {
@@ -154,7 +155,7 @@ mod tests {
         journal_bytes: 1 << 40,
         may_free: true,
         may_sort: true,
-        room_files: 0,
+        space_files: 0,
     };
 
     fn file(number: u64, kind: Kind, minutes: u64, live: u64) -> File {
@@ -180,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn without_room_only_what_may_free_a_file_is_sorted() {
+    fn without_free_space_only_moves_that_may_free_a_file_are_chosen() {
         let limits = Limits { may_sort: false, ..LIMITS };
         let old = |number, live| file(number, Kind::Journal, 600, live);
         assert!(choose(vec![old(1, 90), old(2, 65)], 1, &limits).is_empty());
@@ -212,10 +213,10 @@ mod tests {
     }
 
     #[test]
-    fn runs_with_little_of_each_ledger_are_joined_as_far_as_there_is_room() {
+    fn runs_with_little_of_each_ledger_are_joined_as_far_as_space_allows() {
         let run = |number| File { is_short: number != 3, ..file(number, Kind::Run, 1, 90) };
-        let joined = |runs: u64, room_files| {
-            let limits = Limits { room_files, ..LIMITS };
+        let joined = |runs: u64, space_files| {
+            let limits = Limits { space_files, ..LIMITS };
             super::choose((0..runs).map(run).collect(), 0, &limits)
         };
         assert!(joined(64, 100).files.is_empty(), "one more is to come");
@@ -274,10 +275,10 @@ mod tests {
                     });
                     while !parts.is_empty() {
                         let mut run = Vec::new();
-                        let mut room = limits.file_bytes;
+                        let mut disk_level = limits.file_bytes;
                         while let Some(part) = parts.pop() {
-                            let taken = part.1.min(room);
-                            (room, moved) = (room - taken, moved + taken);
+                            let taken = part.1.min(disk_level);
+                            (disk_level, moved) = (disk_level - taken, moved + taken);
                             run.push((part.0, taken));
                             if taken < part.1 {
                                 parts.push((part.0, part.1 - taken));

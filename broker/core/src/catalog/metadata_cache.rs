@@ -1,5 +1,5 @@
-//! A mirror in memory of `topics/` and `subs/`, kept by two watches: thousands of clients cost the store two. It is a hint only:
-//! code that decides reads the store (MD2). The claims are mirrored in `ownership/members.rs`.
+//! The metadata cache: an in-memory copy of `topics/` and `subs/`. Two watches on the store keep it current, even for thousands of
+//! clients. It is only a hint: code that makes decisions reads the store (MD2). Claims are cached in `ownership/members.rs`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,11 +27,11 @@ use tokio::{
 
 use super::{
     Record, State, Subscription, Topic,
-    told::{self, Step, Told},
+    announced::{self, Announced, Step},
 };
 use crate::{
     followers::{Followers, Following},
-    mirror::{self, Seen},
+    store_watch::{self, Seen},
 };
 
 /// A subscription of a topic.
@@ -46,10 +46,10 @@ pub(crate) struct Listed {
     pub subscriptions: Vec<Subscription>,
 }
 
-/// The mirror. Clones share it.
+/// The metadata cache. Clones share it.
 #[derive(Clone, Debug)]
-pub(crate) struct Hub {
-    mirror: Arc<Mutex<Mirror>>,
+pub(crate) struct MetadataCache {
+    store_watch: Arc<Mutex<Cached>>,
     topics: watch::Sender<u64>,
     subscriptions: watch::Sender<u64>,
     /// Followers of a topic, and of the topics of a namespace.
@@ -58,16 +58,16 @@ pub(crate) struct Hub {
 }
 
 #[derive(Debug, Default)]
-struct Mirror {
+struct Cached {
     topics: BTreeMap<TopicId, Topic>,
     names: BTreeMap<Arc<TopicName>, TopicId>,
     namespaces: BTreeMap<NamespaceName, Population>,
-    /// The mirror has every change of `topics/` that was committed up to here.
+    /// The cache has every change of `topics/` up to this revision.
     topics_seen: Option<Revision>,
     subscriptions: BTreeMap<SubscriptionKey, Stored>,
     subscriptions_of: BTreeMap<TopicId, usize>,
     subscriptions_seen: bool,
-    /// Subscriptions that changed since [`Hub::take_changed`] was last called.
+    /// Subscriptions that changed since [`MetadataCache::take_changed`] was last called.
     changed: BTreeSet<SubscriptionKey>,
     /// Subscriptions being created or deleted (C6).
     unsettled: BTreeMap<SubscriptionKey, Unsettled>,
@@ -80,7 +80,7 @@ struct Stored {
     value: Bytes,
 }
 
-/// What a change touched: these topics, and the namespaces they are in.
+/// The topics that a change affected, and their namespaces.
 #[derive(Debug, Default)]
 struct News {
     topics: BTreeSet<TopicId>,
@@ -102,21 +102,21 @@ struct Unsettled {
     since: Instant,
 }
 
-impl Hub {
+impl MetadataCache {
     /// Starts to follow the store.
     pub(crate) fn start(store: &SharedStore, tasks: &Tasks) -> Self {
-        let hub = Self::new();
+        let metadata_cache = Self::new();
         let watched =
             [("topic watch", keys::topics()), ("subscription watch", keys::subscriptions())];
         for (name, prefix) in watched {
-            tasks.spawn(name, hub.clone().follow(store.clone(), prefix));
+            tasks.spawn(name, metadata_cache.clone().follow(store.clone(), prefix));
         }
-        hub
+        metadata_cache
     }
 
     fn new() -> Self {
         Self {
-            mirror: Arc::default(),
+            store_watch: Arc::default(),
             topics: watch::Sender::new(0),
             subscriptions: watch::Sender::new(0),
             of_topic: Followers::default(),
@@ -129,46 +129,46 @@ impl Hub {
         self.topics.subscribe()
     }
 
-    /// From now on `told` is notified of each change of the topic.
-    pub(crate) fn follow_topic(&self, id: TopicId, told: &Arc<Notify>) -> Following<TopicId> {
-        self.of_topic.follow([id], told)
+    /// From now on `announced` is notified of each change of the topic.
+    pub(crate) fn follow_topic(&self, id: TopicId, announced: &Arc<Notify>) -> Following<TopicId> {
+        self.of_topic.follow([id], announced)
     }
 
-    /// From now on `told` is notified of each change of a topic in the namespace.
+    /// From now on `announced` is notified of each change of a topic in the namespace.
     pub(crate) fn follow_namespace(
         &self,
         namespace: &NamespaceName,
-        told: &Arc<Notify>,
+        announced: &Arc<Notify>,
     ) -> Following<NamespaceName> {
-        self.of_namespace.follow([namespace.clone()], told)
+        self.of_namespace.follow([namespace.clone()], announced)
     }
 
     /// A topic as last seen; none when it was never seen, or is deleted.
     pub(crate) fn topic(&self, id: TopicId) -> Option<Topic> {
-        self.mirror.lock().topics.get(&id).cloned()
+        self.store_watch.lock().topics.get(&id).cloned()
     }
 
     /// Reads a part of a cached topic without copying the topic. `read` runs under the cache's lock.
     pub(crate) fn with_topic<T>(&self, id: TopicId, read: impl FnOnce(&Topic) -> T) -> Option<T> {
-        self.mirror.lock().topics.get(&id).map(read)
+        self.store_watch.lock().topics.get(&id).map(read)
     }
 
     /// The topic with the next higher id, or the first, as last seen.
     pub(crate) fn topic_after(&self, last: Option<TopicId>) -> Option<Topic> {
         let behind = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        self.mirror.lock().topics.range(behind).next().map(|(_, topic)| topic.clone())
+        self.store_watch.lock().topics.range(behind).next().map(|(_, topic)| topic.clone())
     }
 
     /// The topics whose names follow `last`, as last seen: about so many, with their subscriptions counted in.
     pub(crate) fn listed_after(&self, last: Option<&TopicName>, rows: usize) -> Vec<Listed> {
         let behind = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         let least = SubscriptionName::parse("-").expect("a name, and the first of all");
-        let (mirror, mut found, mut left) = (self.mirror.lock(), Vec::new(), rows);
-        for (name, id) in mirror.names.range::<TopicName, _>(behind) {
-            let Some(topic) = mirror.topics.get(id).filter(|topic| !topic.deleting) else {
+        let (store_watch, mut found, mut left) = (self.store_watch.lock(), Vec::new(), rows);
+        for (name, id) in store_watch.names.range::<TopicName, _>(behind) {
+            let Some(topic) = store_watch.topics.get(id).filter(|topic| !topic.deleting) else {
                 continue;
             };
-            let its = mirror
+            let its = store_watch
                 .subscriptions
                 .range((*id, least.clone())..)
                 .take_while(|((of, _), _)| of == id);
@@ -180,7 +180,7 @@ impl Hub {
                 break;
             }
         }
-        drop(mirror); // single publishes wait for it
+        drop(store_watch); // single publishes wait for it
         let listed = found.into_iter().map(|(id, name, segments, its)| {
             let decoded = its.iter().filter_map(|(name, stored)| {
                 Subscription::of(id, name, &stored.value, stored.revision).ok()
@@ -202,73 +202,75 @@ impl Hub {
         after: Option<&TopicName>,
         most: usize,
     ) -> Vec<Topic> {
-        let mirror = self.mirror.lock();
-        let topics = told::names_in(&mirror.names, namespace, "", after)
-            .filter_map(|(_, id)| mirror.topics.get(&id));
+        let store_watch = self.store_watch.lock();
+        let topics = announced::names_in(&store_watch.names, namespace, "", after)
+            .filter_map(|(_, id)| store_watch.topics.get(&id));
         topics.filter(|topic| !topic.deleting).take(most).cloned().collect()
     }
 
     /// The names of a topic's subscriptions, as last seen.
     pub(crate) fn subscription_names(&self, topic: TopicId) -> Vec<SubscriptionName> {
         let least = SubscriptionName::parse("-").expect("a name, and the first of all");
-        let mirror = self.mirror.lock();
-        let its =
-            mirror.subscriptions.range((topic, least)..).take_while(|((of, _), _)| *of == topic);
+        let store_watch = self.store_watch.lock();
+        let its = store_watch
+            .subscriptions
+            .range((topic, least)..)
+            .take_while(|((of, _), _)| *of == topic);
         its.map(|((_, name), _)| name.clone()).collect()
     }
 
     /// When a topic was last changed, as last seen.
     pub(crate) fn revision(&self, id: TopicId) -> Option<Revision> {
-        self.mirror.lock().topics.get(&id).map(|topic| topic.revision)
+        self.store_watch.lock().topics.get(&id).map(|topic| topic.revision)
     }
 
     /// A topic as last seen, by its name.
     pub(crate) fn topic_named(&self, name: &TopicName) -> Option<Topic> {
-        let mirror = self.mirror.lock();
-        let found = mirror.topics.get(mirror.names.get(name)?)?;
+        let store_watch = self.store_watch.lock();
+        let found = store_watch.topics.get(store_watch.names.get(name)?)?;
         (!found.deleting).then(|| found.clone())
     }
 
     /// Whether everything committed to `topics/` up to this revision was seen.
     pub(crate) fn has_seen(&self, revision: Revision) -> bool {
-        self.mirror.lock().topics_seen.is_some_and(|seen| seen >= revision)
+        self.store_watch.lock().topics_seen.is_some_and(|seen| seen >= revision)
     }
 
-    /// Topics of a namespace, as last seen; none while the mirror has seen nothing yet.
+    /// The number of cached topics in a namespace; none until the cache is loaded.
     pub(crate) fn topics_in(&self, namespace: &NamespaceName) -> Option<usize> {
-        let mirror = self.mirror.lock();
-        mirror.topics_seen?;
-        Some(mirror.namespaces.get(namespace).map_or(0, |population| population.topics))
+        let store_watch = self.store_watch.lock();
+        store_watch.topics_seen?;
+        Some(store_watch.namespaces.get(namespace).map_or(0, |population| population.topics))
     }
 
     /// Rises with every change of a namespace's topics.
     pub(crate) fn namespace_version(&self, namespace: &NamespaceName) -> u64 {
-        self.mirror.lock().namespaces.get(namespace).map_or(0, |population| population.version)
+        self.store_watch.lock().namespaces.get(namespace).map_or(0, |population| population.version)
     }
 
-    /// The next changes of topics to tell, whose own name begins with the prefix, behind `after`; see [`told::step`].
+    /// The next topic changes to send, after `after`, for topics whose own name begins with the prefix; see [`announced::step`].
     pub(crate) fn topics_step(
         &self,
         (namespace, prefix): (&NamespaceName, &str),
-        told: &Told,
+        announced: &Announced,
         after: Option<&TopicName>,
     ) -> Step {
-        let mirror = self.mirror.lock();
-        let now = told::names_in(&mirror.names, namespace, prefix, after)
-            .filter(|(_, id)| mirror.topics.get(id).is_some_and(|topic| !topic.deleting));
-        told::step(told, now, after)
+        let store_watch = self.store_watch.lock();
+        let now = announced::names_in(&store_watch.names, namespace, prefix, after)
+            .filter(|(_, id)| store_watch.topics.get(id).is_some_and(|topic| !topic.deleting));
+        announced::step(announced, now, after)
     }
 
-    /// Subscriptions of a topic, as last seen; none while the mirror has seen nothing yet.
+    /// The number of cached subscriptions of a topic; none until the cache is loaded.
     pub(crate) fn subscriptions_of(&self, topic: TopicId) -> Option<usize> {
-        let mirror = self.mirror.lock();
-        let seen = mirror.subscriptions_seen;
-        seen.then(|| mirror.subscriptions_of.get(&topic).copied().unwrap_or(0))
+        let store_watch = self.store_watch.lock();
+        let seen = store_watch.subscriptions_seen;
+        seen.then(|| store_watch.subscriptions_of.get(&topic).copied().unwrap_or(0))
     }
 
     /// When a subscription was last changed, as last seen.
     pub(crate) fn subscription_revision(&self, of: &SubscriptionKey) -> Option<Revision> {
-        self.mirror.lock().subscriptions.get(of).map(|stored| stored.revision)
+        self.store_watch.lock().subscriptions.get(of).map(|stored| stored.revision)
     }
 
     /// A subscription as last seen, in any state.
@@ -277,7 +279,7 @@ impl Hub {
         topic: TopicId,
         name: &SubscriptionName,
     ) -> Option<Subscription> {
-        let stored = self.mirror.lock().subscriptions.get(&(topic, name.clone())).cloned()?;
+        let stored = self.store_watch.lock().subscriptions.get(&(topic, name.clone())).cloned()?;
         Subscription::of(topic, name, &stored.value, stored.revision).ok()
     }
 
@@ -288,65 +290,66 @@ impl Hub {
 
     /// Subscriptions that were changed since the last call. Only one task may call it.
     pub(crate) fn take_changed(&self) -> BTreeSet<SubscriptionKey> {
-        std::mem::take(&mut self.mirror.lock().changed)
+        std::mem::take(&mut self.store_watch.lock().changed)
     }
 
-    /// A dispatcher has settings of this revision. If the mirror knows later ones, the subscription counts as changed again.
+    /// Records that a dispatcher has the settings of this revision. If the cache has later ones, the subscription is marked as
+    /// changed again.
     pub(crate) fn has_settings_of(&self, of: SubscriptionKey, revision: Revision) {
-        let mut mirror = self.mirror.lock();
-        if mirror.subscriptions.get(&of).is_some_and(|seen| seen.revision > revision) {
-            mirror.changed.insert(of);
-            drop(mirror);
+        let mut store_watch = self.store_watch.lock();
+        if store_watch.subscriptions.get(&of).is_some_and(|seen| seen.revision > revision) {
+            store_watch.changed.insert(of);
+            drop(store_watch);
             self.subscriptions.send_modify(|version| *version += 1);
         }
     }
 
-    /// Subscriptions whose creation or deletion stands half done for so long, as last seen.
+    /// Cached subscriptions whose creation or deletion has been incomplete for at least this long.
     pub(crate) fn stalled(&self, for_at_least: Duration) -> Vec<SubscriptionKey> {
-        let mirror = self.mirror.lock();
+        let store_watch = self.store_watch.lock();
         let stalled = |(_, of): &(_, &Unsettled)| of.since.elapsed() >= for_at_least;
-        mirror.unsettled.iter().filter(stalled).map(|(key, _)| key.clone()).collect()
+        store_watch.unsettled.iter().filter(stalled).map(|(key, _)| key.clone()).collect()
     }
 
     async fn follow(self, store: SharedStore, prefix: Key) {
         let range = prefix.clone();
-        mirror::follow(store, prefix, move |seen| self.apply(&range, seen)).await;
+        store_watch::follow(store, prefix, move |seen| self.apply(&range, seen)).await;
     }
 
     fn apply(&self, prefix: &Key, seen: Seen<'_>) {
         let of_topics = *prefix == keys::topics();
         let mut news = News::default();
-        let mut mirror = self.mirror.lock();
+        let mut store_watch = self.store_watch.lock();
         let anew = matches!(seen, Seen::All(..));
         match seen {
             Seen::All(all, revision) => {
-                mirror.forget_all(of_topics);
-                all.iter().for_each(|item| mirror.put(item, &mut news));
+                store_watch.forget_all(of_topics);
+                all.iter().for_each(|item| store_watch.put(item, &mut news));
                 if of_topics {
-                    mirror.topics_seen = Some(revision);
+                    store_watch.topics_seen = Some(revision);
                 } else {
-                    mirror.subscriptions_seen = true;
+                    store_watch.subscriptions_seen = true;
                 }
             }
             Seen::Changes(changes) => {
                 for change in changes {
                     let revision = match change {
                         Change::Put(item) => {
-                            mirror.put(item, &mut news);
+                            store_watch.put(item, &mut news);
                             item.mod_revision
                         }
                         Change::Deleted { key, revision } => {
-                            mirror.delete(key, &mut news);
+                            store_watch.delete(key, &mut news);
                             *revision
                         }
                     };
                     if of_topics {
-                        mirror.topics_seen = mirror.topics_seen.max(Some(revision));
+                        store_watch.topics_seen = store_watch.topics_seen.max(Some(revision));
                     }
                 }
             }
         }
-        drop(mirror);
+        drop(store_watch);
         let version = if of_topics { &self.topics } else { &self.subscriptions };
         version.send_modify(|version| *version += 1);
         if of_topics && anew {
@@ -359,7 +362,7 @@ impl Hub {
     }
 }
 
-impl Mirror {
+impl Cached {
     fn forget_all(&mut self, of_topics: bool) {
         if of_topics {
             self.topics.clear();

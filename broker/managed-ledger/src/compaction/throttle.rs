@@ -1,4 +1,5 @@
-//! Compaction gives way to traffic: of a byte rate for both it takes what publishing and reading leave, and a little always.
+//! Throttles compaction in favour of traffic. Both share a byte rate: compaction gets what publishing and reading leave, and always
+//! a small minimum.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,19 +10,19 @@ use crate::resources::Resources;
 /// However busy the broker is, compaction gets this part of its rate.
 const ALWAYS: u64 = 16;
 
-/// What compaction may take, bytes a second, beside so much traffic.
+/// The rate that compaction may use beside this much traffic, in bytes per second.
 fn left(bytes_per_s: u64, traffic_per_s: u64) -> u64 {
     bytes_per_s.saturating_sub(traffic_per_s).max(bytes_per_s / ALWAYS).max(1)
 }
 
-/// How long the work on `bytes` has to take.
+/// The minimum duration of the work on `bytes`.
 fn time_of(bytes: u64, rate: u64) -> Duration {
     Duration::from_secs_f64(bytes as f64 / rate as f64)
 }
 
-/// The pace of one run.
+/// The throttle of one run.
 #[derive(Debug)]
-pub(crate) struct Pacer {
+pub(crate) struct Throttle {
     resources: Arc<Resources>,
     /// Traffic so far, and when that was.
     seen: (u64, Instant),
@@ -29,7 +30,7 @@ pub(crate) struct Pacer {
     began: Instant,
 }
 
-impl Pacer {
+impl Throttle {
     pub(crate) fn new(resources: Arc<Resources>) -> Self {
         let now = Instant::now();
         let seen = (resources.traffic_bytes(), now);

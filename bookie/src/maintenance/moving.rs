@@ -1,7 +1,8 @@
-//! Moves entries that outlived their files to runs, sorted by ledger: a reader who is far behind then reads one file after the other.
+//! Compaction: moves entries that outlived their files to runs, sorted by ledger. A reader that is far behind then reads one file
+//! after another.
 //!
 //! ```text
-//! files -> rows that count -> entries, each checked -> sorted -> runs with their rows -> a checkpoint names them -> files released
+//! files -> live rows -> entries, each checked -> sorted -> runs with their rows -> a checkpoint names them -> files released
 //! ```
 //! Until two checkpoints name the runs the old files stay (D5(b)).
 
@@ -28,16 +29,16 @@ use crate::{
         rows::{EntryRow, Extent, Extents},
         table::{RowKey, Table, TableRow},
     },
-    pace::Pace,
     state::BookieState,
+    throttle::Throttle,
 };
 
-/// Entries that lie in runs now.
+/// Entries that were moved to runs.
 #[derive(Debug, Default)]
 pub(crate) struct Move {
     pub(crate) runs: Vec<(u64, FileInfo)>,
     pub(crate) extents: Vec<Extent>,
-    /// The files that they were copied from: nothing in them counts any more.
+    /// The files that they were copied from, which have no live entries left.
     pub(crate) sources: Vec<u64>,
 }
 
@@ -49,8 +50,8 @@ const GROUP_BYTES: u64 = 1 << 20;
 const READ_BYTES_MAX: u64 = 1 << 20;
 const GAP_BYTES_MAX: u64 = 64 << 10;
 
-/// Moves what lives in these files, in parts that fit into memory. Returns the number of runs; none if the disk has no room for them or
-/// for the checkpoint.
+/// Moves the live entries of these files, in parts that fit into memory. Returns the number of runs, or none if the disk has no
+/// space for them or for the checkpoint.
 ///
 /// # Errors
 /// A refusal of another kind, and nothing has changed; a failed write, which ends the bookie (D3).
@@ -58,10 +59,10 @@ pub(super) async fn run(
     shared: &Arc<BookieState>,
     sources: Vec<u64>,
     aim: Aim,
-    pace: &mut Pace,
+    throttle: &mut Throttle,
 ) -> io::Result<Option<usize>> {
     let mut moved = Move { sources, ..Move::default() };
-    if let Err(error) = copy(shared, &mut moved, aim, pace).await {
+    if let Err(error) = copy(shared, &mut moved, aim, throttle).await {
         if goes_on_later(&error) {
             discard(shared, moved.runs).await?;
         }
@@ -82,12 +83,12 @@ pub(super) async fn run(
     Ok(checkpointer::run_once(shared).await?.then_some(runs))
 }
 
-/// Copies what counts in the sources to runs, part by part.
+/// Copies the sources' live entries to runs, part by part.
 async fn copy(
     shared: &Arc<BookieState>,
     moved: &mut Move,
     aim: Aim,
-    pace: &mut Pace,
+    throttle: &mut Throttle,
 ) -> io::Result<()> {
     let like = {
         let core = shared.core();
@@ -106,16 +107,16 @@ async fn copy(
     };
     let (mut entries, mut next) = (Vec::new(), Some(FIRST));
     while let Some(from) = next {
-        next = read_part(shared, &moved.sources, from, part_bytes, &mut entries, pace).await?;
+        next = read_part(shared, &moved.sources, from, part_bytes, &mut entries, throttle).await?;
         let is_last = next.is_none();
-        match write(shared, &mut entries, is_last, &like, Purpose::Run, moved, pace).await {
+        match write(shared, &mut entries, is_last, &like, Purpose::Run, moved, throttle).await {
             Err(error)
                 if error.kind() == io::ErrorKind::StorageFull
                     && is_last
                     && moved.runs.is_empty() =>
             {
                 let purpose = Purpose::RunFromReserve;
-                write(shared, &mut entries, true, &like, purpose, moved, pace).await?;
+                write(shared, &mut entries, true, &like, purpose, moved, throttle).await?;
             }
             written => written?,
         }
@@ -123,19 +124,20 @@ async fn copy(
     Ok(())
 }
 
-/// Adds the entries that count from one place on, sorted, until a file has given so many bytes. Returns where the next part begins.
+/// Adds the live entries from one key on, sorted, until a file has supplied the given number of bytes. Returns the start of the
+/// next part.
 async fn read_part(
     shared: &Arc<BookieState>,
     sources: &[u64],
     from: RowKey,
     bytes_max: u64,
     entries: &mut Vec<Moving>,
-    pace: &mut Pace,
+    throttle: &mut Throttle,
 ) -> io::Result<Option<RowKey>> {
     let (mut files, mut next): (Vec<Vec<_>>, Option<RowKey>) = (Vec::new(), None);
     for &source in sources {
         let work = move |shared: &BookieState| rows_from(shared, source, from, bytes_max);
-        let Some(found) = shared.run(&shared.upkeep_io, work).await? else { continue };
+        let Some(found) = shared.run(&shared.maintenance_io, work).await? else { continue };
         next = next.into_iter().chain(found.next).min();
         files.push(found.rows);
     }
@@ -147,7 +149,7 @@ async fn read_part(
             damaged.extend(read.damaged);
             is_new |= read.is_new;
         };
-        read_all(shared, rows, pace, take).await?;
+        read_all(shared, rows, throttle, take).await?;
     }
     list_for_repair(shared, &damaged).await;
     if is_new {
@@ -169,20 +171,20 @@ async fn read_part(
 pub(super) async fn read_all(
     shared: &Arc<BookieState>,
     mut rows: Vec<(RowKey, Row)>,
-    pace: &mut Pace,
+    throttle: &mut Throttle,
     mut take: impl FnMut(Read, u64),
 ) -> io::Result<()> {
     while !rows.is_empty() {
         let rest = rows.split_off(job(&rows));
         let part = std::mem::replace(&mut rows, rest);
         let bytes = part.iter().map(|(_, row)| u64::from(row.length)).sum();
-        take(shared.run(&shared.upkeep_io, move |shared| read(shared, &part)).await?, bytes);
-        pace.spend(bytes).await;
+        take(shared.run(&shared.maintenance_io, move |shared| read(shared, &part)).await?, bytes);
+        throttle.spend(bytes).await;
     }
     Ok(())
 }
 
-/// How many of these rows one job reads.
+/// The number of these rows that one job reads.
 fn job(rows: &[(RowKey, Row)]) -> usize {
     let mut bytes = 0;
     let more = rows.iter().take_while(|(_, row)| {
@@ -192,7 +194,7 @@ fn job(rows: &[(RowKey, Row)]) -> usize {
     more.count().max(1)
 }
 
-/// The rows of a file that count, in the order of their places. None if the file was released.
+/// The live rows of a file, ordered by position. None if the file was released.
 pub(super) fn counting_rows(
     shared: &BookieState,
     file: u64,
@@ -200,16 +202,16 @@ pub(super) fn counting_rows(
     Ok(rows_from(shared, file, FIRST, u64::MAX)?.map(|found| found.rows))
 }
 
-/// Where all rows begin.
+/// The lowest possible row key.
 const FIRST: RowKey = (LedgerId(0), EntryId(0));
 
-/// Rows of one file that count, and the key behind them if there are more.
+/// Live rows of one file, and the next key if there are more.
 struct Found {
     rows: Vec<(RowKey, Row)>,
     next: Option<RowKey>,
 }
 
-/// The rows of a file that count, from one place on, until their entries have so many bytes.
+/// The live rows of a file from one key on, until their entries reach the given number of bytes.
 fn rows_from(
     shared: &BookieState,
     file: u64,
@@ -290,13 +292,13 @@ fn indexed_rows(shared: &BookieState, file: u64, info: &FileInfo) -> io::Result<
 #[derive(Debug)]
 pub(super) struct Moving {
     key: RowKey,
-    /// Where it was read.
+    /// The file that it was read from.
     file: u64,
     digest: u32,
     bytes: Bytes,
 }
 
-/// What was read of some rows.
+/// The result of reading some rows.
 #[derive(Debug, Default)]
 pub(super) struct Read {
     pub(super) sound: Vec<Moving>,
@@ -326,7 +328,7 @@ fn read(shared: &BookieState, mut rows: &[(RowKey, Row)]) -> io::Result<Read> {
             Ok(bytes) => take(shared, together, first.position, &bytes, &mut read)?,
             Err(error) if is_refusal(&error) => return Err(error),
             Err(_) => {
-                // One bad block must not take its neighbours along.
+                // One bad block must not make its neighbours unreadable.
                 for one in together {
                     let (from, to) = (one.1.position, one.1.position + u64::from(one.1.length));
                     let bytes = unless_refused(read_span(shared, one.1.file, from, to))?;
@@ -346,7 +348,8 @@ fn read_span(shared: &BookieState, file: u64, from: u64, to: u64) -> io::Result<
     Ok(Bytes::from(bytes))
 }
 
-/// What was read; nothing where that failed, unless for want of a descriptor: that says nothing about the bytes.
+/// The bytes that were read, or nothing if the read failed. Running out of file descriptors stays an error, because it says nothing
+/// about the bytes.
 fn unless_refused(read: io::Result<Bytes>) -> io::Result<Bytes> {
     match read {
         Err(error) if is_refusal(&error) => Err(error),
@@ -375,7 +378,7 @@ fn take(
             slice = unless_refused(read_span(shared, row.file, row.position, end))?;
         }
         if is_sound(&slice) {
-            // What is kept must not hold much more memory than it has.
+            // A retained slice must not pin much more memory than its own size.
             let bytes = if 2 * live < bytes.len() { Bytes::copy_from_slice(&slice) } else { slice };
             read.sound.push(Moving { key: *key, file: row.file, digest: row.digest, bytes });
             continue;
@@ -419,18 +422,19 @@ async fn write(
     like: &FileInfo,
     purpose: Purpose,
     moved: &mut Move,
-    pace: &mut Pace,
+    throttle: &mut Throttle,
 ) -> io::Result<()> {
     let (mut begun, mut extents, mut rest) = (Vec::new(), Extents::default(), &entries[..]);
     let mut bytes: u64 = rest.iter().map(|entry| entry.bytes.len() as u64).sum();
     let mut written = Ok(());
     while !rest.is_empty() && (is_last || bytes > shared.config.journal_file_bytes) {
-        let taken = shared.run(&shared.upkeep_io, move |shared| shared.files.take(purpose)).await;
+        let taken =
+            shared.run(&shared.maintenance_io, move |shared| shared.files.take(purpose)).await;
         written = match taken {
             Err(error) => Err(error),
             Ok((number, file)) => {
                 begun.push((number, FileInfo::default()));
-                match fill(shared, number, &file, &mut rest, pace).await {
+                match fill(shared, number, &file, &mut rest, throttle).await {
                     Err(error) => Err(error),
                     Ok(rows) => {
                         rows.iter().for_each(|row| extents.add(number, row));
@@ -467,7 +471,7 @@ async fn write(
 /// Gives runs back that nothing names yet.
 async fn discard(shared: &Arc<BookieState>, runs: Vec<(u64, FileInfo)>) -> io::Result<()> {
     for (number, _) in runs {
-        shared.run(&shared.upkeep_io, move |shared| shared.files.discard(number)).await?;
+        shared.run(&shared.maintenance_io, move |shared| shared.files.discard(number)).await?;
     }
     Ok(())
 }
@@ -478,7 +482,7 @@ async fn fill(
     number: u64,
     file: &Arc<dyn DiskFile>,
     rest: &mut &[Moving],
-    pace: &mut Pace,
+    throttle: &mut Throttle,
 ) -> io::Result<Vec<EntryRow>> {
     let file_bytes = shared.config.journal_file_bytes;
     let (mut rows, mut position, mut groups) = (Vec::new(), 0u64, 0);
@@ -514,9 +518,9 @@ async fn fill(
             target.sync()?; // much at once would hold up the journal's
             Ok(bytes)
         };
-        buffer = shared.run(&shared.upkeep_io, work).await?;
+        buffer = shared.run(&shared.maintenance_io, work).await?;
         position += length;
-        pace.spend(length).await;
+        throttle.spend(length).await;
     }
     let target = Arc::clone(file);
     let finish = move |shared: &BookieState| {
@@ -530,5 +534,5 @@ async fn fill(
         shared.crash.pass(CrashPoint::RunSynced)?;
         Ok(rows)
     };
-    shared.run(&shared.upkeep_io, finish).await
+    shared.run(&shared.maintenance_io, finish).await
 }

@@ -1,4 +1,4 @@
-//! Removes what a former incarnation of the directory stored, once no ledger names it any more: until then it may be the only copy.
+//! Removes the files of a former incarnation of the directory once no ledger names it. Until then they may be the only copy.
 
 use std::{io, sync::Arc};
 
@@ -9,13 +9,13 @@ use crate::{
     state::BookieState,
 };
 
-/// Removes one file, if there is one that nobody can need.
+/// Removes one file that can no longer be needed, if there is one.
 pub(super) async fn remove_one(shared: &Arc<BookieState>) -> io::Result<()> {
     let id = shared.config.id.clone();
     let find = move |shared: &BookieState| {
         let names = shared.disk.list()?;
         let files = names.into_iter().filter_map(|name| Some((former_number(&name)?, name)));
-        // The cookie goes last, since it tells whose files these are.
+        // The cookie is deleted last, since it identifies the owner of these files.
         let mut files: Vec<_> = files.collect();
         files.sort_by_key(|(former, name)| (*former, name.ends_with("-cookie")));
         files.dedup_by_key(|(former, _)| *former); // the first of each
@@ -27,7 +27,7 @@ pub(super) async fn remove_one(shared: &Arc<BookieState>) -> io::Result<()> {
         }
         Ok(None)
     };
-    let Some((name, former)) = shared.run(&shared.upkeep_io, find).await? else {
+    let Some((name, former)) = shared.run(&shared.maintenance_io, find).await? else {
         return Ok(());
     };
     let mut revoked = match read_store(&shared.store, &shared.config.id).await {
@@ -40,7 +40,7 @@ pub(super) async fn remove_one(shared: &Arc<BookieState>) -> io::Result<()> {
             revoked.retain(|revoked| *revoked == incarnation.0);
             keys::lost(incarnation)
         }
-        // Without a cookie it may have been anybody's.
+        // Without a cookie, the files may belong to any incarnation.
         Former::Unknown | Former::Foreign => keys::losts(),
     };
     let lost = RangeRequest { prefix, after: None, limit: 1, at: None };
@@ -54,7 +54,7 @@ pub(super) async fn remove_one(shared: &Arc<BookieState>) -> io::Result<()> {
             name,
             "file of a former incarnation is removed"
         );
-        shared.run(&shared.upkeep_io, move |shared| shared.disk.remove(&name)).await?;
+        shared.run(&shared.maintenance_io, move |shared| shared.disk.remove(&name)).await?;
     }
     Ok(())
 }

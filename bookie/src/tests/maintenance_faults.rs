@@ -1,4 +1,4 @@
-//! What moves, checkpoints and starts make of disks that fail for a moment, and of counts that are not there yet.
+//! Moves, checkpoints and starts with transient disk failures, and before live bytes have been counted.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,30 +13,30 @@ use crate::{Bookie, BookieParts, StartError};
 
 const NEVER: Duration = Duration::from_secs(1 << 30);
 
-/// Only the test asks for checkpoints and upkeep, and nothing is old enough to move.
+/// Only the test triggers checkpoints and maintenance, and nothing is old enough to move.
 fn still(seed: u64) -> World {
     let mut world = World::quiet(seed);
     world.config.move_after = NEVER;
-    world.config.upkeep_interval = NEVER;
+    world.config.maintenance_interval = NEVER;
     world.config.checkpoint_interval = NEVER;
     world
 }
 
 /// The first read of a table of extents after `arm` waits for `open`: a long table, or a busy disk.
 #[derive(Debug, Default)]
-struct Gate {
-    /// 0 open, 1 armed, 2 somebody waits.
+struct Barrier {
+    /// 0: open, 1: armed, 2: a reader waits.
     state: Mutex<u32>,
     changed: Condvar,
 }
 
-impl Gate {
+impl Barrier {
     fn set(&self, state: u32) {
         *self.state.lock() = state;
         self.changed.notify_all();
     }
 
-    /// Waits until somebody waits at the gate.
+    /// Waits until a reader is blocked at the barrier.
     async fn reached(&self) {
         while *self.state.lock() != 2 {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -54,13 +54,13 @@ impl Gate {
     }
 }
 
-/// A bookie with threads of its own, on a disk with a gate.
+/// A bookie with its own threads, on a disk with a barrier.
 async fn with_threads(world: &World) -> Bookie {
     let parts = BookieParts {
         disk: world.seen_disk.clone().expect("set"),
         journal_io: Io::thread("journal"),
         read_io: Io::thread("read"),
-        upkeep_io: Io::threads("upkeep", crate::UPKEEP_THREADS),
+        maintenance_io: Io::threads("maintenance", crate::MAINTENANCE_THREADS),
         store: Arc::new(world.store.clone()),
         clock: world.clock.clone(),
         random: world.random.clone(),
@@ -71,11 +71,11 @@ async fn with_threads(world: &World) -> Bookie {
     Bookie::start(parts).await.expect("the bookie starts")
 }
 
-/// A bookie with so many entries that was just started, on a disk whose gate is armed.
-async fn before_the_first_count(seed: u64, entries: u64) -> (World, Arc<Gate>, Bookie) {
+/// A freshly started bookie with this many entries, on a disk whose barrier is armed.
+async fn before_the_first_count(seed: u64, entries: u64) -> (World, Arc<Barrier>, Bookie) {
     let mut world = still(seed);
-    let gate = Arc::new(Gate::default());
-    let passed = Arc::clone(&gate);
+    let barrier = Arc::new(Barrier::default());
+    let passed = Arc::clone(&barrier);
     let disk = HookedDisk::before_reads(world.disk.clone(), move |name| {
         if name.starts_with("extents-") {
             passed.pass();
@@ -84,67 +84,67 @@ async fn before_the_first_count(seed: u64, entries: u64) -> (World, Arc<Gate>, B
     world.seen_disk = Some(Arc::new(disk));
     let bookie = world.started().await;
     fill_files(&bookie, 1, entries).await;
-    bookie.checkpoint().await.expect("room");
+    bookie.checkpoint().await.expect("capacity");
     bookie.kill();
     let bookie = with_threads(&world).await;
-    gate.set(1);
-    (world, gate, bookie)
+    barrier.set(1);
+    (world, barrier, bookie)
 }
 
-/// After a start, a checkpoint counts what lives (slowly, as a large directory does) when upkeep has its turn.
+/// After a start, maintenance runs while a checkpoint is still counting live bytes (slowly, as in a large directory).
 #[tokio::test]
-async fn upkeep_does_not_take_all_files_for_dead_while_a_checkpoint_counts_what_lives() {
-    let (world, gate, bookie) = before_the_first_count(101, 1_000).await;
+async fn maintenance_does_not_treat_all_files_as_dead_while_a_checkpoint_counts_live_bytes() {
+    let (world, barrier, bookie) = before_the_first_count(101, 1_000).await;
     let tasks = Tasks::new("test");
     let counting = tasks.spawn_returning("counting", {
         let bookie = bookie.clone();
         async move { bookie.checkpoint().await }
     });
-    gate.reached().await;
-    let turn = tasks.spawn_returning("upkeep", {
+    barrier.reached().await;
+    let turn = tasks.spawn_returning("maintenance", {
         let bookie = bookie.clone();
         async move { bookie.tidy().await }
     });
     tokio::time::sleep(Duration::from_secs(2)).await;
-    gate.set(0);
-    counting.await.expect("no panic").expect("room");
-    turn.await.expect("no panic").expect("room");
+    barrier.set(0);
+    counting.await.expect("no panic").expect("capacity");
+    turn.await.expect("no panic").expect("capacity");
     let moved = world.metrics.moved_bytes.get();
     let most = world.config.move_bytes;
     assert_eq!(moved, 0, "all entries live and are young; one move may keep {most} in memory");
 }
 
-/// Files that were filled while upkeep counted are not in its count.
+/// Files that were filled while maintenance was counting are not in its count.
 #[tokio::test]
-async fn upkeep_does_not_take_files_for_dead_that_came_while_it_counted() {
-    let (world, gate, bookie) = before_the_first_count(109, 100).await;
-    let turn = Tasks::new("test").spawn_returning("upkeep", {
+async fn maintenance_does_not_treat_files_created_during_its_count_as_dead() {
+    let (world, barrier, bookie) = before_the_first_count(109, 100).await;
+    let turn = Tasks::new("test").spawn_returning("maintenance", {
         let bookie = bookie.clone();
         async move { bookie.tidy().await }
     });
-    gate.reached().await;
+    barrier.reached().await;
     fill_files(&bookie, 2, 1_000).await;
-    bookie.checkpoint().await.expect("room");
-    gate.set(0);
-    turn.await.expect("no panic").expect("room");
+    bookie.checkpoint().await.expect("capacity");
+    barrier.set(0);
+    turn.await.expect("no panic").expect("capacity");
     assert_eq!(world.metrics.moved_bytes.get(), 0, "all entries live and are young");
 }
 
 /// The same without a race: the first count fails once.
 #[tokio::test(start_paused = true)]
-async fn upkeep_does_not_take_all_files_for_dead_after_a_count_that_failed() {
+async fn maintenance_does_not_treat_all_files_as_dead_after_a_failed_count() {
     let mut world = still(102);
     let faults = world.faults();
     let bookie = world.started().await;
     fill_files(&bookie, 1, 1_000).await;
-    bookie.checkpoint().await.expect("room");
+    bookie.checkpoint().await.expect("capacity");
     bookie.kill();
     let bookie = world.started().await;
     faults.set_only("extents-");
     faults.plan_row(Fault::Read, 0, 2); // both copies
     bookie.tidy().await.expect("no failure");
     assert_eq!(faults.struck(), 2);
-    bookie.tidy().await.expect("room");
+    bookie.tidy().await.expect("capacity");
     assert_eq!(world.metrics.moved_bytes.get(), 0, "all entries live and are young");
 }
 
@@ -186,7 +186,7 @@ async fn an_old_cookie_that_cannot_be_read_does_not_end_the_new_incarnation() {
     }
     let bookie = succeed(&mut world, old).await;
     faults.set_only("old-0001-cookie");
-    faults.set_chance(Fault::Read, 1.0);
+    faults.set_probability(Fault::Read, 1.0);
     tokio::time::sleep(Duration::from_secs(3_600)).await;
     assert!(faults.struck() > 0);
     assert_eq!(add(&bookie, 1, 0).await, AddAnswer::Ok, "one bad sector that nobody needs");
@@ -199,9 +199,9 @@ async fn a_checkpoint_that_cannot_be_read_at_one_start_costs_no_entry_at_the_nex
     world.config.move_after = Duration::from_secs(60);
     let bookie = world.started().await;
     fill(&bookie, 1, 0..60).await;
-    bookie.checkpoint().await.expect("room");
+    bookie.checkpoint().await.expect("capacity");
     tokio::time::sleep(Duration::from_secs(200)).await;
-    bookie.tidy().await.expect("room");
+    bookie.tidy().await.expect("capacity");
     assert!(!world.names("run-").is_empty());
     bookie.kill();
     faults.set_only(world.names("checkpoint-").pop().expect("there"));
@@ -221,17 +221,17 @@ async fn entries_that_cannot_be_read_for_a_moment_while_they_move_are_not_given_
     world.config.move_after = Duration::from_secs(60);
     let bookie = world.started().await;
     fill(&bookie, 1, 0..60).await;
-    bookie.checkpoint().await.expect("room");
+    bookie.checkpoint().await.expect("capacity");
     tokio::time::sleep(Duration::from_secs(200)).await;
     faults.set_only("journal-");
-    faults.set_chance(Fault::Read, 1.0);
+    faults.set_probability(Fault::Read, 1.0);
     bookie.tidy().await.expect("no failure");
     faults.clear();
     assert_eq!(held(&bookie, 1, 0..60).await, 60, "the bytes are sound, and can be read again");
     for id in 0..4 {
         fill(&bookie, 2, id..id + 1).await;
-        bookie.checkpoint().await.expect("room");
-        bookie.tidy().await.expect("room");
+        bookie.checkpoint().await.expect("capacity");
+        bookie.tidy().await.expect("capacity");
     }
     assert_eq!(held(&bookie, 1, 0..60).await, 60, "their file was released");
 }
@@ -269,12 +269,12 @@ async fn young_files_are_young_after_a_restart_too() {
     let faults = world.faults();
     let bookie = world.started().await;
     faults.set_only("part-checkpoint");
-    faults.set_chance(Fault::Open, 1.0); // a large one is written after several files only
+    faults.set_probability(Fault::Open, 1.0); // a large one is written after several files only
     fill_files(&bookie, 1, 200).await;
     bookie.kill();
     faults.clear();
     let bookie = world.started().await;
-    bookie.checkpoint().await.expect("room");
-    bookie.tidy().await.expect("room");
+    bookie.checkpoint().await.expect("capacity");
+    bookie.tidy().await.expect("capacity");
     assert_eq!(world.metrics.moved_bytes.get(), 0, "all was written within the last minute");
 }

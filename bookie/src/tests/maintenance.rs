@@ -1,4 +1,5 @@
-//! Space follows what lives, whatever lives beside it; entries that move are the same; damage is found, and never called absence.
+//! Disk usage follows the live data, however it is interleaved. Moved entries are unchanged, and damage is detected and never
+//! reported as absence.
 
 use std::time::Duration;
 
@@ -85,7 +86,7 @@ async fn entries_move_to_runs_sorted_by_ledger_and_stay_the_same() {
     }
 }
 
-/// How many files have entries of a ledger that a reader needs.
+/// The number of files that a reader of this ledger must open.
 fn files_of(bookie: &Bookie, ledger: u64) -> usize {
     let core = bookie.shared().core();
     let extents = core.extents.iter().flat_map(|table| table.iter());
@@ -127,7 +128,7 @@ async fn a_directory_of_the_first_format_is_carried_over_while_it_serves() {
     for ledger in 1..=4 {
         world.put_ledger(ledger, false).await;
         fill(&bookie, ledger, 0..60).await;
-        bookie.checkpoint().await.expect("room");
+        bookie.checkpoint().await.expect("capacity");
     }
     fence(&bookie, 4).await;
     tokio::time::sleep(Duration::from_secs(600)).await;
@@ -165,7 +166,7 @@ async fn damage_is_found_without_a_reader_listed_for_repair_and_never_becomes_ab
     world.config.move_after = Duration::from_secs(6 * 3_600);
     let mut bookie = world.started().await;
     fill(&bookie, 1, 0..120).await;
-    bookie.checkpoint().await.expect("room");
+    bookie.checkpoint().await.expect("capacity");
     let row = bookie.shared().core().ledgers.row(1.into(), 4.into());
     assert_eq!(row, None, "it is on disk alone");
     let journal = world.names("journal-").swap_remove(0);
@@ -203,7 +204,7 @@ async fn damage_is_found_without_a_reader_listed_for_repair_and_never_becomes_ab
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bookie_that_is_read_only_for_want_of_room_frees_itself() {
+async fn a_bookie_that_is_read_only_for_lack_of_space_frees_itself() {
     let world = world(5);
     let bookie = world.started().await;
     world.put_ledger(1, false).await;

@@ -1,4 +1,4 @@
-//! What waits for the store while the claim is provisional (O3, EC7).
+//! Defers metadata changes while the claim is provisional (O3, EC7).
 
 use tokio::time::Instant;
 
@@ -7,7 +7,7 @@ use super::{Action, WriterCore};
 impl WriterCore {
     /// Whether the claim under which the ledger is written is confirmed. While it is provisional no ensemble change is
     /// started; one that is in flight goes on (MD3).
-    pub fn on_standing(&mut self, confirmed: bool, now: Instant) {
+    pub fn on_lease_status(&mut self, confirmed: bool, now: Instant) {
         if confirmed != self.provisional {
             return;
         }
@@ -16,7 +16,8 @@ impl WriterCore {
             if std::mem::take(&mut self.listing_owed) && self.poison.is_none() {
                 self.actions.push(Action::List);
             }
-            // Changes go on at once. The patience for Qa begins anew: so far entries waited for the store, not for bookies.
+            // Changes resume at once. The timeout for reaching Qa restarts, because entries were waiting for the store, not for
+            // bookies.
             self.short_since = None;
             self.look_after = now;
             self.next_wish = now;

@@ -1,4 +1,5 @@
-//! The layer "witnesses": brokers register and watch each other (O5), while they crash, hang, and are refused by firewalls.
+//! The layer of failure detectors: brokers register and watch each other (O5), while they crash, hang, and are refused by
+//! firewalls.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,7 +11,7 @@ use std::{
 use bytes::Bytes;
 use geminga_broker::{
     metrics::Metrics,
-    presence::{Dial, Dialed, Identity, Registration, Witness, WitnessParts},
+    presence::{Dial, Dialed, FailureDetector, FailureDetectorParts, Identity, Registration},
 };
 use geminga_metadata::{
     Change, FaultPlan, FaultyStore, LeaseKeeper, MemoryStore, Revision, SharedStore, keys,
@@ -30,7 +31,7 @@ const PEACE: Duration = Duration::from_secs(50);
 const NOTICED: Duration = Duration::from_millis(250);
 const ROUNDS: u32 = 6;
 
-/// What stands between two brokers, in one direction.
+/// The obstacle between two brokers, in one direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Wall {
     Refuses,
@@ -138,7 +139,7 @@ impl Brokers<'_> {
             (SocketAddr::from(([10, 0, 0, 1], port)), Bytes::from(random.uuid().to_vec()));
         self.net.hosts().running.insert(port, (instance.clone(), tasks.clone()));
         let lease = LeaseKeeper::start(store.clone(), TTL, &tasks);
-        let _runs_by_itself = Witness::start(WitnessParts {
+        let _runs_by_itself = FailureDetector::start(FailureDetectorParts {
             broker: port.to_string(),
             store: store.clone(),
             lease: lease.clone(),

@@ -1,4 +1,4 @@
-//! Whether the claims of this process were confirmed a short while ago (O3).
+//! The lease status: whether this process's claims were confirmed recently (O3).
 
 use std::sync::Arc;
 
@@ -7,17 +7,17 @@ use tokio::sync::watch;
 
 /// Read side: asked before a metadata change is *started*. Clones share it.
 #[derive(Clone, Debug)]
-pub struct Standing {
+pub struct LeaseStatus {
     confirmed: watch::Receiver<bool>,
-    /// Keeps the channel of [`Standing::always`] open.
+    /// Keeps the channel of [`LeaseStatus::always`] open.
     _fixed: Option<Arc<watch::Sender<bool>>>,
 }
 
-/// Write side, for the task that confirms the claims. When all clones are dropped the last value stands.
+/// The write side, for the task that confirms the claims. When all clones are dropped, the last value remains.
 #[derive(Clone, Debug)]
-pub struct StandingSetter(watch::Sender<bool>);
+pub struct LeaseStatusSetter(watch::Sender<bool>);
 
-impl Standing {
+impl LeaseStatus {
     /// Confirmed, for ever: for processes that claim nothing, and for an embedded store, which ends only with its process.
     #[must_use]
     pub fn always() -> Self {
@@ -27,9 +27,9 @@ impl Standing {
 
     /// Confirmed until the setter says otherwise.
     #[must_use]
-    pub fn new() -> (StandingSetter, Self) {
+    pub fn new() -> (LeaseStatusSetter, Self) {
         let (sender, confirmed) = watch::channel(true);
-        (StandingSetter(sender), Self { confirmed, _fixed: None })
+        (LeaseStatusSetter(sender), Self { confirmed, _fixed: None })
     }
 
     /// False: the claims are provisional, and no roll, ensemble change, creation, load or takeover may be started (O3).
@@ -48,11 +48,11 @@ impl Standing {
 
     /// Resolves when [`Self::confirmed`] is no longer `known`.
     pub fn turns(&self, known: bool) -> Seldom<'static, ()> {
-        let standing = self.clone();
+        let lease_status = self.clone();
         Seldom::new(async move {
             match known {
-                true => standing.until_provisional().await,
-                false => standing.until_confirmed().await,
+                true => lease_status.until_provisional().await,
+                false => lease_status.until_confirmed().await,
             }
         })
     }
@@ -66,14 +66,14 @@ impl Standing {
     }
 }
 
-impl Default for Standing {
+impl Default for LeaseStatus {
     fn default() -> Self {
         Self::always()
     }
 }
 
-impl StandingSetter {
-    /// Tells whether the claims are confirmed.
+impl LeaseStatusSetter {
+    /// Sets whether the claims are confirmed.
     pub fn set(&self, confirmed: bool) {
         self.0.send_if_modified(|now| std::mem::replace(now, confirmed) != confirmed);
     }

@@ -1,4 +1,4 @@
-//! Counts what lives in each file. The count proposes: before a file is given up, each of its own rows is looked at.
+//! Counts the live bytes in each file. The count only proposes candidates: before a file is given up, each of its rows is checked.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,7 +14,7 @@ use crate::{
     state::{BookieState, ExtentTables},
 };
 
-/// When and of what the last count was.
+/// The time and inputs of the last count.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Counted {
     /// Ledgers dropped and changes of the tables until then.
@@ -24,7 +24,7 @@ pub(crate) struct Counted {
 }
 
 impl Counted {
-    /// Whether what lives is known at all: after a start it is not, until the first count has ended.
+    /// Whether live bytes are known at all. After a start they are unknown until the first count has finished.
     pub(crate) fn is_known(&self) -> bool {
         self.at.is_some()
     }
@@ -35,7 +35,7 @@ const SHARE: u32 = 20;
 /// Extents that are judged under one lock.
 const PER_LOCK: usize = 1_000;
 
-/// Marks the files in which nothing counts any more. Blocking.
+/// Marks the files that have no live entries left. Blocking.
 pub(crate) fn find_dead(shared: &BookieState) -> io::Result<()> {
     let begun = Instant::now();
     let (tables, counted) = {
@@ -87,10 +87,10 @@ pub(crate) fn find_dead(shared: &BookieState) -> io::Result<()> {
     Ok(())
 }
 
-/// A ledger that leaves within so long is not moved before.
+/// A ledger that is expected to be deleted within this time is not moved.
 const LEAVES_SOON_MS: u64 = 8 * 3_600_000;
 
-/// Bytes of entries that count, by file: all, and those that are likely to go soon; and the number of their ledgers.
+/// Per file: the live bytes, those likely to be deleted soon, and the number of their ledgers.
 type Live = BTreeMap<u64, (u64, u64, u64)>;
 
 fn count(shared: &BookieState, tables: &ExtentTables) -> io::Result<Live> {

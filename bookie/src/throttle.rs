@@ -1,22 +1,22 @@
-//! An I/O budget: bytes per second, smoothed over the pauses between chunks.
+//! An I/O throttle: limits bytes per second by pausing between chunks.
 
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-/// One spender's budget.
+/// The throttle of one task.
 #[derive(Debug)]
-pub(crate) struct Pace {
+pub(crate) struct Throttle {
     bytes_per_second: u64,
     free_at: Instant,
 }
 
-impl Pace {
+impl Throttle {
     pub(crate) fn new(bytes_per_second: u64) -> Self {
         Self { bytes_per_second: bytes_per_second.max(1), free_at: Instant::now() }
     }
 
-    /// From now on so many bytes per second.
+    /// Sets the rate in bytes per second.
     pub(crate) fn set(&mut self, bytes_per_second: u64) {
         self.bytes_per_second = bytes_per_second.max(1);
     }
@@ -28,7 +28,7 @@ impl Pace {
         self.free_at
     }
 
-    /// Accounts for bytes and waits until the budget has room again. Cancel-safe: they stay accounted for.
+    /// Charges bytes, and waits until the throttle allows more. Cancel-safe: the bytes stay charged.
     pub(crate) async fn spend(&mut self, bytes: u64) {
         let until = self.take(bytes, Instant::now());
         sleep_until(until).await;
@@ -41,15 +41,15 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_budget_is_kept_over_time_and_not_saved_up() {
-        let mut pace = Pace::new(100);
+        let mut throttle = Throttle::new(100);
         let start = Instant::now();
         for _ in 0..10 {
-            pace.spend(50).await;
+            throttle.spend(50).await;
         }
         assert_eq!(start.elapsed(), Duration::from_secs(5));
         tokio::time::sleep(Duration::from_secs(100)).await;
         let again = Instant::now();
-        pace.spend(200).await;
+        throttle.spend(200).await;
         assert_eq!(again.elapsed(), Duration::from_secs(2));
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use geminga_bookie::{AutoRecoveryConfig, AutoRecoveryMetrics, AutoRecoveryParts};
-use geminga_metadata::{FaultPlan, Standing, keys};
+use geminga_metadata::{FaultPlan, LeaseStatus, keys};
 use geminga_proto::storage::v1 as wire;
 use geminga_runtime::tasks::Tasks;
 use prost::Message;
@@ -14,7 +14,7 @@ use super::{
 
 /// The configuration of auto-recovery in a run, and its running tasks.
 #[derive(Debug)]
-pub(crate) struct Upkeep {
+pub(crate) struct Maintenance {
     config: AutoRecoveryConfig,
     lives: Vec<Option<Tasks>>,
     /// The view of the store of each node.
@@ -29,7 +29,7 @@ pub(crate) fn bookie_id(node: usize) -> String {
     format!("bookie-{node}")
 }
 
-impl Upkeep {
+impl Maintenance {
     /// Auto-recovery for so many nodes. Its times are drawn freely, since safety does not depend on them; only the two scans of
     /// a drain must be apart (DC1).
     pub(crate) fn draw(world: &World, nodes: usize, ensemble: usize) -> Self {
@@ -86,7 +86,7 @@ impl Upkeep {
         let random = world.random.fork();
         let number = NUMBERS + node as u32;
         let store = self.stores[node].clone();
-        let client = world.client_over(number, store.clone(), random.fork(), Standing::always());
+        let client = world.client_over(number, store.clone(), random.fork(), LeaseStatus::always());
         let parts = AutoRecoveryParts {
             store: std::sync::Arc::new(store),
             client: client.client,

@@ -1,4 +1,4 @@
-//! The delivery rate of a reader's stream, its heartbeats, and its end in time.
+//! The delivery rate, the heartbeats and the maximum age of a reader's stream.
 
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ use crate::{
     ownership::Segment,
 };
 
-/// The pace of one reader.
-pub(super) struct Pace {
+/// The throttle of one reader.
+pub(super) struct ReaderThrottle {
     life: Life,
     throttle: Throttle,
     limits: watch::Receiver<SegmentLimits>,
@@ -32,9 +32,9 @@ pub(super) struct Pace {
     over: bool,
 }
 
-impl Pace {
+impl ReaderThrottle {
     pub(super) fn new(segment: &Segment, life: Life) -> Self {
-        let mut pace = Self {
+        let mut reader_throttle = Self {
             life,
             throttle: Throttle::default(),
             limits: segment.limits(),
@@ -43,8 +43,8 @@ impl Pace {
             waited: false,
             over: false,
         };
-        pace.take_limits();
-        pace
+        reader_throttle.take_limits();
+        reader_throttle
     }
 
     fn take_limits(&mut self) {

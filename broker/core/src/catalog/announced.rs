@@ -1,5 +1,5 @@
-//! What a watch of a namespace tells: the difference between what it has told and what the mirror has, one frame at a time. A
-//! slow reader is told of many changes as one, and costs one reference per topic, however long it waits.
+//! Computes the frames of a namespace watch: the difference between the topics already sent and the cache, one frame at a time. A
+//! slow reader gets many changes merged into one, and costs one reference per topic however long it waits.
 
 use std::{
     collections::{BTreeMap, btree_map::Range},
@@ -17,13 +17,13 @@ use geminga_proto::{
 /// Changes in one frame: with the longest names some 300 KiB.
 const CHANGES_MAX: usize = 500;
 
-/// The topics that a watch has told. Names are shared with the mirror.
-pub(crate) type Told = BTreeMap<Arc<TopicName>, TopicId>;
+/// The topics that a watch has sent. Names are shared with the cache.
+pub(crate) type Announced = BTreeMap<Arc<TopicName>, TopicId>;
 
 /// A frame's worth of changes.
 #[derive(Debug, Default)]
 pub(crate) struct Step {
-    /// The topic's name, the id that was told before, and the id that it has.
+    /// The topic's name, the id that was sent before, and its current id.
     changes: Vec<(Arc<TopicName>, Option<TopicId>, Option<TopicId>)>,
     /// The name behind which the next step begins; none at the end.
     pub next: Option<Arc<TopicName>>,
@@ -34,16 +34,16 @@ impl Step {
         self.changes.is_empty()
     }
 
-    /// The reply with these changes; they are remembered in `told`.
-    pub(crate) fn tell(self, told: &mut Told, synced: bool) -> WatchTopicsReply {
+    /// The reply with these changes; they are remembered in `announced`.
+    pub(crate) fn tell(self, announced: &mut Announced, synced: bool) -> WatchTopicsReply {
         let mut reply = WatchTopicsReply { synced, ..WatchTopicsReply::default() };
         for (name, was, is) in self.changes {
             let of = |id: TopicId| TopicRef { name: name.to_string(), id: id.0 };
             reply.gone.extend(was.map(of));
             reply.come.extend(is.map(of));
             match is {
-                Some(id) => told.insert(name, id),
-                None => told.remove(&name),
+                Some(id) => announced.insert(name, id),
+                None => announced.remove(&name),
             };
         }
         reply
@@ -52,7 +52,7 @@ impl Step {
 
 /// The topics of a namespace whose own name begins with the prefix, behind `after`, in order.
 pub(super) fn names_in<'a>(
-    names: &'a Told,
+    names: &'a Announced,
     namespace: &'a NamespaceName,
     prefix: &'a str,
     after: Option<&TopicName>,
@@ -72,25 +72,25 @@ pub(super) fn names_in<'a>(
         .map(|(name, id)| (name, *id))
 }
 
-/// The next differences between `told` and `now`, behind `after`, in the order of names. `now` must begin there too.
+/// The next differences between `announced` and `now`, behind `after`, in the order of names. `now` must begin there too.
 pub(super) fn step<'a>(
-    told: &Told,
+    announced: &Announced,
     now: impl Iterator<Item = (&'a Arc<TopicName>, TopicId)>,
     after: Option<&TopicName>,
 ) -> Step {
     let from = after.map_or(Bound::Unbounded, |after| Bound::Excluded(after.clone()));
-    let mut told: Peekable<Range<'_, _, _>> =
-        told.range::<TopicName, _>((from, Bound::Unbounded)).peekable();
+    let mut announced: Peekable<Range<'_, _, _>> =
+        announced.range::<TopicName, _>((from, Bound::Unbounded)).peekable();
     let mut now = now.peekable();
     let mut step = Step::default();
     while step.changes.len() < CHANGES_MAX {
-        let name = match (told.peek(), now.peek()) {
+        let name = match (announced.peek(), now.peek()) {
             (None, None) => return step,
-            (Some((told, _)), None) => Arc::clone(told),
+            (Some((announced, _)), None) => Arc::clone(announced),
             (None, Some((now, _))) => Arc::clone(now),
-            (Some((told, _)), Some((now, _))) => Arc::clone(told.min(now)),
+            (Some((announced, _)), Some((now, _))) => Arc::clone(announced.min(now)),
         };
-        let was = told.next_if(|(of, _)| **of == name).map(|(_, id)| *id);
+        let was = announced.next_if(|(of, _)| **of == name).map(|(_, id)| *id);
         let is = now.next_if(|(of, _)| **of == name).map(|(_, id)| id);
         if was != is {
             step.changes.push((Arc::clone(&name), was, is));
@@ -110,11 +110,11 @@ mod tests {
         Arc::new(TopicName::parse(text).expect("valid"))
     }
 
-    fn world(topics: &[(&str, u64)]) -> Told {
+    fn world(topics: &[(&str, u64)]) -> Announced {
         topics.iter().map(|(text, id)| (name(text), TopicId(*id))).collect()
     }
 
-    fn all_of(names: &Told, prefix: &str) -> Vec<String> {
+    fn all_of(names: &Announced, prefix: &str) -> Vec<String> {
         let namespace = NamespaceName::parse("a/b").expect("valid");
         names_in(names, &namespace, prefix, None).map(|(name, _)| name.to_string()).collect()
     }
@@ -139,29 +139,29 @@ mod tests {
 
     #[test]
     fn a_topic_that_was_made_again_goes_and_comes() {
-        let (mut told, now) = (world(&[("a/b/x", 1), ("a/b/y", 2)]), world(&[("a/b/x", 3)]));
-        let step = step(&told, now.iter().map(|(name, id)| (name, *id)), None);
-        let reply = step.tell(&mut told, true);
+        let (mut announced, now) = (world(&[("a/b/x", 1), ("a/b/y", 2)]), world(&[("a/b/x", 3)]));
+        let step = step(&announced, now.iter().map(|(name, id)| (name, *id)), None);
+        let reply = step.tell(&mut announced, true);
         let ids = |refs: &[TopicRef]| refs.iter().map(|of| of.id).collect::<Vec<_>>();
         assert_eq!((ids(&reply.gone), ids(&reply.come)), (vec![1, 2], vec![3]));
-        assert_eq!(told, now);
+        assert_eq!(announced, now);
     }
 
     proptest! {
         #[test]
-        fn what_was_told_becomes_what_is_whatever_happens_between_two_frames(
+        fn the_sent_topics_converge_whatever_changes_between_two_frames(
             worlds in prop::collection::vec(prop::collection::btree_map(0u32..3_000, 0u64..3, 0..1_500), 1..4),
         ) {
-            let (mut told, mut heard) = (Told::new(), Told::new());
-            let mut pass = |now: &Told, frames: usize| {
+            let (mut announced, mut heard) = (Announced::new(), Announced::new());
+            let mut pass = |now: &Announced, frames: usize| {
                 let mut after = None;
                 for _ in 0..frames {
                     let namespace = NamespaceName::parse("a/b").expect("valid");
                     let names = names_in(now, &namespace, "", after.as_deref());
-                    let step = step(&told, names, after.as_deref());
+                    let step = step(&announced, names, after.as_deref());
                     prop_assert!(step.changes.len() <= CHANGES_MAX);
                     after.clone_from(&step.next);
-                    let reply = step.tell(&mut told, false);
+                    let reply = step.tell(&mut announced, false);
                     for gone in reply.gone {
                         prop_assert_eq!(heard.remove(&name(&gone.name)), Some(TopicId(gone.id)));
                     }
@@ -172,16 +172,16 @@ mod tests {
                         break;
                     }
                 }
-                prop_assert_eq!(&heard, &told);
+                prop_assert_eq!(&heard, &announced);
                 Ok(())
             };
-            let as_told = |world: &BTreeMap<u32, u64>| -> Told {
+            let as_announced = |world: &BTreeMap<u32, u64>| -> Announced {
                 world.iter().map(|(n, id)| (name(&format!("a/b/t{n}")), TopicId(*id))).collect()
             };
             for world in &worlds {
-                pass(&as_told(world), 1)?; // cut short
+                pass(&as_announced(world), 1)?; // cut short
             }
-            let last = as_told(worlds.last().expect("one"));
+            let last = as_announced(worlds.last().expect("one"));
             pass(&last, usize::MAX)?;
             prop_assert_eq!(heard, last);
         }

@@ -1,4 +1,4 @@
-//! Looks at every stored byte once in a while, and has what is damaged copied anew from other bookies.
+//! Scrubbing: periodically verifies every stored byte, and has damaged entries re-replicated from other bookies.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -11,10 +11,10 @@ use super::{
 };
 use crate::{auto_recovery::list_ledgers, ledger_storage::look_up::rows_of, state::BookieState};
 
-/// How often the tables are read from the disk, and the checkpoints written anew.
+/// The interval at which tables are read from disk and checkpoints are rewritten.
 const TABLES_EVERY: Duration = Duration::from_secs(24 * 3_600);
 
-/// Checks the file that was not looked at for longest, if its time has come.
+/// Checks the file that has gone unchecked the longest, if it is due.
 pub(super) async fn check(shared: &Arc<BookieState>, memory: &mut Memory) -> io::Result<()> {
     if memory.tables_checked.elapsed() >= TABLES_EVERY {
         memory.tables_checked = tokio::time::Instant::now();
@@ -24,7 +24,7 @@ pub(super) async fn check(shared: &Arc<BookieState>, memory: &mut Memory) -> io:
             tables.iter().for_each(|table| table.check());
             Ok(())
         };
-        shared.run(&shared.upkeep_io, check).await?;
+        shared.run(&shared.maintenance_io, check).await?;
         shared.core().rewrite = true;
         shared.checkpoint_wake.notify_one();
     }
@@ -33,18 +33,18 @@ pub(super) async fn check(shared: &Arc<BookieState>, memory: &mut Memory) -> io:
         rows_of(shared, file, |rows| rows.verify())?; // damaged rows are rebuilt
         counting_rows(shared, file)
     };
-    let rows = shared.run(&shared.upkeep_io, rows).await?.unwrap_or_default();
+    let rows = shared.run(&shared.maintenance_io, rows).await?.unwrap_or_default();
     let mut damaged = Vec::new();
     let evict = move |shared: &BookieState| match shared.files.get(file).and_then(|f| f.evict()) {
         Err(error) if is_refusal(&error) => Err(error),
-        _ => Ok(()), // whoever reads it sees what is wrong
+        _ => Ok(()), // a reader will see the error
     };
-    shared.run(&shared.upkeep_io, evict).await?;
+    shared.run(&shared.maintenance_io, evict).await?;
     let take = |found: Read, bytes| {
         shared.metrics.checked_bytes.inc_by(bytes);
         damaged.extend(found.damaged);
     };
-    read_all(shared, rows, &mut memory.pace, take).await?;
+    read_all(shared, rows, &mut memory.throttle, take).await?;
     let now = shared.clock.now().0;
     if let Some(info) = shared.core().files.get_mut(&file) {
         info.checked_ms = now;
@@ -53,8 +53,8 @@ pub(super) async fn check(shared: &Arc<BookieState>, memory: &mut Memory) -> io:
     Ok(())
 }
 
-/// The file whose check is due for longest. Files come due at times of their own within the second half of the interval, and at other
-/// times on each bookie: so the work is spread, and two copies are seldom unlooked at for long.
+/// The file whose check is most overdue. Each file becomes due at its own time within the second half of the interval, and at a
+/// different time on each bookie. That spreads the work, and two copies rarely both go unchecked for long.
 fn due(shared: &BookieState) -> Option<u64> {
     let now = shared.clock.now().0;
     let every = u64::try_from(shared.config.check_every.as_millis()).unwrap_or(u64::MAX);
@@ -70,8 +70,8 @@ fn due(shared: &BookieState) -> Option<u64> {
     overdue.max().map(|(_, number)| number)
 }
 
-/// Lists ledgers of which entries are damaged here, so that replicators copy them anew (A2). What cannot be listed now is found by the
-/// periodic check of all copies (A1).
+/// Lists ledgers with damaged entries on this bookie, so that replicators copy them again (A2). Ledgers that cannot be listed now
+/// are found by the periodic check of all copies (A1).
 pub(super) async fn list_for_repair(shared: &Arc<BookieState>, damaged: &[LedgerId]) {
     if damaged.is_empty() {
         return;

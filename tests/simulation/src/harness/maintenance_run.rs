@@ -18,16 +18,16 @@ use super::{
     faults::Faults,
     history::{Event, LedgerState, LedgerValue},
     ledger_run,
+    maintenance::Maintenance,
     nodes::{Form, Nodes},
     observe::claim,
     operator::Operator,
-    plan::{ClusterPlan, LedgerPlan, UpkeepPlan},
-    upkeep::Upkeep,
+    plan::{ClusterPlan, LedgerPlan, MaintenancePlan},
     world::{ClientNode, World},
 };
 
 /// Longest time until every listing, loss and drain is settled, after all is healed (I20), virtual time.
-const WHOLE_PATIENCE: Duration = Duration::from_secs(900);
+const WHOLE_TIMEOUT: Duration = Duration::from_secs(900);
 /// After so long no transaction is on its way any more.
 const LANDED: Duration = Duration::from_secs(25);
 /// Pause after which GC looks again at a copy that it is about to drop (G1).
@@ -36,11 +36,11 @@ const AGAIN_AFTER: Duration = Duration::from_secs(20);
 /// The whole run; returns the processes that still run at its end.
 pub(crate) async fn run(world: &Arc<World>) -> Vec<ClientNode> {
     let mut cluster = ClusterPlan::draw(&world.random.fork());
-    let plan = UpkeepPlan::draw(&world.random.fork(), &mut cluster);
+    let plan = MaintenancePlan::draw(&world.random.fork(), &mut cluster);
     world.history.note(format!("{cluster:?} {plan:?}"));
     let ensemble = cluster.quorum.0;
     let mut nodes = Nodes::new(world, Form::Disk, cluster.bookies);
-    nodes.keep_up(Upkeep::draw(world, cluster.bookies, ensemble));
+    nodes.keep_up(Maintenance::draw(world, cluster.bookies, ensemble));
     for node in cluster.late_bookies..cluster.bookies {
         nodes.start(node).await;
     }
@@ -62,8 +62,9 @@ pub(crate) async fn run(world: &Arc<World>) -> Vec<ClientNode> {
             cluster.fault_gap_ms,
             cluster.store_faults.clone(),
         );
-        let upkeep = faults.nodes.upkeep.as_ref();
-        let targets = upkeep.map_or_else(Vec::new, |upkeep| upkeep.targets(&faults.nodes));
+        let maintenance = faults.nodes.maintenance.as_ref();
+        let targets =
+            maintenance.map_or_else(Vec::new, |maintenance| maintenance.targets(&faults.nodes));
         faults.clients.extend(targets);
         (faults.damages, faults.operator) = (plan.damages, Some(operator));
         (nodes, losses, operator) = faults.run_with_operator(until).await;
@@ -86,8 +87,8 @@ pub(crate) async fn run(world: &Arc<World>) -> Vec<ClientNode> {
             losses = cluster.quorum.2 - 1;
         }
     }
-    if let Some(upkeep) = &mut nodes.upkeep {
-        upkeep.end_all(world);
+    if let Some(maintenance) = &mut nodes.maintenance {
+        maintenance.end_all(world);
     }
     clients
 }
@@ -132,7 +133,7 @@ async fn set_claim(world: &World, claimed: bool) {
 
 /// Waits until everything is repaired, in time (I20), and checks that every copy is where the metadata says (I5).
 async fn become_whole(world: &Arc<World>, operator: &Operator, healer: &ClientNode) {
-    let deadline = Instant::now() + WHOLE_PATIENCE;
+    let deadline = Instant::now() + WHOLE_TIMEOUT;
     while world.history.violation().is_none() {
         let mut left = names(world, keys::under_replicateds()).await;
         left.extend(names(world, keys::losts()).await);
@@ -241,7 +242,7 @@ async fn dropped(world: &World, ledger: u64, value: &LedgerValue) {
     }
 }
 
-impl UpkeepPlan {
+impl MaintenancePlan {
     /// The plan of a seed; also adapts the cluster's plan.
     pub(crate) fn draw(random: &Random, cluster: &mut ClusterPlan) -> Self {
         let damages = random.chance(0.2);

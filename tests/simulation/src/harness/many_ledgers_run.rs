@@ -1,13 +1,13 @@
-//! The layer of crowds: many writers of one client with little memory, over bookies of very unequal size, some of which hang. All
-//! writers together stay within their memory (I19), none waits for ever (I20), and their ledgers are spread over the bookies by
-//! free space.
+//! The layer of many writers: they share one client with little memory, over bookies of very unequal size, some of which hang. All
+//! writers together stay within their memory (I19), none waits forever (I20), and their ledgers are spread over the bookies by free
+//! space.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use geminga_ledger::{
     ClientMetrics, LedgerClient, LedgerClientConfig, LedgerClientParts, LedgerOwner, Quorum,
 };
-use geminga_metadata::{FaultPlan, RangeRequest, Standing, keys};
+use geminga_metadata::{FaultPlan, LeaseStatus, RangeRequest, keys};
 use geminga_proto::{
     ids::{Epoch, LedgerId, SegmentId, TopicId},
     storage::v1 as wire,
@@ -27,10 +27,10 @@ use super::{
 };
 
 /// Longest time until every writer is done, after all is healed (I20), virtual time.
-const DONE_PATIENCE: Duration = Duration::from_secs(300);
+const DONE_TIMEOUT: Duration = Duration::from_secs(300);
 /// New ledgers whose bookies are counted.
 const COUNTED: u64 = 400;
-/// How often the memory is looked at.
+/// The interval between checks of the memory.
 const LOOK_EVERY: Duration = Duration::from_millis(3);
 
 /// The whole run; returns the processes that still run at its end.
@@ -70,7 +70,7 @@ pub(crate) async fn run(world: &Arc<World>) -> Vec<ClientNode> {
     hang(world, &nodes, &node, &random).await;
     world.history.note("healing");
     world.heal();
-    if timeout(DONE_PATIENCE, writers.idle()).await.is_err() {
+    if timeout(DONE_TIMEOUT, writers.idle()).await.is_err() {
         world.history.fail("I20", "writers still wait though all is healed");
     }
     watch.abort();
@@ -100,9 +100,9 @@ fn client(world: &World, random: &Random, limit: usize, metrics: ClientMetrics) 
         tasks: tasks.clone(),
         config,
         metrics,
-        standing: Standing::always(),
+        lease_status: LeaseStatus::always(),
     });
-    ClientNode { number, client, store, tasks, standing: Standing::always() }
+    ClientNode { number, client, store, tasks, lease_status: LeaseStatus::always() }
 }
 
 fn plan(random: &Random) -> LedgerPlan {
@@ -111,7 +111,7 @@ fn plan(random: &Random) -> LedgerPlan {
         ledgers: 1 + random.below(2),
         entries: 10 + random.below(50),
         outstanding: 1 + random.below(20) as usize,
-        gap_chance: 0.2,
+        gap_probability: 0.2,
         gap_ms_max: [3, 50, 1_000][random.below(3) as usize],
         dies: 0.0,
         pauses: 0.2,

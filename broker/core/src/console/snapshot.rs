@@ -1,4 +1,5 @@
-//! All topics and subscriptions with their figures. One census serves every console for a moment, so that ten cost little more than one.
+//! A snapshot of all topics and subscriptions with their statistics. All consoles share one snapshot for a moment, so ten cost
+//! little more than one.
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -28,14 +29,15 @@ use crate::{
 
 /// Topics and subscriptions that are handled between two turns of other tasks.
 pub(super) const TOPICS_A_TURN: usize = 1_024;
-/// A census is good for this time and ten times what it took: a small one is fresh, and a large one takes a bounded share of a core.
+/// A snapshot is valid for this time plus ten times the time it took: a small one stays fresh, and a large one uses a bounded share
+/// of a core.
 const GOOD_FOR: Duration = Duration::from_millis(200);
 const GOOD_FOR_MAX: Duration = Duration::from_secs(5);
-/// A broker that takes longer counts as silent.
+/// A broker that takes longer is reported as unresponsive.
 const REPORT_DEADLINE: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
-pub(super) struct Census {
+pub(super) struct Snapshot {
     /// Both in the order of their names.
     pub(super) topics: Vec<TopicRow>,
     pub(super) subscriptions: Vec<LagRow>,
@@ -56,44 +58,44 @@ pub(super) struct LagRow {
     pub(super) shown: SubscriptionLag,
 }
 
-/// A census with the end of its time.
-type Kept = (Arc<Census>, Instant);
+/// A snapshot and its expiry time.
+type Kept = (Arc<Snapshot>, Instant);
 
 #[derive(Debug)]
-pub(crate) struct Censuses {
+pub(crate) struct Snapshots {
     tracker: Tracker,
     last: Arc<Mutex<Option<Kept>>>,
 }
 
-impl Censuses {
+impl Snapshots {
     pub(crate) fn new(tracker: Tracker) -> Self {
         Self { tracker, last: Arc::default() }
     }
 
-    /// A new census is taken by a task of its own, so that callers who hang up cannot have it begun again and again.
+    /// A separate task takes each new snapshot, so that callers that disconnect cannot restart it repeatedly.
     pub(super) async fn current(
         self: &Arc<Self>,
         context: &SharedContext,
-    ) -> Result<Arc<Census>, Refusal> {
+    ) -> Result<Arc<Snapshot>, Refusal> {
         let mut last = Arc::clone(&self.last).lock_owned().await;
-        if let Some((census, _)) = last.as_ref().filter(|(_, until)| Instant::now() < *until) {
-            return Ok(Arc::clone(census));
+        if let Some((snapshot, _)) = last.as_ref().filter(|(_, until)| Instant::now() < *until) {
+            return Ok(Arc::clone(snapshot));
         }
-        let (this, shared, (tell, told)) =
+        let (this, shared, (sender, receiver)) =
             (Arc::clone(self), Arc::clone(context), oneshot::channel());
-        context.streams.spawn("census", async move {
+        context.streams.spawn("snapshot", async move {
             let began = Instant::now();
             let (reports, silent_brokers) =
                 this.ask_all(&shared, &ReportRequest::default(), &[]).await;
-            let census = Arc::new(Census { silent_brokers, ..take(&shared, reports).await });
+            let snapshot = Arc::new(Snapshot { silent_brokers, ..take(&shared, reports).await });
             let good_for = (GOOD_FOR + 10 * began.elapsed()).min(GOOD_FOR_MAX);
-            *last = Some((Arc::clone(&census), Instant::now() + good_for));
-            let _or_hung_up = tell.send(census);
+            *last = Some((Arc::clone(&snapshot), Instant::now() + good_for));
+            let _or_hung_up = sender.send(snapshot);
         });
-        told.await.map_err(|_| shutting_down())
+        receiver.await.map_err(|_| shutting_down())
     }
 
-    /// The course of each of these lags; a gap where that of a segment is not known.
+    /// The time series of each of these lags, with a gap wherever a segment's lag is unknown.
     pub(super) async fn courses(
         &self,
         context: &Context,
@@ -146,44 +148,44 @@ impl Censuses {
     }
 }
 
-async fn take(context: &Context, reports: Vec<ReportReply>) -> Census {
+async fn take(context: &Context, reports: Vec<ReportReply>) -> Snapshot {
     let mut segments: BTreeMap<(u64, u32), Segment> = BTreeMap::new();
-    for told in reports.into_iter().flat_map(|report| report.segments) {
+    for receiver in reports.into_iter().flat_map(|report| report.segments) {
         tokio::task::coop::consume_budget().await;
-        // In a move two brokers may tell of one segment.
-        match segments.entry((told.topic, told.segment)) {
-            Entry::Vacant(place) => drop(place.insert(told)),
-            Entry::Occupied(mut other) if other.get().epoch < told.epoch => {
-                drop(other.insert(told))
+        // During a move two brokers may report the same segment.
+        match segments.entry((receiver.topic, receiver.segment)) {
+            Entry::Vacant(place) => drop(place.insert(receiver)),
+            Entry::Occupied(mut other) if other.get().epoch < receiver.epoch => {
+                drop(other.insert(receiver))
             }
             Entry::Occupied(_) => {}
         }
     }
-    let mut census = Census::default();
+    let mut snapshot = Snapshot::default();
     loop {
-        let last = census.topics.last().map(|row| &*row.name);
-        let some = context.hub.listed_after(last, TOPICS_A_TURN);
+        let last = snapshot.topics.last().map(|row| &*row.name);
+        let some = context.metadata_cache.listed_after(last, TOPICS_A_TURN);
         if some.is_empty() {
             break;
         }
         for topic in some {
             let loaded = segments.range((topic.id.0, 0)..=(topic.id.0, u32::MAX));
-            census.add(topic, &loaded.map(|(_, told)| told).collect::<Vec<_>>());
+            snapshot.add(topic, &loaded.map(|(_, receiver)| receiver).collect::<Vec<_>>());
         }
         yield_now().await;
     }
-    for n in 0..census.subscriptions.len() {
-        let shown = &census.subscriptions[n].shown;
+    for n in 0..snapshot.subscriptions.len() {
+        let shown = &snapshot.subscriptions[n].shown;
         if let Some(decided @ 1..) = shown.dead_letters {
             // Its topic may hold messages of others, of which this row must not tell.
-            let outstanding = census.outstanding(&shown.dead_letter_topic);
-            census.subscriptions[n].shown.dead_letters = outstanding.map(|all| all.min(decided));
+            let outstanding = snapshot.outstanding(&shown.dead_letter_topic);
+            snapshot.subscriptions[n].shown.dead_letters = outstanding.map(|all| all.min(decided));
         }
     }
-    census
+    snapshot
 }
 
-impl Census {
+impl Snapshot {
     /// Its `dead_letters` are all that were ever decided, until [`Self::outstanding`] is known.
     fn add(&mut self, topic: Listed, loaded: &[&Segment]) {
         let mut shown = TopicActivity {
@@ -193,11 +195,11 @@ impl Census {
             subscriptions: topic.subscriptions.len() as u64,
             ..TopicActivity::default()
         };
-        for told in loaded {
-            shown.published_messages_per_s += told.published_messages_per_s;
-            shown.published_bytes_per_s += told.published_bytes_per_s;
-            shown.stored_messages += told.stored_messages;
-            shown.stored_bytes += told.stored_bytes;
+        for receiver in loaded {
+            shown.published_messages_per_s += receiver.published_messages_per_s;
+            shown.published_bytes_per_s += receiver.published_bytes_per_s;
+            shown.stored_messages += receiver.stored_messages;
+            shown.stored_bytes += receiver.stored_bytes;
         }
         for subscription in topic.subscriptions {
             let mut row = SubscriptionLag {
@@ -210,11 +212,12 @@ impl Census {
                 ..SubscriptionLag::default()
             };
             let (id, mut lag, mut decided) = (subscription.id.0, Lag::default(), 0);
-            for told in loaded {
-                let Ok(at) = told.cursors.binary_search_by_key(&id, |of| of.subscription) else {
+            for receiver in loaded {
+                let Ok(at) = receiver.cursors.binary_search_by_key(&id, |of| of.subscription)
+                else {
                     continue;
                 };
-                let cursor = &told.cursors[at];
+                let cursor = &receiver.cursors[at];
                 add(&mut lag, cursor.lag.unwrap_or_default());
                 decided += cursor.dead_letters;
                 row.segments_loaded += 1;
@@ -233,7 +236,7 @@ impl Census {
         self.topics.push(TopicRow { name: topic.name, shown });
     }
 
-    /// The letters of a dead-letter topic that were not played back; none while it is not loaded.
+    /// The dead letters of a dead-letter topic that were not replayed; none while it is not loaded.
     fn outstanding(&self, topic: &str) -> Option<u64> {
         let name = TopicName::parse(topic).ok()?;
         let Ok(at) = self.topics.binary_search_by(|row| (*row.name).cmp(&name)) else {
