@@ -50,7 +50,7 @@ pub(crate) fn replaying() -> ReplayDeadLettersRequest {
 }
 
 /// The subscription `s` rejects its next messages, which are then copied.
-async fn reject(client: &Client, count: usize, reason: &str) {
+pub(crate) async fn reject(client: &Client, count: usize, reason: &str) {
     let reject = ids(&receive_all(client, count).await).into_iter();
     let reject = reject.map(|id| Reject { id, reason: reason.into() }).collect();
     done(client, DoneRequest { reject, ..doing() }).await.expect("answered");
@@ -63,7 +63,7 @@ async fn backlog(client: &Client, name: &str) -> u64 {
     found.into_inner().cursors.iter().map(|cursor| cursor.backlog_messages).sum()
 }
 
-async fn subscribe(client: &Client, name: &str, kind: SubscriptionType) {
+pub(crate) async fn subscribe(client: &Client, name: &str, kind: SubscriptionType) {
     let request = CreateSubscriptionRequest {
         topic: TOPIC.into(),
         name: name.into(),

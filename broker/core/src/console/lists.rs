@@ -12,8 +12,8 @@ use geminga_proto::{
 use tokio::task::yield_now;
 
 use super::{
-    course::KEPT_MS,
     snapshot::{LagRow, Snapshot, Snapshots, TOPICS_A_TURN, TopicRow},
+    time_series::KEPT_MS,
 };
 use crate::{context::SharedContext, errors::Refusal, listener::Connection};
 

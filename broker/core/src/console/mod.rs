@@ -7,13 +7,13 @@
 //! ```
 
 mod actions;
-mod course;
 mod filter;
 mod letters;
 mod lists;
 mod preview;
 mod search;
 mod snapshot;
+mod time_series;
 mod tracker;
 
 pub(crate) use self::{

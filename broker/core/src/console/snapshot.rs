@@ -20,7 +20,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::{course::add, tracker::Tracker};
+use super::{time_series::add, tracker::Tracker};
 use crate::{
     catalog::Listed,
     context::{Context, SharedContext, shutting_down},

@@ -19,7 +19,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::course::{Behind, Course, add};
+use super::time_series::{Behind, TimeSeries, add};
 use crate::{
     context::{Context, SharedContext},
     ownership::Segment,
@@ -49,7 +49,7 @@ struct TrackedCursor {
     id: SubscriptionId,
     settled: u64,
     settled_per_s: f64,
-    course: Course,
+    course: TimeSeries,
 }
 
 impl Tracker {
@@ -116,7 +116,7 @@ impl Tracker {
         let (all, topic) = (self.0.lock(), TopicId(of.topic));
         let here =
             all.range(SegmentId { topic, segment: 0 }..=SegmentId { topic, segment: u32::MAX });
-        let courses: Vec<&Course> = here
+        let courses: Vec<&TimeSeries> = here
             .filter(|(id, tracked)| {
                 context.ownership.loaded(**id).is_some_and(|now| now.epoch() == tracked.epoch)
             })
@@ -171,7 +171,7 @@ impl Tracked {
             let settled = end.0.saturating_sub(behind.messages);
             while before.next_if(|deleted| deleted.id < id).is_some() {}
             let new =
-                || TrackedCursor { id, settled, settled_per_s: 0.0, course: Course::default() };
+                || TrackedCursor { id, settled, settled_per_s: 0.0, course: TimeSeries::default() };
             let mut cursor = before.next_if(|cursor| cursor.id == id).unwrap_or_else(new);
             cursor.settled_per_s = settled.saturating_sub(cursor.settled) as f64 / seconds;
             cursor.settled = settled;

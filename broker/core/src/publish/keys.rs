@@ -41,7 +41,7 @@ const STEP_BYTES: usize = 256 << 10;
 const STEPS_MAX: usize = 16;
 /// The search of the newest messages begins this many offsets before the end.
 const NEWEST_MESSAGES: u64 = 1_000;
-/// Producers may use the earlier number of segments for this long after a growth. Sarama refreshes its metadata every 10 minutes.
+/// Producers may use an earlier number of segments for this long after a growth. Sarama refreshes its metadata every 10 minutes.
 const OLD_LAYOUT_MS: u64 = 11 * 60_000;
 /// A native batch waits this long for the mark. Then it is stored, and the mark is tried again at this interval.
 const MARK_WAIT_MAX: Duration = Duration::from_millis(500);
@@ -52,8 +52,6 @@ pub struct KeyCheck {
     segment: u32,
     /// 0 if there is nothing to check.
     segments: u32,
-    /// The number of segments before a recent growth.
-    segments_before: Option<u32>,
     /// The segment's key hashes, if the topic places keys by ranges.
     range: Option<(u32, u32)>,
     is_outside_range: bool,
@@ -69,14 +67,17 @@ impl KeyCheck {
         if !has_rule(shared, topic) || topic.kafka.key_placement() == KeyPlacement::Custom {
             return Self::default();
         }
-        let (before, grown_at_ms) = (topic.kafka.segments_before, topic.kafka.grown_at_ms);
-        let has_just_grown = before > 0 && shared.catalog.now_ms() < grown_at_ms + OLD_LAYOUT_MS;
+        // The topic may have grown several times, so a segment from before the last growth takes every key.
+        if segment < topic.kafka.segments_before
+            && shared.catalog.now_ms() < topic.kafka.grown_at_ms + OLD_LAYOUT_MS
+        {
+            return Self::default();
+        }
         let ranges = topic.is_placed_by_ranges().then_some(&topic.segments);
         let range = ranges.and_then(|all| all.iter().find(|range| range.segment == segment));
         Self {
             segment,
             segments: topic.segments.len() as u32,
-            segments_before: has_just_grown.then_some(before),
             range: range.map(|range| (range.first, range.last)),
             ..Self::default()
         }
@@ -86,10 +87,7 @@ impl KeyCheck {
         if self.segments == 0 {
             return;
         }
-        let segment = self.segment;
-        let is_here = |segments| kafka_segment(key, segments) == segment;
-        self.is_custom = self.is_custom
-            || !(is_here(self.segments) || self.segments_before.is_some_and(is_here));
+        self.is_custom = self.is_custom || kafka_segment(key, self.segments) != self.segment;
         if let Some((first, last)) = self.range.filter(|_| !self.is_outside_range) {
             self.is_outside_range = !(first..=last).contains(&key_hash(key));
         }
@@ -130,7 +128,8 @@ pub(crate) async fn admit_misplaced(
         return if holds_native { Err(would_split(topic)) } else { Ok(None) };
     }
     let mark = |stored: &mut Topic| {
-        if !stored.is_placed_by_ranges() && !keys.is_custom {
+        let has_grown = stored.segments.len() > topic.segments.len();
+        if has_grown || !stored.is_placed_by_ranges() && !keys.is_custom {
             return Ok(()); // the cache was late
         }
         if holds_native || is_marked(stored) {
@@ -170,18 +169,19 @@ pub(super) fn needs_admission(shared: &Context, segment: &Segment, batch: &Batch
     let cached = shared.metadata_cache.with_topic(segment.id().topic, |topic| {
         (has_rule(shared, topic), topic.kafka.key_placement(), topic.is_placed_by_ranges())
     });
-    // Only other protocols misplace keys: a cluster without them writes no mark.
-    let has_other_protocols = || {
-        let members = shared.ownership.members();
-        members.with(|view| view.brokers.values().any(|member| !member.addresses.is_empty()))
-    };
     match cached {
         Some((false, ..) | (_, KeyPlacement::Native, _)) => false,
         Some((_, KeyPlacement::Custom, _)) => true,
         _ if segment.defers_key_mark().load(Relaxed) => false,
         Some((.., false)) => true,
-        Some(_) | None => has_other_protocols(),
+        // Only other protocols misplace keys: a cluster without them writes no mark.
+        Some(_) | None => has_other_protocols(shared),
     }
+}
+
+fn has_other_protocols(shared: &Context) -> bool {
+    let members = shared.ownership.members();
+    members.with(|view| view.brokers.values().any(|member| !member.addresses.is_empty()))
 }
 
 /// Marks the topic as one with native keys. If the store does not answer at once, the batch passes and the mark is set later.
@@ -233,8 +233,9 @@ async fn mark_native(
         if !has_rule(shared, stored) || stored.kafka.key_placement() == KeyPlacement::Native {
             return Ok(());
         }
-        // A Kafka producer may have switched the topic after the client had placed these keys by ranges.
-        if let Some(batch) = batch.filter(|_| stored.kafka.was_native)
+        // A Kafka producer may have switched the topic after the client had placed these keys by ranges. Without other protocols an
+        // operator has, and the batches in flight are stored, as on a topic that is marked.
+        if let Some(batch) = batch.filter(|_| stored.kafka.was_native && has_other_protocols(shared))
             && segments_of_keys(stored, batch)?.iter().any(|place| *place != id.segment)
         {
             return Err(Refusal::request(format!(

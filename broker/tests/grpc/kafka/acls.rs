@@ -140,3 +140,21 @@ async fn authorized_operations_follow_the_role() {
         }
     }
 }
+
+#[tokio::test]
+async fn observe_mode_counts_a_missing_grant_once_for_each_request() {
+    let cluster = Cluster::start_with(|config| {
+        on(config);
+        listens(config);
+        config.auth.mode = geminga_broker::config::Mode::Observe;
+    })
+    .await;
+    user(&cluster, "owner", &["manage public"]).await.create("t", 1, &[]).await;
+    let mut wire = user(&cluster, "a", &["view public"]).await;
+    for _ in 0..3 {
+        assert_eq!(wire.commit("g", "t", 0, 0).await, Code::NONE);
+    }
+    let metrics = cluster.registry.encode();
+    let counted = r#"{principal="user:a",action="consume",verdict="observed"} 3"#;
+    assert!(metrics.lines().any(|line| line.ends_with(counted)), "{metrics}");
+}

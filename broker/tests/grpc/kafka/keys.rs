@@ -119,7 +119,7 @@ async fn only_a_topic_with_kafkas_partitioner_grows_and_none_shrinks() {
     }
 }
 
-fn kafka_keyed(key: &str) -> Bytes {
+pub(super) fn kafka_keyed(key: &str) -> Bytes {
     edited(plain(&["x"]), |_, record| record.key = Some(key.to_owned().into()))
 }
 
@@ -189,7 +189,7 @@ async fn a_topic_with_native_keys_refuses_only_misplaced_keys_until_it_is_switch
 }
 
 /// A key, and a partition among 16 in which Kafka's partitioner does not place it.
-fn misplaced_key() -> (&'static str, i32) {
+pub(super) fn misplaced_key() -> (&'static str, i32) {
     ("a", (kafka_segment(b"a", 16).cast_signed() + 1) % 16)
 }
 
@@ -231,7 +231,7 @@ async fn keys_of_another_partitioner_are_stored_and_keep_native_keys_out_until_a
 }
 
 #[tokio::test]
-async fn native_keys_keep_another_partitioner_out_but_not_a_producer_that_missed_a_growth() {
+async fn native_keys_keep_another_partitioner_out_but_not_a_producer_that_missed_two_growths() {
     let mut cluster = Cluster::start_with(listens).await;
     Wire::to(cluster.broker()).await.create("t", 16, &[]).await;
     let (key, elsewhere) = misplaced_key();
@@ -249,12 +249,32 @@ async fn native_keys_keep_another_partitioner_out_but_not_a_producer_that_missed
     let answer = answer.responses.remove(0).partition_responses.remove(0);
     assert_eq!(answer.error_code, Code::INVALID_RECORD);
     assert!(answer.error_message.is_some_and(|why| why.contains("murmur2_random")));
-    let count = (17..).find(|count| kafka_segment(b"a", *count).cast_signed() != by_kafka);
-    let count = count.expect("most counts").cast_signed();
-    let topics = vec![MorePartitions { name: "t".into(), count, assignments: None }];
-    let grown = wire.ask(CreatePartitionsRequest { topics, ..Default::default() }).await;
-    assert_eq!(grown.results[0].error_code, Code::NONE);
-    assert_eq!(wire.produce("t", by_kafka, kafka_keyed(key)).await.0, Code::NONE);
+    let counts = (17..).filter(|count| kafka_segment(b"a", *count).cast_signed() != by_kafka);
+    for count in counts.take(2).map(u32::cast_signed) {
+        let topics = vec![MorePartitions { name: "t".into(), count, assignments: None }];
+        let grown = wire.ask(CreatePartitionsRequest { topics, ..Default::default() }).await;
+        assert_eq!(grown.results[0].error_code, Code::NONE);
+        assert_eq!(wire.produce("t", by_kafka, kafka_keyed(key)).await.0, Code::NONE);
+    }
+}
+
+#[tokio::test]
+async fn a_batch_in_flight_is_stored_after_an_operator_has_switched_a_purely_native_topic() {
+    let cluster = Cluster::start_with(|_| {}).await;
+    let client = cluster.client().await;
+    client.topic(TOPIC, 16).await;
+    let (key, by_ranges, _) = contested_key();
+    let segment = by_ranges.cast_unsigned();
+    let open =
+        OpenPublish { topic: TOPIC.into(), segment, feature_level: 11, ..Default::default() };
+    let mut stream = client.raw_publish().await.expect("a stream");
+    stream.send(Frame::Open(open)).await;
+    assert!(matches!(stream.reply().await, Ok(Some(Reply::Opened(_)))));
+    let partitioner = v1::Partitioner::Kafka.into();
+    let switch = UpdateTopicRequest { name: TOPIC.into(), segments: 0, partitioner };
+    client.admin().update_topic(switch).await.expect("switched");
+    stream.send(Frame::Batch(keyed(&key))).await;
+    assert!(matches!(stream.reply().await, Ok(Some(Reply::Receipt(_)))));
 }
 
 #[tokio::test]

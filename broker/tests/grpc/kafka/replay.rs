@@ -2,12 +2,15 @@
 
 use geminga_proto::{admin::v1::ReplayDeadLettersRequest, reason::Reason, v1::SubscriptionType};
 
-use super::*;
+use super::{
+    keys::{kafka_keyed, misplaced_key},
+    *,
+};
 use crate::{
-    console::console,
+    console::{console, lag},
     harness::{Cluster, eventually, refused},
     messages::subscribed,
-    replay::{picked, rejected, replay, replaying},
+    replay::{picked, reject, rejected, replay, replaying, subscribe},
 };
 
 #[tokio::test]
@@ -43,4 +46,19 @@ async fn a_replay_for_a_group_is_refused_on_partitions_that_it_has_not_committed
     );
     let for_all = ReplayDeadLettersRequest { all_subscriptions: true, ..replaying() };
     assert_eq!(replay(&client, for_all).await, (8, 0));
+}
+
+#[tokio::test]
+async fn a_replayed_key_returns_to_the_partition_that_its_producers_own_partitioner_chose() {
+    let cluster = Cluster::start_with(listens).await;
+    let (client, mut wire) = (cluster.client().await, Wire::to(cluster.broker()).await);
+    wire.create("t", 16, &[]).await;
+    subscribe(&client, "s", SubscriptionType::Shared).await;
+    let (key, chosen) = misplaced_key();
+    assert_eq!(wire.produce("t", chosen, kafka_keyed(key)).await, (Code::NONE, 0));
+    reject(&client, 1, "no").await;
+    eventually("it is copied", async || lag(&client).await.dead_letters == Some(1)).await;
+    let for_all = ReplayDeadLettersRequest { all_subscriptions: true, ..replaying() };
+    assert_eq!(replay(&client, for_all).await, (1, 0));
+    assert_eq!(values(&wire.fetch("t", chosen, 1).await), [(1, "x".to_owned())]);
 }

@@ -198,7 +198,10 @@ impl Challenged {
             .ok_or(Refused::Wrong)?;
         let signature = BASE64_STANDARD.encode(self.hash.hmac(&keys[server_at], signed.as_bytes()));
         Ok(Step::Done {
-            client_proof: SaslCredentials::Scram { user: self.user.clone(), keys: keys.clone() },
+            sasl_credentials: SaslCredentials::Scram {
+                user: self.user.clone(),
+                keys: keys.clone(),
+            },
             namespace: self.namespace.clone(),
             answer: format!("v={signature}").into(),
         })

@@ -16,7 +16,7 @@ fn first_step(mechanism: &str, message: &str) -> Result<Step, Refused> {
 
 fn token(token: &str, namespace: Option<&str>) -> Result<Step, Refused> {
     Ok(Step::Done {
-        client_proof: SaslCredentials::Token(token.into()),
+        sasl_credentials: SaslCredentials::Token(token.into()),
         namespace: namespace.map(Into::into),
         answer: Bytes::new(),
     })
@@ -104,7 +104,9 @@ impl Client {
         let step = exchange
             .step(last.as_bytes(), |asked| if asked == name { keys.to_vec() } else { vec![] });
         assert_eq!(exchange.step(last.as_bytes(), |_| keys.to_vec()), Err(Refused::Over));
-        let Step::Done { client_proof, namespace, answer } = step? else { panic!("a third round") };
+        let Step::Done { sasl_credentials, namespace, answer } = step? else {
+            panic!("a third round")
+        };
         assert_eq!(
             answer,
             format!(
@@ -113,7 +115,7 @@ impl Client {
                     .encode(self.hmac(&self.hmac(&salted, b"Server Key"), signed.as_bytes()))
             )
         );
-        Ok((client_proof, namespace))
+        Ok((sasl_credentials, namespace))
     }
 }
 
@@ -305,7 +307,7 @@ proptest::proptest! {
         static KEYS: std::sync::LazyLock<[bytes::Bytes; 2]> =
             std::sync::LazyLock::new(|| [bytes::Bytes::new(), scram_keys("user", "secret").into()]);
         let first = || "n,a=user,n=user@shop/eu,r=theirs,tokenauth=true".to_owned();
-        let last = |client_proof: String| format!("c=biws,r=theirsours,p={client_proof}");
+        let last = |sasl_credentials: String| format!("c=biws,r=theirsours,p={sasl_credentials}");
         let talks = [
             vec!["user\0user@shop/eu\0secret".to_owned()],
             vec!["n,a=user,\x01auth=Bearer secret\x01namespace=shop/eu\x01\x01".to_owned()],
@@ -324,7 +326,7 @@ proptest::proptest! {
             let allocated =
                 allocation_counter::measure(|| step = Some(exchange.step(&message, |_| keys.to_vec())));
             assert!(allocated.bytes_max <= 4_096 + 72 * sent_bytes);
-            assert!(!matches!(step, Some(Ok(Step::Done { client_proof: SaslCredentials::Scram { .. }, .. }))));
+            assert!(!matches!(step, Some(Ok(Step::Done { sasl_credentials: SaslCredentials::Scram { .. }, .. }))));
         }
     }
 }
@@ -332,7 +334,7 @@ proptest::proptest! {
 #[test]
 fn nothing_that_is_printed_holds_a_secret() {
     let scram = Step::Done {
-        client_proof: SaslCredentials::Scram { user: "a".into(), keys: "secret".into() },
+        sasl_credentials: SaslCredentials::Scram { user: "a".into(), keys: "secret".into() },
         namespace: None,
         answer: "secret".into(),
     };

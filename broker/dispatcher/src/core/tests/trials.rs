@@ -181,6 +181,17 @@ fn a_message_that_takes_minutes_or_an_hour_to_end_its_worker_is_found_too() {
 }
 
 #[test]
+fn a_poison_message_among_jobs_of_many_minutes_is_found_before_the_backlog_ends() {
+    for (handlers, work_ms) in [(8, 250_000), (1, 250_000), (8, 1_800_000), (1, 1_800_000)] {
+        for (kind, offset) in KINDS.into_iter().flat_map(|kind| [(kind, 0), (kind, 5)]) {
+            let worker = Worker { poisons: vec![(0, offset)], handlers, work_ms, ..WORKER };
+            let crashes = worker.crashes(&mut topics(policy(kind, 2), 1, 200));
+            assert!(crashes <= 24, "{kind:?}, {worker:?}: {crashes}");
+        }
+    }
+}
+
+#[test]
 fn workers_that_never_live_as_long_as_the_pause_get_the_message_all_the_same() {
     let mut segment = Segment::new(Kind::Exclusive, 1, 1);
     let mut lives = |id: u64| {

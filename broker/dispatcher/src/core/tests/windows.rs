@@ -73,6 +73,16 @@ fn a_worker_that_hoards_behind_a_long_job_is_asked_to_resume_once_another_is_idl
     }
 }
 
+/// There are five keys, so at least three workers are idle.
+#[test]
+fn a_slow_worker_that_holds_only_its_own_keys_is_not_asked_to_resume() {
+    let mut segment = with_windows(Kind::KeyShared, 0);
+    (1..=8).for_each(|id| drop(segment.attach(id, &format!("worker-{id}"))));
+    segment.core.on_end(2_000);
+    let held: usize = (0..20).map(|_| segment.pass(1_000).len()).sum();
+    assert_eq!((held, segment.core.next_hoarder()), (2_000, None));
+}
+
 #[test]
 fn a_consumer_that_has_claimed_all_that_it_holds_is_not_asked_to_resume_again() {
     let mut segment = with_windows(Kind::Shared, 500);
