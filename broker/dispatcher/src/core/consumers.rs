@@ -1,5 +1,7 @@
 //! The credit, timeouts and keys of consumers.
 
+use std::collections::BTreeSet;
+
 use super::{
     Batch, Change, Core, State,
     parts::{Consumer, Link, StateRun, What},
@@ -133,6 +135,11 @@ impl<B: Batch> Core<B> {
 
     /// This key table is durable.
     pub(super) fn set_keys(&mut self, table: Vec<KeyRange>) {
+        let owners: BTreeSet<u64> =
+            self.keys.owners().filter_map(|name| self.members.named(name)).collect();
+        for owner in owners {
+            self.change_consumer(owner, Consumer::key_table_changes);
+        }
         let named = |name: &str| self.members.named(name).map(|id| (id, self.members.is_free(id)));
         let moved = self.keys.set_table(table, named);
         self.out.count(|tally| tally.key_ranges_moved += moved);

@@ -26,8 +26,8 @@ const LOTS_OF_A_SIZE: u64 = 4;
 const LOT_TIMEOUT_MS: u64 = 3_000;
 /// The timeout grows so many times, to nine days: longer than the longest lease.
 const LOT_TIMEOUT_STEPS: u32 = 6;
-/// It grows beyond this only as far as crashes came later than it. An application that waits for a full batch crashes soon after
-/// the timeout, however long that is.
+/// It grows beyond this only when a consumer is lost after the timeout ran out. So a fast crash loop does not make an application
+/// that waits for a full batch wait for days.
 const LOT_TIMEOUT_MS_MAX: u64 = 192_000;
 /// So many losses alone count without enough evidence: the crashes come too late for a trial, or each new owner has begun it anew.
 const LOSSES_ALONE_MAX: u32 = 12;

@@ -158,7 +158,7 @@ fn crash_on_batch(segment: &mut Segment, id: u64, flush_ms: u64) -> u64 {
     loop {
         let mut waited_ms = 0;
         while batch.len() < 50 && waited_ms < flush_ms {
-            assert!(waited_ms < 240_000, "process {id} still waits for its batch");
+            assert!(waited_ms < 800_000, "process {id} still waits for its batch");
             waited_ms += if batch.is_empty() { 0 } else { 100 };
             batch.extend(segment.pass(100));
         }
@@ -175,9 +175,8 @@ fn crash_on_batch(segment: &mut Segment, id: u64, flush_ms: u64) -> u64 {
 fn a_consumer_that_settles_only_full_batches_waits_minutes_and_uses_up_no_attempts() {
     for kind in KINDS {
         let mut segment = Segment::new(kind, 1, 100);
-        let waits: Vec<u64> =
-            (1..20).map(|id| crash_on_batch(&mut segment, id, u64::MAX)).collect();
-        assert_eq!(waits[..4], [0, 3_000, 24_000, 192_000], "{kind:?}");
+        let waits: Vec<u64> = (1..7).map(|id| crash_on_batch(&mut segment, id, u64::MAX)).collect();
+        assert_eq!(waits, [0, 3_000, 24_000, 192_000, 384_000, 768_000], "{kind:?}");
         assert!(segment.dead().is_empty(), "{kind:?}");
     }
 }

@@ -77,6 +77,7 @@ fn a_worker_that_hoards_behind_a_long_job_is_asked_to_resume_once_another_is_idl
 #[test]
 fn a_slow_worker_that_holds_only_its_own_keys_is_not_asked_to_resume() {
     let mut segment = with_windows(Kind::KeyShared, 0);
+    segment.core.on_consumers_max(8);
     (1..=8).for_each(|id| drop(segment.attach(id, &format!("worker-{id}"))));
     segment.core.on_end(2_000);
     let held: usize = (0..20).map(|_| segment.pass(1_000).len()).sum();

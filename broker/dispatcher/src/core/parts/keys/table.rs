@@ -81,6 +81,11 @@ impl Keys {
     pub(crate) fn table_is_empty(&self) -> bool {
         self.table.is_empty()
     }
+
+    /// The name of each range's consumer.
+    pub(crate) fn owners(&self) -> impl Iterator<Item = &str> {
+        self.table.iter().map(|range| range.consumer.as_str())
+    }
 }
 
 /// Ranges of the new table that had another consumer before.

@@ -36,6 +36,10 @@ pub(crate) struct Consumer {
     /// Of what is given to a caller; 0: the subscription's.
     lease_ms: u64,
     lot: Lot,
+    /// A lot was waived and the consumer settled later, since it last held nothing: a timeout that would have been long enough.
+    late_settle_ms: Option<u64>,
+    /// The key table has changed since it last held nothing, so it may hold keys of other consumers.
+    keys_moved: bool,
     /// None: the subscription's consumers have no prefetch windows.
     window: Option<Window>,
     /// The last message that it settled, as (offset, end of its lease).
@@ -68,6 +72,8 @@ impl Consumer {
             held: RangeSet::default(),
             lease_ms: 0,
             lot: Lot::default(),
+            late_settle_ms: None,
+            keys_moved: false,
             window: has_window.then(Window::default),
             last_settled: None,
             stuck_on: None,
@@ -141,11 +147,18 @@ impl Consumer {
 
     /// If its lot was waived: a timeout that would have outlasted the consumer.
     pub(crate) fn timeout_to_outlast(&self, now_ms: u64) -> Option<u64> {
-        self.lot.timeout_to_reach(self.lost_at(now_ms))
+        self.lot.timeout_to_reach(self.lost_at(now_ms)).max(self.late_settle_ms)
     }
 
-    pub(super) fn hoards(&self) -> bool {
-        self.link == Link::Stream && self.window.as_ref().is_some_and(Window::hoards)
+    /// Messages of its own keys are not hoarded: no other consumer could take them.
+    pub(super) fn hoards(&self, kind: Kind) -> bool {
+        self.link == Link::Stream
+            && (kind != Kind::KeyShared || self.keys_moved)
+            && self.window.as_ref().is_some_and(Window::hoards)
+    }
+
+    pub(crate) fn key_table_changes(&mut self) {
+        self.keys_moved = !self.held.is_empty();
     }
 
     pub(crate) fn asked_to_resume(&mut self) {
@@ -169,6 +182,7 @@ impl Consumer {
     /// It settles so many messages, of which this is the last, as (offset, end of its lease).
     pub(crate) fn settles(&mut self, messages: u64, last: (u64, u64), now_ms: u64) {
         self.last_settled = Some(last);
+        self.late_settle_ms = self.timeout_to_outlast(now_ms);
         self.lot.settled(now_ms);
         if let Some(window) = &mut self.window {
             window.settled(messages, now_ms);
@@ -290,7 +304,7 @@ impl Consumer {
     pub(super) fn hold_no_more(&mut self, start: u64, end: u64) {
         self.held.remove(start, end);
         if self.held.is_empty() {
-            self.lot = Lot::Unlimited;
+            (self.lot, self.late_settle_ms, self.keys_moved) = (Lot::Unlimited, None, false);
         }
     }
 

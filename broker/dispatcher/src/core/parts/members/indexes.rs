@@ -31,7 +31,7 @@ impl Indexes {
         let capacity = known.capacity(terms.limits().unacked_per_consumer_max);
         self.set_wants(id, known, (capacity, if capacity > 0 { known.credit_bytes() } else { 0 }));
         self.set_idle(known, capacity > 0 && known.held().is_empty());
-        self.set_hoards(id, known.hoards());
+        self.set_hoards(id, known.hoards(terms.kind()));
         self.set_due(id, known, known.next_due(terms.now(), terms.limits().grace_ms));
         self.set_candidate(known, known.is_candidate(terms.kind(), terms.now()));
         self.set_at_work(known, known.is_at_work(terms.now()));

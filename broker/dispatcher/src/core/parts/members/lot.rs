@@ -70,11 +70,12 @@ impl Lot {
         }
     }
 
-    /// If the lot was waived: a timeout that would have lasted until this time, with as much to spare as it has fallen short.
+    /// If the lot was waived: a timeout that would have lasted until this time, with as much to spare as it has fallen short. It is at
+    /// least twice as long, because the crash may have interrupted a job that needed more time.
     pub(super) fn timeout_to_reach(self, time_ms: u64) -> Option<u64> {
         let Self::Waived(Timeout { since, length_ms }) = self else { return None };
         let short_ms = time_ms.saturating_sub(since).saturating_sub(length_ms);
-        Some(length_ms.saturating_add(short_ms.saturating_mul(2)))
+        Some(length_ms.saturating_add(short_ms.saturating_mul(2).max(length_ms)))
     }
 
     pub(super) fn move_time(&mut self, moved: impl Fn(u64) -> u64) {
