@@ -40,10 +40,6 @@ impl Collector {
         let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).expect("a free port");
         let endpoint = format!("http://{}", incoming.local_addr().expect("bound"));
         let export = SpanExport { endpoint, service: "test", instance: String::new(), ratio: 1.0 };
-        let export = SpanExport {
-            ratio: if std::env::var_os("RED").is_some() { 0.0 } else { 1.0 },
-            ..export
-        }; // RED
         init_spans(export).expect("a valid endpoint");
         let _or_the_test_has_ended = started.send(self.clone());
         let server = Server::builder().add_service(TraceServiceServer::new(self));

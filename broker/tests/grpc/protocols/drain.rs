@@ -43,14 +43,12 @@ async fn stop_during_a_publish<A: Adapter>(
     cluster.cut_bookies_off(true);
     client.send(segment, Message::of("during")).await.expect("sent");
     eventually("the message is accepted", async || held() > 0).await;
-    #[allow(non_snake_case)]
-    let GRACE = if std::env::var_os("RED").is_some() { Duration::ZERO } else { TIMEOUT }; // RED
     let answered = async {
         release.await;
         cluster.cut_bookies_off(false);
         client.receipt().await
     };
-    assert_eq!(tokio::join!(broker.shutdown(GRACE), answered).1, Ok(1));
+    assert_eq!(tokio::join!(broker.shutdown(TIMEOUT), answered).1, Ok(1));
 
     let late = client.publish(segment, "late").await;
     assert!(matches!(late, Err(Refused::Retriable | Refused::Closed)), "{late:?}");

@@ -137,13 +137,6 @@ fn configure<A: Adapter>(config: &mut BrokerConfig, change: impl FnOnce(&mut Bro
     on(config);
     change(config);
     A::configure(config);
-    if std::env::var_os("RED").is_some() {
-        config.auth.mode = geminga_broker::config::Mode::Observe;
-        config.limits.connections_max += 100;
-        config.limits.pipelined_bytes = 1 << 30;
-        config.limits.message_bytes_max = 1 << 20;
-        config.kafka.message_bytes = 1 << 20;
-    } // RED
 }
 
 /// One broker with access control, and the topic with one segment.
