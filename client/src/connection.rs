@@ -235,7 +235,7 @@ impl Connections {
             }
             let pause = backoff.pause(None);
             if Instant::now() + pause >= deadline {
-                return Err(Error::Unavailable(words));
+                return Err(dialer.unavailable(words));
             }
             sleep(pause).await;
         }
@@ -248,7 +248,9 @@ impl Connections {
             && status.message().starts_with("grpc-status header missing");
         if !stranger {
             return match status.into() {
-                error @ Error::Unavailable(_) => self.0.dialer.distrust().unwrap_or(error),
+                Error::Unavailable(words) => {
+                    self.0.dialer.distrust().unwrap_or_else(|| self.0.dialer.unavailable(words))
+                }
                 error => error,
             };
         }

@@ -204,6 +204,20 @@ impl Dialer {
         .then(|| Error::refused(Reason::Unauthenticated, words.join("; ")))
     }
 
+    /// The error for a failed connection. If no server has ever answered, it names the addresses and a likely cause: Kafka's
+    /// listener closes a gRPC connection without an answer.
+    pub(crate) fn unavailable(&self, words: String) -> Error {
+        let is_named = self.0.addresses.iter().any(|server| words.contains(&server.to_string()));
+        if is_named || self.0.has_answered.load(Ordering::Relaxed) {
+            return Error::Unavailable(words);
+        }
+        Error::Unavailable(format!(
+            "{} gave no gRPC answer ({words}); it may be the port for Kafka clients; {}",
+            self.names(),
+            where_servers_are()
+        ))
+    }
+
     /// Whether no address leads to a Geminga server, so that waiting cannot help.
     pub(crate) fn is_mistaken(&self) -> bool {
         self.0.strangers.load(Ordering::Relaxed) >= self.0.addresses.len()

@@ -116,8 +116,13 @@ impl From<Error> for Failure {
                     error.missing_grant().map_or_else(|| next_of(reason), add),
                 )
             }
-            Error::Unavailable(_) => {
-                Self::new(Code::Unavailable, error.to_string(), "geminga standalone")
+            Error::Unavailable(words) => {
+                // The SDK lists the default ports when something else listens at the address. A second server would not help.
+                let next = match words.contains("is for health and metrics") {
+                    true => "geminga --server HOST:8650 topic ls",
+                    false => "geminga standalone",
+                };
+                Self::new(Code::Unavailable, error.to_string(), next)
             }
             Error::NotSent { .. } => Self::new(
                 Code::Unavailable,

@@ -209,31 +209,56 @@ impl Args for Values {
 
 pub(crate) async fn policy(command: PolicyCommand, global: &Global) -> Result<(), Failure> {
     let admin = global.client().await?.admin();
-    let (answer, scope, effective) = match command {
+    let (answer, scope, effective, set) = match command {
         PolicyCommand::Get { scope, effective } => {
             let scope = scope.unwrap_or_default();
-            (admin.policies(&scope).await, scope, effective)
+            (admin.policies(&scope).await, scope, effective, Policies::default())
         }
         PolicyCommand::Set { scope, values, unset } => {
             let unset = unset.iter().map(|name| name.replace('-', "_")).collect();
             let scope = scope.unwrap_or_default();
-            (admin.set_policies(&scope, *values.0, unset).await, scope, false)
+            let set = *values.0;
+            (admin.set_policies(&scope, set, unset).await, scope, false, set)
         }
     };
     let answer = answer.map_err(|error| refused(error, &scope))?;
     let rows = rows(&answer, effective, global.output);
     let columns = ["policy", "effective", "source", "own"];
     let columns = if effective { &columns[..3] } else { &columns[..] };
-    Ok(output::list(global.output, columns, &rows)?)
+    output::list(global.output, columns, &rows)?;
+    note_limits_above_retention(&set, &answer.effective.unwrap_or_default());
+    Ok(())
+}
+
+/// A lower retention leaves the TTL and an evicting quota unchanged, because lowering them would cost subscriptions messages.
+fn note_limits_above_retention(set: &Policies, effective: &Policies) {
+    let note = |name: &str, unit: Unit, retention: Option<u64>, limit: Option<u64>| {
+        if let Some((retention, limit)) = retention.zip(limit)
+            && limit > retention
+        {
+            let (limit, flag) = (shown(unit, limit), name.replace('_', "-"));
+            output::note(&format!(
+                "{name} is still {limit}, so messages can stay beyond the retention. To delete them sooner, also lower --{flag}, which drops unacknowledged messages too."
+            ));
+        }
+    };
+    if set.ttl_ms.is_none() {
+        note("ttl_ms", Unit::Time, set.retention_ms, effective.ttl_ms);
+    }
+    if set.backlog_quota_bytes.is_none() && effective.backlog_action() == BacklogAction::EvictOldest
+    {
+        note("backlog_quota_bytes", Unit::Size, set.retention_bytes, effective.backlog_quota_bytes);
+    }
 }
 
 /// In other commands a bare name is a topic, here it is a tenant; the hint tells users that meant the topic.
 fn refused(error: geminga_client::Error, scope: &str) -> Failure {
     let no_tenant = error.reason() == Some(Reason::TenantNotFound) && !scope.contains('/');
-    let mut failure = Failure::from(error);
+    let mut failure = Failure::from(error.clone());
     if no_tenant {
         let topic = format!("public/default/{scope}");
-        failure.message += &format!("\n  Here a name alone is a tenant; the topic is {topic}.");
+        failure.message =
+            format!("{error}\n  Here a name alone is a tenant; the topic is {topic}.");
         failure.next = format!("geminga policy get {topic}");
     }
     failure

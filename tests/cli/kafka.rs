@@ -24,6 +24,12 @@ fn the_ready_line_names_an_address_that_answers_kafka_clients() {
     let mut answer = [0; 10];
     stream.read_exact(&mut answer).expect("an answer");
     assert_eq!(answer[4..], [0, 0, 0, 7, 0, 0], "its correlation id, and no error");
+
+    let kafka = server.kafka.as_deref().expect("named");
+    let output = geminga().args(["--server", kafka, "topic", "ls"]).output().expect("it starts");
+    let error = text(&output.stderr);
+    assert!(error.contains(kafka) && error.contains("the port for Kafka clients"), "{error}");
+    assert!(!error.contains("geminga standalone"), "{error}");
 }
 
 #[test]

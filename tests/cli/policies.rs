@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::harness::{Standalone, json_lines};
+use crate::harness::{Standalone, json_lines, text};
 
 fn server() -> (tempfile::TempDir, Standalone) {
     let data = tempfile::tempdir().expect("a temporary directory");
@@ -40,6 +40,17 @@ fn policies_are_set_with_units_and_each_value_names_its_source() {
     server.ok(&["policy", "set", "public/default", "--unset", "ttl-ms"]);
     let rows = document(&server.ok(&get));
     assert_eq!(of(&rows, "ttl_ms"), Some((2_592_000_000_u64.into(), "cluster".into())));
+
+    let notes = |flags: &[&str]| {
+        let output = server.run(&[&["policy", "set", "public/default/orders"], flags].concat());
+        assert!(output.status.success(), "{}", text(&output.stderr));
+        text(&output.stderr)
+    };
+    let both = notes(&["--retention-ms", "1d", "--retention-bytes", "1MiB"]);
+    assert!(both.contains("ttl_ms is still 30d") && both.contains("--ttl-ms"), "{both}");
+    assert!(both.contains("--backlog-quota-bytes"), "{both}");
+    let none = notes(&["--retention-ms", "30d"]);
+    assert!(!none.contains("is still"), "{none}");
 }
 
 #[test]
@@ -51,6 +62,8 @@ fn a_tenant_is_a_scope_of_its_own() {
     let rows = document(&server.ok(&get));
     assert_eq!(of(&rows, "publish_bytes_per_s"), Some((10_000_000.into(), "tenant".into())));
     assert_eq!(of(&rows, "topics_max"), Some((5.into(), "tenant".into())));
+    let error = text(&server.run(&["policy", "set", "orders", "--retention-ms", "1d"]).stderr);
+    assert!(error.contains("public/default/orders") && !error.contains("tenant create"), "{error}");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::harness::{Standalone, json_lines};
+use crate::harness::{Standalone, json_lines, text};
 
 fn server() -> (tempfile::TempDir, Standalone) {
     let data = tempfile::tempdir().expect("a temporary directory");
@@ -172,4 +172,25 @@ fn many_consumers_create_no_exclusive_subscription_unasked() {
     let crowd = ["consume", "jobs", "-s", "work", "--from", "earliest", "--crowd", "-n", "1"];
     assert_eq!(server.run(&crowd).status.code(), Some(2));
     assert!(server.ok(&[&crowd[..], &["--type", "shared"]].concat()).contains("one"));
+}
+
+#[test]
+fn a_subscription_names_its_other_type_first_and_its_dead_letters_name_the_limit() {
+    let (_data, server) = server();
+    server.ok_with(&["produce", "jobs"], "a\n");
+    let create = |flags: &[&str]| {
+        server.run(&[&["sub", "create", "jobs", "w", "--attempts-max", "1"], flags].concat())
+    };
+    assert!(create(&["--type", "shared", "--from", "earliest"]).status.success());
+    let error = text(&create(&["--type", "failover"]).stderr);
+    assert!(error.contains("type is shared, requested failover"), "{error}");
+    let error = text(&create(&["--type", "shared"]).stderr);
+    assert!(error.contains("it is earliest, requested latest (the default is latest)"), "{error}");
+
+    server.ok(&["consume", "jobs", "-s", "w", "-n", "1", "--then", "release"]);
+    let dead = "jobs~w~dlq";
+    let copies =
+        server.ok(&["consume", dead, "-s", "look", "--from", "earliest", "-n", "1", "-o", "json"]);
+    let reason = "maximum delivery attempts reached: it was released";
+    assert_eq!(json_lines(&copies)[0]["headers"]["geminga-reason"], reason);
 }

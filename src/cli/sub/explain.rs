@@ -26,6 +26,13 @@ pub(super) fn print(segments: &[SegmentExplained], global: &Global) -> Result<()
     let rows: Vec<Value> = segments.iter().flat_map(held).collect();
     let columns = ["segment", "held_by", "messages", "first_offset", "consumer", "until"];
     output::list(global.output, &columns, &rows)?;
+    notes(segments).iter().for_each(|note| output::note(note));
+    Ok(())
+}
+
+/// The lines below the table.
+fn notes(segments: &[SegmentExplained]) -> Vec<String> {
+    let mut notes = Vec::new();
     for segment in segments {
         let backlog: u64 = segment.held.iter().map(|held| held.messages).sum();
         let words = match segment.summary.as_str() {
@@ -36,18 +43,24 @@ pub(super) fn print(segments: &[SegmentExplained], global: &Global) -> Result<()
         let connected = segment.consumers.iter().filter(|consumer| consumer.connected).count();
         let broker =
             if segment.broker.is_empty() { "nobody (it is moving)" } else { &segment.broker };
-        output::note(&format!(
-            "segment {}: {words}; backlog {backlog}, {connected} consumers connected, served by {broker}",
+        let consumers = if connected == 1 { "consumer" } else { "consumers" };
+        notes.push(format!(
+            "segment {}: {words}; backlog {backlog}, {connected} {consumers} connected, served by {broker}",
             segment.segment
         ));
     }
+    if segments.iter().flat_map(|segment| &segment.held).any(|held| held.by() == HeldBy::Grace) {
+        notes.push(
+            "grace: a consumer's connection broke, and the broker holds its messages for a few seconds in case it reconnects".to_owned(),
+        );
+    }
     let ignored: u64 = segments.iter().map(|segment| segment.delays_ignored).sum();
     if ignored > 0 {
-        output::note(&format!(
+        notes.push(format!(
             "this subscription ignores the delay of {ignored} stored messages: only shared and key-shared subscriptions wait for a delivery time"
         ));
     }
-    Ok(())
+    notes
 }
 
 fn explained(segment: &SegmentExplained) -> Value {
@@ -121,4 +134,24 @@ fn with_time(summary: &str) -> String {
 /// The cause in words: `HELD_BY_NO_CREDIT` becomes `no credit`.
 fn held_by(by: HeldBy) -> String {
     by.as_str_name().trim_start_matches("HELD_BY_").to_lowercase().replace('_', " ")
+}
+
+#[cfg(test)]
+mod tests {
+    use geminga_proto::v1::ConsumerState;
+
+    use super::*;
+
+    #[test]
+    fn the_notes_count_one_consumer_and_explain_grace() {
+        let segment = SegmentExplained {
+            held: vec![Held { by: HeldBy::Grace.into(), messages: 1, ..Held::default() }],
+            consumers: vec![ConsumerState { connected: true, ..ConsumerState::default() }],
+            ..SegmentExplained::default()
+        };
+        let lines = notes(&[segment]);
+        assert!(lines[0].contains(" 1 consumer connected"), "{lines:?}");
+        assert!(lines[1].starts_with("grace: "), "{lines:?}");
+        assert_eq!(notes(&[SegmentExplained::default()]).len(), 1);
+    }
 }

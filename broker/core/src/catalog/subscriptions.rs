@@ -185,16 +185,20 @@ impl Catalog {
                     let message = format!("subscription {name} of {} is being deleted", topic.name);
                     return Err(Refusal::new(Reason::AlreadyExists, message).with("deleting", true));
                 }
+                let agreed = found.agrees(topic, settings);
                 if !any_start && found.start != start {
                     let [stored, requested] = [found.start, start].map(settings::start_name);
                     let message = format!(
-                        "subscription {name} of {} exists with another start: it is {stored}, requested {requested}",
+                        "subscription {name} of {} exists with another start: it is {stored}, requested {requested} (the default is latest). Request the same start, or move the subscription with geminga sub seek",
                         topic.name
                     );
-                    return Err(Refusal::new(Reason::AlreadyExists, message)
-                        .with("start", found.start.as_str_name()));
+                    // A difference in the settings is reported first: the caller may have left the start at its default.
+                    let refusal = agreed
+                        .err()
+                        .unwrap_or_else(|| Refusal::new(Reason::AlreadyExists, message));
+                    return Err(refusal.with("start", found.start.as_str_name()));
                 }
-                found.agrees(topic, settings)?;
+                agreed?;
                 return Ok(found);
             }
             let Some(topic) = self.topic_by_id(topic.id).await?.filter(|topic| !topic.deleting)

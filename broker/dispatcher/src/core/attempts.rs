@@ -49,7 +49,7 @@ impl<B: Batch> Core<B> {
         for items in items.chunks(self.records.runs_max()) {
             self.record_ended(items.to_vec());
         }
-        let reason = format!("{reason}, and it was delivered as often as it may be");
+        let reason = format!("maximum delivery attempts reached: {reason}");
         for dead in dead.chunks(self.records.runs_max()) {
             self.decide(dead.to_vec(), reason.clone(), false);
         }
