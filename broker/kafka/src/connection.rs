@@ -201,7 +201,8 @@ impl Reading {
             }
             // Read in its turn: what waits takes no more memory than its bytes.
             _ => {
-                let (client, header) = (self.login.client().await?.clone(), header.clone());
+                let (mut client, header) = (self.login.client().await?.clone(), header.clone());
+                client.session = client.session.begin_request();
                 async move {
                     requests::answer(&client, &header, body).await.map(Some).map_err(malformed)
                 }

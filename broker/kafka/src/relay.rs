@@ -51,7 +51,8 @@ impl RelayTarget for Kafka {
         let RelayedRequest { namespace, key, version, client_id, body } = request;
         let (key, version) = (key as i16, version as i16);
         Box::pin(async move {
-            let client = Client::new(self, session, NamespaceName::parse(&namespace)?);
+            let client =
+                Client::new(self, session.begin_request(), NamespaceName::parse(&namespace)?);
             let header = RequestHeader { key, version, correlation_id: 0, client_id };
             let answer = requests::answer(&client, &header, body).await;
             Ok(answer.map_err(|why| Refusal::request(why.to_string()))?.body.into_bytes())

@@ -33,7 +33,7 @@ pub async fn inflate_elsewhere<T: Send + 'static>(check: impl FnOnce() -> T + Se
 mod tests {
     use std::{pin::pin, sync::Arc};
 
-    use futures::poll;
+    use futures::{FutureExt, poll};
     use tokio::sync::RwLock;
 
     use super::*;
@@ -53,8 +53,8 @@ mod tests {
         assert_eq!(Arc::strong_count(&batch), 1);
         drop(occupied);
         for _ in 0..=std::thread::available_parallelism().map_or(1, usize::from) {
-            let failed = tokio::spawn(inflate_elsewhere::<()>(|| panic!("a decoder's defect")));
-            assert!(failed.await.is_err());
+            let failed = inflate_elsewhere::<()>(|| panic!("a decoder's defect"));
+            assert!(AssertUnwindSafe(failed).catch_unwind().await.is_err());
         }
         assert_eq!(inflate_elsewhere(|| 1).await, 1);
     }
