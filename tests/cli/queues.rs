@@ -191,6 +191,6 @@ fn a_subscription_names_its_other_type_first_and_its_dead_letters_name_the_limit
     let dead = "jobs~w~dlq";
     let copies =
         server.ok(&["consume", dead, "-s", "look", "--from", "earliest", "-n", "1", "-o", "json"]);
-    let reason = "maximum delivery attempts reached: it was released";
+    let reason = "released, and it was delivered as often as it may be";
     assert_eq!(json_lines(&copies)[0]["headers"]["geminga-reason"], reason);
 }

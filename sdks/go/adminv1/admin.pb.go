@@ -1365,7 +1365,7 @@ func (x *Subscription) GetKafkaGroup() *KafkaGroup {
 	return nil
 }
 
-// A Kafka consumer group, as of a few seconds ago.
+// A Kafka consumer group. The data may be a few seconds old.
 type KafkaGroup struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// As Kafka names it: Empty, PreparingRebalance, CompletingRebalance, Assigning, Reconciling or Stable.
@@ -1456,7 +1456,7 @@ func (x *KafkaGroup) GetMembers() []*KafkaMember {
 type KafkaMember struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Of a static member.
+	// Set for a static member.
 	InstanceId string `protobuf:"bytes,2,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"`
 	ClientId   string `protobuf:"bytes,3,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
 	Host       string `protobuf:"bytes,4,opt,name=host,proto3" json:"host,omitempty"`
@@ -1540,7 +1540,7 @@ type CursorState struct {
 	// The consumer that gets the messages (exclusive and failover).
 	Consumer  *string `protobuf:"bytes,5,opt,name=consumer,proto3,oneof" json:"consumer,omitempty"`
 	Consumers uint32  `protobuf:"varint,6,opt,name=consumers,proto3" json:"consumers,omitempty"`
-	// Dead-letter decisions so far.
+	// The number of messages dead-lettered so far.
 	DeadLetters   uint64 `protobuf:"varint,7,opt,name=dead_letters,json=deadLetters,proto3" json:"dead_letters,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2360,7 +2360,7 @@ type Cluster struct {
 	// Size of the metadata store as its quota counts it, and the quota; 0 where the store does not tell.
 	MetadataBytes      uint64 `protobuf:"varint,13,opt,name=metadata_bytes,json=metadataBytes,proto3" json:"metadata_bytes,omitempty"`
 	MetadataQuotaBytes uint64 `protobuf:"varint,14,opt,name=metadata_quota_bytes,json=metadataQuotaBytes,proto3" json:"metadata_quota_bytes,omitempty"`
-	// What somebody should do soon.
+	// Actions that an operator should take soon.
 	Advice []string `protobuf:"bytes,15,rep,name=advice,proto3" json:"advice,omitempty"`
 	// When the newest backup of the metadata store was begun; 0 without one.
 	BackupAtMs    uint64 `protobuf:"varint,16,opt,name=backup_at_ms,json=backupAtMs,proto3" json:"backup_at_ms,omitempty"`
@@ -2674,7 +2674,7 @@ func (x *ListBrokersResponse) GetBrokers() []*Broker {
 	return nil
 }
 
-// `cancel` takes the wish back.
+// `cancel` cancels the drain.
 type DrainBrokerRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -3179,10 +3179,10 @@ type SegmentPlace struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Segment uint32                 `protobuf:"varint,1,opt,name=segment,proto3" json:"segment,omitempty"`
 	Bundle  uint32                 `protobuf:"varint,2,opt,name=bundle,proto3" json:"bundle,omitempty"`
-	// The owner by its claim; empty: nobody has claimed it.
+	// The owner according to its claim; empty: unclaimed.
 	Broker  string `protobuf:"bytes,3,opt,name=broker,proto3" json:"broker,omitempty"`
 	Address string `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`
-	// The owner by placement, where the two differ.
+	// The owner according to placement, if that differs.
 	Placed        string `protobuf:"bytes,5,opt,name=placed,proto3" json:"placed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3595,7 +3595,7 @@ func (x *GetPoliciesRequest) GetScope() string {
 	return ""
 }
 
-// Sets the fields that are present; `unset` names fields to be taken from the level above again.
+// Sets the fields that are present; `unset` names fields to inherit from the level above again.
 type SetPoliciesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Scope         string                 `protobuf:"bytes,1,opt,name=scope,proto3" json:"scope,omitempty"`
@@ -3656,8 +3656,8 @@ func (x *SetPoliciesRequest) GetUnset() []string {
 	return nil
 }
 
-// `effective` lacks a field that no level sets and that has no default: there is no such rule then. `sources` says which level
-// each field comes from: field -> cluster|tenant|namespace|topic|default.
+// `effective` omits a field that no level sets and that has no default; that rule then does not apply. `sources` gives the level
+// that each field comes from: field -> cluster|tenant|namespace|topic|default.
 type PoliciesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Own           *gemingav1.Policies    `protobuf:"bytes,1,opt,name=own,proto3" json:"own,omitempty"`
@@ -4034,7 +4034,7 @@ type TierProgress struct {
 	Ledger     uint64                 `protobuf:"varint,2,opt,name=ledger,proto3" json:"ledger,omitempty"`
 	BytesDone  uint64                 `protobuf:"varint,3,opt,name=bytes_done,json=bytesDone,proto3" json:"bytes_done,omitempty"`
 	BytesTotal uint64                 `protobuf:"varint,4,opt,name=bytes_total,json=bytesTotal,proto3" json:"bytes_total,omitempty"`
-	// A ledger or object that failed; the walk goes on.
+	// A ledger or object that failed; the operation continues.
 	Problem       string `protobuf:"bytes,5,opt,name=problem,proto3" json:"problem,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4156,7 +4156,7 @@ type Bookie_Drain struct {
 	BytesLeft   uint64                 `protobuf:"varint,3,opt,name=bytes_left,json=bytesLeft,proto3" json:"bytes_left,omitempty"`
 	LedgersLeft uint64                 `protobuf:"varint,4,opt,name=ledgers_left,json=ledgersLeft,proto3" json:"ledgers_left,omitempty"`
 	Blocked     string                 `protobuf:"bytes,5,opt,name=blocked,proto3" json:"blocked,omitempty"`
-	// Full scans found no ledger that names it: its volume may go (DC1).
+	// Full scans found no ledger that references the bookie, so its volume can be deleted (DC1).
 	Proven        bool `protobuf:"varint,6,opt,name=proven,proto3" json:"proven,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -72,19 +72,19 @@ type AdminClient interface {
 	CreateTopic(ctx context.Context, in *CreateTopicRequest, opts ...grpc.CallOption) (*Topic, error)
 	ListTopics(ctx context.Context, in *ListTopicsRequest, opts ...grpc.CallOption) (*ListTopicsResponse, error)
 	DescribeTopic(ctx context.Context, in *DescribeTopicRequest, opts ...grpc.CallOption) (*Topic, error)
-	// Switches a topic to Kafka's partitioner, or gives such a topic more segments. Keys move, and nothing stored does.
+	// Switches a topic to Kafka's partitioner, or adds segments to such a topic. Keys move to other segments; stored messages do not.
 	UpdateTopic(ctx context.Context, in *UpdateTopicRequest, opts ...grpc.CallOption) (*Topic, error)
 	DeleteTopic(ctx context.Context, in *DeleteTopicRequest, opts ...grpc.CallOption) (*DeleteTopicResponse, error)
 	CreateSubscription(ctx context.Context, in *CreateSubscriptionRequest, opts ...grpc.CallOption) (*Subscription, error)
 	ListSubscriptions(ctx context.Context, in *ListSubscriptionsRequest, opts ...grpc.CallOption) (*ListSubscriptionsResponse, error)
 	DescribeSubscription(ctx context.Context, in *DescribeSubscriptionRequest, opts ...grpc.CallOption) (*Subscription, error)
 	DeleteSubscription(ctx context.Context, in *DeleteSubscriptionRequest, opts ...grpc.CallOption) (*DeleteSubscriptionResponse, error)
-	// Changes the retry policy and the lease; the type stays. In force within seconds.
+	// Changes the retry policy and the lease, but not the type. Takes effect within seconds.
 	UpdateSubscription(ctx context.Context, in *UpdateSubscriptionRequest, opts ...grpc.CallOption) (*Subscription, error)
 	// Messages that wait for a time (deliver-at, delay, backoff), the next due first; `CancelDelayed` settles them.
 	ListDelayed(ctx context.Context, in *ListDelayedRequest, opts ...grpc.CallOption) (*ListDelayedResponse, error)
 	CancelDelayed(ctx context.Context, in *CancelDelayedRequest, opts ...grpc.CallOption) (*CancelDelayedResponse, error)
-	// The cluster itself: any broker answers.
+	// Cluster-wide calls, which any broker answers.
 	DescribeCluster(ctx context.Context, in *DescribeClusterRequest, opts ...grpc.CallOption) (*Cluster, error)
 	ListBrokers(ctx context.Context, in *ListBrokersRequest, opts ...grpc.CallOption) (*ListBrokersResponse, error)
 	DrainBroker(ctx context.Context, in *DrainBrokerRequest, opts ...grpc.CallOption) (*DrainBrokerResponse, error)
@@ -95,12 +95,12 @@ type AdminClient interface {
 	DescribeLedger(ctx context.Context, in *DescribeLedgerRequest, opts ...grpc.CallOption) (*Ledger, error)
 	GetPolicies(ctx context.Context, in *GetPoliciesRequest, opts ...grpc.CallOption) (*PoliciesResponse, error)
 	SetPolicies(ctx context.Context, in *SetPoliciesRequest, opts ...grpc.CallOption) (*PoliciesResponse, error)
-	// Cold data of a topic. Answered by the owners of its segments, whatever broker is asked.
+	// A topic's tiered storage. Any broker can be called; it gets the answer from the segments' owners.
 	TierStatus(ctx context.Context, in *TierStatusRequest, opts ...grpc.CallOption) (*TierStatusResponse, error)
 	OffloadTopic(ctx context.Context, in *OffloadTopicRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[TierProgress], error)
 	VerifyTier(ctx context.Context, in *VerifyTierRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[TierProgress], error)
-	// Compacts every segment of the topic up to its present end, and tells how many bytes are read of those to read, without a
-	// ledger. A segment has one compaction at a time; a second call follows the one that runs.
+	// Compacts every segment of the topic up to its current end. Progress reports give the bytes read and the total, and name no
+	// ledger. A segment runs one compaction at a time; a second call follows the running one.
 	CompactTopic(ctx context.Context, in *CompactTopicRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[TierProgress], error)
 }
 
@@ -496,19 +496,19 @@ type AdminServer interface {
 	CreateTopic(context.Context, *CreateTopicRequest) (*Topic, error)
 	ListTopics(context.Context, *ListTopicsRequest) (*ListTopicsResponse, error)
 	DescribeTopic(context.Context, *DescribeTopicRequest) (*Topic, error)
-	// Switches a topic to Kafka's partitioner, or gives such a topic more segments. Keys move, and nothing stored does.
+	// Switches a topic to Kafka's partitioner, or adds segments to such a topic. Keys move to other segments; stored messages do not.
 	UpdateTopic(context.Context, *UpdateTopicRequest) (*Topic, error)
 	DeleteTopic(context.Context, *DeleteTopicRequest) (*DeleteTopicResponse, error)
 	CreateSubscription(context.Context, *CreateSubscriptionRequest) (*Subscription, error)
 	ListSubscriptions(context.Context, *ListSubscriptionsRequest) (*ListSubscriptionsResponse, error)
 	DescribeSubscription(context.Context, *DescribeSubscriptionRequest) (*Subscription, error)
 	DeleteSubscription(context.Context, *DeleteSubscriptionRequest) (*DeleteSubscriptionResponse, error)
-	// Changes the retry policy and the lease; the type stays. In force within seconds.
+	// Changes the retry policy and the lease, but not the type. Takes effect within seconds.
 	UpdateSubscription(context.Context, *UpdateSubscriptionRequest) (*Subscription, error)
 	// Messages that wait for a time (deliver-at, delay, backoff), the next due first; `CancelDelayed` settles them.
 	ListDelayed(context.Context, *ListDelayedRequest) (*ListDelayedResponse, error)
 	CancelDelayed(context.Context, *CancelDelayedRequest) (*CancelDelayedResponse, error)
-	// The cluster itself: any broker answers.
+	// Cluster-wide calls, which any broker answers.
 	DescribeCluster(context.Context, *DescribeClusterRequest) (*Cluster, error)
 	ListBrokers(context.Context, *ListBrokersRequest) (*ListBrokersResponse, error)
 	DrainBroker(context.Context, *DrainBrokerRequest) (*DrainBrokerResponse, error)
@@ -519,12 +519,12 @@ type AdminServer interface {
 	DescribeLedger(context.Context, *DescribeLedgerRequest) (*Ledger, error)
 	GetPolicies(context.Context, *GetPoliciesRequest) (*PoliciesResponse, error)
 	SetPolicies(context.Context, *SetPoliciesRequest) (*PoliciesResponse, error)
-	// Cold data of a topic. Answered by the owners of its segments, whatever broker is asked.
+	// A topic's tiered storage. Any broker can be called; it gets the answer from the segments' owners.
 	TierStatus(context.Context, *TierStatusRequest) (*TierStatusResponse, error)
 	OffloadTopic(*OffloadTopicRequest, grpc.ServerStreamingServer[TierProgress]) error
 	VerifyTier(*VerifyTierRequest, grpc.ServerStreamingServer[TierProgress]) error
-	// Compacts every segment of the topic up to its present end, and tells how many bytes are read of those to read, without a
-	// ledger. A segment has one compaction at a time; a second call follows the one that runs.
+	// Compacts every segment of the topic up to its current end. Progress reports give the bytes read and the total, and name no
+	// ledger. A segment runs one compaction at a time; a second call follows the running one.
 	CompactTopic(*CompactTopicRequest, grpc.ServerStreamingServer[TierProgress]) error
 	mustEmbedUnimplementedAdminServer()
 }

@@ -26,8 +26,8 @@ type WatchRequest struct {
 	Topic string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
 	// Create the topic when it is missing and the namespace's policy allows it.
 	CreateIfMissing bool `protobuf:"varint,2,opt,name=create_if_missing,json=createIfMissing,proto3" json:"create_if_missing,omitempty"`
-	// What the client will do with the topic: `publish` or `consume`. The call then needs that permission, so that a refusal names the grant
-	// that the client really lacks. Otherwise any role on the topic is enough.
+	// The action that the client intends: `publish` or `consume`. The call then needs that permission, so that a refusal names the
+	// grant that the client really lacks. Otherwise any role on the topic is enough.
 	Action string `protobuf:"bytes,3,opt,name=action,proto3" json:"action,omitempty"`
 	// With `consume`: the subscription. Empty for a reader.
 	Subscription  string `protobuf:"bytes,4,opt,name=subscription,proto3" json:"subscription,omitempty"`
@@ -156,7 +156,7 @@ func (x *WatchReply) GetOwners() []*OwnerHint {
 type WatchTopicsRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"` // tenant/namespace
-	// Only topics whose own name (without tenant and namespace) begins so.
+	// Only topics whose own name (without tenant and namespace) starts with this prefix.
 	Prefix        string `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -206,8 +206,8 @@ func (x *WatchTopicsRequest) GetPrefix() string {
 	return ""
 }
 
-// Changes in order. Until the first reply with `synced` the list is not complete; a topic that was deleted and created again
-// appears as gone and come, with another id.
+// Changes in order. The list is incomplete until the first reply with `synced`. A topic that was deleted and recreated appears as
+// removed and then added, with another id.
 type WatchTopicsReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Come          []*TopicRef            `protobuf:"bytes,1,rep,name=come,proto3" json:"come,omitempty"`

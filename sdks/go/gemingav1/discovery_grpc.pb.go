@@ -29,7 +29,7 @@ const (
 type DiscoveryClient interface {
 	// The layout and owners of a topic: once at the start, then at every change.
 	Watch(ctx context.Context, in *WatchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchReply], error)
-	// The topics of a namespace: all that there are, then each that comes or goes.
+	// The topics of a namespace: first all existing ones, then each creation and deletion.
 	WatchTopics(ctx context.Context, in *WatchTopicsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchTopicsReply], error)
 }
 
@@ -85,7 +85,7 @@ type Discovery_WatchTopicsClient = grpc.ServerStreamingClient[WatchTopicsReply]
 type DiscoveryServer interface {
 	// The layout and owners of a topic: once at the start, then at every change.
 	Watch(*WatchRequest, grpc.ServerStreamingServer[WatchReply]) error
-	// The topics of a namespace: all that there are, then each that comes or goes.
+	// The topics of a namespace: first all existing ones, then each creation and deletion.
 	WatchTopics(*WatchTopicsRequest, grpc.ServerStreamingServer[WatchTopicsReply]) error
 	mustEmbedUnimplementedDiscoveryServer()
 }

@@ -21,15 +21,15 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Who may publish to a segment beside this producer.
+// Whether other producers may publish to the same segment.
 type AccessMode int32
 
 const (
 	AccessMode_ACCESS_MODE_UNSPECIFIED AccessMode = 0 // SHARED
 	AccessMode_ACCESS_MODE_SHARED      AccessMode = 1
-	// Nobody: refused while another producer is there, and others are refused while this one is.
+	// No other producer: this one is refused while another is connected, and others are refused while this one is.
 	AccessMode_ACCESS_MODE_EXCLUSIVE AccessMode = 2
-	// As exclusive, but the producers that are there are fenced. Needs a producer name.
+	// Like exclusive, but connected producers are fenced. Needs a producer name.
 	AccessMode_ACCESS_MODE_EXCLUSIVE_WITH_FENCING AccessMode = 3
 )
 
@@ -84,14 +84,14 @@ type Batch struct {
 	HiSequence   uint64        `protobuf:"varint,3,opt,name=hi_sequence,json=hiSequence,proto3" json:"hi_sequence,omitempty"`
 	Format       PayloadFormat `protobuf:"varint,4,opt,name=format,proto3,enum=geminga.v1.PayloadFormat" json:"format,omitempty"`
 	Codec        Codec         `protobuf:"varint,5,opt,name=codec,proto3,enum=geminga.v1.Codec" json:"codec,omitempty"`
-	// Of the payload after decompression, bytes.
+	// The size of the payload after decompression, in bytes.
 	UncompressedSize uint32       `protobuf:"varint,6,opt,name=uncompressed_size,json=uncompressedSize,proto3" json:"uncompressed_size,omitempty"`
 	Index            *RecordIndex `protobuf:"bytes,7,opt,name=index,proto3" json:"index,omitempty"`
 	Count            uint32       `protobuf:"varint,8,opt,name=count,proto3" json:"count,omitempty"`
 	Payload          []byte       `protobuf:"bytes,9,opt,name=payload,proto3" json:"payload,omitempty"`
-	// W3C traceparent of the send, where its trace is recorded: the path of this batch belongs to that trace.
+	// The W3C traceparent of the send, if its trace is sampled. The server's spans for this batch join that trace.
 	Traceparent string `protobuf:"bytes,10,opt,name=traceparent,proto3" json:"traceparent,omitempty"`
-	// Stored only if it gets this offset; else refused, with the offset that it would have got.
+	// The batch is stored only if it gets this offset. Otherwise it is refused, with the offset that it would have had.
 	ExpectedOffset *uint64 `protobuf:"varint,11,opt,name=expected_offset,json=expectedOffset,proto3,oneof" json:"expected_offset,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -343,7 +343,7 @@ type Receipt struct {
 	Level      DurabilityLevel        `protobuf:"varint,4,opt,name=level,proto3,enum=geminga.v1.DurabilityLevel" json:"level,omitempty"`
 	// The ownership epoch it was written under.
 	Epoch uint64 `protobuf:"varint,5,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	// The batch had been stored before; `base_offset` is only given while it is remembered, else UINT64_MAX.
+	// The batch was already stored. `base_offset` is given while the server remembers it, and is UINT64_MAX afterwards.
 	Duplicate     bool `protobuf:"varint,6,opt,name=duplicate,proto3" json:"duplicate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -434,13 +434,13 @@ type OpenPublish struct {
 	StreamNumber uint64     `protobuf:"varint,6,opt,name=stream_number,json=streamNumber,proto3" json:"stream_number,omitempty"`
 	Route        Route      `protobuf:"varint,7,opt,name=route,proto3,enum=geminga.v1.Route" json:"route,omitempty"`
 	Access       AccessMode `protobuf:"varint,8,opt,name=access,proto3,enum=geminga.v1.AccessMode" json:"access,omitempty"`
-	// The epoch that a named producer was told, if it goes on. Refused if its name was opened or fenced since. Absent: the producer
-	// begins anew, and fences its earlier stream.
+	// The epoch that a named producer received, if it is resuming. Refused if its name was opened or fenced since. Absent: the
+	// producer starts afresh, and fences its earlier stream.
 	HeldEpoch *uint64 `protobuf:"varint,9,opt,name=held_epoch,json=heldEpoch,proto3,oneof" json:"held_epoch,omitempty"`
 	// As in `OpenConsume`.
 	HeartbeatMs  uint32 `protobuf:"varint,10,opt,name=heartbeat_ms,json=heartbeatMs,proto3" json:"heartbeat_ms,omitempty"`
 	FeatureLevel uint32 `protobuf:"varint,11,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
-	// A missing topic is refused, also where its namespace lets it be created.
+	// Refuse a missing topic, even if its namespace allows automatic creation.
 	TopicMustExist bool `protobuf:"varint,12,opt,name=topic_must_exist,json=topicMustExist,proto3" json:"topic_must_exist,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache

@@ -32,7 +32,7 @@ type PublisherClient interface {
 	// One batch, for occasional use; the server routes it unless `segment` is given.
 	// Without `producer_name` nothing is deduplicated across calls.
 	Publish(ctx context.Context, in *PublishRequest, opts ...grpc.CallOption) (*PublishResponse, error)
-	// The normal way: open, then batches pipelined; receipts come in order.
+	// The usual way to publish: open the stream, then pipeline batches. Receipts arrive in order.
 	PublishStream(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[PublishFrame, PublishReply], error)
 }
 
@@ -76,7 +76,7 @@ type PublisherServer interface {
 	// One batch, for occasional use; the server routes it unless `segment` is given.
 	// Without `producer_name` nothing is deduplicated across calls.
 	Publish(context.Context, *PublishRequest) (*PublishResponse, error)
-	// The normal way: open, then batches pipelined; receipts come in order.
+	// The usual way to publish: open the stream, then pipeline batches. Receipts arrive in order.
 	PublishStream(grpc.BidiStreamingServer[PublishFrame, PublishReply]) error
 	mustEmbedUnimplementedPublisherServer()
 }

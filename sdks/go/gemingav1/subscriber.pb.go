@@ -21,14 +21,14 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Whether the segment is a consumer's home.
+// Whether this is the consumer's home segment.
 type Home int32
 
 const (
 	Home_HOME_UNSPECIFIED Home = 0 // it is not
-	// It is, and the consumer begins, or has roamed until now.
+	// It is, and the consumer is new, or has been floating (consuming all segments) until now.
 	Home_HOME_READY_TO_ROAM Home = 1
-	// It is, and the consumer has stayed there until now: roamers that come back go first.
+	// It is, and the consumer has consumed only this segment until now. Reconnecting floating consumers take precedence.
 	Home_HOME_STAYED Home = 2
 )
 
@@ -138,8 +138,8 @@ const (
 	HeldBy_HELD_BY_SLOW_CONNECTION HeldBy = 9
 	HeldBy_HELD_BY_READ            HeldBy = 10 // being read, or no copy can be read now
 	HeldBy_HELD_BY_GRACE           HeldBy = 11 // its consumer may come back
-	HeldBy_HELD_BY_HOLES_LIMIT     HeldBy = 12 // the cursor has as many holes as it may
-	HeldBy_HELD_BY_RATE_LIMIT      HeldBy = 13 // the subscription's rate limit; `until_ms` says when it goes on
+	HeldBy_HELD_BY_HOLES_LIMIT     HeldBy = 12 // the cursor has reached its limit of gaps
+	HeldBy_HELD_BY_RATE_LIMIT      HeldBy = 13 // the subscription's rate limit; `until_ms` says when delivery resumes
 	HeldBy_HELD_BY_ORDER           HeldBy = 14 // exclusive and failover: an earlier message waits for its time, or for its end to be recorded
 )
 
@@ -216,28 +216,29 @@ type OpenConsume struct {
 	Subscription string                 `protobuf:"bytes,4,opt,name=subscription,proto3" json:"subscription,omitempty"`
 	ConsumerName string                 `protobuf:"bytes,5,opt,name=consumer_name,json=consumerName,proto3" json:"consumer_name,omitempty"`
 	Route        Route                  `protobuf:"varint,6,opt,name=route,proto3,enum=geminga.v1.Route" json:"route,omitempty"`
-	// Created when missing, if set; else NOT_FOUND.
+	// If set, a missing subscription is created at this position; otherwise the open fails with NOT_FOUND.
 	CreateAt *SubscriptionStart `protobuf:"varint,7,opt,name=create_at,json=createAt,proto3,enum=geminga.v1.SubscriptionStart,oneof" json:"create_at,omitempty"`
-	// With `create_at`: settings of the new subscription. One that exists with others is refused; absent: any will do.
-	// Of a consumer that `resumes`, only the type is compared.
+	// With `create_at`: the new subscription's settings. An existing subscription with other settings is refused; absent: any
+	// settings are accepted. For a consumer that `resumes`, only the type is compared.
 	Settings *SubscriptionSettings `protobuf:"bytes,8,opt,name=settings,proto3" json:"settings,omitempty"`
-	// Messages that a consumer which comes back still holds from its last stream (L4).
+	// Messages that a reconnecting consumer still holds from its last stream (L4).
 	Claims []*Claim `protobuf:"bytes,9,rep,name=claims,proto3" json:"claims,omitempty"`
 	// Instead of `subscription`: reads the segment from here on, without a cursor; nothing is settled.
 	Reader *ReadFrom `protobuf:"bytes,10,opt,name=reader,proto3" json:"reader,omitempty"`
-	// With `reader`: of messages below the segment's compaction horizon only the latest of each key, then everything. A key
-	// whose latest message has an empty value, and messages without a key, are left out below the horizon.
+	// With `reader`: below the segment's compaction horizon, only the latest message of each key is delivered; above it, every
+	// message. Keys whose latest message has an empty value, and messages without a key, are omitted below the horizon.
 	Compacted bool `protobuf:"varint,11,opt,name=compacted,proto3" json:"compacted,omitempty"`
-	// Both sides send a frame at least this often (a `Ping` where there is nothing else), and each ends the stream after three
-	// times that without one. At least 1,000; 0: no such promise.
+	// Both sides send a frame at least this often (a `Ping` if there is nothing else), and each ends the stream after three intervals
+	// without one. At least 1,000; 0: no heartbeats.
 	HeartbeatMs uint32 `protobuf:"varint,12,opt,name=heartbeat_ms,json=heartbeatMs,proto3" json:"heartbeat_ms,omitempty"`
-	// The same instance comes back, and `claims` is all that its application got. Other messages on their way to it were never
-	// seen, and come again without counting as an attempt.
+	// The same instance is reconnecting, and `claims` lists everything that its application received. Other in-flight messages were
+	// never seen, and are redelivered without counting as an attempt.
 	Resumes bool `protobuf:"varint,13,opt,name=resumes,proto3" json:"resumes,omitempty"`
 	// The newest frames and fields that the client knows (docs/reference/compatibility.md); 0 and 1: those of the first release. The server
 	// sends nothing newer.
 	FeatureLevel uint32 `protobuf:"varint,14,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
-	// Set on one segment by a consumer of a crowd, which opens the others only while it roams (docs/clients/grpc.md).
+	// Set on one segment by a consumer with segment affinity. It opens the other segments only while it is a floating consumer
+	// (docs/clients/grpc.md).
 	Home          Home `protobuf:"varint,15,opt,name=home,proto3,enum=geminga.v1.Home" json:"home,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -378,7 +379,7 @@ func (x *OpenConsume) GetHome() Home {
 	return Home_HOME_UNSPECIFIED
 }
 
-// To a consumer that stays at home: from now on it consumes all segments.
+// Makes a consumer that reads only its home segment a floating consumer: from now on it consumes all segments.
 type Roam struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -567,8 +568,8 @@ func (*ReadFrom_TimeMs) isReadFrom_From() {}
 
 func (*ReadFrom_At) isReadFrom_From() {}
 
-// Absolute totals for this stream: the server may have delivered this many messages and payload bytes. A lost or
-// repeated frame leaks nothing; a lower total than before is ignored.
+// Absolute totals for this stream: the server may deliver up to this many messages and payload bytes. A lost or repeated frame
+// leaks no credit; a lower total than before is ignored.
 type Credit struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Messages      uint64                 `protobuf:"varint,1,opt,name=messages,proto3" json:"messages,omitempty"`
@@ -731,27 +732,27 @@ type isSettle_Verb interface {
 }
 
 type Settle_Accept struct {
-	// These offsets.
+	// Acknowledges these offsets.
 	Accept *Accept `protobuf:"bytes,2,opt,name=accept,proto3,oneof"`
 }
 
 type Settle_AcceptUpTo struct {
-	// Everything at or below this offset (exclusive and failover subscriptions).
+	// Acknowledges everything at or below this offset (exclusive and failover subscriptions).
 	AcceptUpTo *AcceptUpTo `protobuf:"bytes,3,opt,name=accept_up_to,json=acceptUpTo,proto3,oneof"`
 }
 
 type Settle_Release struct {
-	// Not done: deliver again.
+	// A negative acknowledgement: the messages are redelivered.
 	Release *Release `protobuf:"bytes,4,opt,name=release,proto3,oneof"`
 }
 
 type Settle_Reject struct {
-	// Will never be done: to the dead-letter topic now.
+	// The messages can never be processed: they go to the dead-letter topic now.
 	Reject *Reject `protobuf:"bytes,5,opt,name=reject,proto3,oneof"`
 }
 
 type Settle_Extend struct {
-	// Needs more time.
+	// Extends the messages' lease.
 	Extend *Extend `protobuf:"bytes,6,opt,name=extend,proto3,oneof"`
 }
 
@@ -1250,8 +1251,8 @@ func (*ConsumeFrame_Ping) isConsumeFrame_Frame() {}
 
 func (*ConsumeFrame_Leave) isConsumeFrame_Frame() {}
 
-// The consumer goes for good: what it holds is delivered again, to somebody else, at once and without counting as an attempt.
-// A stream that ends without it may be resumed within the grace.
+// The consumer leaves permanently. The messages that it holds are redelivered to other consumers at once, without counting as an
+// attempt. A stream that ends without this frame may be resumed within the grace period.
 type Leave struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1296,13 +1297,13 @@ type ConsumeOpened struct {
 	Epoch                  uint64                `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	MaxOutstandingMessages uint32                `protobuf:"varint,4,opt,name=max_outstanding_messages,json=maxOutstandingMessages,proto3" json:"max_outstanding_messages,omitempty"`
 	Settings               *SubscriptionSettings `protobuf:"bytes,5,opt,name=settings,proto3" json:"settings,omitempty"`
-	// Of `claims`: what this consumer goes on holding, under the new handles. The rest is delivered again.
+	// The part of `claims` that this consumer still holds, under new handles. The rest is redelivered.
 	Granted []*Claim `protobuf:"bytes,6,rep,name=granted,proto3" json:"granted,omitempty"`
 	// With `compacted`: messages below it were read from the compacted view; 0: nothing is compacted yet.
 	CompactedTo uint64 `protobuf:"varint,7,opt,name=compacted_to,json=compactedTo,proto3" json:"compacted_to,omitempty"`
 	// The newest frames and fields that the server knows: the client sends nothing newer.
 	FeatureLevel uint32 `protobuf:"varint,8,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
-	// With `home`: enough others roam, so this consumer leaves the other segments to them.
+	// With `home`: there are enough floating consumers, so this one leaves the other segments to them.
 	StaysHome     bool `protobuf:"varint,9,opt,name=stays_home,json=staysHome,proto3" json:"stays_home,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1454,8 +1455,8 @@ func (x *Assigned) GetEpoch() uint64 {
 	return 0
 }
 
-// The consumer holds these no more: the lease ran out, or an earlier message of the same key is delivered again, or the
-// subscription was moved. Settling them is refused; they come again.
+// The consumer no longer holds these messages: their lease expired, an earlier message with the same key is being redelivered, or
+// the subscription was moved. Settling them is refused, and they are redelivered.
 type Revoked struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ranges        []*OffsetRange         `protobuf:"bytes,1,rep,name=ranges,proto3" json:"ranges,omitempty"`
@@ -1528,7 +1529,7 @@ type Delivery struct {
 	Payload []byte `protobuf:"bytes,13,opt,name=payload,proto3" json:"payload,omitempty"`
 	// As published with the batch.
 	Traceparent string `protobuf:"bytes,14,opt,name=traceparent,proto3" json:"traceparent,omitempty"`
-	// How long the messages belong to this consumer; 0: as long as it is connected.
+	// The time for which this consumer holds the messages; 0: as long as it is connected.
 	LeaseMs       uint64 `protobuf:"varint,15,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1789,8 +1790,8 @@ func (x *SettleRefused) GetRetrySafe() bool {
 	return false
 }
 
-// Told to a reader before each pong: everything below was delivered, or is left out. So a reader of a compacted topic, whose
-// last messages may be left out, learns that it has come to an end.
+// Sent to a reader before each pong: everything below this offset was delivered or omitted. A reader of a compacted topic, whose
+// last messages may be omitted, learns from this that it has reached the end.
 type ReaderAt struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	NextOffset    uint64                 `protobuf:"varint,1,opt,name=next_offset,json=nextOffset,proto3" json:"next_offset,omitempty"`
@@ -2167,7 +2168,7 @@ type PullRequest struct {
 	MessagesMax  uint32  `protobuf:"varint,5,opt,name=messages_max,json=messagesMax,proto3" json:"messages_max,omitempty"` // 0: 100
 	BytesMax     uint64  `protobuf:"varint,6,opt,name=bytes_max,json=bytesMax,proto3" json:"bytes_max,omitempty"`          // 0: 1 MiB; a single batch may exceed it
 	WaitMs       uint64  `protobuf:"varint,7,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"`                // at most 30 s
-	// How long the messages belong to the caller; 0: the subscription's.
+	// The time for which the caller holds the messages; 0: the subscription's lease.
 	LeaseMs       uint64 `protobuf:"varint,8,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2495,7 +2496,8 @@ func (x *PeekRequest) GetMessagesMax() uint32 {
 type PeekResponse struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Deliveries []*Delivery            `protobuf:"bytes,1,rep,name=deliveries,proto3" json:"deliveries,omitempty"`
-	// The first offset kept, and the one that the next message published gets. To read on, ask from behind the last message.
+	// The oldest retained offset, and the offset of the next message to be published. To continue, peek from the offset after the
+	// last returned message.
 	FirstOffset   uint64 `protobuf:"varint,2,opt,name=first_offset,json=firstOffset,proto3" json:"first_offset,omitempty"`
 	NextOffset    uint64 `protobuf:"varint,3,opt,name=next_offset,json=nextOffset,proto3" json:"next_offset,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2665,11 +2667,11 @@ type SegmentExplained struct {
 	FirstOffset    uint64 `protobuf:"varint,3,opt,name=first_offset,json=firstOffset,proto3" json:"first_offset,omitempty"`
 	MarkDeleteNext uint64 `protobuf:"varint,4,opt,name=mark_delete_next,json=markDeleteNext,proto3" json:"mark_delete_next,omitempty"`
 	NextOffset     uint64 `protobuf:"varint,5,opt,name=next_offset,json=nextOffset,proto3" json:"next_offset,omitempty"`
-	// Messages not settled, by what holds them up; the counts add up to the backlog.
+	// Unsettled messages, grouped by the reason why they are held up. The counts add up to the backlog.
 	Held      []*Held               `protobuf:"bytes,6,rep,name=held,proto3" json:"held,omitempty"`
 	Consumers []*ConsumerState      `protobuf:"bytes,7,rep,name=consumers,proto3" json:"consumers,omitempty"`
 	Settings  *SubscriptionSettings `protobuf:"bytes,8,opt,name=settings,proto3" json:"settings,omitempty"`
-	// In one sentence, what stands between the next message and a consumer; empty: nothing does.
+	// One sentence that says what blocks the next message; empty: nothing does.
 	Summary string `protobuf:"bytes,9,opt,name=summary,proto3" json:"summary,omitempty"`
 	// Settled by the time to live or by the backlog quota, not by a consumer, since this broker loaded the segment.
 	Evicted uint64 `protobuf:"varint,10,opt,name=evicted,proto3" json:"evicted,omitempty"`

@@ -36,14 +36,14 @@ type SubscriberClient interface {
 	Consume(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ConsumeFrame, ConsumeReply], error)
 	// Settles outside a stream; needs the handles that the deliveries carried.
 	Settle(ctx context.Context, in *SettleRequest, opts ...grpc.CallOption) (*SettleResponse, error)
-	// Some messages at once, without a stream: each is leased, and settled by `Settle`. Answers when there is at least one,
-	// or empty after `wait_ms`.
+	// Fetches messages without a stream. Each is leased, and is settled with `Settle`. Returns as soon as there is at least one, or
+	// empty after `wait_ms`.
 	Pull(ctx context.Context, in *PullRequest, opts ...grpc.CallOption) (*PullResponse, error)
-	// Moves a subscription, on all segments or one. Consumers go on from there; what they hold is revoked.
+	// Moves a subscription, on all segments or one. Consumers continue from there, and the messages that they hold are revoked.
 	Seek(ctx context.Context, in *SeekRequest, opts ...grpc.CallOption) (*SeekResponse, error)
-	// Why messages of a subscription are not delivered.
+	// Explains why a subscription's messages are not being delivered.
 	Explain(ctx context.Context, in *ExplainRequest, opts ...grpc.CallOption) (*ExplainResponse, error)
-	// Messages of a segment as they are stored, without a subscription and without a trace in any.
+	// Reads a segment's stored messages without a subscription. No subscription is affected.
 	Peek(ctx context.Context, in *PeekRequest, opts ...grpc.CallOption) (*PeekResponse, error)
 }
 
@@ -127,14 +127,14 @@ type SubscriberServer interface {
 	Consume(grpc.BidiStreamingServer[ConsumeFrame, ConsumeReply]) error
 	// Settles outside a stream; needs the handles that the deliveries carried.
 	Settle(context.Context, *SettleRequest) (*SettleResponse, error)
-	// Some messages at once, without a stream: each is leased, and settled by `Settle`. Answers when there is at least one,
-	// or empty after `wait_ms`.
+	// Fetches messages without a stream. Each is leased, and is settled with `Settle`. Returns as soon as there is at least one, or
+	// empty after `wait_ms`.
 	Pull(context.Context, *PullRequest) (*PullResponse, error)
-	// Moves a subscription, on all segments or one. Consumers go on from there; what they hold is revoked.
+	// Moves a subscription, on all segments or one. Consumers continue from there, and the messages that they hold are revoked.
 	Seek(context.Context, *SeekRequest) (*SeekResponse, error)
-	// Why messages of a subscription are not delivered.
+	// Explains why a subscription's messages are not being delivered.
 	Explain(context.Context, *ExplainRequest) (*ExplainResponse, error)
-	// Messages of a segment as they are stored, without a subscription and without a trace in any.
+	// Reads a segment's stored messages without a subscription. No subscription is affected.
 	Peek(context.Context, *PeekRequest) (*PeekResponse, error)
 	mustEmbedUnimplementedSubscriberServer()
 }

@@ -1,6 +1,6 @@
 //! The identity and the credentials of a request's caller.
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
 
 use geminga_proto::{
     access::{Action, Principal, Scope, TokenHash},
@@ -47,6 +47,8 @@ impl Caller {
     }
 }
 
+type Observed = Arc<Mutex<BTreeSet<(Action, Scope)>>>;
+
 /// The authorization context of one request.
 #[derive(Debug)]
 pub(crate) struct Pass {
@@ -60,6 +62,8 @@ pub(crate) struct Pass {
     pub is_internal: bool,
     /// The permissions that the request was admitted with. It needs them for as long as it lasts.
     pub(super) needs: Mutex<Vec<(Action, Scope)>>,
+    /// The missing permissions that the mode `observe` has counted for a request of several operations.
+    pub(super) observed: Option<Observed>,
 }
 
 impl Pass {
@@ -71,13 +75,24 @@ impl Pass {
             is_relayed: false,
             is_internal: false,
             needs: Mutex::default(),
+            observed: None,
         }
     }
 
     /// The same caller, for another request.
     pub(crate) fn fork(&self) -> Self {
         let (caller, problem) = (self.caller.clone(), self.problem.clone());
-        Self { caller, problem, needs: Mutex::default(), ..*self }
+        Self { caller, problem, needs: Mutex::default(), observed: self.observed.clone(), ..*self }
+    }
+
+    /// The same caller, for a request in which each missing permission is observed once.
+    pub(crate) fn observing_once(&self) -> Self {
+        Self { observed: Some(Observed::default()), ..self.fork() }
+    }
+
+    /// Records a missing permission, and returns whether it is new to this request.
+    pub(super) fn observe(&self, action: Action, scope: &Scope) -> bool {
+        self.observed.as_ref().is_none_or(|all| all.lock().insert((action, scope.clone())))
     }
 
     pub(crate) fn anonymous(address: SocketAddr) -> Self {

@@ -118,7 +118,10 @@ impl Authorizer {
             // A dead letter was authorized on the broker that created it.
             let is_asked = (is_enforced || self.mode() == Mode::Observe)
                 && !(pass.is_internal && *action == Action::Publish);
-            if is_asked && let Err(refusal) = self.decide(&pass.caller, *action, scope) {
+            if is_asked
+                && let Err(refusal) = self.decide(&pass.caller, *action, scope)
+                && (is_enforced || pass.observe(*action, scope))
+            {
                 let refusal = self.refuse(pass, (*action, scope), refusal, is_enforced);
                 if is_enforced {
                     return Err(refusal);

@@ -105,6 +105,13 @@ impl Connection {
         self.with(self.pass().fork(), self.tenant())
     }
 
+    /// The same handle, with [`Pass::observing_once`].
+    pub(crate) fn observing_once(&self) -> Self {
+        let (pass, is_login) = (self.pass().observing_once(), self.request.is_login);
+        let request = OfRequest::new(pass, self.tenant(), is_login);
+        Self { inner: Arc::clone(&self.inner), request }
+    }
+
     /// The connection a request came on.
     pub(crate) fn of<T>(request: &tonic::Request<T>, limits: &Limits) -> Self {
         request.extensions().get::<Self>().cloned().unwrap_or_else(|| Self::in_process(limits))

@@ -108,12 +108,12 @@ impl Claims {
     /// The claim as it is stored.
     pub(super) async fn read(&self, bundle: Bundle) -> Result<Option<StoredClaim>, Refusal> {
         let (_, found) = self.store.get(&keys::owner(bundle)).await?;
-        found.map(|found| lease_status(&found)).transpose()
+        found.map(|found| stored_claim(&found)).transpose()
     }
 
     /// Whether a claim is of this run of the broker.
-    pub(super) fn is_mine(&self, lease_status: &StoredClaim) -> bool {
-        lease_status.claim.instance == self.me.instance
+    pub(super) fn is_mine(&self, stored: &StoredClaim) -> bool {
+        stored.claim.instance == self.me.instance
     }
 
     /// Counts a claim as held that was found in the store.
@@ -121,10 +121,10 @@ impl Claims {
         &self,
         bundle: Bundle,
         lease: LeaseId,
-        lease_status: &StoredClaim,
+        stored: &StoredClaim,
     ) -> LedgerClaim {
-        self.hold(bundle, lease, lease_status.create_revision);
-        ledger_claim(bundle, lease_status.create_revision)
+        self.hold(bundle, lease, stored.create_revision);
+        ledger_claim(bundle, stored.create_revision)
     }
 
     /// Creates the claim if there is none. Without an answer the write may commit later, and [`Self::review`] then releases it
@@ -149,7 +149,7 @@ impl Claims {
                 match other? {
                     TxnOutcome::Conflict { found, .. } => {
                         match found.into_iter().next().flatten() {
-                            Some(found) => Ok(Made::Theirs(lease_status(&found)?)),
+                            Some(found) => Ok(Made::Theirs(stored_claim(&found)?)),
                             None => {
                                 Err(Refusal::internal("a claim could be neither read nor created"))
                             }
@@ -169,7 +169,7 @@ impl Claims {
         let mut stand = BTreeMap::new();
         for found in &all {
             if let Some(keys::ParsedKey::Owner(bundle)) = keys::parse(&found.key) {
-                stand.insert(bundle, lease_status(found)?);
+                stand.insert(bundle, stored_claim(found)?);
             }
         }
         let mut review = Review::default();
@@ -225,7 +225,7 @@ impl Claims {
                     let mut taken = Vec::new();
                     for (bundle, found) in batch.iter().zip(found) {
                         let Some(found) = found else { continue };
-                        let found = lease_status(&found)?;
+                        let found = stored_claim(&found)?;
                         if self.is_mine(&found) && found.lease == Some(lease) {
                             self.adopt(*bundle, lease, &found); // an earlier try landed
                             again.push(*bundle);
@@ -296,7 +296,7 @@ fn ledger_claim(bundle: Bundle, create_revision: Revision) -> LedgerClaim {
     LedgerClaim { key: keys::owner(bundle), create_revision }
 }
 
-fn lease_status(found: &KeyValue) -> Result<StoredClaim, Refusal> {
+fn stored_claim(found: &KeyValue) -> Result<StoredClaim, Refusal> {
     let claim = Claim::decode_value(found)?;
     Ok(StoredClaim { claim, create_revision: found.create_revision, lease: found.lease })
 }

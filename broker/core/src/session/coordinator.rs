@@ -11,10 +11,7 @@ use geminga_metadata::{
     Committed, Compare, Key, Op, RangeRequest, Revision, Txn, commit,
     keys::{self, ParsedKey},
 };
-use geminga_proto::{
-    names::{NamespaceName, TopicName},
-    storage::v1::KafkaGroupValue,
-};
+use geminga_proto::{names::NamespaceName, storage::v1::KafkaGroupValue};
 use geminga_runtime::random::Random;
 use prost::Message;
 use tokio::time::sleep;
@@ -29,8 +26,6 @@ use crate::{
 /// The size limit of one stored state.
 pub const STATE_BYTES_MAX: usize = 1 << 20;
 
-/// Topics that are taken from the metadata cache at a time.
-const PAGE: usize = 1_000;
 const FORMAT: u32 = 1;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// A coordinator may use the low bits of a fence to count changes that it has not stored yet.
@@ -141,13 +136,7 @@ impl CoreHandle {
 
     /// All topics of a namespace, from the metadata cache.
     pub fn namespace_topics(&self, namespace: &NamespaceName) -> impl Iterator<Item = Topic> {
-        let page = |after: Option<&TopicName>| {
-            self.shared.metadata_cache.topics_of(namespace, after, PAGE)
-        };
-        std::iter::successors(Some(page(None)), move |before| {
-            before.get(PAGE - 1).map(|last| page(Some(&last.name)))
-        })
-        .flatten()
+        super::lookup::cached_topics(&self.shared, namespace)
     }
 
     /// Changes whenever [`Self::namespace_topics`] does.

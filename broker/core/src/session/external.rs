@@ -18,6 +18,7 @@ use super::{CoreHandle, Session, topics::WithDetail};
 use crate::{
     auth::Authorized,
     catalog::{self, Beginning, Start, State, Subscription, Topic},
+    config::Mode,
     errors::Refusal,
     lifecycle,
     limits::Pool,
@@ -57,6 +58,15 @@ impl Session {
     #[must_use]
     pub fn client_address(&self) -> IpAddr {
         self.connection.pass().address.ip().to_canonical()
+    }
+
+    /// The session for one request of several operations. The mode `observe` counts each of its missing grants once.
+    #[must_use]
+    pub fn begin_request(&self) -> Self {
+        if self.config().auth.mode != Mode::Observe {
+            return self.clone();
+        }
+        Self { shared: self.shared.clone(), connection: self.connection.observing_once() }
     }
 
     /// Lets a protocol refuse a request before it looks at anything else. Each operation still checks for itself.

@@ -117,6 +117,18 @@ impl Brokers {
     }
 }
 
+/// All topics of a namespace. The cache is locked for one page at a time.
+pub(super) fn cached_topics(
+    shared: &Context,
+    namespace: &NamespaceName,
+) -> impl Iterator<Item = Topic> {
+    let page = |after: Option<&TopicName>| shared.metadata_cache.topics_of(namespace, after, PAGE);
+    let pages = std::iter::successors(Some(page(None)), move |before| {
+        before.get(PAGE - 1).map(|last| page(Some(&last.name)))
+    });
+    pages.flatten()
+}
+
 impl CoreHandle {
     #[must_use]
     pub fn cluster_id(&self) -> &str {
@@ -200,13 +212,7 @@ impl Session {
 
     /// The cached topics of a namespace that the caller may look up.
     pub fn visible_topics(&self, namespace: &NamespaceName) -> impl Iterator<Item = Topic> {
-        let page = |after: Option<&TopicName>| {
-            self.shared.metadata_cache.topics_of(namespace, after, PAGE)
-        };
-        let pages = std::iter::successors(Some(page(None)), move |before| {
-            before.get(PAGE - 1).map(|last| page(Some(&last.name)))
-        });
-        pages.flatten().filter(|topic| self.is_visible(topic))
+        cached_topics(&self.shared, namespace).filter(|topic| self.is_visible(topic))
     }
 
     fn is_visible(&self, topic: &Topic) -> bool {

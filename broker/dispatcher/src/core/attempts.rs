@@ -49,7 +49,8 @@ impl<B: Batch> Core<B> {
         for items in items.chunks(self.records.runs_max()) {
             self.record_ended(items.to_vec());
         }
-        let reason = format!("maximum delivery attempts reached: {reason}");
+        // Programs may match this text in the header `geminga-reason`, so it stays as released.
+        let reason = format!("{reason}, and it was delivered as often as it may be");
         for dead in dead.chunks(self.records.runs_max()) {
             self.decide(dead.to_vec(), reason.clone(), false);
         }

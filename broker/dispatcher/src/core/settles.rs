@@ -177,7 +177,7 @@ impl<B: Batch> Core<B> {
         if counts && max > 0 && who.attempt >= max {
             self.check_dead_letter_capacity(&found)?;
             if reason.is_empty() {
-                reason.push_str("maximum delivery attempts reached: it was released");
+                reason.push_str("released, and it was delivered as often as it may be");
             }
             let decision = self.give_up(&found, reason);
             // The consumer does not know that this attempt was the last, and expects the later messages of the key again.

@@ -53,11 +53,11 @@ __all__ = [
 
 
 class InvalidName(Refused):
-    """A tenant, namespace, topic, subscription, producer or consumer name is not allowed."""
+    """A tenant, namespace, topic, subscription, producer or consumer name is invalid."""
 
     reason = "INVALID_NAME"
     retry = Retry.NEVER
-    meaning = "A tenant, namespace, topic, subscription, producer or consumer name is not allowed."
+    meaning = "A tenant, namespace, topic, subscription, producer or consumer name is invalid."
     advice = "Use 1 to 200 characters of A-Z a-z 0-9 . _ ~ - in each part."
 
 
@@ -71,11 +71,11 @@ class InvalidRequest(Refused):
 
 
 class UnexpectedFrame(Refused):
-    """A stream frame came out of turn, for instance a batch before the open frame was answered."""
+    """A stream frame arrived out of order, for example a batch before the open frame was answered."""
 
     reason = "UNEXPECTED_FRAME"
     retry = Retry.NEVER
-    meaning = "A stream frame came out of turn, for instance a batch before the open frame was answered."
+    meaning = "A stream frame arrived out of order, for example a batch before the open frame was answered."
     advice = "Open the stream first; use an SDK that follows the protocol."
 
 
@@ -116,30 +116,30 @@ class SubscriptionNotFound(Refused):
 
 
 class SegmentNotFound(Refused):
-    """The topic has no segment of this number."""
+    """The topic has no segment with this number."""
 
     reason = "SEGMENT_NOT_FOUND"
     retry = Retry.NEVER
-    meaning = "The topic has no segment of this number."
+    meaning = "The topic has no segment with this number."
     advice = "Read the layout again: it may have changed."
 
 
 class AlreadyExists(Refused):
-    """Something of this name exists with other parameters."""
+    """A resource with this name already exists with different parameters."""
 
     reason = "ALREADY_EXISTS"
     retry = Retry.NEVER
-    meaning = "Something of this name exists with other parameters."
-    advice = "Describe it and compare, or choose another name."
+    meaning = "A resource with this name already exists with different parameters."
+    advice = "Describe the existing resource and compare its parameters, or choose another name."
 
 
 class NotEmpty(Refused):
-    """It still contains something and is not deleted."""
+    """The resource is not empty, so it was not deleted."""
 
     reason = "NOT_EMPTY"
     retry = Retry.NEVER
-    meaning = "It still contains something and is not deleted."
-    advice = "Delete what is inside first."
+    meaning = "The resource is not empty, so it was not deleted."
+    advice = "Delete its contents first."
 
 
 class LayoutChanged(Refused):
@@ -148,16 +148,16 @@ class LayoutChanged(Refused):
     reason = "LAYOUT_CHANGED"
     retry = Retry.SAFE
     meaning = "The topic's layout is newer than the one the request was routed by."
-    advice = "Read the layout again and reopen."
+    advice = "Read the layout again and reopen the stream."
 
 
 class NotOwner(Refused):
-    """This broker does not own the segment; the details carry the owner where it is known."""
+    """This broker does not own the segment; the error details name the owner if it is known."""
 
     reason = "NOT_OWNER"
     retry = Retry.SAFE
-    meaning = "This broker does not own the segment; the details carry the owner where it is known."
-    advice = "Reconnect to the owner in the details."
+    meaning = "This broker does not own the segment; the error details name the owner if it is known."
+    advice = "Reconnect to the owner named in the error details."
 
 
 class SegmentLoading(Refused):
@@ -170,12 +170,12 @@ class SegmentLoading(Refused):
 
 
 class SegmentFenced(Refused):
-    """Another owner took the segment, or its ledger could not be closed; what was in flight is of unknown outcome."""
+    """Another broker took over the segment, or its ledger could not be closed; the outcome of in-flight requests is unknown."""
 
     reason = "SEGMENT_FENCED"
     retry = Retry.SAME_SEQUENCE
-    meaning = "Another owner took the segment, or its ledger could not be closed; what was in flight is of unknown outcome."
-    advice = "Reconnect and resume with the same producer; the server answers what was stored."
+    meaning = "Another broker took over the segment, or its ledger could not be closed; the outcome of in-flight requests is unknown."
+    advice = "Reconnect and resume with the same producer; the server reports what was stored."
 
 
 class NotEnoughBookies(Refused):
@@ -184,34 +184,34 @@ class NotEnoughBookies(Refused):
     reason = "NOT_ENOUGH_BOOKIES"
     retry = Retry.SAFE
     meaning = "Fewer bookies are writable than a new ledger needs."
-    advice = "Bring bookies back or free disk space; the request can be retried."
+    advice = "Restart bookies or free disk space; the request can be retried."
 
 
 class MetadataUnavailable(Refused):
-    """The metadata store does not answer; changes wait, traffic on open ledgers goes on."""
+    """The metadata store is unreachable; metadata changes must wait, but traffic on open ledgers continues."""
 
     reason = "METADATA_UNAVAILABLE"
     retry = Retry.SAFE
-    meaning = "The metadata store does not answer; changes wait, traffic on open ledgers goes on."
+    meaning = "The metadata store is unreachable; metadata changes must wait, but traffic on open ledgers continues."
     advice = "Retry after the given delay."
 
 
 class OutOfSequence(Refused):
-    """The batch does not follow the last one accepted of this producer."""
+    """The batch does not follow the last batch accepted from this producer."""
 
     reason = "OUT_OF_SEQUENCE"
     retry = Retry.SAFE
-    meaning = "The batch does not follow the last one accepted of this producer."
-    advice = "Send again from the sequence after the one given, in order."
+    meaning = "The batch does not follow the last batch accepted from this producer."
+    advice = "Resend in order, starting after the sequence number given in the error."
 
 
 class SequenceConflict(Refused):
-    """The batch overlaps stored or pending sequences with other bounds."""
+    """The batch overlaps stored or pending sequence numbers, but has different bounds."""
 
     reason = "SEQUENCE_CONFLICT"
     retry = Retry.NEVER
-    meaning = "The batch overlaps stored or pending sequences with other bounds."
-    advice = "Never re-cut a batch: repeat it as it was first sent."
+    meaning = "The batch overlaps stored or pending sequence numbers, but has different bounds."
+    advice = "Never split or merge a batch on retry: resend it exactly as it was first sent."
 
 
 class ProducerFenced(Refused):
@@ -220,247 +220,247 @@ class ProducerFenced(Refused):
     reason = "PRODUCER_FENCED"
     retry = Retry.NEVER
     meaning = "A newer stream of the same producer was opened."
-    advice = "Close this producer; give each its own name."
+    advice = "Close this producer, and give each producer its own name."
 
 
 class ProducerExists(Refused):
-    """Another producer has the segment for itself, or is there while this one wants it for itself."""
+    """Another producer has exclusive access to the segment, or this producer requested exclusive access while another is connected."""
 
     reason = "PRODUCER_EXISTS"
     retry = Retry.SAFE
-    meaning = "Another producer has the segment for itself, or is there while this one wants it for itself."
-    advice = "Wait until it has closed, or open with the access mode exclusive-with-fencing."
+    meaning = "Another producer has exclusive access to the segment, or this producer requested exclusive access while another is connected."
+    advice = "Wait until the other producer has closed, or open with the access mode exclusive-with-fencing."
 
 
 class UnexpectedOffset(Refused):
-    """The batch would not get the offset it was to be stored at; the details carry the one it would get."""
+    """The batch would not be stored at its expected offset; the error details give the offset that it would get."""
 
     reason = "UNEXPECTED_OFFSET"
     retry = Retry.NEVER
-    meaning = "The batch would not get the offset it was to be stored at; the details carry the one it would get."
-    advice = "Read what was stored meanwhile, and decide again."
+    meaning = "The batch would not be stored at its expected offset; the error details give the offset that it would get."
+    advice = "Read the messages stored in the meantime, and decide whether to send again."
 
 
 class ProducerExpired(Refused):
-    """The session producer to resume is no longer remembered; what was in flight is of unknown outcome."""
+    """The server no longer remembers the producer session to resume; the outcome of in-flight batches is unknown."""
 
     reason = "PRODUCER_EXPIRED"
     retry = Retry.NEVER
-    meaning = "The session producer to resume is no longer remembered; what was in flight is of unknown outcome."
+    meaning = "The server no longer remembers the producer session to resume; the outcome of in-flight batches is unknown."
     advice = "Open a new producer, and check the last messages before sending them again."
 
 
 class TooManyProducers(Refused):
-    """The segment has as many producers as it may, or remembers as many."""
+    """The segment has reached its limit of connected or remembered producers."""
 
     reason = "TOO_MANY_PRODUCERS"
     retry = Retry.SAFE
-    meaning = "The segment has as many producers as it may, or remembers as many."
+    meaning = "The segment has reached its limit of connected or remembered producers."
     advice = "Close unused producers, wait until idle sessions expire, or change the policy: geminga policy set."
 
 
 class MessageTooLarge(Refused):
-    """A message or batch is larger than the limit in the details."""
+    """A message or batch exceeds the size limit given in the error details."""
 
     reason = "MESSAGE_TOO_LARGE"
     retry = Retry.NEVER
-    meaning = "A message or batch is larger than the limit in the details."
+    meaning = "A message or batch exceeds the size limit given in the error details."
     advice = "Send smaller messages, or put the payload elsewhere and send a reference."
 
 
 class CreditExceeded(Refused):
-    """More was sent than the granted totals allow."""
+    """The client sent more than its flow-control credit allows."""
 
     reason = "CREDIT_EXCEEDED"
     retry = Retry.NEVER
-    meaning = "More was sent than the granted totals allow."
+    meaning = "The client sent more than its flow-control credit allows."
     advice = "Wait for credit; use an SDK that follows the protocol."
 
 
 class Busy(Refused):
-    """A byte or request budget of the server is used up."""
+    """The server is overloaded: one of its byte or request budgets is exhausted."""
 
     reason = "BUSY"
     retry = Retry.SAFE
-    meaning = "A byte or request budget of the server is used up."
+    meaning = "The server is overloaded: one of its byte or request budgets is exhausted."
     advice = "Retry after the given delay."
 
 
 class BacklogQuota(Refused):
-    """More waits for the slowest subscription of the segment than its quota allows; nothing of the batch was stored."""
+    """The backlog of the segment's slowest subscription exceeds its quota; nothing of the batch was stored."""
 
     reason = "BACKLOG_QUOTA"
     retry = Retry.SAFE
-    meaning = "More waits for the slowest subscription of the segment than its quota allows; nothing of the batch was stored."
+    meaning = "The backlog of the segment's slowest subscription exceeds its quota; nothing of the batch was stored."
     advice = "Let the subscription catch up, delete it, or change the policy: geminga sub explain, geminga policy set."
 
 
 class RateLimited(Refused):
-    """The topic's publish rate is used up; nothing of the batch was stored."""
+    """The topic's publish rate limit is exceeded; nothing of the batch was stored."""
 
     reason = "RATE_LIMITED"
     retry = Retry.SAFE
-    meaning = "The topic's publish rate is used up; nothing of the batch was stored."
-    advice = "Retry after the given delay, publish on a stream (it is slowed instead), or change the policy: geminga policy set."
+    meaning = "The topic's publish rate limit is exceeded; nothing of the batch was stored."
+    advice = "Retry after the given delay, publish on a stream (which is throttled instead), or change the policy: geminga policy set."
 
 
 class TooManyTopics(Refused):
-    """The namespace has as many topics as it may."""
+    """The namespace has reached its limit of topics."""
 
     reason = "TOO_MANY_TOPICS"
     retry = Retry.SAFE
-    meaning = "The namespace has as many topics as it may."
+    meaning = "The namespace has reached its limit of topics."
     advice = "Delete unused topics, or change the policy: geminga policy set."
 
 
 class TooManySubscriptions(Refused):
-    """The topic has as many subscriptions as it may."""
+    """The topic has reached its limit of subscriptions."""
 
     reason = "TOO_MANY_SUBSCRIPTIONS"
     retry = Retry.SAFE
-    meaning = "The topic has as many subscriptions as it may."
+    meaning = "The topic has reached its limit of subscriptions."
     advice = "Delete unused subscriptions, or change the policy: geminga policy set."
 
 
 class TooManyStreams(Refused):
-    """The connection or the server has as many streams as it may."""
+    """The connection or the server has reached its limit of streams."""
 
     reason = "TOO_MANY_STREAMS"
     retry = Retry.SAFE
-    meaning = "The connection or the server has as many streams as it may."
+    meaning = "The connection or the server has reached its limit of streams."
     advice = "Close unused streams."
 
 
 class ConsumerExists(Refused):
-    """An exclusive subscription is already being consumed."""
+    """The exclusive subscription already has a consumer."""
 
     reason = "CONSUMER_EXISTS"
     retry = Retry.SAFE
-    meaning = "An exclusive subscription is already being consumed."
+    meaning = "The exclusive subscription already has a consumer."
     advice = "Stop the other consumer, or use another subscription."
 
 
 class ConsumerReplaced(Refused):
-    """Another consumer of the same name attached; it goes on in this one's place."""
+    """Another consumer with the same name connected and replaced this one."""
 
     reason = "CONSUMER_REPLACED"
     retry = Retry.NEVER
-    meaning = "Another consumer of the same name attached; it goes on in this one's place."
+    meaning = "Another consumer with the same name connected and replaced this one."
     advice = "Give each consumer its own name, or stop this one."
 
 
 class TooManyConsumers(Refused):
-    """The subscription has as many consumers on the segment as it may."""
+    """The subscription has reached its limit of consumers on this segment."""
 
     reason = "TOO_MANY_CONSUMERS"
     retry = Retry.SAFE
-    meaning = "The subscription has as many consumers on the segment as it may."
-    advice = "Stop some of them, spread them over the segments as a crowd, or change the policy: geminga policy set."
+    meaning = "The subscription has reached its limit of consumers on this segment."
+    advice = "Stop some consumers, spread them over the segments with segment affinity (`--crowd`), or change the policy: geminga policy set."
 
 
 class InvalidHandle(Refused):
-    """The handle was never given, or its messages are no longer held under it: settled, released, or delivered again."""
+    """The delivery handle is unknown or stale: its messages were settled, released or redelivered."""
 
     reason = "INVALID_HANDLE"
     retry = Retry.NEVER
-    meaning = "The handle was never given, or its messages are no longer held under it: settled, released, or delivered again."
-    advice = "Consume again: a message that is not settled is delivered with a new handle."
+    meaning = "The delivery handle is unknown or stale: its messages were settled, released or redelivered."
+    advice = "Keep consuming: an unsettled message is redelivered with a new handle."
 
 
 class CursorLimit(Refused):
-    """The subscription has as many holes in its acknowledgements as it may."""
+    """The subscription has reached its limit of gaps between acknowledged messages."""
 
     reason = "CURSOR_LIMIT"
     retry = Retry.SAFE
-    meaning = "The subscription has as many holes in its acknowledgements as it may."
+    meaning = "The subscription has reached its limit of gaps between acknowledged messages."
     advice = "Settle the oldest unsettled messages."
 
 
 class NoColdStorage(Refused):
-    """The segment's broker has no cold storage to offload to or to read from."""
+    """The segment's broker has no object storage configured to offload to or read from."""
 
     reason = "NO_COLD_STORAGE"
     retry = Retry.NEVER
-    meaning = "The segment's broker has no cold storage to offload to or to read from."
+    meaning = "The segment's broker has no object storage configured to offload to or read from."
     advice = "Start every broker of the cluster with the same tier.url."
 
 
 class ReadDamaged(Refused):
-    """No readable copy of a stored entry was found; its ledger and entry are in the message."""
+    """No readable copy of a stored entry was found; the message names its ledger and entry."""
 
     reason = "READ_DAMAGED"
     retry = Retry.SAFE
-    meaning = "No readable copy of a stored entry was found; its ledger and entry are in the message."
-    advice = "Bring the bookies that hold it back; the server goes on trying."
+    meaning = "No readable copy of a stored entry was found; the message names its ledger and entry."
+    advice = "Bring back the bookies that hold it; the server keeps retrying."
 
 
 class PermissionDenied(Refused):
-    """The principal may not do this."""
+    """The principal is not authorized for this action."""
 
     reason = "PERMISSION_DENIED"
     retry = Retry.NEVER
-    meaning = "The principal may not do this."
+    meaning = "The principal is not authorized for this action."
     advice = "Ask an administrator for the grant that the message names."
 
 
 class NewerVersion(Refused):
-    """A newer version of the server stored this, and the one that was asked does not know it."""
+    """The data was stored by a newer server version, and this server cannot read it."""
 
     reason = "NEWER_VERSION"
     retry = Retry.SAFE
-    meaning = "A newer version of the server stored this, and the one that was asked does not know it."
-    advice = "Upgrade every server of the cluster; until then ask one that is newer."
+    meaning = "The data was stored by a newer server version, and this server cannot read it."
+    advice = "Upgrade every server of the cluster; until then, connect to an upgraded one."
 
 
 class StreamSilent(Refused):
-    """Nothing came on the stream for three of the heartbeat intervals that its open frame promised."""
+    """No frame arrived on the stream for three of the heartbeat intervals declared in its open frame."""
 
     reason = "STREAM_SILENT"
     retry = Retry.SAFE
-    meaning = "Nothing came on the stream for three of the heartbeat intervals that its open frame promised."
-    advice = "Open it again: a producer sends again what it has no receipt for, a consumer presents its claims."
+    meaning = "No frame arrived on the stream for three of the heartbeat intervals declared in its open frame."
+    advice = "Reopen the stream: a producer resends batches that have no receipt, and a consumer presents its claims."
 
 
 class ShuttingDown(Refused):
-    """The server is stopping; what was in flight is of unknown outcome."""
+    """The server is shutting down; the outcome of in-flight requests is unknown."""
 
     reason = "SHUTTING_DOWN"
     retry = Retry.SAME_SEQUENCE
-    meaning = "The server is stopping; what was in flight is of unknown outcome."
-    advice = "Reconnect, to another server where there is one."
+    meaning = "The server is shutting down; the outcome of in-flight requests is unknown."
+    advice = "Reconnect, to another server if there is one."
 
 
 class DeadlineExceeded(Refused):
-    """The request was not finished in time and may still take effect."""
+    """The request timed out and may still take effect."""
 
     reason = "DEADLINE_EXCEEDED"
     retry = Retry.SAME_SEQUENCE
-    meaning = "The request was not finished in time and may still take effect."
+    meaning = "The request timed out and may still take effect."
     advice = "Retry under the same producer name and sequences."
 
 
 class Internal(Refused):
-    """The server met a defect in itself."""
+    """The server hit an internal error."""
 
     reason = "INTERNAL"
     retry = Retry.SAME_SEQUENCE
-    meaning = "The server met a defect in itself."
+    meaning = "The server hit an internal error."
     advice = "Report it with the server's log."
 
 
 class Unauthenticated(Refused):
-    """No token or certificate was shown, it does not count, or the connection lacks TLS; the message says which."""
+    """Authentication failed: the token or certificate is missing or invalid, or the connection lacks TLS; the message says which."""
 
     reason = "UNAUTHENTICATED"
     retry = Retry.NEVER
-    meaning = "No token or certificate was shown, it does not count, or the connection lacks TLS; the message says which."
+    meaning = "Authentication failed: the token or certificate is missing or invalid, or the connection lacks TLS; the message says which."
     advice = "Correct what the message names: the token, a certificate, the CA or the server's address."
 
 
 class AccessEnded(Refused):
-    """The token or the grant under which the stream was opened has ended; what was in flight is of unknown outcome."""
+    """The token or grant used to open the stream expired or was revoked; the outcome of in-flight requests is unknown."""
 
     reason = "ACCESS_ENDED"
     retry = Retry.SAME_SEQUENCE
-    meaning = "The token or the grant under which the stream was opened has ended; what was in flight is of unknown outcome."
-    advice = "Open the stream again with the current token: it goes on, or the refusal says what is missing."
+    meaning = "The token or grant used to open the stream expired or was revoked; the outcome of in-flight requests is unknown."
+    advice = "Reopen the stream with the current token: it either resumes, or the error names the missing grant."

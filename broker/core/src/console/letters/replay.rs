@@ -22,7 +22,7 @@ use geminga_proto::{
     internal::v1::segment_request::{ReadProducers, StoreReplayed, Verb},
     outputs,
     reason::Reason,
-    storage::v1::ReplayCheckpoint,
+    storage::v1::{ReplayCheckpoint, kafka_topic::KeyPlacement},
     v1::{OffsetRange, Record},
 };
 use prost::Message;
@@ -97,6 +97,16 @@ pub(crate) async fn replay(
 }
 
 impl Replay<'_> {
+    /// The original segment of a key, on a topic whose producers do not follow its partitioner.
+    fn custom_segment(&self, message: &Record) -> Option<u32> {
+        let topic = &self.queue.topic;
+        if message.key.is_none() || topic.kafka.key_placement() != KeyPlacement::Custom {
+            return None;
+        }
+        let (segment, _) = message.headers.get(dead_letter::REPLAY_ORIGIN)?.split_once(':')?;
+        segment.parse().ok().filter(|segment| topic.segment(*segment).is_ok())
+    }
+
     /// Replays the first selected letters of a stretch. Returns where to go on.
     async fn round(
         &self,
@@ -132,6 +142,7 @@ impl Replay<'_> {
             if outputs::sequence(offset, 0).is_some_and(|its| its <= marks[&to].in_order_sequence) {
                 finished.push(offset);
             } else {
+                let to = self.custom_segment(&record).unwrap_or(to);
                 batches.entry(to).or_default().push((offset, record));
             }
         }

@@ -57,7 +57,7 @@ class DiscoveryServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def WatchTopics(self, request, context):
-        """The topics of a namespace: all that there are, then each that comes or goes.
+        """The topics of a namespace: first all existing ones, then each creation and deletion.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

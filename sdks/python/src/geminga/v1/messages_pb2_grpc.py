@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class MessagesStub(object):
-    """Any broker takes any of these calls.
+    """Any broker accepts any of these calls.
     """
 
     def __init__(self, channel):
@@ -53,26 +53,26 @@ class MessagesStub(object):
 
 
 class MessagesServicer(object):
-    """Any broker takes any of these calls.
+    """Any broker accepts any of these calls.
     """
 
     def Send(self, request, context):
-        """Stores messages; those of one key in their order. Refused if none was stored. Else each has a receipt, which may be a refusal.
-        Without `producer_name` a repeated call may store twice.
+        """Stores messages, in order per key. The call fails if none was stored. Otherwise each message gets a receipt, which may be a
+        refusal. Without `producer_name`, a retried call may store duplicates.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Receive(self, request, context):
-        """Takes messages of a subscription, each for a lease. Answers when there is at least one, or empty after `wait_ms`.
+        """Leases messages from a subscription. Returns as soon as there is at least one, or empty after `wait_ms`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Done(self, request, context):
-        """Says what becomes of received messages. Answers for each id, once that is durable.
+        """Settles received messages. Returns an outcome for each id, once it is durable.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -105,7 +105,7 @@ def add_MessagesServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Messages(object):
-    """Any broker takes any of these calls.
+    """Any broker accepts any of these calls.
     """
 
     @staticmethod

@@ -60,7 +60,7 @@ class PublisherServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def PublishStream(self, request_iterator, context):
-        """The normal way: open, then batches pipelined; receipts come in order.
+        """The usual way to publish: open the stream, then pipeline batches. Receipts arrive in order.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

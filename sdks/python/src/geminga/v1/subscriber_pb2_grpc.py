@@ -85,29 +85,29 @@ class SubscriberServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Pull(self, request, context):
-        """Some messages at once, without a stream: each is leased, and settled by `Settle`. Answers when there is at least one,
-        or empty after `wait_ms`.
+        """Fetches messages without a stream. Each is leased, and is settled with `Settle`. Returns as soon as there is at least one, or
+        empty after `wait_ms`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Seek(self, request, context):
-        """Moves a subscription, on all segments or one. Consumers go on from there; what they hold is revoked.
+        """Moves a subscription, on all segments or one. Consumers continue from there, and the messages that they hold are revoked.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Explain(self, request, context):
-        """Why messages of a subscription are not delivered.
+        """Explains why a subscription's messages are not being delivered.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Peek(self, request, context):
-        """Messages of a segment as they are stored, without a subscription and without a trace in any.
+        """Reads a segment's stored messages without a subscription. No subscription is affected.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

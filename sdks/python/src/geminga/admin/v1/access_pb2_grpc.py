@@ -26,7 +26,8 @@ if _version_not_supported:
 
 
 class AccessStub(object):
-    """Every change but CreateToken may be repeated. It holds at the broker that answers when the call returns, and at the others moments later.
+    """Every change except CreateToken is idempotent. It takes effect on the answering broker when the call returns, and on the others
+    moments later.
     """
 
     def __init__(self, channel):
@@ -88,7 +89,8 @@ class AccessStub(object):
 
 
 class AccessServicer(object):
-    """Every change but CreateToken may be repeated. It holds at the broker that answers when the call returns, and at the others moments later.
+    """Every change except CreateToken is idempotent. It takes effect on the answering broker when the call returns, and on the others
+    moments later.
     """
 
     def AddGrant(self, request, context):
@@ -130,7 +132,8 @@ class AccessServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def DeletePrincipal(self, request, context):
-        """With its tokens and grants. Of others than users it stays known that they are disabled, or their tokens void.
+        """Also deletes the principal's tokens and grants. For principals other than users, the server still remembers that they are
+        disabled or that their tokens are void.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -149,7 +152,7 @@ class AccessServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Can(self, request, context):
-        """The answer that the mode `on` gives. To ask about somebody else needs the role admin on the scope.
+        """Answers as if auth.mode were `on`. Asking about another principal needs the role admin on the scope.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -217,7 +220,8 @@ def add_AccessServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Access(object):
-    """Every change but CreateToken may be repeated. It holds at the broker that answers when the call returns, and at the others moments later.
+    """Every change except CreateToken is idempotent. It takes effect on the answering broker when the call returns, and on the others
+    moments later.
     """
 
     @staticmethod

@@ -278,7 +278,7 @@ class AdminServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def UpdateTopic(self, request, context):
-        """Switches a topic to Kafka's partitioner, or gives such a topic more segments. Keys move, and nothing stored does.
+        """Switches a topic to Kafka's partitioner, or adds segments to such a topic. Keys move to other segments; stored messages do not.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -315,7 +315,7 @@ class AdminServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def UpdateSubscription(self, request, context):
-        """Changes the retry policy and the lease; the type stays. In force within seconds.
+        """Changes the retry policy and the lease, but not the type. Takes effect within seconds.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -335,7 +335,7 @@ class AdminServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def DescribeCluster(self, request, context):
-        """The cluster itself: any broker answers.
+        """Cluster-wide calls, which any broker answers.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -396,7 +396,7 @@ class AdminServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def TierStatus(self, request, context):
-        """Cold data of a topic. Answered by the owners of its segments, whatever broker is asked.
+        """A topic's tiered storage. Any broker can be called; it gets the answer from the segments' owners.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -415,8 +415,8 @@ class AdminServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def CompactTopic(self, request, context):
-        """Compacts every segment of the topic up to its present end, and tells how many bytes are read of those to read, without a
-        ledger. A segment has one compaction at a time; a second call follows the one that runs.
+        """Compacts every segment of the topic up to its current end. Progress reports give the bytes read and the total, and name no
+        ledger. A segment runs one compaction at a time; a second call follows the running one.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

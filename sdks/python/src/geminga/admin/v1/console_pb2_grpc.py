@@ -80,15 +80,15 @@ class ConsoleServicer(object):
     """Missing associated documentation comment in .proto file."""
 
     def ListActions(self, request, context):
-        """What the console offers the caller on a scope.
+        """The actions that the console offers the caller on a scope.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListTopicActivity(self, request, context):
-        """Topics and subscriptions that the caller may describe, with figures from the brokers' memory. These are some seconds old, and no
-        segment is loaded for them.
+        """The topics and subscriptions that the caller may describe, with statistics from the brokers' memory. The statistics are a few
+        seconds old, and no segment is loaded to get them.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -101,14 +101,14 @@ class ConsoleServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def SearchMessages(self, request, context):
-        """Looks through one segment, as far as a budget goes. It leaves no trace in any subscription.
+        """Searches one segment, up to a budget. No subscription is affected.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def PreviewSeek(self, request, context):
-        """What `Seek` would do now.
+        """The effect that `Seek` would have now.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -122,15 +122,15 @@ class ConsoleServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def ReplayDeadLetters(self, request, context):
-        """Delivers dead letters to their subscription again, each once, and takes them off the list. One call does a part of the work:
-        repeat it with `next_page_token` until that is empty. A call that failed may be repeated.
+        """Redelivers dead letters to their subscription, each once, and removes them from the list. One call does part of the work:
+        repeat it with `next_page_token` until that is empty. A failed call may be retried.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DiscardDeadLetters(self, request, context):
-        """Takes dead letters off the list without delivering them. Repeated in the same way.
+        """Removes dead letters from the list without delivering them. Paginated and retried in the same way.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
