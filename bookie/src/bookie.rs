@@ -64,7 +64,7 @@ impl Bookie {
     /// Not cancel-safe: a dropped start may leave tasks behind, which end with the runtime. The bookie can be started again.
     ///
     /// # Errors
-    /// [`StartError`]; nothing was served then.
+    /// [`StartError`]. The bookie has then served no request.
     pub fn start(parts: BookieParts) -> BoxFuture<'static, Result<Self, StartError>> {
         // Boxed, because an `async fn` is compiled in each caller's crate.
         Box::pin(Self::start_unboxed(parts))

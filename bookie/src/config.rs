@@ -17,7 +17,7 @@ pub struct BookieConfig {
     pub draining: bool,
     /// The journal rolls to a new file at this size. Also the size of each reserve file (D10).
     pub journal_file_bytes: u64,
-    /// Bytes after which a group takes no further record. A single larger record still makes a group.
+    /// The size in bytes at which a group accepts no further record. A single larger record still forms a group.
     pub group_bytes_max: usize,
     /// After this long without a group, an empty one is written, so that a synced group does not remain the last one (D4).
     pub idle_group_after: Duration,
@@ -53,7 +53,7 @@ pub struct BookieConfig {
     pub maintenance_bytes_per_second: u64,
     /// The maximum number of freed journal files kept for reuse, besides the reserve. Fewer are kept if the journal writes little.
     pub free_files_max: usize,
-    /// Bundles of the cluster, if this bookie is the first to reach the store.
+    /// The cluster's number of bundles. It applies only if this bookie is the first to reach the store.
     pub bundles: u32,
     /// Disk thresholds (D10).
     pub disk: DiskLimits,
@@ -68,7 +68,7 @@ pub struct BookieConfig {
     pub gc_absent_after: Duration,
     /// A Closed ledger is dropped only if no fragment has named this incarnation for this long (G1). At least 24 h outside tests.
     pub gc_unnamed_after: Duration,
-    /// The largest share of ledgers or bytes that one pass drops on grounds other than Deleted (G2), 0.0 to 1.0.
+    /// The largest fraction of ledgers or bytes that one pass drops for a reason other than the state Deleted (G2), 0.0 to 1.0.
     pub gc_share_max: f64,
     /// The time that a start waits for the directory lock and for the metadata store.
     pub start_timeout: Duration,
@@ -93,7 +93,7 @@ pub fn journal_file_bytes(disk: u64, bookies: u64) -> u64 {
     1 << share.ilog2()
 }
 
-/// Shares of the file system, 0.0 to 1.0 (D10).
+/// Disk thresholds, as fractions of the file system, 0.0 to 1.0 (D10).
 #[derive(Clone, Copy, Debug)]
 pub struct DiskLimits {
     /// Plain adds are refused at this usage.

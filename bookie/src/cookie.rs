@@ -47,7 +47,7 @@ pub enum CookieError {
     /// The local cookie cannot be read.
     #[error("the local cookie is damaged")]
     Damaged,
-    /// The local cookie is of another bookie or cluster.
+    /// The local cookie belongs to another bookie or cluster.
     #[error(
         "the directory belongs to {field} {found}, not to {expected}; empty it if its data is no longer needed"
     )]
@@ -136,11 +136,11 @@ pub const INCARNATION_COUNTER: &str = "incarnations";
 /// The state of the directory.
 #[derive(Debug)]
 pub(crate) enum Local {
-    /// A cookie.
+    /// The directory has a cookie.
     Known(Identity),
     /// The formatting was interrupted: this directory never served.
     Unfinished(Identity),
-    /// Nothing.
+    /// The directory is empty.
     Empty,
 }
 
@@ -249,7 +249,7 @@ fn write_cookie(
     file.sync()
 }
 
-/// A fresh identity, still without a number.
+/// Creates a new identity, without an incarnation number yet.
 pub(crate) fn mint(random: &Random) -> Identity {
     let mut nonce = [0u8; 16];
     nonce[..8].copy_from_slice(&random.u64().to_le_bytes());
@@ -354,7 +354,7 @@ impl StoreCookie {
         Some(Self { cookie, revision: found.mod_revision })
     }
 
-    /// Whether this is the cookie of `identity`, and may serve (D7).
+    /// Checks that this is the cookie of `identity`, and that the incarnation may serve (D7).
     pub(crate) fn check(&self, identity: &Identity) -> Result<(), CookieError> {
         let revoked = self.cookie.revoked.contains(&identity.incarnation.0);
         if revoked && identity.incarnation.0 != 0 {
@@ -443,9 +443,9 @@ pub(crate) async fn absent(store: &SharedStore, bookie: &str) -> Result<CookieEr
 /// The incarnation that a new cookie replaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Replace {
-    /// None: the key must be absent.
+    /// Replace no incarnation: the key must be absent.
     Nobody,
-    /// The one in the store: it is revoked, and listed as lost, in the same transaction (D7).
+    /// Replace the incarnation in the store: the same transaction revokes it and lists it as lost (D7).
     Revoke,
 }
 

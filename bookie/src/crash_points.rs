@@ -10,7 +10,7 @@ macro_rules! crash_points {
         pub enum CrashPoint { $($(#[$doc])* $name,)* }
 
         impl CrashPoint {
-            /// All of them.
+            /// All crash points.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
         }
     };

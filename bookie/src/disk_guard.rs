@@ -22,7 +22,7 @@ use crate::{
 pub struct DiskGuard {
     limits: DiskLimits,
     read_only: bool,
-    /// Measurements to come before writes are tried again.
+    /// The number of measurements to wait before writes are tried again.
     pause: u32,
     /// The number of writes refused despite free space, and of measurements since the last refusal.
     refusals: u32,
@@ -40,11 +40,11 @@ const SPARE_FILES: RangeInclusive<u64> = 2..=64;
 const SPARE_SHARE_MAX: u64 = 20;
 /// Measurements between two removals of a free file. Freeing many blocks at once delays the journal's writes.
 const REMOVE_EVERY: u32 = 5;
-/// The longest pause, measurements.
+/// The longest pause, in measurements.
 const PAUSE_MAX: u32 = 32;
 
 impl DiskGuard {
-    /// A guard that has seen nothing yet: writable until measured.
+    /// Creates a guard. The disk counts as writable until it is first measured.
     #[must_use]
     pub fn new(limits: DiskLimits) -> Self {
         Self {
@@ -132,8 +132,8 @@ pub(crate) async fn check(shared: &Arc<BookieState>, guard: &mut DiskGuard) -> i
     Ok(())
 }
 
-/// Plain adds that wait when the threshold is reached are refused like those that come later: the queue may hold more than the last
-/// tenth of a small disk.
+/// Plain adds that are queued when the threshold is reached are refused like later ones, because the queue may hold more than the
+/// last tenth of a small disk.
 fn set_disk_level(core: &mut Core, disk_level: DiskLevel) {
     let before = std::mem::replace(&mut core.disk_level, disk_level);
     if before != DiskLevel::Writable || disk_level == DiskLevel::Writable {
@@ -151,7 +151,7 @@ fn set_disk_level(core: &mut Core, disk_level: DiskLevel) {
     }
 }
 
-/// Bytes that the disk takes before plain adds are refused, as last measured.
+/// The bytes that can still be written before plain adds are refused, as last measured.
 pub(crate) fn headroom(shared: &BookieState, core: &Core) -> u64 {
     let (free, total) = core.space;
     let used = used(Space { total, free }, shared.files.free_bytes());

@@ -7,7 +7,7 @@
 //! ```text
 //! accept_add --ticket--> pending --on_synced--> row in a memory table --checkpoint--> rows on disk
 //! ```
-//! A pending entry is neither held nor absent: a read of it waits for its group.
+//! A pending entry is neither stored nor absent: a read of it waits until its group is synced.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -36,10 +36,10 @@ pub struct Row {
     pub digest: u32,
 }
 
-/// Rows that are only in memory yet.
+/// Rows that are not on disk yet.
 pub type MemoryTable = BTreeMap<(LedgerId, EntryId), Row>;
 
-/// Everything known of the ledgers of one directory.
+/// The known state of all ledgers in one directory.
 #[derive(Debug, Default)]
 pub struct Ledgers {
     ledgers: BTreeMap<LedgerId, Ledger>,
@@ -63,7 +63,7 @@ pub struct Ledgers {
     doubts: u64,
     /// Ledgers that were first created here by a copy or a fence, since GC last asked.
     arrived: BTreeSet<LedgerId>,
-    /// Ledgers whose records a rollback of the metadata store could undo unseen (G6).
+    /// Ledgers whose records a rollback of the metadata store could undo without being detected (G6).
     unconfirmed: BTreeSet<LedgerId>,
     /// The cluster's generation that the directory is part of.
     generation: u8,
@@ -77,9 +77,9 @@ struct Ledger {
     fence: Fence,
     /// The first record since a ledger that had moved away came back.
     valid_from: Option<Place>,
-    /// About to be dropped because it moved away (G1); in memory only.
+    /// Whether the ledger is about to be dropped because it moved away (G1). Kept in memory only.
     leaving: bool,
-    /// Bytes of its rows that a checkpoint has, and of those in memory; a copy that replaced a damaged one counts twice.
+    /// The bytes of its rows in a checkpoint, and of those in memory. A copy that replaced a damaged one counts twice.
     bytes: u64,
     fresh_bytes: u64,
     lac: Option<EntryId>,
@@ -96,7 +96,7 @@ struct Ledger {
 enum Fence {
     #[default]
     None,
-    /// Accepted, not synced: refuses plain adds, confirms nothing.
+    /// The fence is accepted but not synced: plain adds are refused, but the fence is not confirmed yet.
     Accepted,
     Synced,
 }
@@ -122,12 +122,12 @@ pub struct AddFacts {
 /// The writes that the free disk space allows (D10).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiskLevel {
-    /// All adds.
+    /// All adds are accepted.
     #[default]
     Writable,
     /// Recovery adds, adds that help to free disk space, and fences.
     RecoveryOnly,
-    /// Fences only.
+    /// Only fences are accepted.
     Full,
 }
 
@@ -149,7 +149,7 @@ pub enum AddVerdict {
     Accept,
     /// The same entry is held and synced (idempotent).
     Held,
-    /// The same entry is pending: answer when everything accepted so far is synced, if it is held then.
+    /// The same entry is pending. Answer when everything accepted so far is synced, if the entry is stored by then.
     Wait,
     /// A plain add after a fence.
     Fenced,
@@ -157,7 +157,7 @@ pub enum AddVerdict {
     ReadOnly,
     /// No space for a recovery add.
     NoSpace,
-    /// Another digest under the same id: alarm.
+    /// The same id is stored with another digest, which raises an alarm.
     Refused,
     /// The ledger was dropped (D13), or is about to be (G1).
     Dropped,
@@ -185,7 +185,7 @@ pub enum FenceVerdict {
 /// The answer for an entry that was not found (D9).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AbsentVerdict {
-    /// The explicit no.
+    /// The entry is definitely not stored here (the explicit no).
     Absent,
     Limbo,
     Dropped,
@@ -252,7 +252,7 @@ impl Ledgers {
             return AddVerdict::Dropped; // never add a copy to a leaving ledger (G1, T51)
         }
         if !add.recovery && self.is_fenced(add.ledger) {
-            return AddVerdict::Fenced; // also if the entry is held: a recovery add may have brought it (T52)
+            return AddVerdict::Fenced; // even if the entry is stored: a recovery add may have written it (T52)
         }
         if !add.recovery && self.limbo.is_some() {
             match self.judged(add.ledger) {
@@ -315,7 +315,7 @@ impl Ledgers {
         }
     }
 
-    /// The add of this ticket was not journaled (deadline, no space): it was never accepted.
+    /// Withdraws the add with this ticket, which was not journaled (deadline, no space). It counts as never accepted.
     pub fn withdraw(&mut self, ledger: LedgerId, entry: EntryId, ticket: u64) {
         if let Some(ledger) = self.ledgers.get_mut(&ledger)
             && ledger.pending.get(&entry).is_some_and(|pending| pending.ticket == ticket)
@@ -324,7 +324,7 @@ impl Ledgers {
         }
     }
 
-    /// The group with this entry is synced: it is held.
+    /// Marks the entry as stored, after its group was synced.
     pub fn on_synced(&mut self, ledger: LedgerId, entry: EntryId, lac: Option<EntryId>, row: Row) {
         if self.tombstones.contains(ledger) {
             return;
@@ -341,7 +341,7 @@ impl Ledgers {
         self.tables.entry(row.file).or_default().insert((ledger, entry), row);
     }
 
-    /// Whether the entry is held and synced under this digest, as far as memory knows: for an add that waited.
+    /// Whether the entry is stored and synced with this digest, according to the state in memory. Used for an add that had to wait.
     #[must_use]
     pub fn is_held(&self, ledger: LedgerId, entry: EntryId, digest: u32) -> bool {
         self.row(ledger, entry).is_some_and(|row| row.digest == digest)
@@ -369,7 +369,7 @@ impl Ledgers {
         }
     }
 
-    /// The flag's group is synced.
+    /// Records that the group with the fence flag is synced.
     pub fn on_fence_synced(&mut self, ledger: LedgerId) {
         if !self.tombstones.contains(ledger) && !self.moved_away.contains(ledger) {
             self.ledgers.entry(ledger).or_default().fence = Fence::Synced;
@@ -399,7 +399,7 @@ impl Ledgers {
         }
     }
 
-    /// The ledger stays after all.
+    /// Removes the *leaving* mark: the ledger stays on this bookie.
     pub fn unmark_leaving(&mut self, ledger: LedgerId) {
         if let Some(state) = self.ledgers.get_mut(&ledger) {
             state.leaving = false;
@@ -505,7 +505,7 @@ impl Ledgers {
             rows.extend(range.map(|(key, row)| (key.1, *row)));
         }
         let validity = self.validity(ledger);
-        rows.retain(|_, row| validity.admits(row)); // some may be of a copy that is gone
+        rows.retain(|_, row| validity.admits(row)); // some rows may belong to a deleted copy
         rows
     }
 
@@ -600,7 +600,7 @@ impl Ledgers {
         self.damaged.get(&(ledger, entry)) == Some(row)
     }
 
-    /// The bound, if anything is in limbo.
+    /// The limbo bound, if any ledger is in limbo.
     #[must_use]
     pub fn limbo(&self) -> Option<Bound> {
         self.limbo
@@ -623,7 +623,7 @@ impl Ledgers {
         }
     }
 
-    /// A linearizable point read found the ledger's key, created at this revision.
+    /// Records that a linearizable point read found the ledger's key, created at this revision.
     pub fn judge(&mut self, ledger: LedgerId, created: i64) {
         if let Some(bound) = self.limbo {
             self.judged.insert(ledger, created > bound.revision);
@@ -651,7 +651,7 @@ impl Ledgers {
         std::mem::take(&mut self.arrived)
     }
 
-    /// After a start: these ledgers are unconfirmed, and all whose entries were replayed (G6).
+    /// Marks these ledgers, and all whose entries were replayed, as unconfirmed after a start (G6).
     pub fn unconfirm(&mut self, saved: Vec<LedgerId>) {
         let replayed = self.tables.values().flat_map(|rows| rows.keys().map(|(ledger, _)| *ledger));
         self.unconfirmed.extend(replayed.chain(saved));
@@ -666,7 +666,7 @@ impl Ledgers {
         self.unconfirmed.iter().map(|ledger| (*ledger, self.lac(*ledger))).collect()
     }
 
-    /// The change counter covers the ledger's record.
+    /// Marks the ledger as confirmed: the change counter covers its record.
     pub fn confirm(&mut self, ledger: LedgerId) {
         self.unconfirmed.remove(&ledger);
     }
@@ -753,13 +753,13 @@ impl Ledgers {
         self.frozen.clone()
     }
 
-    /// Lets go of the frozen rows, which are on disk. They are returned, so that the caller drops them outside the lock.
+    /// Releases the frozen rows, which are now on disk. Returns them, so that the caller drops them outside the lock.
     pub fn thaw_into_index(&mut self) -> FrozenRows {
         self.version += 1;
         std::mem::take(&mut self.frozen)
     }
 
-    /// The checkpoint failed: the frozen rows go back, newer ones win.
+    /// Puts the frozen rows back after a failed checkpoint. Newer rows take precedence.
     pub fn thaw_back(&mut self) {
         for (file, frozen) in std::mem::take(&mut self.frozen) {
             let mut table = Arc::try_unwrap(frozen).unwrap_or_else(|shared| (*shared).clone());

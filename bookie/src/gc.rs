@@ -255,8 +255,8 @@ impl Drop for Leaving<'_> {
     }
 }
 
-/// Drops a ledger that moved away (G1): marks it as leaving, reads it and its listing at one revision, then puts its id into the
-/// fenced set (D13) or takes the mark back. A copy made meanwhile is refused by the mark, or shows in the read (T51).
+/// Drops a ledger that moved away (G1). Marks it as leaving, reads it and its listing at one revision, then puts its id into the
+/// fenced set (D13) or removes the mark. A concurrent copy is either refused because of the mark, or visible in the read (T51).
 async fn leave(
     shared: &Arc<BookieState>,
     ledger: LedgerId,

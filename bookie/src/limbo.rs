@@ -1,8 +1,8 @@
 //! Limbo (D8). Point reads of ledger keys show whether a ledger was created above the bound. A scan shows when no recovery can
 //! depend on the bookie's lost entries any more.
 //!
-//! The bound is a revision, which means nothing in a restored store. So the bookie records in the store that its limbo is settled. A
-//! store that is restored with that record has every ledger Closed in which the bookie may have lost entries.
+//! The bound is a revision, which has no meaning in a restored store. The bookie therefore records in the store that its limbo is
+//! resolved. In a store restored with that record, every ledger in which the bookie may have lost entries is Closed.
 
 use std::{
     io,
@@ -64,7 +64,7 @@ async fn record_settled(shared: &BookieState, bound: Bound) -> Result<(), StoreE
 /// The result of a point read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Judged {
-    /// It is known on which side of the bound the ledger is.
+    /// The ledger's creation is known to be above or below the bound.
     Known,
     /// The key is absent, or its age cannot be determined. The ledger is in limbo for as long as that lasts.
     Absent,
@@ -99,15 +99,15 @@ pub(crate) async fn judge(
     }
 }
 
-/// Judges a ledger of the bound's generation in a store of a later one. If the limbo was settled, a ledger that the store lacks or has
-/// not closed is newer than the damage, or had no entries here.
+/// Decides limbo for a ledger of the bound's generation, in a store of a later generation. If the limbo was settled, a ledger that
+/// the store lacks or has not closed is newer than the damage, or had no entries here.
 async fn judge_restored(
     shared: &BookieState,
     ledger: LedgerId,
     bound: Bound,
     deadline: Instant,
 ) -> Judged {
-    // A restore writes keys in their order, so the ledgers are all there before the record is.
+    // A restore writes keys in key order, so all ledgers exist before the record does.
     let keys = [keys::settled_limbo(shared.identity.incarnation), keys::ledger(ledger)];
     let Ok(Ok((_, found))) = tokio::time::timeout_at(deadline, shared.store.get_many(&keys)).await
     else {

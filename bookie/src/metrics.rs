@@ -15,13 +15,13 @@ pub const ADDS: &str = "bookie.adds"; // 1
 pub const ADDS_FAILED: &str = "bookie.adds.failed"; // 1
 /// Requests refused as busy (D12).
 pub const BUSY: &str = "bookie.busy"; // 1
-/// Entries read, positive.
+/// Entries that were read and found.
 pub const READS: &str = "bookie.reads"; // 1
 /// Entries read from the write cache.
 pub const READS_CACHED: &str = "bookie.reads.cached"; // 1
 /// Times that stored bytes failed their check or could not be read (D9).
 pub const DAMAGE_FOUND: &str = "bookie.damage.found"; // 1
-/// The same entry id with other bytes: an alarm.
+/// Times that the same entry id came with different bytes. Alert on this.
 pub const DIGEST_CONFLICTS: &str = "bookie.digest.conflicts"; // 1
 /// Ledgers in limbo (D8).
 pub const LIMBO_LEDGERS: &str = "bookie.limbo.ledgers"; // 1
@@ -41,7 +41,7 @@ pub const CHECKED_BYTES: &str = "bookie.checked.bytes"; // B
 pub const LEDGERS_DROPPED: &str = "bookie.ledgers.dropped"; // 1
 /// Ledgers dropped because they moved away (G1).
 pub const LEDGERS_MOVED: &str = "bookie.ledgers.moved"; // 1
-/// GC passes that stopped since they would have dropped too much (G2): an alarm.
+/// GC passes that stopped because they would have dropped too much (G2). Alert on this.
 pub const GC_REFUSED: &str = "bookie.gc.refused"; // 1
 /// Bytes of the write cache.
 pub const WRITE_CACHE_BYTES: &str = "bookie.write.cache.bytes"; // B

@@ -243,7 +243,7 @@ impl BookieRpc for Bookie {
         };
         let shared = Arc::clone(shared);
         async move {
-            // A broker that starts asks this, and then reads whether the store is marked as rolled back (G6).
+            // A starting broker sends this request, and then reads whether the store is marked as rolled back (G6).
             if generation == shared.identity.generation {
                 let _or_at_the_next_look =
                     timeout_at(deadline, unconfirmed::is_rolled_back(&shared)).await;
@@ -262,7 +262,7 @@ fn admit(shared: &BookieState, to: Incarnation, deadline: Instant) -> Result<(),
     meant_for(shared, to, deadline)
 }
 
-/// The part of [`admit`] that needs no lock. For an add, [`try_add`] looks whether the bookie has stopped.
+/// The part of [`admit`] that needs no lock. For an add, [`try_add`] checks whether the bookie has stopped.
 fn meant_for(shared: &BookieState, to: Incarnation, deadline: Instant) -> Result<(), Unknown> {
     if to != shared.identity.incarnation {
         return Err(Unknown::WrongIncarnation);
@@ -314,7 +314,7 @@ async fn add_answer(
     answer
 }
 
-/// Gives an add its verdict, its visibility and its place in the journal's order in one step, under one lock (D2).
+/// Decides an add, makes it visible and assigns its position in the journal's order, in one step under one lock (D2).
 fn try_add(shared: &BookieState, request: &AddRequest, known: Option<Known>) -> Step {
     let mut core = shared.core();
     let core = &mut *core;

@@ -44,7 +44,7 @@ use crate::{
 /// A bookie that has not served yet.
 pub(crate) struct Started {
     pub(crate) shared: Arc<BookieState>,
-    /// None if a checkpoint comes first: the next group begins another file then.
+    /// None if a checkpoint comes first. The next group then starts another file.
     pub(crate) current: Option<Current>,
     pub(crate) next: u64,
     /// A checkpoint must be durable before anything is served, so that the next start does not judge the same damage again.

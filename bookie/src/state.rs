@@ -1,7 +1,7 @@
 //! The state shared by the parts of one bookie: one core behind one lock, which is never held across an await or a disk call.
 //!
-//! While it is held an add is checked against the fence, becomes visible as pending, and gets its place in the journal's order:
-//! that is one step (D2). The journal's task takes requests out of the core and puts their outcome back.
+//! While the lock is held, an add is checked against the fence, becomes visible as pending, and gets its position in the journal's
+//! order, all in one step (D2). The journal's task takes requests from the core and reports their outcomes to it.
 
 use std::{
     collections::BTreeMap,
@@ -83,7 +83,7 @@ impl Kept {
     }
 }
 
-/// Everything that changes.
+/// The bookie's mutable state.
 #[derive(Debug)]
 pub(crate) struct Core {
     pub(crate) ledgers: Ledgers,
@@ -103,7 +103,7 @@ pub(crate) struct Core {
     pub(crate) counted: Counted,
     /// The newest synced group.
     pub(crate) last: Mark,
-    /// The newest group of the newest file that takes no more.
+    /// The newest group of the newest sealed file.
     pub(crate) sealed: Mark,
     /// The newest kept checkpoint, and the older one.
     pub(crate) kept: (Kept, Option<Kept>),
@@ -111,7 +111,7 @@ pub(crate) struct Core {
     pub(crate) sequence_max: u64,
     /// Forces the next checkpoint even if nothing changed, because an old one may suffer bit rot.
     pub(crate) rewrite: bool,
-    /// Bytes that the journal wrote lately in a second.
+    /// The journal's recent write rate, in bytes per second.
     pub(crate) written_per_second: u64,
     /// No new request is taken.
     pub(crate) closed: bool,
@@ -151,9 +151,9 @@ pub(crate) struct BookieState {
     pub(crate) journal_wake: Notify,
     /// Wakes the checkpointer.
     pub(crate) checkpoint_wake: Notify,
-    /// Wakes the registration: what it says has changed.
+    /// Wakes the registration's task when the status that it publishes has changed.
     pub(crate) status_wake: Notify,
-    /// A ledger began here, so the metadata store has moved on.
+    /// Signals that a new ledger started on this bookie, so the metadata store has changed.
     pub(crate) store_wake: Notify,
     /// Requests that wait for a look-up on disk or in the store (D12).
     pub(crate) lookups: Arc<Semaphore>,
@@ -169,12 +169,12 @@ pub(crate) struct BookieState {
     pub(crate) store_seen: AtomicI64,
     /// The highest value of the store's change counter that this bookie has seen (G6).
     pub(crate) changes_seen: AtomicU64,
-    /// The value that the directory has; held while it is written.
+    /// The value saved in the directory. The lock is held while it is written.
     pub(crate) changes_saved: tokio::sync::Mutex<u64>,
     /// The observations of earlier GC passes. The lock allows one pass at a time.
     pub(crate) gc: tokio::sync::Mutex<gc::Memory>,
     pub(crate) failure: watch::Sender<Option<String>>,
-    /// The end was no failure: the bookie was decommissioned (DC1).
+    /// Whether the bookie stopped because it was decommissioned (DC1), and not because of a failure.
     decommissioned: AtomicBool,
     core: Mutex<Core>,
     lock: Mutex<Option<Arc<LockGuard>>>,
@@ -303,7 +303,7 @@ impl BookieState {
         core.next_table - 1
     }
 
-    /// Ends the journal file that is written: the next group begins another. False if the journal does not answer.
+    /// Seals the current journal file, so that the next group starts another. Returns false if the journal does not answer.
     pub(crate) async fn seal(&self) -> bool {
         let sealed = {
             let mut core = self.core();

@@ -119,7 +119,7 @@ pub(crate) async fn is_rolled_back(shared: &Arc<BookieState>) -> Result<bool, St
     Ok(false)
 }
 
-/// Whether the record lacks the ensemble change that brought this bookie in. A bookie that was replaced, or has copies of earlier
+/// Whether the record lacks the ensemble change that added this bookie. A bookie that was replaced, or has copies of earlier
 /// fragments, knows no LAC within the last fragment (EC3, A3).
 fn lacks_slot(record: &[u8], own: Incarnation, lac: Option<EntryId>) -> bool {
     LedgerMetadata::decode(record).is_ok_and(|ledger| {

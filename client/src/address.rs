@@ -12,14 +12,14 @@ pub(crate) const DEFAULT_PORT: u16 = 8650;
 /// A host and a port.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Address {
-    /// As a URL has it: an IPv6 address in brackets.
+    /// In URL form: an IPv6 address is in brackets.
     host: String,
     port: u16,
     pub(crate) is_https: bool,
 }
 
 impl Address {
-    /// Accepts `host`, where servers listen by default, `host:port` and `http://host:port` or `https://host:port`.
+    /// Accepts `host` (with the default port), `host:port`, `http://host:port` and `https://host:port`.
     pub(crate) fn parse(text: &str) -> Result<Self, Error> {
         let wrong = |why: &str| {
             Error::Unavailable(format!("{text:?} is not a valid server address: {why}"))

@@ -19,7 +19,7 @@ impl Backoff {
         Self { random, failures: 0 }
     }
 
-    /// Something worked: the next pause is the shortest.
+    /// Resets the pause to the shortest, after a success.
     pub(crate) fn reset(&mut self) {
         self.failures = 0;
     }

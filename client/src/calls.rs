@@ -171,7 +171,7 @@ pub(crate) async fn seek(
         subscription: SubscriptionName::parse(subscription)?.to_string(),
         to: Some(to.on_the_wire()),
     };
-    // A repeat would move a running Kafka group in the moment when its member restarts.
+    // A retry would move a running Kafka group just when its member restarts.
     let has_members = |error: &Error| error.reason() == Some(Reason::ConsumerExists);
     let answer = call_until(parts, parts.open_timeout, has_members, |mut client, limit| {
         let request = timed(request.clone(), limit);
@@ -336,7 +336,8 @@ struct Pull {
 }
 
 impl Pull {
-    /// Sends messages that cannot be decoded to the dead letters. If that fails they come again, and are rejected again.
+    /// Rejects messages that cannot be decoded, so that they are dead-lettered. If that fails, they are redelivered and rejected
+    /// again.
     async fn reject(&self, damage: Damage, handle: Bytes) {
         tracing::warn!(%damage, "messages that cannot be decoded are rejected");
         let reason = reason_of(&damage);

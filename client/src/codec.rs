@@ -31,7 +31,7 @@ pub enum Compression {
     Zstd,
 }
 
-/// Bytes of a record in a batch, with what frames it: what counts against the message limit.
+/// The size of a record in a batch, including its framing. The message size limit applies to this.
 pub(crate) fn record_len(record: &Record) -> usize {
     field_len(body_len(record))
 }
@@ -71,7 +71,7 @@ pub(crate) fn put_record(batch: &mut BytesMut, record: &Record) {
     }
     let mut names = BTreeSet::new();
     for (name, value) in &record.headers {
-        // The map has text, one of each name; both kinds of header have the same fields.
+        // The map holds one text value per name; both kinds of header have the same fields.
         let again = record.headers.len() > 1 && !names.insert(name);
         let tag = if again || std::str::from_utf8(value).is_err() { MORE_HEADERS } else { HEADERS };
         encode_key(tag, WireType::LengthDelimited, batch);
@@ -85,8 +85,7 @@ pub(crate) fn put_record(batch: &mut BytesMut, record: &Record) {
     }
 }
 
-/// Reads a record as it is encoded. By hand too: headers, of the map and behind it, come in the order in which they were
-/// written.
+/// Decodes a record. Also written by hand, so that headers, in the map and after it, keep the order in which they were written.
 pub(crate) fn read_record(mut encoded: Bytes) -> Result<Record, Damaged> {
     let (mut record, encoded) = (Record::null(), &mut encoded);
     while encoded.has_remaining() {

@@ -74,7 +74,7 @@ struct Inner {
     /// The version of the client certificate with which the channels were opened.
     certificate: AtomicU64,
     channels: Mutex<BTreeMap<To, Vec<Pooled>>>,
-    /// Streams on a new connection: fewer once a connection did not take as many.
+    /// The stream limit for a new connection. It is lowered once a connection has accepted fewer.
     streams_max: AtomicUsize,
 }
 
@@ -145,7 +145,7 @@ impl Connections {
         let certificate = self.0.dialer.certificate();
         let mut channels = self.0.channels.lock();
         if self.0.certificate.swap(certificate, Ordering::Relaxed) != certificate {
-            channels.clear(); // they would end with the old one
+            channels.clear(); // they would expire with the old certificate
         }
         if channels.len() >= ADDRESSES_MAX && !channels.contains_key(to) {
             // Open streams keep their channels, the others connect again. The configured servers stay.
@@ -203,7 +203,7 @@ impl Connections {
         }
     }
 
-    /// A connection did not take a stream in time.
+    /// Handles a connection that did not accept a stream in time.
     fn on_pending(&self, places: &Places) {
         let most = places.close().max(STREAMS_LEAST);
         tracing::debug!(most, "a connection takes no more streams");
@@ -213,7 +213,7 @@ impl Connections {
     /// Connects to a configured server; when all refuse they are asked again until `deadline`.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] with the addresses and what kept them from being reached in time.
+    /// [`Error::Unavailable`] with the addresses, and the reason why they were not reached in time.
     pub(crate) async fn reach(&self, mut backoff: Backoff, deadline: Instant) -> Result<(), Error> {
         let dialer = &self.0.dialer;
         loop {
@@ -241,7 +241,7 @@ impl Connections {
         }
     }
 
-    /// The error of a call, whether a server of ours answered or something else in its place.
+    /// The error of a call, whether a Geminga server or something else answered.
     pub(crate) fn error(&self, status: Status) -> Error {
         // An HTTP server that does not speak gRPC. tonic reports that only in the message text.
         let stranger = status.code() == Code::Unimplemented
@@ -293,7 +293,7 @@ impl Connections {
         self.open(owner, first, call).await
     }
 
-    /// For one call.
+    /// A subscriber client for one call.
     pub(crate) fn subscriber_call(&self, owner: Option<&str>) -> SubscriberClient<Channel> {
         subscriber(self.channel(owner))
     }

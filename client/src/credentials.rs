@@ -11,7 +11,7 @@ use tonic::{Request, Status, metadata::AsciiMetadataValue, service::Interceptor}
 
 use crate::error::Error;
 
-/// As the application gave them.
+/// The credentials as the application gave them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Credentials {
     pub(crate) token: Option<Token>,
@@ -63,7 +63,7 @@ impl Credentials {
     }
 }
 
-/// Puts the token of the moment into each call and each new stream.
+/// Adds the current token to each call and each new stream.
 #[derive(Clone)]
 pub(crate) struct Bearer(Option<Source>);
 

@@ -30,7 +30,7 @@ use crate::{
 
 /// The connect timeout. If a redirect's target does not answer, it is reached through another server.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
-/// The part of it that the dials of all servers have together.
+/// The part of the connect timeout that the dials of all servers share.
 const DIALS_TIMEOUT: Duration = Duration::from_millis(3_800);
 /// If a connection ends after its server was silent for this long, the host may be lost, so other servers are dialed first for a
 /// while.
@@ -48,17 +48,17 @@ struct Servers {
     tls: Option<ClientTls>,
     /// The name that certificates must have; none: each server's own.
     server_name: Option<String>,
-    /// Owners may also have their own.
+    /// This dials an owner, whose certificate may also have its own name.
     is_owner: bool,
     /// The source of the addresses, in words.
     named_by: Option<String>,
     next: AtomicUsize,
     /// The number of connections since the last good one whose peer was not a Geminga server.
     strangers: AtomicUsize,
-    /// Why handshakes were refused.
+    /// The reasons why handshakes were refused.
     distrust: Mutex<BTreeMap<Address, String>>,
     has_answered: AtomicBool,
-    /// Until when servers are dialed last.
+    /// The time until which each of these servers is dialed last.
     shunned: Mutex<BTreeMap<Address, Instant>>,
 }
 
@@ -88,7 +88,8 @@ impl Dialer {
         Ok(Self(Arc::new(Servers { addresses, tls, server_name, named_by, ..Servers::default() })))
     }
 
-    /// To a server that one of these named. Its address may be a pod's, so the cluster's name will do for its certificate.
+    /// A dialer for an owner that one of these servers named. Its address may be a pod's, so its certificate may have the cluster's
+    /// name instead.
     pub(crate) fn owner(&self, address: Address) -> Self {
         let cluster = self.0.server_name.as_deref().unwrap_or(self.0.addresses[0].host());
         let (tls, server_name) = (self.0.tls.clone(), Some(cluster.to_owned()));
@@ -128,7 +129,7 @@ impl Dialer {
         )
     }
 
-    /// All addresses, and who named them.
+    /// All addresses, and their source.
     pub(crate) fn names(&self) -> String {
         let names: Vec<String> = self.0.addresses.iter().map(ToString::to_string).collect();
         self.named(&names.join(", "))
@@ -253,7 +254,7 @@ impl Drop for Wire {
 }
 
 impl Wire {
-    /// TLS 1.3 tells only after the handshake that a client's certificate is refused.
+    /// TLS 1.3 reports a refused client certificate only after the handshake.
     fn unheard(&self, error: io::Error) -> io::Error {
         if self.heard || error.kind() != io::ErrorKind::InvalidData {
             return error;
@@ -263,7 +264,7 @@ impl Wire {
         io::Error::new(error.kind(), words)
     }
 
-    /// Judges the first byte: HTTP/2 begins with the length of a short frame.
+    /// Checks the first byte: HTTP/2 begins with the length of a short frame.
     fn hear(&mut self, first: u8) -> io::Result<()> {
         self.heard = true;
         let what = match first {

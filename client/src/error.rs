@@ -58,7 +58,7 @@ pub struct Refused {
     pub owner: Option<String>,
 }
 
-/// The end of a sentence that tells what stood in the way.
+/// The end of an error message, which names the cause.
 pub(crate) fn because(trouble: Option<&str>) -> String {
     trouble.map_or_else(String::new, |trouble| format!(": {trouble}"))
 }
@@ -181,7 +181,7 @@ fn transport_words(status: &Status) -> String {
     }
 }
 
-/// The words of the first cause.
+/// The message of the root cause.
 pub(crate) fn innermost(error: &dyn std::error::Error) -> String {
     let mut innermost = error;
     while let Some(source) = innermost.source() {

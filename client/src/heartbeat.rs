@@ -12,7 +12,7 @@ use tokio::time::Instant;
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// The longest interval; the frame could name far longer ones.
 const INTERVAL_MAX: Duration = Duration::from_secs(24 * 3600);
-/// Without a heartbeat: silence after which the server is asked, and after which it is given up.
+/// Without a heartbeat: the silence after which the server is pinged, and after which it is abandoned.
 const ASK_AFTER: Duration = Duration::from_secs(15);
 
 /// The heartbeat interval of a client's streams.
@@ -26,7 +26,7 @@ impl Default for Interval {
 }
 
 impl Interval {
-    /// Zero is none; any other time is held between a second and a day.
+    /// Zero turns heartbeats off; any other time is clamped to between a second and a day.
     pub(crate) fn new(interval: Duration) -> Self {
         Self((!interval.is_zero()).then(|| interval.clamp(INTERVAL_MIN, INTERVAL_MAX)))
     }
@@ -37,13 +37,13 @@ impl Interval {
     }
 }
 
-/// When one open stream heard and said something last.
+/// The times at which an open stream last received and sent a frame.
 #[derive(Debug)]
 pub(crate) struct Heartbeat {
     interval: Interval,
     heard_at: Instant,
     said_at: Instant,
-    /// The first ping since something was heard.
+    /// The time of the first ping since a frame was last received.
     asked_at: Option<Instant>,
 }
 
@@ -53,28 +53,28 @@ pub(crate) enum Due {
     Nothing,
     /// A ping.
     Ping,
-    /// The server is silent though it was asked: the stream is over.
+    /// The server did not answer a ping, so the stream is over.
     GiveUp,
 }
 
 impl Heartbeat {
-    /// Of a stream that was opened now.
+    /// The state of a stream that was opened now.
     pub(crate) fn new(interval: Interval, now: Instant) -> Self {
         Self { interval, heard_at: now, said_at: now, asked_at: None }
     }
 
-    /// Any frame of the server.
+    /// Records any frame from the server.
     pub(crate) fn on_heard(&mut self, now: Instant) {
         self.heard_at = now;
         self.asked_at = None;
     }
 
-    /// Any frame of ours.
+    /// Records any frame that was sent.
     pub(crate) fn on_said(&mut self, now: Instant) {
         self.said_at = now;
     }
 
-    /// A ping of ours, whether or not the connection took it: one that takes nothing will not be heard from either.
+    /// Records a ping, whether or not the connection accepted it: a connection that accepts nothing will not answer either.
     pub(crate) fn on_pinged(&mut self, now: Instant) {
         self.said_at = now;
         self.asked_at.get_or_insert(now);
@@ -84,7 +84,7 @@ impl Heartbeat {
     fn ping_at(&self) -> Instant {
         match (self.interval.0, self.asked_at) {
             (Some(interval), Some(_)) => self.said_at + interval * 3 / 4,
-            // A client that sends much and hears nothing pings all the same.
+            // A client that sends much and receives nothing still pings.
             (Some(interval), None) => {
                 (self.said_at + interval * 3 / 4).min(self.heard_at + interval)
             }
@@ -113,7 +113,7 @@ impl Heartbeat {
         }
     }
 
-    /// When [`Self::due`] is to be asked next.
+    /// The time of the next call to [`Self::due`].
     pub(crate) fn next(&self) -> Instant {
         self.give_up_at().map_or(self.ping_at(), |at| at.min(self.ping_at()))
     }

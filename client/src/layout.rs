@@ -25,7 +25,7 @@ use crate::{
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Known {
     pub(crate) table: Table,
-    /// Of the topic that has the name now.
+    /// The id of the topic that has the name now.
     pub(crate) topic_id: u64,
     /// Segment to `host:port`, where known.
     owners: BTreeMap<u32, String>,
@@ -44,11 +44,11 @@ impl Known {
     }
 }
 
-/// The layout as last heard; clones share it. The task that keeps it current belongs to the given owner.
+/// The last received layout; clones share it. The task that keeps it current belongs to the given owner.
 #[derive(Clone, Debug)]
 pub(crate) struct LayoutWatch(watch::Receiver<Arc<Known>>);
 
-/// Why the layout is wanted. The server checks that permission, so a refusal names the right grant.
+/// The purpose of a lookup. The server checks that permission, so a refusal names the right grant.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Purpose<'a> {
     Publish,
@@ -63,7 +63,7 @@ impl LayoutWatch {
     /// Reads the layout; a server that does not answer is asked again until `deadline`.
     ///
     /// # Errors
-    /// The refusal, or what kept it from being read in time.
+    /// The refusal, or the error that kept the layout from being read in time.
     pub(crate) async fn start(
         connections: &Connections,
         topic: &TopicName,
@@ -119,18 +119,18 @@ impl LayoutWatch {
         Arc::clone(&self.0.borrow())
     }
 
-    /// Its changes.
+    /// Notifies of layout changes.
     pub(crate) fn changed(&self) -> Changed<Arc<Known>> {
         Changed::new(self.0.clone())
     }
 
-    /// Looks at it for a moment. Nothing that waits may happen inside.
+    /// Calls `look` with the layout. It must not block.
     pub(crate) fn with<T>(&self, look: impl FnOnce(&Known) -> T) -> T {
         look(&self.0.borrow())
     }
 }
 
-/// A watch, and its place on a connection.
+/// A watch, and its slot on a connection.
 type Watching = (Streaming<WatchReply>, Place);
 
 async fn open(

@@ -70,7 +70,7 @@ impl Message {
     }
 }
 
-/// So long after now by this machine's clock, milliseconds since the Unix epoch.
+/// The time `delay` from now on this machine's clock, in milliseconds since the Unix epoch.
 pub(crate) fn after(delay: Duration) -> u64 {
     let delay = u64::try_from(delay.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
     SystemClock.now().0.saturating_add(delay)

@@ -4,7 +4,7 @@
 //! dropped. A topic that is recreated under the same name is a different topic, and is consumed from the start.
 //!
 //! ```text
-//! WatchTopics -> topics.rs: what comes and goes, over breaks too -> discovery.rs: a consumer for each -> PatternConsumer
+//! WatchTopics -> topics.rs: creations and deletions -> discovery.rs: a consumer for each -> PatternConsumer
 //! ```
 
 mod discovery;
@@ -36,7 +36,7 @@ use crate::{
     message::namespace_name,
 };
 
-/// News that wait to be taken in.
+/// The capacity of the queue of topic updates.
 const NEWS_MAX: usize = 16;
 
 /// Settings of a [`PatternConsumer`].
@@ -53,8 +53,8 @@ pub struct PatternBuilder {
 struct Opener {
     client: Client,
     subscription: String,
-    /// The name of the consumers: the same on every topic, and of one pattern consumer alone. On a topic that was created
-    /// again the new consumer replaces the one that still has the name.
+    /// The consumers' name: the same on every topic, and unique to one pattern consumer. On a recreated topic the new consumer
+    /// replaces the one that still has the name.
     name: String,
     settings: Option<SubscriptionSettings>,
     window: Window,
@@ -158,7 +158,7 @@ impl PatternConsumer {
         closed.into_iter().collect()
     }
 
-    /// Takes in what came and went; the error of a topic that could not be opened.
+    /// Applies topic creations and deletions. Returns the error of a topic that could not be opened.
     fn poll_news(&mut self, context: &mut Context<'_>) -> Option<(TopicName, Error)> {
         while let Poll::Ready(Some(news)) = self.news.poll_recv(context) {
             match news {
@@ -184,7 +184,7 @@ impl Stream for PatternConsumer {
         if let Some((name, error)) = this.poll_news(context) {
             return Poll::Ready(Some((name, Err(error))));
         }
-        // From behind the topic that was served last, around to it.
+        // Round robin, starting after the topic that was served last.
         let last = this.turn.clone();
         let behind = (last.as_ref().map_or(Unbounded, Excluded), Unbounded);
         let up_to = (Unbounded, last.as_ref().map_or(Unbounded, Included));

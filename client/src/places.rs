@@ -19,11 +19,11 @@ use futures::Stream;
 /// calls need capacity too.
 pub(crate) const STREAMS_MAX: usize = 100;
 
-/// The places on one connection.
+/// The stream slots of one connection.
 #[derive(Debug)]
 pub(crate) struct Places {
     open: AtomicUsize,
-    /// Of the open ones, those that the connection has taken.
+    /// The open streams that the connection has accepted.
     taken: AtomicUsize,
     most: AtomicUsize,
 }
@@ -37,7 +37,7 @@ impl Places {
         self.open.load(Ordering::Relaxed)
     }
 
-    /// The connection does not take another stream: it gets no more than it has. Returns how many these are.
+    /// Limits the connection to the streams that it has, because it accepts no more. Returns their number.
     pub(crate) fn close(&self) -> usize {
         let most = self.taken.load(Ordering::Relaxed).max(1);
         self.most.fetch_min(most, Ordering::Relaxed);
@@ -59,7 +59,7 @@ pub(crate) struct Place {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The connection took the stream, or it was given up before: whichever came first.
+    /// Set when the connection accepts the stream or the stream is abandoned, whichever comes first.
     decided: AtomicBool,
     taken: AtomicBool,
 }
@@ -76,12 +76,12 @@ impl Place {
         Self { places: Arc::clone(places), state: Arc::default() }
     }
 
-    /// The places on its connection.
+    /// The slots of its connection.
     pub(crate) fn places(&self) -> &Places {
         &self.places
     }
 
-    /// The connection takes the stream; false if it was given up before.
+    /// Marks the stream as accepted by the connection; false if it was abandoned before.
     pub(crate) fn take(&self) -> bool {
         let taken = self.state.decide();
         if taken {
@@ -91,8 +91,8 @@ impl Place {
         taken
     }
 
-    /// Frames of a stream, which keep its place for as long as the call has them; and what tells whether the connection has
-    /// taken them.
+    /// Wraps a stream's frames, which hold its slot for as long as the call has them. Also returns a handle that reports whether
+    /// the connection has accepted them.
     pub(crate) fn with<S>(self, frames: S) -> (Taking, Frames<S>) {
         let taking = Taking { places: Arc::clone(&self.places), state: Arc::clone(&self.state) };
         (taking, Frames { frames, place: self, asked: Asked::Never })
@@ -125,7 +125,7 @@ impl Taking {
         self.state.taken.load(Ordering::Acquire)
     }
 
-    /// The places on its connection.
+    /// The slots of its connection.
     pub(crate) fn places(&self) -> &Places {
         &self.places
     }
@@ -166,7 +166,7 @@ impl<S: Stream + Unpin> Stream for Frames<S> {
             Asked::Never => Asked::Once,
             Asked::Once => {
                 this.asked = Asked::Twice;
-                context.waker().wake_by_ref(); // where nothing goes with the first one, this is asked again
+                context.waker().wake_by_ref(); // polled again even if no frame follows the first
                 return Poll::Pending;
             }
             Asked::Twice if !this.place.take() => return Poll::Ready(None),

@@ -38,9 +38,9 @@ use crate::{
     record::Record,
 };
 
-/// Inputs whose outputs are on their way; the producer's budget bounds their bytes.
+/// The limit on inputs whose outputs are in flight; the producer's budget bounds their bytes.
 const INPUTS_IN_FLIGHT_MAX: usize = 1_000;
-/// Credit for inputs: what waits is processed by this instance, so it is not much.
+/// The credit for inputs. It is small, because only this instance can process prefetched inputs.
 const WINDOW: (u64, u64) = (2_000, 8 << 20);
 
 /// The number of times that a run reconnects after a consumer with its own name replaced it. An open from an earlier run of this
@@ -196,7 +196,7 @@ impl ProcessorBuilder {
     }
 }
 
-/// After a break, a takeover, or an input that came out of its order, everything is read again from what is accepted.
+/// After a broken stream, a takeover or an out-of-order input, reading restarts from the last accepted input.
 fn begins_again(error: &Error) -> bool {
     match error {
         Error::NotHeld(_) | Error::Indeterminate(_) => true,
@@ -217,7 +217,7 @@ impl From<Error> for End {
     }
 }
 
-/// One life of a processor: a consumer, and the producers of the segments it got something from.
+/// One run of a processor: a consumer, and a producer for each segment from which it got input.
 struct Run<'a> {
     builder: &'a ProcessorBuilder,
     output: &'a TopicName,
@@ -279,7 +279,7 @@ impl Run<'_> {
                     match stored {
                         Ok((id, outputs)) => self.accept(&consumer, id, outputs),
                         Err(error) => {
-                            // Nothing behind it is accepted: that would accept this one too.
+                            // No later input is accepted, since that would accept this one too.
                             in_flight = FuturesOrdered::new();
                             break Err(End::Broken(error));
                         }
@@ -320,7 +320,7 @@ impl Run<'_> {
         Ok(closed?)
     }
 
-    /// Accepts an input without waiting. If that fails the input comes again, and its outputs are known then.
+    /// Accepts an input without waiting. If that fails, the input is redelivered and its outputs are deduplicated.
     fn accept(&mut self, consumer: &Consumer, id: MessageId, outputs: u64) {
         drop(consumer.accept_up_to(id)); // close() waits for its confirmation
         self.done.inputs += 1;
@@ -342,7 +342,7 @@ impl Run<'_> {
             !ended && (next..id.offset).contains(&held.first_offset)
         };
         match explained.iter().flat_map(|segment| &segment.held).find(|held| waits(held)) {
-            None => Ok(()), // what lies between is settled
+            None => Ok(()), // the messages in between are settled
             Some(held) => {
                 let words = format!("{id} came before offset {}, which waits", held.first_offset);
                 Err(End::Broken(Error::Indeterminate(words)))
@@ -365,7 +365,7 @@ impl Run<'_> {
             let words = format!("{id} came again: read from what is accepted");
             return Err(End::Broken(Error::Indeterminate(words)));
         }
-        // Nothing goes out by a new layout before all that went by the old one is stored.
+        // Nothing is sent under a new layout until everything sent under the old one is stored.
         if self.producers.get(&id.segment).is_some_and(Producer::is_outgrown) {
             return Err(End::Broken(Error::Unavailable("the output topic has grown".into())));
         }
@@ -393,7 +393,7 @@ impl Run<'_> {
     }
 }
 
-/// An input whose outputs are stored, and how many they are.
+/// An input whose outputs are stored, and their number.
 type Stored = Result<(MessageId, u64), Error>;
 
 async fn all_stored(id: MessageId, pending: Vec<Pending>) -> Stored {

@@ -92,7 +92,7 @@ impl Record {
         std::str::from_utf8(self.header(name)?).ok()
     }
 
-    /// Puts this value in place of the first one of its name, or behind the others.
+    /// Replaces the first header of this name, or appends one.
     pub(crate) fn set_header(&mut self, name: &str, value: String) {
         match self.headers.iter_mut().find(|(of, _)| of == name) {
             Some((_, before)) => *before = value.into(),
@@ -100,7 +100,7 @@ impl Record {
         }
     }
 
-    /// Of each name the first header that is text.
+    /// The first text header of each name.
     pub(crate) fn texts(&self) -> BTreeMap<String, String> {
         let mut texts = BTreeMap::new();
         for (name, value) in &self.headers {

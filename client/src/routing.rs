@@ -92,7 +92,7 @@ impl Table {
         Partitioner::try_from(self.partitioner).ok()
     }
 
-    /// Whether keys may lie elsewhere too than they go now.
+    /// Whether keys may also be stored in segments other than their current one.
     pub(crate) fn has_grown(&self) -> bool {
         self.partitioner() == Some(Partitioner::Kafka) && self.epoch > 1
     }
@@ -171,7 +171,7 @@ impl Router {
         }
     }
 
-    /// The place of a message of `bytes`; none if no segment of the table takes it.
+    /// The route of a message of `bytes`; none if no segment of the table takes it.
     #[must_use]
     pub fn route(
         &mut self,
@@ -184,7 +184,7 @@ impl Router {
         self.route_by(table, message.key.as_deref(), choose, bytes, now)
     }
 
-    /// As [`Self::route`]; a custom way is shown the message as far as a [`Message`] can say it.
+    /// As [`Self::route`]. A custom routing function sees the record converted to a [`Message`].
     pub(crate) fn route_record(
         &mut self,
         table: &Table,
@@ -225,7 +225,7 @@ impl Router {
         Some(Route { segment, hash: key.map_or(first, key_hash) })
     }
 
-    /// splitmix64 from the start that was drawn for this router: runs repeat by their seed.
+    /// splitmix64 from this router's random seed, so that runs are reproducible.
     fn draw(&mut self) -> u64 {
         self.drawn = self.drawn.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.drawn;

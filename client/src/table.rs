@@ -21,13 +21,13 @@ use crate::{
 
 /// The default limit on a table's keys.
 const KEYS_MAX: usize = 10_000_000;
-/// A table that is being read and gets nothing for so long gives up.
+/// A loading table fails after receiving nothing for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// Damages that a table names; with more it fails.
+/// The most damaged ranges that a table lists; with more it fails.
 const DAMAGES_MAX: usize = 1_000;
-/// Removals that the table of a topic that has grown remembers at least, and half of what it does at most.
+/// The table of a grown topic remembers at least this many removals, and at most twice as many.
 const REMOVALS_KEPT: usize = 500_000;
-/// While nothing comes, the server is asked this often how far it has read.
+/// While no message arrives, the server is asked for its read position this often.
 const ASK_EVERY: Duration = Duration::from_millis(50);
 
 /// Settings of a [`Table`].
@@ -59,12 +59,12 @@ impl TableBuilder {
     pub async fn build(self) -> Result<Table, Error> {
         match self.read(true).await? {
             Some(table) => Ok(table),
-            // The server cannot say when a compacted reader has everything: the whole log says it by its last offset.
+            // The server cannot report when a compacted reader is complete, so the whole log is read, up to its last offset.
             None => self.read(false).await?.ok_or(Error::Closed),
         }
     }
 
-    /// The table as it is now; none if the server does not say what it takes to know that everything was read.
+    /// Reads the current table; none if the server does not report the position that shows when everything was read.
     async fn read(&self, compacted: bool) -> Result<Option<Table>, Error> {
         let reader = self.client.reader(&self.topic).from(Position::Earliest);
         let reader = if compacted { reader.compacted() } else { reader };
@@ -129,7 +129,7 @@ struct End {
 }
 
 impl End {
-    /// Whether everything below is read, as far as the server says. Its last message says it too, when it comes.
+    /// Whether everything below the end is read, according to the server. The arrival of the last message shows that too.
     fn is_reached(self, reader: &Reader, segment: u32) -> bool {
         self.offset == 0
             || match reader.reached(segment) {
@@ -255,11 +255,11 @@ impl Table {
 struct Latest {
     entries: BTreeMap<Bytes, Stored>,
     keys_max: usize,
-    /// The newer and the older ones. A value that a key had on its former segment may be read behind its removal.
+    /// The newer and the older removals. A key's value on its former segment may be read after its removal.
     removals: [BTreeMap<Bytes, When>; 2],
 }
 
-/// The place of a message, and when the server took it.
+/// A message's position, and the time at which the server accepted it.
 type When = (MessageId, u64);
 
 fn when(stored: &Stored) -> When {
@@ -271,7 +271,7 @@ impl Latest {
         Self { entries: BTreeMap::new(), keys_max, removals: Default::default() }
     }
 
-    /// From now on no earlier value of its key counts.
+    /// Remembers a removal, so that earlier values of its key are ignored.
     fn remember_removal(&mut self, removal: &Stored) {
         let Some(key) = &removal.key else { return };
         if self.is_removed_later(key, removal) {
@@ -290,7 +290,7 @@ impl Latest {
         last.is_some_and(|removal| is_later(*removal, when(stored)))
     }
 
-    /// Takes a message in; what it changed, if anything.
+    /// Applies a message, and returns the change, if any.
     fn apply(&mut self, stored: Stored) -> Result<Option<Update>, Error> {
         let Some(key) = stored.key.clone() else { return Ok(None) };
         let before = self.entries.get(&key);

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::error::Error;
 
-/// Time for a sign of life, after the layout has named another owner.
+/// The time for a server to answer, after the layout has named another owner.
 const DOUBT_MAX: Duration = Duration::from_millis(300);
 
 /// A stream is opened at the owner that a refusal or the layout names, else at the configured server. When a named owner cannot be
@@ -29,7 +29,7 @@ pub(crate) struct Way {
 }
 
 impl Way {
-    /// For the next attempt; `known` is the owner by the layout. None: the configured server.
+    /// The target of the next attempt; `known` is the owner according to the layout. None means the configured server.
     pub(crate) fn next(&mut self, known: Option<&str>) -> (Option<String>, Route) {
         (self.known, self.doubt_ends) = (known.map(ToOwned::to_owned), None);
         self.relays = std::mem::take(&mut self.relay);
@@ -71,7 +71,7 @@ impl Way {
         true
     }
 
-    /// The server said something; a ping that was sent in doubt needs no other answer.
+    /// Records any frame from the server, which also answers a pending ping.
     pub(crate) fn on_heard(&mut self) {
         self.end_doubt();
         if self.went_to.is_some() {
@@ -81,12 +81,12 @@ impl Way {
         }
     }
 
-    /// There is no attempt to doubt.
+    /// Cancels the wait for a ping's answer, because no attempt is in progress.
     pub(crate) fn end_doubt(&mut self) {
         self.doubt_ends = None;
     }
 
-    /// When the present attempt is given up, unless the server is heard.
+    /// The time at which the current attempt is abandoned, unless the server answers.
     pub(crate) fn doubt_ends(&self) -> Option<Instant> {
         self.doubt_ends
     }

@@ -79,14 +79,14 @@ impl AckTracker {
         self.confirm()
     }
 
-    /// An ensemble change begins: from now on nothing is acknowledged (EC2). Returns the entry it starts at, LAC+1 (EC3).
+    /// Begins an ensemble change: from now on nothing is acknowledged (EC2). Returns the entry at which it starts, LAC+1 (EC3).
     pub fn begin_change(&mut self) -> EntryId {
         self.changing = true;
         self.first_unconfirmed()
     }
 
-    /// The ensemble change landed: of a pending entry only the acks of incarnations that the new fragment names in the same
-    /// slot are kept (EC5). A remembered list of replaced bookies would miss acks that were given in between (T6).
+    /// Finishes a committed ensemble change. A pending entry keeps only the acks of incarnations that the new fragment names in the
+    /// same slot (EC5). A stored list of replaced bookies would miss acks that arrived in between (T6).
     pub fn finish_change(&mut self, fragments: Vec<Fragment>) -> Vec<EntryId> {
         self.fragments = fragments;
         let first = self.first_unconfirmed();
@@ -107,7 +107,7 @@ impl AckTracker {
         self.stopped = true;
     }
 
-    /// Gives up the missing acks of a confirmed entry. Its fragment is remembered as short of Qw.
+    /// Stops waiting for the missing acks of a confirmed entry. Its fragment is recorded as having fewer than Qw copies.
     pub fn forget(&mut self, entry: EntryId) {
         if self.lac.is_some_and(|lac| entry <= lac) && self.entries.remove(&entry).is_some() {
             self.short.insert(fragment_of(&self.fragments, entry).first_entry);

@@ -71,7 +71,7 @@ struct Hint {
 pub struct NewLedger {
     pub id: LedgerId,
     pub metadata: LedgerMetadata,
-    /// Absent -> Open.
+    /// The transaction that creates the ledger (Absent -> Open).
     pub txn: Txn,
     urgent: bool,
 }
@@ -156,14 +156,14 @@ impl LedgerClient {
         Ok(NewLedger { id, metadata, txn, urgent })
     }
 
-    /// The writer of a ledger this caller created, or whose creation it knows to be its own (W1). `metadata` as of the
-    /// transaction that made it.
+    /// The writer of a ledger that this caller created, or whose creation it knows to be its own (W1). `metadata` is the value
+    /// written by the creating transaction.
     #[must_use]
     pub fn writer(&self, metadata: Versioned<LedgerMetadata>) -> LedgerWriter {
         LedgerWriter::start(self, metadata, false)
     }
 
-    /// The writer of a new ledger, which the transaction at this revision made.
+    /// The writer of a new ledger, which the transaction at this revision created.
     #[must_use]
     pub fn writer_of(&self, new: NewLedger, revision: Revision) -> LedgerWriter {
         LedgerWriter::start(self, Versioned::created(new.metadata, revision), new.urgent)
@@ -232,7 +232,8 @@ impl LedgerClient {
         *self.last_recovery.lock()
     }
 
-    /// Lists a ledger in which a reader met damage (RD4), once and in the background. A late listing does no harm (MD3).
+    /// Lists a ledger for repair in which a reader found damage (RD4), once and in the background. A late listing does no harm
+    /// (MD3).
     pub(crate) fn list_for_repair(&self, ledger: LedgerId) {
         {
             let mut reported = self.reported.lock();

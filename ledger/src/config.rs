@@ -32,7 +32,7 @@ pub struct LedgerClientConfig {
     pub seal_timeout: Duration,
     /// The time that a close then waits for the answers beyond Qa, so that the ledger need not be listed.
     pub straggler_timeout: Duration,
-    /// Entries recovery reads ahead of its verdicts (R3).
+    /// The number of entries that recovery reads ahead of its decisions (R3).
     pub recovery_window: usize,
     /// The time that one recovery call keeps retrying before it returns `Incomplete`.
     pub recovery_timeout: Duration,

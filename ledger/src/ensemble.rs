@@ -39,12 +39,12 @@ pub struct Available {
 pub struct LedgerAge {
     /// Generation of its id.
     pub generation: u32,
-    /// None for a ledger that is yet to be created: its revision will be above every bound that was read before.
+    /// None for a ledger that is not created yet: its revision will be above every bound that was read before.
     pub created: Option<Revision>,
 }
 
 impl LedgerAge {
-    /// Of a ledger whose key was created at `created`; none if it is yet to be created.
+    /// The age of a ledger whose key was created at `created`, which is none if the ledger is not created yet.
     #[must_use]
     pub fn new(ledger: LedgerId, created: Option<Revision>) -> Self {
         Self { generation: (ledger.0 >> 56) as u32, created }
@@ -63,7 +63,7 @@ pub enum EnsembleError {
 }
 
 impl Available {
-    /// Reads a registration; none for a value of another format, which then counts as not there.
+    /// Decodes a registration. Returns none for a value in another format, which is then treated as absent.
     #[must_use]
     pub fn from_key_value(found: &KeyValue) -> Option<Self> {
         let value = wire::Available::decode(&found.value[..]).ok()?;

@@ -14,7 +14,7 @@ use geminga_runtime::telemetry::TraceContext;
 
 /// Bytes in front of the payload.
 pub const ENTRY_HEADER_BYTES: usize = 40;
-/// The largest payload of an entry, bytes: 11.5 MiB. Behind the 4 MiB of a READ answer one more entry still fits a frame.
+/// The largest payload of an entry, in bytes: 11.5 MiB. One more entry still fits into a frame after the 4 MiB of a READ answer.
 pub const ENTRY_PAYLOAD_BYTES_MAX: usize = 23 << 19;
 
 /// A payload in two parts, so that a layer can put a header in front without copying what it got.
@@ -85,7 +85,7 @@ pub struct Entry {
     pub digest: u32,
 }
 
-/// Bytes that are not the entry they claim to be.
+/// The ways in which an entry's bytes can be damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EntryDamage {
     /// Shorter than the header says, or longer.
@@ -194,13 +194,13 @@ impl Entry {
     }
 }
 
-/// -1 for none.
+/// Encodes a LAC, with -1 for none.
 #[must_use]
 pub fn encode_lac(lac: Option<EntryId>) -> i64 {
     lac.map_or(-1, |id| id.0 as i64)
 }
 
-/// Negative is none.
+/// Decodes a LAC; a negative number means none.
 #[must_use]
 pub fn decode_lac(lac: i64) -> Option<EntryId> {
     u64::try_from(lac).ok().map(EntryId)

@@ -20,7 +20,7 @@ pub const FRAGMENTS_MAX: usize = 1_000;
 /// The holder of a slot. `None` is a vacant slot, which acknowledges nothing (W0).
 pub type Holder = Option<Incarnation>;
 
-/// 16 random bytes by which a caller finds its own change again (MD3).
+/// 16 random bytes by which a caller recognizes its own change (MD3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Nonce(pub [u8; 16]);
 
@@ -36,7 +36,7 @@ pub struct RecoveryNonce {
 pub enum LedgerState {
     /// Its writer adds to it.
     Open,
-    /// A recoverer finds out where it ends.
+    /// A recoverer is determining where the ledger ends.
     InRecovery(RecoveryNonce),
     /// Its end is known and never changes.
     Closed {
@@ -112,27 +112,27 @@ pub struct LedgerMetadata {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Versioned<T> {
     pub value: T,
-    /// The revision that made the key; a bound of limbo is compared with it (D8, EC6).
+    /// The revision that created the key. A limbo bound is compared with it (D8, EC6).
     pub create_revision: Revision,
     /// The revision of its last change: what the next CAS compares (MD1).
     pub mod_revision: Revision,
 }
 
 impl<T> Versioned<T> {
-    /// A value whose key was made by the transaction that landed at `revision`.
+    /// A value whose key was created by the transaction that committed at `revision`.
     #[must_use]
     pub fn created(value: T, revision: Revision) -> Self {
         Self { value, create_revision: revision, mod_revision: revision }
     }
 
-    /// The same key with a new value that landed at `revision`.
+    /// The same key with a new value that was committed at `revision`.
     #[must_use]
     pub fn changed<U>(&self, value: U, revision: Revision) -> Versioned<U> {
         Versioned { value, create_revision: self.create_revision, mod_revision: revision }
     }
 }
 
-/// A stored value that is not ledger metadata: a defect or damage, for a human to look at.
+/// A stored value that is not valid ledger metadata. It indicates a defect or damage that an operator must investigate.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MetadataError {
     /// Not decodable, or written by a newer version.
@@ -412,7 +412,7 @@ fn nonce(bytes: &[u8]) -> Result<Nonce, MetadataError> {
     Ok(Nonce(bytes))
 }
 
-/// All but the last fragment are final: they keep their place, unless a close cuts them off with what follows.
+/// All but the last fragment are final. They keep their position, unless a close removes them together with the later ones.
 fn finals_stay(was: &[Fragment], is: &[Fragment]) -> bool {
     let finals = &was[..was.len().saturating_sub(1)];
     finals.iter().zip(is).all(|(was, is)| was.first_entry == is.first_entry)

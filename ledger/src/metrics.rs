@@ -19,7 +19,7 @@ pub const LEDGER_SLOTS_GIVEN_UP: &str = "ledger.slots.given.up";
 pub const LEDGER_WRITERS_POISONED: &str = "ledger.writers.poisoned";
 /// `ledger.recoveries`: ledgers recovered.
 pub const LEDGER_RECOVERIES: &str = "ledger.recoveries";
-/// `ledger.recovery.aborts`: attempts that met neither a positive nor enough explicit noes (R3).
+/// `ledger.recovery.aborts`: attempts that received neither the entry nor enough explicit "no" answers (R3).
 pub const LEDGER_RECOVERY_ABORTS: &str = "ledger.recovery.aborts";
 /// `ledger.read.damage`: copies at or below the end that a bookie could not return (RD4).
 pub const LEDGER_READ_DAMAGE: &str = "ledger.read.damage";

@@ -13,7 +13,7 @@ pub struct Quorum {
     ack: usize,
 }
 
-/// Numbers that make no quorum.
+/// Numbers that do not form a valid quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "ensemble {ensemble}, write quorum {write}, ack quorum {ack}: needs 1 <= ack <= write <= ensemble <= {ENSEMBLE_SIZE_MAX}"

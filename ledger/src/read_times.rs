@@ -45,9 +45,9 @@ impl Window {
 pub(crate) struct ReadTimes(Mutex<BTreeMap<Incarnation, Window>>);
 
 impl ReadTimes {
-    /// Notes a read that was unanswered after `time`, when another bookie's answer was taken. It counts as twice that:
-    /// leaving it out, or taking it for an answer, would make the bookie look faster with every second read, until all reads
-    /// are sent twice.
+    /// Records a read that was still unanswered after `time`, when another bookie's answer was used. It counts as twice that time.
+    /// Omitting it, or treating it as an answer, would make the bookie seem faster with each speculative read, until all reads are
+    /// sent twice.
     pub(crate) fn note_unanswered(&self, bookie: Incarnation, time: Duration) {
         self.note(bookie, time * 2);
     }

@@ -85,7 +85,7 @@ impl LedgerReader {
         rest.reverse();
         let mut unknown = None;
         let mut damaged = Vec::new();
-        // In the fragment that is still written a copy may be on its way (Qa < Qw is a window); elsewhere it must be there.
+        // In the fragment that is still being written, a copy may be in flight (because Qa < Qw). In other fragments it must exist.
         let is_final =
             |entry: EntryId| metadata.is_closed() || entry < metadata.last_fragment().first_entry;
         let mut asked: Vec<(Incarnation, Instant)> = Vec::new();
@@ -219,7 +219,7 @@ impl LedgerReader {
         parts.bookies.bookie(to).read(request).map(move |answer| (to, answer)).boxed()
     }
 
-    /// The verified entries an answer starts with; and why not more, if something is wrong with the next one.
+    /// The verified entries at the start of an answer, and the problem with the next entry, if any.
     fn good_part(&self, first: EntryId, answer: ReadAnswer) -> (Vec<Entry>, Option<Trouble>) {
         let mut good = Vec::new();
         for answer in answer.entries {
@@ -232,7 +232,8 @@ impl LedgerReader {
                     continue;
                 }
                 EntryAnswer::Held(_) => Trouble::BadBytes,
-                // Limbo only doubts whether the bookie ever had the entry. That matters to a recovery (R3), not below a known end.
+                // Limbo only means that it is unknown whether the bookie ever had the entry. That matters to a recovery (R3), but
+                // not below a known end.
                 EntryAnswer::Absent | EntryAnswer::Unknown(Unknown::Limbo) => Trouble::Absent,
                 EntryAnswer::Unknown(why) => Trouble::Unknown(why),
             };

@@ -1,4 +1,4 @@
-//! A small world for this crate's tests: memory bookies, a memory store, a client.
+//! A small test environment for this crate: in-memory bookies, an in-memory store and a client.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -53,7 +53,7 @@ impl World {
         world
     }
 
-    /// The same world seen by another client: other settings, perhaps another way to the bookies.
+    /// Another client in the same environment, with other settings and perhaps another route to the bookies.
     pub(crate) fn client_with(
         &self,
         bookies: Option<SharedBookies>,
@@ -65,7 +65,7 @@ impl World {
         client(&self.store, &bookies, &self.tasks, &self.random, &config)
     }
 
-    /// The same world seen by a client whose claims are confirmed, or not.
+    /// Another client in the same environment, with the given lease status.
     pub(crate) fn client_lease_status(&self, lease_status: LeaseStatus) -> LedgerClient {
         let bookies: SharedBookies = Arc::new(self.loopback.clone());
         let parts = parts(&self.store, &bookies, &self.tasks, &self.random, &self.config);

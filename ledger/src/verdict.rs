@@ -20,7 +20,7 @@ pub enum CloseVerdict<T> {
     /// Another end, a recovery, or a deletion is stored. Unacknowledged entries are indeterminate, and the segment must be
     /// reloaded.
     Lost,
-    /// Nothing but earlier fragments moved (the replicator), or this key did not conflict at all: send this one instead.
+    /// Only earlier fragments changed (by the replicator), or this key did not conflict at all. Send this transaction instead.
     Rebuild(Box<T>),
 }
 
@@ -108,7 +108,7 @@ pub(crate) fn ledger_txn(
     }
 }
 
-/// Writes `underreplicated/<ledger>`. Its time is left to the auditor: no clock decides anything here.
+/// Writes `underreplicated/<ledger>`. The auditor sets its time, so that no decision here depends on a clock.
 #[must_use]
 pub fn listing_op(ledger: LedgerId, reason: &str) -> Op {
     let value = wire::UnderReplicated { format: 1, reason: reason.to_owned(), at_ms: 0 };

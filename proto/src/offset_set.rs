@@ -67,7 +67,7 @@ impl OffsetSet {
         self.within(0, u64::MAX)
     }
 
-    /// The runs within `[start, end)`, cut to it.
+    /// The runs within `[start, end)`, clipped to that range.
     pub fn within(&self, start: u64, end: u64) -> impl Iterator<Item = (u64, u64)> + '_ {
         let first = self.leaves.range(..=start).next_back().map_or(start, |(first, _)| *first);
         self.leaves

@@ -110,7 +110,7 @@ func (s *consuming) onBroken(err *Error, now instant) {
 	refusedClaims := !s.isOpen && s.claimed
 	s.broken(err, now)
 	s.trouble, s.rewinding = err, false
-	// Retried like any break, but only an operator can end it.
+	// Retried like any broken stream, but only an operator can fix it.
 	if (err.Reason == ReasonReadDamaged || err.Reason == ReasonNewerVersion) && s.warned != err.words() {
 		s.warned = err.words()
 		s.log.Warn("the segment cannot be read; retrying", "error", err)

@@ -72,7 +72,7 @@ func (c *Client) call(ctx context.Context, timeout time.Duration, method string,
 		}
 		reached, err := c.pool.invoke(limited, owner, method, request, reply)
 		unsure = unsure || (err != nil && reached && (err.Kind == ErrUnavailable || err.Retry == RetrySameSequence))
-		// A repeat would move a running Kafka group in the moment when its member restarts.
+		// A retry would move a running Kafka group just when its member restarts.
 		if err != nil && err.Reason == ReasonConsumerExists && method == pb.Subscriber_Seek_FullMethodName {
 			final = err
 			return nil

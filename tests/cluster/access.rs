@@ -59,10 +59,7 @@ async fn two_rolls_lead_from_open_and_plain_to_on_and_tls_and_a_new_ca_needs_non
     .await;
     fs::write(access.path("ca.crt"), new_ca).expect("written");
     for bookie in cluster.bookies() {
-        cluster
-            .process(&bookie)
-            .wrote("its certificate is no longer valid")
-            .await;
+        cluster.process(&bookie).wrote("its certificate is no longer valid").await;
     }
     load.goes_on("the CA is another").await;
     cluster.kill("broker-0");

@@ -181,7 +181,7 @@ impl Auditor {
         self.unnamed.is_some_and(|(first, at)| first == going && at.elapsed() < apart)
     }
 
-    /// Removes the `lost/` key of an incarnation that is back (A1).
+    /// Removes the `lost/` key of an incarnation that has registered again (A1).
     async fn welcome_back(&self, view: &View) -> Result<(), StoreError> {
         for (lost, revision) in &view.lost {
             if view.is_registered(*lost) {

@@ -68,7 +68,7 @@ pub(crate) fn refusal(view: &View, wish: &Wish, ensemble: usize) -> Option<Strin
     if let Some(first) = view.wishes.first().filter(|first| first.bookie != wish.bookie) {
         return Some(format!("{WAITS}bookie {} is drained first", first.bookie));
     }
-    // A bookie whose own drain waits still serves, even if its registration still says draining.
+    // A bookie whose drain is waiting still serves, even if its registration says that it is draining.
     let waiting: BTreeSet<Incarnation> =
         view.wishes.iter().filter_map(|w| Some(view.cookies.get(&w.bookie)?.incarnation)).collect();
     let stays = |incarnation: &Incarnation| {

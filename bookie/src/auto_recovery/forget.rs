@@ -22,7 +22,7 @@ struct Record {
     revision: Revision,
     /// The deletion time, or 0 if the deleter did not record it.
     at_ms: u64,
-    /// A bookie that it names is away, and may come back with the ledger.
+    /// Whether a bookie that the record names is offline, and may return with the ledger.
     is_awaited: bool,
 }
 
@@ -48,7 +48,7 @@ struct Scanned {
     at: Instant,
 }
 
-/// Scans that are remembered, for records that do not say when the ledger was deleted.
+/// Remembered scans, for records that do not say when the ledger was deleted.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Scans {
     older: Scanned,
@@ -124,7 +124,7 @@ impl Dues {
         }
     }
 
-    /// Whether a record is due that only a scan finds.
+    /// Whether a record is due for removal that only a scan can find.
     pub(crate) fn wants_more(&self, now_ms: u64) -> bool {
         self.beyond_ms <= now_ms
     }

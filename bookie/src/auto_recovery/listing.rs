@@ -23,7 +23,7 @@ pub(crate) async fn unlisted(
 /// unchanged, because a change would invalidate the evidence of a running repair (A2).
 ///
 /// # Errors
-/// [`StoreError`]; some may be listed.
+/// [`StoreError`]. Some of the ledgers may have been listed.
 pub(crate) async fn list(
     store: &SharedStore,
     clock: &SharedClock,

@@ -58,7 +58,7 @@ pub struct AutoRecoveryParts {
     pub tasks: Tasks,
     /// The lease of the bookie's registration, which also holds the election key and the locks.
     pub keeper: LeaseKeeper,
-    /// The bookie this process runs.
+    /// The id of the bookie that this process runs.
     pub bookie_id: String,
     /// The uuid of this process, so that it does not inherit an election that an earlier process won.
     pub instance: [u8; 16],
@@ -132,7 +132,7 @@ pub(crate) async fn list_ledgers(
 /// (DC1).
 pub const WAITS: &str = "waits: ";
 
-/// Whether a bookie with this value of `draining/bookies/<id>` leaves service: its drain neither waits nor is done.
+/// Whether a bookie with this value of `draining/bookies/<id>` is leaving service: its drain is neither waiting nor done.
 pub(crate) fn is_draining(value: &[u8]) -> bool {
     wire::Draining::decode(value).is_ok_and(|wish| in_progress(&wish))
 }

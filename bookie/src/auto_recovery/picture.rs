@@ -19,7 +19,7 @@ use super::{
     view::View,
 };
 
-/// Ledgers of bookies in limbo that one scan lists; the periodic check finds others.
+/// The most ledgers of bookies in limbo that one scan lists. The periodic check finds the others.
 const IN_LIMBO_MAX: usize = 100_000;
 
 /// The auditor's knowledge of the ledgers; see the module documentation.

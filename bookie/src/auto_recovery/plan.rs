@@ -93,7 +93,7 @@ impl Plan {
     }
 }
 
-/// Compares final fragments with what their holders showed.
+/// Compares the final fragments with the entries that their holders reported.
 pub(crate) fn plan(
     quorum: Quorum,
     parts: &[Part],

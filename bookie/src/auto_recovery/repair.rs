@@ -156,7 +156,7 @@ async fn survey(parts: &AutoRecoveryParts, metadata: &LedgerMetadata, finals: &[
         let holders = part.slots.iter().enumerate().filter_map(|(slot, h)| Some((slot, (*h)?)));
         let asked = holders.map(|(slot, holder)| async move {
             if part.first >= part.end {
-                return ((at, slot), Some(EntrySet::default())); // nothing to show
+                return ((at, slot), Some(EntrySet::default())); // nothing to list
             }
             let range = EntryRange { first: part.first, last: EntryId(part.end.0 - 1) };
             let deadline = Instant::now() + parts.config.rpc_timeout;
@@ -174,7 +174,7 @@ async fn survey(parts: &AutoRecoveryParts, metadata: &LedgerMetadata, finals: &[
 /// The outcome of repairing one slot.
 enum Done {
     Yes,
-    /// Not done: no bookie can take the copy, the target refused it, or another replicator was faster.
+    /// Not repaired: no bookie can take the copy, the target refused it, or another replicator was faster.
     Not,
     /// No peer could return this many of the slot's entries (A4).
     Without(u64),

@@ -59,7 +59,7 @@ impl Replicator {
         }
     }
 
-    /// Looks for work at the interval, until cancelled.
+    /// Checks for work at each interval, until cancelled.
     pub(crate) async fn run(mut self) {
         let cancelled = self.parts.tasks.token();
         while cancelled
@@ -188,7 +188,7 @@ impl Replicator {
                 Ok(false)
             }
             Repaired::Short { lost: 0 } => {
-                // Final fragments that wait for a bookie must not keep a ledger without an owner open (A3).
+                // Final fragments that wait for a bookie must not prevent an ownerless ledger from being closed (A3).
                 let (_, found) = self.parts.store.get(&keys::ledger(ledger)).await?;
                 let metadata = found.and_then(|f| LedgerMetadata::from_key_value(&f).ok());
                 if let Some(found) = metadata.filter(|found| !found.value.is_closed()) {
@@ -209,8 +209,8 @@ impl Replicator {
         }
     }
 
-    /// Recovers a ledger whose bundle had no live claim for long enough, which fences and closes it. A ledger whose bundle is
-    /// claimed is left to its owner, who reads the same listing and registrations (A3).
+    /// Recovers a ledger whose bundle has had no live claim for long enough, which fences and closes it. A ledger whose bundle is
+    /// claimed is left to its owner, which reads the same listing and registrations (A3).
     async fn close_if_unclaimed(
         &mut self,
         metadata: &LedgerMetadata,

@@ -22,7 +22,7 @@ pub(crate) struct Scan {
 /// Calls `each` for every ledger, as of one revision.
 ///
 /// # Errors
-/// [`StoreError`], `Compacted` among them when it took too long: scan again.
+/// [`StoreError`], including `Compacted` if the scan took too long. Scan again.
 pub(crate) async fn all(
     store: &SharedStore,
     mut each: impl FnMut(&Versioned<LedgerMetadata>),

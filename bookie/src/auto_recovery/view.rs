@@ -52,7 +52,7 @@ pub(crate) struct View {
     pub(crate) wishes: Vec<Wish>,
     /// An operator paused auto-recovery (A1).
     pub(crate) paused: bool,
-    /// No restore of the store waits for its confirmation (G3).
+    /// Whether no restore of the store is waiting for confirmation (G3).
     pub(crate) confirmed: bool,
     /// The last change of the cluster's record.
     pub(crate) cluster: Revision,

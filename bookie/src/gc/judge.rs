@@ -23,7 +23,7 @@ pub(crate) struct Limits {
 /// The decision for a local ledger in this pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// It stays.
+    /// The ledger is kept.
     Keep,
     /// Deleted, so it is dropped at once.
     Deleted,
@@ -41,9 +41,9 @@ pub(crate) struct Memory {
     /// The revision of the newest backup, or none if there is no backup.
     pub(crate) backup: Option<Revision>,
     absent: BTreeMap<LedgerId, Instant>,
-    /// Since when a ledger is known to be deleted.
+    /// The time since which each ledger is known to be deleted.
     deleted: BTreeMap<LedgerId, Instant>,
-    /// Since when a ledger, unchanged since this revision, does not name this incarnation.
+    /// The time since which each ledger, unchanged since this revision, has not named this incarnation.
     unnamed: BTreeMap<LedgerId, (Instant, Revision)>,
 }
 
@@ -51,7 +51,7 @@ pub(crate) struct Memory {
 pub(crate) type Found = Option<Result<Versioned<LedgerMetadata>, MetadataError>>;
 
 impl Memory {
-    /// Judges one ledger as the store had it at one revision, read at `now` (G1).
+    /// Decides whether to drop one ledger, given its state in the store at one revision, read at `now` (G1).
     pub(crate) fn judge(
         &mut self,
         ledger: LedgerId,

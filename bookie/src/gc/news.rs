@@ -93,8 +93,8 @@ impl News {
         std::mem::take(&mut self.changed)
     }
 
-    /// Ledgers that were deleted elsewhere, once the newest backup knows of it or after `timeout`. Until then a restore may need this
-    /// bookie for a copy of them, which a tombstone would refuse.
+    /// Takes the ledgers that were deleted elsewhere, once the newest backup includes the deletion or after `timeout`. Until then a
+    /// restore may need to copy them to this bookie, which a tombstone would refuse.
     pub(crate) async fn take_elsewhere(
         &mut self,
         shared: &BookieState,

@@ -37,13 +37,14 @@ const RESERVE_SLACK_BYTES: u64 = 256 << 10;
 /// The purpose for which a file is allocated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// The journal: a free file, else a new one.
+    /// For the journal: use a free file, or else a new one.
     Normal,
-    /// The journal, for start-up, fences and recovery adds on a full disk: the reserve, else a free file.
+    /// For the journal at startup, and for fences and recovery adds on a full disk: use the reserve, or else a free file.
     Reserve,
-    /// A run: a free file if the journal has enough, else a new one.
+    /// For a run: use a free file if the journal has enough, or else a new one.
     Run,
-    /// A run on a full disk: a free file, or one of the reserve while that is whole. The files that the run replaces refill it.
+    /// For a run on a full disk: use a free file, or a reserve file if the reserve is complete. The files that the run replaces
+    /// refill the reserve.
     RunFromReserve,
 }
 
@@ -69,7 +70,7 @@ pub(crate) struct Files {
     disk: SharedDisk,
     crash: CrashPoints,
     file_bytes: u64,
-    /// Free files that are kept; the others are removed.
+    /// The number of free files to keep; the others are removed.
     free_max: AtomicUsize,
     /// Held while the name of a reserve file changes: a slot that was just taken still has its file.
     naming: Mutex<()>,
@@ -190,7 +191,7 @@ impl Files {
     fn lengthen_reserve(&self) -> io::Result<()> {
         let space = self.disk.space()?;
         if space.free <= space.total / 10 {
-            return Ok(()); // checkpoints need what is left, or nothing is ever released
+            return Ok(()); // checkpoints need the remaining space, or nothing is ever released
         }
         let reserve = self.state.lock().reserve.clone();
         for name in reserve {
@@ -228,7 +229,7 @@ impl Files {
     /// Opens the file with this number for reading. It is not released while the handle is held (D5(b)).
     ///
     /// # Errors
-    /// `NotFound` if there is none; a refusal for want of a descriptor; any I/O error.
+    /// `NotFound` if there is no such file; a refusal if no file descriptor is left; any I/O error.
     pub(crate) fn get(&self, number: u64) -> io::Result<Arc<dyn DiskFile>> {
         let kind = {
             let mut state = self.state.lock();
@@ -314,7 +315,7 @@ impl Files {
             let too_many = state.free.len() > self.free_max.load(Ordering::Relaxed);
             if too_many { state.free.pop_last() } else { None }
         };
-        // A removal that a power cut undoes leaves a free file: no sync.
+        // If a power cut undoes the removal, only a free file remains, so no sync is needed.
         let Some(name) = last else { return Ok(()) };
         let removed = self.disk.remove(&name);
         if removed.is_err() {
@@ -367,7 +368,7 @@ impl Files {
         Ok((number, file))
     }
 
-    /// Names the file `old`, or a new one, as the file of this number. It is opened first, so that a refusal changes nothing.
+    /// Gives the file `old`, or a new file, the name for this number. The file is opened first, so that a refusal changes nothing.
     fn named(
         &self,
         number: u64,
@@ -465,7 +466,7 @@ impl Files {
         self.disk.remove(&name).map(|()| true)
     }
 
-    /// Writes reserve files that are missing, to their full length (D10). Stops quietly when it is refused.
+    /// Writes the missing reserve files, to their full length (D10). Stops without an error if the disk refuses.
     pub(crate) fn fill_reserve(&self) -> io::Result<()> {
         for name in (0..RESERVE_FILES).map(reserve_name) {
             if self.state.lock().reserve.contains(&name) {

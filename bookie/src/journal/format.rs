@@ -26,7 +26,7 @@ pub const BLOCK_BYTES: usize = 4096;
 pub const GROUP_HEADER_BYTES: usize = 64;
 /// Bytes in front of a record's body.
 pub const RECORD_HEADER_BYTES: usize = 8;
-/// No group is larger, bytes; a length beyond is damage, checked before anything is allocated (S4).
+/// The largest group, in bytes. A greater length means damage, and is checked before anything is allocated (S4).
 pub const GROUP_BYTES_MAX: usize = 64 << 20;
 /// The highest record kind, and all known flags. The only flag marks a recovery add.
 const KIND_MAX: u8 = 5;
@@ -59,18 +59,18 @@ pub type Nonce = [u8; 16];
 pub struct GroupHeader {
     /// Number of the file it was written for; stale groups of a reused file carry another (D5(c)).
     pub file: u64,
-    /// Dense per directory, from 1.
+    /// The group's number: consecutive within a directory, from 1.
     pub number: u64,
     /// The first number of this file that is not a copy of an older file's group.
     pub first_live: u64,
     /// Bytes of records.
     pub length: u32,
-    /// Records.
+    /// The number of records.
     pub count: u32,
 }
 
 impl GroupHeader {
-    /// Bytes it takes on disk, zeroes included.
+    /// The group's size on disk in bytes, including padding.
     #[must_use]
     pub fn disk_bytes(&self) -> u64 {
         (GROUP_HEADER_BYTES + self.length as usize).next_multiple_of(BLOCK_BYTES) as u64
@@ -110,11 +110,11 @@ pub enum Record {
 pub struct Bound {
     /// The cluster's generation when the bound was taken.
     pub generation: u8,
-    /// The store's revision then.
+    /// The store's revision when the bound was taken.
     pub revision: i64,
 }
 
-/// Builds one group in a buffer that is used again. It holds the only copy that is made of entries on their way to the disk.
+/// Builds one group in a reusable buffer. The buffer holds the only copy of entries that is made on their way to the disk.
 #[derive(Debug, Default)]
 pub struct GroupBuilder {
     bytes: BlockBuffer,
@@ -281,7 +281,7 @@ pub fn crc_fits(group: &[u8], header: &GroupHeader) -> bool {
 /// The records of a group whose CRC matches. None if they do not parse.
 ///
 /// # Errors
-/// [`Newer`]: a record of a kind, or with a flag, that this version does not know. It must not be passed over.
+/// [`Newer`]: a record has a kind or a flag that this version does not know. It must not be skipped.
 pub fn records(group: &[u8], header: &GroupHeader) -> Result<Option<Vec<Record>>, Newer> {
     let end = GROUP_HEADER_BYTES + header.length as usize;
     let mut records = Vec::with_capacity(

@@ -25,7 +25,7 @@ pub(crate) enum Item {
         ticket: u64,
         answer: oneshot::Sender<AddAnswer>,
     },
-    /// A repeated add whose first copy is pending: OK only if it is held when its turn comes.
+    /// A repeated add whose first copy is pending. It succeeds only if the entry is stored by the time this item is processed.
     Repeat { ledger: LedgerId, entry: EntryId, digest: u32, answer: oneshot::Sender<AddAnswer> },
     /// A fence flag.
     Fence { ledger: LedgerId, answer: Synced },

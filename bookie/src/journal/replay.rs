@@ -1,4 +1,5 @@
-//! Decides which groups found at a start are replayed, copied or damaged (D3, D4, D8). Pure: facts of the files in, a plan out.
+//! Decides which groups found at startup are replayed, copied or damaged (D3, D4, D8). Pure: turns facts about the files into a
+//! plan.
 //!
 //! ```text
 //! file 7:  ... 40 41 42 | torn            42 = the highest valid number
@@ -40,7 +41,7 @@ pub struct Plan {
     pub take: Vec<Found>,
     /// The index into `take` from which groups must be copied forward before serving (D3).
     pub copy_from: usize,
-    /// Every reason for limbo that no earlier start has judged.
+    /// All reasons for limbo that no earlier start has handled.
     pub damage: Vec<Damage>,
     /// The number of the next group.
     pub next: u64,
@@ -48,7 +49,7 @@ pub struct Plan {
     pub superseded: Vec<u64>,
 }
 
-/// Judges the groups of all files scanned. `unreadable` names files with a read error.
+/// Plans the replay of the groups of all scanned files. `unreadable` lists the files with a read error.
 #[must_use]
 pub fn plan(mark: u64, found: &[Found], unreadable: &[u64]) -> Plan {
     let cuts = cuts(found);
@@ -98,7 +99,8 @@ fn cuts(found: &[Found]) -> BTreeMap<u64, u64> {
     cuts
 }
 
-/// The index of the first group to copy: from the newest file that was served from on, groups may be in the page cache only.
+/// The index of the first group to copy. Starting with the newest file that the bookie served from, groups may exist only in the
+/// page cache.
 fn copy_from(take: &[Found], found: &[Found]) -> usize {
     let last =
         found.iter().filter(|group| !group.header.is_copy()).map(|group| group.header.file).max();

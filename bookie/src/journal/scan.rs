@@ -1,4 +1,4 @@
-//! Reads the groups of one file past the page cache (D3). Blocking; runs on an I/O thread.
+//! Reads the groups of one file, bypassing the page cache (D3). Blocking; runs on an I/O thread.
 
 use std::io;
 
@@ -72,7 +72,8 @@ pub(crate) fn scan(
                                 None => BLOCK_BYTES as u64,
                             }
                         }
-                        // The other groups' numbers tell a torn group from damage; unreadable blocks are met again.
+                        // The numbers of the other groups distinguish a torn group from damage. Unreadable blocks are encountered
+                        // again later.
                         Ok(_) | Err(_) => BLOCK_BYTES as u64,
                     }
                 }

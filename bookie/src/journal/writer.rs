@@ -31,7 +31,7 @@ pub(crate) struct Current {
     pub(crate) file: Arc<dyn DiskFile>,
     pub(crate) position: u64,
     pub(crate) first_live: u64,
-    /// It was a reserve file (D10): no plain adds go to it as long as the disk is full.
+    /// Whether it was a reserve file (D10). No plain adds are written to it while the disk is full.
     pub(crate) reserve: bool,
 }
 
@@ -44,7 +44,7 @@ pub(crate) struct JournalWriter {
     /// Number of the next group.
     next: u64,
     buffer: BlockBuffer,
-    /// The newest group has records, or is the first: if nothing else comes, an empty one follows (D4).
+    /// Whether the newest group has records or is the first. If no further request arrives, an empty group follows it (D4).
     owes_empty: bool,
 }
 
@@ -87,8 +87,8 @@ impl JournalWriter {
         }
     }
 
-    /// Takes what queued, up to the bytes of a group. Adds whose deadline has passed are dropped, not written (D12); plain
-    /// adds that were accepted before the disk ran full do not eat up the reserve (D10).
+    /// Takes queued items, up to the size of a group. Adds whose deadline has passed are dropped, not written (D12). Plain adds
+    /// that were accepted before the disk filled up do not use up the reserve (D10).
     fn take(&self) -> Batch {
         let now = Instant::now();
         let bytes_max = self.shared.config.group_bytes_max.min(GROUP_BYTES_MAX);
@@ -128,7 +128,7 @@ impl JournalWriter {
         batch
     }
 
-    /// Encodes the batch; remembers where each entry lies in the group.
+    /// Encodes the batch, and records each entry's position in the group.
     fn encode(&mut self, batch: &mut Batch) -> GroupBuilder {
         let mut group = GroupBuilder::new(std::mem::take(&mut self.buffer));
         for (item, place) in batch {
@@ -230,8 +230,8 @@ impl JournalWriter {
         Ok(())
     }
 
-    /// Writes and syncs one group; rolls to another file when this one is full. After `StorageFull` the group's number is
-    /// free again, since the file that follows cuts this one in front of it.
+    /// Writes and syncs one group, and rolls to another file when this one is full. After `StorageFull` the group's number can be
+    /// reused, because the next file ends this one just before that group.
     async fn write(&mut self, group: GroupBuilder, purpose: Purpose) -> io::Result<Mark> {
         let bytes = group.len() as u64;
         let limit = self.shared.config.journal_file_bytes;
@@ -315,7 +315,7 @@ fn complete(shared: &BookieState, batch: Batch, place: Option<Mark>) {
     let mut adds = 0;
     for (item, at) in batch {
         match item {
-            // A tombstone in front of the add dropped its ledger, so the entry is not kept (D13).
+            // A tombstone that preceded the add dropped its ledger, so the entry is not kept (D13).
             Item::Add { entry, answer, .. } if core.ledgers.is_dropped(entry.ledger) => {
                 let _gone = answer.send(AddAnswer::Unknown(Unknown::Dropped));
             }

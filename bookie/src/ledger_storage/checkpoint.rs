@@ -45,7 +45,7 @@ pub(crate) struct FileInfo {
     pub(crate) copied_at: Option<u64>,
     /// For a run: it was merged from many runs, so that each ledger's entries are contiguous.
     pub(crate) joined: bool,
-    /// When it took its last entry, and when its entries were last compared with their checksums, in milliseconds since 1970.
+    /// The times at which it received its last entry, and at which its checksums were last verified, in milliseconds since 1970.
     pub(crate) sealed_ms: u64,
     pub(crate) checked_ms: u64,
     /// The file has no live data, which the next checkpoint will record. Recomputed after a start.
@@ -238,7 +238,7 @@ impl Checkpoint {
     /// Reads a checkpoint; none for any damage.
     ///
     /// # Errors
-    /// [`Newer`]: it is whole, and of a later format.
+    /// [`Newer`]: the checkpoint is intact, but has a later format.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Option<Self>, Newer> {
         let later = |found| Newer { what: "a checkpoint", found };
         let Some((magic, mut header)) = bytes.get(..HEADER_BYTES).map(|head| head.split_at(8))

@@ -40,7 +40,7 @@ const INTERVAL_WHEN_SHORT: Duration = Duration::from_secs(1);
 /// A checkpoint is written when the journal has grown by this multiple of the checkpoint's size, which is 40 MB for a million
 /// ledgers.
 const JOURNAL_PER_CHECKPOINT: u64 = 8;
-/// Ledgers or files that are copied under one lock.
+/// The number of ledgers or files that are copied per lock acquisition.
 const PER_LOCK: usize = 1_000;
 
 /// Runs until cancelled: a checkpoint after a file roll, at the row limit, and at the interval if anything changed.
@@ -59,7 +59,7 @@ pub(crate) async fn run(shared: Arc<BookieState>) -> io::Result<()> {
     }
 }
 
-/// Whether the journal has grown by enough for the size of a checkpoint.
+/// Whether the journal has grown enough, relative to the size of a checkpoint, to write another one.
 fn is_due(shared: &BookieState) -> bool {
     let core = shared.core();
     let newest = &core.kept.0;
@@ -127,7 +127,7 @@ async fn attempt(shared: &Arc<BookieState>) -> io::Result<bool> {
     }
 }
 
-/// Whether the last checkpoint is of the first format, and its newest journal file goes on.
+/// Whether the last checkpoint has the first format, and its newest journal file is still being written.
 fn is_last_of_first_format(shared: &BookieState) -> bool {
     let core = shared.core();
     core.kept.0.format == INDEXED && core.sealed != core.last
@@ -146,7 +146,7 @@ async fn tidy_up(shared: &Arc<BookieState>) -> io::Result<()> {
 
 /// The inputs of a checkpoint.
 struct Draft {
-    /// Without ledgers and files, which are collected a few at a time.
+    /// The checkpoint without its ledgers and files, which are collected a few at a time.
     checkpoint: Checkpoint,
     rows: FrozenRows,
     moves: Vec<Arc<Move>>,
@@ -186,7 +186,8 @@ fn begin(shared: &BookieState, by_file: bool) -> Option<Draft> {
     Some(Draft { checkpoint, rows, moves: core.moves.clone(), doubts: core.ledgers.doubts() })
 }
 
-/// Whether a dead file only waits for the older kept checkpoint to know it (D5(b)): then even an idle bookie writes one more.
+/// Whether a dead file is only waiting for the older kept checkpoint to record it as dead (D5(b)). If so, even an idle bookie
+/// writes one more checkpoint.
 fn awaits_release(core: &Core) -> bool {
     let known = core.kept.1.as_ref().map_or(0, |older| older.sequence);
     core.files.values().any(|info| info.dead && info.dead_at.is_none_or(|at| at > known))
@@ -206,12 +207,12 @@ struct Written {
     bytes: u64,
     indexes: Indexes,
     extents: ExtentTables,
-    /// Files whose own rows it names for the first time, and files that it calls dead for the first time.
+    /// Files whose own row tables this checkpoint is the first to refer to, and files that it is the first to record as dead.
     with_rows: BTreeSet<u64>,
     dead: Vec<u64>,
     moves: Vec<Arc<Move>>,
     doubts: u64,
-    /// Bytes whose rows it is the first to have: by ledger, and by file.
+    /// Bytes whose rows this checkpoint is the first to include, by ledger and by file.
     stored: BTreeMap<LedgerId, u64>,
     live: BTreeMap<u64, u64>,
 }
@@ -449,10 +450,11 @@ fn install(shared: &BookieState, written: Written) {
     core.kept.1 = Some(older);
     let frozen = core.ledgers.thaw_into_index();
     drop(core);
-    drop((frozen, checkpoint)); // many rows: not while adds wait for the lock
+    drop((frozen, checkpoint)); // many rows: do not free them while adds wait for the lock
 }
 
-/// Whether neither kept checkpoint needs this file any more: dead, behind both marks, known as dead to the older one (D5(b)).
+/// Whether neither kept checkpoint needs this file any more: it is dead, precedes both marks, and the older checkpoint records it
+/// as dead (D5(b)).
 fn is_releasable(info: &FileInfo, newest: &Kept, older: &Kept) -> bool {
     info.dead_at.is_some_and(|at| at <= older.sequence)
         && (info.kind == Kind::Run || info.last <= older.mark.min(newest.mark))

@@ -33,7 +33,7 @@ pub(crate) struct View {
 }
 
 impl View {
-    /// The tables that fit the memory tables at this moment.
+    /// The tables that are consistent with the memory tables at this moment.
     pub(crate) fn of(core: &Core) -> Self {
         Self {
             version: core.ledgers.version(),

@@ -16,7 +16,7 @@ use crate::{
     state::{BookieState, Core},
 };
 
-/// One entry of a read, as far as memory knows.
+/// One entry of a read, as far as the state in memory shows.
 #[derive(Debug)]
 pub(crate) enum Wanted {
     /// From the write cache.
@@ -37,7 +37,7 @@ pub(crate) enum Got {
     Unknown(Unknown),
 }
 
-/// Collects what memory knows of a range, in order, until `bytes_max` or `entries_max` is reached. At least one.
+/// Collects the in-memory state of a range, in order, until `bytes_max` or `entries_max` is reached. Returns at least one entry.
 pub(crate) fn collect(
     core: &Core,
     ledger: LedgerId,
@@ -72,12 +72,12 @@ pub(crate) fn collect(
     wanted
 }
 
-/// Whether the disk has to be asked.
+/// Whether the disk must be read.
 pub(crate) fn needs_disk(wanted: &[Wanted]) -> bool {
     wanted.iter().any(|wanted| matches!(wanted, Wanted::At(..) | Wanted::Unknown(_)))
 }
 
-/// Bytes of one read from a file at most, and what may lie between two entries of one read.
+/// The most bytes in one read from a file, and the largest gap between two entries of one read.
 const READ_BYTES_MAX: u64 = 1 << 20;
 const GAP_BYTES_MAX: u64 = 128 << 10;
 
@@ -200,7 +200,7 @@ impl Together {
     }
 }
 
-/// Reads one entry and checks that it is the one the row promises.
+/// Reads one entry and checks that it matches the row.
 pub(crate) fn read_entry(shared: &BookieState, ledger: LedgerId, id: EntryId, row: Row) -> Got {
     let read = Together::default().read(shared, &[Some((id, row))], 0);
     check_entry(shared, ledger, id, row, read)

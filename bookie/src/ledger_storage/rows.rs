@@ -1,4 +1,4 @@
-//! The kinds of rows that tables have.
+//! The row types of the tables.
 //!
 //! ```text
 //! extents-*  the files with entries of a ledger       -> rows-<file>  the positions in that file
@@ -67,7 +67,7 @@ impl EntryRow {
         Self { ledger, entry, position, length, digest }
     }
 
-    /// The row, as one of this file.
+    /// This row, with the given file as its location.
     pub(crate) fn within(&self, file: u64) -> Row {
         let position = u64::from(self.position);
         Row { file, position, length: self.length, digest: self.digest }

@@ -183,7 +183,7 @@ impl<R: TableRow> Table<R> {
     ) -> io::Result<Vec<R>> {
         let (from, to) = ((ledger, first), (ledger, last));
         let mut found = Vec::new();
-        // Rows of one place may begin in the block before the one that begins with it.
+        // Rows with this ledger and entry may start in the block before the first block that begins with them.
         let start = self.first_keys.partition_point(|key| *key < from).saturating_sub(1);
         for block in start..self.first_keys.len() {
             if self.first_keys[block] > to {

@@ -19,7 +19,7 @@ pub(super) async fn check(shared: &Arc<BookieState>, memory: &mut Memory) -> io:
     if memory.tables_checked.elapsed() >= TABLES_EVERY {
         memory.tables_checked = tokio::time::Instant::now();
         let tables = Arc::clone(&shared.core().extents);
-        // A damaged copy is noted by the table itself, which is merged next.
+        // The table itself records a damaged copy, and is then merged next.
         let check = move |_: &BookieState| {
             tables.iter().for_each(|table| table.check());
             Ok(())

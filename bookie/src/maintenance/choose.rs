@@ -14,7 +14,7 @@ use crate::journal::format::Kind;
 pub(super) struct File {
     pub(super) number: u64,
     pub(super) kind: Kind,
-    /// Time since it took its last entry.
+    /// The time since the file received its last entry.
     pub(super) age: Duration,
     /// Bytes of live entries.
     pub(super) live: u64,
@@ -32,9 +32,9 @@ pub(super) struct Limits {
     /// Bytes of entries that one move takes.
     pub(super) move_bytes: u64,
     pub(super) file_bytes: u64,
-    /// Journal files that have more than this together move sooner.
+    /// Journal files are moved sooner if their total size exceeds this.
     pub(super) journal_bytes: u64,
-    /// Whether files that are mostly dead may move: not if that freed nothing last time, and nothing has died since.
+    /// Whether mostly dead files may be moved. False if the last such move freed nothing and no data has been deleted since.
     pub(super) may_free: bool,
     /// Whether the disk has space for a move that frees nothing.
     pub(super) may_sort: bool,
@@ -66,7 +66,7 @@ pub(super) enum Aim {
 /// The files of the next move.
 #[derive(Debug, Default)]
 pub(super) struct Choice {
-    /// None if nothing is worth it.
+    /// Empty if no file is worth moving.
     pub(super) files: Vec<u64>,
     pub(super) aim: Aim,
 }
@@ -99,7 +99,7 @@ pub(super) fn choose(mut files: Vec<File>, others: u64, limits: &Limits) -> Choi
     }
     let chosen = fitting(&old, limits);
     let bytes: u64 = old[..chosen].iter().map(|file| file.live).sum();
-    // A run is worth its file when it is about full, or when its entries waited twice as long as they have to.
+    // A run is worth writing when it would be nearly full, or when its entries have waited twice the required time.
     let waited = old.first().is_some_and(|oldest| oldest.age >= 2 * limits.move_after);
     if bytes >= limits.file_bytes / 2 || waited || crowded {
         let files = old[..chosen].iter().map(|file| file.number).collect();
@@ -124,7 +124,8 @@ fn fitting(files: &[File], limits: &Limits) -> usize {
     more.count().max(1).min(files.len())
 }
 
-/// The files at the front whose move frees so many files, or as many as it can: what is half dead today may be dead tomorrow.
+/// The leading files whose move frees `wanted` files, or as many as possible. It moves no more, because a half-dead file may soon
+/// be fully dead.
 fn freeing(wanted: u64, files: &[File], limits: &Limits) -> Vec<u64> {
     let (mut live, mut best, mut count) = (0, 0, 0);
     for (at, file) in files[..fitting(files, limits)].iter().enumerate() {

@@ -17,7 +17,7 @@ use crate::{
 /// The time and inputs of the last count.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Counted {
-    /// Ledgers dropped and changes of the tables until then.
+    /// The numbers of dropped ledgers and of table changes at the last count.
     seen: Option<(u64, u64)>,
     at: Option<Instant>,
     took: Duration,
@@ -30,9 +30,9 @@ impl Counted {
     }
 }
 
-/// Counting takes at most this part of the time.
+/// Counting takes at most this fraction of the time (as a divisor).
 const SHARE: u32 = 20;
-/// Extents that are judged under one lock.
+/// The number of extents that are checked per lock acquisition.
 const PER_LOCK: usize = 1_000;
 
 /// Marks the files that have no live entries left. Blocking.
@@ -59,7 +59,7 @@ pub(crate) fn find_dead(shared: &BookieState) -> io::Result<()> {
         for (&number, info) in &mut core.files {
             if info.has_rows && !counted.contains(&number) {
                 total += info.live;
-                continue; // it came meanwhile
+                continue; // it was added meanwhile
             }
             let found = live.get(&number).copied().unwrap_or_default();
             (info.live, info.leaving, info.ledgers_live) = found;

@@ -23,9 +23,10 @@ use crate::{
     state::BookieState,
 };
 
-/// The names under which a merged table is written: a checkpoint removes what has a final name and is in no list.
+/// The temporary names under which a merged table is written. A checkpoint removes any table that has a final name and is in no
+/// list.
 const PARTS: [&str; 2] = ["part-extents-a", "part-extents-b"];
-/// Extents that are judged under one lock.
+/// The number of extents that are checked per lock acquisition.
 const PER_LOCK: usize = 1_000;
 
 /// The number of newest tables that a checkpoint with this many new extents merges into its own.
@@ -160,7 +161,7 @@ fn pass_on(
         .try_for_each(|extent| writer.push(&extent))
 }
 
-/// Names the merged table and puts it into the list, in place of those that it was made of. The next checkpoint names it. Blocking.
+/// Renames the merged table and puts it into the list in place of its source tables. The next checkpoint refers to it. Blocking.
 fn install(
     shared: &BookieState,
     sources: &[Arc<Table<Extent>>],

@@ -9,7 +9,7 @@
 //! former.rs   removes the files of an earlier incarnation of the directory
 //! checking.rs verifies checksums, and lists damaged ledgers for repair
 //! ```
-//! One task does one thing at a time. Nothing here is needed to serve, and a crash at any step loses only work.
+//! One task runs these jobs one at a time. None is needed to serve requests, and a crash at any step loses only progress.
 
 mod checking;
 mod choose;
@@ -49,7 +49,7 @@ pub(crate) struct Memory {
     throttle: Throttle,
     /// When the tables were last read from the disk.
     tables_checked: Instant,
-    /// Ledgers dropped and files there when a move that should free files did not.
+    /// The numbers of dropped ledgers and of files when a move last failed to free any file.
     freed_nothing: Option<(u64, usize)>,
 }
 
@@ -94,7 +94,7 @@ async fn work(shared: &Arc<BookieState>, memory: &mut Memory) -> io::Result<()> 
     loop {
         shared.run(&shared.maintenance_io, find_dead).await?;
         if !shared.core().counted.is_known() {
-            return Ok(()); // a checkpoint counts at this moment
+            return Ok(()); // a checkpoint is counting right now
         }
         merging::merge(shared).await?;
         let (disk_level, written) = {

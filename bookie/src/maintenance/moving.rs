@@ -4,7 +4,7 @@
 //! ```text
 //! files -> live rows -> entries, each checked -> sorted -> runs with their rows -> a checkpoint names them -> files released
 //! ```
-//! Until two checkpoints name the runs the old files stay (D5(b)).
+//! The old files are kept until two checkpoints refer to the runs (D5(b)).
 
 use std::{collections::BTreeMap, io, sync::Arc};
 
@@ -46,7 +46,7 @@ pub(crate) struct Move {
 const JOB_BYTES: u64 = 4 << 20;
 /// Bytes of a group of a run: large ones waste little.
 const GROUP_BYTES: u64 = 1 << 20;
-/// Bytes of one read, and what may lie between two entries of it.
+/// The most bytes in one read, and the largest gap between two of its entries.
 const READ_BYTES_MAX: u64 = 1 << 20;
 const GAP_BYTES_MAX: u64 = 64 << 10;
 
@@ -54,7 +54,7 @@ const GAP_BYTES_MAX: u64 = 64 << 10;
 /// space for them or for the checkpoint.
 ///
 /// # Errors
-/// A refusal of another kind, and nothing has changed; a failed write, which ends the bookie (D3).
+/// A refusal of another kind, after which nothing has changed; or a failed write, which stops the bookie (D3).
 pub(super) async fn run(
     shared: &Arc<BookieState>,
     sources: Vec<u64>,
@@ -153,7 +153,7 @@ async fn read_part(
     }
     list_for_repair(shared, &damaged).await;
     if is_new {
-        // The disk may read them later, or a replicator copy them anew: the files stay for another while.
+        // The entries may become readable later, or a replicator may copy them again, so the files are kept for a while longer.
         let now = shared.clock.now().0;
         let mut core = shared.core();
         for source in sources {
@@ -167,7 +167,8 @@ async fn read_part(
     Ok(next)
 }
 
-/// Reads the entries of these rows, and checks each, a few MiB at a time. `take` gets what was read, and how many bytes that were.
+/// Reads and checks the entries of these rows, a few MiB at a time. `take` receives the entries that were read, and their size in
+/// bytes.
 pub(super) async fn read_all(
     shared: &Arc<BookieState>,
     mut rows: Vec<(RowKey, Row)>,
@@ -257,8 +258,8 @@ fn rows_from(
     Ok(Some(Found { rows: counting, next }))
 }
 
-/// The rows that index files of the first format have of this journal file. A whole file tells in which ranges to look; of a damaged one
-/// the index files alone know what it had.
+/// The rows of this journal file in index files of the first format. An intact file shows which ranges to search; for a damaged
+/// file, only the index files know its contents.
 fn indexed_rows(shared: &BookieState, file: u64, info: &FileInfo) -> io::Result<Vec<EntryRow>> {
     let scan = scan_rows(shared, file, info)?;
     let mut ranges: BTreeMap<LedgerId, (EntryId, EntryId)> = BTreeMap::new();
@@ -278,7 +279,7 @@ fn indexed_rows(shared: &BookieState, file: u64, info: &FileInfo) -> io::Result<
             match index.range(ledger, first, last) {
                 Ok(found) => places.extend(found.into_iter().map(|found| (found.entry, found.row))),
                 Err(error) if is_refusal(&error) => return Err(error),
-                Err(_) if scan.is_whole => return Ok(scan.rows), // the file has all that the index had of it
+                Err(_) if scan.is_whole => return Ok(scan.rows), // the file contains all entries that the index had for it
                 Err(_) => shared.core().ledgers.doubt(ledger),
             }
         }
@@ -303,15 +304,15 @@ pub(super) struct Moving {
 pub(super) struct Read {
     pub(super) sound: Vec<Moving>,
     pub(super) damaged: Vec<LedgerId>,
-    /// Some of it was not known, and is from now on.
+    /// Whether some of the damage was not known before.
     is_new: bool,
 }
 
-/// Reads the entries of these rows, which are of one file and in the order of their places, and checks each. What fails is noted as
-/// damaged. Blocking.
+/// Reads and checks the entries of these rows, which belong to one file and are sorted by position. Entries that fail are recorded
+/// as damaged. Blocking.
 ///
 /// # Errors
-/// A refusal; nothing is noted then of what was not read.
+/// A refusal. Entries that were not read are then not recorded as damaged.
 fn read(shared: &BookieState, mut rows: &[(RowKey, Row)]) -> io::Result<Read> {
     let mut read = Read::default();
     while let Some(((_, first), _)) = rows.split_first() {
@@ -373,7 +374,7 @@ fn take(
         let from = ((row.position - start) as usize).min(bytes.len());
         let mut slice = bytes.slice(from..(from + row.length as usize).min(bytes.len()));
         if !is_sound(&slice) {
-            // A read may go wrong once.
+            // A read may fail transiently.
             let end = row.position + u64::from(row.length);
             slice = unless_refused(read_span(shared, row.file, row.position, end))?;
         }
@@ -414,7 +415,8 @@ fn take(
     Ok(())
 }
 
-/// Writes entries to runs: all of them, or as many as fill their runs while more are to come. If that is refused, nothing stays of it.
+/// Writes entries to runs: all of them, or, while more are to come, as many as fill whole runs. If the write is refused, nothing of
+/// it remains.
 async fn write(
     shared: &Arc<BookieState>,
     entries: &mut Vec<Moving>,
@@ -468,7 +470,7 @@ async fn write(
     Ok(())
 }
 
-/// Gives runs back that nothing names yet.
+/// Releases runs that nothing refers to yet.
 async fn discard(shared: &Arc<BookieState>, runs: Vec<(u64, FileInfo)>) -> io::Result<()> {
     for (number, _) in runs {
         shared.run(&shared.maintenance_io, move |shared| shared.files.discard(number)).await?;
@@ -515,7 +517,7 @@ async fn fill(
         let work = move |shared: &BookieState| {
             target.write_all_at(&bytes, position)?;
             shared.crash.pass(CrashPoint::RunWritten)?;
-            target.sync()?; // much at once would hold up the journal's
+            target.sync()?; // one large sync would delay the journal's syncs
             Ok(bytes)
         };
         buffer = shared.run(&shared.maintenance_io, work).await?;

@@ -6,7 +6,7 @@ use geminga_metadata::StoreError;
 
 use crate::{cookie::CookieError, newer::is_newer};
 
-/// Why a bookie did not start. Nothing was served.
+/// The reason why a bookie did not start. It has served no request.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// Another process, or another bookie of this one, holds the directory: stop it first.
@@ -16,7 +16,7 @@ pub enum StartError {
     #[error(transparent)]
     Cookie(#[from] CookieError),
     /// Both checkpoints are unreadable: flags and sets are lost, and with them the incarnation (D5(c)). Start with
-    /// `take_new_incarnation` to go on as a new one.
+    /// `take_new_incarnation` to continue as a new incarnation.
     #[error("no readable checkpoint is left: the incarnation is lost")]
     IncarnationLost,
     /// The metadata store did not answer in time: try again.
@@ -27,7 +27,7 @@ pub enum StartError {
         "no space for the first journal group: free some disk space or enlarge the disk, then start again"
     )]
     NoSpace,
-    /// This process, or the machine, has as many files open as it may: raise the limit, or try again.
+    /// This process, or the machine, has reached its limit of open files: raise the limit, or try again.
     #[error("no file can be opened now: {0}")]
     NoDescriptors(#[source] io::Error),
     /// A newer version wrote to the directory: start that one. Nothing was changed, even with `take_new_incarnation`.

@@ -226,7 +226,7 @@ fn format_directory(
         ..Checkpoint::default()
     };
     checkpoint::write(disk, crash, &first)?;
-    // Two from the beginning, so that damage of one never costs the incarnation (D5).
+    // Write two checkpoints from the start, so that damage to one never loses the incarnation (D5).
     checkpoint::write(disk, crash, &Checkpoint { sequence: 2, ..first })?;
     crash.pass(CrashPoint::FormatCheckpointDone)?;
     files.fill_reserve()

@@ -81,11 +81,11 @@ pub(super) fn load(
     )?;
     files.begin_at(checkpoint.next_file);
     checkpoint.files.retain(|(number, info)| files.has(*number) || info.dead_at.is_none());
-    // One that cannot be read now may be readable at the next start, and names runs that this one does not know.
+    // A checkpoint that cannot be read now may be readable at the next start, and may refer to runs that this one does not know.
     let is_newest = checkpoint.sequence == sequence_max;
     for run in files.all(Kind::Run).into_iter().filter(|_| is_newest) {
         if !checkpoint.files.iter().any(|(number, _)| *number == run) {
-            files.release(run)?; // no checkpoint names it: what it was copied from is still there
+            files.release(run)?; // no checkpoint refers to it, and its source files still exist
         }
     }
     files.remove_rows_except(|file| checkpoint.files.iter().any(|(number, _)| *number == file))?;

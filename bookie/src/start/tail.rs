@@ -1,4 +1,4 @@
-//! Takes the journal over: its tail is copied to a new file, and replayed onto the checkpoint (D3, D4, D5).
+//! Takes over the journal: copies its tail to a new file, and replays it on top of the checkpoint (D3, D4, D5).
 
 use std::{collections::BTreeMap, io, sync::Arc};
 
@@ -47,7 +47,7 @@ pub(super) fn take_over(
             }
             match write_tail(loaded, crash, nonce, Purpose::Reserve) {
                 Err((error, Some(number))) if is_refusal(&error) => {
-                    loaded.files.release(number)?; // no group in it counts: the next start finds it in the reserve again
+                    loaded.files.release(number)?; // none of its groups is valid; the next start finds it in the reserve again
                     return Err(error);
                 }
                 written => written.map_err(|(error, _)| error)?,

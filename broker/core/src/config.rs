@@ -101,9 +101,9 @@ pub struct Limits {
     pub streams_max: usize,
     /// Most publish, consume and watch streams of one connection.
     pub streams_per_connection_max: usize,
-    /// Bytes of batches, payload and index, that one connection may have taken but not settled.
+    /// Bytes of batches, payload and index, that one connection may have in flight.
     pub connection_bytes_max: u64,
-    /// Bytes of batches that all connections together may have taken but not settled.
+    /// Bytes of batches that all connections together may have in flight.
     pub broker_bytes_max: u64,
     /// Payload bytes read ahead for consumers and not yet taken by their connections, all streams together. A stream may
     /// always hold one batch beyond it.
@@ -119,7 +119,7 @@ pub struct Limits {
     pub unacked_messages_max: u64,
     /// Messages delivered to one consumer and not settled.
     pub unacked_per_consumer_max: u64,
-    /// Consumers of a subscription on one segment, where no policy says how many.
+    /// Consumers of a subscription on one segment, unless a policy sets the limit.
     pub consumers_max: usize,
     /// Time that a consumer whose stream broke has to come back, and that consumers have after a crash of the owner (L4).
     pub consumer_grace: Duration,
@@ -145,7 +145,7 @@ pub struct Limits {
     pub publish_window_bytes: u64,
     /// Segments of one topic.
     pub segments_max: u32,
-    /// Subscriptions of one topic, where no policy says how many.
+    /// Subscriptions of one topic, unless a policy sets the limit.
     pub subscriptions_max: usize,
     /// The time for which a subscription's creation or deletion may stay incomplete before the broker finishes it (C6).
     pub subscription_stall: Duration,
@@ -171,7 +171,8 @@ pub struct Limits {
     pub write_stall_max: Duration,
     /// Weights of competing tenants, 1 to [`WEIGHT_MAX`]; the default is 1.
     pub weights: BTreeMap<String, u64>,
-    /// While several tenants publish: bytes in flight for each unit of weight, beyond which a tenant's streams go a batch at a time.
+    /// While several tenants publish: bytes in flight for each unit of weight, beyond which a tenant's streams send one batch at a
+    /// time.
     pub pipelined_bytes: u64,
 }
 

@@ -68,7 +68,7 @@ pub(crate) struct Context {
     /// Owner of the streams' tasks.
     pub streams: Tasks,
     pub draining: Draining,
-    /// One for each stream there may be, all connections together.
+    /// One permit for each allowed stream, across all connections.
     pub stream_slots: Arc<Semaphore>,
     /// Bytes of batches taken from producers, all connections together.
     pub publish_bytes: ByteBudget,
@@ -237,7 +237,7 @@ impl Context {
         }
     }
 
-    /// Runs a stream, but ends it when the broker's time to stop is over, open or not.
+    /// Runs a stream, but ends it at the broker's drain deadline, whether it has opened or not.
     pub(crate) async fn until_over(
         &self,
         stream: BoxFuture<'_, Result<(), Refusal>>,
@@ -249,7 +249,7 @@ impl Context {
         }
     }
 
-    /// A place for a stream, counted for its connection and for the broker.
+    /// Takes a stream slot of the connection and of the broker.
     ///
     /// # Errors
     /// TOO_MANY_STREAMS.
@@ -284,7 +284,7 @@ impl Context {
     }
 }
 
-/// A stream's place; free again when dropped.
+/// A stream's slot, released when dropped.
 #[derive(Debug)]
 pub(crate) struct Slot {
     _of_connection: StreamSlot,

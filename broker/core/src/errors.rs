@@ -81,7 +81,7 @@ impl Refusal {
         self.reason.retry() == Retry::Safe
     }
 
-    /// The pause before a retry, where one helps.
+    /// The pause before a retry, if a retry can help.
     pub fn pause(&self) -> Option<Duration> {
         self.retry_after.or(self.retry_safe().then_some(RETRY_DELAY))
     }

@@ -26,7 +26,7 @@ use crate::{
     relay,
 };
 
-/// Tries to make a subscription ready; each failed one means that the layout or the key changed meanwhile.
+/// Attempts to make a subscription ready; each failure means that the layout or the key changed meanwhile.
 const TRIES_MAX: u32 = 16;
 /// Segments of one topic that are asked at a time.
 const SEGMENTS_AT_ONCE: usize = 16;
@@ -112,7 +112,8 @@ pub(crate) fn check_segments(context: &SharedContext, segments: u32) -> Result<(
     Ok(())
 }
 
-/// Gives a topic so many segments. Their first loads make the cursors of its subscriptions, at their first messages (C6).
+/// Raises a topic's number of segments. The first load of a new segment creates the cursors of the topic's subscriptions, at its
+/// first message (C6).
 ///
 /// # Errors
 /// As [`Topic::grow`]; TOPIC_NOT_FOUND.
@@ -235,8 +236,8 @@ async fn finish_delete(context: &SharedContext, topic: &Topic) -> Result<(), Ref
     context.catalog.remove_topic(topic).await
 }
 
-/// Creates a subscription: its key as Creating, a cursor on every segment, then Ready (C6). Without
-/// settings those of an existing one will do.
+/// Creates a subscription: its key as Creating, a cursor on every segment, then Ready (C6). Without settings, an existing
+/// subscription is accepted whatever its settings.
 ///
 /// # Errors
 /// ALREADY_EXISTS, TOPIC_NOT_FOUND, TOO_MANY_SUBSCRIPTIONS; an error from loading a segment.
@@ -307,9 +308,9 @@ pub(crate) async fn finish_subscription(
     Ok(())
 }
 
-/// Whether a caller may name this topic for a subscription's dead letters. The broker publishes there on the caller's behalf, and
-/// creates a missing topic, so the caller needs both permissions (S1). A topic that the subscription has already may stay.
-/// Returns in whose name the letters are copied.
+/// Checks that a caller may use this topic for a subscription's dead letters. The broker publishes there on the caller's behalf,
+/// and creates a missing topic, so the caller needs both permissions (S1). The subscription's current dead-letter topic may stay.
+/// Returns the identity under which dead letters are copied.
 ///
 /// # Errors
 /// PERMISSION_DENIED.
@@ -473,7 +474,8 @@ async fn drive_subscription(
     let Some(found) = catalog.find_subscription(topic.id, name).await? else { return Ok(()) };
     tracing::info!(topic = %topic.name, subscription = %name, state = ?found.state, "resumed a subscription's interrupted creation or deletion");
     match found.state {
-        // Only the group's coordinator knows where it begins. The next heartbeat of a member creates it again.
+        // Only the group's coordinator knows the start position. The next heartbeat of a group member creates the subscription
+        // again.
         State::Creating if found.awaits_share_start() => {
             if catalog.mark_deleting_if_unchanged(&found).await? {
                 delete_subscription(context, &topic, name).await?;

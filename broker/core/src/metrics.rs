@@ -87,15 +87,15 @@ pub(crate) const BACKLOG_AGE: &str = "broker.subscription.backlog.age";
 pub(crate) const SUBSCRIPTION_DEAD_LETTERS: &str = "broker.subscription.dead_letters";
 /// Failed loads of a requested segment.
 pub(crate) const SEGMENT_LOAD_FAILURES: &str = "broker.segment.load.failures";
-/// Streams and calls passed on to a segment's owner.
+/// Streams and calls relayed to a segment's owner.
 pub(crate) const RELAYED: &str = "broker.relayed";
-/// Payload passed on, both ways.
+/// Payload relayed, in both directions.
 pub(crate) const RELAYED_BYTES: &str = "broker.relayed.bytes";
 /// Bundles claimed now.
 pub(crate) const BUNDLES: &str = "broker.bundles";
 /// Bundles handed to another broker.
 pub(crate) const BUNDLES_MOVED: &str = "broker.bundles.moved";
-/// Bundles whose claim ran out and which this broker claimed again before another one did.
+/// Bundles whose claim expired and which this broker claimed again before another one did.
 pub(crate) const BUNDLES_RECLAIMED: &str = "broker.bundles.reclaimed";
 /// Leases of crashed brokers that this one revoked (O5).
 pub(crate) const LEASES_REVOKED: &str = "broker.leases.revoked";
@@ -105,7 +105,7 @@ pub(crate) const PEERS_WATCHED: &str = "broker.peers.watched";
 pub(crate) const PROVISIONAL: &str = "broker.provisional";
 /// Complete rounds of the janitor over cold storage (X4).
 pub(crate) const SWEEPS: &str = "broker.tier.sweeps";
-/// Topics, or whole rounds, that were not swept; the next round goes on.
+/// Topics, or whole rounds, that were not swept; the next round retries.
 pub(crate) const SWEEP_FAILURES: &str = "broker.tier.sweep.failures";
 
 /// The start time of the newest backup of the metadata store, in Unix seconds.

@@ -57,7 +57,7 @@ impl Interceptor for RelayKey {
 struct Channels {
     /// By address and tenant.
     open: BTreeMap<(String, String), Channel>,
-    /// When the certificate ends with which they were made.
+    /// The expiry time of the certificate with which the channels were opened.
     certificate: u64,
 }
 

@@ -4,7 +4,7 @@
 //! ```text
 //! begin    cluster's record first: the next generation, restoring; then the other keys
 //! missing  bookies that are not part of the generation yet: an old owner could still be acknowledged there
-//! finish   each segment's ledgers from the bookies; topics that are newer than the backup; then everybody serves
+//! finish   each segment's ledgers from the bookies; topics that are newer than the backup; then all nodes serve
 //! confirm  an operator has reviewed the report: deletions resume (G3)
 //! ```
 //! Each step may be repeated, also by another process.
@@ -52,7 +52,7 @@ pub enum RestoreError {
         "the metadata store has a cluster with {topics} topics, but a backup can be restored only into an empty store: if that cluster is not wanted, empty the store first"
     )]
     InUse { topics: usize },
-    /// Nothing is there that could be brought back in place.
+    /// The store holds nothing that could be restored in place.
     #[error("the metadata store has no cluster: name a backup")]
     Empty,
     /// There were 255 restores.
@@ -83,8 +83,8 @@ pub struct Report {
     pub topics_made: Vec<String>,
     /// Ledgers that moved to other bookies after the backup.
     pub moved: u64,
-    /// Ledgers with entries that could not be put into any segment: their first entry is missing, is of a member before feature level 4,
-    /// or names a place that another ledger has.
+    /// Ledgers with entries that could not be assigned to a segment: their first entry is missing, was written by a node below
+    /// feature level 4, or names a position that another ledger has.
     pub nameless: u64,
     /// Per topic, how many subscriptions are newer than the backup. They are gone, and brokers remove their cursors.
     pub subscriptions_lost: BTreeMap<String, u64>,
@@ -105,8 +105,8 @@ impl Report {
     }
 }
 
-/// Makes the store that of the cluster's next generation, and puts the backup's keys into it. Without a backup what is there is used: a
-/// store that its own tools restored.
+/// Moves the store to the cluster's next generation, and writes the backup's keys to it. Without a backup the existing keys are
+/// used, for a store that was restored with its own tools.
 ///
 /// # Errors
 /// [`RestoreError`].
@@ -204,7 +204,7 @@ pub struct Away {
     pub there: usize,
 }
 
-/// Bookies that a restore has to do without as things stand.
+/// The bookies that a restore currently has to do without.
 ///
 /// # Errors
 /// [`RestoreError`].
@@ -235,7 +235,7 @@ pub async fn away(store: &SharedStore) -> Result<Away, RestoreError> {
     Ok(Away { missing, lost: lost.difference(&joined).count(), there: joined.len() })
 }
 
-/// These bookies will not come back: others may take their names.
+/// Declares that these bookies will not return, so that others may take their names.
 ///
 /// # Errors
 /// [`RestoreError`].
@@ -253,7 +253,7 @@ pub async fn give_up(
             .when(Compare::ModRevision(key.clone(), found.mod_revision))
             .then(Op::Delete(key))
             .then(Op::put(keys::lost(Incarnation(cookie.incarnation)), lost.encode_to_vec()));
-        store.txn(txn).await?; // one that has come meanwhile stays
+        store.txn(txn).await?; // a bookie that has returned meanwhile stays
     }
     Ok(())
 }
@@ -352,7 +352,7 @@ async fn compare_subscriptions(
     Ok(())
 }
 
-/// Topics that were made or grew after the backup: their ledgers tell their names and their key ranges.
+/// Restores topics that were created or grew after the backup: their ledgers record their names and key ranges.
 async fn make_topics(
     store: &SharedStore,
     is_new: impl Fn(TopicId) -> bool,
@@ -402,7 +402,7 @@ fn segments_of(ranges: &[(u32, u32)]) -> Vec<storage::topic_value::Segment> {
         .collect()
 }
 
-/// Gives a topic the segments and the partitioner that it got after the backup, if a ledger tells of them.
+/// Gives a topic the segments and the partitioner that it got after the backup, if a ledger records them.
 async fn grow_topic(
     store: &SharedStore,
     topic: TopicId,
@@ -492,7 +492,7 @@ async fn forget_topic(store: &SharedStore, topic: TopicId) -> Result<(), StoreEr
     Ok(())
 }
 
-/// Lost incarnations that no ledger names any more are no loss to the next restore.
+/// Forgets lost incarnations that no ledger names any more, so that the next restore ignores them.
 async fn forget_lost(
     store: &SharedStore,
     named: &BTreeSet<Incarnation>,

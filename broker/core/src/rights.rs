@@ -24,7 +24,7 @@ const DELETES_AT_ONCE: usize = 100;
 /// The feature level from which every node knows `user:TENANT/NAME`.
 const TENANT_USERS_SINCE: u32 = 10;
 
-/// Waits until this broker knows all changes so far, and returns what makes the next one.
+/// Waits until this broker knows all changes so far, and returns the counter for the next one.
 pub(crate) async fn current(context: &Context) -> Result<NextId, Refusal> {
     let next = next_id(context.catalog.store(), &keys::access_version(), 0).await?;
     context.authorizer.caught_up(next.id).await;
@@ -69,7 +69,7 @@ async fn check_level(context: &Context, name: &Principal) -> Result<(), Refusal>
     context.feature_level.check(TENANT_USERS_SINCE, words, context.catalog.store()).await
 }
 
-/// A misspelt issuer must not pass for a grant that was given, or for a principal that was locked out.
+/// A grant or a lockout with a misspelt issuer must not appear to succeed.
 pub(crate) fn check_issuer(context: &Context, name: &Principal) -> Result<(), Refusal> {
     context.config.auth.unknown_issuer(name).map_or(Ok(()), |why| Err(Refusal::request(why)))
 }
@@ -147,7 +147,7 @@ pub(crate) async fn clear_tenant(context: &Context, tenant: &TenantName) -> Resu
     change(context, None, |rights| Ok(plan(rights))).await.map(drop)
 }
 
-/// `edit` may be applied to its own result. A record that is missing is made only with `creates`.
+/// `edit` may be applied to its own result. A missing record is created only with `creates`.
 pub(crate) async fn edit_principal(
     context: &Context,
     by: &Pass,

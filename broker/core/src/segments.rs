@@ -34,13 +34,13 @@ use crate::{
     storage_errors, subscription,
 };
 
-/// A move waits so long for its successor to prepare; the old owner serves meanwhile.
+/// A move waits this long for the next owner to prepare; the old owner serves meanwhile.
 const PREPARE_MAX: Duration = Duration::from_millis(100);
 
 /// Carries out a request about a segment that this broker owns.
 ///
 /// # Errors
-/// NOT_OWNER with the owner; as the verb says.
+/// NOT_OWNER with the owner; other errors depend on the verb.
 pub(crate) fn perform<'a>(
     context: &'a SharedContext,
     id: SegmentId,
@@ -79,7 +79,7 @@ async fn performed(
         }
         Verb::EnsureCursor(asked) => reply.stands = ensure_cursor(context, id, asked).await?,
         Verb::RemoveCursor(asked) => {
-            // The cursor goes first: a consumer that comes in between finds none, or is ended with the others.
+            // The cursor is removed first: a consumer that arrives in between finds none, or is ended with the others.
             let (segment, subscription) =
                 (ownership.segment(id).await?, SubscriptionId(asked.subscription));
             let removed = segment.ledger().remove_cursor(subscription).await;
@@ -184,7 +184,7 @@ async fn performed(
     Ok(reply)
 }
 
-/// The owner reads the subscription's key, makes the cursor, and reads the key again: otherwise a late request would leave a
+/// The owner reads the subscription's key, creates the cursor, and reads the key again: otherwise a late request would leave a
 /// cursor without a subscription (C6).
 async fn ensure_cursor(
     context: &SharedContext,

@@ -10,12 +10,12 @@ pub(crate) fn sound(traceparent: &str) -> String {
     TraceContext::parse(traceparent).map_or_else(|_| String::new(), |parsed| parsed.to_string())
 }
 
-/// From a batch's arrival to its receipt, below the send.
+/// The span from a batch's arrival to its receipt, as a child of the send span.
 pub(crate) fn publish(traceparent: &str, segment: &Segment, messages: u32) -> Option<MessageSpan> {
     begin(traceparent, segment, "publish", SpanKind::Server, "receive", messages)
 }
 
-/// The delivery of a stored batch to a consumer, below its send.
+/// The span for the delivery of a stored batch to a consumer, as a child of its send span.
 pub(crate) fn deliver(traceparent: &str, segment: &Segment, messages: u32) -> Option<MessageSpan> {
     begin(traceparent, segment, "deliver", SpanKind::Producer, "send", messages)
 }

@@ -65,7 +65,7 @@ pub struct BrokerParts {
 /// The reason why a broker did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The cluster's record cannot be read or made.
+    /// The cluster's record cannot be read or created.
     #[error("cannot join the cluster")]
     Cluster(#[from] ClusterError),
     /// The address is taken, or not this machine's.
@@ -79,7 +79,7 @@ pub enum StartError {
     /// The metadata store gave no lease in time.
     #[error("the metadata store granted no lease within {LEASE_DEADLINE:?}")]
     Lease,
-    /// A file of tokens, keys or the audit cannot be used.
+    /// A token file, a key file or the audit file cannot be used.
     #[error(transparent)]
     File(#[from] FileError),
 }

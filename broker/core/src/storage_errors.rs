@@ -38,7 +38,7 @@ pub(crate) fn of_delete(error: &DeleteError) -> Refusal {
 pub(crate) fn of_producer(error: &ProducerError) -> Refusal {
     let refuse = |reason| Refusal::new(reason, error.to_string());
     match error {
-        // Tells the number that the producer's next stream may take.
+        // Reports the number that the producer's next stream may use.
         ProducerError::StaleStream { last } => {
             refuse(Reason::ProducerFenced).with("stream_number", last.saturating_add(1))
         }

@@ -33,7 +33,7 @@ impl Affinity {
         self.at_home.remove(&consumer);
     }
 
-    /// A consumer that roams from now on. To be asked after every change, until there is none.
+    /// The next consumer that becomes a floating consumer. Call it after every change, until it returns none.
     pub fn next_floating(&mut self, now_ms: u64) -> Option<u64> {
         if self.floating.len() >= self.places || self.at_home.is_empty() {
             self.fill_at_ms = None;
@@ -47,7 +47,7 @@ impl Affinity {
         Some(consumer)
     }
 
-    /// When [`Self::next_floating`] is to be asked at the latest.
+    /// The latest time at which [`Self::next_floating`] must be called.
     #[must_use]
     pub fn next_time(&self) -> Option<u64> {
         self.fill_at_ms

@@ -10,7 +10,7 @@ pub struct Rate {
     pub parts: u32,
 }
 
-/// One bucket. It counts in thousandths of a token, and those in parts, so that no share of a rate is rounded.
+/// A token bucket. It counts in thousandths of a token, further divided by `parts`, so that no share of a rate is rounded.
 #[derive(Clone, Copy, Debug)]
 pub struct Bucket {
     rate: Rate,
@@ -110,7 +110,7 @@ impl Throttle {
         waits.try_fold(0u64, |longest, wait| Some(longest.max(wait?)))
     }
 
-    /// So much passed.
+    /// Takes the tokens for messages and bytes that were let through.
     pub fn take(&mut self, messages: u64, bytes: u64, now_ms: u64) {
         if let Some(bucket) = &mut self.messages {
             bucket.take(messages, now_ms);
@@ -120,7 +120,7 @@ impl Throttle {
         }
     }
 
-    /// Whether both buckets are full: new ones would be the same.
+    /// Whether both buckets are full, and so equal to new ones.
     #[must_use]
     pub fn is_fresh(&self, now_ms: u64) -> bool {
         let buckets = [self.messages.as_ref(), self.bytes.as_ref()];

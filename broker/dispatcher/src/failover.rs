@@ -21,12 +21,12 @@ pub fn active_on<'a>(names: &[&'a str], segment: u32, segments: u32) -> Option<&
     choose(names.iter().map(|name| (0, *name)), segment, segments)
 }
 
-/// The names among which [`active_on`] chooses, kept so that a choice looks at about as many as there are segments.
+/// The names among which [`active_on`] chooses, indexed so that a choice examines about as many names as there are segments.
 #[derive(Debug)]
 pub(crate) struct Candidates {
     segment: u32,
     segments: u32,
-    /// Each name, behind the best rank of its pairs.
+    /// Each name, preceded by the best rank of its pairs.
     ranked: BTreeSet<(u32, String)>,
 }
 
@@ -49,7 +49,7 @@ impl Candidates {
         }
     }
 
-    /// They share so many segments from now on. False: these are not more than before, and nothing changes.
+    /// Sets the number of segments that the candidates share. Returns false, and changes nothing, if it is not higher than before.
     pub(crate) fn share(&mut self, segments: u32) -> bool {
         let more = segments > self.segments;
         if more {
@@ -76,8 +76,7 @@ fn ranks(name: &str, segments: u32) -> impl Iterator<Item = u32> {
     })
 }
 
-/// Each name comes with a rank that none of its pairs beats, in the order of these. It is looked at only when the choice gets
-/// that far.
+/// Names come in order of a rank that none of their pairs beats. A name is examined only when the choice reaches it.
 fn choose<'a>(
     names: impl ExactSizeIterator<Item = (u32, &'a str)>,
     segment: u32,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// Key hashes `first..=last` go to this consumer.
+/// Assigns the key hashes `first..=last` to a consumer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyRange {
     pub first: u32,
@@ -14,15 +14,15 @@ pub struct KeyRange {
 pub(crate) const SLOTS: usize = 1_024;
 const SLOT_BITS: u32 = 22;
 
-/// The consumer that has a hash.
+/// The consumer that owns a hash.
 #[must_use]
 pub fn hash_owner(table: &[KeyRange], hash: u32) -> Option<&str> {
     let at = table.partition_point(|range| range.last < hash);
     table.get(at).filter(|range| range.first <= hash).map(|range| range.consumer.as_str())
 }
 
-/// The next table, for these consumers; it is empty if there are none. Their names must be distinct and in order; those behind
-/// the first 1,024 get nothing. Shares differ by one slot at most, and no more slots move than have to.
+/// Computes the next table for these consumers; it is empty if there are none. Their names must be distinct and sorted; consumers
+/// after the first 1,024 get nothing. Shares differ by at most one slot, and as few slots as possible move.
 #[must_use]
 pub fn rebalanced(table: &[KeyRange], members: &[&str]) -> Vec<KeyRange> {
     if members.is_empty() {

@@ -19,7 +19,7 @@
 //! - `ranges`, `runs`: sets and maps of offsets, as runs;
 //! - `failover`, `key_table`: which consumer has a segment, or a range of key hashes: pure functions of their names;
 //! - `affinity`: segment affinity, which decides which of very many consumers have a stream on every segment;
-//! - `bucket`: rates;
+//! - `bucket`: token buckets for rate limits;
 //! - `looked`: counts the cost of an event, for tests.
 
 mod affinity;

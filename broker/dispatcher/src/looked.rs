@@ -5,7 +5,7 @@ thread_local! {
     static LOOKED: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
 }
 
-/// One more run or consumer is looked at.
+/// Counts one more run or consumer as examined.
 #[inline]
 pub(super) fn look() {
     #[cfg(test)]

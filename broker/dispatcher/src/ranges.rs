@@ -1,4 +1,4 @@
-//! A set of offsets as disjoint runs. Its size follows the number of runs, not of offsets.
+//! A set of offsets as disjoint runs. Its size depends on the number of runs, not of offsets.
 
 use std::collections::BTreeMap;
 
@@ -57,12 +57,12 @@ impl RangeSet {
         self.runs.last_key_value().map(|(start, _)| *start)
     }
 
-    /// The offset behind the last one below `end` that is in it; 0: there is none.
+    /// The offset after the set's last offset below `end`; 0 if there is none.
     pub(crate) fn end_below(&self, end: u64) -> u64 {
         self.runs.range(..end).next_back().map_or(0, |(_, until)| end.min(*until))
     }
 
-    /// The runs within `[start, end)`, cut to it.
+    /// The runs within `[start, end)`, clipped to that range.
     pub fn within(&self, start: u64, end: u64) -> impl Iterator<Item = (u64, u64)> + '_ {
         let first = self.run_at(start).map_or(start, |run| run.0);
         self.runs

@@ -40,7 +40,7 @@ impl<T: Copy + PartialEq> RunMap<T> {
         (*end > offset).then_some((*start, *end, *value))
     }
 
-    /// The first run that ends behind the offset.
+    /// The first run that ends after the offset.
     #[must_use]
     pub fn next(&self, offset: u64) -> Option<Run<T>> {
         self.get(offset).or_else(|| {
@@ -48,13 +48,13 @@ impl<T: Copy + PartialEq> RunMap<T> {
         })
     }
 
-    /// The offset behind the last run; 0: there is none.
+    /// The offset after the last run; 0 if there is no run.
     #[must_use]
     pub fn end(&self) -> u64 {
         self.runs.last_key_value().map_or(0, |(_, (end, _))| *end)
     }
 
-    /// The runs within `[start, end)`, cut to it.
+    /// The runs within `[start, end)`, clipped to that range.
     pub fn within(&self, start: u64, end: u64) -> impl Iterator<Item = Run<T>> + '_ {
         let first = self.get(start).map_or(start, |run| run.0);
         self.runs
@@ -69,13 +69,13 @@ impl<T: Copy + PartialEq> RunMap<T> {
         self.runs.iter().inspect(|_| look()).map(|(start, (end, value))| (*start, *end, *value))
     }
 
-    /// Gives `[start, end)` this value, or none. Returns the whole runs that are gone and those that came.
+    /// Sets the value of `[start, end)`, or clears it. Returns the whole runs that were removed and those that were added.
     pub fn put(&mut self, start: u64, end: u64, value: Option<T>) -> (Vec<Run<T>>, Vec<Run<T>>) {
         let (mut gone, mut came) = (Vec::new(), Vec::new());
         if start >= end {
             return (gone, came);
         }
-        // Also the neighbours that join. The others stay as they are, with all that is made of them.
+        // Include the neighbours that are merged. The other runs stay unchanged, as does everything derived from them.
         let near = self.runs.range(..=end).rev().map(|(s, (e, old))| (*s, *e, *old));
         let changes = |(s, e, old): &Run<T>| (*s < end && *e > start) || Some(*old) == value;
         gone.extend(near.take_while(|run| run.1 >= start).filter(changes));

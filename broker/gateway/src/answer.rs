@@ -81,7 +81,7 @@ impl From<&Sent> for Refused {
 
 impl From<Refusal> for Refused {
     fn from(refusal: Refusal) -> Self {
-        // By way of a status, so that the details are the same as in gRPC.
+        // Converted through a status, so that the details are the same as in gRPC.
         let status = Status::from(refusal);
         let info = status.get_details_error_info();
         let reason = info.as_ref().and_then(|info| Reason::parse(&info.reason));

@@ -46,7 +46,7 @@ struct Site {
     compressed: Mutex<BTreeMap<[u8; 32], Bytes>>,
 }
 
-/// Whether a path is of the console's files. They need no token: the data does.
+/// Whether a path belongs to the console's files. They need no token; only the data does.
 #[must_use]
 pub fn is_console(path: &str) -> bool {
     matches!(path, "/" | "/console") || path.starts_with(HOME)
@@ -89,7 +89,7 @@ async fn serve(State(site): State<Arc<Site>>, request: Request) -> Response {
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     // Not `no-referrer`: with that a browser hides the page's origin in what it posts.
     headers.insert(REFERRER_POLICY, HeaderValue::from_static("same-origin"));
-    // Asked for each time, so that the page is of the broker's version.
+    // Revalidated each time, so that the page matches the broker's version.
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
     response
 }

@@ -1,4 +1,5 @@
-//! Counts the fields of a `Messages` call before it is decoded (S4): two bytes on the wire would else become a whole message in memory.
+//! Counts the fields of a `Messages` call before it is decoded (S4): two bytes on the wire would otherwise become a whole message
+//! in memory.
 
 use axum::{
     body::{Body, to_bytes},

@@ -29,8 +29,8 @@ pub(crate) struct Taken {
 /// Checks a request and reads its body.
 ///
 /// # Errors
-/// PERMISSION_DENIED for one that a page of another site sent: a browser beside a broker without authentication would
-/// otherwise publish for any of them. MESSAGE_TOO_LARGE, BUSY, DEADLINE_EXCEEDED, INVALID_REQUEST for its body.
+/// PERMISSION_DENIED for a request from a page of another site: a browser that can reach a broker without authentication would
+/// otherwise publish for any site. MESSAGE_TOO_LARGE, BUSY, DEADLINE_EXCEEDED, INVALID_REQUEST for its body.
 pub(crate) async fn take(gateway: &Gateway, request: Request) -> Result<Taken, Refused> {
     let (parts, body) = request.into_parts();
     let (session, body_bytes_max) =

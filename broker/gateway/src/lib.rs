@@ -1,8 +1,8 @@
 //! REST/JSON and CloudEvents over HTTP, for curl, scripts and webhooks, on the same port as gRPC.
 //!
 //! ```text
-//! request ─► guard.rs  who, size, time ─► json.rs  path + query + body = one request message ─► a method of Session
-//!            answer.rs ◄─ JSON, or an error with reason, advice and HTTP status ◄────────────────┘
+//! request ─► guard.rs  origin, size, time ─► json.rs  path + query + body = one request message ─► a method of Session
+//!            answer.rs ◄─ JSON, or an error with reason, advice and HTTP status ◄───────────────────┘
 //! ```
 //! `resources.rs` is a table of paths, each mapped to one unary call. Messages have modules of their own (`messages.rs`,
 //! `record.rs`, `events/`), since JSON cannot express a batch, and users' values are kept as they were written (`written.rs`). The
@@ -62,13 +62,13 @@ pub fn router(core: &CoreHandle, services: axum::Router) -> axum::Router {
         .fallback(async |request: axum::extract::Request| answer::unknown(&request))
 }
 
-/// A refusal as REST gives it.
+/// Converts a refusal to a REST response.
 #[must_use]
 pub fn refused(refusal: Refusal) -> axum::response::Response {
     axum::response::IntoResponse::into_response(answer::Refused::from(refusal))
 }
 
-/// The documentation's table of paths, made from the code.
+/// The documentation's table of paths, generated from the code.
 #[must_use]
 pub fn markdown() -> String {
     resources::markdown()

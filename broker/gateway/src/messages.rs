@@ -36,7 +36,7 @@ use crate::{
     written::{self, Fields, Wrong},
 };
 
-/// Messages of one answer, inflated.
+/// The limit on the decompressed messages of one response.
 const PAGE_BYTES_MAX: usize = 8 << 20;
 /// Headers of a request that become headers of its message.
 const HEADER_PREFIX: &str = "geminga-header-";
@@ -274,7 +274,7 @@ async fn peek(gateway: &Gateway, request: Request) -> Result<Page, Refused> {
     Ok(page)
 }
 
-/// Messages that were read, with their places. A batch of events leaves the places to headers.
+/// Messages that were read, with their positions. A batch of events has the positions in headers.
 struct Page {
     wanted: Wanted,
     places: BTreeMap<&'static str, u64>,
@@ -318,7 +318,7 @@ impl IntoResponse for Page {
     }
 }
 
-/// A message with its place, and with what is needed to settle it. Only bytes that are no message have `undecodable`.
+/// A message with its position, and the data needed to settle it. Only bytes that are not a valid message have `undecodable`.
 fn show(seen: Seen<'_>) -> Box<RawValue> {
     let id = seen.id();
     let Seen { offset, delivery, content, .. } = seen;

@@ -2,10 +2,10 @@
 
 use crate::written::Wrong;
 
-/// Decodes once. A percent sign without two hexadecimal digits behind it stays as it is.
+/// Decodes once. A percent sign that is not followed by two hexadecimal digits is kept.
 ///
 /// # Errors
-/// The bytes are no UTF-8: nothing is put in their place.
+/// The bytes are not UTF-8; they are never replaced.
 pub(crate) fn decode(text: &[u8]) -> Result<String, Wrong> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text;

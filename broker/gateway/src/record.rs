@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json, value::RawValue};
 
 use crate::written::{self, FIELDS_MAX, Fields, Wrong};
 
-/// Fields that a read adds: the message's place and delivery. They are ignored when it is published.
+/// Fields that a read adds: the message's position and delivery. They are ignored when it is published.
 const OF_READING: [&str; 9] = [
     "topic",
     "segment",
@@ -91,7 +91,7 @@ fn header(written: &RawValue) -> Result<Header, Wrong> {
     Ok(Header { name, value: value.ok_or_else(|| Wrong::new("value is missing"))? })
 }
 
-/// The fields of the message itself, without its place.
+/// The fields of the message itself, without its position.
 pub(crate) fn write(record: &Record) -> Map<String, Value> {
     let mut fields = Map::new();
     fields.insert("headers".to_owned(), json!(record.headers));

@@ -1,4 +1,4 @@
-//! The table of paths: each is one unary call, its request made from path, query and body.
+//! The table of paths: each is one unary call, whose request is built from path, query and body.
 
 use std::pin::Pin;
 
@@ -186,7 +186,7 @@ fn merged(stands: Value, asked: Value) -> Value {
 /// The fields that the path gives.
 ///
 /// # Errors
-/// INVALID_REQUEST for a path that is no text.
+/// INVALID_REQUEST for a path that is not valid text.
 pub(crate) async fn path_fields(
     parts: &mut axum::http::request::Parts,
     fields: &[PathField],
@@ -247,7 +247,7 @@ pub(crate) fn asked_fields(
 /// The pairs of a query, decoded.
 ///
 /// # Errors
-/// INVALID_REQUEST for one that is no text.
+/// INVALID_REQUEST for a pair that is not valid text.
 pub(crate) fn query(text: &str) -> Result<Vec<(String, String)>, Refused> {
     let decode = |text: &str| percent::decode(text.replace('+', " ").as_bytes());
     let pairs = text.split('&').filter(|pair| !pair.is_empty()).map(|pair| {

@@ -47,7 +47,7 @@ impl From<serde_json::Error> for Wrong {
 /// The JSON value of a body.
 ///
 /// # Errors
-/// It is compressed, no UTF-8, or no JSON.
+/// The body is compressed, not UTF-8, or not JSON.
 pub(crate) fn body<'a>(headers: &HeaderMap, body: &'a [u8]) -> Result<&'a RawValue, Wrong> {
     if let Some(encoding) = headers.get(CONTENT_ENCODING)
         && !encoding.as_bytes().eq_ignore_ascii_case(b"identity")
@@ -85,7 +85,7 @@ pub(crate) fn is_bare(written: &RawValue) -> bool {
 /// The elements of an array.
 ///
 /// # Errors
-/// It is none, or has more than `max`.
+/// The value is not an array, or has more than `max` elements.
 pub(crate) fn list(written: &RawValue, max: usize) -> Result<Vec<&RawValue>, Wrong> {
     Ok(serde_json::Deserializer::from_str(written.get()).deserialize_seq(AtMost(max))?)
 }
@@ -121,7 +121,7 @@ impl<'a> Fields<'a> {
     }
 
     /// # Errors
-    /// The first field that nobody took.
+    /// Refuses the first field that was not taken.
     pub(crate) fn end(self, known: &str) -> Result<(), Wrong> {
         match self.0.into_keys().next() {
             Some(name) => Err(Wrong::new(format!("{name:?} is not a known field; known: {known}"))),

@@ -24,7 +24,7 @@ use super::{
 /// librdkafka shows only the code of a refusal, so the log explains misplaced keys, at most this often.
 const LOG_EVERY_MS: u64 = 10_000;
 
-/// The outcome of a batch that has its place in the order.
+/// The pending outcome of a batch that is queued in order.
 pub(super) type Appending = BoxFuture<'static, Result<RelayedReceipt, Failure>>;
 
 /// Refuses a batch for its size, before it is relayed or decoded.
@@ -39,8 +39,8 @@ pub(super) fn check_size(client: &Client, kept: Kept<'_>, batch: &Bytes) -> Resu
     }
 }
 
-/// Returns once the batch has its place in the order, with the pause that the topic's rate asks of its producer. `follows`: an
-/// earlier batch of that producer has no receipt.
+/// Returns once the batch is queued in order, with the pause that the topic's rate asks of its producer. `follows`: an earlier
+/// batch of that producer has no receipt.
 pub(super) async fn send(
     client: &Client,
     (topic, producer): (&Topic, Producer<'_>),

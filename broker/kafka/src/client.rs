@@ -49,7 +49,7 @@ impl Client {
         result.map_or_else(|failure| self.tell(failure), |()| (Code::NONE, None))
     }
 
-    /// A short name such as `orders` lies in the client's namespace; a full name is taken as it is.
+    /// A short name such as `orders` is in the client's namespace; a full name is used as it is.
     pub(super) fn name_of(&self, topic: &str) -> Result<TopicName, Refusal> {
         full_name(&self.namespace, topic)
     }
@@ -84,7 +84,7 @@ impl Client {
         self.topics().filter(|topic| !holds_dead_letters(topic))
     }
 
-    /// Kafka's id of a topic: one of another cluster is another one.
+    /// Kafka's id of a topic. It differs between clusters.
     pub(super) fn uuid_of(&self, topic: TopicId) -> Uuid {
         let cluster = key_hash(self.kafka.core.cluster_id().as_bytes());
         // Its text must not begin with a dash, and ids that begin with 0 are Kafka's own.
@@ -111,7 +111,7 @@ pub(super) fn full_name(namespace: &NamespaceName, topic: &str) -> Result<TopicN
     Ok(TopicName::parse(&full)?)
 }
 
-/// The part of a dead-letter topic's alias behind the prefix.
+/// The part of a dead-letter topic's alias after the prefix.
 fn aliased(topic: &str) -> Option<&str> {
     topic.strip_prefix(ALIAS_PREFIX).filter(|parts| parts.contains(ALIAS_TILDE))
 }

@@ -1,4 +1,4 @@
-//! One connection. Requests are answered in their order, one at a time as in Kafka; only batches are handed over as they come, so that
+//! One connection. Requests are answered in order, one at a time as in Kafka; only batches are handed over on arrival, so that
 //! several share a sync.
 
 use std::{io, pin::pin, sync::Arc, time::Duration};
@@ -36,7 +36,7 @@ const IDLE_MAX: Duration = Duration::from_secs(600);
 /// The time to finish a client's requests after it has disconnected: a last commit, or batches that need no answer.
 const LINGER_MAX: Duration = Duration::from_secs(5);
 
-/// A request that waits for its turn. Without an answer nothing is written; an error ends the connection.
+/// A queued request. Without a response nothing is written; an error ends the connection.
 struct Waiting {
     header: RequestHeader,
     answer: BoxFuture<'static, io::Result<Option<Answer>>>,
@@ -199,7 +199,7 @@ impl Reading {
                     })
                     .boxed()
             }
-            // Read in its turn: what waits takes no more memory than its bytes.
+            // Decoded only when it runs, so that a queued request takes no more memory than its bytes.
             _ => {
                 let (mut client, header) = (self.login.client().await?.clone(), header.clone());
                 client.session = client.session.begin_request();

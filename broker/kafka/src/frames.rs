@@ -16,11 +16,11 @@ use tokio::{
 use super::client::Client;
 use geminga_core::{RequestBytes, config::REQUEST_BYTES_MAX};
 
-/// As Kafka's `socket.request.max.bytes`: clients reckon with that.
+/// As Kafka's `socket.request.max.bytes`, which clients rely on.
 pub(super) const PRODUCE_BYTES_MAX: usize = 100 << 20;
-/// Of all other requests. The assignment of a large group is the largest.
+/// The size limit of all other requests. The assignment of a large group is the largest.
 pub(super) const CALL_BYTES_MAX: usize = 8 << 20;
-/// A request that has begun brings so many bytes in so much time, or ends its connection.
+/// Once a request has begun, it must deliver this many bytes in each step's time, or its connection ends.
 const STEP_BYTES: usize = 256 << 10;
 const STEP_MAX: Duration = Duration::from_secs(10);
 /// The longest time that a request waits for memory.
@@ -107,7 +107,7 @@ impl Beginning {
         Ok(timeout(RESERVATION_WAIT_MAX, take).await?)
     }
 
-    /// The request, from its key on.
+    /// Reads the request, from its API key on.
     pub(super) async fn rest(self, from: &mut (impl AsyncRead + Unpin)) -> io::Result<Bytes> {
         self.check()?;
         let mut frame = Vec::with_capacity(self.bytes);

@@ -95,12 +95,12 @@ impl Protocol for Kafka {
     }
 }
 
-/// The outcomes in their order, some at a time.
+/// Runs the futures a few at a time, and returns their outcomes in order.
 async fn in_turns<F: Future>(work: Vec<F>) -> Vec<F::Output> {
     stream::iter(work).buffered(AT_ONCE).collect().await
 }
 
-/// Each once, in their order: a request that names a thing again and again must not multiply its answer.
+/// Removes duplicates and keeps the order: a request that repeats an item must not multiply its response.
 fn distinct<T, K: Ord>(mut items: Vec<T>, key: impl Fn(&T) -> K) -> Vec<T> {
     let mut seen = BTreeSet::new();
     items.retain(|item| seen.insert(key(item)));

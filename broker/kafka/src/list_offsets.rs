@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 use super::{client::Client, configs::Kept, distinct, failure::Failure, in_turns, relay};
 use geminga_core::{Routed, TimestampSought, Topic, config::KAFKA};
 
-/// Timestamps that stand for something else.
+/// Timestamps with a special meaning.
 pub(super) const LATEST: i64 = -1;
 pub(super) const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
@@ -62,7 +62,7 @@ async fn visible(
     Ok(client.topic(&client.name_of(name)?, highest).await?)
 }
 
-/// From the partition's owner.
+/// Gets the offset from the partition's owner.
 pub(super) async fn one(
     client: &Client,
     topic: &Topic,

@@ -35,7 +35,7 @@ impl Login {
         Self { kafka, accepted, exchange: None, client: None }
     }
 
-    /// Before anything is answered, so that no client goes on to send its token in plain text.
+    /// Checked before any response, so that no client sends its token in plain text.
     pub(super) fn check_tls(&self) -> io::Result<()> {
         let advice = "set security.protocol to SSL or SASL_SSL";
         self.accepted.check_tls(advice).map_err(|why| refused(&why))
@@ -69,7 +69,7 @@ impl Login {
         Ok(Client { share, ..Client::new(Arc::clone(&self.kafka), session, namespace) })
     }
 
-    /// Begins SASL, also anew on a connection whose token is about to end (KIP-368).
+    /// Begins SASL, also to reauthenticate a connection whose token is about to expire (KIP-368).
     pub(super) fn handshake(
         &mut self,
         request: &SaslHandshakeRequest,

@@ -68,7 +68,7 @@ pub(super) async fn metadata(
     }
 }
 
-/// Any broker makes topics, but all name the same one.
+/// Any broker can create topics, but all name the same controller.
 fn controller(nodes: &[Node]) -> i32 {
     nodes.iter().map(|node| node.node_id).min().unwrap_or(-1)
 }

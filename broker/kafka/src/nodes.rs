@@ -9,9 +9,9 @@ use geminga_proto::{ids::SegmentId, key_hash::key_hash, names::NamespaceName};
 
 use super::{Kafka, client::Client, failure::Failure};
 
-/// The one node that there is behind a front.
+/// The id of the only node that clients see when all brokers share one address.
 const FRONT: i32 = 1;
-/// Java's consumer takes the numbers above for connections to coordinators.
+/// Java's consumer uses the higher numbers for connections to coordinators.
 const NODE_IDS: u32 = 1_000_000_000;
 
 impl Kafka {
@@ -19,7 +19,7 @@ impl Kafka {
         self.core.config().addressing(KAFKA) == Addressing::Front
     }
 
-    /// It follows from the broker's name, so that it stays over a restart.
+    /// The id is derived from the broker's name, so that it survives a restart.
     fn node_id(&self, broker: &str) -> i32 {
         if self.is_front() { FRONT } else { (key_hash(broker.as_bytes()) % NODE_IDS).cast_signed() }
     }

@@ -33,7 +33,8 @@ use geminga_core::{BatchRelay, KeyCheck, Publisher, RelayedBatch, Routed, config
 const VERSION_MIN: i16 = 3;
 /// Partitions of which a connection remembers a batch without a receipt.
 const UNANSWERED_MAX: usize = 10_000;
-/// And for so long: its producer may have stored it by another connection, and be forgotten by the segment since.
+/// The time for which such a batch is remembered: its producer may have stored it through another connection, and the segment may
+/// have forgotten the producer since.
 const UNANSWERED_KEPT: Duration = Duration::from_secs(300);
 /// A batch that is less than half of its request is copied: in the caches it would keep all of that alive.
 const SHARED_PARTS: usize = 2;
@@ -131,7 +132,7 @@ impl Producing {
             if let Some(until) = relayed_throttle {
                 throttle(&until, Duration::from_millis(response.throttle_time_ms as u64));
             }
-            // A client that wants no answer learns only so that it has to look for the owner again.
+            // Closing the connection is the only way to make a client that wants no response look up the owner again.
             if has_failed && !wants_answer {
                 return Err(io::Error::other("a batch with acks=0 was not stored"));
             }
@@ -140,8 +141,8 @@ impl Producing {
         answer.boxed()
     }
 
-    /// Waits before the connection's next request is read: out of a throttle, as Kafka mutes a channel, and for the answers in flight while
-    /// the tenant has more in the bookies' queues than its fair share (S8).
+    /// Waits before the connection's next request is read: until a throttle ends, as Kafka mutes a channel, and for the responses
+    /// in flight while the tenant has more than its fair share in the bookies' queues (S8).
     pub(super) async fn pause(&self, client: &Client, is_produce: bool) {
         let until = || *self.throttled_until.lock();
         let is_throttled_elsewhere = !self.relay.is_empty()
@@ -154,7 +155,7 @@ impl Producing {
         }
     }
 
-    /// Batches that are relayed from now on go under the client's new credentials.
+    /// Batches that are relayed from now on use the client's new credentials.
     pub(super) fn close_relay(&mut self) {
         self.relay = BatchRelay::default();
     }

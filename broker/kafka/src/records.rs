@@ -44,7 +44,7 @@ struct Inspected {
     keys: KeyCheck,
     trace: Option<TraceContext>,
     keyless: Vec<i32>,
-    /// Places and timestamps.
+    /// The indexes and timestamps of the records outside the bounds.
     out_of_bounds: Vec<(i32, i64)>,
 }
 
@@ -90,7 +90,7 @@ fn inspect(rules: Rules, payload: &Bytes, bytes_max: usize) -> Result<Inspected,
         let place = record.place.cast_signed();
         match record.key {
             Some(key) => found.keys.see(key),
-            // Compaction would drop it, and nobody would know.
+            // Compaction would silently drop a record without a key.
             None if rules.needs_keys && found.keyless.len() < NAMED_RECORDS_MAX => {
                 found.keyless.push(place);
             }

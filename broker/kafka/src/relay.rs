@@ -70,7 +70,7 @@ impl RelayTarget for Kafka {
     }
 }
 
-/// Returns once the batch has its place in the order, with the future of its receipt.
+/// Returns once the batch is queued in order, with the future of its receipt.
 async fn append_relayed(
     client: Client,
     RelayedBatch { topic, segment, batch, follows }: RelayedBatch,
@@ -78,7 +78,7 @@ async fn append_relayed(
     let sent = async {
         let publisher = client.session.publisher(&client.name_of(&topic)?, segment).await?;
         let producer = local(publisher.producer(KAFKA, segment).await?)?;
-        // It lies in a receive buffer, which the caches would keep alive.
+        // Copied, because the batch is in a receive buffer that the caches would keep alive.
         let batch = Bytes::copy_from_slice(&batch);
         append::send(&client, (publisher.topic(), producer), batch, follows).await
     };

@@ -30,18 +30,18 @@ use super::{
 };
 use geminga_core::{NewTopic, Topic};
 
-/// Each answer to Metadata names so many replicas for each partition.
+/// The limit on replicas, since each Metadata response names that many for each partition.
 const REPLICATION_FACTOR_MAX: i16 = 16;
 
-/// The replicas that a partition shows, all of them in sync: as many as were asked for, the leader first. Bookies keep the copies, and
-/// are no nodes. Where there are fewer brokers their ids repeat, since tools take an unknown id for a broker that is down.
+/// The replicas that a partition shows, all in sync: as many as were asked for, the leader first. Bookies keep the real copies, and
+/// are not Kafka nodes. With fewer brokers the ids repeat, since tools take an unknown id for a broker that is down.
 pub(super) fn replicas(topic: &Topic, leader: Option<i32>, nodes: &[Node]) -> Vec<i32> {
     let ids = || nodes.iter().map(|node| node.node_id);
     let first = ids().position(|id| Some(id) == leader).unwrap_or(0);
     ids().cycle().skip(first).take(topic.kafka.replication_factor.max(1) as usize).collect()
 }
 
-/// The topic that is made for a Kafka client.
+/// The settings of a topic that is created for a Kafka client.
 async fn planned(
     client: &Client,
     name: &TopicName,
@@ -55,7 +55,7 @@ async fn planned(
     Ok(NewTopic { segments, partitioner: Partitioner::Kafka, policies: Some(policies), kafka })
 }
 
-/// None where missing topics are not made.
+/// None if missing topics are not created automatically.
 pub(super) async fn create_on_first_use(
     client: &Client,
     name: &TopicName,
@@ -278,7 +278,7 @@ pub(super) async fn delete_records(
     response
 }
 
-/// Moves a partition's log start, and returns that. The owner's policy then lets the messages go.
+/// Moves a partition's log start, and returns it. The owner's policy then deletes the messages.
 async fn cut(
     client: &Client,
     name: &str,
@@ -310,7 +310,7 @@ async fn cut(
         Failure::new(Code::OFFSET_OUT_OF_RANGE, format!("the partition ends at {}", end.offset))
     })?;
     let changed = client.session.delete_records(&topic, segment, below).await?;
-    // The owner learns of the deletion with this question, so readers of every protocol obey it from the answer on.
+    // This request makes the owner learn of the deletion, so readers of every protocol obey it from the response on.
     let earliest = ListOffsetsPartition { timestamp: list_offsets::EARLIEST, ..latest };
     let start = list_offsets::one(client, &changed, &earliest, header).await;
     Ok(start.map_or(0, |start| start.offset).max(changed.deleted_below(segment).0.cast_signed()))

@@ -11,19 +11,19 @@ pub struct Backlog {
     pub messages: u64,
     /// Payload bytes. Where the backlog begins inside a ledger, they are estimated as if its messages were of equal size.
     pub bytes: u64,
-    /// When the oldest of these messages was published; inside a ledger estimated as if they had come evenly. None without
-    /// messages.
+    /// The publish time of the oldest of these messages. Inside a ledger it is estimated as if messages had arrived at an even
+    /// rate. None without messages.
     pub oldest_publish_ms: Option<u64>,
 }
 
 impl Backlog {
-    /// The backlog that only so many of these messages make, as if all were of equal size.
+    /// The backlog of only this many of these messages, assuming that all have the same size.
     pub(crate) fn part(&self, messages: u64) -> Self {
         Self { messages, bytes: share(self.bytes, messages, self.messages), ..*self }
     }
 }
 
-/// The share of `of` that `part` is of `whole`.
+/// Scales `of` by `part / whole`.
 pub(crate) fn share(of: u64, part: u64, whole: u64) -> u64 {
     let share = u128::from(of) * u128::from(part) / u128::from(whole.max(1));
     u64::try_from(share).unwrap_or(u64::MAX)

@@ -28,16 +28,16 @@ pub enum BackupFileError {
     /// The URL leads to no object storage.
     #[error(transparent)]
     Url(#[from] ColdStorageError),
-    /// Object storage is certain that it is not there.
+    /// Object storage confirms that the object does not exist.
     #[error("{object} does not exist")]
     NotFound { object: String },
-    /// To try again helps nothing.
+    /// Object storage refused the request, and a retry will not help.
     #[error("{object} is refused, check the URL and this user's permissions: {why}")]
     Refused { object: String, why: String },
-    /// Object storage did not take it, or does not give it, for now.
+    /// Object storage temporarily failed to store or return the backup.
     #[error("{0}")]
     Storage(String),
-    /// It can be had, and not be used.
+    /// The backup can be read, but is unusable.
     #[error(transparent)]
     Unusable(#[from] BackupError),
 }
@@ -50,13 +50,13 @@ pub struct Packed {
 
 impl Packed {
     /// # Errors
-    /// Only for want of memory.
+    /// Fails only if memory runs out.
     pub fn new(reader: BackupReader) -> std::io::Result<Self> {
         let encoder = Some(zstd::stream::write::Encoder::new(Vec::new(), LEVEL)?);
         Ok(Self { reader, encoder })
     }
 
-    /// The next bytes, perhaps none; none at all at the end.
+    /// The next bytes, which may be empty; none at the end.
     ///
     /// # Errors
     /// [`StoreError`].
@@ -178,7 +178,7 @@ impl BackupStorage {
             object.write(next).await.map_err(|error| self.failed(error))?;
         }
         match object.finish().await {
-            // Nothing has changed since the backup of this name, which differs by its time alone: it will do if it is whole.
+            // Nothing has changed since the backup with this name, which differs only in its time. It suffices if it is intact.
             Err(ColdError::Conflict { .. }) => drop(self.read(name).await?),
             finished => finished.map(drop).map_err(|error| self.failed(error))?,
         }

@@ -37,7 +37,7 @@ pub(crate) fn read(first: &Payload) -> Option<Birth> {
 #[derive(Clone, Debug)]
 pub(crate) struct Lineage {
     segment: SegmentId,
-    /// Of their owner.
+    /// The epoch of their owner.
     epoch: Epoch,
     origin: Origin,
     quorum: Quorum,
@@ -80,7 +80,8 @@ impl Lineage {
         }
     }
 
-    /// The first entry of a ledger with messages, in front of the one with this header: it has its offset and its time.
+    /// The header entry of a ledger with messages. It precedes the entry with the header `next`, and has that entry's offset and
+    /// time.
     pub(crate) fn first_entry(&self, log: Log, next: &EntryHeader) -> Payload {
         Self::entry(self.birth(log, Offset(next.base_offset)), next)
     }

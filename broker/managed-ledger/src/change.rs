@@ -23,7 +23,7 @@ use crate::{
     resources::Resources,
 };
 
-/// The list as it stands, under our epoch.
+/// The current ledger list, under this owner's epoch.
 #[derive(Clone, Debug)]
 pub(crate) struct Current {
     pub(crate) list: List,
@@ -41,7 +41,7 @@ pub(crate) enum ChangeError {
     NotNow(String),
 }
 
-/// A list change in the making.
+/// A change of the ledger list in progress.
 pub(crate) struct Changer {
     pub(crate) resources: Arc<Resources>,
     pub(crate) segment: SegmentId,
@@ -61,7 +61,7 @@ impl Changer {
         self.create(current, log, |list, id| list.open(log, id)).await
     }
 
-    /// Opens a data ledger that stays empty. It is placed like one of the cursor log, so also on disks that are full.
+    /// Opens a data ledger that stays empty. It is placed like a cursor-log ledger, so it may also use full disks.
     pub(crate) async fn open_empty(
         &self,
         current: Current,
@@ -86,8 +86,8 @@ impl Changer {
         Ok((Current { list, revision }, writer))
     }
 
-    /// Rolls a log in one transaction: {old ledger -> Closed; new ledger Open; list} (M2). Where no next ledger can be made, or
-    /// none is wanted, the old one is closed alone.
+    /// Rolls a log in one transaction: {old ledger -> Closed; new ledger Open; list} (M2). If no next ledger can be created, or
+    /// none is wanted, only the old one is closed.
     pub(crate) async fn close(
         &self,
         current: Current,
@@ -187,7 +187,8 @@ impl Changer {
         list: List,
         uuid: [u8; 16],
     ) -> Result<Current, ChangeError> {
-        // An earlier try of ours is known by the uuid (MD3), and by the whole list, which nobody else writes in our epoch.
+        // An earlier attempt of this owner is recognized by the uuid (MD3), and by the whole list, which no one else writes in this
+        // epoch.
         let shows = |stored: &List| {
             let uploads = stored.data.iter().filter_map(|listed| listed.offload.as_ref());
             uploads.into_iter().any(|offload| offload.uuid == uuid) && *stored == list
@@ -302,7 +303,7 @@ impl Changer {
         })
     }
 
-    /// Settled messages can go: a disk that takes no more of them still takes what settles them.
+    /// Settled messages can be deleted, so a disk that accepts no more messages still accepts the records that settle them.
     async fn plan(&self, current: &Current, log: Log) -> Result<NewLedger, ChangeError> {
         let parts = &self.resources;
         let id = LedgerId(self.resources.ledger_ids.next().await.map_err(not_now)?);

@@ -12,33 +12,34 @@ pub(crate) const LARGE_ENTRIES_SINCE: u32 = LOG_START_SINCE;
 /// Settings shared by all segments of a broker.
 #[derive(Clone, Debug)]
 pub struct ManagedLedgerConfig {
-    /// Shape of new ledgers, data and cursor log.
+    /// The quorum sizes of new ledgers, for both data and the cursor log.
     pub quorum: Quorum,
     /// The cluster's generation, the high byte of every epoch (O2).
     pub generation: u8,
     /// A data ledger is closed and followed by the next at this size, payload bytes.
     pub roll_bytes: u64,
-    /// A data ledger that holds something is closed at this age as well; one that holds little, later where the log reaches far back.
+    /// A non-empty data ledger is also closed at this age. A small ledger is closed later if the log reaches far back in time.
     pub roll_age: Duration,
     /// A cursor-log ledger is followed by the next at this size, bytes.
     pub cursor_roll_bytes: u64,
     /// A full snapshot follows when the deltas since the last one exceed this, and twice the last one's size (C5).
     pub snapshot_after_bytes: u64,
-    /// The deduplication state is written after so many data bytes, so that a load replays no more (DD2).
+    /// The deduplication state is written after this many data bytes, so that a load replays no more than that (DD2).
     pub dedup_snapshot_bytes: u64,
     /// The number of old ledgers that go into one index ledger (M6).
     pub chapter_rows: usize,
-    /// A segment without appends and settles for so long closes its ledgers (O4); longer where that woke it too often.
+    /// A segment without appends and settles for this long closes its ledgers (O4). The time grows for a segment that had to reopen
+    /// them too often.
     pub idle_after: Duration,
-    /// Runs of a cursor that are acknowledged above the mark; beyond it new ones are refused (CURSOR_LIMIT). A run takes two to
-    /// four bytes in memory and in a snapshot. Below feature level 10 the limit is 200,000 at most.
+    /// The limit on a cursor's acknowledged runs above mark-delete; beyond it new ones are refused (CURSOR_LIMIT). A run takes two
+    /// to four bytes in memory and in a snapshot. Below feature level 10 the limit is 200,000 at most.
     pub holes_max: usize,
-    /// The largest record of one settlement, bytes; beyond it is refused (CURSOR_LIMIT). At most 4 MiB: it must fit into an
-    /// entry, beside a group of others.
+    /// The largest record of one settlement, in bytes; a larger one is refused (CURSOR_LIMIT). At most 4 MiB: it must fit into an
+    /// entry together with a group of other records.
     pub cursor_record_bytes_max: usize,
     /// Producers a segment remembers (DD4).
     pub producers_max: usize,
-    /// A session producer not seen for so long is forgotten (DD4).
+    /// A session producer that is not seen for this long is forgotten (DD4).
     pub session_idle: Duration,
     /// A producer under the wrapping sequence rule that is not seen for so long is forgotten (DD4).
     pub wrapping_producer_idle: Duration,
@@ -51,10 +52,10 @@ pub struct ManagedLedgerConfig {
     pub commands_max: usize,
     /// Recent entries kept in memory for readers, payload bytes, all segments together.
     pub cache_bytes: u64,
-    /// The same for one segment, and for its batches behind the tail.
+    /// The same limit for one segment. It also applies to the segment's batches behind the tail.
     pub segment_cache_bytes: u64,
-    /// Batches behind the tail kept in memory a short while, so that several readers of the same old range ask bookies once,
-    /// payload bytes, all segments together. They never push out those at the tail.
+    /// The cache for batches behind the tail, in payload bytes for all segments together. They are kept briefly, so that several
+    /// readers of the same old range cause only one read from bookies. They never evict batches at the tail.
     pub catch_up_cache_bytes: u64,
     /// The rate of compaction's reads and writes together with concurrent publishing and reading, in bytes per second. Compaction
     /// gets the remainder, and always a sixteenth.
@@ -70,9 +71,10 @@ pub struct ManagedLedgerConfig {
     pub object_block_bytes: u64,
     /// The memory for cached object indexes, which locate blocks, in bytes over all segments.
     pub object_index_bytes: u64,
-    /// Pause after an upload that failed; doubled for each further one, at most 30 s: a healed store is found soon.
+    /// The pause after a failed upload. It doubles with each further failure, up to 30 s, so that uploads resume soon after the
+    /// store recovers.
     pub offload_retry: Duration,
-    /// While the metadata store does not answer: an add without an answer for so long ends the segment (O3).
+    /// While the metadata store does not answer, an add that is unanswered for this long stops the segment (O3).
     pub probe_overdue: Duration,
     /// The wall clock is trusted for expiry, trimming and forgetting once it has run steadily for this long, or 24 times as long if
     /// it was set meanwhile.

@@ -47,7 +47,7 @@ pub struct Cursor {
 /// Why a settlement was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CursorError {
-    /// A run ends before it starts, or reaches the end of the log; a number, a name or an attempt makes no sense.
+    /// A run ends before it starts or reaches the end of the log, or a number, name or attempt is invalid.
     #[error("an offset is not stored yet, or a run, number or name is invalid")]
     OutOfRange,
     /// More runs of settled messages than allowed, or more than fit into one record; settle the oldest messages first.
@@ -62,7 +62,7 @@ pub struct Bounds {
     pub first: Offset,
     /// The first offset not confirmed.
     pub end: Offset,
-    /// Runs that a cursor may have settled above mark-delete.
+    /// The maximum number of settled runs that a cursor may have above mark-delete.
     pub holes_max: usize,
     /// The number of such runs in records in flight.
     pub queued_runs: usize,
@@ -78,7 +78,7 @@ pub struct Bounds {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Decided {
     pub record: Record,
-    /// Runs that it adds at most.
+    /// The maximum number of runs that it adds.
     pub runs: usize,
     pub decisions: u64,
 }
@@ -92,8 +92,8 @@ impl Decided {
 }
 
 impl Cursor {
-    /// A cursor that has settled everything below `next`. Numbers of dead-letter decisions up to `decisions_before` may have
-    /// been used by one that was lost to damage.
+    /// A cursor that has settled everything below `next`. An earlier cursor that was lost to damage may have used dead-letter
+    /// decision numbers up to `decisions_before`.
     #[must_use]
     pub fn starting_at(next: Offset, decisions_before: u64) -> Self {
         let redelivery = RedeliveryState::after_decisions(decisions_before);
@@ -113,7 +113,7 @@ impl Cursor {
         Offset(self.marks.next())
     }
 
-    /// Rises with each reset (C2): the epoch that records of now belong to.
+    /// The epoch of records written now. It increases with each reset (C2).
     #[must_use]
     pub fn reset_epoch(&self) -> u64 {
         self.reset_epoch
@@ -134,7 +134,7 @@ impl Cursor {
         end.0.saturating_sub(self.marks.next()).saturating_sub(self.marks.above().len())
     }
 
-    /// Nothing below `first` is kept: it counts as settled.
+    /// Treats everything below `first` as settled, because it is no longer stored.
     pub fn settle_trimmed(&mut self, first: Offset) {
         let kept = self.commit_to_keep().filter(|_| first.0 > self.marks.next());
         self.settle_below(first.0);
@@ -415,7 +415,7 @@ impl Cursor {
             && self.commit.as_ref().is_some_and(|one| one.offset == NO_OFFSET.offset)
     }
 
-    /// The committed offset, if it lay beyond the end of the log.
+    /// The committed offset, if it was beyond the end of the log.
     pub(crate) fn committed_ahead(&self) -> Option<Offset> {
         let commit = self.commit.as_ref().filter(|commit| commit.left_at == self.marks.next())?;
         u64::try_from(commit.offset).ok().filter(|offset| *offset > commit.left_at).map(Offset)
@@ -462,7 +462,7 @@ impl Cursor {
         self.commit = self.commit.take().map(void);
     }
 
-    /// The cursor as records: its state, then as much of it as did not fit well into that one record.
+    /// Encodes the cursor as records: its state record, then further records for the parts that do not fit well into it.
     #[must_use]
     pub fn encode(&self, id: SubscriptionId) -> Vec<Record> {
         let (acked_runs, parts) = self.marks.encode_runs();
@@ -520,7 +520,7 @@ impl Cursor {
     }
 }
 
-/// The subscription whose cursor a record is about; none for those that are about a whole state or several.
+/// The subscription whose cursor a record concerns; none for records that concern a whole state or several cursors.
 #[must_use]
 pub fn subscription_of(record: &Record) -> Option<SubscriptionId> {
     let id = match record {
@@ -536,7 +536,7 @@ pub fn subscription_of(record: &Record) -> Option<SubscriptionId> {
     Some(SubscriptionId(id))
 }
 
-/// Gives a record the reset epoch that it comes into force in; returns the epoch after it.
+/// Stamps a record with the reset epoch in which it takes effect. Returns the epoch after it.
 pub(crate) fn stamp(record: &mut Record, epoch: u64) -> u64 {
     match record {
         Record::Acked(record) => record.reset_epoch = epoch,

@@ -31,12 +31,12 @@ fn folder(segment: SegmentId) -> String {
 /// The owner's state for the copies of a segment's cursors.
 #[derive(Debug, Default)]
 pub(crate) struct Copies {
-    /// Of the last one, and the checksum of what it says.
+    /// The number of the last copy, and the checksum of its content.
     last: Option<(u32, u32)>,
 }
 
 impl Copies {
-    /// Writes the state unless the last copy has it, and removes those of before. True: it was written.
+    /// Writes the state unless the last copy already has it, and removes older copies. Returns true if it was written.
     pub(crate) async fn write(
         &mut self,
         cold: &ColdStorage,
@@ -46,7 +46,7 @@ impl Copies {
     ) -> Result<bool, ColdError> {
         let entries = cursor_log::snapshot(0, state);
         let crc32c = checksum(&entries);
-        // A producer that is connected and silent is no change.
+        // A producer that is connected but silent is not a change.
         let mut unseen = state.clone();
         unseen.dedup.producers.iter_mut().for_each(|producer| producer.last_seen_ms = 0);
         let said = checksum(&cursor_log::snapshot(0, &unseen));

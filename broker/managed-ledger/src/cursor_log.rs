@@ -31,7 +31,8 @@ pub(crate) struct LogState {
 }
 
 impl LogState {
-    /// The offset behind the last one that a cursor has settled or the deduplication state covers: the segment reached at least so far.
+    /// The offset after the last one that a cursor has settled or the deduplication state covers. The segment reached at least this
+    /// offset.
     pub(crate) fn offsets_used(&self) -> Offset {
         let used = self.cursors.values().map(|cursor| {
             let last_run = cursor.settled_above().last();
@@ -47,8 +48,8 @@ pub(crate) enum LogError {
     /// The entry is damaged, so a snapshot that it may have been part of is invalid (C4).
     #[error("a cursor-log entry is damaged")]
     Damaged,
-    /// The entry says something that this version does not know and may not ignore: settled messages would be delivered again, or
-    /// others never. A later version loads it.
+    /// The entry contains something that this version does not know and must not ignore: settled messages would be delivered again,
+    /// or others never. A later version can load it.
     #[error("a cursor-log entry is of a later version")]
     Newer,
 }
@@ -167,7 +168,7 @@ impl Fold {
                 None if self.torn => {}
                 None => self.state.dedup = dedup,
             },
-            // A record of a cursor that was lost to damage changes nothing: the cursor will be made anew and redeliver (C4).
+            // A record of a cursor that was lost to damage is ignored: the cursor will be recreated and will redeliver (C4).
             record => {
                 let of = cursor::subscription_of(&record);
                 if let Some(cursor) = of.and_then(|id| target.cursors.get_mut(&id)) {

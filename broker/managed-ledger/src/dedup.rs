@@ -37,9 +37,9 @@ pub struct Chain {
 /// The decision about a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It follows: append it.
+    /// The batch is next in sequence: append it.
     Accept,
-    /// It is stored (DD1); where, if that is still remembered.
+    /// The batch is already stored (DD1), at this offset if that is still known.
     Stored(Option<Offset>),
     /// The same batch is in flight: wait for its outcome (DD1).
     Pending,
@@ -51,7 +51,7 @@ pub enum Verdict {
     Unknown,
     /// A newer stream of this producer was opened (DD5).
     OldStream,
-    /// Another producer has the segment for itself, or had it since this one was admitted.
+    /// Another producer has exclusive access to the segment, or has had it since this one was admitted.
     Fenced,
 }
 
@@ -72,7 +72,7 @@ struct Producer {
     pending: VecDeque<Chain>,
     /// The last stored batches with their offsets, for the answers to repeats.
     recent: VecDeque<(u64, Offset)>,
-    /// Of the last stored batch that had one.
+    /// The checkpoint of the last stored batch that had one.
     checkpoint: Bytes,
     last_seen_ms: u64,
     /// A name that is left out of the next snapshot, and forgotten once that is durable (DD4). Nobody uses it meanwhile.
@@ -82,7 +82,7 @@ struct Producer {
 /// Stored batches whose offset is remembered, per producer.
 const RECENT_MAX: usize = 64;
 
-/// See the module's text.
+/// The deduplication window; see the module's documentation.
 #[derive(Clone, Debug, Default)]
 pub struct Window {
     producers: BTreeMap<ProducerId, Producer>,
@@ -93,7 +93,7 @@ pub struct Window {
 }
 
 impl Window {
-    /// Judges a batch; `Accept` has moved `pushed` (DD1).
+    /// Checks a batch against the window. On `Accept`, `pushed` has advanced (DD1).
     pub fn check(&mut self, id: &ProducerId, stream: u64, chain: Chain, now_ms: u64) -> Verdict {
         let held = self.holder.as_ref().is_some_and(|(holder, _)| holder != id);
         let known = self.producers.get_mut(id).filter(|producer| !producer.leaving);
@@ -136,7 +136,7 @@ impl Window {
         }
     }
 
-    /// The oldest pending batch of the producer is stored at `offset`.
+    /// Records that the producer's oldest pending batch is stored at `offset`.
     pub fn on_stored(&mut self, id: &ProducerId, hi: u64, offset: Offset) {
         let Some(producer) = self.producers.get_mut(id) else { return };
         while producer.pending.front().is_some_and(|chain| chain.hi <= hi) {
@@ -146,7 +146,7 @@ impl Window {
         producer.remember(id, hi, offset);
     }
 
-    /// A batch of the producer with this checkpoint is stored.
+    /// Records the checkpoint of a stored batch of the producer.
     pub fn keep_checkpoint(&mut self, id: &ProducerId, checkpoint: &[u8]) {
         if !checkpoint.is_empty()
             && let Some(producer) = self.producers.get_mut(id)
@@ -163,7 +163,7 @@ impl Window {
         known.map(|producer| (producer.persisted, producer.checkpoint.clone())).unwrap_or_default()
     }
 
-    /// No pending batch of any producer will be stored: `pushed` falls back to `persisted` (DD1).
+    /// Forgets the pending batches of all producers, which will not be stored: `pushed` falls back to `persisted` (DD1).
     pub fn forget_pending(&mut self) {
         for producer in self.producers.values_mut() {
             producer.pending.clear();
@@ -177,7 +177,7 @@ impl Window {
             self.producers.entry(id.clone()).or_insert_with(|| Producer::new(session, 0, 0, at_ms));
         producer.persisted = producer.persisted.max(hi);
         producer.pushed = producer.persisted;
-        // A batch that is stored was let in, so its producer was not fenced by then.
+        // A stored batch was admitted, so its producer was not fenced at that time.
         producer.admitted = producer.admitted.max(self.fence);
         producer.last_seen_ms = producer.last_seen_ms.max(at_ms);
         producer.remember(id, hi, offset);
@@ -196,8 +196,8 @@ impl Window {
         }
     }
 
-    /// The absence of every session begins anew, for none had time to come back while the segment was loaded. Wrapping producers keep
-    /// their age: they stay for a day, and would never leave a segment that is loaded every day.
+    /// Restarts the idle time of every session, because none could reconnect while the segment was loading. Wrapping producers keep
+    /// their age: they are kept for a day, and would otherwise never expire on a segment that is loaded every day.
     pub fn begin_absences(&mut self, now_ms: u64) {
         for (_, producer) in self.producers.iter_mut().filter(|(id, one)| one.session && !wraps(id))
         {
@@ -237,7 +237,7 @@ impl Window {
         idle.into_iter().take(count).map(|(_, id)| id.clone()).collect()
     }
 
-    /// Those of these names that are still idle are left out of the next snapshot; returns how many.
+    /// Marks the names among these that are still idle, so that the next snapshot omits them. Returns their number.
     pub fn let_go(&mut self, names: &[ProducerId]) -> usize {
         for name in names {
             if let Some(producer) = self.producers.get_mut(name) {
@@ -247,7 +247,7 @@ impl Window {
         self.producers.values().filter(|producer| producer.leaving).count()
     }
 
-    /// The snapshot without those names is durable: every owner has forgotten them. How many there were.
+    /// Forgets the marked names once the snapshot without them is durable, so that no later owner knows them. Returns their number.
     pub fn forget_leaving(&mut self) -> u64 {
         let before = self.producers.len();
         self.producers.retain(|_, producer| !producer.leaving);
@@ -265,7 +265,8 @@ impl Window {
         self.producers.get(id).is_some_and(|producer| producer.leaving)
     }
 
-    /// Sessions without a stream, not seen since `before_ms`, leave (DD4). Wrapping producers leave by [`Self::expire_wrapping`].
+    /// Removes sessions that have no stream and were not seen since `before_ms` (DD4). [`Self::expire_wrapping`] removes wrapping
+    /// producers.
     pub fn expire_sessions(&mut self, before_ms: u64) {
         self.producers.retain(|id, producer| wraps(id) || !producer.is_idle_since(before_ms));
     }
@@ -280,7 +281,7 @@ impl Window {
         oldest.is_some_and(|id| self.producers.remove(&id).is_some())
     }
 
-    /// The window as a snapshot at this offset holds it (DD2); the caller adds the last entry that it has seen.
+    /// Creates a snapshot of the window at this offset (DD2). The caller adds the last entry that it has seen.
     #[must_use]
     pub fn snapshot(&self, next_offset: Offset) -> DedupSnapshot {
         let producers = self.states();
@@ -310,7 +311,7 @@ impl Window {
             .collect()
     }
 
-    /// The window as a snapshot holds it.
+    /// Restores the window from a snapshot.
     #[must_use]
     pub fn restore(snapshot: &DedupSnapshot) -> Self {
         let producers = snapshot.producers.iter().map(|state| {

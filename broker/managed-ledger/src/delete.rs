@@ -62,7 +62,7 @@ async fn try_delete(resources: &Arc<Resources>, segment: SegmentId) -> Result<()
         match commit(&resources.store, &txn, &resources.tasks.token()).await {
             Committed::Done(_) if emptied => return Ok(()),
             Committed::Done(revision) => taken.revision = revision,
-            // Our own earlier try, or a replicator: what is left is seen by another round.
+            // The conflict is this caller's earlier attempt, or a replicator. Another round handles what is left.
             Committed::Conflict { .. } => return Box::pin(try_delete(resources, segment)).await,
             Committed::Undecided => return Err(LoadError::Stopped),
             Committed::Refused(error) | Committed::Doubtful(error) => {

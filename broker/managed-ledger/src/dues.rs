@@ -1,8 +1,8 @@
-//! Delayed messages, and when they are due. Their age counts from then, not from when they were published; until then they are no
+//! Delayed messages and their due times. A message's age counts from its due time, not from its publish time; until then it is not
 //! consumer lag. Pure.
 //!
-//! Their offsets are exact. Their times are kept by spans of neighbours, and a span is due when the last of its messages is: late
-//! rather than early.
+//! Offsets are tracked exactly. Due times are tracked per span of neighbouring messages, and a span is due when its last message is
+//! due, so the estimate errs on the late side.
 //!
 //! The same inspection of a batch finds whether it is addressed to one subscription ([`Addressed`]).
 
@@ -33,7 +33,7 @@ pub(crate) struct Dues {
     delayed: OffsetSet,
     /// First offset -> end (exclusive), and when all delayed messages between them are due, ms.
     spans: BTreeMap<u64, (u64, u64)>,
-    /// Offsets of batches that nobody has looked at since the segment was loaded.
+    /// Offsets of batches that have not been inspected since the segment was loaded.
     unseen: RunMap<()>,
     pub(crate) addressed: Addressed,
 }
@@ -62,14 +62,14 @@ pub(crate) fn of(header: &EntryHeader, payload_bytes: usize) -> Option<Due> {
 }
 
 impl Dues {
-    /// Nothing below `seen_from` was looked at.
+    /// Creates the state in which nothing below `seen_from` has been inspected.
     pub(crate) fn unseen_below(seen_from: Offset) -> Self {
         let mut dues = Self::default();
         dues.unseen.insert(0, seen_from.0, ());
         dues
     }
 
-    /// No message is delayed, and all were looked at.
+    /// Whether no message is delayed, and all were inspected.
     pub(crate) fn is_empty(&self) -> bool {
         self.spans.is_empty() && self.unseen.len() == 0
     }
@@ -100,7 +100,7 @@ impl Dues {
 
     fn add_span(&mut self, first: u64, end: u64, due_ms: u64) {
         match self.spans.range_mut(..=first).next_back() {
-            // It is seen again, or lies between spans that were merged.
+            // The span is seen again, or is between spans that were merged.
             Some((_, span)) if span.0 > first => *span = (span.0.max(end), span.1.max(due_ms)),
             _ => drop(self.spans.insert(first, (end, due_ms))),
         }
@@ -113,7 +113,7 @@ impl Dues {
         }
     }
 
-    /// `first..end` was looked at, and these were found.
+    /// Records that `first..end` was inspected, and that these were found.
     pub(crate) fn seen(&mut self, first: u64, end: u64, found: impl IntoIterator<Item = Due>) {
         self.unseen.remove(first, end);
         found.into_iter().for_each(|due| self.note(due));
@@ -131,14 +131,14 @@ impl Dues {
         }
     }
 
-    /// The first part of these runs that nobody has looked at.
+    /// The first part of these runs that has not been inspected.
     pub(crate) fn first_unseen(&self, runs: &[(u64, u64)]) -> Option<(u64, u64)> {
         runs.iter().find_map(|(first, end)| {
             self.unseen.within(*first, *end).next().map(|(first, end, ())| (first, end))
         })
     }
 
-    /// The number of messages in these runs that nobody has looked at.
+    /// The number of messages in these runs that have not been inspected.
     pub(crate) fn unseen_in(&self, runs: impl Iterator<Item = (u64, u64)>) -> u64 {
         let runs = runs.take_while(|_| self.unseen.len() > 0);
         runs.flat_map(|(first, end)| self.unseen.within(first, end)).map(|run| run.1 - run.0).sum()
@@ -189,11 +189,11 @@ impl Dues {
         later.map(|part| part.1 - part.0).sum()
     }
 
-    /// Since when the oldest message of these runs waits: since it was published, which `published_ms` tells of an offset, or
-    /// since it was due. None where none of them is due.
+    /// The time since which the oldest message of these runs has been waiting: its publish time, which `published_ms` returns for
+    /// an offset, or its due time. None if none of them is due.
     ///
     /// # Errors
-    /// The run that somebody has to look at first.
+    /// The run that must be inspected first.
     pub(crate) fn oldest_ms(
         &self,
         runs: impl Iterator<Item = (u64, u64)>,

@@ -19,9 +19,9 @@ use crate::{
 const VERSION: u8 = 1;
 /// Bytes in front of the header.
 pub const PREFIX_BYTES: usize = 5;
-/// The largest header that is written, bytes. The first release wrote larger ones: they are read.
+/// The largest header that is written, in bytes. The first release wrote larger ones, which can still be read.
 pub const HEADER_BYTES_MAX: usize = 1024 * 1024;
-/// The largest entry below [`LARGE_ENTRIES_SINCE`], bytes: earlier bookies take a larger one for damage.
+/// The largest entry below [`LARGE_ENTRIES_SINCE`], in bytes. Earlier bookies treat a larger one as damaged.
 pub const BYTES_MAX_BEFORE: usize = 6 * 1024 * 1024;
 /// A `traceparent` of the version known here, bytes.
 const TRACEPARENT_BYTES: usize = 55;
@@ -31,7 +31,7 @@ const CONTROL_FIELD: u32 = 9;
 /// Why an entry cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {
-    /// A later version reads it.
+    /// A later version wrote the entry, and is needed to read it.
     #[error(transparent)]
     Newer(#[from] Newer),
     /// Bytes that are no entry of this format.
@@ -39,7 +39,7 @@ pub enum HeaderError {
     Damaged(String),
 }
 
-/// An entry that would be larger than one may be.
+/// An entry that would exceed the size limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("an entry of {bytes} bytes exceeds the maximum entry size")]
 pub struct TooLarge {

@@ -20,7 +20,7 @@ pub enum LoadError {
     /// The stored data cannot be decoded. An operator must investigate.
     #[error("the segment's stored state is damaged: {0}")]
     Damaged(String),
-    /// A later version wrote some of it: a broker of that version loads it.
+    /// A later version wrote part of the segment. Only a broker of that version can load it.
     #[error("the segment cannot be loaded by this version: {0}")]
     Newer(#[from] Newer),
     /// This process is stopping.
@@ -63,7 +63,7 @@ impl LoadError {
     }
 }
 
-/// Why a segment was not deleted. Repeating the call goes on where it ended.
+/// The reason why a segment was not deleted. A repeated call continues where this one stopped.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum DeleteError {
     /// Too few bookies or no store right now; call again after a pause.
@@ -83,20 +83,20 @@ pub enum ProducerError {
     /// A later stream of this producer was opened (DD5); the latest is `last`. To continue, open with a higher number.
     #[error("a stream with the higher number {last} was opened")]
     StaleStream { last: u64 },
-    /// The session to resume is not remembered: what was in flight is of unknown outcome (DD4).
+    /// The session to resume is no longer known, so the outcome of its batches in flight is unknown (DD4).
     #[error("the session to resume is not remembered")]
     UnknownSession,
-    /// The segment remembers as many producers as it may (DD4), and all of them are connected or belong to subscriptions.
+    /// The segment is at its limit of producers (DD4), and all of them are connected or belong to subscriptions.
     #[error("the segment has reached its limit of {limit} remembered producers")]
     TooManyProducers { limit: usize },
     /// Since the epoch that it holds, another stream of its name was opened or another producer fenced it. This producer is
     /// finished; to continue anyway, open without an epoch.
     #[error("the producer was fenced; its epoch is {current} by now")]
     StaleEpoch { current: u64 },
-    /// Another producer has the segment for itself: open again when its stream has ended, or fence it.
+    /// Another producer has exclusive access to the segment: open again when its stream has ended, or fence it.
     #[error("the producer {holder:?} has exclusive access to the segment")]
     Held { holder: String },
-    /// It wants the segment for itself, and other producers have streams: open again when these have ended, or fence them.
+    /// The producer wants exclusive access, but other producers have streams: open again when these have ended, or fence them.
     #[error("other producers have streams on the segment")]
     OthersConnected,
     /// Only a named producer can fence others.
@@ -109,7 +109,7 @@ pub enum ProducerError {
     /// Open again after a pause.
     #[error("no ledger is open, and the metadata store does not answer")]
     MetadataUnavailable,
-    /// The segment is no longer served here; reload and open there.
+    /// The segment is no longer served here. Reload it, and open the producer with its new owner.
     #[error("the segment is no longer served here")]
     Fenced,
     /// The segment is closing.
@@ -120,45 +120,45 @@ pub enum ProducerError {
 /// Why a batch was not stored, or may not have been.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PublishError {
-    /// Nothing was stored: it does not chain to the last accepted one (DD5). Send again from `pushed` on.
+    /// Nothing was stored: the batch does not follow the last accepted one (DD5). Send again from `pushed` on.
     #[error("the batch does not follow sequence {pushed}")]
     OutOfSequence { pushed: u64 },
-    /// Nothing was stored: it overlaps stored or pending sequences with other bounds (DD3). Never repeat it like this.
+    /// Nothing was stored: the batch overlaps stored or pending sequences with other bounds (DD3). Do not retry it unchanged.
     #[error("the batch overlaps earlier sequences with other bounds")]
     SequenceConflict,
     /// Nothing was stored: a later stream of this producer was opened (DD5).
     #[error("a later stream of this producer was opened")]
     StaleStream,
-    /// Nothing was stored: another producer has the segment for itself, or had it since this one opened (see
+    /// Nothing was stored: another producer has exclusive access to the segment, or has had it since this one opened (see
     /// [`crate::Access`]).
     #[error("another producer has exclusive access to the segment")]
     ProducerFenced,
-    /// Nothing was stored, and what is chained behind it is refused as well: it would have got the offset `next`.
+    /// Nothing was stored, and the batches chained after this one are refused too: the batch would have got the offset `next`.
     #[error("the next offset is {next}, not the expected one")]
     UnexpectedOffset { next: Offset },
     /// The producer is not remembered; open again. Nothing was stored of this batch.
     #[error("the producer is not open")]
     UnknownProducer,
-    /// Nothing was stored: bounds or count make no sense.
+    /// Nothing was stored: the sequence bounds or the count are invalid.
     #[error("the batch is not valid: {0}")]
     Invalid(&'static str),
-    /// Nothing was stored, and what is chained behind it is refused as well: header and payload exceed an entry.
+    /// Nothing was stored, and the batches chained after this one are refused too: header and payload do not fit into an entry.
     #[error("the batch of {bytes} bytes exceeds the maximum entry size; send smaller batches")]
     TooLarge { bytes: usize },
-    /// Nothing was stored, and what is chained behind it is refused as well: a new ledger needs more bookies.
+    /// Nothing was stored, and the batches chained after this one are refused too: a new ledger needs more bookies.
     #[error("too few bookies are writable: {0}")]
     NotEnoughBookies(String),
-    /// Nothing was stored, and what is chained behind it is refused as well: no ledger is open, and none can be opened
-    /// while the metadata store does not answer (O3). Send again after a pause.
+    /// Nothing was stored, and the batches chained after this one are refused too: no ledger is open, and none can be opened while
+    /// the metadata store does not answer (O3). Send again after a pause.
     #[error("no ledger is open, and the metadata store does not answer")]
     MetadataUnavailable,
-    /// Nothing was stored, and what is chained behind it is refused as well: too much waits for the slowest subscription.
+    /// Nothing was stored, and the batches chained after this one are refused too: the slowest subscription's backlog is too large.
     /// Send again after a pause, or settle first.
     #[error(
         "{bytes} bytes wait for the slowest subscription, the oldest for {age_ms} ms: more than the quota"
     )]
     BacklogQuota { bytes: u64, age_ms: u64 },
-    /// Nothing was stored: the owner has too much to do.
+    /// Nothing was stored: the owner is overloaded.
     #[error("the segment's queue is full")]
     Busy,
     /// Indeterminate: the segment was fenced or its ledger could not be closed; the batch may or may not be stored.
@@ -184,7 +184,7 @@ pub enum ReadError {
     /// No bookie has a good copy (RD4).
     #[error("damaged: {0}")]
     Damaged(String),
-    /// A later version wrote it: a broker of that version reads it.
+    /// A later version wrote the data. Only a broker of that version can read it.
     #[error(transparent)]
     Newer(#[from] Newer),
     /// The segment is no longer served here.
@@ -218,13 +218,13 @@ pub enum SettleError {
         "the cursor has reached its limit of {limit} runs of settled offsets; settle the oldest messages first"
     )]
     TooManyHoles { limit: usize },
-    /// The record could not be written in time for lack of bookies. It may still come into force; settling again is safe.
+    /// The record could not be written in time for lack of bookies. It may still take effect; settling again is safe.
     #[error("too few bookies are writable: {0}")]
     NotEnoughBookies(String),
     /// Nothing was settled: no cursor log is open, and none can be opened while the metadata store does not answer (O3).
     #[error("no cursor log is open, and the metadata store does not answer")]
     MetadataUnavailable,
-    /// Nothing was settled: the owner has too much to do.
+    /// Nothing was settled: the owner is overloaded.
     #[error("the segment's queue is full")]
     Busy,
     /// Indeterminate: the segment is no longer served here. Settling again with the next owner is safe.
@@ -235,19 +235,19 @@ pub enum SettleError {
     Closed,
 }
 
-/// Why something about cold storage was not done.
+/// The reason why an operation on cold storage failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TierError {
     /// This broker has no cold storage: configure one first.
     #[error("no cold storage is configured")]
     NoColdStorage,
-    /// It does not answer, or refuses.
+    /// Cold storage does not answer, or refuses the request.
     #[error("{0}")]
     Unavailable(String),
-    /// The owner has too much to do; call again after a pause.
+    /// The owner is overloaded; call again after a pause.
     #[error("the segment's queue is full")]
     Busy,
-    /// The segment is no longer served here; load it there.
+    /// The segment is no longer served here. Load it on its new owner.
     #[error("the segment is no longer served here")]
     Fenced,
 }

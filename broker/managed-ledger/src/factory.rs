@@ -59,7 +59,7 @@ impl ManagedLedgers {
         let _or_late = timeout_at(deadline, prepare).await;
     }
 
-    /// Whether a segment may have messages, by its list alone. No, if that is gone or cannot be read here.
+    /// Whether a segment may have messages, judging only by its ledger list. False if the list is gone or cannot be read here.
     ///
     /// # Errors
     /// The store's error.
@@ -80,7 +80,7 @@ impl ManagedLedgers {
     /// to Deleted, at most 50 at a time (M3), and removes the list. Safe to repeat.
     ///
     /// # Errors
-    /// [`DeleteError`]. A segment that does not exist is none: there is nothing to delete.
+    /// [`DeleteError`]. A segment that does not exist is not an error: there is nothing to delete.
     pub async fn delete(&self, segment: SegmentId) -> Result<(), DeleteError> {
         delete::delete(&self.0, segment).await
     }

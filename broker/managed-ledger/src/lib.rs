@@ -36,7 +36,7 @@ mod backlog;
 pub mod cursor;
 mod error;
 
-// Cold storage, the state in the cursor log, judgements about a backlog.
+// Cold storage, the state in the cursor log, and decisions about backlogs.
 mod cold;
 mod cursor_log;
 mod limits;
@@ -55,7 +55,7 @@ mod read;
 mod removal;
 mod takeover;
 
-// Work on one segment, each kind apart from the others.
+// Tasks on one segment, independent of each other.
 mod change;
 mod compaction;
 mod delete;
@@ -65,7 +65,7 @@ pub mod salvage;
 // A segment in service.
 mod segment;
 
-// A segment comes into service.
+// Loading a segment into service.
 mod load;
 
 // The broker's entry points.

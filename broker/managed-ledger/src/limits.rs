@@ -9,16 +9,16 @@ use crate::{
     policy::{BacklogAction, TierPolicy},
 };
 
-/// The log start moves in steps of this part of the age at which messages expire, and of 5 minutes at most.
+/// The log start moves in steps of the expiry age divided by this, and of 5 minutes at most.
 const STEP_PARTS: u64 = 1_024;
 const STEP_MS_MAX: u64 = 300_000;
 
-/// When messages are gone for readers too, before their ledger is trimmed.
+/// The rule for when messages disappear for readers too, before their ledger is trimmed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StartRule {
     /// Older messages are gone.
     pub(crate) age_ms: Option<u64>,
-    /// Batches before the last so many bytes are gone.
+    /// Batches before the last this many bytes are gone.
     pub(crate) bytes: Option<u64>,
 }
 
@@ -39,8 +39,8 @@ pub(crate) fn start_rule(policy: &TierPolicy, has_view: bool) -> StartRule {
     }
 }
 
-/// The cutoff, rounded down to a step. Each move of the log start is a write to the metadata store, so segments make theirs seldom
-/// and at different times.
+/// The cutoff, rounded down to a step. Each move of the log start is a write to the metadata store, so segments move it rarely and
+/// at different times.
 pub(crate) fn in_steps(cutoff_ms: u64, age_ms: u64, segment: SegmentId) -> u64 {
     let step = (age_ms / STEP_PARTS).clamp(1, STEP_MS_MAX);
     let number = segment.topic.0.wrapping_mul(1_009).wrapping_add(segment.segment.into());
@@ -55,8 +55,8 @@ pub(crate) fn is_over(policy: &TierPolicy, backlog: &Backlog, now: Moment) -> bo
         || age.is_some_and(|(most, since)| now.has_passed(since, most.saturating_add(1)))
 }
 
-/// Whatever was published before this moment counts as settled: by the time to live, and where the oldest are evicted by the
-/// age that a backlog may have. None: nothing does.
+/// Messages published before this time count as settled, because of the time to live or, if the oldest are evicted, the backlog's
+/// maximum age. None if no message does.
 pub(crate) fn expires_before(policy: &TierPolicy, now: Moment) -> Option<u64> {
     let evicted =
         policy.backlog_quota_ms.filter(|_| policy.backlog_action == BacklogAction::EvictOldest);
@@ -95,7 +95,7 @@ pub(crate) fn evict_below(
         let out = left_out(below.0, end);
         let (messages, bytes) = (counts.records - out.0, counts.bytes.saturating_sub(out.1));
         if bytes > left {
-            // The lowest offset above which as many messages count as fit, rounded down.
+            // The lowest offset above which the number of counted messages fits the limit, rounded down.
             let kept = share(messages, left, bytes);
             let (mut low, mut high) = (below.0, end);
             while low < high {

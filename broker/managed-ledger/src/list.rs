@@ -52,7 +52,7 @@ pub enum Log {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListedState {
     Open,
-    /// A takeover finds out where it ends.
+    /// A takeover is determining where the ledger ends.
     InRecovery,
     /// Counts are final.
     Closed,
@@ -62,7 +62,7 @@ pub enum ListedState {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     pub entries: u64,
-    /// Messages: offsets it spans.
+    /// The number of messages, which is the number of offsets that it spans.
     pub records: u64,
     /// Payload bytes.
     pub bytes: u64,
@@ -88,7 +88,7 @@ pub struct Listed {
 }
 
 impl Listed {
-    /// A ledger that was just made.
+    /// A ledger that was just created.
     fn new(id: LedgerId, base_offset: Offset) -> Self {
         let (state, counts) = (ListedState::Open, Counts::default());
         Self { id, base_offset, state, counts, offload: None, chapter: None }
@@ -100,7 +100,7 @@ impl Listed {
         self.state == ListedState::Open
     }
 
-    /// Stands for messages that are nowhere any more: a restore found no copy of them.
+    /// A placeholder row for lost messages, of which a restore found no copy.
     pub(crate) fn lost(id: LedgerId, base_offset: Offset, records: u64) -> Self {
         let offload =
             Offload { stage: Stage::LedgerDeleted, uuid: [0; 16], at_ms: 0, objects: [].into() };
@@ -132,7 +132,7 @@ impl Listed {
     }
 }
 
-/// The secret that signs handles (L4). It is shown nowhere.
+/// The secret that signs handles (L4). It is never displayed.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct HandleKey(pub [u8; 32]);
 
@@ -156,14 +156,14 @@ pub struct List {
     pub inline_snapshot: Bytes,
     /// The first offset kept.
     pub first_offset: Offset,
-    /// Messages below this offset have expired, in the log and in the view, though they may still be stored. It never falls.
+    /// Messages below this offset have expired, in the log and in the view, though they may still be stored. It never decreases.
     pub log_start: Offset,
     /// The start of the next ledger while `data` is empty.
     pub next_offset: Offset,
-    /// Signs the handles of deliveries, over all owners (L4); zeros before the first takeover, which draws it.
+    /// The key with which all owners sign the handles of deliveries (L4). It is all zeros until the first takeover generates it.
     pub handle_key: HandleKey,
-    /// The compacted view: the latest message of each key below `compacted_to`. In offset order with gaps, all Closed;
-    /// `records` counts what a reader that begins now gets.
+    /// The compacted view: the latest message of each key below `compacted_to`. The ledgers are in offset order with gaps, and all
+    /// Closed; `records` counts the messages that a reader starting now receives.
     pub compacted: Vec<Listed>,
     /// The compaction horizon.
     pub compacted_to: Offset,
@@ -219,7 +219,7 @@ impl List {
         self.ledgers().map(|(_, listed)| listed).chain(&self.compacted).chain(&self.compacting)
     }
 
-    /// Whether the key that signs handles was drawn.
+    /// Whether the key that signs handles has been generated.
     #[must_use]
     pub fn has_handle_key(&self) -> bool {
         self.handle_key != HandleKey::default()
@@ -230,7 +230,7 @@ impl List {
         log.chain(&mut self.compacting).find(|listed| listed.id == id)
     }
 
-    /// A takeover finds out where the ledger ends (TK1).
+    /// Marks the ledger as in recovery: a takeover determines where it ends (TK1).
     pub fn recover(&mut self, id: LedgerId) {
         if let Some(listed) = self.find_mut(id) {
             listed.state = ListedState::InRecovery;
@@ -250,7 +250,7 @@ impl List {
     /// [`ListError`] when the list is full.
     ///
     /// # Panics
-    /// When the last ledger of that log is not Closed: where a data ledger ends is not known before.
+    /// If the last ledger of that log is not Closed, because the end of a data ledger is unknown until then.
     pub fn open(&mut self, log: Log, id: LedgerId) -> Result<(), ListError> {
         let bytes = self.to_wire().encoded_len();
         if bytes + RESERVED_BYTES > LIST_BYTES_MAX {
@@ -279,7 +279,8 @@ impl List {
         self.cursor_log.retain(|listed| listed.id != id);
     }
 
-    /// An upload of a closed data ledger begins, under a uuid of its own; one that did not end or is damaged is given up (X1, X3).
+    /// Begins an upload of a closed data ledger under its own uuid. An earlier upload that is unfinished or damaged is abandoned
+    /// (X1, X3).
     ///
     /// # Errors
     /// [`ListError`] when the ledger is not available for upload, or the list has no space to describe `objects`.
@@ -329,7 +330,8 @@ impl List {
         self.check_capacity(0)
     }
 
-    /// Ledgers leave bookies; their objects are the only copy from now on (X3). Others than uploaded ones are left alone.
+    /// Records that these ledgers are deleted from bookies; their objects are the only copy from now on (X3). Ledgers that are not
+    /// uploaded are ignored.
     pub fn ledgers_deleted(&mut self, ids: &[LedgerId], at_ms: u64) {
         for listed in self.data.iter_mut().filter(|listed| ids.contains(&listed.id)) {
             if let Some(offload) = &mut listed.offload

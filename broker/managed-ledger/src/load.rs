@@ -44,7 +44,7 @@ pub(crate) async fn load(
     if overrun::skip_used_offsets(resources, segment, &mut taken, used).await? {
         view = view_of(&taken.list);
     }
-    // A cursor that damage sent back to the beginning (C4) begins with what is kept.
+    // A cursor that damage reset to the beginning (C4) starts at the first retained offset.
     let first = view.kept_from();
     state.cursors.values_mut().for_each(|cursor| cursor.settle_trimmed(first));
     let Replayed { window, dues, bytes } = replay(&view, &taken.list, &state).await?;
@@ -120,7 +120,7 @@ struct Replayed {
     bytes: u64,
 }
 
-/// Replays every entry behind the snapshot of the deduplication state into that state (DD2).
+/// Replays every entry after the snapshot of the deduplication state into that state (DD2).
 async fn replay(view: &View, list: &List, state: &LogState) -> Result<Replayed, LoadError> {
     let mut bytes = 0;
     let mut window = Window::restore(&state.dedup);

@@ -11,30 +11,31 @@ use geminga_runtime::telemetry::DURATION_BUCKETS_S;
 /// Why publishing to a segment is refused or waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct Because {
-    /// `too_large`: no entry holds the batch. `backlog_bytes`, `backlog_age`: a quota. `producers`: the segment remembers as many
-    /// as it may. `name_leaves`: the producer's name is being forgotten, and begins anew. `stream_number`: it is too low.
+    /// `too_large`: the batch does not fit into an entry. `backlog_bytes`, `backlog_age`: a quota is exceeded. `producers`: the
+    /// segment is at its limit of producers. `name_leaves`: the producer's name is being forgotten, and starts afresh.
+    /// `stream_number`: the stream number is too low.
     pub reason: &'static str,
 }
 
-/// All of them; unregistered by default, for tests.
+/// All metrics of managed ledgers. The default value is unregistered, for tests.
 #[derive(Clone, Debug)]
 pub struct ManagedLedgerMetrics {
     /// Batches appended and acknowledged.
     pub appends: Counter,
-    /// Batches and openings of producers that were refused, and that were made to wait.
+    /// Batches and requests to open a producer that were refused, and those that had to wait.
     pub publish_refused: Family<Because, Counter>,
     pub publish_held: Family<Because, Counter>,
-    /// Time from taking a batch up to its acknowledgement.
+    /// The time from accepting a batch to acknowledging it.
     pub append_duration: Histogram,
     /// Data and cursor-log ledgers that were followed by another.
     pub rolls: Counter,
     /// Index ledgers created from old ledgers (M6).
     pub chapters: Counter,
-    /// Segments that were fenced under us.
+    /// Segments that were fenced while this broker served them.
     pub fenced: Counter,
     /// Time from the beginning of a takeover to service.
     pub load_duration: Histogram,
-    /// Batches read at the tail, from memory, and those that are not there any more.
+    /// Batches read at the tail from memory, and those that were no longer in memory.
     pub cache_hits: Counter,
     pub cache_misses: Counter,
     /// Batches read behind the tail: those that another reader had just read or was reading, and those read from bookies or
@@ -57,7 +58,7 @@ pub struct ManagedLedgerMetrics {
     pub unreadable_entries: Counter,
     /// Batches of other formats that were converted for native readers.
     pub conversions: Counter,
-    /// Names of producers that were forgotten: idle for long, or given up by a full window.
+    /// Producer names that were forgotten because they were idle for long, or evicted from a full window.
     pub names_forgotten: Counter,
     /// Ledgers uploaded to cold storage and read back whole, and their bytes there.
     pub uploads: Counter,
@@ -70,7 +71,7 @@ pub struct ManagedLedgerMetrics {
     pub offloaded_deletes: Counter,
     /// Ledgers trimmed.
     pub trimmed_ledgers: Counter,
-    /// Reads that went to cold storage, how many of them did because bookies could not answer, and entries and bytes read there.
+    /// Reads from cold storage, those of them that happened because bookies could not answer, and the entries and bytes read there.
     pub object_reads: Counter,
     pub object_fallbacks: Counter,
     pub object_entries: Counter,
@@ -152,7 +153,7 @@ impl ManagedLedgerMetrics {
         self.publish_held.get_or_create(&Because { reason }).inc();
     }
 
-    /// Registers all of them.
+    /// Registers all metrics.
     pub fn register(registry: &mut Registry) -> Self {
         let metrics = Self::default();
         // From the start: a metric without a value is not shown.

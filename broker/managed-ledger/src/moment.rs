@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! shown   10:00  10:01 | 10:02+1d  10:03+1d | 10:04      the wall clock, set wrong for two minutes
-//! now     10:00  10:01 | 10:02     10:03    | 10:04      goes on as before, unless the other time is shown for an hour
+//! now     10:00  10:01 | 10:02     10:03    | 10:04      continues as before, unless the other time is shown for an hour
 //! ```
 //! In addition, a rule about an age acts only after the clock has run steadily for that long, or for an hour (a day after the clock
 //! was set). So data that a wrong clock makes look old enough for a rule really *is* that old when it is deleted, up to an age of a
@@ -16,9 +16,9 @@ use geminga_runtime::clock::SharedClock;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Two clocks that differ by no more agree.
+/// Two clocks that differ by no more than this are considered to agree.
 const DIFFERENCE_MS_MAX: u64 = 5_000;
-/// After the clock was set a rule waits for so many times as long as after a start.
+/// After a clock jump, a rule waits this many times as long as after a start.
 const AFTER_A_JUMP: u32 = 24;
 
 /// The time, and how much of the past is certain.
@@ -31,7 +31,7 @@ pub(crate) struct Moment {
 }
 
 impl Moment {
-    /// A clock that is beyond doubt.
+    /// A moment from a clock that is fully trusted.
     #[cfg(test)]
     pub(crate) fn certain(now_ms: u64) -> Self {
         Self { now_ms, certain_ms: u64::MAX }
@@ -42,13 +42,13 @@ impl Moment {
         (age_ms <= self.certain_ms).then(|| self.now_ms.saturating_sub(age_ms))
     }
 
-    /// Whether what is from `at_ms` has this age, for certain.
+    /// Whether something from `at_ms` has certainly reached this age.
     pub(crate) fn has_passed(&self, at_ms: u64, age_ms: u64) -> bool {
         age_ms <= self.certain_ms && self.now_ms >= at_ms.saturating_add(age_ms)
     }
 }
 
-/// A process's wall clock, watched.
+/// A process's wall clock, monitored for jumps.
 #[derive(Debug)]
 pub(crate) struct Timekeeper {
     clock: SharedClock,
@@ -68,7 +68,7 @@ struct History {
 }
 
 impl Timekeeper {
-    /// A clock is believed once it went steadily for `proven`.
+    /// The clock is trusted once it has run steadily for `proven`.
     pub(crate) fn new(clock: SharedClock, proven: Duration) -> Self {
         let began = Instant::now();
         let since = clock.passed().unwrap_or_default();
@@ -101,7 +101,7 @@ impl History {
             self.other = None;
         } else {
             let since = self.other.filter(|(other, _)| same(*other)).map_or(passed, |(_, at)| at);
-            // A clock that was not believed yet is followed at once: a machine gets its time soon after it starts.
+            // A clock that was not trusted yet is followed at once, because a machine sets its time soon after it starts.
             let follow = held(self.since) < proven || held(since) >= proven;
             self.other = (!follow).then_some((lead_ms, since));
             if follow {

@@ -8,7 +8,7 @@ use prost::{
     encoding::{WireType, decode_key, decode_varint},
 };
 
-/// See the module's text.
+/// Data that a newer version wrote; see the module's documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{what} {number} was written by a later version than this one: upgrade this broker")]
 pub struct Newer {
@@ -41,7 +41,7 @@ pub(crate) fn kind(message: &[u8]) -> Option<u32> {
     fields(message).first().map(|(field, _)| *field)
 }
 
-/// Numbers and bytes of an encoded message's fields; numeric ones have none. What cannot be read ends it.
+/// The numbers and bytes of an encoded message's fields; numeric fields have no bytes. Stops at the first unreadable field.
 pub(crate) fn fields(mut message: &[u8]) -> Vec<(u32, &[u8])> {
     let mut fields = Vec::new();
     while let Ok((field, wire_type)) = decode_key(&mut message) {

@@ -21,7 +21,7 @@ use crate::dedup::ProducerId;
 /// The owner of a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Owner {
-    /// Any subscription of this topic: a job may have chosen what its names begin with.
+    /// Any subscription of this topic, because a job may have chosen its own name prefix.
     OfTopic(u64),
     Subscription(u64),
 }
@@ -48,7 +48,7 @@ pub(crate) fn is_owned(name: &ProducerId) -> bool {
 #[derive(Debug, Default)]
 pub(crate) struct Owners(Mutex<Option<(Instant, Arc<BTreeSet<Owner>>)>>);
 
-/// A walk serves all segments of a broker for so long: a subscription made since has no name that was idle for days.
+/// One scan serves all segments of a broker for this long. A subscription created since then has no name that was idle for days.
 const WALK_EVERY: Duration = Duration::from_secs(6 * 3600);
 
 impl Owners {

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use geminga_proto::ids::Offset;
 
-/// Offload and retention of a segment. As long as none was set nothing is trimmed, offloaded or deleted: dropping a message
-/// is always somebody's decision, and nothing expires or is held to a quota.
+/// Offload and retention of a segment. Until a policy is set, nothing is trimmed, offloaded or deleted, nothing expires and no
+/// quota applies: dropping a message is always an explicit decision.
 ///
-/// Messages that every subscription has settled are *settled*. Without retention a ledger goes once all of it is settled and
-/// there is at least one subscription; without a subscription it stays. With retention a settled ledger is kept while it is
-/// younger than `retention_ms` *and* the ledgers after it hold less than `retention_bytes`; a topic without subscriptions
-/// counts as settled, so retention alone makes a log of bounded length. A message that some subscription has not settled is
-/// never trimmed, whatever retention says.
+/// Messages that every subscription has settled are *settled*. Without retention, a ledger is deleted once all of it is settled and
+/// there is at least one subscription; without a subscription it is kept. With retention, a settled ledger is kept while it is
+/// younger than `retention_ms` *and* the ledgers after it hold less than `retention_bytes`; a topic without subscriptions counts as
+/// settled, so retention alone gives a log of bounded length. A message that some subscription has not settled is never trimmed,
+/// regardless of retention.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TierPolicy {
     /// Closed ledgers whose last message is older than this are offloaded.
@@ -22,13 +22,14 @@ pub struct TierPolicy {
     pub delete_lag: Duration,
     /// Settled messages are kept no longer than this. Zero: not at all.
     pub retention_ms: Option<u64>,
-    /// No more than so many bytes of settled messages are kept, on bookies and in cold storage together.
+    /// At most this many bytes of settled messages are kept, on bookies and in cold storage together.
     pub retention_bytes: Option<u64>,
-    /// Messages older than this count as settled for every subscription: looked at every 10 s, late rather than early.
+    /// Messages older than this count as settled for every subscription. It is checked every 10 s, so expiry is late rather than
+    /// early.
     pub ttl_ms: Option<u64>,
     /// The approximate maximum backlog of the slowest subscription, in bytes.
     pub backlog_quota_bytes: Option<u64>,
-    /// The oldest message that waits may be about so old.
+    /// The approximate maximum age of the oldest message in the backlog.
     pub backlog_quota_ms: Option<u64>,
     /// The action when the backlog exceeds its quota.
     pub backlog_action: BacklogAction,
@@ -41,15 +42,15 @@ pub struct TierPolicy {
     pub deleted_below: Offset,
 }
 
-/// When a segment is compacted, and what its view keeps. Messages behind the horizon are *dirty*; ages go by publish time.
-/// The default is compaction by size alone, and a view that keeps each key until it is deleted.
+/// The rules for when a segment is compacted and what its view keeps. Messages after the horizon are *dirty*; ages are based on
+/// publish time. The default is compaction by size alone, and a view that keeps each key until it is deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CompactionPolicy {
     /// Younger messages are not compacted, not even on demand.
     pub lag_min_ms: u64,
     /// A dirty message of this age starts a compaction, whatever the sizes are.
     pub lag_max_ms: Option<u64>,
-    /// A dirty message of this age counts like `compact_after_bytes` of them.
+    /// A dirty message of this age has the same effect as `compact_after_bytes` of dirty messages.
     pub roll_ms: Option<u64>,
     /// Below `lag_max_ms` a compaction waits until the dirty bytes are this many millionths of the dirty bytes plus the view.
     pub dirty_ppm: u32,

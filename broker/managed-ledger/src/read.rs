@@ -129,7 +129,7 @@ impl View {
         self.list.lock().clone()
     }
 
-    /// The first offset that can be counted on: below it nothing opens, seeks or plans (M3).
+    /// The first offset that is certain to be retained. Nothing opens, seeks or plans below it (M3).
     pub(crate) fn first_offset(&self) -> Offset {
         self.kept_from().max(Offset(self.floor.load(Ordering::SeqCst)))
     }
@@ -148,7 +148,7 @@ impl View {
         self.log_start.fetch_max(start.0, Ordering::SeqCst);
     }
 
-    /// A trim up to here is being sent, or (0) has an end.
+    /// Sets the offset up to which a trim is in flight; 0 when the trim has finished.
     pub(crate) fn set_floor(&self, floor: Offset) {
         self.floor.store(floor.0, Ordering::SeqCst);
     }
@@ -158,7 +158,7 @@ impl View {
         self.open.lock().as_ref().map_or(0, |open| open.writer.length())
     }
 
-    /// The owner confirmed the open ledger up to here: readers may go so far.
+    /// Records that the owner confirmed the open ledger up to this entry, so that readers may read that far.
     pub(crate) fn confirmed(&self, last: EntryId) {
         if let Some(open) = &mut *self.open.lock() {
             open.last = Some(last);
@@ -224,7 +224,7 @@ impl View {
             let range = EntryRange { first: next, last };
             let budget = bytes_max.clamp(1, SCAN_BYTES);
             let entries = match self.entries(&place, range, budget).await {
-                // The lost entry may lie before the wanted offset: the next readable one tells.
+                // The lost entry may precede the wanted offset. The next readable entry shows whether it does.
                 Err(ReadError::Damaged(why)) if lost_entries < LOST_ENTRIES_MAX => {
                     lost.get_or_insert(why);
                     (next, lost_entries) = (next.next(), lost_entries + 1);
@@ -287,7 +287,7 @@ impl View {
     ) -> Result<(Offset, Vec<Due>), ReadError> {
         let batches = match self.read_stored(from, end, SCAN_BYTES, usize::MAX).await {
             Err(ReadError::Lost { next }) => return Ok((next.min(end), Vec::new())),
-            // When lost messages were due nobody knows.
+            // The due times of lost messages are unknown.
             Err(ReadError::Damaged(_)) => {
                 return Ok((self.behind_lost(from, end).await?, Vec::new()));
             }
@@ -321,7 +321,7 @@ impl View {
         Ok(ledger_end)
     }
 
-    /// Counts and logs an entry that nobody can read; readers go on without it.
+    /// Counts and logs an unreadable entry. Readers skip it.
     fn note_unreadable(&self, ledger: LedgerId, entry: EntryId, why: &str) {
         self.resources.metrics.unreadable_entries.inc();
         tracing::error!(

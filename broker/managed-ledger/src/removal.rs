@@ -23,9 +23,8 @@ pub(crate) async fn confirmed(resources: &Resources) -> Result<Revision, String>
     }
 }
 
-/// Closes the ledgers that a compaction left open when it ended early, which fences their writers (MD4), so that they can be
-/// deleted. A takeover does not need that: nobody reads such a ledger, and no list change of the owner that wrote it succeeds
-/// any more.
+/// Closes the ledgers that an interrupted compaction left open, which fences their writers (MD4), so that they can be deleted. A
+/// takeover does not need this: such a ledger has no readers, and the owner that wrote it can no longer change the list.
 pub(crate) async fn close_views(resources: &Resources, list: &List) -> Result<(), LoadError> {
     for listed in &list.compacting {
         if listed.state == ListedState::Closed {

@@ -54,11 +54,11 @@ pub(crate) struct Resources {
     pub(crate) feature_level: Arc<AtomicU32>,
     pub(crate) ledger_ids: IdBlocks,
     pub(crate) owners_of_names: Owners,
-    /// Taken by what is kept of the tail.
+    /// The memory budget for cached batches at the tail.
     pub(crate) cache_bytes: ByteBudget,
-    /// Taken by what is kept of reads behind the tail.
+    /// The memory budget for cached reads behind the tail.
     pub(crate) catch_up_bytes: ByteBudget,
-    /// Taken by uploads.
+    /// The memory budget for uploads.
     pub(crate) offload_bytes: ByteBudget,
     /// The rows of index ledgers, by ledger id.
     pub(crate) chapters: Lru<LedgerId, Arc<Vec<Listed>>>,
@@ -104,7 +104,7 @@ impl Resources {
         }
     }
 
-    /// The time, as far as it may decide about messages.
+    /// The current time, with how far it can be trusted for decisions about messages.
     pub(crate) fn moment(&self) -> Moment {
         self.time.moment()
     }
@@ -114,7 +114,7 @@ impl Resources {
         self.cold.as_ref().map(|reader| reader.storage())
     }
 
-    /// So much was published or read.
+    /// Counts bytes that were published or read.
     pub(crate) fn note_traffic(&self, bytes: u64) {
         self.traffic.fetch_add(bytes, Ordering::Relaxed);
     }

@@ -26,7 +26,7 @@ impl<V: Clone + Eq> RunMap<V> {
         self.runs.iter().map(|(first, (end, value))| (*first, *end, value))
     }
 
-    /// The parts of runs that lie in `first..end`, ascending.
+    /// The parts of runs that are within `first..end`, ascending.
     pub(crate) fn within(&self, first: u64, end: u64) -> impl Iterator<Item = (u64, u64, &V)> + '_ {
         let left = self.runs.range(..first).next_back();
         let left = left.filter(move |(_, (run_end, _))| *run_end > first && first < end);

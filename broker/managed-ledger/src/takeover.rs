@@ -1,4 +1,4 @@
-//! Taking a segment over (O2, O4): two transactions with a recovery between them, and nothing served before.
+//! Takes over a segment (O2, O4): two transactions with a recovery between them. Nothing is served until they are done.
 //!
 //! ```text
 //! read list ──► TK1 {epoch+1, nonce; each open ledger -> InRecovery} ──► recover all (R2..R6) ──► TK2 {each -> Closed; list with counts}
@@ -27,13 +27,14 @@ use crate::{
     types::Claim,
 };
 
-/// Offsets that are left out where nobody can tell how far a segment went: more than the missing messages can have had (G5).
+/// The number of offsets that are skipped when a segment's end is unknown. It exceeds the number of messages that can be missing
+/// (G5).
 pub(crate) const OFFSETS_OF_UNKNOWN_END: u64 = 1 << 32;
 /// The maximum number of restarts of TK1 after a conflict with another node.
 const TRIES_MAX: u32 = 8;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// A segment that is ours, with everything listed closed.
+/// A segment that this broker has taken over, with all listed ledgers closed.
 #[derive(Debug)]
 pub(crate) struct Taken {
     pub(crate) list: List,
@@ -71,7 +72,7 @@ pub(crate) async fn take_over(
 struct Takeover<'a> {
     resources: &'a Resources,
     segment: SegmentId,
-    /// None: whoever owns the bundle, the segment is to be deleted.
+    /// None if the segment is to be deleted, regardless of which broker owns the bundle.
     claim: Option<&'a Claim>,
     deadline: Instant,
 }
@@ -117,7 +118,7 @@ impl Takeover<'_> {
                 if claim.is_some_and(|claim| !holds(found.first(), claim)) {
                     return Err(LoadError::ClaimLost);
                 }
-                // The conflict may be an earlier try of this very transaction (MD3): its nonce tells.
+                // The conflict may be an earlier attempt at this same transaction (MD3), which its nonce shows.
                 let (_, now) = store.get(&list_key).await?;
                 match now {
                     Some(now) if carries(&now, &nonce) => now.mod_revision,
@@ -289,7 +290,7 @@ impl Takeover<'_> {
                     let now = found.first().cloned().flatten();
                     match now {
                         Some(now) if now.mod_revision == revision => {}
-                        // An earlier try of ours has landed: the epoch nonce is the same, and everything is closed.
+                        // An earlier attempt has committed: the epoch nonce is the same, and everything is closed.
                         Some(now) if carries(&now, &list.epoch_nonce) => {
                             return Ok(Taken { list, revision: now.mod_revision });
                         }
@@ -338,7 +339,7 @@ impl Takeover<'_> {
 /// The way in which TK2 closes a ledger.
 enum Closing {
     Recovered(Box<Recovered>),
-    /// It is already.
+    /// The ledger is already closed.
     Closed(LedgerMetadata),
 }
 

@@ -36,7 +36,7 @@ pub struct Origin {
     /// The segment's key hashes, both included.
     pub first_hash: u32,
     pub last_hash: u32,
-    /// `Partitioner`, as a number of the wire.
+    /// `Partitioner`, as its number in the wire format.
     pub partitioner: i32,
 }
 
@@ -44,7 +44,8 @@ pub struct Origin {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Status {
     Serving,
-    /// Another owner took it, or its ledger cannot be closed: what was in flight is indeterminate, load it again.
+    /// Another owner took the segment, or its ledger cannot be closed. Requests in flight are indeterminate; load the segment
+    /// again.
     Fenced(String),
     /// Closed by its owner.
     Closed,
@@ -55,7 +56,7 @@ pub enum Status {
 pub enum ProducerIdentity {
     /// A name the user chose; its window is kept.
     Named(ProducerName),
-    /// A new session; the server draws the name (DD4).
+    /// A new session; the server generates the name (DD4).
     Session,
     /// A session opened before, by its token.
     Resume(Bytes),
@@ -65,8 +66,8 @@ pub enum ProducerIdentity {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProducerOpen {
     pub identity: ProducerIdentity,
-    /// Must not fall for one producer (DD5). A named producer is granted a new epoch for a higher one (DD4).
-    /// [`Self::NEXT_STREAM`]: one above the last.
+    /// Must not decrease for one producer (DD5). A higher number grants a named producer a new epoch (DD4). [`Self::NEXT_STREAM`]
+    /// means one above the last.
     pub stream_number: u64,
     pub access: Access,
     /// The epoch that a reconnecting named producer had received. The open is refused if the name has got a later epoch since, or
@@ -78,7 +79,7 @@ impl ProducerOpen {
     /// For a producer that does not number its streams.
     pub const NEXT_STREAM: u64 = u64::MAX;
 
-    /// A shared stream that begins anew.
+    /// Options for a new shared stream that does not resume from an earlier epoch.
     #[must_use]
     pub fn shared(identity: ProducerIdentity, stream_number: u64) -> Self {
         Self { identity, stream_number, access: Access::Shared, held_epoch: None }
@@ -91,9 +92,9 @@ pub struct ProducerOpened {
     pub id: ProducerId,
     pub name: String,
     pub stream_number: u64,
-    /// Resumes a session; empty for a named producer, whose name does.
+    /// The token that resumes a session; empty for a named producer, which resumes by its name.
     pub token: Bytes,
-    /// Of a named producer, from 1 (DD4); 0 for a session.
+    /// The epoch of a named producer, from 1 (DD4); 0 for a session.
     pub epoch: u64,
     /// Every sequence up to this one is stored (DD1).
     pub persisted: u64,
@@ -108,13 +109,13 @@ pub struct PublishBatch {
     pub lo: u64,
     pub hi: u64,
     pub count: u32,
-    /// `PayloadFormat` and `Codec`, as numbers of the wire.
+    /// `PayloadFormat` and `Codec`, as their numbers in the wire format.
     pub format: i32,
     pub codec: i32,
     pub uncompressed_size: u32,
     pub index: RecordIndex,
     pub payload: Bytes,
-    /// Stored only if its first message gets this offset. A repeat of what is stored is a duplicate all the same.
+    /// The batch is stored only if its first message gets this offset. A retry of a stored batch is still reported as a duplicate.
     pub expected_offset: Option<Offset>,
     /// The only subscription that gets the batch; see [`StoredBatch::is_for`]. Needs feature level 10.
     pub addressee: Option<SubscriptionId>,
@@ -122,16 +123,16 @@ pub struct PublishBatch {
     pub checkpoint: Bytes,
     /// W3C traceparent of the send, stored with the batch; empty: the trace is not recorded.
     pub traceparent: String,
-    /// The span that the adds of this batch are below.
+    /// The parent span of this batch's adds.
     pub trace: Option<TraceContext>,
-    /// The payload's bytes in the caller's budget; given back at the outcome.
+    /// The payload's share of the caller's memory budget; released when the outcome is known.
     pub permit: Permit,
 }
 
-/// The batch is durable.
+/// The receipt for a durable batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stored {
-    /// None for a duplicate whose place is not remembered.
+    /// None for a duplicate whose offset is no longer known.
     pub base_offset: Option<Offset>,
     pub count: u32,
     pub duplicate: bool,
@@ -167,19 +168,19 @@ pub enum Settlement {
     /// The attempts of these messages ended: durable before they are delivered again (L1, L3). Replaces pending and lease
     /// entries of the offsets; what is settled or decided to be dead stays so.
     Redeliver(Vec<Redelivery>),
-    /// These messages go to the dead-letter topic. Numbers follow [`RedeliveryView::dead_letters`] without a gap, counting
-    /// decisions that are still on their way to the log. The message is settled by an `Accept` once its copy is stored.
+    /// These messages become dead letters. Their numbers follow [`RedeliveryView::dead_letters`] without a gap, counting decisions
+    /// that are still in flight. Each message is settled by an `Accept` once its copy is stored.
     DeadLetter(Vec<DeadLetter>),
     /// The whole table of a key-shared subscription (L5): acknowledged before it takes effect. At most 256 KiB encoded.
     Keys(Vec<KeyOwner>),
     /// The exact lease table of a clean end (L4): replaces all.
     Leases(Vec<LeaseRecord>),
-    /// A seek to this offset, or to the nearest one between the first kept and the end. Everything below counts as settled,
-    /// nothing above; no redelivery state is left but the key table and the count of decisions. Begins a new reset epoch
-    /// (C2): settlements called before it count for nothing after it.
+    /// A seek to this offset, or to the nearest one between the first retained offset and the end. Everything below counts as
+    /// settled, and nothing above. Of the redelivery state, only the key table and the count of decisions remain. Begins a new
+    /// reset epoch (C2): settlements requested before it have no effect after it.
     Reset(Offset),
-    /// An external consumer's commit, kept with the cursor. It settles what lies below its offset; `back`: it is a [`Self::Reset`] to there.
-    /// Without an offset it moves nothing.
+    /// An external consumer's commit, stored with the cursor. It settles everything below its offset; with `back`, it is a
+    /// [`Self::Reset`] to that offset. Without an offset it moves nothing.
     Commit { commit: Commit, back: bool },
 }
 
@@ -198,10 +199,10 @@ pub struct Redelivery {
 /// A message that goes to the dead-letter topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeadLetter {
-    /// The decision's number, dense per cursor, from 1; it is the sequence of the copy.
+    /// The decision's number: consecutive per cursor, from 1. It is the sequence number of the copy.
     pub number: u64,
     pub offset: Offset,
-    /// Deliveries it had.
+    /// The number of times that the message was delivered.
     pub attempt: u32,
     /// Cut after 256 bytes.
     pub reason: String,
@@ -212,7 +213,7 @@ pub struct DeadLetter {
 pub struct DeadLetterCounts {
     /// The number of the last decision.
     pub decided: u64,
-    /// Some of these messages are not settled: their copies may be missing.
+    /// Whether some of these messages are not settled, so that their copies may be missing.
     pub waiting: bool,
 }
 
@@ -225,7 +226,7 @@ pub struct KeyOwner {
     pub consumer: String,
 }
 
-/// Messages that are with a consumer.
+/// Messages that a consumer holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseRecord {
     /// The number of the consumer's instance.
@@ -243,11 +244,12 @@ pub struct LeaseRecord {
 /// The redelivery state of a cursor, as it is durable now. Settled messages are in none of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RedeliveryView {
-    /// Ascending, disjoint. Also below a lease of the same attempt: the attempt holds when the lease is lost.
+    /// Ascending and disjoint. Includes messages that a lease of the same attempt covers: the attempt number still applies if the
+    /// lease is lost.
     pub pending: Vec<Redelivery>,
     /// By consumer; first deliveries may be missing (L2).
     pub leases: Vec<LeaseRecord>,
-    /// The last owner closed cleanly, and `leases` is all there was (L4).
+    /// Whether the last owner closed cleanly, so that `leases` is complete (L4).
     pub leases_exact: bool,
     /// Decided and not settled, by number: their copies may be missing.
     pub dead: Vec<DeadLetter>,
@@ -258,7 +260,7 @@ pub struct RedeliveryView {
     pub reset_epoch: u64,
 }
 
-/// A cursor as it is durable now.
+/// The current durable state of a cursor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CursorView {
     /// The first offset that is not settled.
@@ -305,7 +307,7 @@ pub struct Stats {
 pub struct TierStatus {
     pub ledgers: u32,
     pub ledgers_uploading: u32,
-    /// On bookies and in cold storage.
+    /// Ledgers that are both on bookies and in cold storage.
     pub ledgers_uploaded: u32,
     pub ledgers_object_only: u32,
     /// Payload bytes of closed ledgers on bookies.

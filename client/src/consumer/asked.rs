@@ -12,7 +12,7 @@ use tokio::{sync::oneshot, time::Instant};
 use super::holds::RANGES_MAX;
 use crate::error::Error;
 
-/// Waiting settles looked at for one frame.
+/// The most waiting settles that are examined for one frame.
 const LOOKED_AT_MAX: usize = 4_096;
 
 /// The channel on which a caller waits for the answer.
@@ -22,7 +22,7 @@ pub(crate) type Waiter = oneshot::Sender<Result<(), Error>>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Ask {
     Accept,
-    /// And everything below.
+    /// Accepts this message and all before it.
     AcceptUpTo,
     Release {
         delay_ms: Option<u64>,
@@ -52,7 +52,7 @@ pub(super) type At = (u64, u64);
 #[derive(Debug, Default)]
 pub(super) struct Table {
     pub(super) entries: BTreeMap<At, Entry>,
-    /// Those to be sent.
+    /// The requests that are not sent yet.
     pub(super) waiting: BTreeSet<At>,
 }
 
@@ -60,9 +60,9 @@ pub(super) struct Table {
 pub(super) struct Entry {
     pub(super) ask: Ask,
     pub(super) handle: Bytes,
-    /// The frame it is in.
+    /// The token of the frame that carries the request.
     pub(super) sent: Option<u64>,
-    /// It was in a frame whose answer got lost.
+    /// The request was in a frame whose answer was lost.
     pub(super) uncertain: bool,
     /// The maximum number of messages in a frame with this one, because a frame is refused as a whole.
     pub(super) together_max: usize,
@@ -86,7 +86,7 @@ impl Entry {
 
     pub(super) fn answer(self, result: &Result<(), Error>) {
         for waiter in self.waiters {
-            let _ = waiter.send(result.clone()); // the caller may not wait any more
+            let _ = waiter.send(result.clone()); // the caller may have stopped waiting
         }
     }
 
@@ -120,7 +120,7 @@ impl Table {
         self.entries.remove(&at)
     }
 
-    /// Takes out what matches.
+    /// Removes and returns the matching requests.
     pub(super) fn extract(&mut self, matches: impl Fn(At, &Entry) -> bool) -> Vec<(At, Entry)> {
         self.extract_within(0, u64::MAX, matches)
     }
@@ -142,13 +142,13 @@ impl Table {
         self.entries.range((first, 0)..=(last.max(first), u64::MAX))
     }
 
-    /// Those in the frame with this token, which lie in `ranges`.
+    /// The requests in the frame with this token, which are within `ranges`.
     pub(super) fn in_frame(&self, token: u64, ranges: &[OffsetRange]) -> Vec<At> {
         let inside = ranges.iter().flat_map(|range| self.within(range.first, range.last));
         inside.filter(|(_, entry)| entry.sent == Some(token)).map(|(at, _)| *at).collect()
     }
 
-    /// The ranges of the next frame: the first that waits, and those that may go with it.
+    /// The ranges of the next frame: the first waiting request, and those that may be sent with it.
     pub(super) fn gather(&mut self, token: u64) -> Option<(Bytes, Ask, Vec<OffsetRange>)> {
         let first = *self.waiting.first()?;
         let entry = self.entries.get(&first)?;

@@ -52,7 +52,7 @@ impl Role {
         }
     }
 
-    /// The segment is consumed no more.
+    /// Records that the segment is no longer consumed.
     pub(super) fn on_ended(&self) {
         if self.on_the_wire() == Home::Stayed {
             self.on_directive(Directive::StayForGood);
@@ -64,7 +64,7 @@ impl Role {
         !matches!(self, Self::Away(directive) if *directive.borrow() != Directive::Roam)
     }
 
-    /// Whether they never will be.
+    /// Whether the segment's messages will never be wanted again.
     pub(super) fn is_over(&self) -> bool {
         matches!(self, Self::Away(directive) if *directive.borrow() == Directive::StayForGood)
     }

@@ -24,7 +24,7 @@ pub(super) struct Growth {
     layout: Mutex<Changed<Arc<Known>>>,
     settings: Settings,
     role: Role,
-    /// Messages may be asked for from outside it.
+    /// Kept because messages may be polled from outside this runtime.
     runtime: Handle,
 }
 
@@ -44,7 +44,7 @@ impl Growth {
         Self { layout: Mutex::new(layout.changed()), settings, role, runtime: Handle::current() }
     }
 
-    /// Whether the layout has changed since the last call; the next change wakes.
+    /// Whether the layout has changed since the last call. The next change wakes `waker`.
     fn has_news(&mut self, waker: &Waker) -> bool {
         let (mut context, mut any) = (Context::from_waker(waker), false);
         while pin!(self.layout.get_mut().next()).poll(&mut context).is_ready() {

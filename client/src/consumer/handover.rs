@@ -35,7 +35,7 @@ pub(super) struct Handover {
     /// The current stream's number, and the count of its messages that the application has seen. They share one atomic, so that the
     /// claims after leaving a stream match exactly the messages that were handed out.
     seen: AtomicU64,
-    /// Whether `revoked` names anything; written under the lock.
+    /// Whether `revoked` is non-empty; written under the lock.
     any_revoked: AtomicBool,
     /// This consumer gets the segment's messages.
     active: AtomicBool,
@@ -70,9 +70,9 @@ struct State {
 struct Revoked {
     first: u64,
     last: u64,
-    /// Deliveries with a higher key are other ones.
+    /// Deliveries with a higher key are not affected.
     key_max: u64,
-    /// Of no use once the application has seen so many messages.
+    /// The entry is obsolete once the application has seen this many messages.
     until: u64,
 }
 
@@ -88,9 +88,9 @@ struct Reported {
 pub(crate) enum Reached {
     /// Not answered yet, or not everything that came before the answer is handed out.
     Unknown,
-    /// The server does not say it.
+    /// The server does not report its position.
     NotReported,
-    /// All below this offset.
+    /// Everything below this offset is done.
     Upto(u64),
 }
 
@@ -106,7 +106,7 @@ pub(super) struct Seen {
 }
 
 impl Handover {
-    /// The task's side: something changed since the last look. Cancel-safe.
+    /// For the task: resolves when something has changed since the last call. Cancel-safe.
     pub(super) async fn changed(&self) {
         self.wake.notified().await;
     }
@@ -149,7 +149,8 @@ impl Handover {
         wake(state.waker.take());
     }
 
-    /// These messages, as far as they were delivered, are not to be handed out; `delivered` messages came on this stream.
+    /// Marks these messages, as far as they were delivered, so that they are not handed out. `delivered` is the number of messages
+    /// that arrived on this stream.
     pub(super) fn revoke(&self, ranges: &[(u64, u64)], key_max: u64, delivered: u64) {
         let seen = self.seen();
         let mut state = self.state.lock();
@@ -174,7 +175,7 @@ impl Handover {
         self.state.lock().opened.settings.clone().unwrap_or_default()
     }
 
-    /// Of a compacted reader: messages below it came from the compacted view.
+    /// For a compacted reader: messages below this offset came from the compacted view.
     pub(super) fn compacted_to(&self) -> u64 {
         self.state.lock().opened.compacted_to
     }
@@ -189,21 +190,21 @@ impl Handover {
         self.state.lock().opened.feature_level > 1
     }
 
-    /// Whether later messages of an ordered subscription wait for one that waits. Servers of the first release let them pass
-    /// one that waits for its backoff.
+    /// Whether later messages of an ordered subscription wait behind one that is in backoff. Servers of the first release let them
+    /// overtake it.
     pub(super) fn keeps_order(&self) -> bool {
         let opened = &self.state.lock().opened;
         let retry = opened.settings.as_ref().and_then(|settings| settings.retry.as_ref());
         opened.feature_level > 1 || retry.is_none_or(|retry| retry.backoff_ms == 0)
     }
 
-    /// Asks the server how far it has read; [`Self::reached`] tells once it is answered. Asked again after a break.
+    /// Asks the server for its read position, which [`Self::reached`] then returns. The request is repeated after a reconnect.
     pub(super) fn ask_reached(&self) {
         self.state.lock().asks_reached = true;
         self.wake.notify_one();
     }
 
-    /// Notes how far the server had read when it had delivered so many messages.
+    /// Records the server's read position after it had delivered this many messages.
     pub(super) fn set_reached(&self, delivered: u64, next_offset: Option<u64>) {
         let mut state = self.state.lock();
         state.reported_reached = Some(Reported { delivered, next_offset });
@@ -259,7 +260,7 @@ impl Handover {
         }
     }
 
-    /// The application's side: the next delivery, or why none comes any more.
+    /// For the application: the next delivery, or the reason why there are no more.
     pub(super) fn poll_delivery(
         &self,
         context: &Context<'_>,
@@ -320,12 +321,12 @@ impl Handover {
         }
     }
 
-    /// Asks something of a message that was handed out under `key`, at once.
+    /// Queues a request at once for a message that was handed out under `key`.
     pub(super) fn ask(&self, offset: u64, key: u64, ask: Ask) -> Settling {
         self.ask_within(SETTLE_TIMEOUT, offset, key, ask)
     }
 
-    /// As [`Self::ask`], with so much time.
+    /// As [`Self::ask`], with this timeout.
     pub(super) fn ask_within(&self, time: Duration, offset: u64, key: u64, ask: Ask) -> Settling {
         let (waiter, answer) = oneshot::channel();
         let deadline = Instant::now() + time;

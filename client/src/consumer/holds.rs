@@ -20,7 +20,7 @@ pub(crate) const RANGES_MAX: usize = 1_000;
 
 /// Claims in one open.
 const CLAIMS_MAX: usize = 1_000;
-/// Most bytes of what frames a claim and its handle, and of what frames a range.
+/// The maximum framing overhead of a claim with its handle, and of a range.
 const CLAIM_FRAME_BYTES: usize = 8;
 const RANGE_FRAME_BYTES: usize = 2;
 
@@ -32,7 +32,7 @@ pub(crate) type Ranges = Vec<(u64, u64)>;
 struct Lease {
     length: Duration,
     renew_at: Instant,
-    /// Not extended any more from then on; none: it was not handed out yet.
+    /// The lease is not extended after this time; none if the run was not handed out yet.
     until: Option<Instant>,
 }
 
@@ -55,7 +55,7 @@ pub(crate) struct Holds {
 }
 
 impl Holds {
-    /// `[first, last]` was delivered. It replaces what was held of it.
+    /// Records the delivery of `[first, last]`, replacing any earlier holds in that range.
     pub(crate) fn insert(
         &mut self,
         (first, last): (u64, u64),
@@ -88,7 +88,7 @@ impl Holds {
         self.runs.insert(first, run);
     }
 
-    /// Makes a run begin at `at`, if one reaches over it.
+    /// Splits the run that spans `at`, so that a run begins there.
     fn split(&mut self, at: u64) {
         let Some((first, run)) = self.runs.range_mut(..at).next_back() else { return };
         if *first < at && run.last >= at {
@@ -98,7 +98,7 @@ impl Holds {
         }
     }
 
-    /// Takes out of `[first, last]` what is held and matches; what was taken.
+    /// Removes and returns the matching held messages in `[first, last]`.
     pub(crate) fn take(&mut self, first: u64, last: u64, matches: impl Fn(&Run) -> bool) -> Ranges {
         self.extract(first, last, matches)
             .into_iter()
@@ -189,7 +189,7 @@ impl Holds {
         claims.claims
     }
 
-    /// Nothing is held any more.
+    /// Forgets all held messages.
     pub(crate) fn clear(&mut self) {
         *self = Self::default();
     }
@@ -228,7 +228,7 @@ impl Holds {
         Ok(denied.filter(|(_, run)| !run.unseen).map(|(first, run)| (first, run.last)).collect())
     }
 
-    /// These were handed out: they are extended for as long as the application has asked.
+    /// Records that these messages were handed out. Their leases are extended for as long as the application has asked.
     pub(crate) fn on_handed_out(&mut self, ranges: &[(u64, u64)], until: Instant) {
         if self.leased == 0 {
             return;
@@ -243,7 +243,7 @@ impl Holds {
         }
     }
 
-    /// The application asked for so much time for this message: it is not taken back before.
+    /// Records that the application extended this message's lease by this time, so that it is not revoked earlier.
     pub(crate) fn on_extended(&mut self, offset: u64, key: u64, time: Duration, now: Instant) {
         for (first, mut run) in self.extract(offset, offset, |run| run.key == key) {
             if let Some(lease) = &mut run.lease {
@@ -293,7 +293,7 @@ impl Holds {
         Some((handle?, ranges))
     }
 
-    /// These are not extended before this time.
+    /// Postpones the extension of these leases until this time.
     pub(crate) fn put_off(&mut self, ranges: &[OffsetRange], time: Instant) {
         for range in ranges {
             for (first, mut run) in self.extract(range.first, range.last, |_| true) {
@@ -305,7 +305,7 @@ impl Holds {
         }
     }
 
-    /// An extension of these was refused for now: asked again before their lease is over.
+    /// Handles a temporary refusal of an extension: it is retried before the leases expire.
     pub(crate) fn on_extension_refused(&mut self, ranges: &[OffsetRange], now: Instant) {
         for range in ranges {
             for (_, run) in self.runs.range_mut(range.first..=range.last.max(range.first)) {
@@ -317,7 +317,7 @@ impl Holds {
     }
 }
 
-/// Claims on their way into an open.
+/// Builds the claims of an open frame.
 #[derive(Default)]
 struct Claims<'a> {
     claims: Vec<Claim>,

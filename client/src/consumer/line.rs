@@ -25,9 +25,9 @@ use crate::{
 
 /// Frames handed to the connection and not yet taken by it.
 const OUTGOING_FRAMES_MAX: usize = 64;
-/// Of them, those that settles leave free.
+/// The part of that capacity that settles leave free.
 const FRAMES_KEPT_FREE: usize = 4;
-/// Time for the server to end a stream that was closed cleanly: then it has got every frame.
+/// The time for the server to end a cleanly closed stream, which shows that it received every frame.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The state of the connection.
@@ -55,7 +55,7 @@ pub(super) enum Event {
 pub(super) struct Closing {
     /// Our side, until the last frame is handed to the connection.
     frames: Option<mpsc::Sender<ConsumeFrame>>,
-    /// It has messages to give back.
+    /// The consumer has messages to give back.
     leaves: bool,
     replies: Box<Streaming<ConsumeReply>>,
     until: Instant,
@@ -114,13 +114,13 @@ impl Line {
 }
 
 impl Closing {
-    /// Says that the consumer goes for good, if it is one, and waits for the server's end. Cancel-safe.
+    /// Sends a consumer's final leave frame, and waits for the server to end the stream. Cancel-safe.
     async fn end(&mut self) {
         if let Some(frames) = &self.frames
             && self.leaves
         {
             let leave = ConsumeFrame { frame: Some(Frame::Leave(Leave {})) };
-            let _ = timeout_at(self.until, frames.send(leave)).await; // a stream that is gone needs none
+            let _ = timeout_at(self.until, frames.send(leave)).await; // a broken stream needs no leave frame
         }
         self.frames = None;
         while let Ok(Ok(Some(_))) = timeout_at(self.until, self.replies.message()).await {}
@@ -148,12 +148,12 @@ impl OpenLine {
         }
     }
 
-    /// Since when it is open.
+    /// The time at which the stream was opened.
     pub(super) fn opened_at(&self) -> Instant {
         self.opened_at
     }
 
-    /// Ends our side in good order. `leaves`: the consumer says that it goes for good.
+    /// Closes the client's side cleanly. `leaves`: the consumer announces that it leaves permanently.
     pub(super) fn close(self, leaves: bool, now: Instant) -> Closing {
         let Self { frames, replies, .. } = self;
         let until = now + CLOSE_TIMEOUT;
@@ -165,7 +165,7 @@ impl OpenLine {
         !self.frames.is_closed() && self.frames.capacity() > FRAMES_KEPT_FREE
     }
 
-    /// False: the connection takes no more now.
+    /// Returns false if the connection has no capacity now.
     pub(super) fn send(&mut self, frame: Frame, now: Instant) -> bool {
         let sent = self.frames.try_send(ConsumeFrame { frame: Some(frame) }).is_ok();
         if sent {
@@ -192,7 +192,7 @@ impl OpenLine {
         self.granted_messages > 0
     }
 
-    /// Grants what was handed out again, once that is half the window.
+    /// Grants new credit for the messages that were handed out, once they amount to half the window.
     pub(super) fn grant(&mut self, taken_messages: u64, taken_bytes: u64, now: Instant) {
         let mut window = self.window;
         let half_taken = taken_messages + window.messages / 2 >= self.granted_messages;
@@ -214,7 +214,7 @@ impl OpenLine {
         }
     }
 
-    /// When [`Self::look_alive`] is to be asked next.
+    /// The time of the next call to [`Self::look_alive`].
     pub(super) fn quiet_until(&self) -> Instant {
         self.heartbeat.next()
     }
@@ -242,7 +242,7 @@ impl OpenLine {
 /// Opens a stream at the owner, or the configured server.
 ///
 /// # Errors
-/// The refusal, or what kept the stream from being opened.
+/// The refusal, or the error that kept the stream from opening.
 pub(super) async fn open_stream(
     connections: Connections,
     owner: Option<String>,

@@ -3,7 +3,7 @@
 //! ```text
 //! server -> line.rs (stream, credit, heartbeat) -> segment_stream.rs (one task a segment) -> handover.rs -> source.rs: hand out
 //! accept, release, reject, extend -> handover.rs -> settles.rs: presented under the handle held now, confirmed once durable
-//!                                               holds.rs: what is held, claimed after a break (L4), leases extended
+//!                                               holds.rs: held messages, claims after a reconnect (L4), lease extensions
 //! ```
 //! Work crosses tasks once per delivery, not per message. A batch is decompressed only when it is handed out, so the credit bounds
 //! buffered memory. After a broken stream, messages that the application has not seen are claimed, released without counting an
@@ -254,7 +254,7 @@ impl Consumer {
         &self.0.topic
     }
 
-    /// The id of the topic that has the name now: another one when it was deleted and created again.
+    /// The id of the topic that has the name now. It changes when the topic is deleted and recreated.
     pub(crate) fn topic_id(&self) -> u64 {
         self.0.layout.with(|known| known.topic_id)
     }
@@ -335,7 +335,7 @@ impl Drop for Sources {
 }
 
 impl Sources {
-    /// Opens a stream a segment: of `wanted`, or of the layout as it is now.
+    /// Opens one stream per segment: for those in `wanted`, or for the current layout.
     async fn open(
         parts: Parts,
         settings: Settings,
@@ -401,7 +401,7 @@ impl Sources {
         Ok(opened)
     }
 
-    /// `ready` hears how the first open went; without it the stream is tried for as long as a retry may help.
+    /// `ready` receives the result of the first open. Without it, the stream is retried for as long as a retry may help.
     fn add(
         &mut self,
         (segment, role): (u32, Role),
@@ -423,14 +423,14 @@ impl Sources {
         self.sources.insert(segment, Source::new(handover, settles));
     }
 
-    /// The next message; the segments have their turns one after the other.
+    /// The next message. Segments are served round robin.
     fn poll(&mut self, context: &Context<'_>) -> Poll<Option<Item>> {
         self.follow_growth(context.waker());
         let turn = self.turn;
         for range in [turn..=u32::MAX, 0..=turn.saturating_sub(1)] {
             for (segment, source) in self.sources.range_mut(range) {
                 if let Poll::Ready(Some(item)) = source.poll(*segment, context) {
-                    // A batch at a time: when it is handed out, the next segment has its turn.
+                    // One batch at a time: once it is handed out, the next segment is served.
                     let amid = source.is_amid_a_batch();
                     self.turn = if amid { *segment } else { segment.wrapping_add(1) };
                     return Poll::Ready(Some((Arc::clone(&source.handover), item)));

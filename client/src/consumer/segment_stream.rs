@@ -40,10 +40,10 @@ const EXISTING_CONSUMER_WAIT: Duration = Duration::from_secs(2);
 const SETTLE_LINGER: Duration = Duration::from_millis(3);
 /// A stream that stayed open this long was healthy, so the backoff is reset.
 const GOOD_AFTER: Duration = Duration::from_secs(10);
-/// Accepts that time out are looked for this often.
+/// The interval between checks for accepts that have timed out.
 const SWEEP: Duration = Duration::from_secs(5);
 
-/// Streams are numbered in so many bits; a number is only ever compared with its neighbours.
+/// Masks stream numbers to 24 bits; a number is only ever compared with its neighbours.
 const STREAM_MASK: u64 = (1 << 24) - 1;
 /// Bytes of the claims after a break. Servers take open frames of 300 KB.
 const CLAIMS_BYTES_MAX: usize = 256 * 1024;
@@ -57,7 +57,7 @@ pub(super) enum Target {
         name: SubscriptionName,
         create_at: Option<SubscriptionStart>,
         settings: Option<SubscriptionSettings>,
-        /// Leases of handed out messages are extended for so long.
+        /// Leases of messages that were handed out are extended for this long.
         processing_time_max: Duration,
     },
     /// A segment without a cursor; `compacted`: below its horizon only the latest message of each key.
@@ -81,7 +81,7 @@ pub(super) struct Inbound {
     pub(super) stream: u64,
     /// The key of the delivery, for settles.
     pub(super) key: u64,
-    /// If it differs from that of the delivery before, nothing that was handed out before is held.
+    /// If this differs from the previous delivery's value, no message that was handed out earlier is still held.
     pub(super) life: u32,
     pub(super) delivery: Delivery,
     /// Offsets to hand out, as inclusive ranges.
@@ -109,13 +109,13 @@ pub(super) struct SegmentStream {
     settles: Settles,
     claims_bytes_max: usize,
     unseen: Unseen,
-    /// Handed out since leases were last looked at.
+    /// The messages handed out since the last lease check.
     news: Vec<(u64, u64)>,
-    /// When leases are looked at next; none while none is held.
+    /// The time of the next lease check; none while no lease is held.
     lease_at: Option<Instant>,
     /// When waiting accepts are sent at the latest.
     settle_at: Option<Instant>,
-    /// After a refusal that may be repeated: no accepts are sent before.
+    /// After a retryable refusal, no accepts are sent before this time.
     hold_until: Option<Instant>,
     sweep_at: Instant,
     started_at: Instant,
@@ -205,7 +205,7 @@ impl SegmentStream {
         let late = self.handover.end();
         self.settles.fail(&Error::Closed);
         for request in late {
-            let _ = request.waiter.send(Err(Error::Closed)); // the caller may not wait any more
+            let _ = request.waiter.send(Err(Error::Closed)); // the caller may have stopped waiting
         }
     }
 
@@ -224,7 +224,7 @@ impl SegmentStream {
             Line::Waiting { .. } if !self.attached => {
                 self.line = if self.role.is_over() { Line::Ended } else { Line::Idle };
             }
-            // Credit cannot be taken back: a stream without any takes over what the application has seen.
+            // Credit cannot be revoked, so a new stream without credit takes over the messages that the application has seen.
             Line::Open(line) if line.has_granted() => self.open(now),
             Line::Open(_) if !self.settles.holds_any() && self.settles.is_empty() => {
                 self.close(now)
@@ -250,7 +250,7 @@ impl SegmentStream {
         }
     }
 
-    /// Gives up a server that is silent while the layout names another one.
+    /// Abandons a server that stays silent while the layout names another one.
     fn end_doubt(&mut self, now: Instant) {
         let Some(error) = self.way.is_lost(now) else { return };
         match self.line {
@@ -380,7 +380,7 @@ impl SegmentStream {
         if let Target::Reader { from, .. } = &mut self.settings.target
             && !matches!(from.from, Some(read_from::From::Offset(_)))
         {
-            // After a break a reader goes on from here, not from where the position would lead then.
+            // After a reconnect a reader continues from here, instead of resolving its start position again.
             from.from = Some(read_from::From::Offset(answer.mark_delete_next));
         }
         self.attached = true;
@@ -394,7 +394,7 @@ impl SegmentStream {
         let window = window.at_open(shares_work);
         self.line = Line::Open(Box::new(OpenLine::new(opened, window, heartbeat, now)));
         self.hold_until = None;
-        // Settles go before credit, so that messages that are given back come again before those behind them.
+        // Settles are sent before credit, so that returned messages are redelivered before later ones.
         self.send_settles(now);
         self.grant(0, 0, now);
         self.say_ready();
@@ -455,7 +455,7 @@ impl SegmentStream {
         }
     }
 
-    /// A failover subscription shares its segments out; an assignment that is older than the last one is ignored.
+    /// A failover subscription assigns its segments to consumers; an assignment older than the last one is ignored.
     fn on_assigned(&mut self, assigned: Assigned) {
         let Line::Open(line) = &mut self.line else { return };
         if assigned.epoch >= line.assigned {
@@ -465,13 +465,13 @@ impl SegmentStream {
     }
 
     fn on_revoked(&mut self, revoked: &Revoked, now: Instant) {
-        self.look(now); // what was asked before is on its way
+        self.look(now); // handle the application's earlier requests first
         let (ranges, key_max) = self.settles.on_revoked(&revoked.ranges, &revoked.handle);
         self.handover.revoke(&ranges, key_max, self.unseen.delivered());
     }
 
     fn on_delivery(&mut self, delivery: Delivery, now: Instant) {
-        self.look(now); // what was accepted until now is not handed out again
+        self.look(now); // messages accepted so far are not handed out again
         let Line::Open(line) = &mut self.line else { return };
         let Some(ranges) = ranges_of(&delivery) else {
             return self.give_up(Error::Damaged(
@@ -509,7 +509,7 @@ impl SegmentStream {
         self.handover.deliver(Inbound { stream, key, life, delivery, offsets, messages, bytes });
     }
 
-    /// Learns what the application has seen.
+    /// Updates the record of the messages that the application has seen.
     fn see(&mut self) {
         let news = self.unseen.on_seen(self.handover.seen());
         if self.lease_at.is_some() {
@@ -517,7 +517,7 @@ impl SegmentStream {
         }
     }
 
-    /// Extends leases in time: of what waits for the application, and of what it has for as long as it has asked.
+    /// Extends leases in time: of messages that wait for the application, and of those that it holds, for as long as it has asked.
     fn keep_leases(&mut self, now: Instant) {
         let Target::Subscription { processing_time_max, .. } = self.settings.target else { return };
         let Line::Open(line) = &mut self.line else { return };
@@ -619,7 +619,7 @@ impl SegmentStream {
         if hopeless || (opening && (existing || now + pause >= self.settings.open_by)) {
             return self.give_up(error);
         }
-        // Retried like any break, but only an operator can end it.
+        // Retried like any broken stream, but only an operator can fix it.
         if matches!(error.reason(), Some(Reason::ReadDamaged | Reason::NewerVersion))
             && self.warned.replace(error.to_string()) != self.warned
         {
@@ -629,11 +629,11 @@ impl SegmentStream {
         self.line = Line::Waiting { until: now + pause };
     }
 
-    /// Whether the server refused what was claimed, and is asked again with less: what is not claimed comes again.
+    /// Whether the server refused the claims, so that the open is retried with fewer. Unclaimed messages are redelivered.
     fn claims_less(&mut self, error: &Error) -> bool {
         let claims = matches!(self.line, Line::Opening(_)) && self.settles.holds_any();
         match error.reason() {
-            // Handles of a subscription that was deleted and made again: it goes on without them.
+            // The handles belong to a subscription that was deleted and recreated, so the consumer continues without them.
             Some(Reason::InvalidHandle) if claims => self.settles.disown(),
             Some(Reason::MessageTooLarge | Reason::InvalidRequest)
                 if claims && self.claims_bytes_max > 0 =>

@@ -42,16 +42,16 @@ pub(super) const NEVER: Duration = Duration::from_secs(30 * 24 * 3600);
 #[derive(Debug, Default)]
 pub(crate) struct Settles {
     holds: Holds,
-    /// By offset: those that end a message, those that cover everything below, and those that ask for time.
+    /// Requests by offset: those that settle one message, cumulative accepts, and lease extensions.
     ends: Table,
     ups: Table,
     extends: Table,
     mark_delete_next: u64,
-    /// Deliveries up to this key came before something was lost: to a seek, to the server, or in a break.
+    /// Deliveries up to this key predate a loss of held messages: by a seek, a revocation or a broken stream.
     lost: u64,
     /// Up to here each message that was held has a request of its own.
     each_up_to: u64,
-    /// Rises when all that was held is lost.
+    /// Rises whenever all held messages are lost.
     life: u32,
     /// The highest offset delivered on the present stream, plus one: a delivery below it repeats one.
     frontier: u64,
@@ -67,7 +67,7 @@ enum Kind {
     End,
     Up,
     Extend,
-    /// Leases kept from running out; no caller waits for that.
+    /// An automatic lease extension; no caller waits for it.
     Renewal,
 }
 
@@ -90,7 +90,7 @@ impl Settles {
         let Some(run) = self.holds.get(offset).filter(|run| run.key == key) else {
             let settled = ask == Ask::Accept && self.is_settled((offset, key));
             let answer = if settled { Ok(()) } else { Err(Error::not_held()) };
-            return drop(waiter.send(answer)); // the caller may not wait any more
+            return drop(waiter.send(answer)); // the caller may have stopped waiting
         };
         let entry = Entry::new(ask, run.handle.clone(), deadline, vec![waiter]);
         table.entries.insert((offset, key), entry);
@@ -102,7 +102,7 @@ impl Settles {
         offset < self.mark_delete_next && key > self.lost
     }
 
-    /// Presented with the highest message held at or below: what lies between is settled, or not ours to settle.
+    /// Sent with the highest held message at or below the offset: the messages in between are settled, or not ours to settle.
     fn request_up_to(&mut self, (offset, key): At, deadline: Instant, waiter: Waiter) {
         let of_before = |of: u64| of <= self.lost;
         let is_lost = match self.holds.get(offset) {
@@ -114,7 +114,7 @@ impl Settles {
             _ => {
                 let settled = self.is_settled((offset, key));
                 let answer = if settled { Ok(()) } else { Err(Error::not_held()) };
-                return drop(waiter.send(answer)); // the caller may not wait any more
+                return drop(waiter.send(answer)); // the caller may have stopped waiting
             }
         };
         if self.ends_differ_below(offset) {
@@ -134,8 +134,8 @@ impl Settles {
         self.ends.within(0, offset).any(|(_, entry)| entry.ask != Ask::Accept)
     }
 
-    /// Accepts what is held up to here and was not settled in another way, each by itself. The last one has the waiter, since
-    /// frames are answered in their order.
+    /// Accepts, one by one, the held messages up to here that were not settled in another way. The last one has the waiter, since
+    /// frames are answered in order.
     fn accept_each(&mut self, (last, key): At, deadline: Instant, waiter: Waiter) {
         let held = self.holds.messages(self.each_up_to, last);
         for (offset, key, handle) in held {
@@ -153,23 +153,23 @@ impl Settles {
             Some(_) => Err(Error::not_held()), // settled in another way already
             None => Ok(()),
         };
-        drop(waiter.send(answer)); // the caller may not wait any more
+        drop(waiter.send(answer)); // the caller may have stopped waiting
     }
 
-    /// Something that was delivered is not ours any more, and comes again.
+    /// Records that a delivered message is no longer held, and will be redelivered.
     fn on_lost(&mut self) {
         (self.lost, self.each_up_to) = (self.next_key, 0);
         self.fresh = None;
         self.life = self.life.wrapping_add(u32::from(self.holds.is_empty()));
     }
 
-    /// Rises when all that was held is lost: places in earlier deliveries say nothing then.
+    /// Rises whenever all held messages are lost, which invalidates positions in earlier deliveries.
     pub(crate) fn life(&self) -> u32 {
         self.life
     }
 
-    /// The stream is left, or broke. What it had delivered can be claimed on the next one; of that, the application has not
-    /// seen `unseen` and will not see it.
+    /// Handles a stream that was left or broke. Its deliveries can be claimed on the next stream; `unseen` are those that the
+    /// application has not seen and will not see.
     pub(crate) fn on_broken(&mut self, unseen: &[(u64, u64)]) {
         self.holds.on_unseen(unseen);
         self.tokens.clear();
@@ -191,13 +191,13 @@ impl Settles {
         !self.holds.is_empty()
     }
 
-    /// The server knows none of what was claimed: it is another subscription of the same name.
+    /// Drops all claims, because the server knows none of them: it has a different subscription of the same name.
     pub(crate) fn disown(&mut self) {
         self.holds.clear();
         self.on_lost();
     }
 
-    /// A stream is open; everything below `mark_delete_next` is settled, and of what was claimed this is granted.
+    /// Handles an opened stream: everything below `mark_delete_next` is settled, and the given claims are granted.
     ///
     /// # Errors
     /// A message, if the server granted more than was claimed.
@@ -220,7 +220,7 @@ impl Settles {
             for ((offset, key), entry) in &mut table.entries {
                 if let Some(run) = holds.get(*offset).filter(|run| run.key == *key) {
                     entry.handle = run.handle.clone();
-                    entry.uncertain = false; // it is still held: what was asked before had no effect
+                    entry.uncertain = false; // still held, so the earlier request had no effect
                 }
             }
             let gone = table.extract(|(offset, key), entry| {
@@ -234,7 +234,7 @@ impl Settles {
         Ok(())
     }
 
-    /// Releases what the application has not seen, uncounted: it comes again, to any consumer.
+    /// Releases the messages that the application has not seen, without counting an attempt. They are redelivered to any consumer.
     fn give_back_unseen(&mut self, now: Instant) {
         for (offset, run) in self.holds.unseen() {
             // These requests are for a delivery before the one that is given back.
@@ -248,8 +248,8 @@ impl Settles {
         }
     }
 
-    /// The server delivered this; returns the key of the delivery. Everything of it is handed out: what was asked for an
-    /// earlier delivery of the same message is answered for that one.
+    /// Records a delivery, and returns its key. All of it is handed out: requests for an earlier delivery of the same message are
+    /// answered for that delivery.
     pub(crate) fn on_delivered(
         &mut self,
         ranges: &[(u64, u64)],
@@ -280,7 +280,7 @@ impl Settles {
         key
     }
 
-    /// The server moved the subscription back: what was known to be settled from here on is not.
+    /// Handles a backward seek: messages from this offset on are no longer known to be settled.
     fn on_sought(&mut self, mark_delete_next: u64) {
         self.mark_delete_next = mark_delete_next;
         self.on_lost();
@@ -304,8 +304,8 @@ impl Settles {
         }
     }
 
-    /// The server took these messages back: requests that were not sent end, those on their way are answered by the server.
-    /// Returns what was held until now, and the highest key that is meant.
+    /// Handles a revocation: unsent requests end, and the server answers those in flight. Returns the messages that were held until
+    /// now, and the highest affected key.
     pub(crate) fn on_revoked(
         &mut self,
         ranges: &[OffsetRange],
@@ -330,7 +330,7 @@ impl Settles {
         (revoked, key_max)
     }
 
-    /// Handed out: leased for as long as the application has asked.
+    /// Records messages as handed out: they stay leased for as long as the application has asked.
     pub(crate) fn on_handed_out(&mut self, ranges: &[(u64, u64)], until: Instant) {
         self.holds.on_handed_out(ranges, until);
     }
@@ -396,7 +396,7 @@ impl Settles {
                     self.holds.on_extended(offset, key, millis(*ms), now);
                 }
                 Ask::AcceptUpTo => drop(self.holds.take(0, offset, |_| true)),
-                // By its handle: the server tells deliveries apart by nothing else.
+                // Matched by handle, since the server distinguishes deliveries by nothing else.
                 _ => drop(self.holds.take(offset, offset, |run| run.handle == entry.handle)),
             }
             entry.answer(&Ok(()));
@@ -414,7 +414,7 @@ impl Settles {
         let again = error.retry() != Retry::Never;
         let not_held = error.reason() == Some(Reason::InvalidHandle);
         let wishes = self.table(kind).in_frame(token, &ranges);
-        // Of those that were in it some may be answered by now: it could be one of them that it was refused for.
+        // Some of the frame's requests may be answered by now, and one of those could have caused the refusal.
         let named =
             ranges.iter().map(|range| (range.last - range.first).saturating_add(1)).sum::<u64>();
         if again || (not_held && kind != Kind::Up && named > 1) {
@@ -446,7 +446,7 @@ impl Settles {
         }
     }
 
-    /// Takes out what the frame with this token asked for.
+    /// Removes and returns the requests of the frame with this token.
     fn take(&mut self, kind: Kind, token: u64, ranges: &[OffsetRange]) -> Vec<(At, Entry)> {
         if kind == Kind::Renewal {
             return Vec::new();
@@ -482,13 +482,13 @@ impl Settles {
             let late = table.entries.values_mut().filter(|entry| entry.deadline <= now);
             for waiter in late.flat_map(|entry| entry.waiters.drain(..)) {
                 let error = Error::Indeterminate("the settle was not confirmed in time".into());
-                let _ = waiter.send(Err(error)); // the caller may not wait any more
+                let _ = waiter.send(Err(error)); // the caller may have stopped waiting
             }
         }
         self.extends.extract(|_, entry| entry.deadline <= now);
     }
 
-    /// Nothing can be settled any more.
+    /// Fails all requests, because nothing can be settled any more.
     pub(crate) fn fail(&mut self, error: &Error) {
         for table in [&mut self.ends, &mut self.ups, &mut self.extends] {
             for (_, entry) in table.extract(|_, _| true) {
@@ -522,7 +522,7 @@ fn verb(ask: Ask, handle: Bytes, ranges: Vec<OffsetRange>) -> Verb {
     }
 }
 
-/// A time that a server, or an application, names: no longer than a clock can add.
+/// Converts a time from a server or an application, capped so that adding it to a clock cannot overflow.
 pub(super) fn millis(ms: u64) -> Duration {
     const LONGEST: Duration = Duration::from_secs(30 * 24 * 3600);
     Duration::from_millis(ms).min(LONGEST)

@@ -25,10 +25,10 @@ pub(crate) const REASON_BYTES_MAX: usize = 256;
 #[derive(Debug)]
 pub(super) struct Source {
     pub(super) handover: Arc<Handover>,
-    /// A subscription rejects messages that cannot be decoded, a reader tells of them.
+    /// A subscription rejects messages that cannot be decoded; a reader reports them.
     settles: bool,
     current: Option<Current>,
-    /// Everything below was handed out, or lies before what was, since all that was held was lost last.
+    /// Since all held messages were last lost, every offset below this was handed out, or precedes one that was.
     pub(super) handed_out: u64,
     /// The key of the delivery that was handed out last.
     pub(super) key: u64,
@@ -44,12 +44,12 @@ pub(super) struct Handed {
     pub(super) key: u64,
 }
 
-/// Why a message does not come.
+/// The reason why no message is returned.
 #[derive(Debug)]
 pub(crate) enum Trouble {
-    /// It cannot be decoded; the next one may.
+    /// The message cannot be decoded; the next one may be readable.
     Damage(Damage),
-    /// None comes any more.
+    /// No more messages will arrive.
     End(Error),
 }
 
@@ -77,7 +77,7 @@ impl Source {
         Self { handover, settles, current: None, handed_out, key, life, ended: false }
     }
 
-    /// Whether messages of a delivery are left: the next segment's turn comes behind them.
+    /// Whether messages of a delivery are left. The next segment is served after them.
     pub(super) fn is_amid_a_batch(&self) -> bool {
         self.current.is_some()
     }
@@ -145,7 +145,7 @@ impl Source {
         }
     }
 
-    /// Sends messages that cannot be decoded to the dead letters: they would come again for ever.
+    /// Rejects messages that cannot be decoded, so that they are dead-lettered instead of being redelivered for ever.
     fn reject(&self, damage: &Damage, key: u64) {
         tracing::warn!(%damage, "messages that cannot be decoded are rejected");
         let reason: Arc<str> = reason_of(damage).into();
@@ -168,7 +168,7 @@ pub(crate) fn reason_of(damage: &Damage) -> String {
     shortened(format!("it cannot be decoded: {}", damage.why))
 }
 
-/// As much of a text as a reason may have.
+/// Truncates a text to the length limit of a reason.
 pub(crate) fn shortened(mut reason: String) -> String {
     reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
     reason
@@ -188,7 +188,7 @@ pub(crate) struct Batch {
 }
 
 impl Batch {
-    /// `offsets` are ascending and lie within the batch. One that cannot be decoded says so when it is read.
+    /// `offsets` are ascending and within the batch. A batch that cannot be decoded reports that when it is read.
     pub(crate) fn open(delivery: Delivery, mut offsets: Vec<(u64, u64)>) -> Self {
         offsets.reverse();
         Self {
@@ -248,7 +248,7 @@ fn open_records(delivery: Delivery) -> Result<Records, Damaged> {
     Records::open(codec, delivery.uncompressed_size, delivery.count, delivery.payload)
 }
 
-/// Passes so many records by and reads the one behind them.
+/// Skips this many records, and reads the next one.
 fn read_at(records: &mut Records, passed_by: u64) -> Result<Record, Damaged> {
     for _ in 0..passed_by {
         records.skip()?;
@@ -257,7 +257,7 @@ fn read_at(records: &mut Records, passed_by: u64) -> Result<Record, Damaged> {
     read_record(encoded.ok_or_else(|| Damaged("a message of the batch is not there".into()))?)
 }
 
-/// The ranges that a delivery hands over: they rise and lie within the batch. None for anything else.
+/// The ranges that a delivery hands over, if they are ascending and within the batch; otherwise none.
 pub(crate) fn ranges_of(delivery: &Delivery) -> Option<Vec<(u64, u64)>> {
     let end = delivery.base_offset.checked_add(u64::from(delivery.count))?;
     let mut from = delivery.base_offset;

@@ -24,7 +24,7 @@ impl Unseen {
         self.delivered
     }
 
-    /// The application has seen so many messages of this stream, in total; returns those it saw since the last call.
+    /// Records that the application has seen this many messages of the stream in total. Returns those it saw since the last call.
     pub(super) fn on_seen(&mut self, total: u64) -> Vec<(u64, u64)> {
         let mut news: Vec<(u64, u64)> = Vec::new();
         while self.seen < total {
@@ -44,7 +44,7 @@ impl Unseen {
         news
     }
 
-    /// The stream is left: what was not seen, in order.
+    /// Ends the stream, and returns the unseen messages in order.
     pub(super) fn end(&mut self) -> Vec<(u64, u64)> {
         std::mem::take(self).queue.into()
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 /// Most messages of credit: each one may come as a delivery of its own.
 const MESSAGES_MAX: u64 = 100_000;
 const MESSAGES_DEFAULT: u64 = 20_000;
-/// An adaptive window begins with so many messages, and never has fewer.
+/// The initial and minimum size of an adaptive window, in messages.
 const ADAPTIVE_MESSAGES_MIN: u64 = 16;
 /// It doubles when half of it was handed out faster than this, and halves when that took longer than [`SLOW`].
 const FAST: Duration = Duration::from_secs(1);
@@ -50,7 +50,7 @@ impl Window {
         Self { messages, grows_to, ..self }
     }
 
-    /// The window after half of this one was handed out in so much time.
+    /// The next window, given the time in which half of this one was handed out.
     pub(super) fn after_half(self, time: Duration) -> Self {
         let Some(most) = self.grows_to else { return self };
         let messages = match time {

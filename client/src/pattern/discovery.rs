@@ -33,7 +33,7 @@ use crate::{
 
 /// Consumers opened at a time.
 const OPENING_MAX: usize = 16;
-/// News that wait for the application; past that no more is looked at.
+/// Updates that wait for the application; at this limit no more are read.
 const NEWS_MAX: usize = 16;
 /// Time for one attempt to open a watch.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
@@ -59,15 +59,15 @@ pub(super) struct Discovery {
     watch: Watch,
     topics: Topics,
     backoff: Backoff,
-    /// To be opened, with the earliest time for it.
+    /// The topics to open, each with the earliest time for that.
     waiting: BTreeMap<TopicName, Instant>,
     opening: FuturesUnordered<BoxFuture<'static, Opened>>,
-    /// Topics of which the application knows that they could not be opened.
+    /// Topics whose failure to open was reported to the application.
     announced: BTreeSet<TopicName>,
     news: VecDeque<News>,
 }
 
-/// A watch, and its place on a connection.
+/// A watch, and its slot on a connection.
 type Watching = (Streaming<WatchTopicsReply>, Place);
 
 enum Watch {
@@ -124,7 +124,7 @@ impl Discovery {
     /// Opens a consumer on every topic that matches now.
     ///
     /// # Errors
-    /// A refusal of the watch, or of a topic; that the server does not answer until `deadline`.
+    /// A refusal of the watch or of a topic, or no answer from the server by `deadline`.
     pub(super) async fn first(
         &mut self,
         deadline: Instant,
@@ -173,10 +173,10 @@ impl Discovery {
         }
     }
 
-    /// One thing happens. Cancel-safe.
+    /// Handles one event. Cancel-safe.
     ///
     /// # Errors
-    /// Why the watch has to be opened again.
+    /// The reason why the watch must be reopened.
     async fn turn(&mut self) -> Result<(), Error> {
         let now = Instant::now();
         self.open_some(now);
@@ -215,7 +215,7 @@ impl Discovery {
                 }
             }
             Event::Reply(Ok(None)) => {
-                // Streams end in bounded time: the next one tells what differs.
+                // Streams have a limited lifetime; the next watch reports the differences.
                 self.watch = Watch::Waiting { until: now + self.backoff.pause(None) };
             }
             Event::Watching(Err(error)) | Event::Reply(Err(error)) => {
@@ -247,7 +247,7 @@ impl Discovery {
         now: Instant,
     ) {
         if self.topics.id(&name) != Some(id) {
-            return; // it has gone meanwhile; another one of its name is opened on its own
+            return; // deleted meanwhile; a new topic of its name is opened separately
         }
         match opened {
             Ok(consumer) => {
@@ -264,7 +264,7 @@ impl Discovery {
         }
     }
 
-    /// Begins to open what is due.
+    /// Starts to open the topics that are due.
     fn open_some(&mut self, now: Instant) {
         while self.opening.len() < OPENING_MAX {
             let due = self.waiting.iter().find(|(_, at)| **at <= now).map(|(name, _)| name.clone());

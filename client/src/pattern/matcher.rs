@@ -12,7 +12,7 @@ const PATTERN_BYTES_MAX: usize = 1 << 20;
 #[derive(Clone, Debug)]
 pub(super) struct Pattern {
     regex: Regex,
-    /// Dead-letter topics, whose names have a `~`, are meant only by a pattern that says so.
+    /// Dead-letter topics, whose names have a `~`, match only a pattern that contains one.
     tilde: bool,
     prefix: String,
 }
@@ -41,7 +41,7 @@ impl Pattern {
     }
 }
 
-/// The literal text that everything that matches begins with, as far as it is plain to see; of a valid pattern.
+/// The literal prefix of all matches of a valid pattern, as far as a simple scan finds it.
 fn literal_prefix(text: &str) -> String {
     let mut prefix = String::new();
     if text.contains('|') {
@@ -56,7 +56,7 @@ fn literal_prefix(text: &str) -> String {
             _ if char.is_whitespace() => None,
             _ => Some(char),
         };
-        // One that may be absent is not of the prefix; one that may be repeated is, once.
+        // An optional character is not part of the prefix; a repeatable one is, once.
         let optional = matches!(rest.peek(), Some('*' | '?' | '{'));
         match literal {
             Some(literal) if !optional => prefix.push(literal),

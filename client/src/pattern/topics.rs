@@ -13,10 +13,10 @@ use geminga_proto::{names::TopicName, v1::WatchTopicsReply};
 
 use super::matcher::Pattern;
 
-/// Topics consumed at a time: each has a stream a segment.
+/// The limit on topics that are consumed at a time: each has one stream per segment.
 const TOPICS_MAX: usize = 10_000;
 
-/// One topic comes, or goes.
+/// A topic was created or deleted.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Change {
     Gone(TopicName),
@@ -31,7 +31,7 @@ pub(super) struct Topics {
 }
 
 impl Topics {
-    /// A watch was opened: it begins anew.
+    /// Starts a new list, because a watch was opened.
     pub(super) fn on_watching(&mut self) {
         self.list = Some(BTreeMap::new());
     }
@@ -46,7 +46,7 @@ impl Topics {
         self.known.get(name).copied()
     }
 
-    /// The changes that a reply brings, in order. Invalid names, and topics past the limit, are passed by.
+    /// The changes in a reply, in order. Invalid names, and topics past the limit, are skipped.
     pub(super) fn on_reply(&mut self, reply: WatchTopicsReply, pattern: &Pattern) -> Vec<Change> {
         let mut changes = Vec::new();
         let named = |text: &str| TopicName::parse(text).ok().filter(|name| pattern.matches(name));

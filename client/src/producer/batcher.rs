@@ -35,7 +35,7 @@ impl Default for Batching {
 }
 
 impl Batching {
-    /// Within what the server takes: 1 byte to 5 MiB, 1 to 65,536 messages.
+    /// Clamps the limits to what the server accepts: 1 byte to 5 MiB, 1 to 65,536 messages.
     pub(crate) fn bounded(self) -> Self {
         Self {
             bytes_max: self.bytes_max.clamp(1, 5 * 1024 * 1024),
@@ -62,11 +62,11 @@ impl Waiters {
         self.answers.len()
     }
 
-    /// Answers every message, by its place in the batch; their bytes are free before anybody hears of it.
+    /// Answers every message by its index in the batch. Their bytes are released before any caller is notified.
     pub(crate) fn answer(self, mut result: impl FnMut(u64) -> Result<Receipt, Error>) {
         drop(self.permit);
         for (place, answer) in (0..).zip(self.answers) {
-            let _ = answer.send(result(place)); // the caller may not wait any more
+            let _ = answer.send(result(place)); // the caller may have stopped waiting
         }
     }
 }
@@ -76,7 +76,7 @@ impl Waiters {
 pub(crate) struct Asks {
     /// Stored only if it gets this offset; such a message is a batch of its own.
     pub(crate) expected_offset: Option<u64>,
-    /// Its sequence; above all before it.
+    /// The message's explicit sequence, which is above all earlier ones.
     pub(crate) sequence: Option<u64>,
 }
 
@@ -85,7 +85,7 @@ pub(crate) struct Asks {
 pub(crate) struct Queued {
     pub(crate) asks: Asks,
     pub(crate) record: Record,
-    /// Of the encoded record, bytes.
+    /// The size of the encoded record in bytes.
     pub(crate) size: usize,
     pub(crate) hash: u32,
     pub(crate) deadline: Instant,
@@ -109,16 +109,16 @@ pub(crate) struct Cut {
     pub(crate) has_key: Vec<bool>,
     /// Parallel to `hashes`; empty if no record waits for a time.
     pub(crate) deliver_at_ms: Vec<u64>,
-    /// Of its first message.
+    /// The requirements of its first message.
     pub(crate) asks: Asks,
-    /// The sequence of its last message, where they have their own.
+    /// The sequence of its last message, if the messages have explicit sequences.
     pub(crate) last_sequence: Option<u64>,
-    /// The earliest of its messages.
+    /// The earliest deadline of its messages.
     pub(crate) deadline: Instant,
-    /// The first message's place among all that ever came.
+    /// The first message's index among all messages ever queued.
     pub(crate) number: u64,
     pub(crate) waiters: Waiters,
-    /// Of its first message whose trace is recorded.
+    /// The trace context of its first message with a recorded trace.
     pub(crate) trace: Option<TraceContext>,
     /// The feature level that the server needs to accept the batch, if that was not already certain.
     pub(crate) feature_level: u32,
@@ -132,14 +132,14 @@ pub(crate) struct Batcher {
     full: VecDeque<Cut>,
     /// The buffer into which records are encoded. A finished batch takes its part, and the next batch continues after it.
     buffer: BytesMut,
-    /// Messages that ever came.
+    /// The number of messages ever queued.
     count: u64,
     /// The highest sequence that a message asked for.
     last_sequence: u64,
     /// The server's last stored sequence, once it is known. Messages with explicit sequences share a batch only above it, because a
     /// batch must be entirely new.
     joins_above: Option<u64>,
-    /// The server's feature level as it was said last. What needs a higher one is a batch of its own: it may be refused.
+    /// The server's last reported feature level. A message that needs a higher one gets its own batch, since it may be refused.
     feature_level: u32,
     /// The bytes and messages of the last batch, as an estimate for the next one. Small batches then share memory, instead of each
     /// holding a full batch's capacity while it is in flight.
@@ -164,7 +164,7 @@ struct Open {
 }
 
 impl Open {
-    /// The time before which the message that came last is not delivered; 0 on the wire: at once.
+    /// Records the earliest delivery time of the last message; 0 on the wire means at once.
     fn put_time(&mut self, time: Option<u64>) {
         if time.is_some_and(|time| time > 0) || !self.deliver_at_ms.is_empty() {
             self.deliver_at_ms.resize(self.hashes.len() - 1, 0);
@@ -299,7 +299,7 @@ impl Batcher {
         self.full.pop_front()
     }
 
-    /// When the batch being gathered is over its linger time; none while full ones go before it.
+    /// The time at which the current batch's linger time ends; none while full batches precede it.
     pub(crate) fn due(&self) -> Option<Instant> {
         let open = self.open.as_ref().filter(|_| self.full.is_empty())?;
         Some(open.since + self.settings.linger)
@@ -314,22 +314,22 @@ impl Batcher {
         self.full.len()
     }
 
-    /// When the time of the first batch is over. Times rise from batch to batch but for what concurrent senders waited.
+    /// The deadline of the first batch. Deadlines rise from batch to batch, except for the time that concurrent senders waited.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.full.front().map(|cut| cut.deadline).or(self.open.as_ref().map(|open| open.deadline))
     }
 
-    /// Messages that ever came.
+    /// The number of messages ever queued.
     pub(crate) fn count(&self) -> u64 {
         self.count
     }
 
-    /// The place of the first message that is still here.
+    /// The index of the oldest message that is still queued.
     pub(crate) fn oldest(&self) -> Option<u64> {
         self.full.front().map(|cut| cut.number).or(self.open.as_ref().map(|open| open.number))
     }
 
-    /// Takes out the batches whose time is over at `now`.
+    /// Removes the batches whose deadline has passed at `now`.
     pub(crate) fn expire(&mut self, now: Instant) -> Vec<Waiters> {
         let mut expired = Vec::new();
         while self.deadline().is_some_and(|deadline| deadline <= now) {
@@ -341,7 +341,7 @@ impl Batcher {
         expired
     }
 
-    /// Takes everything out, for an end by error.
+    /// Removes all batches, when the producer ends with an error.
     pub(crate) fn drain(&mut self) -> Vec<Waiters> {
         self.close();
         self.full.drain(..).map(|cut| cut.waiters).collect()

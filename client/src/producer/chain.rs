@@ -27,10 +27,10 @@ pub(crate) struct Link<T> {
     pub(crate) uncertain: bool,
 }
 
-/// The chain of one stream after another.
+/// The sequence chain, which outlives each stream.
 #[derive(Debug)]
 pub(crate) struct Chain<T> {
-    /// The highest sequence known to stand before the first link.
+    /// The highest sequence known to precede the first link.
     base: u64,
     /// The highest stored sequence, according to the last open reply.
     persisted: u64,
@@ -38,7 +38,7 @@ pub(crate) struct Chain<T> {
     last: Option<u64>,
     links: VecDeque<Link<T>>,
     in_flight: usize,
-    /// A batch was refused: wait for the answers of all behind it.
+    /// A batch was refused: wait for the answers to all later batches.
     refused: bool,
     /// In flight, but given up by the caller: their answers are awaited too.
     abandoned: Vec<u64>,
@@ -47,9 +47,9 @@ pub(crate) struct Chain<T> {
 /// The result of adding a batch with explicit sequences.
 #[derive(Debug)]
 pub(crate) enum Placed<T> {
-    /// It stands in the chain.
+    /// The batch is in the chain.
     Waits,
-    /// The server has had it before this stream was opened.
+    /// The server had stored the batch before this stream was opened.
     Stored(T),
     /// A higher sequence was given out before.
     Behind(T),
@@ -58,9 +58,9 @@ pub(crate) enum Placed<T> {
 /// The handling of a refused batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// Send it again, in its place.
+    /// Resend the batch at its position in the chain.
     Again,
-    /// It will never be taken: it leaves the chain.
+    /// The batch will never be accepted, so it leaves the chain.
     Drop,
 }
 
@@ -68,7 +68,7 @@ pub(crate) enum Refusal {
 enum Answered {
     /// The link at this index.
     Link(usize),
-    /// A batch whose time was over before its answer came.
+    /// A batch that timed out before its answer arrived.
     GivenUp,
 }
 
@@ -108,8 +108,8 @@ impl<T> Chain<T> {
         self.refused = false;
     }
 
-    /// A new session takes the place of one that the server forgot: what was certainly not stored stays, to be sent there.
-    /// Returns what may have been stored.
+    /// Starts a new session in place of one that the server forgot. Batches that were certainly not stored stay, to be sent there.
+    /// Returns those that may have been stored.
     pub(crate) fn restart(&mut self) -> Vec<Link<T>> {
         self.on_broken();
         let (gone, kept) =
@@ -125,7 +125,7 @@ impl<T> Chain<T> {
         std::mem::take(&mut self.links).into()
     }
 
-    /// Takes out what is not in flight.
+    /// Removes the batches that are not in flight.
     pub(crate) fn take_unsent(&mut self) -> Vec<Link<T>> {
         let links = std::mem::take(&mut self.links).into_iter();
         let (in_flight, unsent): (VecDeque<_>, VecDeque<_>) =
@@ -134,11 +134,11 @@ impl<T> Chain<T> {
         unsent.into()
     }
 
-    /// Appends a batch whose messages have their sequences, the first and the last of which are given. It is not sent where the
-    /// server has it already, or where it is not above all before it.
+    /// Appends a batch with explicit sequences, given its first and last. It is not sent if the server already has it, or if it is
+    /// not above all earlier batches.
     ///
     /// # Panics
-    /// Before the first open was answered.
+    /// The first open has not been answered yet.
     pub(crate) fn push_at(
         &mut self,
         (lo, hi): (u64, u64),
@@ -156,11 +156,11 @@ impl<T> Chain<T> {
         Placed::Waits
     }
 
-    /// Appends a batch of `count` messages. Only after the first open was answered: a named producer goes on where it
+    /// Appends a batch of `count` messages. Only valid after the first open was answered, since a named producer continues where it
     /// stopped.
     ///
     /// # Panics
-    /// Before that, and for an empty batch.
+    /// The first open has not been answered yet, or the batch is empty.
     pub(crate) fn push(&mut self, count: u64, deadline: Instant, content: T) {
         assert!(count > 0, "a batch has messages");
         let before = self.last.expect("a stream was opened before batches are cut");
@@ -204,7 +204,7 @@ impl<T> Chain<T> {
         Some((prev, link))
     }
 
-    /// While nothing is refused, what is in flight was sent from the front on, and the rest stands behind it.
+    /// While nothing is refused, the batches in flight are at the front of the chain, and the rest follow them.
     fn first_unsent(&self) -> usize {
         self.links.partition_point(|link| link.in_flight)
     }
@@ -254,7 +254,7 @@ impl<T> Chain<T> {
         }
     }
 
-    /// Takes out every batch whose time is over at `now`. The ones behind them are chained on by the server's answers.
+    /// Removes every batch whose deadline has passed at `now`. The server's answers reconnect the later ones to the chain.
     pub(crate) fn expire(&mut self, now: Instant) -> Vec<Link<T>> {
         let mut expired = Vec::new();
         while self.links.front().is_some_and(|link| link.deadline <= now) {
@@ -273,7 +273,7 @@ impl<T> Chain<T> {
         self.links.front().map(|link| &link.content)
     }
 
-    /// When the first batch's time is over.
+    /// The deadline of the first batch.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.links.front().map(|link| link.deadline)
     }

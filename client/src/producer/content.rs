@@ -27,7 +27,7 @@ pub(super) struct Content {
     payload: Bytes,
     uncompressed: u32,
     index: RecordIndex,
-    /// The first message's place among all of this stream.
+    /// The first message's index among all messages of this stream.
     pub(super) number: u64,
     asks: Asks,
     waiters: Waiters,
@@ -59,7 +59,7 @@ impl Content {
         self.payload.len()
     }
 
-    /// Tells every message that it is stored; `receipt`: none where it got lost.
+    /// Reports success for every message. `receipt` is none if it was lost.
     pub(super) fn stored(self, segment: u32, receipt: Option<&v1::Receipt>) {
         let base = receipt.map(|receipt| receipt.base_offset).filter(|base| *base != u64::MAX);
         let answer = Receipt {
@@ -77,14 +77,14 @@ impl Content {
         });
     }
 
-    /// Tells every message that it failed.
+    /// Reports the error for every message.
     pub(super) fn fail(self, error: &Error) {
         fail([self.waiters], error);
     }
 }
 
-/// Seals a batch and puts it behind those of the chain. One with sequences of its own may be stored already, or be refused: it is
-/// answered at once then.
+/// Seals a batch and appends it to the chain. A batch with explicit sequences may be stored already, or be refused; it is then
+/// answered at once.
 pub(super) fn push(chain: &mut Chain<Content>, cut: Cut, compression: Compression, segment: u32) {
     let (count, deadline) = (cut.waiters.len() as u64, cut.deadline);
     let sequences = cut.asks.sequence.zip(cut.last_sequence);
@@ -135,7 +135,7 @@ pub(super) fn frame(prev: u64, link: &Link<Content>) -> PublishFrame {
     }
 }
 
-/// Tells messages that they failed.
+/// Reports the error to these waiters.
 pub(super) fn fail(waiters: impl IntoIterator<Item = Waiters>, error: &Error) {
     for waiters in waiters {
         waiters.answer(|_| Err(error.clone()));

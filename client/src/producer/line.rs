@@ -24,9 +24,9 @@ use crate::{
 
 /// Time for a stream to be opened; the server may have to load the segment first.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
-/// A stream that owes us answers or credit and gives no sign of life for so long is given up.
+/// A stream that owes answers or credit is abandoned after this much silence.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// A server that gives signs of life may hold them back for a reason, such as a rate limit, but not for longer than this.
+/// A live server may withhold answers or credit for a reason, such as a rate limit, but not for longer than this.
 const OWED_MAX: Duration = Duration::from_secs(120);
 /// No producer reaches this sequence by counting messages.
 const SEQUENCE_END: u64 = 1 << 62;
@@ -46,7 +46,7 @@ pub(super) enum Event {
     Retry,
     Opened(Result<Box<Opened>, NotOpened>),
     Reply(Result<Option<PublishReply>, Error>),
-    /// It takes frames again.
+    /// The connection accepts frames again.
     Capacity,
 }
 
@@ -56,7 +56,7 @@ pub(super) struct Opened {
     pub(super) answer: PublishOpened,
 }
 
-/// Why a stream was not opened.
+/// The reason why a stream was not opened.
 pub(super) struct NotOpened {
     pub(super) error: Error,
     /// The number of the last stream of the producer's name, if ours is below it.
@@ -106,7 +106,7 @@ impl Owes {
 }
 
 impl Line {
-    /// The next thing that the connection does; never, while idle. `wants_capacity`: frames wait to be sent. Cancel-safe.
+    /// The next event on the connection; never resolves while idle. `wants_capacity`: frames wait to be sent. Cancel-safe.
     pub(super) async fn next(&mut self, wants_capacity: bool) -> Event {
         match self {
             Self::Idle => std::future::pending().await,
@@ -120,7 +120,7 @@ impl Line {
                 reply = line.replies.message() => Event::Reply(reply.map_err(Error::from)),
                 capacity = line.frames.reserve(), if wants_capacity => match capacity {
                     Ok(_) => Event::Capacity,
-                    // The connection takes no more frames; why is what the server says last.
+                    // The connection accepts no more frames; the server's last reply gives the reason.
                     Err(_) => Event::Reply(line.replies.message().await.map_err(Error::from)),
                 },
             },
@@ -146,12 +146,12 @@ impl OpenLine {
         }
     }
 
-    /// Whether the server says by itself what it may store.
+    /// Whether the server itself checks what it may store.
     pub(super) fn judges(&self) -> bool {
         self.judges
     }
 
-    /// Since when it is open.
+    /// The time at which the stream was opened.
     pub(super) fn opened_at(&self) -> Instant {
         self.opened_at
     }
@@ -178,7 +178,7 @@ impl OpenLine {
         self.sent_bytes += bytes as u64;
     }
 
-    /// Any reply; `answers`: one that is more than a sign of life.
+    /// Records any reply. `answers`: the reply is more than a heartbeat.
     pub(super) fn on_heard(&mut self, answers: bool, now: Instant) {
         self.heartbeat.on_heard(now);
         match &mut self.owes {
@@ -187,7 +187,7 @@ impl OpenLine {
         }
     }
 
-    /// Absolute totals: a late frame takes nothing back.
+    /// Credit comes as absolute totals, so a late frame never lowers it.
     pub(super) fn on_credit(&mut self, credit: PublishCredit) {
         self.granted_batches = self.granted_batches.max(credit.granted_batches);
         self.granted_bytes = self.granted_bytes.max(credit.granted_bytes);
@@ -202,7 +202,7 @@ impl OpenLine {
         self.leave_by.is_some()
     }
 
-    /// Time to leave, with or without the answers that are missing.
+    /// Whether it is time to leave the stream, with or without the missing answers.
     pub(super) fn leaves(&self, nothing_in_flight: bool, now: Instant) -> bool {
         self.leave_by.is_some_and(|by| nothing_in_flight || now >= by)
     }
@@ -214,7 +214,7 @@ impl OpenLine {
         self.owes = owes.then(|| self.owes.unwrap_or(since));
     }
 
-    /// Gives a sign of life if one is due.
+    /// Sends a heartbeat if one is due.
     ///
     /// # Errors
     /// The reason for abandoning the stream.
@@ -247,7 +247,7 @@ impl OpenLine {
 /// Opens a stream at the owner, or the configured server.
 ///
 /// # Errors
-/// The refusal, or what kept the stream from being opened.
+/// The refusal, or the error that kept the stream from opening.
 pub(super) async fn open_stream(
     connections: Connections,
     owner: Option<String>,

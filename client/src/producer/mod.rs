@@ -61,9 +61,9 @@ use crate::{
     routing::{Route, Router, Routing},
 };
 
-/// Largest message, bytes: key, value, headers and what frames them, as the server counts it.
+/// The largest message in bytes: key, value, headers and framing, as the server counts it.
 const MESSAGE_BYTES_MAX: usize = 5 * 1024 * 1024;
-/// Numbers of messages without a key that go to one segment.
+/// This many consecutive numbers of messages without a key go to one segment.
 const NUMBERED_RUN: u64 = 1_024;
 /// The overhead that each message adds to the memory budget, beyond its own bytes.
 const MESSAGE_OVERHEAD_BYTES: usize = 256;
@@ -268,7 +268,7 @@ struct Lanes {
 }
 
 impl Lanes {
-    /// `hash` is of a message with a sequence of its own, and places it unless it has a key.
+    /// `hash` belongs to a message with an explicit sequence, and selects its segment unless it has a key.
     fn route(
         &mut self,
         known: &Known,
@@ -544,7 +544,7 @@ impl Producer {
         &self.0.parts.tasks
     }
 
-    /// Gives the message its place in a trace, and begins the span of its send where this process exports spans.
+    /// Adds the message to a trace, and begins its send span if this process exports spans.
     fn trace(&self, record: &mut Record) -> Option<MessageSpan> {
         let inner = &*self.0;
         let given = record.text(TraceContext::HEADER);

@@ -28,7 +28,7 @@ impl Numbers {
         Self(Mutex::new(State { first, opened: false }))
     }
 
-    /// Of the first stream on a segment.
+    /// The number of the first stream on a segment.
     pub(super) fn first(&self) -> u64 {
         self.0.lock().first
     }
@@ -37,8 +37,8 @@ impl Numbers {
         self.0.lock().opened = true;
     }
 
-    /// The first stream on a segment was refused, since one with the number `last` was there. The number to try next; none if
-    /// that one is newer than this producer.
+    /// Handles the refusal of a segment's first stream because a stream numbered `last` existed. Returns the number to try next;
+    /// none if that stream is newer than this producer.
     pub(super) fn above(&self, last: u64) -> Option<u64> {
         let mut state = self.0.lock();
         if last >= state.first {

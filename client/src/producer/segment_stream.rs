@@ -57,7 +57,7 @@ pub(super) struct Settings {
 #[derive(Debug)]
 pub(super) enum Command {
     Send(Queued),
-    /// Answered when every message before it is.
+    /// Answered once every earlier message is answered.
     Flush(oneshot::Sender<()>),
     /// As flush; then the task ends.
     Close(oneshot::Sender<()>),
@@ -83,14 +83,14 @@ pub(super) struct SegmentStream {
     /// Of a named producer: the epoch that the server granted last (DD4), unless a later open may have been granted as well.
     held_epoch: Option<u64>,
     way: Way,
-    /// After a refusal that may be repeated: send nothing before.
+    /// After a retryable refusal, nothing is sent before this time.
     hold_until: Option<Instant>,
-    /// The last refusal or break since the last receipt: why messages run out of time.
+    /// The last refusal or stream failure since the last receipt, which explains why messages time out.
     trouble: Option<String>,
-    /// (message number, who waits until all before it are settled)
+    /// Each flush: a message number, and the caller that waits until all earlier messages are answered.
     flushes: Vec<(u64, oneshot::Sender<()>)>,
     closing: bool,
-    /// Why nothing can be sent any more: a newer producer of our name exists, or a number would be left out.
+    /// The reason why nothing can be sent any more: a newer producer of this name exists, or a number would be skipped.
     ended: Option<Error>,
     /// Messages have sequences of their own.
     numbered: bool,
@@ -168,7 +168,7 @@ impl SegmentStream {
             }
         }
         drop(self.line); // ends the stream
-        // Commands behind the end are answered too, so that no caller waits for ever.
+        // Commands after the close are answered too, so that no caller waits for ever.
         self.inbox.close();
         while let Some(command) = self.inbox.recv().await {
             match command {
@@ -203,7 +203,7 @@ impl SegmentStream {
         }
     }
 
-    /// Gives up a server that is silent while the layout names another one.
+    /// Abandons a server that stays silent while the layout names another one.
     fn end_doubt(&mut self, now: Instant) {
         let Some(error) = self.way.is_lost(now) else { return };
         match self.line {
@@ -242,7 +242,7 @@ impl SegmentStream {
         }
     }
 
-    /// The number to open the first stream with after all, where the server has had a higher one of the same name.
+    /// The number with which to retry the first stream, if the server has seen a higher one of the same name.
     fn begins_above(&self, error: &Error, last_stream: Option<u64>) -> Option<u64> {
         let refused = error.reason() == Some(Reason::ProducerFenced) && !self.has_opened;
         self.settings.numbers.above(last_stream.filter(|_| refused)?)
@@ -272,7 +272,7 @@ impl SegmentStream {
             persisted = answer.last_persisted_sequence, "publish stream open"
         );
         for stored in self.chain.on_opened(answer.last_persisted_sequence) {
-            // Stored before the break; where exactly was in the receipt that got lost.
+            // Stored before the stream broke; the exact position was in the lost receipt.
             self.trouble = None;
             stored.content.stored(self.segment, None);
         }
@@ -328,7 +328,7 @@ impl SegmentStream {
             fail_link(dropped, &error);
             self.on_left_out(&error);
         } else if refusal == Refusal::Again && self.hold_until.is_none_or(|until| until <= now) {
-            // Out of sequence behind a refused batch needs no pause of its own, but one that repeats does.
+            // A sequence error after a refused batch needs no pause of its own, but a repeated one does.
             self.trouble = Some(error.to_string());
             self.hold_until = Some(now + self.backoff.pause(None));
         }
@@ -404,7 +404,7 @@ impl SegmentStream {
         Error::NotSent { within: self.settings.message_timeout, trouble: self.trouble.clone() }
     }
 
-    /// Messages whose time is over fail; a stream that owes answers and is silent is given up.
+    /// Fails messages that have timed out, and abandons a silent stream that owes answers.
     fn expire(&mut self, now: Instant) {
         let timeout = self.settings.message_timeout;
         let mut left_out = None;
@@ -435,7 +435,7 @@ impl SegmentStream {
         }
     }
 
-    /// Notes since when the server owes us something: answers, credit, or the word that it takes no more frames.
+    /// Records since when the server owes something: answers, credit, or the reason why it takes no more frames.
     fn watch_silence(&mut self, now: Instant) {
         let (unanswered, unsent) = (!self.chain.nothing_in_flight(), !self.is_settled());
         if let Line::Open(line) = &mut self.line {
@@ -521,7 +521,7 @@ impl SegmentStream {
             if oldest.is_some_and(|oldest| oldest < before) {
                 self.flushes.push((before, done));
             } else {
-                let _ = done.send(()); // the caller may not wait any more
+                let _ = done.send(()); // the caller may have stopped waiting
             }
         }
     }

@@ -23,7 +23,7 @@ struct Candidate {
 /// Runs the suite on bookies that `fresh` creates. Each call must return an empty, writable bookie and its incarnation.
 ///
 /// # Panics
-/// When a rule is broken; the message names it.
+/// If a rule is violated; the message names the rule.
 pub async fn run_suite<F>(fresh: F)
 where
     F: AsyncFn() -> (Arc<dyn BookieRpc>, Incarnation),

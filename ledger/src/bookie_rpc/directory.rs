@@ -17,8 +17,8 @@ use tokio::{
 
 /// Pause between two reads of all registrations.
 const REREAD_PAUSE: Duration = Duration::from_secs(1);
-/// An address is still tried for so long after its registration ended: in an outage of the store the leases of bookies end
-/// although the bookies live on.
+/// An address is still tried for this long after its registration ended, because during an outage of the store the leases of
+/// running bookies expire.
 const FORMER_FOR: Duration = Duration::from_secs(60);
 
 /// Finds the address of an incarnation.

@@ -24,13 +24,13 @@ const STREAM_REQUESTS_MAX: usize = 10_000;
 /// The faults and their probabilities (0.0 to 1.0). `default()` is a perfect network.
 #[derive(Clone, Debug, Default)]
 pub struct Faults {
-    /// A request is never delivered.
+    /// The probability that a request is never delivered.
     pub lose_request: f64,
-    /// A request is carried out, its answer never arrives.
+    /// The probability that a request is carried out, but its answer never arrives.
     pub lose_answer: f64,
-    /// A request is delivered a second time, later.
+    /// The probability that a request is delivered a second time, later.
     pub repeat: f64,
-    /// A request, or an answer, is late by up to `delay_max`.
+    /// The probability that a request or an answer is late by up to `delay_max`.
     pub delay: f64,
     pub delay_max: Duration,
     /// Late requests are overtaken by those behind them on the same stream.
@@ -53,7 +53,7 @@ impl FaultPlan {
         change(&mut self.0.lock());
     }
 
-    /// A perfect network from here on. Messages that are late still arrive.
+    /// Removes all network faults from now on. Messages that are already delayed still arrive.
     pub fn heal(&self) {
         *self.0.lock() = Faults::default();
     }
@@ -142,7 +142,7 @@ impl Stream {
         }
     }
 
-    /// Carries a request, and its answer, as its fate has it. Ends by the deadline.
+    /// Relays a request and its answer, applying the faults chosen for it. Ends by the deadline.
     fn relay<T: Send + 'static>(
         &self,
         deadline: Instant,

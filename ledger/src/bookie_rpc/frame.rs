@@ -26,8 +26,8 @@ pub const FRAME_VERSION: u8 = 1;
 const COPIED_BELOW: usize = 512;
 /// A read from the socket asks for this much, bytes.
 const READ_CHUNK: usize = 64 * 1024;
-/// The buffer for a large frame grows by at most this, or by what has arrived of it, so that a peer that promises much
-/// and sends little holds little, bytes.
+/// The buffer for a large frame grows by at most this many bytes, or by as much as has arrived of the frame. A peer that announces
+/// a large frame but sends little thus uses little memory.
 const GROWTH: usize = 1024 * 1024;
 
 /// The kind of a frame. The numbers are part of the wire format.
@@ -90,7 +90,7 @@ pub enum FrameError {
     /// The header was corrupted in transit.
     #[error("a frame's header fails its checksum")]
     Checksum,
-    /// The header or the payload does not say what its kind should.
+    /// The header or the payload is invalid for the frame's kind.
     #[error("malformed frame: {0}")]
     Malformed(&'static str),
 }
@@ -158,7 +158,7 @@ impl Inbox {
         &mut self.buffer
     }
 
-    /// Bytes it keeps memory for.
+    /// The size of the allocated buffer, in bytes.
     #[must_use]
     pub fn capacity(&self) -> usize {
         self.buffer.capacity()
@@ -178,7 +178,7 @@ impl Outbox {
     /// Begins a frame whose payload, `payload` bytes of it, follows by [`Self::put`] and [`Self::put_slice`].
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`]; then nothing was put.
+    /// [`FrameError::TooLarge`]. Nothing was added to the buffer then.
     pub fn begin(
         &mut self,
         kind: Kind,

@@ -1,4 +1,4 @@
-//! Bookies in this process, found by incarnation. A bookie may come and go behind the same handle.
+//! Bookies in this process, found by incarnation. A handle stays valid while its bookie is attached and detached.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -66,8 +66,8 @@ impl Bookies for Loopback {
 }
 
 impl Handle {
-    /// Sends at once, in the caller's order. The future ends when the bookie answers or is detached. The deadline is the
-    /// bookie's to keep: a second timer here would cost every add.
+    /// Sends at once, in the caller's order. The future ends when the bookie answers or is detached. The bookie enforces the
+    /// deadline, because a second timer here would slow down every add.
     fn call<T: Send + 'static>(
         &self,
         unknown: fn(Unknown) -> T,

@@ -71,17 +71,17 @@ impl MemoryBookie {
         self.incarnation
     }
 
-    /// From now on plain adds are treated so; recovery adds are always taken.
+    /// Sets how plain adds are handled from now on. Recovery adds are always accepted.
     pub fn set_mode(&self, mode: AddMode) {
         self.state.lock().mode = mode;
     }
 
-    /// It becomes part of a generation of the cluster (G4).
+    /// Makes the bookie part of a generation of the cluster (G4).
     pub fn join(&self, generation: u8) {
         self.state.lock().generation = generation;
     }
 
-    /// As after a crash and restart: forgets what is kept in memory only (WRITE_LAC).
+    /// Simulates a crash and restart: forgets the state that is only in memory (WRITE_LAC).
     pub fn restart(&self) {
         for ledger in self.state.lock().ledgers.values_mut() {
             ledger.lac = ledger.entries.values().filter_map(|entry| entry.lac).max();
@@ -106,14 +106,14 @@ impl MemoryBookie {
         }
     }
 
-    /// Loses one entry unnoticed: the bookie then says an explicit no to it.
+    /// Loses one entry without noticing: the bookie then answers a read of it with an explicit no.
     pub fn forget(&self, ledger: LedgerId, entry: EntryId) {
         if let Some(ledger) = self.state.lock().ledgers.get_mut(&ledger) {
             ledger.entries.remove(&entry);
         }
     }
 
-    /// As GC after the ledger was deleted: its entries go, and its tombstone refuses adds and reads (D13).
+    /// Simulates GC of a deleted ledger: its entries are removed, and its tombstone refuses adds and reads (D13).
     pub fn drop_deleted(&self, ledger: LedgerId) {
         let mut state = self.state.lock();
         state.ledgers.remove(&ledger);
@@ -266,7 +266,7 @@ impl BookieRpc for MemoryBookie {
         _deadline: Instant,
     ) -> Answer<ListAnswer> {
         self.with(to, ListAnswer::Unknown, |state| {
-            // In limbo a missing entry may have been lost here: no list is better than a short one.
+            // In limbo a missing entry may have been lost here, so no list is better than an incomplete one.
             match state.ledgers.get(&ledger) {
                 Some(found) if found.limbo => ListAnswer::Unknown(Unknown::Limbo),
                 _ => ListAnswer::Held(state.list(ledger, range)),

@@ -6,7 +6,7 @@
 //! - Calls to one handle are *sent* in the order in which the methods are called: a method enqueues before it returns, and
 //!   its future only waits for the answer. Dropping the future abandons the answer, not the request.
 //! - Every future ends by the request's deadline, with `Unknown` at the latest. Nothing waits for ever.
-//! - Only `Absent` and `Fenced` are certain knowledge; `Unknown` is never turned into either.
+//! - Only `Absent` and `Fenced` are definite answers; `Unknown` is never turned into either.
 
 pub mod conformance;
 pub mod directory;
@@ -47,7 +47,7 @@ pub enum Unknown {
     Timeout,
     /// The bookie is not there, or went away before it answered.
     Disconnected,
-    /// Another incarnation lives at the address.
+    /// Another incarnation is running at the address.
     WrongIncarnation,
     /// The bookie is overloaded (D12).
     Busy,
@@ -79,13 +79,13 @@ impl fmt::Display for Unknown {
     }
 }
 
-/// ADD
+/// An ADD request.
 #[derive(Clone, Debug)]
 pub struct AddRequest {
     /// The incarnation it is meant for.
     pub to: Incarnation,
     pub entry: Entry,
-    /// A recovery add passes a fence (R4).
+    /// A recovery add is accepted despite a fence (R4).
     pub recovery: bool,
     /// The add helps to free disk space, and is accepted on a disk that refuses other plain adds (D10).
     pub urgent: bool,
@@ -107,7 +107,7 @@ pub enum AddAnswer {
     Unknown(Unknown),
 }
 
-/// FENCE
+/// A FENCE request.
 #[derive(Clone, Debug)]
 pub struct FenceRequest {
     pub to: Incarnation,
@@ -146,7 +146,7 @@ pub struct ReadRequest {
 /// A bookie's answer for one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EntryAnswer {
-    /// Positive. The receiver checks the digest again.
+    /// The bookie has the entry (a positive). The receiver checks the digest again.
     Held(Entry),
     /// Explicit no: the bookie is certain that it never acknowledged this entry.
     Absent,
@@ -181,7 +181,7 @@ pub enum ListAnswer {
     Unknown(Unknown),
 }
 
-/// Answers to LEDGERS: ledgers of one generation, by the rest of their ids.
+/// Answers to LEDGERS: the ledgers of one generation, as their ids without the generation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LedgersAnswer {
     Known {
@@ -224,7 +224,7 @@ impl EntrySet {
         }
     }
 
-    /// Appends the run `first..=last`; false, and nothing happens, unless it lies behind all others with a gap.
+    /// Appends the run `first..=last`. Returns false and changes nothing unless the run comes after all others, with a gap.
     #[must_use]
     pub fn push_run(&mut self, first: EntryId, last: EntryId) -> bool {
         let behind = self.runs.last().is_none_or(|run| run.1.saturating_add(1) < first.0);

@@ -17,7 +17,7 @@ use super::{
 /// Requests that the test has not taken yet; one more is answered `Busy`.
 const CALLS_MAX: usize = 10_000;
 
-/// A request as it arrived, with the place for its answer. Dropping the reply is `Unknown(Disconnected)`.
+/// A received request, with the channel for its answer. Dropping the reply yields `Unknown(Disconnected)`.
 #[derive(Debug)]
 pub enum Call {
     Add(AddRequest, Reply<AddAnswer>),
@@ -58,11 +58,11 @@ impl Call {
     }
 }
 
-/// The place for one answer.
+/// The channel for one answer.
 pub struct Reply<T>(oneshot::Sender<T>);
 
 impl<T> Reply<T> {
-    /// Answers; nothing happens if the asker went away.
+    /// Sends the answer. Does nothing if the caller is no longer waiting.
     pub fn send(self, answer: T) {
         drop(self.0.send(answer));
     }
@@ -81,7 +81,7 @@ pub struct ScriptedBookies {
 }
 
 impl ScriptedBookies {
-    /// The bookies, and where their requests come out.
+    /// Returns the bookies and the receiver of their requests.
     #[must_use]
     pub fn new() -> (Self, mpsc::Receiver<Call>) {
         let (calls, receiver) = mpsc::channel(CALLS_MAX);

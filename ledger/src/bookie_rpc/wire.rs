@@ -249,11 +249,11 @@ impl Request {
 }
 
 impl Reply {
-    /// Puts it into the outbox as the answer to request `id`. A READ answer that is too long ends early; a LIST that does
-    /// not fit is class unknown, and missing in a FENCE answer (which then proves no copy complete, R8).
+    /// Puts the reply into the outbox as the answer to request `id`. A READ answer that is too long is truncated. A LIST that does
+    /// not fit becomes an unknown answer, and is omitted from a FENCE answer (which then proves no copy complete, R8).
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`], which nothing within the limits of entries gives.
+    /// [`FrameError::TooLarge`], which cannot happen for entries within the limits.
     pub(crate) fn encode(&self, id: u64, out: &mut Outbox) -> Result<(), FrameError> {
         let plain = |code: u32, text: &str| ReplyHeader {
             id,

@@ -23,7 +23,7 @@ const UNKNOWN: u32 = 16;
 /// A verdict from here on is an entry of `verdict - HELD` encoded bytes.
 const HELD: u64 = 64;
 
-/// Ids are dense from 0 and never come near this; refusing them keeps every `id + 1` further on from overflowing.
+/// Ids are consecutive from 0 and never come near the limit. Refusing larger ones keeps every later `id + 1` from overflowing.
 pub(super) fn entry_id(id: u64) -> Result<EntryId, FrameError> {
     let fits = id <= i64::MAX as u64;
     fits.then_some(EntryId(id)).ok_or(FrameError::Malformed("entry id"))
@@ -106,8 +106,8 @@ pub(super) struct Verdicts<'a> {
     pub(super) held_bytes: usize,
 }
 
-/// Verdicts as varints: a code, with length and text after one that has a text; or [`HELD`] and more for an entry, whose
-/// bytes lie in the payload. Ends early when the frame is full, never before the first verdict.
+/// Encodes verdicts as varints: a code, followed by length and text if it has a text; or [`HELD`] and more for an entry, whose
+/// bytes are in the payload. Stops early when the frame is full, but never before the first verdict.
 pub(super) fn encode_verdicts(answer: &ReadAnswer) -> Verdicts<'_> {
     let mut verdicts = Vec::new();
     let mut held = Vec::new();

@@ -73,7 +73,7 @@ pub(super) fn assign<'a>(
             None => zones.push((&candidate.zone, vec![rank])),
         }
     }
-    // Of the zones that no fixed slot has, as many as there are wanted slots are enough.
+    // Of the zones that no fixed slot uses, it is enough to consider as many as there are wanted slots.
     let is_taken = |zone: &str| fixed.contains(&Some(zone));
     let mut untaken = 0;
     zones.retain(|(zone, _)| {
@@ -125,7 +125,7 @@ impl Search<'_, '_> {
             .as_ref()
             .is_some_and(|(best, cost, _)| *best >= self.full && self.cost >= *cost)
         {
-            return; // from here it can only be as well spread, by worse candidates
+            return; // this branch can at best match the spread, with worse candidates
         }
         let Some(slot) = self.wanted.get(self.path.len()).copied() else {
             let spread = spread(self.quorum, &self.now);

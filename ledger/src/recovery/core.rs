@@ -41,9 +41,10 @@ pub enum Action {
 pub enum Progress {
     /// Answers are awaited.
     Working,
-    /// The end is known, and everything up to it has Qa copies. Late answers may still spare the listing (R8).
+    /// The end is known, and everything up to it has Qa copies. Late answers may still avoid listing the ledger for repair (R8).
     Finished,
-    /// Neither a positive nor cover explicit noes, or no Qa for a write-back: retry later, nothing was guessed (R3).
+    /// Recovery got neither the entry nor `cover` explicit "no" answers, or a write-back did not reach Qa. Retry later; nothing was
+    /// guessed (R3).
     Aborted(String),
 }
 
@@ -55,7 +56,7 @@ pub struct Conclusion {
     pub length: Option<u64>,
     /// The fragments from f on.
     pub private: Vec<Fragment>,
-    /// Not every copy of every published entry from f on was shown (R8).
+    /// Whether some copy of a published entry from f on was not verified to exist (R8).
     pub short: bool,
 }
 
@@ -105,14 +106,14 @@ pub struct RecoveryCore {
     tracker: AckTracker,
     /// Entries that lack Qa copies.
     unwritten: BTreeMap<EntryId, Entry>,
-    /// Entries whose only copy is damaged: they count as written wherever they would lie.
+    /// Entries whose only copy is damaged. They count as written in every slot that should hold them.
     lost: BTreeSet<EntryId>,
     failed: Vec<bool>,
     /// Incarnations that failed in this attempt's write-back: not tried again.
     tried: BTreeSet<Incarnation>,
     writes_out: usize,
     looking: bool,
-    /// Copies shown by LIST or by an answered write-back.
+    /// Copies that LIST or an acknowledged write-back has confirmed.
     shown: BTreeMap<Incarnation, EntrySet>,
     length: Option<u64>,
     aborted: Option<String>,
@@ -123,7 +124,8 @@ pub struct RecoveryCore {
 const FAR: EntryId = EntryId(i64::MAX as u64);
 
 impl RecoveryCore {
-    /// The recovery of a ledger as it stood when R1's CAS landed. `window`: entries read ahead, at least 1.
+    /// Starts the recovery of a ledger, given its metadata when R1's CAS committed. `window` is the number of entries read ahead,
+    /// at least 1.
     #[must_use]
     pub fn new(metadata: LedgerMetadata, age: LedgerAge, window: usize) -> Self {
         let last = metadata.last_fragment().clone();
@@ -177,13 +179,14 @@ impl RecoveryCore {
         }
     }
 
-    /// Whether answers are awaited that could spare the listing.
+    /// Whether outstanding answers could still avoid listing the ledger for repair.
     #[must_use]
     pub fn has_stragglers(&self) -> bool {
         self.fences_out + self.writes_out > 0
     }
 
-    /// The answer to one `Fence` (R2). A late one can still spare the listing (R8), but does not change LAC0.
+    /// Handles the answer to one `Fence` (R2). A late answer can still avoid listing the ledger for repair (R8), but does not
+    /// change LAC0.
     pub fn on_fenced(&mut self, slot: Slot, answer: FenceAnswer) {
         self.fences_out -= 1;
         if let FenceAnswer::Fenced { lac, held } = answer {
@@ -498,7 +501,7 @@ impl RecoveryCore {
         self.shown.insert(holder, all);
     }
 
-    /// Whether all copies of the fragment's own entries, below `end`, were shown (R8).
+    /// Whether all copies of the fragment's own entries below `end` were confirmed to exist (R8).
     fn is_shown_complete(&self, fragment: &Fragment, end: EntryId) -> bool {
         fragment.slots.iter().enumerate().all(|(slot, holder)| {
             let Some(holder) = holder else { return false };
@@ -518,7 +521,7 @@ impl RecoveryCore {
     }
 }
 
-/// Whether the whole request failed, not the one entry: those behind it would fail as well.
+/// Whether the whole request failed, and not just this entry, so that the later entries would fail as well.
 fn is_about_all(why: &Unknown) -> bool {
     matches!(
         why,
@@ -526,8 +529,7 @@ fn is_about_all(why: &Unknown) -> bool {
     )
 }
 
-/// A positive counts only with the digest, the ledger and the entry id it should have: misplaced bytes are as bad as
-/// flipped ones.
+/// A returned entry is valid only with the expected digest, ledger and entry id. Misplaced bytes are as bad as flipped ones.
 fn is_good(entry: &Entry, id: EntryId, metadata: &LedgerMetadata) -> bool {
     entry.id == id && entry.ledger == metadata.id && entry.verify().is_ok()
 }

@@ -110,7 +110,7 @@ async fn attempt(
             Progress::Finished => {
                 let time_limit = client.parts.config.straggler_timeout;
                 let by = *stragglers_by.get_or_insert_with(|| Instant::now() + time_limit);
-                // One copy that is not shown lists the ledger, whatever the others say (R8).
+                // A single unconfirmed copy lists the ledger for repair, regardless of the other answers (R8).
                 if !core.has_stragglers() || unheard.values().any(|at| client.silent.is_silent(*at))
                 {
                     break;
@@ -151,8 +151,8 @@ async fn attempt(
     Ok((conclusion, length))
 }
 
-/// LAC0 is acknowledged, so its entry is there, and carries the bytes so far. If no copy of it is left, the last readable entry
-/// stands in: the length only serves statistics and policies, and must not keep the ledger from being closed.
+/// LAC0 is acknowledged, so its entry exists and carries the ledger's length so far. If no copy of it is left, the last readable
+/// entry is used instead: the length only serves statistics and policies, and must not keep the ledger from being closed.
 async fn length_at(
     client: &LedgerClient,
     metadata: &LedgerMetadata,

@@ -24,7 +24,8 @@ pub struct Recovered {
     pub last: Option<EntryId>,
     /// Payload bytes up to `last`.
     pub length: u64,
-    /// Compares the ledger's revision; puts the closed value, and the listing unless every copy was shown (R8).
+    /// Compares the ledger's revision and puts the closed value. Also lists the ledger for repair, unless every copy was verified
+    /// to exist (R8).
     pub txn: Txn,
     /// The value that `txn` writes.
     pub closed: LedgerMetadata,
@@ -72,7 +73,7 @@ pub enum RecoveryError {
     /// The store did not answer. Try again later.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The stored metadata is damaged, for a human to look at.
+    /// The stored metadata is damaged, and an operator must investigate.
     #[error(transparent)]
     Metadata(#[from] MetadataError),
 }

@@ -12,8 +12,9 @@ use crate::{
 /// Repeats the CAS until it is settled. The owner's core acknowledges nothing meanwhile (EC2), so it does not matter when
 /// the CAS lands (T49).
 ///
-/// After a conflict (EC4) one's own nonce shows that it landed. If only earlier fragments differ, by the replicator's work,
-/// they are taken over and the CAS is built anew. Another state than Open, or another last fragment, is a loss.
+/// After a conflict (EC4), the writer's own nonce shows that the CAS committed. If only earlier fragments differ, because of the
+/// replicator, they are adopted and the CAS is rebuilt. A state other than Open, or a different last fragment, means that the
+/// writer has lost the ledger.
 pub(super) async fn publish(
     store: SharedStore,
     mut base: Versioned<LedgerMetadata>,

@@ -10,8 +10,8 @@
 //!                          |
 //!                          +-- no replacement: suspend the slot, List (EC7), or poison as a write failure
 //! ```
-//! On a provisional claim (O3) no replacement is looked for and nothing is listed; entries that cannot reach Qa wait. The
-//! listing follows when the claim is confirmed again.
+//! On a provisional claim (O3) the writer neither searches for a replacement nor lists the ledger for repair, and entries that
+//! cannot reach Qa wait. The ledger is listed when the claim is confirmed again.
 
 mod changes;
 mod ending;
@@ -67,7 +67,8 @@ pub enum Action {
 pub struct ChangePlan {
     /// Starts at LAC+1 (EC3).
     pub fragment: Fragment,
-    /// The fragment that ends has an entry with fewer than Qw acks: list in the same transaction.
+    /// Whether the same transaction must list the ledger for repair, because the ending fragment has an entry with fewer than Qw
+    /// acks.
     pub list: bool,
 }
 
@@ -80,7 +81,7 @@ pub enum ChangeOutcome {
     Lost,
     /// Stopped while the outcome was unknown (MD3).
     Undecided,
-    /// The store refuses it for good; nothing happened.
+    /// The store refused the change permanently. Nothing was changed.
     Refused,
 }
 
@@ -136,13 +137,13 @@ pub struct WriterCore {
     sealed: bool,
     short_since: Option<Instant>,
     look_after: Instant,
-    /// Changes in a row after which nothing was acknowledged. Each waits longer for the next: dead bookies that are still
-    /// registered would otherwise replace each other without end.
+    /// The number of consecutive changes after which nothing was acknowledged. Each one lengthens the wait for the next; otherwise
+    /// dead bookies that are still registered would replace each other endlessly.
     fruitless: u32,
     next_wish: Instant,
     lac_sent: Option<EntryId>,
     last_activity: Instant,
-    /// The memory of all writers is short, and this one holds its part of it or more (W5).
+    /// Memory for all writers is short, and this writer holds at least its share (W5).
     pressed: bool,
     /// The claim is provisional (O3).
     provisional: bool,
@@ -153,11 +154,12 @@ pub struct WriterCore {
 
 /// A healthy ledger compares its slots with the registrations this much less often than one with a gap.
 const HEALTHY_LOOK_FACTOR: u32 = 5;
-/// An acknowledged add that a slot still owes, while memory is short, counts as overdue after this share of its deadline.
+/// While memory is short, an acknowledged add that a slot has not answered is overdue after this fraction (as a divisor) of its
+/// deadline.
 const OVERDUE_SHARE: u32 = 5;
 
 impl WriterCore {
-    /// Of a ledger that this caller just created: no entry was ever sent.
+    /// Creates the core for a ledger that this caller has just created, to which no entry was ever sent.
     #[must_use]
     pub fn new(
         metadata: Versioned<LedgerMetadata>,
@@ -297,7 +299,7 @@ impl WriterCore {
             random,
         );
         if !chosen.is_empty() && hint {
-            self.look(false); // a hint leads to no decision (MD2): read again
+            self.look(false); // a hint is not a basis for a decision (MD2), so read again
         } else if !chosen.is_empty() {
             self.begin_change(&chosen, random);
         } else if !hint {
@@ -321,7 +323,7 @@ impl WriterCore {
         self.advance_seal(now);
     }
 
-    /// Whether the client's memory is short and this writer is to give up what slow bookies owe it (W5, EC1).
+    /// Reports whether the client is short of memory. If so, this writer stops waiting for the acks of slow bookies (W5, EC1).
     pub fn on_memory(&mut self, pressed: bool, now: Instant) {
         if pressed != self.pressed {
             self.pressed = pressed;
@@ -348,7 +350,7 @@ impl WriterCore {
         self.advance_seal(now);
     }
 
-    /// When `on_timer` has something to do.
+    /// The next time at which `on_timer` has work to do.
     #[must_use]
     pub fn next_timer(&self) -> Option<Instant> {
         let mut next = self.lac_due();
@@ -405,7 +407,7 @@ impl WriterCore {
         self.advance_seal(now);
     }
 
-    /// The process stops: everything pending is indeterminate.
+    /// Stops the writer as the process ends. The outcome of everything pending is indeterminate.
     pub fn stop(&mut self) {
         self.end(Poison::Stopped);
     }
@@ -452,7 +454,7 @@ impl WriterCore {
         self.in_flight.is_empty() && !self.is_changing()
     }
 
-    /// Bytes of entries that some slot still owes an answer for (W5).
+    /// Bytes of entries for which some slot has not answered yet (W5).
     #[must_use]
     pub fn held_bytes(&self) -> usize {
         self.held_bytes

@@ -53,8 +53,8 @@ impl ClientMemory {
         Self { limit, gauge, state: Mutex::default() }
     }
 
-    /// Whether a writer that holds `own` may take `bytes` while `taken` are taken in all. With nothing taken anything may
-    /// be: an entry larger than the limit must not wait for ever.
+    /// Whether a writer that holds `own` may take `bytes` while `taken` are in use in total. If nothing is in use, any size fits:
+    /// an entry larger than the limit must not wait for ever.
     fn fits(&self, taken: usize, own: usize, bytes: usize) -> bool {
         let Some(free) = self.limit.checked_sub(taken + bytes) else { return taken == 0 };
         own == 0 || free >= (own + bytes).max(self.limit / FIRST_ENTRIES)

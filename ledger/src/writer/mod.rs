@@ -228,10 +228,10 @@ impl LedgerWriter {
         *self.handle.shared.poison.borrow()
     }
 
-    /// Ends the writer for a close: stops adds; waits for the pending ones (up to `seal_timeout`) and a moment for the
-    /// answers beyond Qa; fails the rest with [`AppendError::NotAcknowledged`]; never while a change is undecided (MD3).
-    /// After a write failure it ends at the LAC at once. The ledger is closed when the returned transaction lands; on a
-    /// conflict ask [`crate::judge_close`]. Repeated calls give the same answer. Cancel-safe: the sealing goes on.
+    /// Ends the writer for a close. It stops adds, waits for the pending ones (up to `seal_timeout`) and briefly for the answers
+    /// beyond Qa, and fails the rest with [`AppendError::NotAcknowledged`]. It never does so while a change is undecided (MD3).
+    /// After a write failure it ends at the LAC at once. The ledger is closed when the returned transaction commits; on a conflict
+    /// call [`crate::judge_close`]. Repeated calls give the same answer. Cancel-safe: the sealing continues.
     ///
     /// On a provisional claim no close is started (O3): this waits until the claim is confirmed, and stops nothing before.
     ///

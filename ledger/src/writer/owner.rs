@@ -32,7 +32,7 @@ use crate::{
     verdict::listing_op,
 };
 
-/// Answers taken in one turn before commands get theirs.
+/// The most answers that are processed before commands are served again.
 const ANSWERS_PER_TURN: usize = 256;
 /// The loop wakes at least this often, even without a timer.
 const IDLE_TURN: Duration = Duration::from_secs(60);
@@ -217,7 +217,7 @@ impl Owner {
         }
     }
 
-    /// Takes what the handles asked for, all of it in one go; and looks whether the client's memory is short. Returns the time.
+    /// Takes all commands from the handles at once, and checks whether the client's memory is short. Returns the current time.
     fn take_commands(&mut self) -> Instant {
         let (appends, seal, pressed) = {
             let mut state = self.shared.state.lock();
@@ -252,7 +252,7 @@ impl Owner {
 
     fn carry_out(&mut self) {
         let now = Instant::now();
-        self.show_state(); // first: a caller that hears of an acknowledgement finds the LAC there
+        self.show_state(); // first, so that a caller that receives an acknowledgement sees the new LAC
         let (mut bytes_free, mut entries_free) = (0, 0);
         for action in self.core.take_actions() {
             match action {

@@ -21,13 +21,13 @@ pub(super) struct SlotState {
     pub(super) holder: Holder,
     /// Since when its adds fail.
     pub(super) failing_since: Option<Instant>,
-    /// It said that it takes no adds now: replaced at once (EC1).
+    /// The bookie said that it accepts no adds now, so it is replaced at once (EC1).
     pub(super) hard: bool,
     /// No replacement was found: its adds are given up, one at a time is tried (EC7).
     pub(super) suspended: bool,
     /// Slower than all its peers for long: replaced when another can take its place, and used until then (EC1).
     pub(super) slow: bool,
-    /// When one add is tried again. None while failing: the next one may go at once.
+    /// The time at which one add is retried. None while failing means that the next one may be sent at once.
     pub(super) retry_at: Option<Instant>,
     /// The one add on its way while failing.
     pub(super) probing: Option<EntryId>,
@@ -51,17 +51,17 @@ impl SlotState {
         }
     }
 
-    /// Answers, or has not shown otherwise.
+    /// Whether the slot answers, or has not yet failed to.
     pub(super) fn is_hopeful(&self) -> bool {
         self.holder.is_some() && self.failing_since.is_none()
     }
 
-    /// Failing, with nothing on its way and no pause to wait for.
+    /// Whether the slot is failing, with no add in flight and no pause to wait for.
     pub(super) fn may_probe(&self) -> bool {
         self.failing_since.is_some() && self.retry_at.is_none() && self.probing.is_none()
     }
 
-    /// It answers again; returns what waited for it.
+    /// Marks the slot as answering again. Returns the entries that waited for it.
     pub(super) fn recover(&mut self) -> BTreeSet<EntryId> {
         let (waiting, slow) = (std::mem::take(&mut self.waiting), self.slow);
         *self = Self { waiting, slow, ..Self::new(self.holder) };

@@ -10,14 +10,14 @@ use tokio::time::Instant;
 
 /// A slot is slow when its p99 is more than this many times its slowest peer's.
 const FACTOR: u32 = 5;
-/// In so many windows in a row.
+/// The number of consecutive windows for which that must hold.
 const WINDOWS: u32 = 10;
 const WINDOW: Duration = Duration::from_secs(1);
 /// A slot with a lower p99 is never slow.
 const P99_MIN: Duration = Duration::from_millis(20);
 /// Answers that a window must have for a p99.
 const ANSWERS_MIN: u32 = 20;
-/// Four steps an octave of microseconds, up to about a minute.
+/// Four steps for each doubling of microseconds, up to about a minute.
 const STEPS: usize = 104;
 
 /// Answers of one window by their time, in logarithmic steps.

@@ -15,7 +15,7 @@ use crate::metadata::{LedgerMetadata, Versioned};
 /// Why an append did not end in an acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
-    /// Nothing was sent: the writer holds as much as it may (W5). Await `ready`, then append again.
+    /// Nothing was sent: the writer is at its memory limit (W5). Await `ready`, then append again.
     #[error("the ledger writer is at its memory limit")]
     Full,
     /// Nothing was sent, and never will be: the payload is larger than an entry may be.
@@ -24,8 +24,8 @@ pub enum AppendError {
     /// Nothing was sent: the writer was sealed or poisoned before.
     #[error("the ledger takes no more entries")]
     Ended,
-    /// Sent, but not acknowledged when the writer ended at its LAC. Once *this owner's* close at that LAC has landed, the
-    /// entry is certain not to be in the ledger and may be sent again, as a new entry (M2). Until then it is indeterminate.
+    /// Sent, but not acknowledged when the writer ended at its LAC. Once *this owner's* close at that LAC has committed, the entry
+    /// is certain not to be in the ledger and may be sent again, as a new entry (M2). Until then it is indeterminate.
     #[error("the entry was not acknowledged before the ledger ended")]
     NotAcknowledged,
     /// The ledger was fenced, closed or deleted by somebody else, or this process is stopping: the entry may or may not
@@ -67,7 +67,8 @@ pub struct Sealed {
     pub last: Option<EntryId>,
     /// Payload bytes up to `last`.
     pub length: u64,
-    /// Compares the ledger's revision; puts the closed value, and the listing if any entry or slot is short.
+    /// Compares the ledger's revision and puts the closed value. Also lists the ledger for repair if any entry or slot lacks
+    /// copies.
     pub txn: Txn,
     /// The value that `txn` writes.
     pub closed: LedgerMetadata,

@@ -123,7 +123,7 @@ pub(crate) fn tier(segment: &Segment) -> SegmentTier {
     }
 }
 
-/// The policies that a segment acts by; none if there are none.
+/// The policies that apply to a segment, if any.
 fn in_force(policy: Option<&TierPolicy>, limits: &SegmentLimits) -> Option<Policies> {
     let per_s = |rate: Option<Rate>| rate.map(|rate| rate.per_s);
     let most = |limit: Option<Limit>| limit.map(|limit| limit.most);

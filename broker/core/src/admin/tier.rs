@@ -37,7 +37,7 @@ pub(crate) async fn status(
 /// Walks over every segment of a topic, a few at a time; the first segment that fails ends the whole walk.
 ///
 /// # Errors
-/// PERMISSION_DENIED, TOO_MANY_STREAMS, TOPIC_NOT_FOUND; what comes later ends the stream.
+/// PERMISSION_DENIED, TOO_MANY_STREAMS, TOPIC_NOT_FOUND; a later error ends the stream.
 pub(crate) async fn walk<R: Authorized + Clone + Send + Sync + 'static>(
     shared: &SharedContext,
     connection: &Connection,

@@ -56,7 +56,7 @@ pub(crate) struct Pass {
     pub address: SocketAddr,
     /// The reason why the credentials are invalid, in a mode that then treats the caller as anonymous.
     pub problem: Option<String>,
-    /// Another broker passed it on: it is not passed on again (O6).
+    /// Another broker relayed the request, so it is not relayed again (O6).
     pub is_relayed: bool,
     /// A broker publishes for itself, so policies do not limit the request.
     pub is_internal: bool,

@@ -59,7 +59,7 @@ impl Authorizer {
                 Some(_) if name.is_anonymous() => {
                     (Reason::Unauthenticated, "no valid credentials were presented".to_owned())
                 }
-                // A look-up comes before most other calls, and `view` would let the client get no further.
+                // A lookup precedes most other calls, so suggesting `view` would not get the client any further.
                 Some(grant) if action == Action::Lookup => (
                     Reason::PermissionDenied,
                     format!("a producer needs the role publish, a consumer the role consume; for a look-up alone {MISSING_GRANT}{grant}"),
@@ -151,7 +151,7 @@ impl Authorizer {
         refusal
     }
 
-    /// Time until the caller's token ends, where that ends its streams.
+    /// Time until the caller's token expires, if expiry ends its streams.
     pub(crate) fn time_left(&self, pass: &Pass) -> Option<Duration> {
         let at = pass.caller.expires_at_ms.filter(|_| self.mode() == Mode::On)?;
         Some(Duration::from_millis(at.saturating_sub(self.clock.now().0)))

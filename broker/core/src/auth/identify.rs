@@ -19,13 +19,13 @@ use super::{
 use crate::{config::Mode, errors::Refusal};
 
 const NEWS_MAX: Duration = Duration::from_secs(1);
-/// Groups without a grant that are passed on and stored: they may get one.
+/// The limit on groups without a grant that are relayed and stored, in case they get one later.
 const IDLE_GROUPS_MAX: usize = 32;
 const NO_ALT_NAME: &str = "the client certificate has no DNS name or URI as a subject alternative name, and its common name is not used: issue it again with subjectAltName=DNS:NAME";
 
 impl Authorizer {
     /// # Errors
-    /// UNAUTHENTICATED; PERMISSION_DENIED for the headers of a relay that is no broker; BUSY while an issuer is away.
+    /// UNAUTHENTICATED; PERMISSION_DENIED for relay headers that are not from a broker; BUSY while an issuer is unavailable.
     pub(crate) async fn identify(
         &self,
         headers: &MetadataMap,

@@ -47,7 +47,7 @@ struct Issuer {
     wanted: Notify,
 }
 
-/// The keys of the last fetch that brought any.
+/// The keys from the last fetch that returned any.
 struct Known {
     keys: Keys,
     /// Tokens that these keys have verified.
@@ -99,7 +99,7 @@ impl Issuers {
     /// Verifies a signed token, and returns its caller.
     ///
     /// # Errors
-    /// UNAUTHENTICATED; BUSY while its issuer's keys cannot be had.
+    /// UNAUTHENTICATED; BUSY while its issuer's keys are unavailable.
     pub(super) async fn verify(
         &self,
         token: &str,
@@ -213,7 +213,7 @@ impl Issuer {
         let about = self.get(&format!("{base}/.well-known/openid-configuration")).await?;
         let issuer = about["issuer"].as_str().ok_or("its configuration names no issuer")?;
         let keys_url = match self.config.kind {
-            // The address that an API server publishes is one for outside, and must not get the token.
+            // The address that an API server publishes is an external one, and must not receive the token.
             IssuerKind::Kubernetes { .. } => &format!("{base}/openid/v1/jwks"),
             IssuerKind::Oidc { .. } if issuer == url => {
                 about["jwks_uri"].as_str().ok_or("its configuration has no jwks_uri")?

@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::Caller;
 use crate::config::{IssuerConfig, IssuerKind};
 
-/// An issuer's clock may be so far ahead.
+/// The tolerance for an issuer's clock that is ahead.
 const AHEAD_MS: u64 = 60_000;
 const KEYS_MAX: usize = 100;
 

@@ -73,7 +73,7 @@ pub(crate) struct AuthorizerParts {
 }
 
 impl Authorizer {
-    /// It knows no grants before it has [`Self::caught_up`].
+    /// The authorizer knows no grants until [`Self::caught_up`] resolves.
     pub(crate) fn start(
         broker: &BrokerConfig,
         parts: AuthorizerParts,

@@ -93,7 +93,7 @@ impl RelayKey {
     }
 }
 
-/// Says that a request is made for somebody else.
+/// Marks a request as made on behalf of another caller.
 pub(super) fn write(headers: &mut MetadataMap, on_behalf: &OnBehalf, is_internal: bool) {
     headers.insert(RELAYED_FOR, MetadataValue::from_static("anonymous"));
     headers.insert_bin(ON_BEHALF, MetadataValue::from_bytes(&on_behalf.encode_to_vec()));

@@ -26,7 +26,7 @@ pub(crate) struct Rights {
     pub version: u64,
 }
 
-/// A counter that is missing stands at 1.
+/// A missing counter has the value 1.
 pub(super) fn version_of(value: Option<&[u8]>) -> u64 {
     value.and_then(|value| value.try_into().ok()).map_or(1, u64::from_be_bytes)
 }
@@ -36,7 +36,7 @@ impl Rights {
         Self { version: version_of(None), ..Self::default() }
     }
 
-    /// A key has this value now, or none.
+    /// Applies a key's new value, or its deletion.
     pub(super) fn set(&mut self, key: &Key, value: Option<&[u8]>) {
         match keys::parse(key) {
             Some(ParsedKey::AccessVersion) => self.version = version_of(value),

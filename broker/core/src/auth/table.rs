@@ -150,7 +150,7 @@ table! {
     SeekRequest                 => |r| Consume,  subscription(&r.topic, &r.subscription)?;
     UpdateSubscriptionRequest   => |r| Configure, subscription(&r.topic, &r.name)?;
     CancelDelayedRequest        => |r| Consume,  subscription(&r.topic, &r.subscription)?;
-    ReplayDeadLettersRequest    => |r| Publish,  topic(&r.topic)?; // and, on the way, what consuming its dead letters needs
+    ReplayDeadLettersRequest    => |r| Publish,  topic(&r.topic)?; // and the permissions to consume its dead letters
     DiscardDeadLettersRequest   => |r| Consume,  subscription(&r.topic, &r.subscription)?; // the same
     CreateTenantRequest         => |_r| Create,  cluster();
     DeleteTenantRequest         => |_r| Delete,  cluster();
@@ -171,7 +171,7 @@ table! {
     DeletePrincipalRequest      => |r| Grant,    principal(&r.name, [])?;
 }
 
-/// Kafka's DeleteRecords. Its other requests need what the calls above need that do the same.
+/// Kafka's DeleteRecords. Other Kafka requests need the same permissions as the equivalent calls above.
 #[derive(Debug)]
 #[expect(dead_code, reason = "the audit log prints every field")]
 pub(crate) struct DeleteRecords {
@@ -195,7 +195,7 @@ table! { changes: true;
 }
 
 impl Authorized for OpenConsume {
-    /// Consuming needs the subscription; creating it on the way needs what `CreateSubscription` needs.
+    /// Consuming needs permission on the subscription; creating it implicitly needs the permissions of `CreateSubscription`.
     fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
         if self.reader.is_some() {
             return Ok(vec![(Action::Consume, topic(&self.topic)?)]);

@@ -25,7 +25,7 @@ pub(crate) type Announced = BTreeMap<Arc<TopicName>, TopicId>;
 pub(crate) struct Step {
     /// The topic's name, the id that was sent before, and its current id.
     changes: Vec<(Arc<TopicName>, Option<TopicId>, Option<TopicId>)>,
-    /// The name behind which the next step begins; none at the end.
+    /// The next step begins after this name; none at the end.
     pub next: Option<Arc<TopicName>>,
 }
 
@@ -50,7 +50,7 @@ impl Step {
     }
 }
 
-/// The topics of a namespace whose own name begins with the prefix, behind `after`, in order.
+/// The topics of a namespace whose own name begins with the prefix, after `after`, in order.
 pub(super) fn names_in<'a>(
     names: &'a Announced,
     namespace: &'a NamespaceName,
@@ -72,7 +72,7 @@ pub(super) fn names_in<'a>(
         .map(|(name, id)| (name, *id))
 }
 
-/// The next differences between `announced` and `now`, behind `after`, in the order of names. `now` must begin there too.
+/// The next differences between `announced` and `now`, after `after`, in name order. `now` must begin there too.
 pub(super) fn step<'a>(
     announced: &Announced,
     now: impl Iterator<Item = (&'a Arc<TopicName>, TopicId)>,

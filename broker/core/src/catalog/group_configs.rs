@@ -13,7 +13,7 @@ use prost::Message as _;
 use super::{Catalog, TRIES_MAX, contended, put};
 use crate::errors::Refusal;
 
-/// Of a namespace's value: enough for some thousand groups.
+/// The size limit of a namespace's record: enough for a few thousand groups.
 const VALUE_BYTES_MAX: usize = 256 << 10;
 
 fn take(value: &mut NamespaceValue, group: &str) -> BTreeMap<String, String> {

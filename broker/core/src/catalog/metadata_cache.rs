@@ -159,7 +159,7 @@ impl MetadataCache {
         self.store_watch.lock().topics.range(behind).next().map(|(_, topic)| topic.clone())
     }
 
-    /// The topics whose names follow `last`, as last seen: about so many, with their subscriptions counted in.
+    /// The cached topics whose names follow `last`: about `rows` of them, counting their subscriptions too.
     pub(crate) fn listed_after(&self, last: Option<&TopicName>, rows: usize) -> Vec<Listed> {
         let behind = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         let least = SubscriptionName::parse("-").expect("a name, and the first of all");
@@ -195,7 +195,7 @@ impl MetadataCache {
         listed.collect()
     }
 
-    /// So many topics of a namespace whose names follow `after`, as last seen.
+    /// A limited number of a namespace's cached topics whose names follow `after`.
     pub(crate) fn topics_of(
         &self,
         namespace: &NamespaceName,

@@ -65,7 +65,7 @@ const USE_CACHE_AFTER: Duration = Duration::from_secs(1);
 const PROVISIONAL_READ_MAX: Duration = Duration::from_millis(500);
 /// Reads at the same time. When all clients come back at once they queue here, and not in the store in front of leases and claims.
 const READS_MAX: usize = 64;
-/// Time that a read waits for its turn.
+/// The longest wait of a read for a permit.
 const TURN_WITHIN: Duration = Duration::from_secs(5);
 
 /// Access to the catalog. Clones share everything.
@@ -96,7 +96,7 @@ pub(crate) struct Listing<T> {
 /// Selects a page of a listing.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PageRequest {
-    /// At most so many items; 0 means the broker's limit.
+    /// The maximum number of items; 0 means the broker's limit.
     pub size: usize,
     /// From the page before; empty for the first.
     pub token: String,
@@ -162,7 +162,7 @@ impl Catalog {
         self.cluster.bundles
     }
 
-    /// The store below.
+    /// The underlying metadata store.
     #[must_use]
     pub(crate) fn store(&self) -> &SharedStore {
         &self.store
@@ -223,7 +223,7 @@ impl Catalog {
         }
     }
 
-    /// A number from a counter, with the transaction that takes it.
+    /// The next number of a counter, with the transaction that allocates it.
     async fn next_id(&self, counter: &str) -> Result<(u64, Txn), Refusal> {
         let key = keys::counter(counter);
         let next = self.read(geminga_metadata::next_id(&self.store, &key, self.id_base())).await?;

@@ -78,7 +78,7 @@ pub(crate) struct SetPolicies {
     pub segments: u32,
     /// By segment: messages below this offset were deleted.
     pub deleted_below: BTreeMap<u32, u64>,
-    /// The topic was made with Kafka's partitioner: only its retention deletes messages, and reading does not.
+    /// The topic was created with Kafka's partitioner: only its retention deletes messages, and reading does not.
     pub is_log: bool,
     /// From the topic's Kafka configuration.
     pub compaction: CompactionPolicy,

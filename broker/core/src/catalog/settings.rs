@@ -58,7 +58,7 @@ pub(crate) fn settings(asked: &SubscriptionSettings) -> Result<SubscriptionSetti
     Ok(with_defaults(asked))
 }
 
-/// Settings with their defaults, whatever they say: a newer version may have stored them.
+/// Fills in the defaults without validating the settings: a newer version may have stored them.
 pub(crate) fn with_defaults(settings: &SubscriptionSettings) -> SubscriptionSettings {
     let retry = settings.retry.clone().unwrap_or_default();
     let or = |value: u64, default: u64| if value == 0 { default } else { value };

@@ -37,7 +37,7 @@ pub struct Subscription {
     pub settings: SubscriptionSettings,
     /// The caller that set its dead-letter topic: a principal, then its groups.
     pub letters_by: Vec<String>,
-    /// Set if a group made it and no native consumer has used it: roughly when the group was last active.
+    /// Set if a group created it and no native consumer has used it: roughly when the group was last active.
     pub group_seen_at_ms: Option<u64>,
     /// Set on a native one if an external consumer has committed to it since a native consumer last used it.
     pub used_by_group: bool,
@@ -49,9 +49,9 @@ pub struct Subscription {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Beginning {
     pub start: Start,
-    /// An existing one will do, whatever its start.
+    /// Accept an existing subscription, whatever its start position.
     pub any_start: bool,
-    /// A group makes it, and it expires with the group.
+    /// A group creates the subscription, and it expires with the group.
     pub of_group: bool,
 }
 
@@ -308,7 +308,8 @@ impl Catalog {
         Err(contended("the subscription"))
     }
 
-    /// Notes that an external consumer uses a subscription at this time. With none a native consumer uses it, and it never expires again.
+    /// Records that an external consumer uses a subscription at this time. `None` means that a native consumer uses it, so it no
+    /// longer expires.
     ///
     /// # Errors
     /// An error of the metadata store.
@@ -392,7 +393,7 @@ impl Catalog {
         Err(contended("the subscription"))
     }
 
-    /// Removes the key of a subscription that is Deleting; it goes last (C6).
+    /// Removes the key of a subscription that is Deleting. This is the last step (C6).
     ///
     /// # Errors
     /// An error of the metadata store.

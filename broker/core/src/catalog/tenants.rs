@@ -216,8 +216,8 @@ impl Catalog {
         Err(Refusal::new(Reason::NotEmpty, format!("namespace {name} still has topics")))
     }
 
-    /// Deletes a container whose content lies below a prefix; each creation inside it changes the counter. False: the container
-    /// does not exist, or is not empty.
+    /// Deletes a container whose content is stored below a prefix; each creation inside it changes the counter. False: the
+    /// container does not exist, or is not empty.
     async fn delete_empty<R: Record>(
         &self,
         key: Key,
@@ -225,7 +225,7 @@ impl Catalog {
     ) -> Result<bool, Refusal> {
         for tries in 0..TRIES_MAX {
             let Some((_, revision)) = self.get::<R>(&key).await? else {
-                // Found at first and gone now: an earlier try of ours may have landed.
+                // It existed at first and is gone now: our earlier attempt may have committed.
                 return Ok(tries > 0);
             };
             let unchanged = self.unchanged(counter).await?;

@@ -51,7 +51,7 @@ pub struct Topic {
 /// The settings of a new topic.
 #[derive(Clone, Debug, Default)]
 pub struct NewTopic {
-    /// 0 means 1, or what an existing one has.
+    /// 0 means 1, or the count of an existing topic.
     pub segments: u32,
     pub partitioner: Partitioner,
     pub policies: Option<Policies>,
@@ -78,7 +78,7 @@ pub struct SegmentRange {
 }
 
 impl Topic {
-    /// The offset below which DeleteRecords took a segment's messages.
+    /// The offset below which DeleteRecords deleted a segment's messages.
     #[must_use]
     pub fn deleted_below(&self, segment: u32) -> geminga_proto::ids::Offset {
         self.kafka.deleted_below.get(&segment).copied().unwrap_or(0).into()
@@ -136,7 +136,7 @@ impl Topic {
     /// Raises the number of segments to this one, if it is lower.
     ///
     /// # Errors
-    /// INVALID_REQUEST for fewer than it has, and for another partitioner than Kafka's.
+    /// INVALID_REQUEST if the count would shrink, or if the partitioner is not Kafka's.
     pub fn grow(&mut self, segments: u32) -> Result<(), Refusal> {
         let (name, has) = (&self.name, self.segments.len() as u32);
         if segments < has {
@@ -411,7 +411,7 @@ impl Catalog {
         Ok(found.map_or(Revision(0), |found| found.mod_revision))
     }
 
-    /// Marks a topic as being deleted: clients do not find it any more, and nothing new is made inside.
+    /// Marks a topic as being deleted: clients no longer find it, and nothing new is created in it.
     ///
     /// # Errors
     /// An error of the metadata store. A topic that is already deleted or marked is no error.

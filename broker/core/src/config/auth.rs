@@ -12,7 +12,7 @@ pub struct Login {
     pub name: String,
     pub url: String,
     pub client_id: String,
-    /// Asked for beside `openid`. Empty: the page chooses.
+    /// Scopes requested in addition to `openid`. Empty: the page chooses.
     pub scopes: Vec<String>,
     /// More parameters of the authorization request.
     pub params: Vec<(String, String)>,
@@ -55,7 +55,7 @@ impl fmt::Display for Mode {
 #[derive(Clone, Debug, Default)]
 pub struct AuthConfig {
     pub mode: Mode,
-    /// Admins of the cluster, whatever is stored.
+    /// Admins of the cluster, regardless of the stored grants.
     pub admins: Vec<Principal>,
     /// Holds the token of `local:admin`; created if it is missing.
     pub admin_token_file: Option<PathBuf>,
@@ -79,17 +79,17 @@ pub struct IssuerConfig {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IssuerKind {
-    /// An API server, which wants a token for its keys.
+    /// A Kubernetes API server, which requires a token to fetch its keys.
     Kubernetes { token_file: Option<PathBuf> },
     Oidc {
         name: String,
         subject_claim: String,
         groups_claim: String,
-        /// Its keys (JWKS), where they are not fetched.
+        /// A file with its keys (JWKS), used instead of fetching them.
         keys_file: Option<PathBuf>,
         /// The public client under which the console logs people in. Its ID tokens are accepted too.
         client_id: Option<String>,
-        /// Of its token endpoint, where that is not the origin of its URL.
+        /// The origin of its token endpoint, if that differs from the origin of its URL.
         token_origin: Option<String>,
         /// Scopes that the console asks for beside `openid`.
         scopes: Vec<String>,

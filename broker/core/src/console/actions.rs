@@ -20,7 +20,7 @@ pub(crate) fn actions(
         Mode::Observe => pass.caller.principal.is_anonymous(),
         Mode::On => false,
     };
-    // In `observe` the console keeps to a person's grants already, as the cluster will.
+    // In `observe` mode the console already applies a user's grants, as the cluster will later.
     let offered = |action: &&Action| match action {
         Action::Serve => false,
         action => is_nobody || authorizer.decide(&pass.caller, **action, &scope).is_ok(),

@@ -1,8 +1,8 @@
 //! The queries and actions that the console needs beyond `Admin` and `Access`.
 //!
 //! ```text
-//! each broker   tracker.rs  rates of its own segments, and the time series of each lag (`course.rs`)
-//! the one asked `snapshot.rs` a short-lived snapshot of all names and brokers' reports ─► lists.rs: filtered, sorted, paged
+//! each broker   tracker.rs  rates of its own segments, and the time series of each lag (`time_series.rs`)
+//! called broker snapshot.rs a short-lived snapshot of all names and brokers' reports ─► lists.rs: filtered, sorted, paged
 //!               search.rs, preview.rs, letters/: on the segments' owners, as the calls of any client
 //! ```
 

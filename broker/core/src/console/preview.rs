@@ -38,7 +38,7 @@ pub(crate) async fn preview(
     });
     let segments: Vec<SeekEffect> =
         stream::iter(effects).buffered(CONCURRENT).try_collect().await?;
-    // As the seek itself: beyond the end of some segments is their end, beyond that of all a mistake.
+    // As in the seek itself: an offset beyond the end of some segments means their end; beyond the end of all, it is an error.
     if let Some(From::Offset(offset)) = request.to.and_then(|to| to.from)
         && segments.iter().all(|effect| effect.to_offset < offset)
     {
@@ -49,7 +49,7 @@ pub(crate) async fn preview(
     Ok(PreviewSeekResponse { segments })
 }
 
-/// On a segment that is here.
+/// Previews the seek on a local segment.
 pub(crate) async fn preview_here(
     segment: &Segment,
     asked: PreviewSeek,

@@ -84,7 +84,7 @@ pub(crate) async fn search(
     }
 }
 
-/// A number of the request; 0 stands for the usual one.
+/// Validates a number in the request; 0 means the default.
 pub(super) fn within(name: &str, asked: u64, usual: u64, most: u64) -> Result<u64, Refusal> {
     match asked {
         0 => Ok(usual),

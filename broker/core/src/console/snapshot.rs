@@ -27,7 +27,7 @@ use crate::{
     errors::Refusal,
 };
 
-/// Topics and subscriptions that are handled between two turns of other tasks.
+/// Topics and subscriptions that are handled before yielding to other tasks.
 pub(super) const TOPICS_A_TURN: usize = 1_024;
 /// A snapshot is valid for this time plus ten times the time it took: a small one stays fresh, and a large one uses a bounded share
 /// of a core.
@@ -177,7 +177,7 @@ async fn take(context: &Context, reports: Vec<ReportReply>) -> Snapshot {
     for n in 0..snapshot.subscriptions.len() {
         let shown = &snapshot.subscriptions[n].shown;
         if let Some(decided @ 1..) = shown.dead_letters {
-            // Its topic may hold messages of others, of which this row must not tell.
+            // The dead-letter topic may hold other subscriptions' messages, which this row must not reveal.
             let outstanding = snapshot.outstanding(&shown.dead_letter_topic);
             snapshot.subscriptions[n].shown.dead_letters = outstanding.map(|all| all.min(decided));
         }

@@ -7,7 +7,7 @@ use geminga_proto::admin::v1::Lag;
 
 /// The time span that is kept.
 pub(super) const KEPT_MS: u64 = 4 * 3_600_000;
-/// Every change is kept for so long; of the older ones the last of each stretch.
+/// Every change is kept for this long; after that, only the last one of each interval.
 const FINE_MS: u64 = 5 * 60_000;
 const STRETCH_MS: u64 = 2 * 60_000;
 
@@ -18,7 +18,7 @@ pub(super) struct Behind {
     /// The part of them that is not due.
     pub(super) not_due: u64,
     pub(super) bytes: u64,
-    /// When the oldest one that is due was published, or came due.
+    /// The time at which the oldest due message was published, or became due.
     pub(super) oldest_ms: u64,
 }
 
@@ -65,7 +65,7 @@ impl TimeSeries {
         }
     }
 
-    /// None before it began.
+    /// None for a time before the series began.
     pub(super) fn at(&self, time_ms: u64) -> Option<Lag> {
         let last = self.0.partition_point(|(time, _)| *time <= time_ms).checked_sub(1)?;
         let (since, behind) = self.0[last];

@@ -111,7 +111,7 @@ impl Tracker {
         }
     }
 
-    /// The sum over the segments that are here; a gap where one of them has one.
+    /// The sum over the local segments, with a gap wherever one of them has a gap.
     fn course(&self, context: &Context, of: Of, times_ms: &[u64]) -> ReportedSeries {
         let (all, topic) = (self.0.lock(), TopicId(of.topic));
         let here =

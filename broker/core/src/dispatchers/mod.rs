@@ -77,7 +77,7 @@ pub(crate) struct DelayedAsked {
 #[derive(Clone, Debug)]
 pub(crate) struct DelayedFound {
     pub known: Vec<Redelivery>,
-    /// Runs whose times are in the log alone.
+    /// Runs whose delivery times are known only from the log.
     pub in_log: Vec<(u64, u64)>,
 }
 
@@ -86,9 +86,9 @@ pub(crate) enum Command {
     Attach(Box<Attach>),
     Settle(SettleWanted, Answer<u64>),
     Pull(PullAsked, Answer<Vec<Delivery>>),
-    /// Answer when a pull may find messages. True: the caller pulls under a name.
+    /// Answers when a pull may find messages. True: the caller pulls under a name.
     Await(bool, Answer<()>),
-    /// Everything below this offset is to count as settled, and nothing above.
+    /// Marks everything below this offset as settled, and nothing above it.
     Seek(u64, Answer<u64>),
     /// Stores the offset of an external consumer.
     Commit(Commit, Answer<u64>),
@@ -184,7 +184,7 @@ impl Dispatchers {
         Ok(commands)
     }
 
-    /// Removes a dispatcher that has nothing to do, unless a command came meanwhile.
+    /// Removes an idle dispatcher, unless a command has arrived meanwhile.
     pub(crate) fn leave(&self, id: SubscriptionId, commands: &mut mpsc::Receiver<Command>) -> bool {
         let mut entries = self.entries.lock();
         if !commands.is_empty() {

@@ -16,7 +16,7 @@ const REASON_BYTES_MAX: usize = 256;
 /// Longest delay: a hundred years.
 const DELAY_MS_MAX: u64 = 100 * 366 * 24 * 3_600_000;
 
-/// A settle as asked for.
+/// A settle request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SettleWanted {
     pub token: u64,
@@ -25,7 +25,7 @@ pub(crate) struct SettleWanted {
 }
 
 impl SettleWanted {
-    /// Checks it.
+    /// Validates a settle request.
     ///
     /// # Errors
     /// INVALID_REQUEST.
@@ -73,7 +73,7 @@ impl SettleWanted {
     }
 }
 
-/// Ranges as half-open runs in order; those that overlap or touch are one.
+/// Converts ranges to ordered half-open runs, merging those that overlap or touch.
 ///
 /// # Errors
 /// INVALID_REQUEST for none, too many, or one that is empty or out of range.

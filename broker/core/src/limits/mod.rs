@@ -1,6 +1,6 @@
 //! The limits that policies set on a segment: rates and counts.
 //!
-//! - `segment`: the limits of one segment, as the policy keeper sets them; `publish`: producers wait for their turn;
+//! - `segment`: the limits of one segment, as the policy keeper sets them; `publish`: throttles producers;
 //! - `producers`: how many producers a segment has; `readers`: the delivery rate of readers without a stream.
 //!
 //! A stream over its rate waits and is not refused. The core of the dispatcher limits deliveries.

@@ -28,8 +28,8 @@ pub(crate) struct ProducerSlot {
 }
 
 impl Producers {
-    /// A place for a stream of this producer; none for a producer that gets its name later. A producer that is connected already,
-    /// for instance by the stream that this one follows, needs no second place.
+    /// Takes a slot for a stream of this producer; pass none for a producer that gets its name later. A producer that is already
+    /// connected, for instance by the stream that this one replaces, needs no second slot.
     ///
     /// # Errors
     /// TOO_MANY_PRODUCERS.
@@ -41,7 +41,7 @@ impl Producers {
         let mut state = self.0.lock();
         let of = of.unwrap_or_else(|| {
             state.sessions += 1;
-            // No producer's name and no session has a space.
+            // The key cannot collide: no producer name or session contains a space.
             Bytes::from(format!("new {}", state.sessions))
         });
         let there = state.open.len();
@@ -58,7 +58,7 @@ impl Producers {
 }
 
 impl ProducerSlot {
-    /// Moves the place to the name that the producer got.
+    /// Moves the slot to the name that the producer was given.
     pub(crate) fn named(&mut self, name: &Bytes) {
         if self.of == *name {
             return;

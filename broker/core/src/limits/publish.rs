@@ -13,7 +13,7 @@ use geminga_dispatcher::{Rates, Throttle};
 
 /// The longest pause that a producer is asked for. After it, a changed rate is in force for that producer too.
 const THROTTLE_MAX: Duration = Duration::from_secs(60);
-/// With more debt nothing is stored on credit. Otherwise a client could escape the rate by connecting anew for each batch.
+/// Beyond this debt no batch is stored on credit. Otherwise a client could evade the rate by reconnecting for each batch.
 const DEBT_MAX: Duration = Duration::from_secs(120);
 
 /// The publish rate of one segment.
@@ -45,7 +45,7 @@ impl PublishRate {
         u64::try_from(self.since.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Sets the rates; batches that wait already go by the new ones.
+    /// Sets the rates. They also apply to batches that are already waiting.
     pub(crate) fn set(&self, rates: Rates) {
         let now = self.now_ms();
         if self.throttle.lock().set(rates, now) {
@@ -64,7 +64,7 @@ impl PublishRate {
         self.take(messages, bytes).is_ok()
     }
 
-    /// Called with the turn, before its holder begins to wait.
+    /// Called with the `turn` lock held, before its holder begins to wait.
     fn charge_deferred(&self) {
         let (messages, bytes) = std::mem::take(&mut *self.deferred.lock());
         self.throttle.lock().take(messages, bytes, self.now_ms());
@@ -73,7 +73,7 @@ impl PublishRate {
     /// Charges a batch without waiting, as Kafka's quotas do. Returns how long its producer must pause.
     ///
     /// # Errors
-    /// The debt is too high, and nothing was charged: how long to wait; none: until the rate is changed.
+    /// The debt is too high, and nothing was charged. Contains the time to wait; none means until the rate is changed.
     pub(crate) fn charge(
         &self,
         (messages, bytes): (u64, u64),
@@ -120,7 +120,7 @@ impl PublishRate {
         }
     }
 
-    /// Waits for a batch's turn, and takes what it needs. Cancel-safe: nothing is taken then.
+    /// Waits until the batch is next and the rate allows it, then charges it. Cancel-safe: a cancelled call charges nothing.
     pub(crate) async fn pass(&self, (messages, bytes): (u64, u64), metrics: &Metrics) {
         if self.try_pass(messages, bytes) {
             return;
@@ -156,10 +156,10 @@ impl PublishRate {
     }
 }
 
-/// A shorter wait is not counted as one for the rate.
+/// A shorter wait is not counted as throttling.
 const WAIT_MIN: Duration = Duration::from_millis(1);
 
-/// Counts a wait when it is over, or given up.
+/// Counts a wait when it ends or is cancelled.
 struct Waited<'a> {
     began: Instant,
     bytes: u64,

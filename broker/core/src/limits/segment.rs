@@ -14,7 +14,7 @@ pub(crate) struct SegmentLimits {
     pub consumers_max: Option<Limit>,
 }
 
-/// The share of one segment in what is set for its topic.
+/// One segment's share of its topic's limits.
 pub(crate) fn limits_of(set: &SetPolicies) -> SegmentLimits {
     let share = |per_s: Option<u64>| Some(Rate { per_s: per_s?, parts: set.segments.max(1) });
     let policies = &set.policies;

@@ -20,14 +20,14 @@ use tokio::{sync::Notify, time::Instant};
 use crate::{config::Limits, errors::Refusal};
 
 const TIMES_FREE: u64 = 8;
-/// Administrative calls at a time, and look-ups of topics and subscriptions; more wait, each tenant in a queue of its own.
+/// Concurrent administrative calls, and lookups of topics and subscriptions. Further ones wait, in one queue per tenant.
 const CALLS_MAX: u64 = 64;
 const LOOKUPS_MAX: u64 = 48;
-/// Few, since the store makes most of them one after the other.
+/// Few, since the store applies most changes serially.
 const CHANGES_MAX: u64 = 9;
-/// Tenants compete for so long after one published behind another.
+/// Tenants count as competing for this long after one published right after another.
 const COMPETE_MS: u64 = 2_000;
-/// With so many known tenants, those that hold nothing are forgotten.
+/// At this number of known tenants, those that hold nothing are forgotten.
 const KNOWN_MIN: usize = 1_024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,7 +84,7 @@ struct Holder {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tenant(Option<Arc<Holder>>);
 
-/// Given back when it is dropped.
+/// A tenant's share of a resource, released when dropped.
 #[derive(Debug)]
 pub struct Share {
     of: Tenant,
@@ -118,7 +118,7 @@ impl Shares {
         Self { common: Arc::new(common), weights: limits.weights.clone(), known: Mutex::default() }
     }
 
-    /// By a tenant's name, or by a principal's for what is of no tenant.
+    /// Looks up a tenant by name; requests without a tenant use the principal's name.
     pub(crate) fn of(&self, name: &str) -> Tenant {
         let mut known = self.known.lock();
         if let Some(holder) = known.holders.get(name) {
@@ -176,7 +176,7 @@ impl Tenant {
         self.0.as_ref().map_or("", |holder| &holder.name)
     }
 
-    /// Unless it would have to wait, or others of this tenant do.
+    /// None if it would have to wait, or other requests of this tenant are waiting.
     pub(crate) fn try_take(&self, pool: Pool, amount: u64) -> Option<Share> {
         let takes = |holder: &Arc<Holder>| {
             holder.queues[pool as usize].try_lock().is_ok() && holder.take(pool, amount)
@@ -184,7 +184,7 @@ impl Tenant {
         self.0.as_ref().is_none_or(takes).then(|| Share { of: self.clone(), pool, amount })
     }
 
-    /// Of a pool that nobody waits for.
+    /// Takes from a pool that has no waiting queue.
     ///
     /// # Errors
     /// TOO_MANY_STREAMS or BUSY.
@@ -204,7 +204,7 @@ impl Tenant {
         Ok(Share { of: self.clone(), pool, amount })
     }
 
-    /// Waits behind others of this tenant only. Cancel-safe.
+    /// Waits only behind other requests of this tenant. Cancel-safe.
     pub(crate) async fn take(&self, pool: Pool, amount: u64) -> Share {
         if let Some(share) = self.try_take(pool, amount) {
             return share;

@@ -35,7 +35,7 @@ pub(crate) struct Connection {
 struct Inner {
     peer: SocketAddr,
     handshake: Handshake,
-    /// Of the tenant of the first request that was admitted.
+    /// The connection's share, charged to the tenant of the first admitted request.
     share: OnceLock<Share>,
     /// Whether a request on it got past the auth layer.
     has_entered: AtomicBool,
@@ -47,10 +47,10 @@ struct Inner {
 #[derive(Debug)]
 struct OfRequest {
     pass: Pass,
-    /// The principal's, until the request has said what it is about.
+    /// The principal's tenant, until the request names its resource.
     tenant: Mutex<Tenant>,
     stream: Mutex<Option<Share>>,
-    /// Whether this stands for all requests of a client that has logged in, and not for one request.
+    /// Whether this represents all requests of a logged-in client, rather than one request.
     is_login: bool,
 }
 
@@ -77,7 +77,7 @@ impl Connection {
         }
     }
 
-    /// For what a broker publishes for itself, which policies do not limit.
+    /// A connection for the broker's own publishes, which policies do not limit.
     pub(crate) fn internal(limits: &Limits) -> Self {
         let mut pass = Pass::new(Caller::named(Principal::broker()), NOWHERE);
         pass.is_internal = true;
@@ -184,7 +184,7 @@ impl Connection {
     /// TOO_MANY_STREAMS.
     pub(crate) fn stream_slot(&self) -> Result<StreamSlot, Refusal> {
         let taken = self.inner.streams.fetch_add(1, Ordering::Relaxed);
-        let slot = StreamSlot(self.clone()); // gives the place back also when it is refused
+        let slot = StreamSlot(self.clone()); // releases the slot on refusal too
         if taken >= self.inner.streams_max {
             let message = format!(
                 "the connection is at its limit of {taken} streams; close unused ones, or open another connection"

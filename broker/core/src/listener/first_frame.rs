@@ -18,7 +18,7 @@ pub type Inbound<F> = BoxStream<'static, Result<F, Refusal>>;
 /// The first frame of a stream; none if the client left without one.
 ///
 /// # Errors
-/// UNEXPECTED_FRAME when none came within `deadline`; what could not be read.
+/// UNEXPECTED_FRAME if no frame arrived within `deadline`; the error for an unreadable frame.
 pub(crate) async fn first_frame<F>(
     inbound: &mut (impl Stream<Item = Result<F, Refusal>> + Unpin),
     deadline: Duration,

@@ -29,7 +29,7 @@ use crate::{
     metrics::Metrics,
 };
 
-/// Length of the HTTP/2 preface, bytes: a peer that has sent as many has begun to speak.
+/// Length of the HTTP/2 preface in bytes: a peer that has sent this many is no longer silent.
 const PREFACE_BYTES: usize = 24;
 /// Extra time, granted once, for the first request of an authenticated client.
 const FIRST_BODY_MAX: Duration = Duration::from_secs(30);
@@ -143,7 +143,7 @@ pub(crate) struct Incoming {
     connection: Connection,
     metrics: Metrics,
     killed: Pin<Box<WaitForCancellationFutureOwned>>,
-    /// The bytes to come before the peer counts as speaking, and the deadline for them; none afterwards.
+    /// The bytes that the peer must still send at the start, and the deadline for them; none afterwards.
     hello: Option<(usize, Pin<Box<Sleep>>)>,
     write_stall_max: Duration,
     stalled: Option<Pin<Box<Sleep>>>,
@@ -152,7 +152,7 @@ pub(crate) struct Incoming {
     _places: Places,
 }
 
-/// A connection's place among those of its address, and among all.
+/// A connection's slot in the per-address limit and in the total limit.
 type Places = (AddressSlot, OwnedSemaphorePermit);
 
 impl Incoming {
@@ -185,7 +185,7 @@ impl Incoming {
         }
     }
 
-    /// Starts or checks the stall timer of a write that could not go on.
+    /// Starts or checks the stall timer of a blocked write.
     fn write_waits<T>(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
         let deadline = Instant::now() + self.write_stall_max;
         let timer = self.stalled.get_or_insert_with(|| Box::pin(sleep_until(deadline)));

@@ -36,13 +36,13 @@ pub(crate) fn check_heartbeat(heartbeat_ms: u32) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Whether the stream listens to its client.
+/// Whether the stream is reading its client's frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Hearing {
     Listens,
-    /// The stream does not listen, for a reason of its own, or has sent its last reply.
+    /// The stream is not reading, for a reason of its own, or has sent its last reply.
     Deaf,
-    /// The client does not read what it was sent, so the stream does not listen.
+    /// The stream is not reading, because the client does not read its replies.
     Full,
 }
 
@@ -172,7 +172,7 @@ impl Life {
     }
 }
 
-/// Pause before a stream that is old enough, but could not be sent away, is looked at again.
+/// Pause before an old stream that could not be asked to reconnect is checked again.
 pub(crate) fn respite(age: Duration) -> Duration {
     (age / RESPITE).max(Duration::from_millis(100))
 }

@@ -1,9 +1,9 @@
 //! The outgoing buffer of one stream, bounded in bytes, so that a client that does not read blocks only itself. A buffered reply
 //! holds its share of the broker's budget until the transport takes it.
 //!
-//! The stream's task puts replies in while the outbox is open. The transport takes them out as fast as the connection allows, and packs
-//! waiting ones into one frame of the transport. A full outbox still takes a reply, so the task must look at [`Outbox::is_open`]
-//! before it does anything that makes more of them.
+//! The stream's task pushes replies while the outbox is open. The transport takes them as fast as the connection allows, and packs
+//! waiting ones into one transport frame. A full outbox still accepts a reply, so the task must check [`Outbox::is_open`] before it
+//! does anything that produces more.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -127,7 +127,7 @@ impl<T> Outbox<T> {
         }
     }
 
-    /// Whether it takes more.
+    /// Whether the buffer has free space.
     #[must_use]
     pub(crate) fn is_open(&self) -> bool {
         self.0.state.lock().bytes < self.0.bytes_max
@@ -163,7 +163,7 @@ impl<T> Outbox<T> {
         self.0.state.lock().traffic
     }
 
-    /// From here on `news` hears this number whenever [`Self::changed`] would resolve.
+    /// From now on `news` receives this number whenever [`Self::changed`] would resolve.
     pub(crate) fn tell(&self, news: Arc<OutboxNews>, number: u64) {
         let mut state = self.0.state.lock();
         state.updates = Some((news, number));
@@ -172,7 +172,7 @@ impl<T> Outbox<T> {
         }
     }
 
-    /// Resolves when the buffer opened again or the client left since the last call; look again then. Cancel-safe.
+    /// Resolves when the buffer has reopened or the client has left since the last call; check the state again then. Cancel-safe.
     pub(crate) async fn changed(&self) {
         self.0.changed.notified().await;
     }

@@ -28,7 +28,7 @@ impl Port {
     /// `main` is the advertised address of the gRPC port; none when that port itself is bound.
     ///
     /// # Errors
-    /// The operating system's, unless the port is optional and in use.
+    /// An error of the operating system, unless the port is optional and in use.
     pub(crate) async fn bind(config: &ListenerConfig, main: Option<&str>) -> io::Result<Self> {
         let ListenerConfig { protocol, listen, .. } = *config;
         let is_optional = config.is_optional && main.is_some();
@@ -75,7 +75,7 @@ fn advertised_beside(address: SocketAddr, main: &str) -> String {
         _ if !address.ip().is_unspecified() && !address.ip().is_loopback() => {
             address.ip().to_string()
         }
-        // No client can go to "any address", and certificates have that name for loopback.
+        // No client can connect to the wildcard address, and certificates use `localhost` for loopback.
         Some(("0.0.0.0" | "::", _)) | None => "localhost".to_owned(),
         Some(_) if address.ip().is_loopback() => address.ip().to_string(),
         Some((host, _)) => host.to_owned(),

@@ -1,4 +1,4 @@
-//! From single messages to the batches that are published. Pure.
+//! Builds the batches to publish from single messages. Pure.
 
 use bytes::Bytes;
 use geminga_proto::{
@@ -18,13 +18,13 @@ pub struct Outgoing {
 }
 
 impl Outgoing {
-    /// Its bytes in a payload.
+    /// The message's size in a payload.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         prost::encoding::message::encoded_len(1, &self.record) as u64
     }
 
-    /// The hash that places it, if it has a key.
+    /// The hash that selects the message's segment, if it has a key.
     #[must_use]
     pub fn key_hash(&self) -> Option<u32> {
         self.record.key.as_deref().map(key_hash)

@@ -40,7 +40,7 @@ struct Alike {
     verb: Verb,
 }
 
-/// A settle, with the place in the call and the offset of each of its messages.
+/// A settle, with each message's index in the call and its offset.
 type Group = (Alike, Vec<(usize, u64)>);
 
 pub(crate) async fn done(
@@ -74,7 +74,7 @@ pub(crate) async fn done(
     }
     let deadline = Instant::now() + shared.config.limits.unary_deadline;
     let settler = Settler { shared, connection, of, deadline };
-    // Releases go last: they take back the later messages of their keys, whose work may be done.
+    // Releases run last: they take back later messages with the same keys, which may already be processed.
     let (releases, others) =
         groups.into_iter().partition(|(alike, _)| matches!(alike.verb, Verb::Release { .. }));
     for groups in [others, releases] {
@@ -98,7 +98,7 @@ struct Settler<'a> {
 }
 
 impl Settler<'_> {
-    /// The places of the messages that were not settled, and why.
+    /// The indexes of the messages that were not settled, with the reasons.
     async fn each_for_itself(&self, mut groups: Vec<Group>) -> Vec<(usize, Refusal)> {
         let mut refused = Vec::new();
         while !groups.is_empty() {

@@ -6,7 +6,7 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 /// The most messages, ids and headers that one call or one record may have.
 pub const FIELDS_MAX: usize = 100_000;
 
-/// The fields of a message as far as it can be decoded, with those within the fields of the number `nested`.
+/// Counts the fields of a message as far as it can be decoded, including those inside the fields numbered `nested`.
 #[must_use]
 pub fn count(mut message: &[u8], nested: Option<u32>) -> usize {
     let mut fields = 0;

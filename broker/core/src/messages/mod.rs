@@ -27,10 +27,10 @@ use crate::errors::Refusal;
 
 /// Most messages that one call sends, receives or settles.
 pub const MESSAGES_MAX: usize = 1_000;
-/// Batches or settles of one call that are on their way at once.
+/// Batches or settles of one call that are in flight at once.
 const CONCURRENT: usize = 32;
 
-/// Checks how many messages a call is about.
+/// Checks the number of messages in a call.
 fn at_most(what: &str, count: usize) -> Result<(), Refusal> {
     if count <= MESSAGES_MAX {
         return Ok(());

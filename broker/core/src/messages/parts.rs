@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Outgoing;
 
-/// The messages of one batch, with the places that they have in the call.
+/// The messages of one batch, with their indexes in the call.
 #[derive(Debug, Default)]
 pub(super) struct Part {
     pub(super) places: Vec<usize>,

@@ -64,7 +64,7 @@ pub fn given_back(segment: u32, deliveries: &[Delivery]) -> Vec<Release> {
     releases
 }
 
-/// Shows every delivered message, in order.
+/// Calls `show` for every delivered message, in order.
 pub fn each(segment: u32, deliveries: &[Delivery], mut show: impl FnMut(Seen<'_>)) {
     for delivery in deliveries {
         let wanted = |offset: &u64| {

@@ -23,7 +23,7 @@ use crate::{
     publish::publish_admitted,
 };
 
-/// The places of a batch's messages in the call, and what became of it.
+/// The indexes of a batch's messages in the call, and the batch's outcome.
 type Ended = (Vec<usize>, Result<PublishResponse, Refusal>);
 
 pub(crate) async fn send(
@@ -42,7 +42,7 @@ pub(crate) async fn send(
     };
     let keyless = match request.producer_name.as_str() {
         "" => shared.random.u64() as u32,
-        name => key_hash(name.as_bytes()), // a repeated call goes the same way
+        name => key_hash(name.as_bytes()), // a retry is routed the same way
     };
     if request.segment.is_none() && !request.producer_name.is_empty() {
         request.producer_name = name_in_layout(&request.producer_name, topic.layout_epoch);
@@ -63,7 +63,7 @@ pub(crate) async fn send(
         store(shared, connection, (&request, fixed(&parts).or(request.segment)), parts)
     });
     let ended: Vec<Ended> = stream::iter(segments).buffer_unordered(CONCURRENT).concat().await;
-    // A caller that does not look at receipts still learns that the topic takes nothing.
+    // A caller that ignores receipts still learns that nothing was stored.
     if ended.iter().all(|(_, end)| end.is_err()) {
         let refusals = ended.into_iter().filter_map(|(_, end)| end.err());
         let gravest = refusals.max_by_key(|refusal| refusal.reason.retry() == Retry::SameSequence);
@@ -81,7 +81,7 @@ pub(crate) async fn send(
     Ok(SendResponse { receipts })
 }
 
-/// Refuses the whole call for what can be known before anything is stored.
+/// Refuses the whole call for errors that can be detected before anything is stored.
 fn check(request: &SendRequest, messages: &[Outgoing], limits: &Limits) -> Result<(), Refusal> {
     if messages.is_empty() {
         return Err(Refusal::request("there is no message to send"));
@@ -115,7 +115,7 @@ fn check(request: &SendRequest, messages: &[Outgoing], limits: &Limits) -> Resul
     }
 }
 
-/// Stores the parts of one segment. Those behind a refused one share its refusal: they would overtake it.
+/// Stores the parts of one segment. Parts after a refused one get the same refusal, since they would overtake it.
 async fn store(
     shared: &SharedContext,
     connection: &Connection,
@@ -142,7 +142,7 @@ async fn store(
     ended
 }
 
-/// Of the `n`th message of a batch.
+/// The receipt of the `n`th message of a batch.
 fn receipt(end: &Result<PublishResponse, Refusal>, n: u64) -> Sent {
     match end {
         Ok(published) => sent(published, n),

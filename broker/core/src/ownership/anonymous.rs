@@ -7,7 +7,7 @@ use tokio::sync::Mutex;
 
 use crate::{errors::Refusal, storage_errors};
 
-/// The session of one loaded segment. The first call opens it, and the next call after it was given up.
+/// The session of one loaded segment. The first call opens it, as does the next call after it was abandoned.
 #[derive(Debug, Default)]
 pub(crate) struct Anonymous {
     state: Mutex<State>,
@@ -27,8 +27,8 @@ struct Session {
 }
 
 impl Anonymous {
-    /// Gives the batch the next sequences and calls `publish` with it before another call gets the ones after. Returns the number
-    /// of the session as well.
+    /// Assigns the next sequences to the batch and calls `publish` with it before another call gets later ones. Also returns the
+    /// session's number.
     ///
     /// # Errors
     /// An error from opening the session.

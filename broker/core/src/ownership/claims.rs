@@ -27,10 +27,10 @@ pub(super) struct Claims {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Hold {
-    /// The transaction that makes the claim is under way.
+    /// The transaction that creates the claim is in progress.
     Making,
     Held(Held),
-    /// The transaction that gives the claim back is under way.
+    /// The transaction that releases the claim is in progress.
     Leaving,
 }
 
@@ -56,11 +56,11 @@ pub(super) struct StoredClaim {
 pub(super) struct Review {
     /// Bundles that another instance claims.
     pub(super) foreign: Vec<Bundle>,
-    /// Bundles whose claim ran out and was not made again.
+    /// Bundles whose claim expired and was not created again.
     pub(super) missing: Vec<Bundle>,
 }
 
-/// The result of a try to make a claim.
+/// The result of an attempt to create a claim.
 pub(super) enum Made {
     Ours(LedgerClaim),
     Theirs(StoredClaim),
@@ -71,7 +71,7 @@ impl Claims {
         Self { store: parts.store.clone(), me, held: Mutex::default() }
     }
 
-    /// The claim, if it was made under this lease.
+    /// The claim, if it was created under this lease.
     pub(super) fn held_under(&self, bundle: Bundle, lease: LeaseId) -> Option<LedgerClaim> {
         match self.held.lock().get(&bundle) {
             Some(Hold::Held(held)) if held.lease == lease => {
@@ -111,12 +111,12 @@ impl Claims {
         found.map(|found| stored_claim(&found)).transpose()
     }
 
-    /// Whether a claim is of this run of the broker.
+    /// Whether a claim belongs to this run of the broker.
     pub(super) fn is_mine(&self, stored: &StoredClaim) -> bool {
         stored.claim.instance == self.me.instance
     }
 
-    /// Counts a claim as held that was found in the store.
+    /// Records a claim that was found in the store as held.
     pub(super) fn adopt(
         &self,
         bundle: Bundle,
@@ -161,8 +161,7 @@ impl Claims {
         }
     }
 
-    /// Compares the held claims with one linearizable read of all claims (O3). A claim of this run that it does not know of is
-    /// given back (MD3).
+    /// Compares the held claims with one linearizable read of all claims (O3). An unknown claim of this run is released (MD3).
     pub(super) async fn review(&self, lease: LeaseId) -> Result<Review, Refusal> {
         let before = self.held.lock().clone();
         let (_, all) = read_all(&self.store, &keys::owners()).await?;
@@ -193,13 +192,13 @@ impl Claims {
             self.delete(*bundle, found.create_revision).await?;
         }
         let held = self.held.lock();
-        // Claims that were given back during the read are not missing.
+        // Claims that were released during the read are not missing.
         review.missing.retain(|bundle| held.get(bundle) == before.get(bundle));
         Ok(review)
     }
 
-    /// Makes claims again that ran out, if no other broker has made them (O3), as many at a time as fit a transaction. Returns
-    /// the bundles that are claimed again, and those that another broker has.
+    /// Recreates expired claims that no other broker has taken (O3), as many at a time as fit in a transaction. Returns the bundles
+    /// that are claimed again, and those that another broker has.
     pub(super) async fn make_again(
         &self,
         bundles: &[Bundle],
@@ -227,7 +226,7 @@ impl Claims {
                         let Some(found) = found else { continue };
                         let found = stored_claim(&found)?;
                         if self.is_mine(&found) && found.lease == Some(lease) {
-                            self.adopt(*bundle, lease, &found); // an earlier try landed
+                            self.adopt(*bundle, lease, &found); // an earlier attempt committed
                             again.push(*bundle);
                         } else {
                             self.forget(*bundle);

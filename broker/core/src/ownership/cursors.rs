@@ -10,8 +10,8 @@ use crate::{
     storage_errors,
 };
 
-/// Makes the cursor on a loaded segment, then reads the subscription again: if it was deleted meanwhile, the deletion may have
-/// missed the new cursor, which would stay for ever, so it is removed. True if the subscription still exists.
+/// Creates the cursor on a loaded segment, then reads the subscription again. If it was deleted meanwhile, the deletion may have
+/// missed the new cursor, so the cursor is removed here. True if the subscription still exists.
 ///
 /// # Errors
 /// SEGMENT_FENCED and the like.
@@ -54,8 +54,8 @@ pub(crate) async fn open(
     Ok(())
 }
 
-/// Makes the cursor of a subscription on a segment, if it is missing: at `start` if the subscription is Creating, at the oldest
-/// message kept if it is Ready (C6). True if it was missing.
+/// Creates a subscription's cursor on a segment if it is missing: at `start` if the subscription is Creating, at the oldest
+/// retained message if it is Ready (C6). True if it was missing.
 ///
 /// # Errors
 /// SEGMENT_FENCED and the like.
@@ -78,7 +78,7 @@ async fn ensure(segment: &Segment, subscription: &Subscription) -> Result<bool, 
         .map_err(|error| storage_errors::of_settle(&error))
 }
 
-/// Whether an external consumer made the subscription, and no native consumer has used it.
+/// Whether an external consumer created the subscription, and no native consumer has used it.
 fn is_external(subscription: &Subscription) -> bool {
     subscription.group_seen_at_ms.is_some()
         && subscription.settings.r#type() == SubscriptionType::Failover

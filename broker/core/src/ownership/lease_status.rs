@@ -153,7 +153,7 @@ impl Ownership {
         old
     }
 
-    /// One round: registers, confirms all claims by one read, and makes those again that ran out. Returns when it began, if
+    /// One round: registers, confirms all claims with one read, and recreates the expired ones. Returns its start time if
     /// everything is confirmed.
     async fn confirm(self) -> Option<Instant> {
         let sent = Instant::now();

@@ -222,7 +222,7 @@ impl Members {
         }
         let (id, own) = &*self.me;
         store_watch.view.brokers.entry(id.clone()).or_insert_with(|| own.clone());
-        // The preferred owner of a bundle without a claim depends on the members.
+        // The preferred owner of an unclaimed bundle depends on the registered brokers.
         let moved = store_watch.view != before;
         if moved {
             store_watch.stable_since = Instant::now();

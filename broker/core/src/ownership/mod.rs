@@ -5,7 +5,7 @@
 //! placement   a bundle's preferred owner, and when a dead owner's bundle may be taken (pure)
 //! members     a cache of the registered brokers and their claims, used for hints
 //! claims      this broker's claims: created, confirmed, created again, released
-//! `lease_status`  confirms them in time, or marks them as provisional (O3)
+//! lease_status confirms them in time, or marks them as provisional (O3)
 //! turns       limits concurrent segment loads; unload: removes idle segments from memory
 //! balance     chooses bundles for other brokers (pure); moves hands them over
 //! ```
@@ -72,7 +72,7 @@ pub(crate) use segment::Segment;
 const BACKLOG_INTERVAL: Duration = Duration::from_secs(5);
 /// Time for writing the exact lease tables of a segment that ends cleanly (L4); without them messages are delivered again.
 const LEASES_MAX: Duration = Duration::from_secs(3);
-/// Tries of one claim; each failed one means that another broker wrote the key.
+/// Attempts for one claim; each failure means that another broker wrote the key.
 const TRIES_MAX: u32 = 8;
 /// A claim that is about to end is checked again after this time, even if the cache reports no change.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
@@ -104,7 +104,7 @@ pub(crate) struct OwnershipParts {
     pub lease: LeaseKeeper,
     /// Tells the ledger client whether the claims are confirmed (O3); none with an embedded store, which never fails alone.
     pub updates: Option<LeaseStatusSetter>,
-    /// Tells the broker's own parts the same: set here, read by the catalog.
+    /// Gives the same status to the broker's own parts: set here, read by the catalog.
     pub setter: LeaseStatusSetter,
     pub lease_status: LeaseStatus,
     pub peers: Peers,
@@ -424,7 +424,7 @@ impl Ownership {
             .await;
     }
 
-    /// The claim on the segment's bundle: a held one, or one made here if the bundle is this broker's to claim.
+    /// The claim on the segment's bundle: a held one, or a new one if this broker should claim the bundle.
     async fn claim(&self, id: SegmentId) -> Result<LedgerClaim, Refusal> {
         let (inner, bundle) = (&self.inner, self.bundle(id));
         if !inner.parts.lease_status.confirmed() {
@@ -438,7 +438,7 @@ impl Ownership {
             return Ok(claim);
         }
         if inner.claims.is_held(bundle) {
-            return Err(loading(id)); // the lease changed: the claim is being made again
+            return Err(loading(id)); // the lease changed: the claim is being recreated
         }
         let mut tries = 0;
         let news = Arc::new(Notify::new());
@@ -471,7 +471,7 @@ impl Ownership {
                 return Ok(inner.claims.adopt(bundle, lease, &found));
             }
             if inner.claims.is_mine(&found) || found.claim.broker == inner.parts.config.id {
-                return Err(loading(id)); // claimed by an earlier lease or run of this broker; it falls with that lease
+                return Err(loading(id)); // claimed by an earlier lease or run of this broker; it ends with that lease
             }
             if !self.expects(bundle) {
                 return Err(not_owner(id, &hint(id, found.claim.address)));
@@ -544,7 +544,7 @@ impl Ownership {
             let ledger = loaded.map_err(|error| self.load_refused(id, &error))?;
             ledger.delete_below(topic.deleted_below(id.segment));
             let segment = Arc::new(Segment::new(id, topic.name, ledger));
-            // Missing cursors are made before the segment is served (C6).
+            // Missing cursors are created before the segment is served (C6).
             cursors::restore(&parts.catalog, &segment).await?;
             Ok(segment)
         });

@@ -39,7 +39,7 @@ const IDLE_AT_ONCE: usize = 8;
 pub(super) const CLOSE_MAX: Duration = Duration::from_secs(10);
 /// Longest time that a broker waits for a bundle that was announced to it.
 const EXPECT_MAX: Duration = Duration::from_secs(60);
-/// Time for a call to the broker that a bundle goes to.
+/// Timeout of a call to the broker that receives a bundle.
 const TELL_MAX: Duration = Duration::from_secs(2);
 
 impl Ownership {
@@ -61,7 +61,7 @@ impl Ownership {
     pub(crate) async fn stop(&self, deadline: Instant) {
         self.inner.stopping.send_replace(true);
         let hand_over = async {
-            self.registration_is_old(); // readiness falls first
+            self.registration_is_old(); // readiness is withdrawn first
             if let Some(lease) = self.inner.parts.lease.current() {
                 let _notified_or_late =
                     timeout(TELL_MAX, self.inner.registration.register(lease, true, true)).await;
@@ -78,8 +78,8 @@ impl Ownership {
         }
     }
 
-    /// Waits until another broker can take over, and serves its segments meanwhile: where pods are replaced, the next one is on
-    /// its way. Not beyond `end`, and not if nothing is loaded here.
+    /// Waits until another broker can take over, and keeps serving meanwhile: when pods are replaced, the next one is starting.
+    /// Does not wait beyond `end`, or if nothing is loaded here.
     async fn successor(&self, end: Instant) {
         let mut version = self.inner.members.version();
         let ttl = self.inner.parts.config.lease_ttl;
@@ -134,12 +134,12 @@ impl Ownership {
     ) -> Result<(), Refusal> {
         let inner = &self.inner;
         if let Some(one) = self.loaded_of(bundle).first() {
-            // The other broker sends clients back if the claim does not fall in time.
+            // The other broker redirects clients back if the claim is not released in time.
             let within = u32::try_from((drain + CLOSE_MAX).as_millis()).unwrap_or(u32::MAX);
             let verb = Verb::Expect(Expect { within_ms: within });
             self.tell(&to.address, one.id(), verb).await?;
         }
-        // A broker that stops has no time for turns.
+        // A stopping broker has no time to move bundles one at a time.
         let takes_turns =
             !*inner.stopping.borrow() && self.loaded_of(bundle).iter().any(|one| one.is_used());
         let _turn = if takes_turns { inner.turns.pause().await } else { None };
@@ -149,7 +149,7 @@ impl Ownership {
             let _late = timeout(inner.parts.config.limits.load_deadline, done).await;
         }
         let segments = self.loaded_of(bundle);
-        // The claim falls after the last one, so those in use go on while the others are closed.
+        // The claim is released after the last segment closes, so those in use keep serving while the idle ones are closed.
         let (used, idle): (Vec<_>, Vec<_>) =
             segments.iter().cloned().partition(|segment| segment.is_used());
         for (some, at_once) in [(idle, Some(IDLE_AT_ONCE)), (used, None)] {
@@ -218,7 +218,7 @@ impl Ownership {
         Ok(())
     }
 
-    /// Whether another broker announced to give this bundle, and still has time for it.
+    /// Whether another broker has announced that it hands this bundle over, and its deadline has not passed.
     pub(super) fn expects(&self, bundle: Bundle) -> bool {
         let expected = self.inner.expected.lock();
         expected.get(&bundle).is_some_and(|until| *until > Instant::now())

@@ -11,7 +11,7 @@ use crate::errors::Refusal;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
-/// A segment that was served for this long begins its backoff anew.
+/// A segment that was served for this long has its backoff reset.
 const STABLE: Duration = Duration::from_secs(10);
 /// The registry and the task that watches the segment.
 const HOLDERS_AT_REST: usize = 2;
@@ -102,7 +102,7 @@ impl Registry {
         }
     }
 
-    /// Takes a fenced segment out, unless a later load of it is served. True if it was taken out.
+    /// Removes a fenced segment, unless a later load of it is served. True if it was removed.
     pub(super) fn fenced(&self, id: SegmentId, fenced: &Arc<Segment>) -> bool {
         let mut slots = self.slots.lock();
         let Some(slot) = slots.get_mut(&id) else { return false };
@@ -127,7 +127,7 @@ impl Registry {
         Some(segment)
     }
 
-    /// Takes a segment out that nobody has held or asked for in this time, if it `may` go.
+    /// Removes a segment that has not been held or requested for this time, if `may` allows it.
     pub(super) fn remove_unused(
         &self,
         id: SegmentId,

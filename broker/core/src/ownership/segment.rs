@@ -153,7 +153,7 @@ impl Segment {
         &self.defers_key_mark
     }
 
-    /// A place among the producers; see [`Producers::slot`].
+    /// Takes a producer slot; see [`Producers::slot`].
     ///
     /// # Errors
     /// TOO_MANY_PRODUCERS.

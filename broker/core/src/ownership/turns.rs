@@ -11,7 +11,7 @@ use tokio::{
 const LOADS_MAX: usize = 32;
 /// Of these, loads that no client waits for.
 const UNASKED_MAX: usize = 4;
-/// A load that takes longer goes on out of turn: one that waits for bookies must not hold up those that need none.
+/// A load that takes longer continues without a permit: one that waits for bookies must not block those that need none.
 const TURN_MAX: Duration = Duration::from_secs(1);
 /// A move waits no longer than this for those before it.
 const PAUSE_TURN_MAX: Duration = Duration::from_millis(300);
@@ -34,12 +34,12 @@ impl Default for Turns {
 }
 
 impl Turns {
-    /// Carries out a load in its turn.
+    /// Runs a load once it has a permit.
     pub(super) async fn load<T>(&self, load: impl Future<Output = T>) -> T {
         in_turn(&self.loads, load).await
     }
 
-    /// For a move that stops clients: several at once would each take longer.
+    /// A permit for a move that pauses clients: several such moves at once would each take longer.
     pub(super) async fn pause(&self) -> Option<SemaphorePermit<'_>> {
         timeout(PAUSE_TURN_MAX, self.pauses.acquire()).await.ok()?.ok()
     }
@@ -66,7 +66,7 @@ mod tests {
 
     use super::*;
 
-    /// When a load begins that is asked for behind a full house of others, which take so long.
+    /// The start time of a load that is requested while all permits are held by loads of this duration.
     async fn begins_after(each: Duration) -> Duration {
         let (turns, began) = (Turns::default(), Instant::now());
         let load = async || {

@@ -35,7 +35,7 @@ impl Ownership {
 /// Policies act on loaded segments only, and only these report a backlog.
 fn has_no_duties(segment: &Segment) -> bool {
     let ledger = segment.ledger();
-    // Those below the log start too: they wait for a trim.
+    // Includes messages below the log start, which wait for a trim.
     let keeps_messages = ledger.backlog(0.into()).messages > 0;
     let waits = |id| {
         ledger.backlog_of(id).is_some_and(|backlog| backlog.messages > 0)

@@ -14,18 +14,18 @@ pub enum Dialed {
     Answered { instance: Bytes, broken: BoxFuture<'static, ()> },
     /// The host refused the connection.
     Refused,
-    /// Everything else: it proves nothing (T48).
+    /// Any other result, which proves nothing (T48).
     Unknown,
 }
 
 /// Connects to other brokers.
 #[tonic::async_trait]
 pub trait Dial: fmt::Debug + Send + Sync {
-    /// Makes a new connection, and asks who is there. The caller sets the deadline.
+    /// Opens a new connection, and asks for the instance's identity. The caller sets the deadline.
     async fn dial(&self, address: SocketAddr) -> Dialed;
 }
 
-/// Over the network.
+/// Dials over the network.
 #[derive(Debug)]
 pub(crate) struct GrpcDial(pub Peers);
 

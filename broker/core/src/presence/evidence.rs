@@ -31,7 +31,7 @@ pub(super) struct Case<'a> {
 }
 
 impl Case<'_> {
-    /// Why the lease is left to run out; none: it is revoked.
+    /// The reason to let the lease expire instead; none means that it is revoked.
     pub(super) fn objection(&self) -> Option<&'static str> {
         if !self.punctual || self.failure_detector.revoked {
             Some("this broker's own lease was renewed late, or was revoked")

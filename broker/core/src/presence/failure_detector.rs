@@ -29,7 +29,7 @@ use crate::{
     store_watch::{self, Seen},
 };
 
-/// Pause between the two dials that make the evidence.
+/// Pause between the two dials that form the evidence.
 const APART: Duration = Duration::from_millis(50);
 /// Each failure detector waits this much longer than the one before it.
 const TURN: Duration = Duration::from_millis(200);
@@ -186,8 +186,8 @@ impl FailureDetector {
                 Ok(Dialed::Refused) => Some(Evidence::Refused),
                 Ok(Dialed::Unknown) | Err(_) => None,
             };
-            // An address at which the run never answered may not lead to it from here. And one that is still registered a lease
-            // length after the break has renewed that lease.
+            // An address at which the run never answered may not be reachable from here. And a run that is still registered one
+            // lease length after the break has renewed its lease.
             let is_fresh = broke_at.is_some_and(|at| at.elapsed() < self.parts.lease.ttl());
             match (first.take(), found.filter(|_| is_fresh)) {
                 (None, Some(evidence)) => {
@@ -249,7 +249,7 @@ impl FailureDetector {
             tracing::warn!(%broker, address, why, "broker seems to have crashed: waiting for its lease to expire");
             return Ok(());
         }
-        // Claims of a broker that drains are not left to it when they fall (O3), by brokers of any version.
+        // Brokers of every version do not reserve a draining broker's ended claims for it (O3).
         let value = Broker { draining: true, revoked: true, ..accused }.encode_to_vec().into();
         let mark = Txn::new()
             .when(Compare::ModRevision(theirs.key.clone(), theirs.mod_revision))

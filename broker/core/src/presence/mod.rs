@@ -2,10 +2,10 @@
 //! nobody waits for it to expire (O5).
 //!
 //! ```text
-//! registration   this broker's key
-//! `failure_detector`      keeps a connection to each other broker; when one breaks it dials again, and revokes
-//! evidence       decides whether the dials prove a crash (pure)
-//! dial           the connection, over gRPC
+//! registration      this broker's key
+//! failure_detector  keeps a connection to each other broker; when one breaks it dials again, and revokes
+//! evidence          decides whether the dials prove a crash (pure)
+//! dial              the connection, over gRPC
 //! ```
 
 mod dial;

@@ -46,8 +46,8 @@ pub struct Identity {
     pub feature_level: u32,
 }
 
-/// The address of the listener itself. Of one that listens on all, that to which the advertised name leads, if it is this machine's: a
-/// proxy that refuses says nothing about the process behind it (O5).
+/// The listener's own address. For a wildcard listener, the address that the advertised name resolves to, if it belongs to this
+/// machine: a proxy that refuses a connection says nothing about the process behind it (O5).
 pub(crate) async fn own_address(listens: SocketAddr, advertised: &str) -> Option<SocketAddr> {
     if !listens.ip().is_unspecified() {
         return Some(listens);
@@ -77,7 +77,7 @@ struct Past {
 }
 
 impl Registration {
-    /// Of a broker whose leases have this length.
+    /// Creates the registration of a broker whose leases last `ttl`.
     #[must_use]
     pub fn new(store: SharedStore, me: Identity, ttl: Duration) -> Self {
         Self { store, me, ttl, past: Mutex::default() }

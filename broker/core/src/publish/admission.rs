@@ -38,7 +38,7 @@ pub(crate) enum Overload {
     Throttle,
 }
 
-/// A batch that asks to be stored.
+/// A batch that awaits admission.
 #[derive(Debug)]
 pub(crate) struct Admission {
     messages: u32,
@@ -94,7 +94,7 @@ impl Admission {
         self.held_bytes
     }
 
-    /// Admits the batch if nothing makes it wait. Otherwise [`Self::admit`] goes on from here.
+    /// Admits the batch if it need not wait. Otherwise [`Self::admit`] continues from here.
     pub(super) fn try_admit(
         &mut self,
         shared: &Context,
@@ -190,7 +190,7 @@ impl Admission {
 }
 
 impl Reserved {
-    /// Starts the clock and the span. The permit goes into the log with the batch.
+    /// Starts the timer and the span. The permit is passed to the log with the batch.
     pub(crate) fn begin(self, segment: &Segment, traceparent: &str) -> (Permit, Publishing) {
         let publishing = Publishing {
             _of_sender: self.of_sender,

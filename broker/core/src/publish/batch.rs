@@ -105,7 +105,7 @@ fn is_inflated(batch: &Batch, config: &BrokerConfig) -> bool {
     batch.codec() != Codec::Unspecified && config.listener(crate::config::KAFKA).is_some()
 }
 
-/// Whether [`check_of_client`] leaves the inflating of this batch to [`check_elsewhere`].
+/// Whether [`check_of_client`] leaves the decompression of this batch to [`check_elsewhere`].
 pub(super) fn is_checked_elsewhere(batch: &Batch, config: &BrokerConfig) -> bool {
     batch.uncompressed_size as usize > super::INFLATE_INLINE_BYTES_MAX && is_inflated(batch, config)
 }

@@ -124,13 +124,13 @@ pub(crate) async fn admit_misplaced(
         }
     }
     if !topic.is_placed_by_ranges() && !shared.lease_status.confirmed() {
-        // Messages flow while the store is away. A later batch sets the mark.
+        // Messages keep flowing while the store is unavailable. A later batch sets the mark.
         return if holds_native { Err(would_split(topic)) } else { Ok(None) };
     }
     let mark = |stored: &mut Topic| {
         let has_grown = stored.segments.len() > topic.segments.len();
         if has_grown || !stored.is_placed_by_ranges() && !keys.is_custom {
-            return Ok(()); // the cache was late
+            return Ok(()); // the cache was stale
         }
         if holds_native || is_marked(stored) {
             return Err(would_split(stored));
@@ -235,7 +235,8 @@ async fn mark_native(
         }
         // A Kafka producer may have switched the topic after the client had placed these keys by ranges. Without other protocols an
         // operator has, and the batches in flight are stored, as on a topic that is marked.
-        if let Some(batch) = batch.filter(|_| stored.kafka.was_native && has_other_protocols(shared))
+        if let Some(batch) =
+            batch.filter(|_| stored.kafka.was_native && has_other_protocols(shared))
             && segments_of_keys(stored, batch)?.iter().any(|place| *place != id.segment)
         {
             return Err(Refusal::request(format!(

@@ -56,7 +56,7 @@ pub(crate) fn elsewhere(topic: &Topic, id: SegmentId, mut owner: OwnerHint) -> R
     not_owner(id, &owner)
 }
 
-/// Checks that a request was routed by the current layout; 0 means that it does not say.
+/// Checks that a request was routed by the current layout; 0 means that the request names no epoch.
 ///
 /// # Errors
 /// LAYOUT_CHANGED with the current epoch.

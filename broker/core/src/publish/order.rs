@@ -78,7 +78,7 @@ impl Window {
         PublishCredit { granted_batches: self.granted.batches, granted_bytes: self.granted.bytes }
     }
 
-    /// Counts a batch that came. False: it exceeds what was granted.
+    /// Counts an incoming batch. False if it exceeds the granted credit.
     pub(super) fn take(&mut self, payload_bytes: u64) -> bool {
         if self.taken.batches >= self.granted.batches || self.taken.bytes >= self.granted.bytes {
             return false;

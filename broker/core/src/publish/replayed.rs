@@ -21,7 +21,8 @@ use crate::{context::SharedContext, errors::Refusal, ownership::Segment};
 /// Stores the batch if it follows its producer's last one. Success means that this call stored it.
 ///
 /// # Errors
-/// BUSY if another replay came first; INVALID_REQUEST if Kafka clients consume the addressee; what refuses any batch.
+/// BUSY if another replay came first; INVALID_REQUEST if Kafka clients consume the target subscription; any refusal of an ordinary
+/// batch.
 pub(crate) async fn store(
     shared: &SharedContext,
     segment: &Arc<Segment>,

@@ -65,7 +65,7 @@ pub(crate) async fn serve(
         };
         match shared.ownership.find(id).await? {
             Found::Here(segment) => {
-                // A stream without a number gets the next one, so that two streams of one name do not pass for the same.
+                // A stream without a number gets the next one, so that two streams of one name are not mistaken for each other.
                 let stream_number = match open.stream_number {
                     0 => ProducerOpen::NEXT_STREAM,
                     number => number,

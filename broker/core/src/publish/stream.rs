@@ -159,7 +159,7 @@ impl<I: Stream<Item = Result<PublishFrame, Refusal>> + Unpin> PublishStream<I> {
         }
     }
 
-    /// Sends heartbeats, and tells an old stream to go. True: its time to leave is over.
+    /// Sends heartbeats, and asks an old stream to reconnect. True if its deadline to leave has passed.
     ///
     /// # Errors
     /// STREAM_SILENT.

@@ -42,17 +42,17 @@ use crate::{
     relay, storage_errors,
 };
 
-/// Sessions of the anonymous producer that one call tries.
+/// The most anonymous producer sessions that one call tries.
 const SESSIONS_MAX: u32 = 3;
 /// The most lookups that one call makes for a segment that is being moved.
 const OWNERS_MAX: u32 = 20;
-/// Pause before it looks again.
+/// Pause before the next lookup.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 /// The feature level since which owners know `sequences_have_gaps`; an older one would call an overtaken batch a duplicate.
 const GAPS_SINCE: u32 = 8;
 /// Name of the fact in the refusal of a batch that was overtaken: its producer's last sequence.
 const OVERTAKEN_BY: &str = "overtaken_by";
-/// Turns of the round robin.
+/// The round-robin counter.
 static TURN: AtomicU64 = AtomicU64::new(0);
 
 /// Publishes a batch that passed the permission check, or one of the broker itself.
@@ -70,7 +70,7 @@ pub(crate) async fn admitted(
     };
     let mut batch = request.batch.take().ok_or_else(|| Refusal::request("batch is missing"))?;
     if name.is_none() {
-        // Without a producer's name the broker assigns the sequences; those of the client count for nothing.
+        // Without a producer name the broker assigns the sequences, and ignores the client's.
         (batch.prev_sequence, batch.lo_sequence, batch.hi_sequence) =
             (0, 1, u64::from(batch.count.max(1)));
     }
@@ -109,7 +109,7 @@ pub(crate) async fn admitted(
     Err(Refusal::new(Reason::Busy, "the segment keeps moving; nothing of the batch was stored"))
 }
 
-/// Stores a batch in a segment that is here.
+/// Stores a batch in a local segment.
 async fn store(
     shared: &SharedContext,
     connection: &Connection,
@@ -171,7 +171,7 @@ async fn route_to(
     Ok((id, shared.ownership.find(id).await?))
 }
 
-/// Publishes under a producer name; `finish` may add what no client can say of a batch.
+/// Publishes under a producer name; `finish` may set fields of the batch that no client can set.
 pub(super) async fn named(
     segment: &Arc<Segment>,
     (name, gaps): (ProducerName, bool),

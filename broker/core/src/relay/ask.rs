@@ -15,7 +15,7 @@ use crate::{
     errors::Refusal,
 };
 
-/// Pause before the owner is looked for again.
+/// Pause before the owner is looked up again.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 /// Asks the owner of a segment, here or elsewhere; waits while the segment is being moved or recovered.
@@ -46,8 +46,8 @@ fn request(id: SegmentId, verb: Verb) -> SegmentRequest {
     SegmentRequest { topic: id.topic.0, segment: id.segment, verb: Some(verb) }
 }
 
-/// Calls `call` with the broker that owns the segment, or with none if this one does; again if that was not the owner, or not
-/// ready.
+/// Calls `call` with the broker that owns the segment, or with none if this one does. Retries if that broker was not the owner, or
+/// was not ready.
 ///
 /// # Errors
 /// As [`ask`].

@@ -20,7 +20,7 @@ pub(crate) use unary::{peek, publish as publish_batch, pull, settle};
 pub use walk::Steps;
 pub(crate) use walk::{in_steps, walk, walk_here};
 
-/// A request as it goes to the owner, made for this connection's principal.
+/// Builds the request for the owner, on behalf of this connection's principal.
 pub(crate) fn relayed<T>(
     context: &Context,
     message: T,

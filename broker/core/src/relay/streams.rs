@@ -36,7 +36,7 @@ use crate::{
 
 /// Frames of one stream that wait on their way to the owner.
 const FRAMES_MAX: usize = 16;
-/// Pause before the owner is looked for again, after a broker that was asked did not own the segment.
+/// Pause before the owner is looked up again, after the broker that was asked did not own the segment.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 /// Bytes of payload in a frame.
@@ -170,7 +170,8 @@ where
     shared.ownership.while_there((id, &address), pumped).await
 }
 
-/// Opens the stream at the owner, whose address it returns. If the broker that was asked is not the owner, the store says who is.
+/// Opens the stream at the owner, and returns the owner's address. If the broker that was asked is not the owner, the store is
+/// read.
 async fn open_line<F, R>(
     shared: &SharedContext,
     connection: &Connection,

@@ -26,7 +26,7 @@ type Subscribers = SubscriberClient<Channel>;
 
 /// Brokers that one call is relayed to, one after the other, while each says that it is not the owner.
 const OWNERS_MAX: u32 = 5;
-/// Pause before the owner is looked for again.
+/// Pause before the owner is looked up again.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 /// Relays a batch. Its segment is named, so that the owner does not route it again.

@@ -165,7 +165,7 @@ async fn walk_begun(
             problem: step.problem,
         };
         if to.send(Ok(step)).await.is_err() {
-            return Ok(()); // nobody listens
+            return Ok(()); // the receiver is gone
         }
     }
 }

@@ -101,7 +101,7 @@ impl Session {
                 let words = format!("tenant {name} still has namespaces");
                 return Err(Refusal::new(Reason::NotEmpty, words));
             }
-            // Rights go first: if the call is cut off, none are left for the next tenant of this name.
+            // Rights are deleted first: if the call is interrupted, none are left for the next tenant of this name.
             rights::clear_tenant(&s, &name).await?;
             s.catalog.delete_tenant(&name).await?;
             Ok(DeleteTenantResponse {})

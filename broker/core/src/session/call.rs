@@ -13,7 +13,7 @@ use crate::{
     listener::Connection,
 };
 
-/// The pending result of a call that is not on a message's way. It is boxed, so that only the core compiles its code.
+/// The pending result of a call outside the message path. It is boxed, so that only the core compiles its code.
 pub type Call<'a, T> = BoxFuture<'a, Result<T, Refusal>>;
 
 /// A call that has passed authorization.

@@ -232,7 +232,7 @@ impl StateStore<'_> {
             match commit(shared.catalog.store(), &txn, cancel).await {
                 Committed::Done(revision) => break Some(revision),
                 Committed::Conflict { revision, found } => {
-                    // An earlier try of this write may be the reason (MD3).
+                    // An earlier attempt of this write may have caused the conflict (MD3).
                     let found = found.into_iter().next().flatten();
                     if found.as_ref().map(|found| &found.value) == value.as_ref() {
                         break Some(found.map_or(revision, |found| found.mod_revision));

@@ -1,5 +1,6 @@
-//! Deletes the subscriptions of external consumers that have been away for long: otherwise every console consumer would leave one
-//! for ever. The metadata store knows only roughly when a consumer was last active, and a subscription goes late rather than early.
+//! Deletes the subscriptions of external consumers that have long been inactive: otherwise every console consumer would leave one
+//! behind for ever. The metadata store knows only roughly when a consumer was last active, so a subscription is deleted late rather
+//! than early.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -26,7 +26,7 @@ use crate::{
 /// Topics that are copied from the metadata cache at a time.
 const PAGE: usize = 1_000;
 
-/// The way to a segment. A client that can reach the owner itself gets NOT_OWNER instead.
+/// The route to a segment. A client that can reach the owner itself gets NOT_OWNER instead.
 #[derive(Debug)]
 pub enum Routed<T> {
     /// This broker owns the segment.
@@ -80,7 +80,7 @@ impl Brokers {
         self.with(|view| view.brokers.iter().map(|found| self.info(found)).collect())
     }
 
-    /// Changes whenever a broker comes, drains or goes.
+    /// Changes whenever a broker joins, drains or leaves.
     #[must_use]
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.shared.ownership.members().version()
@@ -225,7 +225,7 @@ impl Session {
         !self.is_relayed() && is_any_unreachable(&self.shared, protocol, |_| true)
     }
 
-    /// The way to a segment. Loads the segment if this broker owns it.
+    /// Finds the route to a segment. Loads the segment if this broker owns it.
     ///
     /// # Errors
     /// TOPIC_NOT_FOUND, also if the caller may not look the topic up; NOT_OWNER, SEGMENT_LOADING.

@@ -41,10 +41,10 @@ impl Refusal {
 }
 
 impl Session {
-    /// Stores an offset, and returns once it is durable. A commit never lands after one with a higher fence.
+    /// Stores an offset, and returns once it is durable. A commit is never applied after one with a higher fence.
     ///
     /// # Errors
-    /// CONSUMER_EXISTS beside native consumers; BUSY with a [`Refusal::fence`] for an outdated commit.
+    /// CONSUMER_EXISTS if native consumers are attached; BUSY with a [`Refusal::fence`] for an outdated commit.
     pub async fn commit_offset(
         &self,
         (topic, subscription): (&Topic, &Subscription),

@@ -1,4 +1,4 @@
-//! Publishes batches that a client has encoded and numbered itself. They are stored as they came.
+//! Publishes batches that a client has encoded and numbered itself. They are stored unchanged.
 //!
 //! ```text
 //! Session::publisher ─► Publisher::producer ─► Producer::send ─► Sending::receipt
@@ -68,7 +68,7 @@ pub struct EncodedBatch {
     pub traceparent: String,
 }
 
-/// A batch that has its place in the segment's order.
+/// A batch that has been queued in the segment's order.
 pub struct Sending {
     /// The pause that the topic's publish rate asks of the producer.
     pub throttle: Duration,
@@ -190,7 +190,7 @@ impl Producer<'_> {
         KeyCheck::new(&session.shared, topic, self.segment.id().segment)
     }
 
-    /// Returns once the batch has its place in the order. The caller holds its [`RequestBytes`] until the receipt.
+    /// Returns once the batch is queued in order. The caller holds its [`RequestBytes`] until the receipt.
     ///
     /// # Errors
     /// INVALID_REQUEST, with the fact [`KeyCheck::MISPLACED`] for a key that would get a second segment; TOO_MANY_PRODUCERS,

@@ -33,7 +33,7 @@ use crate::{
 pub enum LogView {
     /// Every message that is retained.
     Full,
-    /// The compacted view, then the messages behind it. It goes on where the log was trimmed.
+    /// The compacted view, then the messages after it. It still has messages where the log was trimmed.
     Compacted,
 }
 
@@ -262,7 +262,7 @@ impl Reader<'_> {
         Err(ReadFailure::OutOfRange(format!("offset {offset} is not within {start} to {end}")))
     }
 
-    /// Batches from the one that contains `from` on, which lies before the end: at least one, and about `bytes_max` bytes.
+    /// Reads batches from the one that contains `from`, which must be before the end: at least one, and about `bytes_max` bytes.
     ///
     /// # Errors
     /// The first batch cannot be read. READ_DAMAGED if it never can.

@@ -43,7 +43,7 @@ pub trait RelayTarget: Send + Sync + 'static {
     /// The body of the answer.
     fn call(self: Arc<Self>, session: Session, request: RelayedRequest) -> Call<'static, Bytes>;
 
-    /// Resolves when the batch has its place in the order, with the future of its receipt.
+    /// Resolves when the batch is queued in order, with the future of its receipt.
     fn append(
         self: Arc<Self>,
         session: Session,
@@ -99,7 +99,7 @@ struct RelayStream {
     receipts: Receipts,
 }
 
-/// Each batch reads the next receipt in its turn. None once a receipt is missing: later ones would go to the wrong batch.
+/// Each batch reads the next receipt in order. None once a receipt is missing: later ones would match the wrong batch.
 type Receipts = Arc<Mutex<Option<Streaming<RelayedReceipt>>>>;
 
 /// A batch on its way to the owner.
@@ -133,7 +133,7 @@ impl BatchRelay {
         self.0.is_empty()
     }
 
-    /// Returns once the batch has its place in the stream. Receipts must be awaited in the order of these calls.
+    /// Returns once the batch is queued on the stream. Receipts must be awaited in the order of these calls.
     ///
     /// # Errors
     /// NOT_OWNER; MESSAGE_TOO_LARGE during an upgrade. Nothing was stored.

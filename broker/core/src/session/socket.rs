@@ -12,7 +12,7 @@ use tonic::transport::server::Connected;
 use super::Accepted;
 use crate::listener::Incoming;
 
-/// A connection's byte stream, behind TLS and the listener's timeouts. Dropping it frees the connection's place in the limits.
+/// A connection's byte stream, behind TLS and the listener's timeouts. Dropping it frees the connection's slot in the limits.
 pub struct Socket {
     pub(crate) transport: Transport,
     pub(crate) accepted: Accepted,

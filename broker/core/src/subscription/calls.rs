@@ -41,7 +41,7 @@ pub(crate) async fn subscription_of(
     Ok((topic, subscription))
 }
 
-/// The same, in the turn of the caller's tenant.
+/// As [`subscription_of`], within the lookup limit of the caller's tenant.
 pub(crate) async fn subscription_for(
     context: &Context,
     connection: &Connection,
@@ -154,7 +154,7 @@ async fn admitted_seek(
             place => response.segments.push(place?),
         }
     }
-    // An offset beyond the end of some segments means their end there; beyond the end of all it is a mistake.
+    // An offset beyond the end of some segments means their end; beyond the end of all, it is an error.
     match beyond.pop() {
         Some((_, refusal)) if response.segments.is_empty() => return Err(refusal),
         Some(last) => beyond.push(last),
@@ -168,7 +168,7 @@ async fn admitted_seek(
     Ok(response)
 }
 
-/// As [`seek`], on a segment that is here.
+/// As [`seek`], on a local segment.
 ///
 /// # Errors
 /// The reason why the seek failed.
@@ -195,7 +195,7 @@ pub(super) async fn here(
     found.ok_or_else(deleted)
 }
 
-/// Why messages are not delivered, on all segments or one.
+/// Explains why messages are not delivered, on all segments or one.
 pub(crate) async fn explain(
     shared: &SharedContext,
     connection: &Connection,
@@ -230,7 +230,7 @@ pub(crate) fn explain_moving(id: SegmentId) -> SegmentExplained {
     }
 }
 
-/// As [`explain`], on a segment that is here.
+/// As [`explain`], on a local segment.
 ///
 /// # Errors
 /// The reason why the subscription cannot be inspected.
@@ -244,7 +244,7 @@ pub(crate) async fn explain_here(
     ask(shared, segment, &subscription, Command::Explain, deadline).await
 }
 
-/// Messages as they are stored.
+/// Reads messages as they are stored.
 pub(crate) async fn peek(
     shared: &SharedContext,
     connection: &Connection,

@@ -50,7 +50,7 @@ pub(crate) async fn commit_here(
     calls::ask(shared, segment, &subscription, command, shared.config.limits.unary_deadline).await
 }
 
-/// The group's offset, if it has one; and where the cursor stands.
+/// The group's offset, if it has one, and the cursor's position.
 ///
 /// # Errors
 /// The reason why the offset cannot be read.

@@ -55,7 +55,7 @@ pub(super) struct Origin<'a> {
     pub(super) subscription: &'a SubscriptionName,
 }
 
-/// A stored batch, taken apart once for all its dead letters.
+/// A stored batch, split once for all its dead letters.
 #[derive(Debug)]
 pub(super) struct Source {
     stored: StoredBatch,
@@ -98,13 +98,13 @@ impl Source {
 #[derive(Debug, PartialEq)]
 enum Found {
     Message(Record),
-    /// The bytes at its place in the batch, which are no message.
+    /// The bytes at the message's position in the batch, which are not a valid message.
     Raw(bytes::Bytes),
-    /// The batch cannot be taken apart.
+    /// The batch cannot be split into records.
     Lost,
 }
 
-/// A copy, and whether it holds the bytes of a whole batch that cannot be taken apart.
+/// A copy, and whether it holds the bytes of a whole batch that cannot be split.
 #[derive(Debug)]
 pub(super) struct Copy {
     pub(super) record: Record,
@@ -112,8 +112,8 @@ pub(super) struct Copy {
     pub(super) holds_batch: bool,
 }
 
-/// The copy of a dead letter. The bytes of a batch that cannot be taken apart are kept once: `kept` names the message whose copy
-/// has them.
+/// The copy of a dead letter. The bytes of a batch that cannot be split are kept once: `kept` names the message whose copy has
+/// them.
 pub(super) fn copy(
     origin: Origin<'_>,
     letter: &DeadLetter,

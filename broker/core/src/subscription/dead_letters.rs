@@ -36,7 +36,7 @@ use crate::{
 };
 use geminga_dispatcher::DeadLetter;
 
-/// A batch of several copies has at most so many bytes.
+/// The byte limit of a batch of several copies.
 const BATCH_BYTES_MAX: u64 = 1 << 20;
 /// Pauses between tries of one batch.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -57,16 +57,16 @@ pub(super) struct DeadLetters {
     kept: Arc<Mutex<Option<Kept>>>,
 }
 
-/// The last batch that could not be taken apart, if a copy has its bytes.
+/// The last batch that could not be split, if a copy has its bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Kept {
     batch: Offset,
-    /// The topic of that copy, and the offset of the message it is of.
+    /// The topic of that copy, and the offset of the original message.
     topic: TopicName,
     with: u64,
 }
 
-/// The copies of the first letters, as one batch.
+/// The copies of the first dead letters, as one batch.
 #[derive(Debug, Default)]
 struct Copies {
     records: Vec<Record>,
@@ -118,8 +118,8 @@ impl DeadLetters {
                     Ok(last) => return last,
                     Err(refusal) => refusal,
                 };
-                // Also after a crash: a batch of which only the beginning was stored before is a conflict, and that beginning
-                // alone is a repeat.
+                // This also happens after a crash: a batch whose beginning was stored before is a conflict, while that beginning
+                // alone is a duplicate.
                 if letters.len() > 1 && is_its_own(refusal.reason) {
                     letters = &letters[..letters.len() / 2];
                     continue;
@@ -135,7 +135,7 @@ impl DeadLetters {
                     extent = Extent::absent(&refusal);
                     continue;
                 }
-                // The topic was created anew, or lost letters that were settled: the chain goes on from what it has.
+                // The topic was recreated, or lost dead letters that were settled: the sequence chain continues from what it has.
                 let pushed = refusal.facts.iter().find(|(name, _)| name == "pushed_sequence");
                 if refusal.reason == Reason::OutOfSequence
                     && let Some(pushed) = pushed.and_then(|(_, pushed)| pushed.parse().ok())
@@ -186,8 +186,8 @@ impl DeadLetters {
         }
     }
 
-    /// Copies letters from the first on, until the batch is full or a message is trimmed or cannot be read. None are copied if the
-    /// first one is trimmed.
+    /// Copies dead letters from the first on, until the batch is full or a message is trimmed or cannot be read. None are copied if
+    /// the first one is trimmed.
     async fn copies(
         &self,
         shared: &SharedContext,
@@ -232,7 +232,7 @@ impl DeadLetters {
         Ok(copies)
     }
 
-    /// Publishes one batch. Returns the number of the last letter that is done.
+    /// Publishes one batch. Returns the number of the last dead letter that is done.
     async fn try_publish(
         &self,
         shared: &SharedContext,
@@ -255,7 +255,7 @@ impl DeadLetters {
             )?;
         }
         let topic = match shared.catalog.topic(&name).await {
-            // Unless somebody named it the topic is the broker's own, and no policy on the number of topics keeps it out.
+            // Unless a caller configured it, the topic is the broker's own, and no limit on the number of topics applies.
             Err(refusal) if refusal.reason == Reason::TopicNotFound => match &namer {
                 Some(namer) => lifecycle::create_topic_as(shared, namer, &name, 0.into()).await?,
                 None => lifecycle::create_topic_unlimited(shared, &name, 0.into()).await?,

@@ -47,8 +47,8 @@ pub(crate) async fn list_delayed(
     Ok(relay::ask(shared, id, verb).await?.delayed.unwrap_or_default())
 }
 
-/// As [`list_delayed`], on a loaded segment: first what the dispatcher knows, by time; then what lies further on in the log, by
-/// offset.
+/// As [`list_delayed`], on a loaded segment: first the messages that the dispatcher knows, by time; then those further on in the
+/// log, by offset.
 ///
 /// # Errors
 /// INVALID_REQUEST for an invalid page token; a read error.
@@ -103,7 +103,7 @@ pub(crate) async fn list_delayed_here(
 /// The position at which a page of delayed messages ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Token {
-    /// Behind this (due, offset) among the messages that the dispatcher knows.
+    /// After this (due, offset) among the messages that the dispatcher knows.
     Known(u64, u64),
     /// From this offset on in the log.
     Unseen(u64),
@@ -134,8 +134,8 @@ impl std::fmt::Display for Token {
     }
 }
 
-/// Reads the log for waiting messages that the dispatcher has not looked at yet or has deferred, and lists them by offset.
-/// Returns where to go on if there are more.
+/// Reads the log for waiting messages that the dispatcher has not read yet or has deferred, and lists them by offset. Returns the
+/// position to continue from if there are more.
 async fn look_ahead(
     shared: &SharedContext,
     segment: &Segment,
@@ -201,8 +201,8 @@ pub(crate) async fn cancel_delayed(
     Ok(CancelDelayedResponse { cancelled })
 }
 
-/// As [`cancel_delayed`], on a loaded segment: first what the dispatcher knows; then what lies further on in the log, a page at a
-/// time. A call that fails on the way may be repeated: what is settled stays settled.
+/// As [`cancel_delayed`], on a loaded segment: first the messages that the dispatcher knows; then those further on in the log, a
+/// page at a time. A call that fails midway may be repeated: settled messages stay settled.
 ///
 /// # Errors
 /// INVALID_REQUEST; an error from reading the log or writing the cursor.

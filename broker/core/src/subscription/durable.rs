@@ -98,7 +98,7 @@ pub fn settlement(change: Change) -> Settlement {
     }
 }
 
-/// The exact lease table for a clean end (L4). None where order holds: the next consumer gets everything anyway.
+/// The exact lease table for a clean end (L4). None for ordered subscription types: the next consumer gets everything anyway.
 pub(super) fn exact_leases(leases: Vec<Lease>, kind: Kind) -> Option<Settlement> {
     if !kind.is_shared() {
         return None;

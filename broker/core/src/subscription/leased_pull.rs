@@ -73,7 +73,8 @@ pub(crate) async fn pull_leased_here(
     }
 }
 
-/// Whether the compacted view has a record at or behind this offset or time that the log has no more. No subscription can get it.
+/// Whether the compacted view has a record at or after this offset or time that is no longer in the log. No subscription can get
+/// it.
 ///
 /// # Errors
 /// Any reason why the view cannot be read.
@@ -108,12 +109,12 @@ fn first(delivery: &Delivery) -> u64 {
     delivery.deliver.first().map_or(delivery.base_offset, |range| range.first)
 }
 
-/// Half-open.
+/// The delivery's offsets as half-open runs.
 fn runs(delivery: &Delivery) -> impl Iterator<Item = (u64, u64)> {
     delivery.deliver.iter().map(|range| (range.first, range.last + 1))
 }
 
-/// Each delivery lies within one stored batch.
+/// Each delivery is within one stored batch.
 async fn read(
     segment: &Segment,
     mut unread: VecDeque<Delivery>,

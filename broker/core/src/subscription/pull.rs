@@ -34,7 +34,7 @@ const PULL_MESSAGES: u32 = 100;
 const PULL_BYTES: u64 = 1 << 20;
 /// Most messages of a pull.
 const PULL_MESSAGES_MAX: u32 = 10_000;
-/// A pull that waits calls each segment again after this long, and so keeps its share of the keys, or its place.
+/// A waiting pull calls each segment again after this long, to keep its share of the keys or its position among the consumers.
 const TURN: Duration = Duration::from_millis(500);
 /// The same on shared subscriptions. A caller has nothing to keep there, but is not woken when a delivery rate has refilled.
 const TURN_SHARED: Duration = Duration::from_secs(1);
@@ -42,7 +42,7 @@ const TURN_SHARED: Duration = Duration::from_secs(1);
 /// those.
 static REMOTE_WAITS: Semaphore = Semaphore::const_new(256);
 
-/// Takes some messages at once.
+/// Returns the messages of one pull.
 pub(crate) async fn pull(
     shared: &SharedContext,
     connection: &Connection,
@@ -61,7 +61,7 @@ pub(crate) async fn pull_admitted(
     tokio::select! {
         biased;
         pulled = Box::pin(pull_anywhere(shared, connection, request)) => pulled,
-        // The wait ends with nothing, and the next call shows the next token.
+        // The wait ends with an empty answer, and the next call presents a new token.
         _ = shared.authorizer.lapsed(connection.pass()) => Ok(PullResponse::default()),
     }
 }
@@ -98,7 +98,7 @@ async fn pull_anywhere(
     let mut first = usize::try_from(shared.random.u64() % ids.len().max(1) as u64).unwrap_or(0);
     loop {
         let left = || deadline.saturating_duration_since(Instant::now()).min(turn);
-        // A pull that waits on several segments could get messages from more than one, so there it only looks.
+        // A pull that waits on several segments could get messages from more than one, so it only polls them here.
         let wait_ms = if ids.len() == 1 { left().as_millis() as u64 } else { 0 };
         let mut pulled = PullResponse::default();
         for &id in ids[first..].iter().chain(&ids[..first]) {
@@ -122,7 +122,7 @@ async fn pull_anywhere(
     }
 }
 
-/// Waits on all segments at once, and takes nothing. Returns the place in `ids` of a segment that may have messages.
+/// Waits on all segments at once, and takes nothing. Returns the index in `ids` of a segment that may have messages.
 pub(crate) async fn await_any(
     shared: &SharedContext,
     ids: &[SegmentId],
@@ -151,7 +151,7 @@ pub(crate) async fn await_any(
     None
 }
 
-/// Waits until a pull on a segment that is here may find messages. False: the wait is over.
+/// Waits until a pull on a local segment may find messages. False: the wait is over.
 ///
 /// # Errors
 /// Any reason why the segment or the subscription is not served.

@@ -123,7 +123,7 @@ async fn compacted_from(
     }
 }
 
-/// Messages as they are stored.
+/// Reads messages as they are stored.
 ///
 /// # Errors
 /// INVALID_REQUEST; a read error.
@@ -143,7 +143,7 @@ pub(super) async fn peek(
     if from >= response.next_offset {
         return Ok(response);
     }
-    // One read gives only what lies in one place, in memory or in a ledger, so there may be several.
+    // One read covers only one location, in memory or in a ledger, so several may be needed.
     let mut bytes = PEEK_BYTES_MAX.min(context.config.limits.outbox_bytes_max);
     let (mut at, mut left) = (from, most);
     while left > 0 && bytes > 0 && at < response.next_offset {
@@ -169,7 +169,7 @@ pub(super) async fn peek(
     Ok(response)
 }
 
-/// The part of a delivery at or after `from`, with at most so many messages.
+/// The part of a delivery at or after `from`, with at most `most` messages.
 fn cut(mut delivery: Delivery, from: u64, most: u64) -> Delivery {
     let mut left = most;
     delivery.deliver.retain_mut(|range| {
@@ -229,7 +229,7 @@ impl Reader {
     /// Runs until the client leaves, the segment ends, or the broker stops.
     ///
     /// # Errors
-    /// Why it ended.
+    /// The reason why the stream ended.
     pub(super) async fn run(
         mut self,
         frames: Frames,
@@ -320,7 +320,7 @@ impl Reader {
         self.next < end && self.used.0 < self.granted.0 && self.used.1 < self.granted.1
     }
 
-    /// Whether the reader reads on: there are messages, its credit and its rate allow them, and the outbox is open.
+    /// Whether the reader continues: there are messages, its credit and its rate allow them, and the outbox is open.
     fn goes_on(&mut self, end: u64, outbox: &Outbox<ConsumeReply>) -> bool {
         let wanted = self.wants(end) && outbox.is_open();
         self.reader_throttle.passes(wanted, &self.shared.metrics) && wanted
@@ -388,7 +388,7 @@ impl Reader {
         Ok(nothing)
     }
 
-    /// The batches at the reader's place, without those for one subscription, and where to go on.
+    /// The batches at the reader's position, except those addressed to one subscription, and the position to continue from.
     async fn batches(
         &self,
         bytes: u64,
@@ -417,8 +417,8 @@ impl Reader {
                 self.granted = (self.granted.0.max(messages), self.granted.1.max(bytes));
             }
             Some(Frame::Ping(ping)) => {
-                // The reader's place, also behind messages that the view leaves out: so a client that reads a table knows when it
-                // has all.
+                // The reader's position, including messages that the view omits, so that a client that reads a table knows when it
+                // is complete.
                 let at = ReaderAt { next_offset: self.next };
                 outbox.push(ConsumeReply { reply: Some(Reply::ReaderAt(at)) }, 0);
                 outbox.push(ConsumeReply { reply: Some(Reply::Pong(ping)) }, 0);

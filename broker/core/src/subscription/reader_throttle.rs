@@ -24,7 +24,7 @@ pub(super) struct ReaderThrottle {
     throttle: Throttle,
     limits: watch::Receiver<SegmentLimits>,
     began: Instant,
-    /// Since when a delivery waits for the rate, as far as the wait is not counted yet.
+    /// The start of the uncounted part of a delivery's wait for the rate.
     holds_since: Option<Instant>,
     /// Whether the next delivery had to wait.
     waited: bool,
@@ -56,7 +56,7 @@ impl ReaderThrottle {
         u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// A frame came.
+    /// Records that a frame arrived.
     pub(super) fn heard(&mut self) {
         self.life.heard();
     }
@@ -102,7 +102,7 @@ impl ReaderThrottle {
         }
     }
 
-    /// Sends heartbeats and tells an old stream to go. True: the stream's time is over.
+    /// Sends heartbeats, and asks an old stream to reconnect. True if the stream's deadline has passed.
     ///
     /// # Errors
     /// STREAM_SILENT.

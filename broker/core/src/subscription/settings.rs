@@ -10,12 +10,12 @@ use crate::{
     catalog::SubscriptionKey, context::SharedContext, errors::Refusal, ownership::Segment,
 };
 
-/// Pause between two rounds, so that many changes make one.
+/// Pause between two rounds, so that many changes are handled together.
 const PAUSE: Duration = Duration::from_millis(200);
 /// Pause after a round in which a subscription could not be read.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Tells dispatchers changed settings until it is dropped.
+/// Sends changed settings to dispatchers until it is dropped.
 pub(crate) async fn keep(shared: SharedContext) {
     let mut changed = shared.metadata_cache.subscriptions_version();
     let mut due = BTreeSet::new();
@@ -59,7 +59,7 @@ async fn round(
     left
 }
 
-/// Reads a subscription, and tells its dispatcher on this segment the settings.
+/// Reads a subscription, and sends the settings to its dispatcher on this segment.
 ///
 /// # Errors
 /// An error of the metadata store.

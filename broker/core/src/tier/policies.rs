@@ -33,13 +33,13 @@ use crate::{
 
 /// Every policy is read again this often, whatever the watches say.
 const REREAD: Duration = Duration::from_secs(30);
-/// Pause between two rounds, so that many changes make one.
+/// Pause between two rounds, so that many changes are handled together.
 const PAUSE: Duration = Duration::from_millis(200);
 /// Pause after a round in which a policy could not be read.
 const RETRY: Duration = Duration::from_secs(1);
 /// Time for one read of the store.
 const READ_DEADLINE: Duration = Duration::from_secs(10);
-/// `compact_after_bytes` of a compacted Kafka topic on which somebody has unset it: the default of `segment.bytes`.
+/// `compact_after_bytes` of a compacted Kafka topic on which it was unset: the default of `segment.bytes`.
 const COMPACT_AFTER_BYTES: u64 = 128 << 20;
 
 /// When the levels above the topics were last changed, as last seen. Clones share it.
@@ -134,7 +134,7 @@ impl SeenLevels {
 /// When cluster, tenant, namespace and topic were last changed, as last seen. If this differs, the policy is read again.
 pub(super) type Hint = [Option<Revision>; 4];
 
-/// Tells segments their policies until it is dropped.
+/// Sends segments their policies until it is dropped.
 pub(super) async fn keep(shared: SharedContext, levels: Levels) {
     let (mut topics, mut loads) = (shared.metadata_cache.version(), shared.ownership.loads());
     let mut above = levels.version.subscribe();
@@ -169,7 +169,7 @@ struct Keeper {
 }
 
 impl Keeper {
-    /// Tells the segments whose policy may have changed, or all. False: some policy could not be read, so try again.
+    /// Updates the segments whose policy may have changed, or all. False: a policy could not be read, so try again.
     async fn round(&mut self, all: bool) -> bool {
         let served = self.shared.ownership.served();
         let mut stand = BTreeMap::new();
@@ -233,8 +233,8 @@ impl Keeper {
     }
 }
 
-/// Tells a segment its policy. Only a policy that somebody set may trim or offload anything; without one the segment has none.
-/// Limits stay as they were if nothing could be read.
+/// Sends a segment its policy. Only an explicitly set policy may trim or offload anything; without one the segment has none. Limits
+/// stay unchanged if nothing could be read.
 fn tell(segment: &Segment, set: Option<&SetPolicies>) {
     if let Some(set) = set {
         segment.set_limits(limits_of(set));

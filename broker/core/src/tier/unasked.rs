@@ -17,7 +17,7 @@ use crate::{
 /// Segments for which there was nothing to do, with the hint from before that was read: they cost the store nothing until it changes.
 type Needless = BTreeMap<SegmentId, Hint>;
 
-/// After so many rounds they are read again anyway: one may have been loaded, written to and fenced between two.
+/// After this many rounds they are read again anyway: one may have been loaded, written to and fenced between two rounds.
 const ROUNDS_KEPT: u32 = 60;
 
 struct Candidate {
@@ -45,7 +45,7 @@ pub(super) async fn keep_loading(shared: SharedContext, levels: Levels) {
     }
 }
 
-/// The segments to look at; of the needless ones those stay of which nothing has changed.
+/// The segments to check. Those that needed no work are skipped while nothing about them has changed.
 async fn candidates(context: &Context, levels: &Levels, needless: &mut Needless) -> Vec<Candidate> {
     let (before, mut found, mut last) = (std::mem::take(needless), Vec::new(), None);
     let ownership = &context.ownership;

@@ -10,7 +10,7 @@ impl<B: Batch> Core<B> {
             return;
         }
         let wanted = self.assignment.wanted(&self.members);
-        // With nobody here the former one may come back.
+        // If no consumer is attached, the former active consumer may still return.
         let Some(wanted) = wanted.filter(|wanted| self.assignment.active() != Some(*wanted)) else {
             return self.assignment.drain_no_more();
         };

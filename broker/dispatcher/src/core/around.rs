@@ -4,12 +4,12 @@ use super::{Batch, Core, Policy, State};
 use crate::Rates;
 
 impl<B: Batch> Core<B> {
-    /// Everything below this offset is confirmed. It never falls.
+    /// Sets the end of the log: everything below this offset is confirmed. The end never decreases.
     pub fn on_end(&mut self, end: u64) {
         self.offsets.log_ends_at(end);
     }
 
-    /// The subscription's settings changed; the type never does.
+    /// Applies the subscription's changed settings. Its type never changes.
     pub fn on_policy(&mut self, policy: Policy) {
         self.terms.set_policy(policy);
     }
@@ -59,7 +59,7 @@ impl<B: Batch> Core<B> {
         self.rate.set(rates);
     }
 
-    /// It is this time now, by the clock of rates.
+    /// Sets the current time of the clock that rate limits use.
     pub fn on_rate_time(&mut self, now_ms: u64) {
         let waited = self.rate.time_goes_on(now_ms);
         self.out.count(|tally| tally.throttled_ms += waited);

@@ -23,7 +23,7 @@ impl<B: Batch> Core<B> {
     pub(super) fn end_attempts(&mut self, ended: &[Ended], reason: &str) {
         let runs: &[StateRun] = &ended.iter().map(|ended| ended.run).collect::<Vec<_>>();
         if self.records.resetting() {
-            // A record behind that of the move would count after it.
+            // A record written after that of the seek would take effect after the seek.
             runs.iter().for_each(|run| self.make_ready(*run));
             self.revoke_followers(runs);
             return runs.iter().for_each(|run| self.tell_revoked(*run));
@@ -43,7 +43,7 @@ impl<B: Batch> Core<B> {
                 items.push(Redelivery { start, end, attempt: next, due_ms, suspect });
             }
         }
-        // Also behind dead letters: the next owner may not know of them, and delivers them again.
+        // This applies after dead letters too: the next owner may not know about them, and would deliver them again.
         self.revoke_followers(runs);
         runs.iter().for_each(|run| self.tell_revoked(*run));
         for items in items.chunks(self.records.runs_max()) {
@@ -79,7 +79,7 @@ impl<B: Batch> Core<B> {
             match recording.what {
                 What::Ended(items) => self.record_ended(items),
                 What::DeadDone { offset } => self.record_copied(offset),
-                // A cursor that has as many runs as it may still takes the first one, if it comes alone.
+                // A cursor at its limit of runs still accepts the first run, if it is sent alone.
                 What::Gone(mut runs) => {
                     let rest = runs.split_off(1);
                     for runs in [runs, rest].into_iter().filter(|runs| !runs.is_empty()) {
@@ -94,8 +94,8 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// These messages, as (offset, attempts), are to be dead letters; `settle`: because a consumer said so. Returns the number of
-    /// the record that will say it.
+    /// Turns these messages, as (offset, attempts), into dead letters. `settle` is true if a consumer requested it. Returns the
+    /// number of the record that will store the decision.
     pub(super) fn decide(&mut self, letters: Vec<(u64, u32)>, reason: String, settle: bool) -> u64 {
         let id = self.records.number();
         let recording = self.records.recording(What::Dead { letters, reason, settle });
@@ -113,14 +113,14 @@ impl<B: Batch> Core<B> {
             What::Dead { letters, reason, .. } if self.records.counts(&recording) => {
                 self.dead_letters.numbered(letters, reason)
             }
-            // The subscription was moved since. Nothing is left to decide, but whoever waits for the record is answered.
+            // A seek happened since. Nothing is left to decide, but callers that wait for the record still get an answer.
             _ => Vec::new(),
         };
         self.records.begin(id, recording);
         self.out.push(Action::Record { id, change: Change::DeadLetter(letters) });
     }
 
-    /// A decision about dead letters is durable.
+    /// Applies a dead-letter decision that has become durable.
     pub(super) fn decided(&mut self, letters: &[(u64, u32)], reason: &str) {
         for letter in self.dead_letters.numbered(letters, reason) {
             self.dead_letters.was_numbered(&letter);
@@ -129,7 +129,7 @@ impl<B: Batch> Core<B> {
                 self.put(offset, offset + 1, Some(State::Dead));
                 self.dead_letters.add(letter);
                 self.out.count(|tally| tally.dead_lettered += 1);
-            } // else it was settled meanwhile, and uses its number up
+            } // otherwise it was settled meanwhile, and its number is used up
         }
     }
 
@@ -141,18 +141,18 @@ impl<B: Batch> Core<B> {
         self.dead_letters.next_copies().map(Action::PublishDead)
     }
 
-    /// The copies of the dead letters up to this number are stored.
+    /// Reports that the copies of the dead letters up to this number are stored.
     pub fn on_published(&mut self, number: u64) {
-        // While the subscription is being moved the letters stay. If the move fails they are published again, and stored once.
+        // The dead letters are kept during a seek. If the seek fails they are published again, and stored only once.
         if self.dead_letters.copies_ended(number) && !self.records.resetting() {
-            // A record for each: a cursor that has as many runs as it may still takes a single dead letter.
+            // Use one record for each, because a cursor at its limit of runs still accepts a single dead letter.
             while let Some(DeadLetter { offset, .. }) = self.dead_letters.take_up_to(number) {
                 self.record_copied(offset);
             }
         }
     }
 
-    /// The copy of a dead letter is stored: its message is settled.
+    /// Settles the message of a dead letter whose copy is stored.
     fn record_copied(&mut self, offset: u64) {
         self.record(What::DeadDone { offset }, Change::Accept(vec![(offset, offset + 1)]));
     }

@@ -28,7 +28,7 @@ impl<B: Batch> Core<B> {
             && runs.len() < RUNS_MAX
             && let Some(offset) = self.head_in(consumer, attempt, (from, end))
         {
-            // The next message of its key may be given too, once this one is held.
+            // The next message of its key may be delivered too, once this one is held.
             self.put(offset, offset + 1, Some(State::Held { by: consumer, attempt, until }));
             runs.push((offset, offset + 1));
             (messages, from) = (messages + 1, offset + 1);
@@ -49,7 +49,7 @@ impl<B: Batch> Core<B> {
         None
     }
 
-    /// As [`Self::next_turn`], when only the first message that is not settled may be given.
+    /// Like [`Self::next_turn`], for when only the first unsettled message may be delivered.
     fn owed_turn(&mut self) -> Option<(u64, u64, B)> {
         let first = self.offsets.mark_delete();
         let consumer = self.keys.head_taker(first).filter(|id| self.members.is_free(*id))?;
@@ -64,7 +64,7 @@ impl<B: Batch> Core<B> {
         heads.find(|offset| self.offsets.state(*offset) == ready)
     }
 
-    /// Looks through the next batches, until one has something for somebody.
+    /// Scans the next batches until one has a message for some consumer.
     pub(super) fn scan_keys(&mut self) {
         while self.out.is_empty() && self.scan_batch() {}
     }
@@ -100,8 +100,9 @@ impl<B: Batch> Core<B> {
         true
     }
 
-    /// The runs of the batch that each consumer is to get, `left` messages at most in all; the others wait from now on. Also the
-    /// messages that were held before their key was known: they were claimed by a handle of an earlier owner.
+    /// Splits the batch into the runs for each consumer, at most `left` messages in total; the other messages wait from now on.
+    /// Also returns the messages that were held before their key was known, because they were claimed with a handle of an earlier
+    /// owner.
     fn sort_by_key(&mut self, batch: &B, mut left: u64) -> (RunsOf, Vec<u64>) {
         let mut rooms: BTreeMap<u64, u64> = BTreeMap::new();
         let mut given = RunsOf::new();
@@ -147,7 +148,7 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// Whether no further message is looked at by key.
+    /// Whether the scan by key has reached its limit.
     pub(super) fn looked_too_far(&self) -> bool {
         self.keys.looked_too_far() || self.offsets.frontier() >= self.fresh_until()
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{Batch, Claimed, Core, State, parts::StateRun};
 
 impl<B: Batch> Core<B> {
-    /// Gives a consumer what counts of its claims; `earlier`: the instance of its name before. Returns it by attempt.
+    /// Grants a consumer its valid claims, and returns them by attempt. `earlier` is the previous instance with its name.
     ///
     /// A handle of this owner is valid for the messages that its instance still holds, if that has left or is being replaced. A
     /// handle of an earlier owner is valid for claimable messages. On ordered subscriptions neither is valid while another consumer
@@ -38,7 +38,7 @@ impl<B: Batch> Core<B> {
                     runs.extend(found.iter().map(|run| (run.0, run.1)));
                 }
             }
-            // Nobody claims more than it may hold.
+            // A consumer cannot claim more than it may hold.
             runs.retain_mut(|run| {
                 run.1 = run.1.min(run.0 + left);
                 left -= run.1 - run.0;
@@ -55,7 +55,7 @@ impl<B: Batch> Core<B> {
         granted
     }
 
-    /// The consumer has resumed: what was kept for it and is not claimed, it has never seen.
+    /// Frees the messages that were kept for a consumer that has resumed without claiming them. It has never seen them.
     pub(super) fn free_kept(&mut self, name: &str) {
         let runs = self.members.take_kept(name);
         for run in self.states_of(runs.into_iter()) {

@@ -14,9 +14,10 @@ pub enum AttachRefused {
     TooMany(usize),
 }
 
-/// Callers of pulls that wait or hold messages. They have no streams, and do not count as consumers.
+/// The limit on callers of pulls that wait or hold messages. They have no streams, and are not counted as consumers.
 const CALLERS_MAX: usize = 100_000;
-/// A caller that was answered keeps its share of the keys for so long: most call again at once, and the table is a record.
+/// A caller keeps its share of the keys for this long after an answer. Most call again at once, and each change of the table costs
+/// a record.
 const SHARE_STAYS_MS: u64 = 1_000;
 /// The time for which consumers that reconnect to a new owner without claims wait for the previously active one, in milliseconds.
 const ACTIVE_AWAITED_MS: u64 = 200;
@@ -68,7 +69,7 @@ impl<B: Batch> Core<B> {
         }
         if resumes {
             self.free_kept(name);
-            // The consumer may have had no name of its own before: its handles say which instances it was.
+            // The consumer may not have had its own name before. Its handles show which instances it was.
             let was = claims.iter().map(|claim| claim.presented).filter(|who| !who.earlier);
             for who in was {
                 if self.members.get(who.consumer).is_some_and(|known| !known.is_here()) {
@@ -77,7 +78,7 @@ impl<B: Batch> Core<B> {
             }
         }
         if self.terms.kind() == Kind::Exclusive {
-            // There is one place: a consumer that had it and was lost does not come back to it.
+            // There is only one place, and a lost consumer that had it does not get it back.
             let others = self.members.ids().into_iter().filter(|id| *id != consumer);
             others.for_each(|id| self.let_go(id, !lost_nothing));
         }
@@ -96,7 +97,7 @@ impl<B: Batch> Core<B> {
         attached
     }
 
-    /// Whether there is a place for one more stream or caller, or for the successor of an earlier one of this name.
+    /// Checks that there is capacity for one more stream or caller, or for the successor of an earlier one with this name.
     fn check_place(&self, name: &str, calls: bool) -> Result<(), AttachRefused> {
         let earlier = self.members.named(name);
         if self.terms.kind() == Kind::Exclusive {
@@ -125,8 +126,8 @@ impl<B: Batch> Core<B> {
         Ok(())
     }
 
-    /// A consumer calls, and waits so long. One that `stays` is there, under the same instance, for the grace after each call.
-    /// Any consumer is there while it holds something.
+    /// Attaches a consumer for one pull call, which waits for the given time. A consumer that `stays` remains attached, as the same
+    /// instance, for the grace period after each call. Any consumer remains attached while it holds messages.
     ///
     /// # Errors
     /// [`AttachRefused`].
@@ -160,7 +161,7 @@ impl<B: Batch> Core<B> {
         Ok(id)
     }
 
-    /// A call was answered: nothing more is given to its consumer until it calls again.
+    /// Reports that a pull call was answered. Its consumer gets no more messages until it calls again.
     pub fn on_call_over(&mut self, consumer: u64) {
         let link = self.members.get(consumer).map(super::parts::Consumer::link);
         let Some(Link::Pull { stays, .. }) = link else { return };
@@ -186,7 +187,7 @@ impl<B: Batch> Core<B> {
         }
         let name = self.members.unused_name();
         if let Some(id) = self.members.named(&name) {
-            // The next caller is another instance: handles of this one stand for nothing that it gets.
+            // The next caller is another instance, so this one's handles are not valid for any message that it receives.
             self.let_go(id, false);
         }
         name

@@ -9,14 +9,14 @@ use super::{
 use crate::KeyRange;
 
 impl<B: Batch> Core<B> {
-    /// A consumer's totals for its stream; lower ones than before are ignored (S7).
+    /// Sets a consumer's total credit for its stream. Totals lower than before are ignored (S7).
     pub fn on_credit(&mut self, consumer: u64, messages: u64, bytes: u64) {
         self.change_consumer(consumer, |known| known.grant_total(messages, bytes));
         self.size_window(consumer);
     }
 
-    /// Whether consumers that come from now on get a prefetch window, on shared and key-shared subscriptions (L8). Windows grow by
-    /// time, so it must pass.
+    /// Sets whether consumers that attach from now on get a prefetch window, on shared and key-shared subscriptions (L8). Windows
+    /// grow with time, so the caller must advance the clock.
     pub fn on_window(&mut self, windows: bool) {
         self.members.set_windows(windows && self.terms.is_shared());
     }
@@ -29,7 +29,7 @@ impl<B: Batch> Core<B> {
         Some(hoarder)
     }
 
-    /// Tells a consumer's window the backlog.
+    /// Reports the backlog to a consumer's prefetch window.
     pub(super) fn size_window(&mut self, consumer: u64) {
         if self.members.get(consumer).is_some_and(Consumer::has_window) {
             let undeliverable = self.offsets.unacked() + self.offsets.waiting();
@@ -38,7 +38,7 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// The consumer of these runs settles those that it holds.
+    /// Counts the held messages among these runs as settled by their consumer.
     pub(super) fn count_settled(&mut self, runs: &[StateRun]) {
         let held = || runs.iter().filter(|run| run.2.is_held());
         let Some(&(_, end, State::Held { by, until, .. })) = held().next_back() else {
@@ -60,7 +60,7 @@ impl<B: Batch> Core<B> {
         self.change_consumer(consumer, |known| known.grant_more(messages, bytes));
     }
 
-    /// Whether the outgoing buffer of a consumer takes more.
+    /// Reports whether a consumer's outgoing buffer accepts more.
     pub fn on_outbox(&mut self, consumer: u64, open: bool) {
         self.change_consumer(consumer, |known| known.set_outbox(open));
     }
@@ -77,7 +77,7 @@ impl<B: Batch> Core<B> {
         self.offsets.unacked_left(self.terms.limits().unacked_messages_max)
     }
 
-    /// The lease of what is given to this consumer now; 0: as long as it is connected.
+    /// The lease for messages delivered to this consumer now; 0: as long as it is connected.
     pub(super) fn lease_of(&self, consumer: u64) -> u64 {
         let of_others = if self.terms.is_shared() { self.terms.policy().lease_ms } else { 0 };
         self.members.get(consumer).map_or(0, |known| known.lease_ms(of_others))
@@ -88,7 +88,7 @@ impl<B: Batch> Core<B> {
         self.terms.lease_end(self.lease_of(consumer))
     }
 
-    /// Consumers came or went: another one may have to be active, or have keys.
+    /// Handles consumers joining or leaving: another consumer may have to become active, or to get keys.
     pub(super) fn follow_candidates(&mut self) {
         while let Some((name, is_one)) = self.members.take_changed() {
             if self.terms.by_key() {
@@ -112,7 +112,7 @@ impl<B: Batch> Core<B> {
                     if until.max(share_until) <= now && known.held().is_empty() {
                         self.let_go(id, false);
                     } else {
-                        self.look_at(id); // its share of the keys moves on
+                        self.look_at(id); // its share of the keys passes to others
                     }
                 }
                 Link::Broken { .. } => self.let_go(id, true),
@@ -120,7 +120,7 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// Shares the keys among the consumers that are there, or may come back. The new table is durable before it takes effect
+    /// Distributes the keys among the consumers that are attached or may return. The new table is durable before it takes effect
     /// (L5).
     pub(super) fn share_keys(&mut self) {
         let may = self.terms.by_key() && !self.terms.stopping() && !self.records.failed();
@@ -133,7 +133,7 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// This key table is durable.
+    /// Applies a key table that has become durable.
     pub(super) fn set_keys(&mut self, table: Vec<KeyRange>) {
         let owners: BTreeSet<u64> =
             self.keys.owners().filter_map(|name| self.members.named(name)).collect();

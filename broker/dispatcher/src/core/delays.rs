@@ -2,11 +2,11 @@
 
 use super::{Action, Batch, Core, State, parts::READ_AHEAD_MS};
 
-/// A read for a timer also brings the batches of other timers that are due soon, within so many offsets.
+/// A read for a timer also loads the batches of other timers that are due soon, within this many offsets.
 const NEAR_OFFSETS: u64 = 32_768;
 
 impl<B: Batch> Core<B> {
-    /// Batches with messages that are due soon may take so much memory from now on. At first that is `read_ahead_bytes_max`.
+    /// Sets the memory limit for batches with messages that are due soon. It is initially `read_ahead_bytes_max`.
     pub fn on_timer_bytes_max(&mut self, bytes_max: u64) {
         self.reading.timed_mut().set_bytes_max(bytes_max);
     }
@@ -31,7 +31,8 @@ impl<B: Batch> Core<B> {
         due.max(self.terms.now().saturating_add(self.terms.limits().run_pause_ms))
     }
 
-    /// A batch was read: its deferred messages that are due become ready, and it stays in memory if it is needed soon.
+    /// Processes a batch that was read: its deferred messages that are due become ready, and it stays in memory if it is needed
+    /// soon.
     pub(super) fn take_up_delays(&mut self, batch: &B) {
         let runs = self.offsets.deferred_mut().take_unread(batch.base(), batch.end());
         for offset in runs.iter().flat_map(|run| run.0..run.1) {
@@ -92,7 +93,7 @@ impl<B: Batch> Core<B> {
         None
     }
 
-    /// The next timer that nothing was read ahead for, as (due, offset).
+    /// The next timer whose batch was not read ahead, as (due, offset).
     fn next_timer(&self) -> Option<(u64, u64)> {
         let next = self.offsets.delayed(self.reading.timed().last_timer()).next();
         next.map(|(due, start, ..)| (due, start))

@@ -2,7 +2,7 @@
 
 use super::{Action, Batch, Core, Delivery, Kind, State};
 
-/// Runs of one delivery: it must fit a frame beside its payload.
+/// The most runs in one delivery, which must fit into a frame together with its payload.
 pub(super) const RUNS_MAX: usize = 8_192;
 
 impl<B: Batch> Core<B> {
@@ -35,7 +35,7 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// Whether the rate lets nothing go now. Remembers whether anything waits for it.
+    /// Whether the rate limit blocks all deliveries now. Records whether any message is waiting for it.
     fn held_by_rate(&mut self) -> bool {
         let holds = self.rate.holds();
         let deliverable = || self.has_next() && !self.offsets.barrier_comes_first();
@@ -55,7 +55,7 @@ impl<B: Batch> Core<B> {
         (capacity > 0).then_some((next, capacity))
     }
 
-    /// The frontier passes what is not fresh, and batches below it leave the queue.
+    /// Advances the frontier past offsets that are not fresh, and drops the batches below it from the queue.
     pub(super) fn skip_settled(&mut self) {
         if self.terms.by_key() {
             self.offsets.skip_settled(); // the keys of the others must be read first
@@ -65,7 +65,7 @@ impl<B: Batch> Core<B> {
         self.reading.drop_below(self.offsets.frontier());
     }
 
-    /// No fresh message from here on is given.
+    /// The offset from which no fresh message is delivered.
     pub(super) fn fresh_until(&self) -> u64 {
         self.offsets.fresh_until(self.terms.limits().parked_messages_max)
     }
@@ -88,7 +88,7 @@ impl<B: Batch> Core<B> {
                 self.reading.set_missing(Some(first));
                 return None;
             };
-            // A batch that does not stay in memory gives all that is due at once: else each of its messages would cost a read.
+            // A batch that does not stay in memory delivers all its due messages at once. Otherwise each of them would cost a read.
             let step = step.filter(|step| *step == 0 || self.reading.timed().at(first).is_some());
             let first =
                 if step.is_some() { first } else { self.offsets.next_ready(batch.base())? };
@@ -118,14 +118,14 @@ impl<B: Batch> Core<B> {
                 messages += until - start;
                 runs.push((start, until));
             } else if in_order {
-                break; // it goes out by itself, under its own attempt
+                break; // it is delivered separately, under its own attempt
             }
         }
         Some(self.give(consumer, batch, runs, attempt))
     }
 
-    /// The ready message that goes next, and its step if messages go by due time. At the limit of unacknowledged messages only
-    /// the first unsettled one may go.
+    /// The next ready message to deliver, and its step if messages are ordered by due time. At the limit of unacknowledged
+    /// messages, only the first unsettled one may be delivered.
     fn next_of_ready(&self) -> Option<(Option<u64>, u64)> {
         let at_limit = self.offsets.unacked() >= self.terms.limits().unacked_messages_max;
         if self.terms.kind() != Kind::Shared || at_limit {
@@ -164,8 +164,8 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// Fresh runs of `[at, end)` that are due, of `capacity` messages at most; those that are not due wait from now on. Also how many
-    /// messages are in the runs, and where the next look begins.
+    /// The fresh runs of `[at, end)` that are due, up to `capacity` messages; those that are not due wait from now on. Also returns
+    /// the number of messages in the runs, and the offset at which the next scan begins.
     fn fresh_runs(
         &mut self,
         batch: &B,
@@ -206,7 +206,8 @@ impl<B: Batch> Core<B> {
         (runs, messages, at)
     }
 
-    /// Hands runs of a batch to a consumer. Nothing is read or written for it: what ended an earlier attempt is durable (L3).
+    /// Delivers runs of a batch to a consumer. This needs no read or write, because the end of any earlier attempt is already
+    /// durable (L3).
     pub(super) fn give(
         &mut self,
         consumer: u64,

@@ -10,7 +10,7 @@ use super::{
 /// The reason why messages are held up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HeldBy {
-    /// They are deliverable, or on their way.
+    /// The messages are deliverable, or being delivered.
     Nothing,
     NoConsumer,
     NoCredit,
@@ -24,11 +24,11 @@ pub enum HeldBy {
     Grace,
     HolesLimit,
     RateLimit,
-    /// In order: an earlier message waits for its time, or the end of its attempt is being recorded.
+    /// With ordered delivery: an earlier message waits for its due time, or the end of its attempt is being recorded.
     Order,
 }
 
-/// A class of messages.
+/// A group of messages that are held up for the same reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeldUp {
     pub by: HeldBy,
@@ -36,11 +36,11 @@ pub struct HeldUp {
     pub first: u64,
     /// The name of the consumer that has the first of them.
     pub consumer: String,
-    /// When the first of them is free; 0: unknown.
+    /// The time at which the first of them becomes available; 0: unknown.
     pub until_ms: u64,
 }
 
-/// A consumer as it is.
+/// A snapshot of a consumer's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerSeen {
     pub name: String,
@@ -51,7 +51,7 @@ pub struct ConsumerSeen {
     pub held: u64,
 }
 
-/// The answer.
+/// The explanation of why messages are held up.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Explained {
     pub mark_delete: u64,
@@ -96,7 +96,7 @@ impl<B: Batch> Core<B> {
             self.classify(&mut classes, run, reason);
         }
         self.classify_deferred(&mut classes, reason);
-        // Millions of runs may lie between deferred messages, or behind all that was read. The latter are of one class.
+        // There may be millions of runs between deferred messages, or after everything that was read. The latter form one class.
         let frontier = self.offsets.frontier();
         let from =
             if self.offsets.deferred().offsets().is_empty() { mark_delete } else { frontier };
@@ -124,7 +124,7 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// Deferred messages wait for a time, unless that may have come: then they wait to be read.
+    /// Deferred messages wait for their due time. If that time may have come, they wait to be read.
     fn classify_deferred(&self, classes: &mut Classes, general: HeldBy) {
         let deferred = self.offsets.deferred();
         // They are not read while too many ready messages wait for their keys.
@@ -140,7 +140,8 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// In order, messages behind one that waits are held up by it, unless nobody is there anyway. Returns the rest of the run.
+    /// With ordered delivery, a waiting message blocks the messages after it, unless there is no consumer anyway. Returns the rest
+    /// of the run.
     fn classify_behind(&self, classes: &mut Classes, run: (u64, u64), by: HeldBy) -> (u64, u64) {
         if matches!(by, HeldBy::NoConsumer | HeldBy::Grace) {
             return run;
@@ -155,7 +156,7 @@ impl<B: Batch> Core<B> {
         (run.0, cut)
     }
 
-    /// Fresh messages are held up for this reason; but of those that were read ahead it is known which wait for a time.
+    /// Classifies fresh messages under this reason, except those that were read ahead and are known to wait for their due time.
     fn classify_fresh(&self, classes: &mut Classes, run: (u64, u64), reason: HeldBy) {
         let until = self.until_of(reason);
         let mut at = run.0;

@@ -4,7 +4,7 @@
 use super::{Batch, Core, parts::StateRun};
 
 impl<B: Batch> Core<B> {
-    /// These messages are to be delivered again: what consumers hold of their keys behind them is revoked, to come after them.
+    /// Revokes the later messages with the same keys that consumers hold, so that they are delivered after these redeliveries.
     pub(super) fn revoke_followers(&mut self, runs: &[StateRun]) {
         if !self.terms.by_key() {
             return;
@@ -19,8 +19,8 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// The keys of some of these messages are not known: they were claimed, and not read since. Whatever their consumer holds
-    /// behind them may be of the same keys.
+    /// Revokes everything that the consumer of these messages holds after them. Some of their keys are unknown, because they were
+    /// claimed and not read since, so any later message may have the same key.
     fn revoke_all_behind(&mut self, (start, end, state): StateRun) {
         self.keys.doubt_from(start);
         let Some(known) = state.holder().and_then(|by| self.members.get(by)) else { return };
@@ -28,8 +28,9 @@ impl<B: Batch> Core<B> {
         self.revoke(&behind);
     }
 
-    /// These messages are held again, because a settle was not recorded; or their keys are known only now. Those that nobody may
-    /// hold now are revoked: an earlier message of the key waits, or another consumer holds something of it.
+    /// Revokes those of these messages that may not be held now, because an earlier message of the key is waiting or another
+    /// consumer holds a message of it. Called when messages are held again after a settle was not recorded, or when their keys have
+    /// just become known.
     pub(super) fn revoke_too_early(&mut self, start: u64, end: u64) {
         for offset in self.keys.held_too_early(start, end) {
             if let Some(run) = self.revoke_one(offset) {
@@ -38,7 +39,7 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// Revokes a message if it is held. Returns it as it was.
+    /// Revokes a message if it is held. Returns its previous state.
     fn revoke_one(&mut self, offset: u64) -> Option<StateRun> {
         let state = self.offsets.state(offset).filter(|state| state.is_held())?;
         let run = (offset, offset + 1, state);

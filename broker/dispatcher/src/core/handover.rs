@@ -2,11 +2,11 @@
 
 use super::{Batch, Core, Lease, State};
 
-/// A lease is joined to one of the last so many, if it is of the same consumer, attempt and length.
+/// A lease is merged into one of this many latest leases, if it has the same consumer, attempt and length.
 const LEASES_COMPARED: usize = 64;
 
 impl<B: Batch> Core<B> {
-    /// These runs are leased to a consumer. That is logged without waiting.
+    /// Logs, without waiting, that these runs are leased to a consumer.
     pub(super) fn log_lease(
         &mut self,
         consumer: u64,

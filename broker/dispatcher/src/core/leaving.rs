@@ -6,7 +6,8 @@ use super::{
 };
 
 impl<B: Batch> Core<B> {
-    /// A consumer's stream ended. `clean`: the consumer gives back what it holds; else the stream broke, and it may come back.
+    /// Detaches a consumer whose stream ended. If `clean`, the consumer returns the messages that it holds; otherwise the stream
+    /// broke, and the consumer may reconnect.
     pub fn detach(&mut self, consumer: u64, clean: bool) {
         if clean {
             return self.let_go(consumer, false);
@@ -28,7 +29,8 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// A consumer loses its place, and what it holds is delivered again; `counts`: the consumer is lost, and may have failed on it.
+    /// Removes a consumer, and redelivers the messages that it holds. `counts` means that the consumer is lost, and may have failed
+    /// on them.
     pub(super) fn let_go(&mut self, consumer: u64, counts: bool) {
         if self.members.get(consumer).is_none() {
             return;
@@ -38,7 +40,7 @@ impl<B: Batch> Core<B> {
         let (held, settling): (Vec<_>, Vec<_>) =
             self.states_of(held.iter()).into_iter().partition(|run| run.2.is_held());
         for (start, end, state) in settling {
-            self.put(start, end, Some(state)); // orphaned now: what comes after waits for its record
+            self.put(start, end, Some(state)); // now orphaned: later messages wait for its record
         }
         if let Some(loss) = loss {
             self.consumer_lost(loss, &held);
@@ -56,7 +58,7 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// These held runs are to be delivered again, with their attempt unchanged. Their consumers know.
+    /// Makes these held runs ready for redelivery, with their attempt unchanged. Their consumers already know.
     fn give_back(&mut self, runs: &[StateRun]) {
         runs.iter().for_each(|run| self.make_ready(*run));
         self.revoke_followers(runs);

@@ -21,17 +21,19 @@ use super::{
 
 /// Lots of one size after a message's first loss; four times as many after each further one.
 const LOTS_OF_A_SIZE: u64 = 4;
-/// A consumer that settles nothing for this long gets messages beyond its lot. With a lone suspect it is eight times as long after
-/// each further loss, so that a message which takes long to end its worker is found too.
+/// A consumer that settles nothing for this long gets messages beyond its lot. With a lone suspect the timeout grows eightfold
+/// after each further loss, so that a message that takes long to crash its worker is found too.
 const LOT_TIMEOUT_MS: u64 = 3_000;
-/// The timeout grows so many times, to nine days: longer than the longest lease.
+/// The timeout grows this many times, up to nine days, which is longer than the longest lease.
 const LOT_TIMEOUT_STEPS: u32 = 6;
 /// It grows beyond this only when a consumer is lost after the timeout ran out. So a fast crash loop does not make an application
 /// that waits for a full batch wait for days.
 const LOT_TIMEOUT_MS_MAX: u64 = 192_000;
-/// So many losses alone count without enough evidence: the crashes come too late for a trial, or each new owner has begun it anew.
+/// After this many losses of a message held alone, they count even without enough evidence: the crashes come too late for a trial,
+/// or each new owner has restarted the trial.
 const LOSSES_ALONE_MAX: u32 = 12;
-/// Leases that must end for a message alone, if its consumer's handler may hang on a message of another segment.
+/// The number of leases that must expire on a message held alone, if its consumer's handler may be hanging on a message of another
+/// segment.
 const LEASES_ACROSS_SEGMENTS: u32 = 3;
 
 /// The circumstances in which a consumer was lost.
@@ -70,7 +72,7 @@ impl Ended {
 }
 
 impl<B: Batch> Core<B> {
-    /// A consumer is lost, and is about to leave its place.
+    /// Notes that a consumer is lost, before it is removed.
     pub(super) fn note_loss(&mut self, consumer: u64) -> Option<Loss> {
         self.members.suspects.cancel_pauses(consumer);
         self.note_late_crash(consumer);
@@ -87,7 +89,7 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// These runs are all that a lost consumer held.
+    /// Handles a lost consumer. `runs` are all the messages that it held.
     pub(super) fn consumer_lost(&mut self, loss: Loss, runs: &[StateRun]) {
         let may_count = !loss.had_more && self.terms.policy().attempts_max > 0;
         let evidence = match *runs {
@@ -110,7 +112,7 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// The leases of these held runs are over.
+    /// Handles the expiry of the leases of these held runs.
     pub(super) fn leases_ended(&mut self, runs: &[StateRun]) {
         let mut of_consumer: BTreeMap<u64, Vec<StateRun>> = BTreeMap::new();
         for run in runs {
@@ -127,7 +129,7 @@ impl<B: Batch> Core<B> {
             };
             let (overtaken, rest) = self.split_overtaken(known, &runs);
             ended.extend(overtaken.into_iter().map(Ended::failed));
-            // Behind a handler that hangs on another message, a lone one waits in the buffer too.
+            // If the handler hangs on another message, even a message held alone only waits in the buffer.
             let alone = known.held().len() == 1 && stuck_on == Some(runs[0].0);
             let evidence = if alone { Evidence::Lease(known.link()) } else { Evidence::None };
             ended.extend(self.judge(&rest, evidence));
@@ -136,8 +138,8 @@ impl<B: Batch> Core<B> {
         self.end_attempts(&ended, "its lease ran out");
     }
 
-    /// The messages that a handler has got, since the consumer has settled a later one; and the others. A message that waits for
-    /// an earlier one of its key is among the others.
+    /// Splits the messages into those that have reached a handler, because the consumer has settled a later one, and the others. A
+    /// message that waits for an earlier one of its key is among the others.
     fn split_overtaken(
         &self,
         consumer: &Consumer,
@@ -164,7 +166,7 @@ impl<B: Batch> Core<B> {
     /// The result of a loss for the runs of one consumer, which are in order.
     fn judge(&self, runs: &[StateRun], evidence: Evidence) -> Vec<Ended> {
         if self.terms.policy().attempts_max == 0 {
-            // No attempt can be used up, and the number tells the application that it may have seen the message.
+            // Attempts are unlimited, and the attempt number tells the application that it may have seen the message.
             return runs.iter().copied().map(Ended::failed).collect();
         }
         let alone = !matches!(evidence, Evidence::None);
@@ -188,7 +190,7 @@ impl<B: Batch> Core<B> {
         ended
     }
 
-    /// The attempts that have failed by a loss, after which a message was lost alone so often.
+    /// The number of attempts that a loss counts as failed, given how often the message has now been lost while held alone.
     fn failed(&self, evidence: Evidence, state: State, losses_alone: u32) -> u32 {
         let State::Held { attempt, .. } = state else { return 0 };
         let max = self.terms.policy().attempts_max;
@@ -200,12 +202,12 @@ impl<B: Batch> Core<B> {
             Evidence::Lease(link) if self.spans_segments(link) => {
                 if losses_alone >= LEASES_ACROSS_SEGMENTS { all } else { 0 }
             }
-            // A deploy may have ended the worker: one loss makes no dead letter.
+            // A deploy may have stopped the worker, so a single loss does not produce a dead letter.
             Evidence::Lease(_) => u32::from(losses_alone > 1 || attempt < max),
         }
     }
 
-    /// Whether a consumer may hold messages of other segments too. The answer to a pull has those of one.
+    /// Whether a consumer may also hold messages of other segments. The answer to a pull has messages of only one segment.
     fn spans_segments(&self, link: Link) -> bool {
         self.assignment.place().1 > 1 && !matches!(link, Link::Pull { .. })
     }
@@ -251,7 +253,8 @@ impl<B: Batch> Core<B> {
         opened
     }
 
-    /// A message on trial waits for a random time, counted from when a consumer could take it. False: it has waited, or need not.
+    /// Pauses a message on trial for a random time, counted from when a consumer could take it. Returns false if it has already
+    /// waited, or need not wait.
     fn pause_for_trial(&mut self, consumer: u64, offset: u64, suspect: Suspect) -> bool {
         let Some(State::Ready { attempt }) = self.offsets.state(offset) else { return false };
         let trial = self.members.suspects.trial(offset);
@@ -266,8 +269,8 @@ impl<B: Batch> Core<B> {
     }
 }
 
-/// The lot of a message that had `rank` others before it at its loss of this number; and how many ranks from this one on have that
-/// lot.
+/// The lot of a message that had `rank` others before it at its loss number `losses`, and the number of ranks from this one on that
+/// share that lot.
 fn lot_at(rank: u64, losses: u32) -> (u32, u64) {
     let lots = LOTS_OF_A_SIZE << (2 * losses.saturating_sub(1).min(8));
     let lot = 1u64 << (rank / lots).max(1).ilog2();

@@ -92,7 +92,7 @@ pub struct Core<B> {
 }
 
 impl<B: Batch> Core<B> {
-    /// The state as it is durable, without consumers.
+    /// Creates the core from the durable state, without consumers.
     #[must_use]
     pub fn new(
         policy: Policy,
@@ -101,8 +101,8 @@ impl<B: Batch> Core<B> {
         restored: Restored,
         (end, now_ms): (u64, u64),
     ) -> Self {
-        // In order one consumer gets everything, and what others held before is not kept from it. A claim comes before that, or
-        // too late.
+        // With ordered delivery one consumer gets everything, including messages that others held before. A claim either arrives
+        // before that, or is too late.
         let leases = if policy.kind.is_shared() { restored.leases } else { Vec::new() };
         let in_grace = !leases.is_empty() || !restored.keys.is_empty();
         let terms = Terms::new(policy, limits, now_ms);
@@ -132,7 +132,7 @@ impl<B: Batch> Core<B> {
                 self.keys.doubt_from(start);
             }
         }
-        // A lease may lie above what is pending under the same attempt (L2).
+        // A lease may cover messages that are pending under the same attempt (L2).
         for lease in leases {
             for &(start, end) in &lease.runs {
                 let kept = State::Kept { by: lease.consumer, attempt: lease.attempt };

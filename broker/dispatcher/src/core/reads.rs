@@ -47,7 +47,7 @@ impl<B: Batch> Core<B> {
         self.reading.read_fresh(self.wanted(), bytes_max, generation)
     }
 
-    /// The answer to a read: batches in order, from the one that holds the offset on.
+    /// Handles the result of a read: batches in order, starting with the one that contains the offset.
     pub fn on_read(&mut self, of: ReadOf, generation: u64, batches: Vec<B>) {
         if generation != self.records.generation() {
             return;
@@ -59,7 +59,7 @@ impl<B: Batch> Core<B> {
             self.gone_below(first.base()); // it was trimmed
         }
         if batches.is_empty() {
-            self.reading.has_failed(); // there should have been something: no busy loop
+            self.reading.has_failed(); // the read should have returned something; avoid a busy loop
         }
         if let (Some(first), Some(last)) = (batches.first(), batches.last()) {
             self.keys.turns().were_read(first.base(), last.end());
@@ -87,7 +87,7 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// The read found that everything from its beginning up to `next` is lost: that is settled, and nothing before it.
+    /// Handles a read that found everything from its start up to `next` lost. That range is settled, but nothing before it.
     pub fn on_lost(&mut self, of: ReadOf, generation: u64, next: u64) {
         if generation == self.records.generation()
             && let Some(from) = self.reading.end(of)
@@ -121,18 +121,18 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// The pause after a failure is over.
+    /// Resumes work after the pause that follows a failure.
     pub fn on_retry(&mut self) {
         self.on_retry_reads();
         self.on_retry_records();
     }
 
-    /// As [`Self::on_retry`], of reads.
+    /// Like [`Self::on_retry`], for reads only.
     pub fn on_retry_reads(&mut self) {
         self.reading.retry();
     }
 
-    /// As [`Self::on_retry`], of records.
+    /// Like [`Self::on_retry`], for records only.
     pub fn on_retry_records(&mut self) {
         self.records.retry();
     }

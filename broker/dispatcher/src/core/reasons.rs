@@ -13,7 +13,7 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// As [`Self::why_not`], of a message that no other one comes before.
+    /// Like [`Self::why_not`], for a message that no other message precedes.
     pub(super) fn why_no_taker(&self) -> HeldBy {
         let active = || self.members.get(self.assignment.active()?);
         let here: Vec<&Consumer> = match self.terms.kind() {

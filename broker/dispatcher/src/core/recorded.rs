@@ -6,7 +6,7 @@ use super::{
 };
 
 impl<B: Batch> Core<B> {
-    /// The record is durable, with mark-delete now here; or it is not.
+    /// Handles the result of writing a record: the new mark-delete if the record is durable, or else the failure.
     pub fn on_recorded(&mut self, id: u64, result: Result<u64, RecordFailed>) {
         self.dead_letters.record_ended(id);
         let Some(recording) = self.records.end(id) else { return };
@@ -37,7 +37,7 @@ impl<B: Batch> Core<B> {
             What::Release(items) | What::Ended(items) => {
                 for Redelivery { start, end, attempt, due_ms, suspect } in items {
                     let state = self.terms.after_pause(attempt, due_ms);
-                    // Messages that an earlier accept settled meanwhile, which was repeated, stay settled.
+                    // Messages stay settled if this accept repeated an earlier one that has settled them meanwhile.
                     for (s, e, _) in self.offsets.runs_where(start, end, State::is_ending) {
                         self.put(s, e, Some(state));
                         self.members.suspects.set(s, e, suspect);
@@ -109,7 +109,7 @@ impl<B: Batch> Core<B> {
         self.revoke_followers(&left);
     }
 
-    /// The messages of this run were cancelled, and this was not recorded: they wait as before.
+    /// Restores the waiting state of a run whose cancellation was not recorded.
     fn not_cancelled(&mut self, (start, end, before): (u64, u64, Option<State>)) {
         self.put(start, end, before.map(|waiting| self.terms.not_before(waiting)));
         if before.is_none() {

@@ -3,13 +3,13 @@
 use super::{Batch, Change, Core, State, parts::What};
 
 impl<B: Batch> Core<B> {
-    /// Moves the subscription to an offset. The answer to the record of this number says whether it was moved. Until then nothing
-    /// is delivered or settled.
+    /// Moves the subscription to an offset. Returns the number of the record whose result says whether the move succeeded. Until
+    /// then nothing is delivered or settled.
     pub fn reset(&mut self, to: u64) -> u64 {
         self.record(What::Reset, Change::Reset(to))
     }
 
-    /// The subscription was moved: no message has a history any more.
+    /// Handles a completed seek, which clears the history of all messages.
     pub(super) fn was_reset(&mut self, mark_delete: u64) {
         for run in self.offsets.runs_where(0, u64::MAX, State::is_held) {
             self.tell_revoked(run);

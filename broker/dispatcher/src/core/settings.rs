@@ -10,7 +10,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Whether any consumer may get any message, each for a time.
+    /// Whether any consumer may receive any message, each under a time-limited lease.
     #[must_use]
     pub fn is_shared(self) -> bool {
         matches!(self, Self::Shared | Self::KeyShared)
@@ -40,25 +40,25 @@ impl Policy {
 /// The size and time limits of one core.
 #[derive(Clone, Copy, Debug)]
 pub struct CoreLimits {
-    /// Messages of all consumers that are delivered and not settled.
+    /// The limit on messages that are delivered and not settled, for all consumers together.
     pub unacked_messages_max: u64,
-    /// The same, of one consumer.
+    /// The same limit for one consumer.
     pub unacked_per_consumer_max: u64,
     pub consumers_max: usize,
-    /// Bytes read and not delivered.
+    /// The limit on bytes that are read and not yet delivered.
     pub read_ahead_bytes_max: u64,
-    /// Messages below the frontier that wait for a time, a key or a consumer. Further delayed ones are deferred (L6); other
-    /// messages at the limit stop fresh deliveries.
+    /// The limit on messages below the frontier that wait for a time, a key or a consumer. At the limit, further delayed messages
+    /// are deferred (L6), and other messages stop fresh deliveries.
     pub parked_messages_max: u64,
-    /// Deferred messages are read again at most this often: each may be so late.
+    /// The minimum pause between reads of deferred messages. Each message may be late by this much.
     pub run_pause_ms: u64,
-    /// Dead letters whose copy is not stored yet. While there are so many, rejects are refused.
+    /// The limit on dead letters whose copy is not stored yet. At the limit, rejects are refused.
     pub dead_letters_max: usize,
-    /// For how long the place of a lost consumer is kept.
+    /// The time for which a lost consumer's place is kept.
     pub grace_ms: u64,
 }
 
-/// The owner of a segment, and which segment it is.
+/// Identifies a segment and its owner.
 #[derive(Clone, Copy, Debug)]
 pub struct Owner {
     /// The segment's owner epoch.

@@ -12,7 +12,7 @@ impl<B: Batch> Core<B> {
     /// [`SettleRefused`].
     pub fn settle(&mut self, who: Presented, verb: Verb) -> Result<Decision, SettleRefused> {
         if self.records.resetting() {
-            // A record behind that of the move would count after it, for messages that are about to be revoked.
+            // A record written after that of the seek would take effect after it, on messages that are about to be revoked.
             return Err(SettleRefused::Seeking);
         }
         if !matches!(verb, Verb::Extend { .. }) {
@@ -52,7 +52,7 @@ impl<B: Batch> Core<B> {
                     Some((_, e, state @ State::Settling { by, attempt, accept: true, .. }))
                         if accepting && by == who.consumer && attempt == who.attempt =>
                     {
-                        found.push((at, e.min(*end), state)); // the record of the earlier accept may fail yet
+                        found.push((at, e.min(*end), state)); // the record of the earlier accept may still fail
                         at = e;
                     }
                     _ if accepted.is_some() => at = accepted.unwrap_or(*end),
@@ -186,8 +186,8 @@ impl<B: Batch> Core<B> {
         }
         let backoff = if counts { policy.backoff(who.attempt) } else { 0 };
         let due_ms = self.terms.delayed_by(delay_ms.unwrap_or(backoff));
-        // On key-shared subscriptions the next owner must know of the release. Else a message that comes after this one could be
-        // claimed there, and done first.
+        // On key-shared subscriptions the next owner must know about the release. Otherwise a later message could be claimed there,
+        // and processed first.
         if !counts && due_ms == 0 && !self.terms.by_key() {
             for (start, end, _) in &found {
                 self.put(*start, *end, Some(State::Ready { attempt: who.attempt }));
@@ -223,7 +223,7 @@ impl<B: Batch> Core<B> {
         Ok(())
     }
 
-    /// These messages are to be dead letters.
+    /// Turns these messages into dead letters.
     fn give_up(&mut self, found: &[StateRun], reason: String) -> Decision {
         self.begin_settling(found, false);
         let letters = found.iter().flat_map(|(start, end, state)| {

@@ -15,7 +15,7 @@ impl<B: Batch> Core<B> {
         self.terms.kind()
     }
 
-    /// No offset below it is fresh: which messages there wait for a time is known.
+    /// The frontier. No offset below it is fresh, so the dispatcher knows which messages there are delayed.
     #[must_use]
     pub fn frontier(&self) -> u64 {
         self.offsets.frontier()
@@ -33,7 +33,7 @@ impl<B: Batch> Core<B> {
         self.offsets.backlog()
     }
 
-    /// Messages that wait for a time, and consumers that are there.
+    /// The number of messages that wait for their due time, and the number of consumers.
     #[must_use]
     pub fn gauges(&self) -> (u64, u64) {
         (self.offsets.waiting(), self.members.len() as u64)
@@ -56,7 +56,7 @@ impl<B: Batch> Core<B> {
         self.records.generation() as u8
     }
 
-    /// The one consumer that gets the messages, where there is one.
+    /// The name of the single consumer that receives the messages, if there is one.
     #[must_use]
     pub fn active_name(&self) -> Option<&str> {
         let one = match self.terms.kind() {
@@ -67,13 +67,13 @@ impl<B: Batch> Core<B> {
         one.is_here().then(|| one.name())
     }
 
-    /// The instance that has this name.
+    /// The consumer instance with this name.
     #[must_use]
     pub fn named(&self, name: &str) -> Option<u64> {
         self.members.named(name)
     }
 
-    /// Instances that are there, with the name of each.
+    /// The consumer instances, each with its name.
     pub fn names(&self) -> impl Iterator<Item = (u64, &str)> + '_ {
         self.members.iter().map(|(id, consumer)| (id, consumer.name()))
     }

@@ -7,7 +7,7 @@ use super::{
 };
 
 impl<B: Batch> Core<B> {
-    /// It is this time now.
+    /// Sets the current time.
     pub fn on_time(&mut self, now_ms: u64) {
         let was_in_grace = self.members.in_grace(self.terms.now());
         if !self.terms.time_goes_on(now_ms) {
@@ -53,7 +53,7 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// When something changes by time alone.
+    /// The next time at which a timer changes the state.
     #[must_use]
     pub fn next_time(&self) -> Option<u64> {
         if self.terms.stopping() {
@@ -107,8 +107,8 @@ impl<B: Batch> Core<B> {
         self.keys.look_again();
     }
 
-    /// An operator settles messages that wait for a time: of `runs` those that have a timer, and of `known` those that are deferred
-    /// or fresh. Returns how many messages, and the record to wait for.
+    /// Settles delayed messages at an operator's request: those of `runs` that have a timer, and those of `known` that are deferred
+    /// or fresh. Returns the number of messages, and the record to wait for.
     ///
     /// # Errors
     /// [`SettleRefused::Seeking`].

@@ -12,7 +12,7 @@ pub trait Batch: Clone {
     fn count(&self) -> u32;
     /// Its payload, bytes.
     fn bytes(&self) -> u64;
-    /// The key hash of its message number `at`. A message without a key has any.
+    /// The key hash of its message number `at`. A message without a key has an arbitrary hash.
     fn key_hash(&self, at: u32) -> u32;
     /// When shared subscriptions are to deliver its message number `at`; 0: at once.
     fn deliver_at(&self, at: u32) -> u64;
@@ -28,7 +28,7 @@ pub trait Batch: Clone {
         let _all_of_it = runs;
         self.clone()
     }
-    /// The offset behind its last message.
+    /// The offset after its last message.
     fn end(&self) -> u64 {
         self.base() + u64::from(self.count())
     }
@@ -41,7 +41,7 @@ pub struct Redelivery {
     pub end: u64,
     /// The number of the next attempt.
     pub attempt: u32,
-    /// When they may be delivered again; 0: at once.
+    /// The time at which they may be delivered again; 0: immediately.
     pub due_ms: u64,
     /// None: the attempt did not end by a loss, or attempts are not limited.
     pub suspect: Option<Suspect>,
@@ -52,18 +52,18 @@ pub struct Redelivery {
 pub struct Suspect {
     /// The number of times that this happened.
     pub losses: u32,
-    /// Of these, how often the consumer held no other message.
+    /// The number of these losses in which the consumer held no other message.
     pub losses_alone: u32,
     /// The maximum number of messages that a consumer with this message may hold.
     pub lot: u32,
 }
 
-/// Messages that a consumer has for a time.
+/// Messages that a consumer holds for a limited time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lease {
     pub consumer: u64,
     pub name: String,
-    /// Half-open.
+    /// The offsets, as half-open runs.
     pub runs: Vec<(u64, u64)>,
     pub attempt: u32,
     /// The remaining time; 0 means that the consumer keeps the messages as long as it is connected.
@@ -80,7 +80,7 @@ pub struct DeadLetter {
     pub reason: String,
 }
 
-/// The state of a subscription as it is durable.
+/// The durable state of a subscription.
 #[derive(Clone, Debug, Default)]
 pub struct Restored {
     pub mark_delete: u64,
@@ -98,7 +98,7 @@ pub struct Restored {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claimed {
     pub presented: Presented,
-    /// Half-open.
+    /// The offsets, as half-open runs.
     pub runs: Vec<(u64, u64)>,
 }
 
@@ -107,7 +107,7 @@ pub struct Claimed {
 pub struct Presented {
     pub consumer: u64,
     pub attempt: u32,
-    /// An earlier owner gave the handle.
+    /// Whether an earlier owner issued the handle.
     pub earlier: bool,
 }
 
@@ -180,7 +180,7 @@ pub enum Change {
     Reset(u64),
 }
 
-/// A record did not become durable, as far as is known. Nothing was done because of it.
+/// A record is not known to be durable. The dispatcher has not acted on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordFailed;
 
@@ -210,7 +210,7 @@ pub enum Action<B> {
         id: u64,
         change: Change,
     },
-    /// Tell a consumer that these are no longer its own.
+    /// Notify a consumer that it no longer holds these messages.
     Revoke {
         consumer: u64,
         attempt: u32,
@@ -245,7 +245,7 @@ pub struct Delivery<B> {
     /// The number of messages in the runs.
     pub messages: u64,
     pub attempt: u32,
-    /// For how long the consumer has them; 0: as long as it is connected.
+    /// The duration of the consumer's lease; 0: as long as it is connected.
     pub lease_ms: u64,
 }
 
@@ -260,8 +260,8 @@ pub struct Tally {
     pub key_ranges_moved: u64,
     /// Messages that were delivered before their time, because the type of subscription ignores it.
     pub delays_ignored: u64,
-    /// For how long something deliverable waited for the rate.
+    /// The time for which deliverable messages waited for the rate limit.
     pub throttled_ms: u64,
-    /// Payload bytes of deliveries that waited for the rate.
+    /// Payload bytes of deliveries that waited for the rate limit.
     pub throttled_bytes: u64,
 }

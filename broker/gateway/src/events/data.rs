@@ -42,7 +42,7 @@ pub(super) fn is_json(kind: &str) -> bool {
     kind.ends_with("+json") || kind.ends_with("/json")
 }
 
-/// Whether a reader that goes by the content type reads the same text as UTF-8 gives: in most charsets that holds for ASCII.
+/// Whether a reader that follows the content type gets the same text as UTF-8 gives: in most charsets that holds for ASCII.
 pub(super) fn is_in_utf8(kind: &str, text: &str) -> bool {
     let mut parameters = kind.split(';').skip(1).filter_map(|parameter| parameter.split_once('='));
     let charset = parameters.find(|(name, _)| name.trim().eq_ignore_ascii_case("charset"));

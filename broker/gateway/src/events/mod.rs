@@ -40,7 +40,7 @@ const OF_READING: [&str; 5] =
 /// The form in which a caller wants messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wanted {
-    /// As messages, on a page that says where each one lies.
+    /// As messages, on a page that gives the position of each.
     Messages,
     /// As events, on the same page.
     Events,

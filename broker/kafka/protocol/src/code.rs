@@ -11,7 +11,7 @@ macro_rules! codes {
         impl Code {
             $(pub const $name: Self = Self($number);)*
 
-            /// As Kafka's documentation names it.
+            /// The name that Kafka's documentation uses.
             #[must_use]
             pub fn name(self) -> &'static str {
                 match self.0 {

@@ -33,7 +33,7 @@ macro_rules! kinds {
                 }
             }
 
-            /// As they are announced.
+            /// The versions that are announced.
             #[must_use]
             pub fn versions(self) -> RangeInclusive<i16> {
                 match self {
@@ -57,8 +57,8 @@ macro_rules! kinds {
 
 const NEVER: i16 = i16::MAX;
 
-// Key, versions, the first flexible one. librdkafka compresses only where Produce is announced from 0, and does SASL only where
-// SaslHandshake is: these are refused when they come.
+// Key, versions, and the first flexible version. librdkafka compresses only if Produce is announced from version 0, and does SASL
+// only if SaslHandshake is: those versions are announced, but refused.
 kinds! {
     Produce                  0, 0..=9,  9,     ProduceRequest, ProduceResponse;
     Fetch                    1, 4..=12, 12,    FetchRequest, FetchResponse;
@@ -108,7 +108,7 @@ impl Kind {
         Self::ALL.iter().copied().find(|kind| *kind as i16 == key)
     }
 
-    /// Reads the body of a request or an answer of this kind. As in Kafka, bytes behind it are no error.
+    /// Reads the body of a request or response of this kind. As in Kafka, trailing bytes are not an error.
     ///
     /// # Errors
     /// [`Malformed`].
@@ -159,7 +159,7 @@ impl RequestHeader {
         Kind::of(self.key).filter(|kind| kind.versions().contains(&self.version))
     }
 
-    /// The frame that answers it.
+    /// Builds the response frame for this request.
     #[must_use]
     pub fn answer(&self, mut body: Encoded) -> Encoded {
         // A client reads the answer to ApiVersions before it knows the versions.

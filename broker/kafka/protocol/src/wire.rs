@@ -10,7 +10,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 /// Items of all lists of a message together. One may take a byte on the wire, and a hundred in memory.
 pub const ITEMS_MAX: usize = 100_000;
 const TEXT_BYTES_MAX: usize = i16::MAX as usize;
-/// Smaller records are copied into an answer; larger ones are written from where they lie.
+/// Smaller records are copied into a response; larger ones are written without a copy.
 const COPIED_BELOW_BYTES: usize = 2_048;
 
 /// Bytes that are not a valid message of this type and version.
@@ -37,7 +37,7 @@ pub trait Wire: Sized {
     fn write(&self, to: &mut Writer);
 }
 
-/// A message on its way in.
+/// Decodes a message.
 #[derive(Debug)]
 pub struct Reader {
     rest: Bytes,
@@ -99,7 +99,7 @@ impl Reader {
     }
 }
 
-/// A message on its way out.
+/// Encodes a message.
 #[derive(Debug)]
 pub struct Writer {
     done: Encoded,
@@ -166,7 +166,7 @@ impl Encoded {
         self.pieces.push_front(piece);
     }
 
-    /// In one piece.
+    /// Joins the pieces into one buffer.
     #[must_use]
     pub fn into_bytes(mut self) -> Bytes {
         self.copy_to_bytes(self.bytes)
@@ -300,7 +300,7 @@ impl Wire for Bytes {
     }
 }
 
-/// Batches of records, in any pieces; as they are read, in one that lies in the message.
+/// Record batches, in any number of pieces. Decoding gives one piece, a slice of the message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Records(pub Vec<Bytes>);
 

@@ -115,7 +115,7 @@ pub(super) async fn delete(client: &Client, request: DeleteAclsRequest) -> Delet
     DeleteAclsResponse { filter_results, ..Default::default() }
 }
 
-/// Refuses a client that is an admin nowhere, and every client while access control is off.
+/// Refuses a client that is not an admin of any scope, and every client while access control is off.
 fn check_admin(client: &Client) -> Result<(), Failure> {
     if client.session.config().auth.mode == Mode::Open {
         let message = "access control is off: start the brokers with auth.mode = on";

@@ -91,7 +91,7 @@ async fn configs_of(
             let around = surroundings(client, &name, made(&topic)).await?;
             Ok(shown(&topic.kafka.configs, &topic.policies.unwrap_or_default(), &around))
         }
-        // Without a name: what was set for all brokers while they ran.
+        // An empty name asks for the dynamic defaults of all brokers.
         BROKER if asked.resource_name.is_empty() => Ok(Vec::new()),
         BROKER => Ok(of_broker(client)),
         share::GROUP => Box::pin(share::configs_of(client, &asked.resource_name)).await,
@@ -107,7 +107,7 @@ fn made(topic: &Topic) -> Made {
     if is_native { Made::Natively } else { Made::ForKafka }
 }
 
-/// The surroundings of a topic, as far as they do not depend on its subscriptions.
+/// The facts that a topic's configuration depends on, except those about its subscriptions.
 pub(super) async fn surroundings(
     client: &Client,
     name: &TopicName,

@@ -49,7 +49,7 @@ pub(crate) struct Surroundings {
     /// The default of `max.message.bytes`.
     pub(crate) message_bytes: u64,
     pub(crate) made: Made,
-    /// Some subscription is no Kafka group: a change must not begin to expire or evict its backlog.
+    /// Some subscription is not a Kafka group: a change must not begin to expire or evict its backlog.
     pub(crate) has_native_backlog: bool,
 }
 
@@ -58,8 +58,8 @@ fn limit(number: i64, most: u64) -> u64 {
     number.cast_unsigned().min(most)
 }
 
-/// Makes the changes to a topic's configuration and to its own policies. A policy changes only if its name gets another value than it
-/// shows, since somebody may have set the policy natively.
+/// Applies the changes to a topic's configuration and to its own policies. A policy changes only if its config gets a value other
+/// than the one shown, since the policy may have been set natively.
 pub(crate) fn apply(
     changes: &Changes,
     (said, own): (&mut Said, &mut Policies),
@@ -156,7 +156,7 @@ fn keep_by_age(
     };
     own.retention_ms = match kept.number(RETENTION_MS) {
         _ if keeps_all(kept) => Some(TIME_MAX_MS),
-        // The view has every key for ever, and the log beside it need not.
+        // The compacted view keeps every key for ever, so the log need not.
         Some(-1) if !kept.deletes() => Some(WEEK_MS),
         Some(ms) => Some(limit(ms, TIME_MAX_MS)),
         None if !is_named && !keeps_all(was) => own.retention_ms,
@@ -182,7 +182,7 @@ fn keep_by_size(kept: Kept<'_>, own: &mut Policies, around: &Surroundings) {
     own.retention_bytes =
         bytes.filter(|bytes| *bytes < BYTES_MAX || around.above.retention_bytes.is_some());
     if quota_follows {
-        // Of a compacted topic Kafka counts what compaction has left, and a quota counts the whole log.
+        // For a compacted topic Kafka counts what compaction has left, but a quota counts the whole log.
         own.backlog_quota_bytes = bytes.filter(|bytes| *bytes < BYTES_MAX && !kept.compacts());
         own.backlog_action = own.backlog_quota_bytes.and(evicts);
     }
@@ -197,7 +197,7 @@ pub(crate) fn needs_upgrade(before: &Said, after: &Said) -> bool {
         || (was.compacts() && !was.deletes() && (kept.deletes() || !kept.compacts()))
 }
 
-/// Every name with the value that holds, by the topic's own policies and those above it.
+/// Every config with its effective value, from the topic's own policies and those above it.
 pub(crate) fn shown(
     said: &Said,
     own: &Policies,

@@ -31,7 +31,7 @@ const NO_LIMIT: &str = "9223372036854775807";
 #[derive(Clone, Copy)]
 pub(super) enum Values {
     Int(i32, i32),
-    /// At least so much.
+    /// A number with this minimum.
     Long(i64),
     Flag,
     Ratio,

@@ -30,14 +30,14 @@ const READS_AT_ONCE: usize = 16;
 
 /// A partition that is read.
 struct Part<'a> {
-    /// Its topic and its place in that, in the answer.
+    /// The indexes of its topic and partition in the response.
     at: (usize, usize),
     reader: Reader<'a>,
     next: u64,
     bytes_left: usize,
 }
 
-/// An answer in the making.
+/// A response that is being built.
 struct Fetch<'a> {
     client: &'a Client,
     response: FetchResponse,
@@ -224,7 +224,7 @@ impl Fetch<'_> {
         self.held.extend(held.map(|mut held| held.split(bytes)));
     }
 
-    /// Waits until there may be more. False: the answer is due.
+    /// Waits until more records may be available. False: the response is due.
     async fn wait(&mut self, deadline: Instant) -> bool {
         if Instant::now() >= deadline {
             return false;

@@ -43,7 +43,7 @@ pub(super) async fn fetch(
         return here::fetch(client, request).await;
     }
     let parts = by_owner(client, request).await;
-    // With several owners each is asked for what it has, and only if none has anything all of them wait.
+    // With several owners, each is first asked without waiting. Only if none has records do all of them wait.
     let waits = parts.len() == 1;
     let asked = parts.iter().map(|(owner, part)| {
         ask(
@@ -121,7 +121,7 @@ async fn ask(
     header: &RequestHeader,
 ) -> Fetched {
     let Some(owner) = owner else { return Box::pin(here::fetch(client, part)).await };
-    // An answer counts once it is there: thousands of clients that wait for nothing must not use the budget up.
+    // A response is charged to the budget only once it exists: thousands of idle, waiting clients must not use the budget up.
     part.max_bytes = client.session.delivery_bytes_free().clamp(1, part.max_bytes as u64) as i32;
     match relay::call(client, owner, &part, header).await {
         Ok(response) => {

@@ -26,7 +26,7 @@ const CONSUMER: &str = "consumer";
 /// The protocol type under which a native subscription is described.
 const NATIVE: &str = "geminga-subscription";
 
-/// Whether anybody has ever joined it here.
+/// Whether any member has ever joined the group on this broker.
 fn is_known(entry: &Entry) -> bool {
     entry.group.members() > 0 || entry.group.generation() > 0
 }
@@ -62,8 +62,8 @@ impl Coordinated<'_> {
                 .is_empty())
     }
 
-    /// State and protocol type of an id that is no Kafka group. Tools reset the offsets of an empty or dead group without asking, so
-    /// a native subscription is described as in use.
+    /// State and protocol type of an id that is not a Kafka group. Tools reset the offsets of an empty or dead group without
+    /// asking, so a native subscription is described as in use.
     fn no_group(&self) -> (&'static str, &'static str) {
         let is_native = |found: &Subscription| found.group_seen_at_ms.is_none();
         match subscribed(self.client, &self.subscription, is_native).is_empty() {
@@ -107,7 +107,8 @@ impl Coordinated<'_> {
     }
 }
 
-/// Clients ask every node for its own groups. Behind a front there is only one node, which asks the others for them.
+/// Clients ask every node for its own groups. With one address for all brokers there is only one node, which asks the others for
+/// theirs.
 pub(crate) async fn list(
     client: &Client,
     request: ListGroupsRequest,

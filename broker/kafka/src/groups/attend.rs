@@ -59,7 +59,7 @@ fn shown(group: &Members, topic: &str, readers: &BTreeMap<(String, i32), String>
         segments.entry(id).or_default().push(index.cast_unsigned());
     }
     let (listed, mut subscribers) = (group.listed(""), group.subscribers(topic));
-    // If the list is cut, the idle members go.
+    // If the list is truncated, idle members are dropped first.
     subscribers.sort_by_key(|(id, ..)| !segments.contains_key(id));
     let members =
         subscribers.iter().take(MEMBERS_SHOWN_MAX).map(|(id, instance, client)| KafkaMember {
@@ -79,7 +79,7 @@ fn shown(group: &Members, topic: &str, readers: &BTreeMap<(String, i32), String>
     }
 }
 
-/// Tells the segments who reads them now, and those that nobody reads any more.
+/// Reports the current readers to the segments, including segments that no longer have a reader.
 pub(super) async fn tell(kafka: Arc<Kafka>, key: Key, mut attended: OwnedMutexGuard<Attended>) {
     let core = &kafka.core;
     let now = kafka

@@ -10,9 +10,9 @@ use super::{attend, stored, table::Held};
 use crate::Kafka;
 
 const TICK: Duration = Duration::from_millis(100);
-/// A group without members is remembered for so long: one that has committed nothing is listed meanwhile.
+/// A group without members is remembered for this long, so that one that has committed nothing is still listed.
 const EMPTY_KEPT_MS: u64 = 600_000;
-/// The same for one that nobody has ever joined.
+/// The same for a group that no member has ever joined.
 const UNJOINED_KEPT_MS: u64 = 30_000;
 
 /// Runs until it is dropped.
@@ -41,7 +41,7 @@ async fn keep_time(kafka: &Arc<Kafka>) {
     }
 }
 
-/// Whether there are groups.
+/// Returns whether any groups remain.
 fn tick(kafka: &Arc<Kafka>, have_brokers_changed: bool) -> bool {
     let (core, metrics) = (&kafka.core, &kafka.metrics);
     let table = &mut *kafka.groups.table.lock();

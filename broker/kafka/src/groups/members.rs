@@ -77,7 +77,7 @@ pub(crate) async fn join(
                 group.check(topics.iter())?;
                 group.check_free(topics.into_iter().collect()).await?;
             }
-            // Connect workers and the like read no topics, so nothing shows whose they are.
+            // Connect workers and the like read no topics, so no topic shows who owns their group.
             None if !client
                 .session
                 .may(Action::Consume, &Scope::Namespace(client.namespace.clone())) =>
@@ -242,7 +242,8 @@ fn resolve(
     Ok(distinct(topics, |topic| topic.id))
 }
 
-/// The topics of the client's namespace whose whole name matches. Looked for again only when one has come, gone or changed.
+/// The topics of the client's namespace whose whole name matches. They are recomputed only when a topic was created, deleted or
+/// changed.
 fn matching(client: &Client, pattern: &str) -> Result<Arc<[Topic]>, Code> {
     let (cache, key) =
         (&client.kafka.groups.patterns, (client.namespace.clone(), pattern.to_owned()));
@@ -256,7 +257,7 @@ fn matching(client: &Client, pattern: &str) -> Result<Arc<[Topic]>, Code> {
             .build()
             .map_err(|_| Code::INVALID_REGULAR_EXPRESSION)
     };
-    // Alone first: `a)(b` is no pattern, and would be one in brackets.
+    // Compiled alone first: `a)(b` is not a valid pattern, but would be one inside brackets.
     let whole = build(pattern).and_then(|_| build(&format!("^(?:{pattern})$")))?;
     // As for native consumers, only a pattern with a tilde matches dead-letter topics.
     let is_meant = |topic: &Topic| pattern.contains('~') || !holds_dead_letters(topic);

@@ -45,7 +45,7 @@ struct Coordinated<'a> {
 /// The place where a group's request is answered.
 enum Turn<'a, R> {
     Here(Coordinated<'a>),
-    /// By the coordinator behind the front.
+    /// The coordinator answered the relayed request.
     Answered(R),
 }
 
@@ -73,7 +73,7 @@ pub(super) fn has_members(client: &Client, group: &str) -> bool {
     client.kafka.groups.look(&key, |entry| entry.group.members() > 0) == Some(true)
 }
 
-/// The answer of the group's coordinator behind the front; none if this broker is the coordinator.
+/// Relays the request to the group's coordinator, and returns its response; none if this broker is the coordinator.
 pub(super) async fn elsewhere<R: Request + Sync>(
     client: &Client,
     group: &str,
@@ -93,7 +93,7 @@ pub(super) async fn elsewhere<R: Request + Sync>(
     }
 }
 
-/// Passes the request on, or loads its group here.
+/// Relays the request, or loads its group here.
 async fn turn<'a, R: Request + Sync>(
     client: &'a Client,
     group: &str,

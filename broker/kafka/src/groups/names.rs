@@ -35,7 +35,7 @@ pub(crate) fn subscription_of(group: &str) -> Result<SubscriptionName, Failure> 
     })
 }
 
-/// None for a name that no id leads to.
+/// None for a name that no group id maps to.
 pub(crate) fn group_of(subscription: &SubscriptionName) -> Option<String> {
     let (mut rest, mut bytes) = (subscription.as_str().as_bytes(), Vec::new());
     while let Some((first, after)) = rest.split_first() {

@@ -96,7 +96,7 @@ impl Coordinated<'_> {
         let topic = &client
             .topic(&name, asked.partitions.iter().map(|one| one.partition_index).max().unwrap_or(0))
             .await?;
-        // A commit that has nothing to store makes no subscription.
+        // A commit that has nothing to store creates no subscription.
         let subscription =
             &match asked.partitions.iter().any(|one| partition(topic, one.partition_index).is_ok())
             {
@@ -149,7 +149,7 @@ impl Coordinated<'_> {
         Ok(TopicCodes { name: asked.name.clone(), partitions })
     }
 
-    /// The first commit makes it.
+    /// The group's subscription of a topic. The first commit creates it.
     async fn subscription_of(&self, topic: &Topic) -> Result<Subscription, Refusal> {
         let (session, name) = (&self.client.session, &self.subscription);
         if let Some(cached) =
@@ -180,7 +180,7 @@ impl Coordinated<'_> {
         Ok(session.delete_group_subscription(topic, &found).await?)
     }
 
-    /// Forgets offsets of a topic; with the last one its subscription goes.
+    /// Deletes offsets of a topic; with the last one, its subscription is deleted.
     async fn delete_offsets(&self, asked: &TopicIndexes) -> Result<(), Failure> {
         let (client, name) = (self.client, self.client.name_of(&asked.name)?);
         let session = &client.session;
@@ -346,7 +346,7 @@ pub(super) fn subscribed(
     client.topics().filter_map(with_subscription).collect()
 }
 
-/// Whether a consumer group made the subscription and no native consumer has used it. Kafka's tools may delete only these.
+/// Whether a consumer group created the subscription and no native consumer has used it. Kafka's tools may delete only these.
 pub(super) fn is_own(subscription: &Subscription) -> bool {
     subscription.has_external_offsets() && subscription.group_seen_at_ms.is_some()
 }

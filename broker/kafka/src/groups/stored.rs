@@ -40,7 +40,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 pub(super) struct Stored {
     /// The group's count of changes when it was last written; none until it is loaded.
     changes: watch::Sender<Option<u64>>,
-    /// Of the key; none if there is none.
+    /// The version of the key; none if the key does not exist.
     version: Option<StateVersion>,
     /// The fence at `changes`.
     fence: u64,
@@ -227,7 +227,7 @@ impl Task {
         }
     }
 
-    /// None if this broker cannot coordinate the group as it has it.
+    /// None if this broker cannot coordinate the group in its present state.
     async fn work(&self) -> Option<()> {
         if !self.own(|entry| entry.is_loaded())? {
             self.load().await?;

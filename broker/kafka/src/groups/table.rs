@@ -28,7 +28,7 @@ const TIMES_FREE: usize = 8;
 /// The limit on members' metadata and assignments, for all groups together.
 const BYTES_MAX: usize = 256 << 20;
 
-/// A group's id counts within the namespace of its clients.
+/// A group's id is unique within the namespace of its clients.
 pub(super) type Key = (NamespaceName, String);
 type Matched = (u64, Arc<[Topic]>);
 pub(super) type Members = Group<oneshot::Sender<Answer>>;
@@ -38,7 +38,7 @@ pub(crate) struct Groups {
     pub(super) table: Mutex<Table>,
     /// Locked after `table`.
     pub(super) budget: Mutex<Budget>,
-    /// There is a group again.
+    /// Notified when the table has a group again.
     pub(super) some: Notify,
     /// A group that may be stored has left the table.
     pub(super) incomplete: Notify,
@@ -57,7 +57,7 @@ pub(super) struct Table {
 }
 
 impl Table {
-    /// Members that wait for an answer are sent to look for their coordinator.
+    /// Members that wait for a response are sent to find their coordinator again.
     fn remove(&mut self, key: &Key) -> Option<Entry> {
         let entry = self.entries.remove(key)?;
         self.held.change(key, GROUP_BYTES + entry.bytes, 0);
@@ -93,7 +93,7 @@ pub(super) struct Entry {
     pub(super) group: Members,
     pub(super) stored: Stored,
     pub(super) bytes: usize,
-    /// When somebody last asked.
+    /// The time of the last request.
     pub(super) used_ms: u64,
     /// The generation that the metrics have counted.
     pub(super) counted: i32,
@@ -106,7 +106,7 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    /// Lets those go who waited, and returns how many bytes it had before.
+    /// Answers the waiters that are ready, and returns the entry's previous size in bytes.
     pub(super) fn changed(&mut self) -> usize {
         for (waiter, answer) in self.group.take_answers() {
             let _or_gone = waiter.send(answer);
@@ -139,7 +139,7 @@ impl Groups {
         self.began.elapsed().as_millis() as u64
     }
 
-    /// Works on a group's entry, which is made if there is none.
+    /// Works on a group's entry, which is created if it is missing.
     pub(super) fn enter<T>(
         &self,
         key: &Key,
@@ -162,7 +162,7 @@ impl Groups {
         self.table.lock().held.has_capacity(key, adds)
     }
 
-    /// Gives a request to a loaded group. `adds`: about what it leaves there, bytes.
+    /// Passes a request to a loaded group. `adds` is the approximate number of bytes that it adds to the group.
     pub(super) fn with<T>(
         &self,
         key: &Key,
@@ -211,17 +211,17 @@ impl Groups {
         self.drop_if(key, |entry| entry.is_loaded() && entry.fence() < fence);
     }
 
-    /// Looks at a group, if it is there.
+    /// Reads a group, if it is in the table.
     pub(super) fn look<T>(&self, key: &Key, look: impl FnOnce(&mut Entry) -> T) -> Option<T> {
         self.table.lock().entries.get_mut(key).map(look)
     }
 
-    /// As its members name them.
+    /// The group's topics, as its members name them.
     pub(super) fn topics(&self, key: &Key) -> Arc<BTreeSet<String>> {
         self.look(key, Entry::topics).unwrap_or_default()
     }
 
-    /// Forgets a group, unless somebody is in it. Whether it was there; none if it stays.
+    /// Forgets a group unless it has members. Returns whether it existed; none if it stays.
     pub(super) fn forget(&self, key: &Key) -> Option<bool> {
         let table = &mut *self.table.lock();
         if table.entries.get(key).is_some_and(|entry| !entry.group.is_idle()) {

@@ -132,7 +132,7 @@ async fn change(
     if only_checks {
         return Ok(());
     }
-    // A subscription that is made from now on has the new values.
+    // Subscriptions that are created from now on get the new values.
     session.change_group_config((&client.namespace, id), &configs, edit).await?;
     for ((topic, found), settings) in &updates {
         let (topic, name) = (topic.name.to_string(), found.name.to_string());

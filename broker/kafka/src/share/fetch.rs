@@ -36,7 +36,7 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 const PULLS_MAX: Duration = Duration::from_secs(10);
 /// A fetch that waits pulls again after this long: it is not woken when a delivery rate has refilled.
 const TURN: Duration = Duration::from_secs(1);
-/// The wait of a fetch that has an error to tell. Clients ask again without a pause.
+/// The wait of a fetch that has an error to report. Clients ask again without a pause.
 const AFTER_ERROR: Duration = Duration::from_millis(100);
 
 /// A partition that can be pulled from.
@@ -46,7 +46,7 @@ struct Source {
     queue: Arc<Queue>,
 }
 
-/// An answer in the making.
+/// A response that is being built.
 struct Fetch<'a> {
     group: &'a Group<'a>,
     open: &'a mut Open,
@@ -144,7 +144,7 @@ fn late() -> Failure {
 }
 
 impl Group<'_> {
-    /// The subscription of a topic that a member fetches. Its heartbeat has made it.
+    /// The subscription of a topic that a member fetches. The member's heartbeat has created it.
     async fn queue(&self, uuid: Uuid) -> Result<Arc<Queue>, Failure> {
         let topic = self.client.topic_of(uuid).await?;
         self.check_consumer(&topic.name)?;
@@ -169,7 +169,7 @@ impl Fetch<'_> {
         self.has_failed = true;
     }
 
-    /// The session's partitions that are served through this broker, in their turn.
+    /// The session's partitions that are served through this broker, in round-robin order.
     async fn sources(&mut self) -> Vec<Source> {
         let (group, deadline) = (self.group, Instant::now() + PLACING_MAX);
         let (mut queues, mut placed) = (BTreeMap::new(), Vec::new());
@@ -270,7 +270,7 @@ impl Fetch<'_> {
                 delivery_count: i16::try_from(delivery.attempt).unwrap_or(i16::MAX),
             }));
             let runs = delivery.deliver.iter().map(|range| (range.first, range.last + 1)).collect();
-            // A copy: the reply may lie in a receive buffer, which the session would keep alive.
+            // A copy: the reply may be in a receive buffer, which the session would keep alive.
             let lease = Lease { handle: delivery.handle.to_vec().into(), ms: delivery.lease_ms };
             open.lease_ms = i32::try_from(lease.ms).unwrap_or(i32::MAX);
             open.session.hold(partition, &Settle { lease, runs }, now_ms);

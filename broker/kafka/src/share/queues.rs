@@ -1,5 +1,5 @@
-//! The shared subscriptions of a share group. Kafka's tools change and delete only those that a share group made and no native worker
-//! has used.
+//! The shared subscriptions of a share group. Kafka's tools change and delete only those that a share group created and no native
+//! worker has used.
 
 use geminga_kafka_protocol::{
     Code,
@@ -21,7 +21,7 @@ pub(super) fn is_shared(subscription: &Subscription) -> bool {
     subscription.settings.r#type() == SubscriptionType::Shared && subscription.state == State::Ready
 }
 
-/// Whether a share group made it, and no native worker has used it.
+/// Whether a share group created the subscription, and no native worker has used it.
 pub(super) fn is_of_share_group(subscription: &Subscription) -> bool {
     is_shared(subscription) && subscription.group_seen_at_ms.is_some()
 }
@@ -44,7 +44,7 @@ impl Group<'_> {
         self.client.session.cached_subscription(topic, &self.subscription).filter(is_shared)
     }
 
-    /// Those in the client's namespace with which it may do this.
+    /// The group's subscriptions in the client's namespace on which the client may do this action.
     pub(super) fn queues(&self, action: Action) -> Vec<Queue> {
         let all = self.client.topics().filter_map(|topic| Some((self.seen(&topic)?, topic)));
         all.filter(|(_, topic)| self.may(action, &topic.name))
@@ -62,8 +62,8 @@ impl Group<'_> {
         Ok(())
     }
 
-    /// The group's subscription of a topic. A missing one is made as the group's configuration says; `for_member`: and is read from
-    /// there, without a reset.
+    /// The group's subscription of a topic. A missing one is created from the group's configuration. `for_member`: it is read from
+    /// that start, without a reset.
     pub(super) async fn subscribe(
         &self,
         topic: &Topic,

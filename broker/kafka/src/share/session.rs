@@ -28,7 +28,7 @@ use geminga_core::{Departure, Refusal};
 /// Time for giving back the records of a session that has ended. After it they wait for the end of their leases.
 const GIVE_BACK_MAX: Duration = Duration::from_secs(3);
 
-/// The place of a connection's session.
+/// Holds a connection's session.
 #[derive(Clone, Default)]
 pub(crate) struct Slot(Arc<Mutex<Option<Open>>>);
 
@@ -46,7 +46,7 @@ pub(super) struct Open {
     pub(super) session: Session,
     /// The subscriptions whose records it may hold, by topic.
     pub(super) queues: BTreeMap<Uuid, Arc<Queue>>,
-    /// Of its last delivery; 0 before the first.
+    /// The lease of its last delivery; 0 before the first.
     pub(super) lease_ms: i32,
 }
 
@@ -167,7 +167,7 @@ impl Open {
         })
     }
 
-    /// Frees all that it holds. None if that is nothing.
+    /// Frees all records that the session holds. None if it holds none.
     fn end(&mut self, departure: Departure) -> Option<impl Future<Output = ()> + use<>> {
         let mut work = Vec::new();
         for ((topic, index), settle) in self.session.close() {

@@ -18,7 +18,7 @@ const BYTES_MAX: usize = 64 << 20;
 const TIMES_FREE: usize = 8;
 const SWEEP_EVERY_MS: u64 = 500;
 
-/// A group's id counts within the namespace of its clients.
+/// A group's id is unique within the namespace of its clients.
 pub(super) type Key = (NamespaceName, String);
 
 pub(crate) struct ShareGroups {

@@ -13,7 +13,7 @@ use crate::{
     list::{List, Listed, Log},
 };
 
-/// Other changes of the list wait for so long at most.
+/// The longest time for which other changes of the list wait.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The current list and, if the rows were not moved into an index ledger, the reason.
@@ -65,7 +65,7 @@ impl Changer {
     }
 }
 
-/// Writes whose the ledger is, and the rows.
+/// Writes the ledger's owner, and the rows.
 async fn write(
     writer: &LedgerWriter,
     lineage: &Lineage,

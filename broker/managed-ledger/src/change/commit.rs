@@ -84,8 +84,9 @@ impl Changer {
         }
     }
 
-    /// Carries a transaction that writes `written` to an end (MD3) and judges a conflict (M1). A list that shows the change
-    /// is ours only under our own epoch: a later owner's list still names the ledgers we opened.
+    /// Drives a transaction that writes `written` to a result (MD3), and interprets a conflict (M1). A list that shows the change
+    /// is this owner's only if it has this owner's epoch, because a later owner's list still names the ledgers that this one
+    /// opened.
     async fn conclude(
         &self,
         txn: &Txn,
@@ -120,7 +121,7 @@ impl Changer {
         }
     }
 
-    /// Reads until the store answers, for without an answer there is no verdict on the change (M1).
+    /// Reads until the store answers, because without an answer the outcome of the change is unknown (M1).
     async fn get(&self, key: &Key) -> Result<Option<KeyValue>, ChangeError> {
         let cancel = self.resources.tasks.token();
         let mut pause = Duration::from_millis(10);

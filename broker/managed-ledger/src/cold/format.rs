@@ -4,8 +4,8 @@
 //! ```text
 //! | header | block 0 | block 1 | ... | index | footer |
 //! ```
-//! A reader fetches index and footer once, then only the blocks it needs. Every length is checked before anything is
-//! allocated, every byte is covered by a checksum, and every entry keeps the digest its writer gave it.
+//! A reader fetches the index and footer once, then only the blocks that it needs. Every length is checked before anything is
+//! allocated, every byte is covered by a checksum, and every entry keeps the digest from its writer.
 
 mod decode;
 mod encode;
@@ -55,7 +55,7 @@ impl ObjectId {
         format!("{}/{:016x}-{uuid}/{}", segment_prefix(self.segment), self.ledger.0, self.part)
     }
 
-    /// Ledger and uuid in a name under [`segment_prefix`]; none for a name of somebody else's.
+    /// Parses the ledger and uuid in a name under [`segment_prefix`]; none for a foreign name.
     pub(crate) fn parse(rest: &str) -> Option<(LedgerId, [u8; 16])> {
         let (upload, part) = rest.split_once('/')?;
         let (ledger, uuid) = upload.split_once('-')?;
@@ -80,7 +80,7 @@ pub(crate) fn topic(folder: &str) -> Option<TopicId> {
     (format!("{:016x}", id.0) == folder).then_some(id)
 }
 
-/// One block, as the index tells it.
+/// One block, as the index describes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Row {
     pub(crate) first_entry: EntryId,

@@ -25,7 +25,7 @@ pub(crate) struct ColdReader {
     metrics: ManagedLedgerMetrics,
 }
 
-/// A ledger that lies in objects.
+/// A ledger that is stored in objects.
 #[derive(Clone, Debug)]
 pub(crate) struct ObjectLedger {
     pub(crate) segment: SegmentId,
@@ -98,7 +98,7 @@ impl ColdReader {
         }) {
             match self.blocks.get(&(ledger.id(part), row.position)) {
                 Some(block) if run.is_empty() => entries.extend_from_slice(&block),
-                // A block in memory behind others that are to be fetched: the next read finds it.
+                // A cached block follows others that must be fetched. The next read finds it.
                 Some(_) => break,
                 None => run = grow(&rows, run, row),
             }
@@ -131,7 +131,7 @@ impl ColdReader {
         self.metrics.object_read_bytes.inc_by(bytes.len() as u64);
         for row in rows {
             let at = (row.position - range.start) as usize;
-            // The block is copied, for one that stays in memory must not keep its neighbours there.
+            // The block is copied, so that a cached block does not keep its neighbours in memory.
             let block = bytes::Bytes::copy_from_slice(&bytes[at..at + row.length as usize]);
             let block = Arc::new(format::decode_block(&id, row, block).inspect_err(|damage| {
                 self.metrics.object_damage.inc();
@@ -192,7 +192,7 @@ impl ColdReader {
     }
 }
 
-/// `run` with the next row behind it.
+/// Extends `run` with the next row.
 fn grow<'a>(rows: &'a [Row], run: &'a [Row], next: &'a Row) -> &'a [Row] {
     let begin = run.first().unwrap_or(next).first_entry;
     let from = rows.partition_point(|row| row.first_entry < begin);

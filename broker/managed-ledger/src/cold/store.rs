@@ -35,7 +35,7 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// Settings of cold storage.
 #[derive(Clone, Debug)]
 pub struct ColdStorageConfig {
-    /// A single request, one part of an upload included, ends after this.
+    /// The timeout of a single request, including one part of an upload.
     pub request_timeout: Duration,
     /// The total number of tries for a request that fails transiently.
     pub tries: u32,
@@ -43,9 +43,9 @@ pub struct ColdStorageConfig {
     pub retry_pause: Duration,
     /// The total number of tries for a part of an upload, where giving up loses more work.
     pub part_tries: u32,
-    /// Making one object of its parts ends after this; a store may take minutes for a large one.
+    /// The timeout for assembling an object from its parts. A store may take minutes for a large object.
     pub complete_timeout: Duration,
-    /// Uploads go in parts of this size, bytes; a smaller object goes in one request. At least 5 MiB for S3.
+    /// The size of an upload's parts, in bytes; a smaller object is sent in one request. At least 5 MiB for S3.
     pub part_bytes: usize,
     /// A ledger's next object begins once one has this size, bytes.
     pub object_bytes: u64,
@@ -74,14 +74,14 @@ pub struct ColdStorage {
     store: Arc<dyn ObjectStore>,
     /// The destination of upload parts; none if the store has its own mechanism.
     uploads: Option<Uploads>,
-    /// Of a store in a directory.
+    /// The directory, if the store is in one.
     directory: Option<PathBuf>,
     /// `<prefix of the URL>/<cluster id>`: two clusters in one bucket never see each other's objects.
     root: Path,
     config: Arc<ColdStorageConfig>,
 }
 
-/// The side of a store that takes parts of objects.
+/// The store's interface for multipart uploads.
 #[derive(Clone)]
 struct Uploads(Arc<dyn MultipartStore>);
 
@@ -97,10 +97,10 @@ pub(crate) enum ColdError {
     /// The store is certain that there is no such object.
     #[error("object {object} does not exist")]
     NotFound { object: String },
-    /// An object of that name and another size is there: a name was used twice, which must not be (X1).
+    /// An object with that name and a different size exists. A name was used twice, which must never happen (X1).
     #[error("object {object} exists with another content")]
     Conflict { object: String },
-    /// Repeating it helps nothing until somebody changes permissions or settings.
+    /// A retry will not help until permissions or settings are changed.
     #[error("object {object} is refused: {why}")]
     Refused { object: String, why: String },
     /// It may or may not have happened; try again later.
@@ -118,7 +118,7 @@ pub(crate) struct Found {
 }
 
 impl ColdStorage {
-    /// Cold storage over a store that is there already; objects lie below `cluster_id`.
+    /// Creates cold storage on top of an existing store. Objects are stored under `cluster_id`.
     #[must_use]
     pub fn over(
         store: Arc<dyn ObjectStore>,
@@ -212,7 +212,7 @@ impl ColdStorage {
         self.retry(name, self.config.tries, read).await.map_err(|failed| failed.into_error(name))
     }
 
-    /// Each object below `prefix`, in no order; one listing, not repeated. A listing proves nothing about what it lacks.
+    /// Lists each object below `prefix`, in no order and without retries. An object that the listing lacks may still exist.
     pub(crate) async fn list(
         &self,
         prefix: &str,
@@ -238,7 +238,7 @@ impl ColdStorage {
         }
     }
 
-    /// Names directly below `prefix` that have objects below them. A listing proves nothing about what it lacks.
+    /// Names directly below `prefix` that have objects below them. A name that the listing lacks may still exist.
     pub(crate) async fn folders(&self, prefix: &str) -> Result<Vec<String>, ColdError> {
         let path = self.path(prefix);
         let list = || self.store.list_with_delimiter(Some(&path));
@@ -290,7 +290,8 @@ fn again(why: impl Into<String>) -> StoreError {
     StoreError::Generic { store: "cold storage", source: why.into().into() }
 }
 
-/// Refusals to which `object_store` gives no kind: those of a file system, and of a bucket's listing, whose status only the text has.
+/// Detects refusals that `object_store` does not classify: those of a file system, and those of a bucket's listing, whose status is
+/// only in the text.
 fn is_refusal(error: &StoreError) -> bool {
     let StoreError::Generic { store, source } = error else { return false };
     if *store != "LocalFileSystem" {

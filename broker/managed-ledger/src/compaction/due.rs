@@ -9,7 +9,7 @@ use crate::{
     policy::TierPolicy,
 };
 
-/// Messages behind the horizon that are old enough to be compacted.
+/// Messages after the horizon that are old enough to be compacted.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Dirty {
     pub(crate) bytes: u64,
@@ -32,7 +32,7 @@ pub(crate) fn is_due(policy: &TierPolicy, list: &List, dirty: Dirty, now: Moment
     (is_enough && is_worth_it) || rules.lag_max_ms.is_some_and(has_waited)
 }
 
-/// Whether a round is due only to free what lies below `start`. The last round dropped what was below `dropped_below`.
+/// Whether a round is due only to free the data below `start`. The last round dropped the data below `dropped_below`.
 ///
 /// A round rewrites the whole view, so expiry waits for half of the view's offsets; a deletion does not wait.
 pub(crate) fn is_purge_due(

@@ -46,7 +46,8 @@ impl KeyTable {
         self.latest.insert(key, offset);
     }
 
-    /// Whether the message is the latest of its key; one in the view that came before is if the key is not new.
+    /// Whether the message is the latest of its key. A message of the previous view is the latest if the log has no newer one with
+    /// its key.
     pub(crate) fn is_latest(&self, key: KeyHash, offset: Offset, of_view: bool) -> bool {
         match self.latest.get(&key) {
             Some(latest) => *latest == offset && !of_view,

@@ -1,4 +1,4 @@
-//! The ledgers that a round writes: opened when there is something for them, rolled by size, closed one by one.
+//! The ledgers that a compaction round writes. They are opened on demand, rolled by size, and closed one by one.
 
 use futures::{StreamExt, stream::FuturesOrdered};
 use geminga_ledger::{AppendError, AppendFuture, LedgerWriter, entry::Payload};

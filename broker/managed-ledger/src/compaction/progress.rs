@@ -28,7 +28,7 @@ impl Progress {
         !self.0.lock().watchers.is_empty()
     }
 
-    /// So many bytes are to be read, beside what was.
+    /// Adds this many bytes to the total that is to be read.
     pub(super) fn expect(&self, bytes: u64) {
         let mut steps = self.0.lock();
         steps.bytes_total = steps.bytes_done + bytes;
@@ -41,7 +41,7 @@ impl Progress {
         steps.tell("");
     }
 
-    /// It is over, with or without a problem: those who listen are let go.
+    /// Ends the progress reports, with or without a problem, and releases the listeners.
     pub(crate) fn end(&self, problem: &str) {
         let mut steps = self.0.lock();
         if problem.is_empty() {

@@ -1,4 +1,4 @@
-//! One batch of a view: which of its records stay, and its bytes without the others. Pure.
+//! Rewrites one batch for a compacted view: decides which records to keep, and encodes the batch without the others. Pure.
 
 use geminga_proto::{ids::Offset, storage::v1::EntryHeader};
 use geminga_records::{Payload, Retained, kept_runs};
@@ -10,14 +10,15 @@ use crate::{
     types::StoredBatch,
 };
 
-/// A record, as far as compaction looks into it.
+/// The parts of a record that compaction examines.
 #[derive(Clone, Copy, Debug, Default)]
 struct Seen {
     key: Option<KeyHash>,
     is_tombstone: bool,
 }
 
-/// One item for each offset of a batch, or none if it cannot be understood: such a batch stays as it is, for it may hold anything.
+/// One item for each offset of a batch, or none if the batch cannot be decoded. Such a batch is kept unchanged, because it may
+/// contain anything.
 fn records(batch: &StoredBatch) -> Option<Vec<Seen>> {
     let mut records = batch.records().ok()?;
     let mut all = vec![Seen::default(); batch.header.count as usize];
@@ -68,7 +69,7 @@ pub(crate) fn rewrite(
 ) -> Option<Rewritten> {
     let count = batch.header.count;
     if batch.kept().is_empty() {
-        return None; // it stands for an entry that nobody can read
+        return None; // it is a placeholder for an unreadable entry
     }
     if !batch.is_for(None) || batch.end() <= from.messages {
         return None;
@@ -120,7 +121,7 @@ fn retained(batch: StoredBatch, kept: &[bool]) -> StoredBatch {
     }
 }
 
-/// A batch that would not fit into an entry loses its index, which nobody asks for in a view.
+/// A batch that would not fit into an entry loses its index, which is not needed in a view.
 fn fitting(mut batch: StoredBatch) -> StoredBatch {
     let header = batch.header.encoded_len();
     if header > HEADER_BYTES_MAX || PREFIX_BYTES + header + batch.payload.len() > BYTES_MAX_BEFORE {

@@ -1,4 +1,5 @@
-//! The rounds of one compaction, beside the segment's owner: reads, writes, and asks the owner for list changes.
+//! Runs the rounds of one compaction, in parallel with the segment's owner: reads, writes, and asks the owner to change the ledger
+//! list.
 
 use std::{sync::Arc, time::Duration};
 
@@ -34,10 +35,10 @@ use crate::{
 const READ_BYTES: usize = 1 << 20;
 /// A read takes no more than this part of what compaction may read in a second.
 const READS_PER_S: u64 = 4;
-/// A list change that finds a ledger's metadata moved is asked for again so often: a replicator is quick.
+/// The number of attempts at a list change that finds a ledger's metadata changed. A replicator finishes quickly.
 const TRIES_MAX: u32 = 5;
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// A compaction that waits for its turn tells its watchers this often that it is there.
+/// The interval at which a queued compaction sends a heartbeat to its watchers.
 const SIGN_OF_LIFE: Duration = Duration::from_secs(60);
 
 /// The reason why a compaction did not finish. Its output is never read, and it may be restarted.
@@ -82,11 +83,11 @@ pub(crate) struct Compaction {
     pub(crate) view: Arc<View>,
     pub(crate) asks: mpsc::Sender<Ask>,
     pub(crate) policy: TierPolicy,
-    /// The horizon that somebody asked for, a confirmed end; it may rise meanwhile.
+    /// The requested horizon, which is a confirmed end. It may increase meanwhile.
     pub(crate) forced: watch::Receiver<Offset>,
-    /// By the list alone the policy may want the dirty messages compacted.
+    /// Whether, judging by the ledger list alone, the policy may require compacting the dirty messages.
     pub(crate) may_be_due: bool,
-    /// One round runs even if the horizon stays, to drop what lies below the log start.
+    /// Whether one round runs even if the horizon does not move, to drop the data below the log start.
     pub(crate) purges: bool,
     pub(crate) progress: Arc<Progress>,
     /// The confirmed end when it began, and the counts of the open ledger then.
@@ -101,7 +102,7 @@ pub(crate) struct Compaction {
 pub(crate) struct Finished {
     /// The last value of `forced` that it saw.
     pub(crate) forced: Offset,
-    /// No dirty message was published earlier; 0 if it did not look.
+    /// No dirty message was published before this time; 0 if the compaction did not check.
     pub(crate) dirty_since_ms: u64,
     /// The view has nothing below this offset; none if no round ran.
     pub(crate) dropped_below: Option<Offset>,
@@ -112,7 +113,7 @@ impl Compaction {
     pub(crate) async fn run(self) -> Result<Finished, CompactionError> {
         self.clear().await?;
         let mut finished = Finished { forced: Offset(0), dirty_since_ms: 0, dropped_below: None };
-        // Found once: each later look would find a few more messages, and rewrite the view for them.
+        // Determined only once: each later check would find a few more messages, and rewrite the view for them.
         let young = self.first_young().await?;
         let mut due = Offset(0);
         if self.may_be_due {
@@ -153,7 +154,7 @@ impl Compaction {
             0 => Ok(Offset(u64::MAX)),
             lag_ms => match self.view.moment().before(lag_ms) {
                 Some(cutoff_ms) => self.view.offset_at_time(cutoff_ms, self.open, self.end).await,
-                None => Ok(Offset(0)), // the clock is not proven yet
+                None => Ok(Offset(0)), // the clock is not trusted yet
             },
         }
     }
@@ -267,8 +268,8 @@ impl Compaction {
         backlog::estimate(list, &self.open, from).bytes
     }
 
-    /// Reads the log past the caches, which are for other readers; returns where to read on too. Messages that a restore found no
-    /// copy of are skipped.
+    /// Reads the log, bypassing the caches, which are for other readers. Also returns the offset for the next read. Messages of
+    /// which a restore found no copy are skipped.
     async fn read(
         &self,
         from: Offset,
@@ -284,7 +285,7 @@ impl Compaction {
         }
     }
 
-    /// Bytes of one read: a slow compaction takes small steps, so that it sees traffic come and go.
+    /// The size of one read. A slow compaction takes small steps, so that it notices changes in traffic.
     fn read_bytes(&self) -> usize {
         let part = self.resources.config.compaction_bytes_per_s / READS_PER_S;
         usize::try_from(part).unwrap_or(READ_BYTES).clamp(1, READ_BYTES)
@@ -297,7 +298,7 @@ impl Compaction {
         bytes
     }
 
-    /// Reads a ledger of the view back, as an upload does with its objects (X2): only what can be read counts.
+    /// Reads a ledger of the view back, as an upload does with its objects (X2). Only a readable ledger is accepted.
     async fn read_back(&self, listed: &Listed) -> Result<(), CompactionError> {
         let expected = (listed.counts.entries, listed.counts.bytes);
         let (mut entries, mut bytes) = (0, 0);
@@ -329,7 +330,7 @@ impl Compaction {
         Err(CompactionError::NotWhole { ledger: listed.id, got, expected })
     }
 
-    /// One list change, made by the owner between its own.
+    /// Asks the owner for one list change, which it makes between its own changes.
     pub(super) async fn ask(
         &self,
         change: impl Fn() -> Change,

@@ -37,12 +37,13 @@ impl Throttle {
         Self { resources, seen, began: now }
     }
 
-    /// So many bytes were worked on since the last step: waits until they took as long as they should. Cancel-safe.
+    /// Accounts for the bytes processed since the last step, and waits until they have taken the time that the rate requires.
+    /// Cancel-safe.
     pub(crate) async fn step(&mut self, bytes: u64) {
         let most = self.resources.config.compaction_bytes_per_s;
         let (before, since) = self.seen;
         let traffic = self.resources.traffic_bytes();
-        // Over the shortest time that says anything: a burst within a millisecond is no rate.
+        // Measure over a minimum interval, because a burst within a millisecond is not a meaningful rate.
         let over = since.elapsed().max(time_of(bytes, most.max(1))).max(Duration::from_millis(1));
         let per_s = (traffic.wrapping_sub(before) as f64 / over.as_secs_f64()) as u64;
         self.seen = (traffic, Instant::now());

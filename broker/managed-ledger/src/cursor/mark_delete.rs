@@ -1,4 +1,4 @@
-//! Mark-delete and the runs settled above it: the size follows the holes, not the backlog (C1, C2).
+//! Mark-delete and the runs settled above it. The size depends on the number of holes, not on the backlog (C1, C2).
 
 use geminga_proto::offset_set::{OffsetSet, pack};
 use prost::encoding::encoded_len_varint;
@@ -92,7 +92,8 @@ impl MarkDelete {
         }
     }
 
-    /// Reads the runs of a state record. Numbers that overflow end them: what is not understood is not settled.
+    /// Decodes the runs of a state record. It stops at a number that overflows, so that undecodable offsets are treated as not
+    /// settled.
     #[must_use]
     pub(crate) fn decode(next: u64, encoded: &[u64]) -> Self {
         let mut decoded = Self::new(next);

@@ -34,7 +34,7 @@ pub const REASON_BYTES_MAX: usize = 256;
 pub const CONSUMER_BYTES_MAX: usize = 256;
 /// Decisions, pending runs, leases in one record of a snapshot: far below an entry's limit.
 const PART: usize = 4_096;
-/// A damaged entry may have held so many decisions at most, and their numbers are not used again.
+/// A damaged entry may have held at most this many decisions, and their numbers are not reused.
 pub(crate) const LOST_DECISIONS: u64 = 1 << 20;
 
 /// See the module's text.
@@ -57,7 +57,7 @@ struct Pending {
     suspect: Option<Suspect>,
 }
 
-/// Leases are ordered by their fields, so those of one consumer stand together.
+/// Leases are ordered by their fields, so those of one consumer are adjacent.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Lease {
     consumer: u64,
@@ -114,14 +114,14 @@ impl RedeliveryState {
         }
     }
 
-    /// A seek (C2): no state of any message is left. Numbers of decisions are never used again, and who owns which keys is
-    /// about consumers, not messages.
+    /// Handles a seek (C2), which clears the state of all messages. Decision numbers are never reused, and the key table is kept
+    /// because it concerns consumers, not messages.
     pub(crate) fn reset(&mut self) {
         let keys = std::mem::take(&mut self.keys);
         *self = Self { keys, ..Self::after_decisions(self.dead_letters) };
     }
 
-    /// An entry of the log was lost: the decisions it may have held have numbers that nobody uses again.
+    /// Skips the decision numbers that a lost log entry may have used, so that they are never reused.
     pub(crate) fn skip_numbers(&mut self) {
         self.dead_letters = self.dead_letters.saturating_add(LOST_DECISIONS);
     }
@@ -140,7 +140,7 @@ impl RedeliveryState {
         }
     }
 
-    /// The parts of `open` for which a lease under this attempt means something: later attempts and decisions stand above it.
+    /// The parts of `open` to which a lease under this attempt applies. Later attempts and decisions take precedence over it.
     pub(crate) fn leasable(&self, open: &[(u64, u64)], attempt: u32) -> Vec<(u64, u64)> {
         let mut leasable = Vec::new();
         for &(first, end) in open {

@@ -2,9 +2,9 @@
 //! access to the segment.
 //!
 //! ```text
-//! epoch    a number of each named producer: it rises with each stream; a Grant in the log says so before the stream begins
-//! fence    a number of the segment: it rises when a producer fences all others; whoever was admitted under a lower one stays out
-//! holder   the one producer with an exclusive stream, in memory only: as long as that is open nobody else publishes
+//! epoch    a number per named producer: it increases with each stream; a Grant in the log records it before the stream begins
+//! fence    a number per segment: it increases when a producer fences all others; those admitted under a lower one are refused
+//! holder   the one producer with an exclusive stream, in memory only: no other producer publishes while that stream is open
 //! ```
 //! Epochs and fences only rise, so replaying a Grant that a snapshot has seen changes nothing.
 
@@ -19,8 +19,8 @@ pub enum Access {
     Shared,
     /// No other producer publishes while this producer's stream is open. Refused while a stream of another producer is open.
     Exclusive,
-    /// As exclusive, but producers with open streams are fenced instead of being a reason for refusal. That outlives the owner: a
-    /// fenced session, or a named producer that goes on from an epoch it holds, stays out. For named producers only.
+    /// Like exclusive, but producers with open streams are fenced instead of causing a refusal. The fencing outlives the owner: a
+    /// fenced session, or a named producer that resumes from an epoch that it holds, is still refused. For named producers only.
     ExclusiveWithFencing,
 }
 
@@ -31,7 +31,7 @@ pub struct Open<'a> {
     pub session: bool,
     /// Must not be lower than before (DD5).
     pub stream: u64,
-    /// False for a resume: one that finds no window is refused.
+    /// False for a resume, which is refused if the producer has no window.
     pub may_create: bool,
     pub access: Access,
     /// The epoch that this producer received from an earlier owner or for an earlier stream, if it resumes from there.
@@ -54,7 +54,7 @@ pub enum Opened {
 /// Why a stream was not opened. Nothing has changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OpenRefused {
-    /// The window holds as many producers as it may, and none may leave.
+    /// The window is at its limit of producers, and none can be evicted.
     Full,
     /// A resume that finds no window.
     Unknown,
@@ -62,11 +62,11 @@ pub enum OpenRefused {
     OldStream { current: u64 },
     /// Since the epoch it holds another stream of its name was opened, or it was fenced.
     OldEpoch { current: u64 },
-    /// This producer has the segment for itself.
+    /// This producer has exclusive access to the segment.
     Held { holder: ProducerId },
-    /// The producer wants the segment for itself, and others have streams.
+    /// The producer wants exclusive access, but other producers have open streams.
     OthersConnected,
-    /// A session fences nobody.
+    /// A session producer cannot fence others.
     NotNamed,
 }
 

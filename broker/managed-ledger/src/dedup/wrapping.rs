@@ -1,5 +1,5 @@
-//! Producers under [`SequenceRule::Wrapping`] in the window. Their numbers become a chain (DD5), which is checked like any other.
-//! They are sessions, but are remembered longer after their last batch (DD4).
+//! The deduplication of producers under [`SequenceRule::Wrapping`]. Their sequence numbers are converted to a chain (DD5), which is
+//! checked like any other. They are sessions, but are remembered for longer after their last batch (DD4).
 
 use geminga_proto::storage::v1::dedup_snapshot::producer_state::Stored;
 use geminga_records::{SequenceRule, WrappingSequence};
@@ -8,9 +8,9 @@ use super::{Chain, Producer, ProducerId, Verdict, Window};
 
 const EPOCH_SHIFT: u32 = WrappingSequence::EPOCH_SHIFT;
 const NUMBERS: u64 = 1 << 31;
-/// Batches that a producer has on their way at most, and may send again.
+/// The most batches that a producer has in flight, and may send again.
 const IN_FLIGHT_MAX: usize = 5;
-/// Batches that are remembered: one more than can come again, since it tells where the next one began.
+/// The number of batches that are remembered: one more than can be retried, because that one shows where the next began.
 pub(super) const RECENT_MAX: usize = IN_FLIGHT_MAX + 1;
 /// Producers that are remembered longer than a session is. Each takes about 400 bytes of memory and 150 of a snapshot.
 const IDLE_MAX: usize = 10_000;
@@ -31,8 +31,8 @@ impl Producer {
         last.map(|&(hi, offset)| Stored { hi, offset: offset.0 }).collect()
     }
 
-    /// Whether just this batch is among the last ones stored. Clients begin their numbers anew and count on being refused: any other
-    /// batch with old numbers has new records.
+    /// Whether exactly this batch is among the last ones stored. Clients restart their numbering and rely on being refused, so any
+    /// other batch with old numbers has new records.
     fn has_stored(&self, lo: u64, hi: u64) -> bool {
         let newest = (0..self.recent.len()).rev().take(IN_FLIGHT_MAX);
         newest.filter(|at| self.recent[*at].0 == hi).any(|at| match at.checked_sub(1) {
@@ -60,7 +60,7 @@ impl Window {
         }
         let producer =
             self.producers.entry(id.clone()).or_insert_with(|| Producer::new(true, 0, 0, now_ms));
-        // It holds no epoch of the segment: it stays out only while another producer has that for itself.
+        // The producer holds no epoch of the segment, so it is refused only while another producer has exclusive access.
         producer.admitted = self.fence;
         let (pushed, last) = (producer.pushed, chain.hi - chain.lo);
         let out_of_sequence = Verdict::OutOfSequence { pushed };
@@ -95,8 +95,8 @@ impl Window {
         self.check(id, 0, *chain, now_ms)
     }
 
-    /// Producers of this rule that were not seen since `expired_ms` leave. Of those not seen since `idle_ms`, the [`IDLE_MAX`] that were seen
-    /// last stay: programs that make a producer for each message must not fill the window for a day.
+    /// Removes producers under this rule that were not seen since `expired_ms`. Of those not seen since `idle_ms`, it keeps only
+    /// the [`IDLE_MAX`] most recent: programs that create a producer for each message must not fill the window for a day.
     pub fn expire_wrapping(&mut self, expired_ms: u64, idle_ms: u64) {
         self.producers.retain(|id, producer| !(wraps(id) && producer.is_idle_since(expired_ms)));
         if self.producers.len() <= IDLE_MAX {

@@ -28,10 +28,10 @@ pub struct Chapter {
     /// 1 if its rows are ledgers; otherwise they are index ledgers of the next lower level.
     pub height: u32,
     pub ledgers: u64,
-    /// Of these, whose objects are the only copy.
+    /// The number of these ledgers whose objects are the only copy.
     pub object_only: u64,
     pub object_bytes: u64,
-    /// Payload bytes of the others.
+    /// Payload bytes of the other ledgers.
     pub bookie_bytes: u64,
     /// The counts of the oldest ledger, without its number of entries and its first time.
     pub oldest: Counts,

@@ -71,7 +71,7 @@ impl Offload {
         }
     }
 
-    /// Reads the stored form of an offload; the ledger has so many `entries`. `Err` says what makes no sense.
+    /// Decodes the stored form of an offload, for a ledger with `entries` entries. `Err` describes what is invalid.
     pub(crate) fn from_wire(value: &wire::Offload, entries: u64) -> Result<Self, &'static str> {
         use wire::offload::State;
         let stage = match value.state() {

@@ -1,4 +1,4 @@
-//! The compacted view in the list: one that is being written beside it, and the swap.
+//! The compacted view in the ledger list: the new view that is being written next to it, and the swap of the two.
 //!
 //! ```text
 //! compacting   [new 1] [new 2 open]          a round writes
@@ -17,9 +17,9 @@ use crate::moment::Moment;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tombstones {
     pub from: Offset,
-    /// The horizon of a view that is not old enough yet: it takes the place of `from` at a swap long enough after `next_at_ms`.
+    /// The horizon of a view that is not old enough yet. It replaces `from` at a swap that happens long enough after `next_at_ms`.
     pub next: Offset,
-    /// When the horizon stood at `next`; wall clock, ms.
+    /// The time at which the horizon was `next`; wall clock, ms.
     pub next_at_ms: u64,
 }
 
@@ -45,7 +45,7 @@ impl List {
     /// Lists a ledger of a view that is being written (M4); its first message has this offset.
     ///
     /// # Errors
-    /// [`ListError`] when the list is more than half full: what is left is for the log.
+    /// [`ListError`] if the list is more than half full, because the remaining space is reserved for the log.
     ///
     /// # Panics
     /// When the ledger before this one is not Closed.

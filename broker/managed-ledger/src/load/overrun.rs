@@ -16,7 +16,8 @@ use crate::{
 /// The feature level since which every version reads rows for lost messages.
 const LOST_ROWS_SINCE: u32 = 6;
 
-/// Lists the offsets from the segment's end up to `used` as lost, so that the next message comes behind them (G5). True if there were any.
+/// Lists the offsets from the segment's end up to `used` as lost, so that the next message comes after them (G5). Returns true if
+/// there were any.
 pub(super) async fn skip_used_offsets(
     resources: &Resources,
     segment: SegmentId,

@@ -27,7 +27,7 @@ const AGE_MIN_MS: u64 = 24 * 3_600_000;
 /// Objects removed in one pass; the next pass goes on.
 pub(crate) const DELETES_MAX: usize = 1_000;
 
-/// Why a pass ended early. Nothing is lost by it: another pass will come.
+/// The reason why a pass ended early. Nothing is lost, because another pass follows.
 #[derive(Debug, thiserror::Error)]
 #[error("objects are not swept now: {0}")]
 pub struct SweepError(pub String);
@@ -76,7 +76,7 @@ pub(crate) async fn sweep(
     remove(resources, cold, segment, candidates).await
 }
 
-/// Every uuid that the list names, as it stands now (MD2); none for a segment that does not exist.
+/// Every uuid that the current ledger list names (MD2); none for a segment that does not exist.
 async fn named_uploads(
     resources: &Arc<Resources>,
     segment: SegmentId,
@@ -89,7 +89,7 @@ async fn named_uploads(
     Ok(uploads.into_iter().collect())
 }
 
-/// Those of a segment that was deleted; of others their owner takes care.
+/// Removes the cursor copies of a deleted segment. Those of other segments are removed by their owner.
 async fn remove_cursor_copies(
     resources: &Resources,
     cold: &ColdStorage,

@@ -34,7 +34,7 @@ pub(crate) struct Situation<'a> {
 }
 
 impl Situation<'_> {
-    /// Whether ledgers are to be offloaded by themselves. Without a policy nobody knows yet.
+    /// Whether ledgers are to be offloaded automatically. Without a policy this is not known yet.
     fn offloads(&self) -> bool {
         let wanted = |policy: &TierPolicy| {
             policy.offload_after.is_some() || policy.offload_above_bytes.is_some()
@@ -46,15 +46,15 @@ impl Situation<'_> {
 /// Steps that may be taken, in this order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Plan {
-    /// Ledgers could leave the list if a load would begin behind them: the deduplication state is to be written.
+    /// Whether to write the deduplication state, because ledgers could be trimmed if a load started after them.
     pub(crate) snapshot: bool,
-    /// So many ledgers from the front leave the list (M3).
+    /// The number of leading ledgers to remove from the list (M3).
     pub(crate) trim: usize,
-    /// The only ledger could leave the list if it were not the last: an empty one is to follow it (M3).
+    /// Whether to add an empty ledger, because the only ledger could be trimmed if it were not the last (M3).
     pub(crate) follow: bool,
     /// An index ledger to expand into the list, because its ledgers are to be trimmed or uploaded.
     pub(crate) unbind: Option<LedgerId>,
-    /// Ledgers leave bookies, each once its objects were found intact (X3).
+    /// Ledgers to delete from bookies, each once its objects were found intact (X3).
     pub(crate) delete: Vec<LedgerId>,
     /// The ledger to upload next (X1).
     pub(crate) upload: Option<LedgerId>,
@@ -117,7 +117,7 @@ fn trim(situation: &Situation<'_>, rows: usize) -> (usize, Option<LedgerId>) {
         after -= oldest.bytes;
         // A message that was stored later is not older, whatever clock stamped it.
         last_ms = oldest.last_publish_ms.max(last_ms);
-        // The view has what is left of these messages, and replaced values must go in time.
+        // The view holds what is left of these messages, and replaced values must be deleted in time.
         let erased_ms = policy.compaction.lag_max_ms.filter(|_| end <= list.compacted_to);
         let mut ages = [policy.retention_ms, erased_ms].into_iter().flatten();
         let too_old = ages.any(|most| situation.now.has_passed(last_ms, most));
@@ -134,7 +134,7 @@ fn trim(situation: &Situation<'_>, rows: usize) -> (usize, Option<LedgerId>) {
     (count, None)
 }
 
-/// The ledgers to delete on bookies: those whose upload ended the lag ago, and only those (X3).
+/// The ledgers to delete on bookies: only those whose upload ended at least the deletion lag ago (X3).
 fn delete(situation: &Situation<'_>, kept: &[Listed]) -> Vec<LedgerId> {
     let Some(policy) = situation.policy else { return Vec::new() };
     let lag_ms = policy.delete_lag.as_millis() as u64;
@@ -154,7 +154,8 @@ pub(crate) fn waits(listed: &Listed) -> bool {
         && listed.bookie_bytes() > 0
 }
 
-/// Whether the policy wants the oldest of the row's ledgers in cold storage; so many bytes are on bookies `alone`.
+/// Whether the policy requires the oldest of the row's ledgers in cold storage. `alone` is the number of bytes that are only on
+/// bookies.
 fn is_wanted_cold(situation: &Situation<'_>, listed: &Listed, alone: u64) -> bool {
     let Some(policy) = situation.policy else { return false };
     let after = policy.offload_after.map(|after| after.as_millis() as u64);

@@ -1,5 +1,5 @@
-//! Uploading one closed ledger: bookies are read one step ahead of the writes, and every object is read back before it
-//! counts (X1, X2). Runs beside the segment's owner, with a budget of its own.
+//! Uploads one closed ledger. Reads from bookies run one step ahead of the writes, and every object is read back before it is
+//! accepted (X1, X2). Runs in parallel with the segment's owner, with its own budget.
 
 use std::sync::Arc;
 
@@ -165,7 +165,7 @@ impl Upload {
     }
 }
 
-/// An object in the making.
+/// An object that is being written.
 struct Writing {
     id: ObjectId,
     encoder: Encoder,

@@ -37,7 +37,7 @@ impl View {
         Ok(batches)
     }
 
-    /// Batches behind the tail: those that somebody read a moment ago, or reads now, else from bookies or objects.
+    /// Reads batches behind the tail: from a recent or concurrent read if possible, or else from bookies or objects.
     async fn catch_up(
         &self,
         from: Offset,
@@ -77,7 +77,7 @@ impl View {
         Ok(batches)
     }
 
-    /// About how many offsets so many bytes span there.
+    /// The approximate number of offsets that this many bytes span at `from`.
     fn about(&self, from: Offset, bytes: usize) -> u64 {
         let list = self.list();
         let counts = list.holding(from).map(|listed| listed.counts).filter(|c| c.bytes > 0);
@@ -87,13 +87,13 @@ impl View {
         })
     }
 
-    /// The newest batch, for who reads at the tail.
+    /// Caches the newest batch for readers at the tail.
     pub(crate) fn keep_at_tail(&self, batch: StoredBatch) {
         self.cache.insert(batch);
         self.note_caches();
     }
 
-    /// Time has passed.
+    /// Evicts expired batches from the caches.
     pub(crate) fn expire_caches(&self) {
         self.cache.expire();
         self.catch_up.expire();

@@ -31,7 +31,7 @@ pub(crate) struct CatchUp {
 #[derive(Debug, Default)]
 struct Contents {
     batches: BTreeMap<u64, Kept>,
-    /// Base offsets in the order in which batches came; a batch that was kept anew stands at its last place.
+    /// Base offsets in the order in which batches arrived. A batch that was cached again counts at its latest position.
     order: VecDeque<(Instant, u64)>,
     bytes: u64,
 }
@@ -58,9 +58,9 @@ struct UnderWay {
 
 /// The action to take on a cache miss.
 pub(crate) enum Missed {
-    /// Read it; the others hear of it by this.
+    /// The caller must read it, and notifies the waiting readers through this.
     Read(Reading),
-    /// Somebody reads it.
+    /// Another reader is already reading it.
     Wait(watch::Receiver<Answer>),
 }
 
@@ -104,7 +104,7 @@ impl CatchUp {
         collected.batches
     }
 
-    /// Nothing is kept at `from`. `about` is how many offsets a read will give.
+    /// Handles a cache miss at `from`. `about` is the expected number of offsets that a read returns.
     pub(crate) fn missed(&self, from: Offset, about: u64) -> Missed {
         let mut reads = self.reads.lock();
         let before = reads.0.range(..=from.0).next_back();
@@ -131,7 +131,7 @@ impl CatchUp {
         reading.answer.send_replace(Some(Arc::new(batches.to_vec())));
     }
 
-    /// Keeps the batch; the oldest ones leave for it.
+    /// Caches the batch, evicting the oldest ones if needed.
     fn keep(&self, contents: &mut Contents, batch: &StoredBatch) {
         let bytes = batch.payload.len() as u64 + OVERHEAD_BYTES;
         contents.remove(batch.base_offset.0);

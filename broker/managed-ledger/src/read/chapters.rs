@@ -32,7 +32,7 @@ impl View {
                     HeaderError::Newer(newer) => newer.into(),
                     HeaderError::Damaged(why) => damaged(chapter.id, why),
                 })?;
-            // The first entry says whose it is, and has no payload.
+            // The first entry identifies the ledger's owner, and has no payload.
             if !payload.is_empty() {
                 let more = decode_rows(&payload).map_err(|error| damaged(chapter.id, error))?;
                 rows.extend(more);

@@ -41,7 +41,7 @@ impl View {
             if wanted.from >= list.compacted_to {
                 return self.read_on(wanted.from, &wanted).await;
             }
-            // The view does not tell any more which keys were deleted since this reader began.
+            // The view no longer shows which keys were deleted since this reader began.
             let reported_from = list.tombstones.from;
             if wanted.from < reported_from
                 && wanted.since.is_some_and(|since| since < reported_from)
@@ -75,7 +75,7 @@ impl View {
     ) -> Result<Offset, ReadError> {
         let found = self.offset_at_time(time_ms, open, end).await?;
         let list = self.list();
-        // Messages that the log has lost have no time there, and may live on in the view.
+        // Messages that are no longer in the log have no time there, and may still be in the view.
         let passed = |row: &Listed| row.base_offset < found && row.end() > self.log_start();
         let log_tells = found > self.first_offset()
             && !list.data.iter().any(|row| row.is_lost() && passed(row));

@@ -1,4 +1,4 @@
-//! Recent batches of a segment in memory, so that a consumer at the tail asks no bookie. Bounded per segment, and over all
+//! Caches a segment's recent batches, so that a consumer at the tail needs no read from bookies. Bounded per segment, and over all
 //! segments by one budget.
 
 use std::{collections::VecDeque, time::Duration};
@@ -25,7 +25,8 @@ struct Contents {
     bytes: u64,
 }
 
-/// A segment only pushes out its own batches. Without an age, one that was busy once would keep its share for ever.
+/// The time for which a batch is cached. A segment evicts only its own batches, so without an age limit one that was once busy
+/// would keep its share for ever.
 const KEPT: Duration = Duration::from_secs(30);
 
 /// The memory of a batch beyond its payload.
@@ -54,7 +55,7 @@ impl EntryCache {
         contents.batches.push_back((batch, permit, Instant::now()));
     }
 
-    /// Time has passed.
+    /// Evicts expired batches.
     pub(crate) fn expire(&self) {
         let mut contents = self.contents.lock();
         let old = contents.batches.partition_point(|(.., at)| at.elapsed() >= KEPT);

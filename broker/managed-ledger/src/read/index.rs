@@ -15,15 +15,15 @@ use crate::{
     list::Listed,
 };
 
-/// The offset of one in so many entries of a ledger is remembered.
+/// The offset of one in this many entries of a ledger is indexed.
 const INDEX_EVERY: u64 = 16;
 
-/// Sparse places of offsets in one ledger: base offset -> entry; both rise.
+/// A sparse index of one ledger: base offset -> entry. Both increase.
 #[derive(Debug, Default)]
 pub(super) struct LedgerIndex(BTreeMap<u64, u64>);
 
 impl LedgerIndex {
-    /// Remembers a place, unless one is near.
+    /// Indexes a position, unless one nearby is already indexed.
     fn insert(&mut self, base: Offset, entry: EntryId) {
         let before = self.0.range(..=base.0).next_back();
         let after = self.0.range(base.0..).next();
@@ -42,7 +42,7 @@ impl LedgerIndex {
 }
 
 impl View {
-    /// Remembers where an offset of a ledger being written lies; every so many entries is enough.
+    /// Indexes the position of an offset in a ledger being written. Only a sample of the entries is kept.
     pub(crate) fn place(&self, ledger: LedgerId, base: Offset, entry: EntryId) {
         if entry.0.is_multiple_of(INDEX_EVERY) {
             self.index(ledger, base, entry);
@@ -53,7 +53,7 @@ impl View {
         self.index.lock().entry(ledger).or_default().insert(base, entry);
     }
 
-    /// An entry at or before the one that holds `offset`: by the index, else by halving the ledger.
+    /// An entry at or before the one that holds `offset`, found through the index or else by binary search.
     pub(super) async fn locate(
         &self,
         place: &Place,
@@ -72,7 +72,7 @@ impl View {
         if known.is_some() && self.is_fully_indexed(listed.id, last) {
             return Ok(EntryId(low));
         }
-        // A reader that goes on is a step away from a known place: look there first.
+        // A sequential reader is one step away from a known position, so check there first.
         let mut near = known.is_some();
         while high - low > INDEX_EVERY {
             let middle = EntryId(if std::mem::take(&mut near) {

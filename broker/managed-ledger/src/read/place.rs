@@ -78,7 +78,7 @@ impl View {
         };
         match metadata.state {
             LedgerState::Closed { last, .. } => Ok((metadata, last)),
-            // A roll has landed in the store, or is about to; the list will follow.
+            // A roll has committed in the store, or is about to. The list will be updated next.
             _ => Err(ReadError::Unavailable(format!("ledger {id} is being closed"))),
         }
     }
@@ -97,7 +97,8 @@ impl View {
         Ok(metadata)
     }
 
-    /// A ledger without a record is damage if the list still names it. Else the segment's present owner deleted it, more than a day ago.
+    /// A ledger without a record is damaged if the list still names it. Otherwise the segment's current owner deleted it more than
+    /// a day ago.
     async fn judge_absence(&self, id: LedgerId) -> ReadError {
         let found = self.resources.store.get(&keys::segment_list(self.segment)).await;
         let list = match found {
@@ -111,8 +112,8 @@ impl View {
         }
     }
 
-    /// Entries of a place, from `range.first` on: at least one. Bookies first, they are near; objects where bookies have
-    /// nothing or nothing good.
+    /// Reads at least one entry, from `range.first` on. Tries bookies first, because they are closer, and objects if bookies have
+    /// no good copy.
     pub(crate) async fn entries(
         &self,
         place: &Place,

@@ -1,4 +1,4 @@
-//! Whole ledgers read in order, for a load, and parts of the cursor log read back before a trim.
+//! Reads whole ledgers in order when a segment is loaded, and reads parts of the cursor log back before a trim.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::{
     types::StoredBatch,
 };
 
-/// Lost entries of a ledger that a load goes on without. One flipped bit costs a bookie a whole journal group: up to 1 MiB of
+/// The most lost entries of a ledger that a load tolerates. One flipped bit costs a bookie a whole journal group: up to 1 MiB of
 /// entries, which are fewer than this.
 const REPLAY_LOST_MAX: u32 = 32_768;
 

@@ -1,4 +1,5 @@
-//! Searches in the order of publication: the first message published at or after a moment, and the start of the last so many bytes.
+//! Searches in publish order: for the first message published at or after a time, and for the start of the last given number of
+//! bytes.
 
 use geminga_ledger::bookie_rpc::EntryRange;
 use geminga_proto::ids::{EntryId, Offset};
@@ -41,7 +42,7 @@ impl View {
             };
             match found.await {
                 Ok(found) => return Ok(found.clamp(first, end.max(first))),
-                // Trimmed while it was searched: what is kept begins behind it.
+                // The row was trimmed during the search, so the retained log begins after it.
                 Err(_) if self.first_offset() > row.base_offset => {}
                 Err(error) => return Err(error),
             }
@@ -87,8 +88,8 @@ impl View {
         Ok(found.map_or(row.base_offset, |(_, header)| Offset(header.base_offset)))
     }
 
-    /// The base of an entry published at or after the time, the one before it being older: by halving the ledger, whose first
-    /// entry is older.
+    /// The base of the first entry published at or after the time. Found by binary search in the ledger, whose first entry is
+    /// older.
     async fn halve(&self, listed: &Listed, time_ms: u64, end: Offset) -> Result<Offset, ReadError> {
         let place = self.place_of(listed).await?;
         let Some(last) = place.last() else { return Ok(listed.base_offset) };

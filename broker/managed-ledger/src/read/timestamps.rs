@@ -1,7 +1,7 @@
 //! Search by timestamp, through the index of `time_index.rs`: the list identifies the ledger, and a binary search finds the entry.
 //!
-//! A ledger without that index is read once, in blocks. The bound of each block stays in memory, so a search that is cancelled goes on
-//! where it was, and the owner stores the bound of the whole ledger in the list.
+//! A ledger without that index is read once, in blocks. The bound of each block is kept in memory, so a cancelled search resumes
+//! where it stopped, and the owner stores the bound of the whole ledger in the ledger list.
 
 use std::{
     cmp::Reverse,
@@ -20,7 +20,7 @@ use crate::{
     types::TimestampSought,
 };
 
-/// A search begins so often, if ledgers are trimmed or a view is replaced under it.
+/// The number of attempts at a search, if ledgers are trimmed or a view is replaced during it.
 const TRIES_MAX: u32 = 8;
 /// The size of the first read at the entry that the index names, bytes. That entry nearly always has the record.
 const FIRST_READ_BYTES: usize = 1;
@@ -150,7 +150,7 @@ impl View {
         Ok(None)
     }
 
-    /// Looks into the rows with the highest bounds first. A bound may come from a record that was deleted since.
+    /// Searches the rows with the highest bounds first. A bound may come from a record that was deleted since.
     async fn largest(&self, mut parts: Vec<Part>) -> Result<Found, ReadError> {
         let rank = |found: Found| found.map(|(offset, time_ms)| (time_ms, Reverse(offset)));
         let (mut queue, mut queued, mut best) = (BinaryHeap::new(), 0, None);

@@ -58,7 +58,7 @@ impl Change<'_> {
         self.done.deleted += 1;
     }
 
-    /// Judges one row with messages; returns how many rows stand there now.
+    /// Resolves one row with messages. Returns the number of rows that are now in its position.
     async fn judge_row(&mut self, at: usize) -> Result<usize, SalvageError> {
         let row = self.list.data[at].clone();
         let absent = self.absence(row.id).filter(|_| row.stage() != Some(Stage::LedgerDeleted));
@@ -82,7 +82,7 @@ impl Change<'_> {
                 return Ok(0);
             }
             if row.state != ListedState::Closed {
-                return Ok(1); // where it ended the next one tells
+                return Ok(1); // the next row shows where it ended
             }
             rows.push(Listed::lost(row.id, row.base_offset, row.counts.records));
         }
@@ -127,7 +127,7 @@ impl Change<'_> {
         let missing = row.counts.records.saturating_sub(records);
         match (missing, absent) {
             (0, _) => Ok(vec![found]),
-            // The upload was never finished, so the ledger was not deleted for its sake.
+            // The upload never finished, so it was not the reason for the ledger's deletion.
             (_, Absent::Deleted) => Ok(Vec::new()),
             (_, Absent::Lost) => {
                 let id = self.salvage.new_id().await?;
@@ -159,7 +159,7 @@ impl Change<'_> {
         Ok(rows)
     }
 
-    /// A row for messages that are nowhere, if there are some.
+    /// A row for lost messages, if there are any.
     pub(super) async fn lost_between(
         &self,
         from: Offset,

@@ -23,14 +23,14 @@ const READ_BYTES: usize = 4 << 20;
 pub(super) struct Copies {
     ledger: LedgerId,
     held: BTreeMap<Incarnation, EntrySet>,
-    /// Entries that nobody has, before others.
+    /// Entries that no bookie has, although later entries exist.
     lost: EntrySet,
     /// The entries that replace them.
     made: BTreeMap<EntryId, Entry>,
 }
 
 impl Copies {
-    /// Asks whoever holds something of it.
+    /// Asks every bookie that holds part of the ledger.
     ///
     /// # Errors
     /// [`SalvageError::Silent`].
@@ -52,13 +52,13 @@ impl Copies {
         Ok(Self { held: held?.into_iter().flatten().collect(), ..Self::none(ledger) })
     }
 
-    /// Of a ledger that nobody has anything of.
+    /// The copies of a ledger of which no bookie has any entry.
     fn none(ledger: LedgerId) -> Self {
         let (held, lost, made) = (BTreeMap::new(), EntrySet::default(), BTreeMap::new());
         Self { ledger, held, lost, made }
     }
 
-    /// Of a new ledger with these entries, which no bookie has yet.
+    /// The copies of a new ledger with these entries, which no bookie has yet.
     pub(super) fn of_new(ledger: LedgerId, entries: impl IntoIterator<Item = Entry>) -> Self {
         let made = entries.into_iter().map(|entry| (entry.id, entry)).collect();
         Self { made, ..Self::none(ledger) }
@@ -126,12 +126,12 @@ impl Copies {
         }
     }
 
-    /// Runs of entries that nobody has, before others.
+    /// Runs of entries that no bookie has, although later entries exist.
     pub(super) fn lost(&self) -> Vec<(EntryId, EntryId)> {
         self.lost.runs().collect()
     }
 
-    /// This one takes the place of one that is lost.
+    /// Substitutes this payload for a lost entry.
     pub(super) fn put_in_place(&mut self, id: EntryId, payload: Payload) {
         let lac = id.0.checked_sub(1).map(EntryId);
         self.made.insert(id, Entry::seal(self.ledger, id, lac, 0, payload));
@@ -206,8 +206,8 @@ impl Copies {
         Ok(())
     }
 
-    /// Chooses the bookies that lack least, gives them what they lack, and names them. One that refuses a copy is replaced by another,
-    /// or its slot stays vacant.
+    /// Chooses the bookies that lack the fewest entries, copies the missing entries to them, and names them in the slots. A bookie
+    /// that refuses a copy is replaced by another, or its slot stays vacant.
     pub(super) async fn complete(
         &self,
         salvage: &Salvage,
@@ -225,7 +225,8 @@ impl Copies {
         let is_covered = |slots: &[Option<Incarnation>]| {
             quorum.every_write_set_has(quorum.ack(), |slot| slots[slot.0].is_some())
         };
-        // Tombstones refuse for ever. A ledger that was deleted after the backup needs no more copies than it has left.
+        // A bookie with a tombstone refuses copies for ever. A ledger that was deleted after the backup needs no more copies than
+        // it has left.
         if !is_covered(&slots) && salvage.holdings.is_deleted(self.ledger) {
             tracing::warn!(ledger = self.ledger.0, "a deleted ledger is back with too few copies");
             let vacant = slots.iter_mut().filter(|slot| slot.is_none());
@@ -329,7 +330,7 @@ fn lacking(
     ids.filter(move |id| quorum.position(*id, slot).is_some() && !held.contains(*id))
 }
 
-/// Whether an answer may be another one soon.
+/// Whether the failure may be transient.
 fn passes(why: &Unknown) -> bool {
     matches!(why, Unknown::Timeout | Unknown::Disconnected | Unknown::Busy)
 }

@@ -10,7 +10,7 @@ use crate::{
 };
 
 impl Change<'_> {
-    /// Moves the segment's end behind every offset that it may have had.
+    /// Moves the segment's end past every offset that it may have had.
     pub(super) async fn skip_trimmed_offsets(&mut self) -> Result<(), SalvageError> {
         let is_settled = self.list.data.last().is_some_and(|last| self.is_new(last.id));
         if !self.salvage.dropped_since_backup || is_settled || self.is_current(&self.list.data) {

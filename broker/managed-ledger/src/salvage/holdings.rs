@@ -37,7 +37,7 @@ pub struct Unlisted {
 }
 
 impl Unlisted {
-    /// The order in which a segment's ledgers were made: by the epochs of its owners, each of which counts up.
+    /// The sort key for the creation order of a segment's ledgers: the owner's epoch, then the id, which increases within an epoch.
     pub(super) fn order(&self) -> (u64, LedgerId) {
         (self.birth.epoch, self.id)
     }
@@ -225,7 +225,7 @@ pub(super) async fn follow_moved(salvage: &Salvage) -> Result<u64, SalvageError>
             if metadata.has_vacancy() {
                 txn = txn.then(listing_op(metadata.id, "restored short"));
             }
-            salvage.parts.store.txn(txn).await?; // a conflict: an earlier try has landed
+            salvage.parts.store.txn(txn).await?; // a conflict means that an earlier attempt committed
             Ok::<_, SalvageError>(())
         },
     );

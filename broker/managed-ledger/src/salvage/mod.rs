@@ -5,15 +5,15 @@
 //! copies.rs    which entries of a ledger there are, where it ends, and its copies made complete
 //! segment.rs   the ledgers of a segment in their order, each up to where the next one begins
 //! absent.rs    listed ledgers that no bookie holds: offloaded, trimmed, superseded or lost
-//! ends.rs      where a segment goes on whose last ledgers were trimmed after the backup
+//! ends.rs      where a segment continues if its last ledgers were trimmed after the backup
 //! views.rs     the compacted view that has the keys which the log has lost
 //! cursors.rs   the state in a segment's cursor log
-//! uploads.rs   ledgers that lie in cold storage, as their objects tell them
+//! uploads.rs   ledgers in cold storage, as their objects describe them
 //! written.rs   ledgers that the restore itself writes
 //! ```
-//! Bookies take no plain add to these ledgers any more (G4), so nothing moves. A ledger that was open when the backup was made may have
-//! gone on, on other bookies and under other owners. So all bookies are asked, and the rules of a recovery (R1 to R7), which ask
-//! those that metadata names, do not apply. Each step may be repeated.
+//! Bookies no longer accept plain adds to these ledgers (G4), so the ledgers do not change. A ledger that was open at the time of
+//! the backup may have continued on other bookies and under other owners. The restore therefore asks all bookies. The rules of a
+//! recovery (R1 to R7), which ask only the bookies named in the metadata, do not apply. Each step may be repeated.
 
 mod absent;
 mod copies;
@@ -58,7 +58,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const TRIES: u32 = 12;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// Notes in the store, for a run that continues an interrupted one and no longer sees what that one has seen.
+/// Notes in the store, for a run that resumes an interrupted one and can no longer see what that run saw.
 const DROPPED_NOTE: &str = "ledgers-dropped";
 const LOSS_NOTE: &str = "messages-lost";
 
@@ -73,7 +73,7 @@ pub struct SalvageParts {
     pub generation: u8,
     /// Continue even if acknowledged entries may be lost.
     pub accept_loss: bool,
-    /// Shape of the ledgers that are written.
+    /// The quorum sizes of the ledgers that the restore writes.
     pub quorum: Quorum,
     /// The storage of the cluster's offloaded ledgers.
     pub cold: Option<ColdStorage>,
@@ -86,7 +86,7 @@ impl SalvageParts {
     }
 }
 
-/// Why a segment cannot be brought back now.
+/// The reason why a segment cannot be restored now.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum SalvageError {
     /// The store did not answer, or refused.
@@ -98,15 +98,15 @@ pub enum SalvageError {
     /// A bookie does not answer.
     #[error("bookie {0} does not say what it holds: {1}")]
     Silent(Incarnation, String),
-    /// Too many bookies are away, or do not know, to say where a ledger ends.
+    /// Too many bookies are offline, or answer "unknown", to determine where a ledger ends.
     #[error(
         "entry {entry} of ledger {ledger} may be acknowledged, and {uncertain} bookies that could have it are away or damaged"
     )]
     Uncertain { ledger: LedgerId, entry: EntryId, uncertain: usize },
-    /// Too many bookies are away to say that nothing came behind the last ledger.
+    /// Too many bookies are offline to rule out a ledger after the last known one.
     #[error("{away} bookies are away, and may have messages that nobody else has")]
     Unsure { away: usize },
-    /// Fewer bookies are there than a ledger needs.
+    /// Fewer bookies are available than a ledger needs.
     #[error("{there} bookies are there, ledger {ledger} needs more")]
     TooFewBookies { ledger: LedgerId, there: usize },
     /// Enough bookies are available, but too few of them have free space.
@@ -122,7 +122,7 @@ pub enum SalvageError {
 /// The result of salvaging a segment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Salvaged {
-    /// Ledgers that were open in the backup, or made after it.
+    /// Ledgers that were open in the backup, or created after it.
     pub ledgers: u64,
     /// Messages in them.
     pub messages: u64,
@@ -146,7 +146,7 @@ pub struct Audit {
 }
 
 impl Salvaged {
-    /// Adds up.
+    /// Adds the other's counts to these.
     pub fn add(&mut self, other: &Self) {
         self.ledgers += other.ledgers;
         self.messages += other.messages;
@@ -222,7 +222,8 @@ impl Salvage {
             [DROPPED_NOTE, LOSS_NOTE].map(|note| keys::restore_note(parts.generation, note));
         let noted = parts.store.get_many(&notes).await?.1;
         let [was_dropped, lost_earlier] = [0, 1].map(|at| matches!(noted.get(at), Some(Some(_))));
-        // A ledger without a record was deleted long before the backup if its id is retired, and else made after the backup.
+        // A ledger without a record was deleted long before the backup if its id is retired. Otherwise it was created after the
+        // backup.
         let retired = RetiredIds::new(parts.store.get(&RetiredIds::key()).await?.1).highest();
         dropped_since_backup |=
             was_dropped || holdings.deleted_above(retired).any(|id| !deleted_before.contains(&id));
@@ -255,13 +256,13 @@ impl Salvage {
         self.lost_earlier
     }
 
-    /// Whether the topic was made after the backup: one that is older and unknown was deleted.
+    /// Whether the topic was created after the backup. A topic that is older and unknown was deleted.
     #[must_use]
     pub fn is_new_topic(&self, topic: TopicId) -> bool {
         topic.0 - generation_base_64((topic.0 >> 56) as u8) >= self.next_topic
     }
 
-    /// Ledgers that bookies hold and the store does not know, by whose they are; and how many do not say that.
+    /// Ledgers that bookies hold and the store does not know, grouped by their owner; and the number of those that name no owner.
     ///
     /// # Errors
     /// [`SalvageError`].

@@ -24,7 +24,7 @@ use crate::{
 
 /// Ledgers of each log in one change of the list.
 pub(super) const TAILS_MAX: usize = 20;
-/// Changes of the list before somebody else is taken to work on it.
+/// The number of list changes after which the restore assumes that another process is changing the list.
 const TRIES_MAX: usize = 1_000;
 
 /// See [`Salvage::segment`].
@@ -77,7 +77,7 @@ pub(super) async fn salvage(
         let txn = change.txn.then(Op::put(key.clone(), value.clone()));
         match commit(store, &txn, &CancellationToken::new()).await {
             Committed::Done(_) => all.add(&change.done),
-            // An earlier try of this transaction may have landed (MD3).
+            // An earlier attempt at this transaction may have committed (MD3).
             Committed::Conflict { found, .. } => {
                 if found.first().and_then(Option::as_ref).is_some_and(|now| now.value == value) {
                     all.add(&change.done);
@@ -94,7 +94,7 @@ pub(super) fn damaged(error: impl std::fmt::Display) -> SalvageError {
     SalvageError::Damaged(error.to_string())
 }
 
-/// Ledgers that were made, offloaded and deleted on bookies after the backup.
+/// Ledgers that were created, offloaded and deleted on bookies after the backup.
 async fn offloaded_since(
     salvage: &Salvage,
     list: &List,
@@ -139,7 +139,7 @@ async fn rows_of(salvage: &Salvage, chapter: LedgerId) -> Result<Vec<Listed>, Sa
 /// A ledger that is to be closed and listed.
 struct Tail {
     id: LedgerId,
-    /// As it stands in the store; none if the store does not know it.
+    /// Its current record in the store; none if the store does not know it.
     record: Option<KeyValue>,
     quorum: Quorum,
     epoch: Epoch,
@@ -157,13 +157,13 @@ pub(super) struct Change<'a> {
 }
 
 impl Change<'_> {
-    /// The last listed ledger if it is not closed, and unlisted ones behind it, as many as fit into one change, and one more.
+    /// The last listed ledger if it is not closed, and the unlisted ones after it: as many as fit into one change, and one more.
     async fn tails(&self, log: Log, unlisted: &[Unlisted]) -> Result<Vec<Tail>, SalvageError> {
         let rows = match log {
             Log::Data => &self.list.data,
             Log::Cursor => &self.list.cursor_log,
         };
-        // One that stands for lost messages says nothing of what came before it.
+        // A placeholder row for lost messages says nothing about what preceded it.
         let newest = rows.iter().rev().find(|listed| !self.is_new(listed.id));
         let record = match newest {
             Some(newest) => self.salvage.parts.store.get(&keys::ledger(newest.id)).await?.1,
@@ -219,7 +219,7 @@ impl Change<'_> {
 
     async fn extend(&mut self, log: Log, unlisted: &[Unlisted]) -> Result<(), SalvageError> {
         let tails = self.tails(log, unlisted).await?;
-        // The one behind the last closed ledger may be lost as well.
+        // The ledger after the last closed one may be lost as well.
         if log == Log::Data
             && let Some(first) = tails.first().filter(|first| first.record.is_none())
             && self.list.closed_end() < first.base
@@ -349,7 +349,8 @@ impl Change<'_> {
         }
     }
 
-    /// Nobody knows how many messages came after the last one that is left: their offsets must not mean others.
+    /// Continues the log at a much higher offset. The number of messages after the last surviving one is unknown, and their offsets
+    /// must not be reused.
     async fn go_on_far_behind(&mut self) -> Result<(), SalvageError> {
         let end = self.list.closed_end();
         let is_done =
@@ -373,7 +374,7 @@ impl Change<'_> {
         Ok(())
     }
 
-    /// Whether the restore made it.
+    /// Whether the restore created the ledger.
     pub(super) fn is_new(&self, id: LedgerId) -> bool {
         id.0 >= generation_base_64(self.salvage.parts.generation)
     }
@@ -390,7 +391,7 @@ impl Change<'_> {
         self.txn = if short { txn.then(listing_op(metadata.id, "restored short")) } else { txn };
     }
 
-    /// The last entry whose messages all lie before `next`.
+    /// The last entry whose messages all precede `next`.
     async fn cut(
         &self,
         copies: &Copies,
@@ -421,7 +422,7 @@ impl Change<'_> {
         Ok(header.map(|(header, _)| header))
     }
 
-    /// The offset behind an entry; of one that nobody can read, that behind the one before it, which may be too low.
+    /// The offset after an entry. For an unreadable entry it is the offset after the previous one, which may be too low.
     pub(super) async fn end_of(
         &self,
         copies: &Copies,

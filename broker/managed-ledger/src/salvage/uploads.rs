@@ -79,7 +79,7 @@ impl Uploads {
         self.ids(ledger).any(|id| id.uuid != uuid)
     }
 
-    /// The ledger's row as its objects tell it, of its most complete upload; none without a whole object.
+    /// The ledger's row, derived from the objects of its most complete upload; none without an intact object.
     pub(super) async fn row(
         &self,
         salvage: &Salvage,

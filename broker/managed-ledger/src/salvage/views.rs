@@ -1,8 +1,8 @@
 //! The compacted view of a restored segment (G5). Where the log was trimmed below a view that was written after the backup, that view has
 //! the only copy of its keys.
 //!
-//! Nothing on bookies says that a view was finished. It need not: a view is written in the order of offsets, so any beginning of one is a
-//! view whose horizon is the end of its last batch. The one that reaches furthest is adopted.
+//! Bookies do not record whether a view was finished, and that is not needed. A view is written in offset order, so any prefix of
+//! it is a view whose horizon is the end of its last batch. The restore adopts the view that reaches furthest.
 
 use geminga_ledger::{LedgerMetadata, LedgerOwner, LedgerState, entry::Entry};
 use geminga_metadata::keys;
@@ -27,7 +27,7 @@ struct Part {
     ledger: Unlisted,
     copies: Copies,
     last: EntryId,
-    /// The offset behind its last batch.
+    /// The offset after its last batch.
     end: Offset,
 }
 
@@ -69,7 +69,7 @@ impl Change<'_> {
             if !is_log_whole {
                 self.done.lost_messages += self.list.view_counts().0;
             }
-            // The next compaction makes another view, of what the log has.
+            // The next compaction builds another view from what the log has.
             self.list.compacting.append(&mut self.list.compacted);
             self.list.compacted_to = Offset(0);
         }
@@ -99,7 +99,7 @@ impl Change<'_> {
         Ok(views.into_iter().max_by_key(end).unwrap_or_default())
     }
 
-    /// Ledgers of other views than the listed one, in the order in which they were made.
+    /// Ledgers of views other than the listed one, in creation order.
     async fn view_ledgers(&self, unlisted: &[Unlisted]) -> Result<Vec<Unlisted>, SalvageError> {
         let is_view = |ledger: &Unlisted| ledger.birth.log() == Log::Compacted;
         let mut all: Vec<Unlisted> = unlisted.iter().filter(|one| is_view(one)).cloned().collect();
@@ -132,7 +132,7 @@ impl Change<'_> {
             let replaced = std::mem::replace(&mut self.list.compacted, rows);
             self.list.compacting.extend(replaced);
             self.list.compacted_to = horizon;
-            // Nothing says which deleted keys it still has, so readers that began with another view begin again.
+            // There is no record of which deleted keys the view still has, so readers that began with another view must restart.
             self.list.tombstones = Tombstones { from: horizon, next: horizon, next_at_ms: 0 };
         }
         for part in missing.into_iter().take(TAILS_MAX) {

@@ -11,10 +11,11 @@ use crate::{change::Current, list::List};
 
 /// Pause before a list change that did not happen is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// Every so many jobs that read first, one comes to its end whatever waits: what it frees is wanted, too.
+/// One in this many jobs that read first runs to completion even if a more urgent change waits, because the space that it frees is
+/// needed too.
 const UNDISTURBED: u32 = 4;
 
-/// A piece of work beside the owner's loop, which ends with a change of the list.
+/// Work that runs in parallel with the owner's loop, and ends with a change of the list.
 pub(super) type Job = BoxFuture<'static, Done>;
 
 /// At most one job runs at a time, and it began with `current`. No other node changes the list in our epoch, so the job's result
@@ -22,13 +23,13 @@ pub(super) type Job = BoxFuture<'static, Done>;
 pub(super) struct Changes {
     current: Current,
     job: Option<Job>,
-    /// Ends what a job still reads before its list change.
+    /// Cancels a job that is still reading before its list change.
     preempt: CancellationToken,
     /// Jobs that read first, so far.
     reads_begun: u32,
-    /// No job is started before this, after one that did not happen.
+    /// After a failed job, no job is started before this time.
     retry_at: Option<Instant>,
-    /// Why the last ledger could not be made.
+    /// The reason why the last ledger could not be created.
     refusal: String,
 }
 
@@ -74,26 +75,26 @@ impl Changes {
         self.job = job;
     }
 
-    /// The job has an end. Cancel-safe; pending for ever without a job.
+    /// Waits for the job to finish. Cancel-safe; pending for ever without a job.
     pub(super) async fn finished(&mut self) -> Done {
         take_outcome(&mut self.job).await
     }
 
-    /// Ends the reading of a job that reads before it changes the list, when a more urgent change waits.
+    /// A token that cancels a job's reading, before it changes the list, when a more urgent change is waiting.
     pub(super) fn preemptible(&mut self) -> CancellationToken {
         self.preempt = CancellationToken::new();
         self.reads_begun = self.reads_begun.wrapping_add(1);
         self.preempt.clone()
     }
 
-    /// A more urgent change waits: a job that still reads ends.
+    /// Cancels a job that is still reading, because a more urgent change is waiting.
     pub(super) fn make_way(&mut self) {
         if self.job.is_some() && !self.reads_begun.is_multiple_of(UNDISTURBED) {
             self.preempt.cancel();
         }
     }
 
-    // ---- what did not happen ----
+    // ---- failed changes ----
 
     /// The next job waits a little.
     pub(super) fn pause(&mut self) {
@@ -110,18 +111,18 @@ impl Changes {
         self.retry_at.take_if(|at| *at <= Instant::now());
     }
 
-    /// No ledger could be made.
+    /// Records that no ledger could be created.
     pub(super) fn no_ledger(&mut self, why: String) {
         self.refusal = why;
         self.pause();
     }
 
-    /// A ledger was made.
+    /// Records that a ledger was created.
     pub(super) fn has_ledger(&mut self) {
         self.refusal.clear();
     }
 
-    /// Why there is no ledger for what waits.
+    /// The reason why there is no ledger for the waiting requests.
     pub(super) fn refusal(&self) -> String {
         match &self.refusal[..] {
             "" => "the metadata store does not answer".to_owned(),

@@ -36,20 +36,20 @@ pub(super) struct Compacting {
     running: Option<Running>,
     /// A list change that the running compaction waits for.
     asked: Option<Ask>,
-    /// The horizon that somebody asked for, until a compaction has served that.
+    /// The requested horizon, until a compaction has reached it.
     forced: Offset,
     /// No dirty message was published earlier.
     dirty_since_ms: u64,
     /// The view has nothing below this offset.
     dropped_below: Offset,
     progress: Arc<Progress>,
-    /// The policy is to be looked at.
+    /// Whether the policy must be checked.
     due: bool,
     failures: u32,
     not_before: Option<Instant>,
 }
 
-/// A compaction beside the owner; it ends with its owner.
+/// A compaction that runs in parallel with the owner, and stops with it.
 struct Running {
     task: JoinHandle<Result<Finished, CompactionError>>,
     asks: mpsc::Receiver<Ask>,
@@ -67,7 +67,7 @@ pub(super) enum CompactionEvent {
     Ended(Result<Finished, String>),
 }
 
-/// A list change of a compaction has an end.
+/// The result of a compaction's list change.
 pub(super) struct ViewChanged {
     result: Result<(Current, Option<LedgerWriter>), ChangeError>,
     answer: oneshot::Sender<Result<Option<LedgerWriter>, String>>,
@@ -92,7 +92,7 @@ impl Compacting {
         self.running.is_some()
     }
 
-    /// A compaction may have become due.
+    /// Requests a check, because a compaction may have become due.
     pub(super) fn look_again(&mut self) {
         self.due = true;
     }
@@ -139,7 +139,7 @@ impl Owner {
         self.end_forced();
     }
 
-    /// Starts a compaction if one is due: to raise the horizon, to free what lies below the log start, or to delete what an earlier
+    /// Starts a compaction if one is due: to raise the horizon, to free the data below the log start, or to delete what an earlier
     /// one left.
     pub(super) fn start_compaction(&mut self) {
         let compact = &self.compaction;
@@ -237,7 +237,7 @@ impl Owner {
         }
     }
 
-    /// Lets those who listen go, once the horizon is where they wanted it.
+    /// Releases the watchers once the horizon has reached the offset that they requested.
     fn end_forced(&mut self) {
         let reached = self.changes.list().compacted_to >= self.compaction.forced;
         if reached && !self.compaction.is_running() && self.compaction.progress.is_watched() {
@@ -274,14 +274,14 @@ impl Owner {
         let reported = match result {
             Ok((current, writer)) => {
                 self.changes.made(current);
-                self.old_ledgers.look_again(); // what was held for the compaction may go
+                self.old_ledgers.look_again(); // ledgers kept for the compaction may now be deleted
                 self.show();
                 Ok(writer)
             }
             Err(ChangeError::Fenced(why)) => return self.life.fence(&why),
             Err(ChangeError::NotNow(why)) => Err(why),
         };
-        // Unheard if the compaction was stopped: what it wrote is listed, and deleted later.
+        // There is no receiver if the compaction was stopped. Its ledgers are listed, and deleted later.
         let _unheard = answer.send(reported);
     }
 }

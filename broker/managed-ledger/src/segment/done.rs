@@ -46,10 +46,11 @@ impl Owner {
             Done::OldLedgers(changed) => self.old_ledgers_changed(changed),
             Done::Bound(result) => self.bound(result),
             Done::View(changed) => self.view_changed(changed),
-            // Nothing happened, and nothing depends on it: the next snapshot or rest tries again.
+            // Nothing changed, and nothing depends on it. The next snapshot or idle close tries again.
             Done::Trimmed(Err(ChangeError::NotNow(why)), covered) => {
                 tracing::info!(topic = self.shared.segment.topic.0, why, "cursor log not trimmed");
-                // The last step of a rest says what it covers. Where another trim failed, a rest still has ledgers to close.
+                // The last step of an idle close reports what it covers. If another trim failed, the idle close still has ledgers
+                // to close.
                 if covered.is_some() {
                     self.life.rested();
                 }
@@ -111,13 +112,13 @@ impl Owner {
             }
             None => self.show(),
         }
-        // A load replays from here, unless all goes to rest (DD2, C5).
+        // A load replays from here, unless all ledgers are being closed for idleness (DD2, C5).
         if log == Log::Data && !self.life.is_to_rest() && self.replay.bytes() > 0 {
             self.replay.want();
         }
     }
 
-    /// Readers see the list and the open ledger as they are now.
+    /// Publishes the current list and open ledger to readers.
     pub(super) fn show(&self) {
         self.shared.view.update(self.changes.list(), self.publishing.lane.writer().cloned());
     }

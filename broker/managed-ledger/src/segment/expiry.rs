@@ -14,16 +14,16 @@ use crate::{
     types::Settlement,
 };
 
-/// Runs that one change of a cursor settles around messages that are for later; the next look goes on.
+/// The most runs that one cursor change settles around delayed messages. The next check continues from there.
 const RUNS_MAX: usize = 50_000;
 
-/// One search at a time finds out which messages are old enough, or which are for later. Then one change of each cursor at a time
-/// settles them, so that none is counted twice.
+/// One search at a time finds the messages that are old enough, or that are delayed. Then one change per cursor at a time settles
+/// them, so that none is counted twice.
 pub(super) struct Expiry {
     search: Option<BoxFuture<'static, Found>>,
     /// Cursors that the policy moves, until that is durable.
     moving: BTreeSet<SubscriptionId>,
-    /// Subscriptions whose consumer lag was asked for while their oldest messages were not looked at.
+    /// Subscriptions whose consumer lag was requested before their oldest messages were inspected.
     lag_unknown: BTreeSet<SubscriptionId>,
     shared: Arc<Shared>,
 }
@@ -32,7 +32,7 @@ pub(super) struct Expiry {
 pub(super) enum Found {
     /// The first offset published at or after this time.
     Published(u64, Result<Offset, ReadError>),
-    /// Messages for later from this offset on, and up to where they were looked for.
+    /// The delayed messages from this offset on, and the offset up to which they were searched for.
     Later(Offset, Result<(Offset, Vec<Due>), ReadError>),
 }
 
@@ -42,7 +42,7 @@ impl Expiry {
         Self { search: None, moving: BTreeSet::new(), lag_unknown: BTreeSet::new(), shared }
     }
 
-    /// The search has an end. Cancel-safe.
+    /// Waits for the search to finish. Cancel-safe.
     pub(super) async fn searched(&mut self) -> Found {
         take_outcome(&mut self.search).await
     }
@@ -52,7 +52,7 @@ impl Expiry {
         self.search.is_none() && self.moving.is_empty()
     }
 
-    /// Messages for later were stored.
+    /// Records delayed messages that were stored.
     pub(super) fn note(&mut self, dues: Vec<Due>) {
         dues.into_iter().for_each(|due| self.shared.dues.lock().note(due));
     }
@@ -67,14 +67,14 @@ impl Expiry {
         self.moving.remove(&id);
     }
 
-    /// Nothing that the policy decided is on its way any more.
+    /// Records that no cursor change decided by the policy is in flight any more.
     pub(super) fn none_moves(&mut self) {
         self.moving.clear();
     }
 }
 
 impl Owner {
-    /// Time has passed, or the policy is another one.
+    /// Checks the backlog after time has passed or the policy has changed.
     pub(super) fn watch_backlog(&mut self) {
         self.settle_below_log_start();
         self.judge_backlog();
@@ -82,7 +82,7 @@ impl Owner {
         self.look_for_delays(None);
     }
 
-    /// Looks at the oldest messages of subscriptions whose consumer lag is not known, up to the first one without a delay.
+    /// Inspects the oldest messages of subscriptions whose consumer lag is unknown, up to the first one without a delay.
     pub(super) fn look_for_delays(&mut self, asked: Option<SubscriptionId>) {
         self.expiry.lag_unknown.extend(asked);
         let end = *self.shared.end.borrow();
@@ -125,7 +125,8 @@ impl Owner {
         }
     }
 
-    /// Whether a message may have expired, as far as the list tells. One that only waits for its time is no reason to look.
+    /// Whether a message may have expired, judging by the list. A message that is only waiting for its due time is no reason to
+    /// search.
     fn may_have_expired(&self, open: &Counts, end: Offset, cutoff_ms: u64) -> bool {
         let (list, dues) = (self.changes.list(), self.shared.dues.lock());
         let slowest = self.settling.slowest_cursor();
@@ -172,8 +173,8 @@ impl Owner {
         );
     }
 
-    /// Everything below counts as settled for a subscription, but not what is for later than `later_ms`; how many messages that
-    /// settles. Messages stored before this owner came are looked at first, a few at a time.
+    /// Settles everything below the offset for a subscription, except messages due after `later_ms`. Returns the number of messages
+    /// that this settles. Messages stored before this owner took over are inspected first, a few at a time.
     pub(super) fn settle_below(&mut self, id: SubscriptionId, below: Offset, later_ms: u64) -> u64 {
         let open: Option<Vec<(u64, u64)>> =
             self.shared.cursors.lock().get(&id).map(|cursor| cursor.open_below(below).collect());
@@ -202,7 +203,8 @@ impl Owner {
         self.move_cursor(id, settlement, due.iter().map(|(first, end)| end - first).sum())
     }
 
-    /// The policy settles so many messages of a cursor, unless it is doing so already; how many it does.
+    /// Settles messages of a cursor by policy, unless such a change is already in flight. Returns the number of messages that it
+    /// settles.
     pub(super) fn move_cursor(
         &mut self,
         id: SubscriptionId,
@@ -222,7 +224,7 @@ impl Owner {
         messages
     }
 
-    /// Looks whether messages of this run are for later, if nothing else is looked for.
+    /// Starts a search for delayed messages in this run, unless another search is running.
     pub(super) fn look_for_later(&mut self, (first, end): (u64, u64)) {
         if self.expiry.search.is_none() && !self.life.is_closing() {
             let (shared, first) = (Arc::clone(&self.shared), Offset(first));

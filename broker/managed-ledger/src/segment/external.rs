@@ -10,7 +10,7 @@ use super::{ManagedLedger, Shared};
 use crate::cursor::Cursor;
 
 impl Shared {
-    /// Whether an external consumer made the subscription, and no native consumer has moved its cursor.
+    /// Whether an external consumer created the subscription, and no native consumer has moved its cursor.
     pub(super) fn is_external(&self, id: SubscriptionId, cursor: &Cursor) -> bool {
         cursor.is_at_commit() && self.external.lock().contains_key(&id)
     }
@@ -48,8 +48,8 @@ impl Shared {
 }
 
 impl ManagedLedger {
-    /// Marks a subscription that an external consumer made and no native consumer has used. Not stored: the caller repeats it after
-    /// each load.
+    /// Marks a subscription that an external consumer created and no native consumer has used. The mark is not stored: the caller
+    /// repeats the call after each load.
     pub fn set_external(&self, subscription: SubscriptionId, is_external: bool) {
         let mut external = self.shared.external.lock();
         match is_external {

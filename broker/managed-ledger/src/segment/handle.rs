@@ -36,7 +36,7 @@ impl ManagedLedger {
         if self.shared.ack_quorum >= 2 { DurabilityLevel::Quorum } else { DurabilityLevel::OneCopy }
     }
 
-    /// Whether it serves.
+    /// Watches whether the segment is in service.
     #[must_use]
     pub fn status(&self) -> watch::Receiver<Status> {
         self.shared.status.subscribe()
@@ -101,7 +101,7 @@ impl ManagedLedger {
         outcome.await.map_err(|_| ProducerError::Fenced)
     }
 
-    /// The stream that was opened under this number has ended. A session producer is remembered for a time after its last
+    /// Reports that the stream opened under this number has ended. A session producer is remembered for a time after its last
     /// stream (DD4).
     pub fn producer_gone(&self, producer: &ProducerId, stream_number: u64) {
         self.shared.ended_streams.lock().push((producer.clone(), stream_number));
@@ -117,16 +117,17 @@ impl ManagedLedger {
         self.change_cursor(CursorChange::Settle(subscription, settlement))
     }
 
-    /// Logs messages that were delivered (L2): asynchronous, in the order of the calls with [`Self::settle`], never waited
-    /// for, and dropped first under pressure: when the owner has much to do, at a cursor's limit, with a ledger that fails.
+    /// Logs messages that were delivered (L2). Logging is asynchronous, ordered with the calls to [`Self::settle`], and never
+    /// awaited. These records are dropped first under pressure: when the owner is busy, a cursor is at its limit, or a ledger
+    /// fails.
     pub fn log_leases(&self, subscription: SubscriptionId, leases: Vec<LeaseRecord>) {
-        // The other half of the queue is for those who wait.
+        // The other half of the queue is reserved for callers that wait for an answer.
         if self.commands.capacity() > self.commands.max_capacity() / 2 {
             let _dropped = self.commands.try_send(Command::Leases(subscription, leases));
         }
     }
 
-    /// The redelivery state of a cursor as it is durable now; none without a cursor.
+    /// The current durable redelivery state of a cursor; none without a cursor.
     #[must_use]
     pub fn redelivery(&self, subscription: SubscriptionId) -> Option<RedeliveryView> {
         self.shared.cursors.lock().get(&subscription).map(Cursor::redelivery)
@@ -169,7 +170,8 @@ impl ManagedLedger {
         self.shared.cursors.lock().get(&subscription).is_some_and(Cursor::has_commit)
     }
 
-    /// Signs the handles of deliveries (L4): drawn once, the same for all owners of the segment. A secret.
+    /// The secret key that signs the handles of deliveries (L4). It is generated once, and is the same for all owners of the
+    /// segment.
     #[must_use]
     pub fn handle_key(&self) -> [u8; 32] {
         self.shared.handle_key.0
@@ -190,7 +192,7 @@ impl ManagedLedger {
         self.shared.cursors.lock().keys().copied().collect()
     }
 
-    /// Makes a cursor, durably; one that exists stays as it is.
+    /// Creates a cursor durably. An existing cursor is left unchanged.
     ///
     /// # Errors
     /// [`SettleError`].
@@ -244,9 +246,9 @@ impl ManagedLedger {
         Some(Backlog { messages, ..self.backlog(from) })
     }
 
-    /// As [`Self::backlog_of`], of a subscription that honours delays: the age is that of the oldest message that is due, from its
-    /// due time on. Also the number of messages that are not due. After a load the owner first has to read the oldest messages of
-    /// the subscription; messages that it has not seen count as due.
+    /// Like [`Self::backlog_of`], for a subscription that honours delays: the age is that of the oldest due message, counted from
+    /// its due time. Also returns the number of messages that are not due. After a load the owner first has to read the
+    /// subscription's oldest messages; messages that it has not seen count as due.
     #[must_use]
     pub fn due_backlog_of(&self, subscription: SubscriptionId) -> Option<(Backlog, u64)> {
         let end = self.shared.end.borrow().0;
@@ -286,8 +288,8 @@ impl ManagedLedger {
         let _asked_again_later = self.commands.try_send(Command::Roll(ledger));
     }
 
-    /// Reports the topic's present layout. After a switch of the partitioner the log goes on in a new ledger whose first entry
-    /// records it, so that a restore from an older backup finds the switch (M5). The caller repeats the call from time to time.
+    /// Reports the topic's current layout. After a switch of the partitioner, the log continues in a new ledger whose first entry
+    /// records the switch, so that a restore from an older backup finds it (M5). The caller repeats the call periodically.
     pub fn set_origin(&self, origin: Origin) {
         if self.shared.lineage.lock().is_outdated_by(&origin) {
             let _asked_again_later = self.commands.try_send(Command::SetOrigin(Box::new(origin)));

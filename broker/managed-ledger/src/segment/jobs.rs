@@ -14,7 +14,7 @@ use crate::{
     list::{INLINE_SNAPSHOT_BYTES_MAX, LEDGERS_PER_CHANGE, Log},
 };
 
-/// A job has an end.
+/// The result of a job.
 pub(super) enum Done {
     Opened(Log, Result<(Current, LedgerWriter), ChangeError>),
     Sealed {
@@ -112,7 +112,7 @@ impl Owner {
         let list = self.changes.list();
         let closed: Vec<LedgerId> = list.cursor_log.iter().map(|listed| listed.id).collect();
         let end = *self.shared.end.borrow();
-        // Also without a cursor log: a load need not replay what was published, and it can be trimmed.
+        // This also applies without a cursor log: a load then need not replay the published messages, and they can be trimmed.
         let says_more = !closed.is_empty() || self.replay.next() < end;
         if says_more
             && closed.len() <= LEDGERS_PER_CHANGE

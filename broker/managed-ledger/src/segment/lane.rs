@@ -32,16 +32,16 @@ pub(super) struct Lane<T> {
     /// The writer is full; this resolves when it has capacity again.
     blocked: Option<Seldom<'static, ()>>,
     poisoned: Option<Seldom<'static, Poison>>,
-    /// Since when something waits and no ledger is open for it.
+    /// The time since which entries have been waiting without an open ledger.
     waiting_since: Option<Instant>,
-    /// Since when no entry in flight was answered; none while nothing is.
+    /// The time since which no entry in flight was answered; none while no entry is in flight.
     silent_since: Option<Instant>,
 }
 
 /// The state of the open ledger's header entry (M5).
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Birth {
-    /// It goes in front of the next entry.
+    /// It is to be sent before the next entry.
     Due,
     /// Its answer comes before all others.
     Sent,
@@ -78,7 +78,7 @@ pub(super) enum Appended {
     Begun(EntryId),
     /// The entry is not acknowledged, and is certain not to be stored once we have closed the ledger (M2).
     NotStored,
-    /// Nobody knows whether the entry is stored (W6).
+    /// The entry may or may not be stored (W6).
     Indeterminate,
 }
 
@@ -118,17 +118,17 @@ impl<T> Lane<T> {
         (self.blocked, self.roll, self.birth) = (None, false, Birth::Due);
     }
 
-    /// The open ledger, if there is one, is to make way for the next one.
+    /// Requests a roll of the open ledger, if there is one.
     pub(super) fn want_roll(&mut self) {
         self.roll |= self.is_open();
     }
 
-    /// Whether the open ledger is to make way.
+    /// Whether the open ledger is to be rolled.
     pub(super) fn is_to_roll(&self) -> bool {
         self.roll && self.is_open()
     }
 
-    /// As [`Self::is_to_roll`], for who sees to it now.
+    /// Like [`Self::is_to_roll`], for the caller that performs the roll now.
     pub(super) fn take_roll(&mut self) -> bool {
         std::mem::take(&mut self.roll) && self.is_open()
     }
@@ -171,9 +171,9 @@ impl<T> Lane<T> {
         matches!(self.phase, Phase::Idle)
     }
 
-    // ---- what goes into it ----
+    // ---- entries ----
 
-    /// The entry goes behind all others.
+    /// Appends the entry to the queue.
     pub(super) fn push(&mut self, entry: T) {
         self.pending.push_back(entry);
     }
@@ -242,15 +242,15 @@ impl<T> Lane<T> {
             let payload = first.unwrap_or_else(|| encode(next));
             let bytes = payload.len();
             let append = writer.append(payload);
-            // A refusal is known at once; an entry behind a refused one must not overtake it. One that was taken may be
-            // answered by now, if this thread was kept waiting: its answer is judged in its turn all the same.
+            // A refusal is known at once, and a later entry must not overtake a refused one. An accepted entry may already be
+            // answered if this thread was delayed, but its answer is still processed in order.
             match append.refused() {
                 Some(AppendError::Full) => {
                     let writer = writer.clone();
                     self.blocked = Some(Seldom::new(async move { writer.ready(bytes).await }));
                 }
                 Some(AppendError::Ended) => return, // `poisoned` tells why
-                // An entry that is too large counts as sent: its answer says so in its turn.
+                // An entry that is too large counts as sent. Its answer reports the error in order.
                 Some(_) | None => {
                     self.in_flight.push_back(append);
                     if self.birth == Birth::Due {

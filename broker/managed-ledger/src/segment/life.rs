@@ -7,7 +7,7 @@ use tokio::{sync::oneshot, time::Instant};
 use super::Shared;
 use crate::types::Status;
 
-/// However often a segment was woken, it goes to rest after so long without use.
+/// A segment closes its ledgers after this long without use, no matter how often it had to reopen them.
 const IDLE_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// A segment is served until it is fenced, or until a close was requested and its ledgers are closed. Both are final.
@@ -24,7 +24,7 @@ pub(super) struct Life {
     fenced: Option<String>,
     /// The last handle is gone.
     abandoned: bool,
-    /// When ledgers were last looked at while the metadata store did not answer.
+    /// The time at which ledgers were last probed while the metadata store did not answer.
     probed_at: Option<Instant>,
     _serving: Serving,
 }
@@ -44,16 +44,17 @@ impl Life {
         }
     }
 
-    // ---- rest ----
+    // ---- idle close ----
 
-    /// Somebody uses the segment: its ledgers stay open, unless its end was asked for.
+    /// Records use of the segment. Its ledgers stay open, unless a close was requested.
     pub(super) fn note_activity(&mut self) {
         self.last_activity = Instant::now();
         self.to_rest &= self.is_closing();
         self.wakes += u32::from(std::mem::take(&mut self.rests));
     }
 
-    /// Whether nobody has used the segment for this long, or for four times as long after each time that it was woken.
+    /// Whether the segment has been unused for this long. The time is multiplied by four each time the segment had to reopen its
+    /// ledgers.
     pub(super) fn is_idle_for(&self, time: Duration) -> bool {
         let longer = time.saturating_mul(4u32.saturating_pow(self.wakes));
         self.last_activity.elapsed() >= longer.min(IDLE_MAX.max(time))
@@ -68,12 +69,12 @@ impl Life {
         self.to_rest
     }
 
-    /// All that could be closed is.
+    /// Records that everything that could be closed is closed.
     pub(super) fn rested(&mut self) {
         (self.to_rest, self.rests) = (false, true);
     }
 
-    // ---- the end ----
+    // ---- shutdown ----
 
     /// Requests a close. The caller waits for it if there is an `answer`.
     pub(super) fn close(&mut self, answer: Option<oneshot::Sender<()>>) {
@@ -94,7 +95,7 @@ impl Life {
         self.abandoned
     }
 
-    /// The first reason counts.
+    /// Marks the segment as fenced. Only the first reason is kept.
     pub(super) fn fence(&mut self, why: &str) {
         self.fenced.get_or_insert_with(|| why.to_owned());
     }
@@ -112,17 +113,17 @@ impl Life {
 
     // ---- while the metadata store does not answer ----
 
-    /// When ledgers are to be looked at next.
+    /// The time of the next probe of the ledgers.
     pub(super) fn next_probe(&self, interval: Duration) -> Instant {
         self.probed_at.map_or_else(Instant::now, |at| at + interval)
     }
 
-    /// Ledgers are looked at now; whether that is the first time.
+    /// Records a probe of the ledgers. Returns whether it is the first.
     pub(super) fn note_probe(&mut self) -> bool {
         self.probed_at.replace(Instant::now()).is_none()
     }
 
-    /// The store answers again, or has just ceased to.
+    /// Resets the probes, when the store answers again or has just stopped answering.
     pub(super) fn forget_probes(&mut self) {
         self.probed_at = None;
     }

@@ -1,7 +1,7 @@
 //! The log start: no protocol reads below it, although the messages stay stored until their ledger is trimmed (M7).
 //!
-//! Expiry moves it by a change of the list, and readers obey it once that is durable, so it never moves back. A deletion is stored by
-//! the caller, who repeats it after each load.
+//! Expiry advances the log start by changing the ledger list. Readers apply the change once it is durable, so the log start never
+//! moves back. The caller stores a deletion, and repeats it after each load.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -29,9 +29,9 @@ use crate::{
     types::Settlement,
 };
 
-/// The size of a segment is looked into when it is this part above its retention.
+/// A segment's size is examined when it exceeds its retention by this fraction (as a divisor).
 const SIZE_PARTS: u64 = 16;
-/// A ledger stays open for so long, however much of it has expired.
+/// A ledger stays open for at least this long, no matter how much of it has expired.
 const WASTE_AGE_MIN: Duration = Duration::from_secs(60);
 
 /// One search at a time finds the first message that has not expired.
@@ -47,7 +47,7 @@ pub(super) struct LogStart {
 }
 
 impl LogStart {
-    /// The search has an end. Cancel-safe.
+    /// Waits for the search to finish. Cancel-safe.
     pub(super) async fn searched(&mut self) -> Result<Offset, ReadError> {
         take_outcome(&mut self.search).await
     }
@@ -163,8 +163,8 @@ impl Owner {
         self.look_again();
     }
 
-    /// Whether the open ledger should be closed, so that a trim can free it: half of it is below the log start, or it holds values that
-    /// a compaction has replaced and that must go in time.
+    /// Whether the open ledger should be closed, so that a trim can free it: half of it is below the log start, or it holds values
+    /// that a compaction has replaced and that must be deleted in time.
     pub(super) fn has_waste_in_open_ledger(&self) -> bool {
         let list = self.changes.list();
         let Some(open) = list.data.last().filter(|row| row.is_open()) else { return false };
@@ -176,7 +176,7 @@ impl Owner {
                 || (erases && open.base_offset < list.compacted_to))
     }
 
-    /// Messages below the log start count as settled for every subscription, also those for later.
+    /// Settles the messages below the log start for every subscription, including delayed ones.
     pub(super) fn settle_below_log_start(&mut self) {
         let start = self.shared.view.log_start();
         let behind: Vec<(SubscriptionId, u64)> = {
@@ -201,7 +201,7 @@ impl ManagedLedger {
         self.shared.view.log_start()
     }
 
-    /// As [`Self::first_offset`], without a trim that is under way and may yet fail. So it never falls.
+    /// Like [`Self::first_offset`], but ignores a trim that is in progress and may still fail. It therefore never decreases.
     #[must_use]
     pub fn kept_from(&self) -> Offset {
         self.shared.view.kept_from()

@@ -88,13 +88,14 @@ pub(crate) struct Shared {
     status: watch::Sender<Status>,
     /// The cursors as they are durable.
     cursors: Mutex<BTreeMap<SubscriptionId, Cursor>>,
-    /// Delayed messages. It is locked before `cursors` where both are.
+    /// Delayed messages. If both locks are needed, this one is taken before `cursors`.
     dues: Mutex<Dues>,
     /// The number of messages that the policy settled, by cursor.
     evicted: Mutex<BTreeMap<SubscriptionId, u64>>,
-    /// Subscriptions of external consumers, and until when each has one connected. It is locked after `cursors` where both are.
+    /// Subscriptions of external consumers, and the time until which each has a consumer connected. If both locks are needed, this
+    /// one is taken after `cursors`.
     external: Mutex<BTreeMap<SubscriptionId, tokio::time::Instant>>,
-    /// Until when somebody without a cursor reads at the end.
+    /// The time until which a reader without a cursor is assumed to follow the tail.
     followed_until: Mutex<Option<tokio::time::Instant>>,
     /// Streams of producers that ended, until the owner takes note: no more than there were streams.
     ended_streams: Mutex<Vec<(ProducerId, u64)>>,
@@ -138,9 +139,9 @@ enum Command {
     /// Messages that were delivered; nobody waits for their record (L2).
     Leases(SubscriptionId, Vec<LeaseRecord>),
     Cursor(CursorChange, oneshot::Sender<Result<Offset, SettleError>>),
-    /// Offload every closed ledger, after a roll if so wanted; and who listens.
+    /// Offload every closed ledger, after a roll if requested. The sender receives the progress.
     Offload(bool, mpsc::Sender<TierProgress>),
-    /// Compact up to the end; and who listens.
+    /// Compact up to the end. The sender receives the progress.
     Compact(mpsc::Sender<TierProgress>),
     /// Requests the state that a snapshot of the cursor log would hold now.
     State(oneshot::Sender<LogState>),

@@ -1,5 +1,5 @@
-//! The owner's checks of uploaded ledgers (X3): one runs at a time, beside the owner, and its verdict decides whether the ledger
-//! leaves the bookies, is uploaded again, or is checked again later.
+//! The owner's checks of uploaded ledgers (X3). One check runs at a time, in parallel with the owner. Its result decides whether
+//! the ledger is deleted from the bookies, uploaded again, or checked again later.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -80,7 +80,7 @@ impl ObjectChecks {
         !self.failed.is_empty()
     }
 
-    /// An earlier verdict of intact no longer counts for the ledger.
+    /// Starts a check. An earlier result of intact no longer applies to the ledger.
     pub(super) fn begin(&mut self, ledger: LedgerId, task: JoinHandle<Verdict>) {
         self.intact.take_if(|(intact, _)| *intact == ledger);
         self.running = Some(Running { ledger, task });

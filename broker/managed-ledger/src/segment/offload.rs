@@ -44,7 +44,7 @@ pub(super) struct StepErrors {
     pub(super) compaction: String,
 }
 
-/// A list change about old ledgers has an end.
+/// The result of a list change that concerns old ledgers.
 pub(super) struct OldLedgersChanged {
     pub(super) step: Step,
     pub(super) result: Result<Current, ChangeError>,
@@ -55,7 +55,7 @@ pub(super) enum Step {
     BeginUpload(LedgerId, [u8; 16]),
     ListUpload(LedgerId),
     Delete(LedgerId),
-    /// So many ledgers, from the front.
+    /// Trims this many ledgers from the front.
     Trim(usize),
     /// Messages below this offset have expired (M7).
     LogStart(Offset),
@@ -170,7 +170,7 @@ impl Owner {
     fn plan_old_ledgers(&self) -> Plan {
         let mut policy = self.shared.policy.borrow().clone();
         if let Some(policy) = &mut policy {
-            // Expired messages go like deleted ones, whatever the retention is by now.
+            // Expired messages are trimmed like deleted ones, regardless of the current retention.
             policy.deleted_below = self.shared.view.log_start();
             // Under `compact,delete` an older broker hides the keys below the first offset of the log.
             let level = self.shared.resources.feature_level.load(Ordering::Relaxed);
@@ -226,7 +226,7 @@ impl Owner {
         };
         let budget = self.shared.resources.offload_bytes.clone();
         let run = async move {
-            // One upload more than the budget allows waits its turn; one alone always fits.
+            // An upload that would exceed the budget waits. A single upload always fits.
             let bytes = upload_memory_bytes(&upload.cold).min(budget.total());
             let _permit = budget.acquire(bytes).await;
             upload.run().await
@@ -331,7 +331,7 @@ impl Owner {
         .boxed()
     }
 
-    /// The lag is over and the objects are intact: they are the only copy from now on (X3).
+    /// Deletes the ledger from bookies once the lag is over and its objects are intact. The objects are then the only copy (X3).
     fn delete_offloaded(&mut self, ledger: LedgerId) -> Job {
         let (changer, current) = (self.changer(), self.changes.current());
         let at_ms = self.shared.now_ms();
@@ -367,7 +367,7 @@ impl Owner {
                 }
             },
         }
-        // The list shows by now what is gone; after a refusal nothing is.
+        // The list now shows what was deleted. After a refusal, nothing was.
         self.shared.view.set_floor(Offset(0));
     }
 
@@ -406,7 +406,7 @@ impl Owner {
         }
     }
 
-    /// Every closed ledger goes to cold storage now; with `roll` the open one is closed first.
+    /// Offloads every closed ledger now. With `roll`, the open one is closed first.
     pub(super) fn begin_offload(&mut self, roll: bool, watcher: mpsc::Sender<TierProgress>) {
         let publishing = &mut self.publishing;
         let has_some = publishing.counts().entries > 0 || !publishing.lane.is_empty();

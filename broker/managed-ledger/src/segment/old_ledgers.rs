@@ -29,7 +29,7 @@ pub(super) struct OldLedgers {
     pub(super) checks: ObjectChecks,
 }
 
-/// An upload beside the owner; it ends with its owner.
+/// An upload that runs in parallel with the owner, and stops with it.
 struct Running {
     ledger: LedgerId,
     uuid: [u8; 16],
@@ -52,7 +52,7 @@ pub(super) struct Uploaded {
 
 pub(super) enum OldLedgersEvent {
     PolicySet,
-    /// The ledger's upload took so long, or failed.
+    /// The duration of the ledger's upload, or its error.
     UploadEnded(LedgerId, Result<Duration, String>),
     Checked(LedgerId, Verdict),
 }
@@ -63,7 +63,7 @@ struct Forced {
     ledgers: BTreeSet<LedgerId>,
     /// Uploaded ledgers whose objects are read back; those with damage join `ledgers`.
     checks: BTreeSet<LedgerId>,
-    /// First this one is closed.
+    /// The ledger that must be closed first.
     after_roll: Option<LedgerId>,
     watchers: Vec<mpsc::Sender<TierProgress>>,
     bytes_done: u64,
@@ -83,12 +83,12 @@ impl OldLedgers {
         }
     }
 
-    /// Something may have become due.
+    /// Requests a check, because work may have become due.
     pub(super) fn look_again(&mut self) {
         self.due = true;
     }
 
-    /// Whether something may be due, for who looks now.
+    /// Returns whether work may be due, and clears that flag.
     pub(super) fn take_due(&mut self) -> bool {
         std::mem::take(&mut self.due)
     }
@@ -138,7 +138,7 @@ impl OldLedgers {
         self.uploaded.take()
     }
 
-    /// The list names the objects of this ledger, which holds so many bytes.
+    /// Records that the list names the objects of this ledger, which holds `bytes` bytes.
     pub(super) fn upload_listed(&mut self, ledger: LedgerId, bytes: u64) {
         (self.failures, self.not_before) = (0, None);
         self.forced.ended(ledger, bytes, "");
@@ -156,7 +156,7 @@ impl OldLedgers {
         }
     }
 
-    /// Ledgers were trimmed: an upload of one that is gone is of no use (its objects are the janitor's).
+    /// Handles a trim. The upload of a trimmed ledger is useless, and its objects are left to the janitor.
     pub(super) fn trimmed(&mut self, list: &List) {
         let gone = |ledger: LedgerId| list.data.iter().all(|one| one.id != ledger);
         self.upload.take_if(|running| gone(running.ledger));
@@ -217,7 +217,7 @@ impl OldLedgers {
         (watchers, *bytes_done, *bytes_total)
     }
 
-    /// The open ledger goes to cold storage as well, once it is closed.
+    /// Offloads the open ledger too, once it is closed.
     pub(super) fn force_after_roll(&mut self, open: Option<LedgerId>) {
         self.forced.after_roll = open;
     }
@@ -231,7 +231,7 @@ impl OldLedgers {
         }
     }
 
-    /// Every closed ledger of the list goes to cold storage now, also one whose objects turn out to be damaged.
+    /// Offloads every closed ledger of the list now, including any whose objects turn out to be damaged.
     pub(super) fn force_all(&mut self, list: &List, watcher: mpsc::Sender<TierProgress>) {
         self.forced.watchers.push(watcher);
         for listed in uploaded(list) {
@@ -273,7 +273,7 @@ impl Forced {
         }
     }
 
-    /// One ledger has an end, good or bad.
+    /// Records that one ledger is finished, successfully or not.
     fn ended(&mut self, ledger: LedgerId, bytes: u64, problem: &str) {
         if !self.ledgers.remove(&ledger) {
             return;
@@ -294,7 +294,7 @@ impl Forced {
         }
     }
 
-    /// Lets the watchers go once nothing is left.
+    /// Releases the watchers once no work is left.
     fn end_if_done(&mut self) {
         if self.ledgers.is_empty() && self.checks.is_empty() && self.after_roll.is_none() {
             *self = Self::default();

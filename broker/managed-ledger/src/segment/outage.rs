@@ -1,8 +1,8 @@
 //! A segment's behaviour while its claim is provisional because the metadata store does not answer (O3).
 //!
-//! No list change is started. Traffic on open ledgers goes on, and idle ones are probed every second: an add that succeeds tells
-//! this owner, without the store, that nobody has fenced the ledger. Requests that need a list change are refused, and may be
-//! repeated.
+//! The owner starts no change of the ledger list. Traffic on open ledgers continues, and idle ones are probed every second: a
+//! successful add shows, without the store, that the ledger has not been fenced. Requests that need a list change are refused, and
+//! may be retried.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ impl Owner {
         self.shared.resources.client.lease_status().confirmed()
     }
 
-    /// Waits until the answer of [`Self::may_change`] is another one than now.
+    /// Waits until the result of [`Self::may_change`] changes.
     pub(super) fn lease_status_changes(&self) -> Seldom<'static, ()> {
         self.shared.resources.client.lease_status().turns(self.may_change())
     }
@@ -46,12 +46,12 @@ impl Owner {
         !self.may_change() && !self.changes.is_running()
     }
 
-    /// When ledgers are looked at next; none while the store answers.
+    /// The time of the next probe of the ledgers; none while the store answers.
     pub(super) fn probe_at(&self) -> Option<Instant> {
         (!self.may_change()).then(|| self.life.next_probe(PROBE_INTERVAL))
     }
 
-    /// Shows that the segment is still ours, or ends it.
+    /// Verifies that this broker still owns the segment, or else stops the segment.
     pub(super) fn probe(&mut self) {
         let first_look = self.life.note_probe();
         if self.changes.is_running() {
@@ -64,7 +64,7 @@ impl Owner {
         } else if !data.is_open() && !log.is_open() {
             Some("no ledger is open")
         } else if !first_look && (data.overdue(overdue) || log.overdue(overdue)) {
-            // An add that was slow before this look, while the store still answered, has until the next one.
+            // An add that was slow before this probe, while the store still answered, has until the next probe.
             Some("an add is overdue")
         } else {
             None

@@ -34,9 +34,9 @@ use crate::{
 
 /// The interval between checks of time-driven work.
 const TICK: Duration = Duration::from_secs(10);
-/// A ledger with less than this part of its limit is small.
+/// A ledger is small if it holds less than its size limit divided by this.
 const SMALL_PART: u64 = 64;
-/// A small ledger may hold this part of the time that the log reaches back.
+/// A small ledger may span the age of the log divided by this.
 const REACH_PART: u32 = 16;
 
 pub(super) struct Owner {
@@ -50,7 +50,7 @@ pub(super) struct Owner {
     pub(super) quota: Quota,
     pub(super) expiry: Expiry,
     pub(super) log_start: LogStart,
-    /// The last part: what it says when it is dropped comes after everything else has ended.
+    /// The last field, so that the status which it reports on drop follows the end of everything else.
     pub(super) life: Life,
 }
 
@@ -236,7 +236,7 @@ impl Owner {
         self.note_waiting();
     }
 
-    /// Nothing waits, and nothing is on its way.
+    /// Whether nothing is waiting or in flight.
     pub(super) fn is_quiet(&self) -> bool {
         self.publishing.lane.is_empty() && self.settling.is_quiet() && !self.replay.is_wanted()
     }
@@ -333,7 +333,7 @@ impl Owner {
     }
 }
 
-/// The lane's ledger is to make way, if it is this one.
+/// Requests a roll of the lane's ledger, if it is this one.
 fn roll<T>(lane: &mut Lane<T>, ledger: LedgerId) {
     if lane.writer().map(LedgerWriter::id) == Some(ledger) {
         lane.want_roll();

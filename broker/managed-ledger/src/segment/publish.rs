@@ -106,7 +106,7 @@ impl Owner {
         self.replay.stored(bytes, config.dedup_snapshot_bytes.saturating_mul(1 + large));
     }
 
-    /// Names that left the window are forgotten once that is durable, and others are let go.
+    /// Forgets the names that left the window once that is durable, and marks further names for removal.
     pub(super) fn let_names_go(&mut self) {
         if self.replay.take_written() {
             self.old_ledgers.look_again(); // a trim may have waited for it

@@ -36,11 +36,11 @@ use crate::{
 
 pub(super) type Answer<T, E> = oneshot::Sender<Result<T, E>>;
 
-/// A clock that is behind by no more than this does not turn publish times back.
+/// If the clock is behind by no more than this, publish times do not go back.
 const CLOCK_STEP_MS_MAX: u64 = 3_600_000;
 
-/// Every batch in the lane was accepted by the window and has its offset: `next_offset` is the confirmed end and all messages
-/// of the lane behind it, without a hole. Publish times do not fall (see [`crate::ManagedLedger::offset_at_time`]).
+/// Every batch in the lane was accepted by the window and has its offset: `next_offset` is the confirmed end plus all messages in
+/// the lane, without a hole. Publish times do not decrease (see [`crate::ManagedLedger::offset_at_time`]).
 pub(super) struct Publishing {
     shared: Arc<Shared>,
     /// The data log. Its ledgers are opened and closed by the owner; what goes into it is decided here.
@@ -60,15 +60,16 @@ pub(super) struct Publishing {
     counts: Counts,
     /// The time bound of the last entry that was sent to it.
     time_bound_ms: u64,
-    /// The earliest publish time that it still takes. Times do not fall within a ledger, or a search by time would pass young
-    /// messages and expiry would delete them.
+    /// The earliest publish time that the ledger still accepts. Times do not decrease within a ledger; otherwise a search by time
+    /// would skip recent messages, and expiry would delete them.
     earliest_ms: u64,
 }
 
 /// An item for the data log.
 pub(super) enum Item {
     Batch(Box<Batch>),
-    /// An entry without messages, at the offset of the next batch: a probe (O3) or a grant (DD4); and who waits for it.
+    /// An entry without messages, at the offset of the next batch: a probe (O3) or a grant (DD4), with the stream that waits for
+    /// it.
     Control(Box<EntryHeader>, Option<Opening>),
 }
 
@@ -87,7 +88,7 @@ pub(super) struct Batch {
     hi: u64,
     header: EntryHeader,
     payload: Bytes,
-    /// Of this batch alone. The header gets that of the ledger, once it is known which ledger takes the batch.
+    /// The time bound of this batch alone. The header gets the ledger's bound, once it is known which ledger takes the batch.
     time_bound_ms: u64,
     trace: Option<TraceContext>,
     answer: Answer<Stored, PublishError>,

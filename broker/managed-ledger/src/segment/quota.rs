@@ -16,19 +16,19 @@ use crate::{
     types::{PublishBatch, Stored},
 };
 
-/// The backlog is judged anew after this part of its quota was published.
+/// The backlog is re-evaluated after this fraction (as a divisor) of its quota was published.
 const QUOTA_PARTS: u64 = 16;
 
-/// Batches are held only while `over` says that there is too much, and only where the policy says so; those held stay in the
-/// order in which they came, and none that comes later passes them.
+/// Batches are held only while `over` shows that the quota is exceeded, and only if the policy says so. Held batches keep their
+/// arrival order, and no later batch overtakes them.
 pub(super) struct Quota {
     shared: Arc<Shared>,
     /// The backlog that exceeded the quota at the last check; none if it is within the quota or being evicted.
     over: Option<Backlog>,
     bytes_unjudged: u64,
-    /// Batches whose answers come late; the clock of each runs from when it came.
+    /// Batches whose answers are delayed. Each one's timeout runs from its arrival.
     held: VecDeque<Held>,
-    /// Messages are being evicted: said once.
+    /// Whether messages are being evicted, so that this is logged only once.
     evicting: bool,
 }
 
@@ -140,7 +140,7 @@ impl Owner {
                 unseen = first_unseen;
                 continue;
             }
-            // Some messages above the mark are settled, and some may be for later.
+            // Some messages above mark-delete are settled, and some may be delayed.
             let own = || dues.addressed.without_others(*id, cursor.open_below(end));
             let oldest = match dues.is_empty() && dues.addressed.is_empty() {
                 true => Ok(all.oldest_publish_ms),
@@ -208,7 +208,7 @@ impl Owner {
         }
     }
 
-    /// So much was stored.
+    /// Counts bytes that were stored.
     pub(super) fn note_stored(&mut self, bytes: u64) {
         self.quota.bytes_unjudged += bytes;
         let quota = self.shared.policy.borrow().as_ref().and_then(|one| one.backlog_quota_bytes);
@@ -233,7 +233,7 @@ impl Owner {
         }
     }
 
-    /// The oldest batches held have waited long enough: they are judged, and refused if they are new.
+    /// Evaluates the oldest held batches, which have waited long enough, and refuses those that are new.
     pub(super) fn refuse_held(&mut self) {
         while self.quota.hold_ends().is_some_and(|end| end <= Instant::now())
             && let Some(Held { batch, answer, .. }) = self.quota.held.pop_front()

@@ -13,7 +13,7 @@ use crate::{
     types::{CompactedRead, Status, StoredBatch, TimestampSought},
 };
 
-/// So long after its last read a follower is taken to be there.
+/// A follower is assumed to be present for this long after its last read.
 const FOLLOWED_FOR: Duration = Duration::from_secs(60);
 
 impl Shared {
@@ -82,12 +82,13 @@ impl ManagedLedger {
         self.shared.resources.note_traffic(bytes);
     }
 
-    /// The first message published at or after `time_ms` (wall clock, ms): where a seek by time goes. The first kept if all
-    /// are younger, the confirmed end if all are older. Reads about log2 of one ledger's entries. Cancel-safe.
+    /// The first message published at or after `time_ms` (wall clock, ms), which is the target of a seek by time. Returns the first
+    /// retained offset if all messages are newer, and the confirmed end if all are older. Reads about log2 of one ledger's entries.
+    /// Cancel-safe.
     ///
-    /// Publish times of a segment do not fall, also from owner to owner: a clock that is behind by less than an hour stamps the
-    /// time stamped last. Where a clock was set back further, times fall once, and a new ledger begins there. So every message
-    /// before the answer was published before the time.
+    /// Publish times of a segment do not decrease, even across owners: a clock that is behind by less than an hour reuses the last
+    /// stamped time. If a clock was set back further, times decrease once, and a new ledger begins there. So every message before
+    /// the answer was published before the time.
     ///
     /// # Errors
     /// [`ReadError`]; call again after [`ReadError::Unavailable`].
@@ -122,14 +123,15 @@ impl ManagedLedger {
         }
     }
 
-    /// Below the compaction horizon only the latest message of each key, then everything: batches from `from` on, about
-    /// `bytes_max` payload bytes or `messages_max` messages, and where to read on. Empty at the end, below the log start, or where
-    /// what comes next was trimmed before it was compacted; then the place to read on is behind that. Keys whose latest message has an empty
-    /// value, and messages without a key, are left out below the horizon. Cancel-safe.
+    /// Reads only the latest message of each key below the compaction horizon, and every message after it. Returns batches from
+    /// `from` on, about `bytes_max` payload bytes or `messages_max` messages, and the offset for the next read. The result is empty
+    /// at the end, below the log start, or if the next messages were trimmed before they were compacted; the next offset is then
+    /// after them. Keys whose latest message has an empty value, and messages without a key, are left out below the horizon.
+    /// Cancel-safe.
     ///
-    /// The view may be replaced between two reads. `since` is the horizon when this reader began: of keys that were deleted
-    /// after that it gets the message that says so. None: a reader that goes on from elsewhere, which gets all of these that
-    /// the view holds: those of the last [`crate::ManagedLedgerConfig::tombstones_kept`] at least.
+    /// The view may be replaced between two reads. `since` is the horizon when this reader began: it gets the tombstones of keys
+    /// that were deleted after that. With none, the reader resumes from elsewhere, and gets all tombstones that the view holds: at
+    /// least those of the last [`crate::ManagedLedgerConfig::tombstones_kept`].
     ///
     /// # Errors
     /// [`CompactedReadError`].

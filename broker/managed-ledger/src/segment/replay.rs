@@ -37,7 +37,7 @@ impl Replay {
         self.bytes
     }
 
-    /// So much was stored; from `bytes_max` on the state is wanted.
+    /// Counts stored bytes. Once they reach `bytes_max`, the state is to be written.
     pub(super) fn stored(&mut self, bytes: u64, bytes_max: u64) {
         self.bytes += bytes;
         self.wanted |= self.bytes >= bytes_max;

@@ -29,7 +29,7 @@ impl Owner {
         }
     }
 
-    /// A settlement that the policy decided; whether it waits for the log.
+    /// Applies a settlement that the policy decided. Returns whether it waits for the log.
     pub(super) fn settle_by_policy(&mut self, id: SubscriptionId, settlement: Settlement) -> bool {
         if self.refusal_to_settle().is_some() {
             return false;

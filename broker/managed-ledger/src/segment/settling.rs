@@ -60,7 +60,7 @@ pub(super) struct Settling {
     snapshot_bytes: u64,
     /// Bytes of changes since the last snapshot.
     delta_bytes: u64,
-    /// Superseded ledgers of the log may go, once the snapshot up to this entry is read back (C4).
+    /// Superseded ledgers of the log may be deleted once the snapshot up to this entry is read back (C4).
     trim_after: Option<EntryId>,
 }
 
@@ -82,18 +82,18 @@ impl Waiting {
 struct Queued {
     runs: usize,
     decisions: u64,
-    /// Resets, and where the last one goes.
+    /// The number of resets, and the target of the last one.
     resets: usize,
     reset_to: Option<Offset>,
 }
 
 /// A cursor change with everything decided.
 pub(super) enum Resolved {
-    /// Unless it is there by then.
+    /// Creates the cursor, unless it exists by then.
     Create(SubscriptionId, Cursor),
-    /// If it is there by then.
+    /// Removes the cursor, if it exists by then.
     Remove(SubscriptionId),
-    /// Its reset epoch is that of its turn.
+    /// A record, which gets the reset epoch that applies when it is written.
     Record(SubscriptionId, Decided),
 }
 
@@ -118,7 +118,7 @@ impl Settling {
 
     // ---- the ledger ----
 
-    /// A new ledger takes what waits, behind a full snapshot (C5).
+    /// Opens a new ledger, which gets a full snapshot and then the waiting changes (C5).
     pub(super) fn open(&mut self, writer: LedgerWriter) {
         self.lane.open(writer);
         (self.delta_bytes, self.trim_after) = (0, None);
@@ -145,7 +145,7 @@ impl Settling {
         self.waiting.len()
     }
 
-    /// Nothing waits, and nothing is on its way.
+    /// Whether nothing is waiting or in flight.
     pub(super) fn is_quiet(&self) -> bool {
         self.waiting.is_empty() && self.lane.is_empty()
     }
@@ -160,7 +160,8 @@ impl Settling {
         LogState { cursors: self.shared.cursors.lock().clone(), dedup, lost: 0 }
     }
 
-    /// The first offset that some cursor has not settled, or will not have: one about to be made, or a seek under way (M3).
+    /// The first offset that some cursor has not settled, including a cursor that is about to be created and a seek in progress
+    /// (M3).
     pub(super) fn slowest_cursor(&self) -> Option<Offset> {
         let in_flight = self.lane.pending().flat_map(Group::changes);
         let opening =
@@ -182,7 +183,7 @@ impl Settling {
         &self,
         change: CursorChange,
     ) -> Result<Resolved, Result<Offset, SettleError>> {
-        // A change that waits may make or remove the cursor: whether it is there is known only in its turn.
+        // A waiting change may create or remove the cursor, so its existence is known only when this change is processed.
         let settled = self.is_quiet();
         let cursors = self.shared.cursors.lock();
         match change {
@@ -274,8 +275,8 @@ impl Settling {
 
     // ---- leases ----
 
-    /// First deliveries are logged beside everything that is waited for, and dropped first (L2). `may_write`: whether a record
-    /// could be written.
+    /// Logs first deliveries together with the awaited changes. They are the first to be dropped (L2). `may_write` says whether a
+    /// record can be written.
     pub(super) fn log_leases(
         &mut self,
         id: SubscriptionId,

@@ -13,7 +13,7 @@ use crate::{
     types::{CompactionStatus, TierProgress, TierStatus},
 };
 
-/// So many steps of progress wait for a watcher that is behind.
+/// The number of progress steps that are buffered for a slow watcher.
 const PROGRESS_MAX: usize = 1_024;
 
 impl ManagedLedger {
@@ -28,13 +28,13 @@ impl ManagedLedger {
         });
     }
 
-    /// Takes the policy back: nothing is trimmed, offloaded or deleted from now on, as before one was set. An upload that is
-    /// under way comes to its end, which adds a copy.
+    /// Removes the policy: nothing is trimmed, offloaded or deleted from now on, as before a policy was set. An upload in progress
+    /// still finishes, which only adds a copy.
     pub fn clear_policy(&self) {
         self.shared.policy.send_if_modified(|set| set.take().is_some());
     }
 
-    /// The policy in force; none was set yet.
+    /// The policy in force; none if no policy was set yet.
     #[must_use]
     pub fn policy(&self) -> Option<TierPolicy> {
         self.shared.policy.borrow().clone()
@@ -101,7 +101,8 @@ impl ManagedLedger {
         Ok(receiver)
     }
 
-    /// Copies the cursors to cold storage, unless they are there as they are or nothing else of the segment is; says whether it did.
+    /// Copies the cursors to cold storage, unless an identical copy is there or the segment has nothing else there. Returns whether
+    /// it copied them.
     ///
     /// # Errors
     /// [`TierError`].
@@ -134,9 +135,9 @@ impl ManagedLedger {
         resources.tasks.spawn("verify-tier", walk);
         Ok(receiver)
     }
-    /// Compacts the segment up to its present end, whatever the policy says. The channel has steps of bytes read of bytes to
-    /// read, without a ledger, and ends when it is done; a step with a `problem` is why it was not: call again. A second
-    /// call follows the compaction that runs. Dropping the receiver stops nothing. Steps are lost to who does not listen.
+    /// Compacts the segment up to its current end, regardless of the policy. The channel reports bytes read out of bytes to read,
+    /// without a ledger, and closes when the compaction is done. A step with a `problem` says why it failed: call again. A second
+    /// call follows the running compaction. Dropping the receiver stops nothing. Steps are lost if the receiver does not read them.
     ///
     /// # Errors
     /// [`TierError`], but not [`TierError::NoColdStorage`].

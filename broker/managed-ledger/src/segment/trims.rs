@@ -18,11 +18,11 @@ use crate::{
     list::{Counts, LEDGERS_PER_CHANGE, Log},
 };
 
-/// Why a trim that still read ended.
+/// The reason given when a trim is cancelled while it is still reading.
 pub(super) const PREEMPTED: &str = "a more urgent change of the list waits";
 
 impl Owner {
-    /// The snapshot in the open cursor log is read back up to its `last` entry, then the ledgers before it go (C4).
+    /// Reads back the snapshot in the open cursor log up to its `last` entry, then deletes the ledgers before it (C4).
     pub(super) fn trim_cursor_log(&mut self, writer: LedgerWriter, last: EntryId) -> Job {
         let preempt = self.changes.preemptible();
         let (changer, current) = (self.changer(), self.changes.current());
@@ -63,7 +63,7 @@ impl Owner {
         .boxed()
     }
 
-    /// The first `count` data ledgers go (M3). From here until the change has an end they count as gone.
+    /// Deletes the first `count` data ledgers (M3). They count as deleted from now until the change finishes.
     pub(super) fn trim_data(&mut self, count: usize) -> Job {
         let preempt = self.changes.preemptible();
         let end = self.changes.list().data[count - 1].end();

@@ -99,7 +99,8 @@ pub(super) struct Calls {
 pub(super) enum Pushed {
     /// The queue is full, and the request was refused.
     Full,
-    /// Taken. `wake`: the connection's task may sleep until a later moment than this request needs, and has to be woken.
+    /// The request is queued. `wake` means that the connection's task may be sleeping past the time that this request needs, and
+    /// must be woken.
     Taken { wake: bool },
 }
 

@@ -1,5 +1,5 @@
-//! The task that owns the connection to one bookie: connects, sends what waits, hands out answers, watches deadlines. One
-//! loop. It ends when the connection does; the next request starts another.
+//! The task that owns the connection to one bookie. In one loop it connects, sends queued requests, dispatches answers and checks
+//! deadlines. It ends with the connection; the next request starts a new task.
 
 use std::{io, pin::pin, sync::Arc, time::Duration};
 
@@ -73,7 +73,7 @@ impl Connection {
             self.peer.shared.metrics.connects_failed.inc();
             tracing::info!(bookie, %end, "bookie cannot be reached");
         }
-        // The address may be stale; looking again is bounded.
+        // The address may be stale, so request a new lookup. Such lookups are bounded.
         if !matches!(end, End::Idle | End::Stopped) {
             self.peer.shared.resolver.look_again();
         }
@@ -220,7 +220,7 @@ fn hear(peer: &Peer, frame: Frame, outbox: &mut Outbox) -> Result<(), End> {
             if !state.calls.answer(id, reply) {
                 return Err(FrameError::Malformed("an answer of another kind").into());
             }
-            // Another incarnation lives at the address, and would refuse every other request as well.
+            // Another incarnation is running at the address, and would refuse every other request as well.
             if moved && addressed_here { Err(End::Moved) } else { Ok(()) }
         }
     }

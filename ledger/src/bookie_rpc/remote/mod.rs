@@ -39,7 +39,7 @@ pub struct RemoteConfig {
     pub bytes_max: usize,
     /// The timeout for resolving the address and connecting, and again for the handshake.
     pub connect_timeout: Duration,
-    /// A peer that is silent for so long while something waits ends the connection.
+    /// The connection is closed if the peer is silent for this long while a request is waiting.
     pub silence_max: Duration,
     /// Pause between pings on an idle connection; shorter than the silence that the bookie allows.
     pub idle_ping: Duration,
@@ -92,9 +92,9 @@ struct Peer {
 
 struct State {
     calls: Calls,
-    /// A task owns the connection, or is about to make it.
+    /// A task owns the connection, or is about to open it.
     connected: bool,
-    /// Not before this is a connection tried again.
+    /// No connection is attempted before this time.
     retry_at: Option<Instant>,
     failures: u32,
 }
@@ -103,7 +103,7 @@ struct State {
 const PEERS_KEPT: usize = 256;
 
 impl RemoteBookies {
-    /// No connection is made before something is to be sent. When `tasks` end, all requests are answered `Disconnected`.
+    /// Connections are opened only when there is something to send. When `tasks` end, all requests are answered `Disconnected`.
     #[must_use]
     pub fn new(
         config: RemoteConfig,

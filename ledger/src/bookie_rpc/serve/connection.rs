@@ -25,7 +25,7 @@ const READ_BYTES_MAX: usize = 4 * 1024 * 1024;
 const READS_WAITING_MAX: usize = 1_024;
 /// The bytes charged in advance for an answer with a list. Most are far smaller.
 const LIST_BYTES: usize = 64 * 1024;
-/// Answers taken in one turn before the socket gets its turn.
+/// The most answers that are processed before the socket is served again.
 const ANSWERS_PER_TURN: usize = 256;
 
 /// Why a connection ended.
@@ -93,7 +93,7 @@ impl<'a> Connection<'a> {
         let Server { config, metrics, closing, memory, .. } = self.shared;
         let mut inbox = Inbox::default();
         let mut heard = Instant::now();
-        // Since when answers wait for the socket and it takes none.
+        // The time since which answers have been waiting and the socket has accepted none.
         let mut stalled: Option<Instant> = None;
         let mut timer = pin!(sleep_until(Instant::now()));
         loop {

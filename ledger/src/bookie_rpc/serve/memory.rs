@@ -1,4 +1,4 @@
-//! Bytes of requests that are not answered yet, of all connections together.
+//! Accounts for the bytes of unanswered requests, over all connections.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 

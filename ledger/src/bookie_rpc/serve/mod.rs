@@ -52,7 +52,7 @@ pub struct ServeConfig {
     pub handshake_timeout: Duration,
     /// A peer that reads none of its answers for this long is disconnected.
     pub write_stall: Duration,
-    /// A peer that sends nothing for so long is taken for dead; three times the pause between a client's idle pings.
+    /// A peer that sends nothing for this long is considered dead. It is three times the pause between a client's idle pings.
     pub silence_max: Duration,
 }
 
@@ -88,8 +88,9 @@ struct Server {
 /// Pause after the operating system refused to accept, as when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Serves `bookie` on `listener` until `closing` is cancelled, which ends the connections too: their peers take what was
-/// not answered for unknown. Connections are tasks of `tasks`. Dropping the future stops accepting; connections go on.
+/// Serves `bookie` on `listener` until `closing` is cancelled. That also closes the connections, and their peers treat unanswered
+/// requests as unknown. Connections run as tasks of `tasks`. Dropping the future stops accepting, but existing connections
+/// continue.
 pub async fn serve(
     listener: TcpListener,
     bookie: Arc<dyn BookieRpc>,

@@ -1,4 +1,5 @@
-//! Ensemble changes: when to look for replacements (EC1), the change itself (EC2 to EC5), and going on without one (EC7).
+//! Ensemble changes: when to search for replacements (EC1), the change itself (EC2 to EC5), and continuing without a replacement
+//! (EC7).
 
 use geminga_proto::ids::{EntryId, Incarnation, Slot};
 use geminga_runtime::random::Random;
@@ -24,12 +25,12 @@ impl WriterCore {
             || self.in_flight.len() * 2 >= self.config.writer_entries_max
     }
 
-    /// A pending write set cannot reach Qa with the slots that answer.
+    /// Whether a pending write set cannot reach Qa with the slots that answer.
     pub(super) fn is_short(&self) -> bool {
         let hopeful = |slot: Slot| self.slots[slot.0].is_hopeful();
         let quorum = self.metadata.value.quorum;
-        // With enough slots that answer no entry needs to be looked at: one lost bookie must not make each add cost as much
-        // as all that are pending.
+        // If enough slots answer, no entry needs to be examined. One lost bookie must not make each add cost as much as all pending
+        // adds.
         !quorum.every_write_set_has(quorum.ack(), hopeful)
             && self.tracker.short_of_quorum(hopeful).is_some()
     }
@@ -89,9 +90,9 @@ impl WriterCore {
         }
     }
 
-    /// While half of the memory is used, the oldest entry is overdue if a slot neither answers nor fails (T20). Only an
-    /// acknowledged entry counts: one that all slots owe says nothing of a single slot, and giving up a copy of it would free
-    /// nothing.
+    /// While half of the memory is used, the oldest entry is overdue if a slot neither answers nor fails (T20). This applies only
+    /// to an acknowledged entry: one that no slot has answered says nothing about a single slot, and giving up a copy of it would
+    /// free nothing.
     fn note_overdue(&mut self, now: Instant) {
         if self.overdue_at().is_none_or(|at| at > now) {
             return;
@@ -159,7 +160,7 @@ impl WriterCore {
         self.actions.push(Action::Commit(ChangePlan { fragment, list }));
     }
 
-    /// The change landed: stored acks are compared with the new fragment, and every copy without an ack is sent (EC5).
+    /// Applies a committed change: stored acks are compared with the new fragment, and every copy without an ack is sent (EC5).
     pub(super) fn change_landed(
         &mut self,
         metadata: Versioned<LedgerMetadata>,
@@ -191,7 +192,7 @@ impl WriterCore {
             for (position, slot) in quorum.write_set(*id).enumerate() {
                 let Some(in_flight) = self.in_flight.get_mut(id) else { break };
                 if !replaced[slot.0] {
-                    continue; // what is on its way or waits there goes on
+                    continue; // adds that are in flight or waiting there continue
                 }
                 if *id < first {
                     // Acknowledged in the fragment that ended; that slot's copy is missing there, and listed.
@@ -209,8 +210,9 @@ impl WriterCore {
         self.confirm(&confirmed, now);
     }
 
-    /// Goes on without a replacement while every pending write set can reach Qa: gives up what is overdue, and lists (EC7).
-    /// Else the ledger ends as a write failure, but not while the store is unreachable: what cannot reach Qa waits then (O3).
+    /// Continues without a replacement while every pending write set can reach Qa: gives up overdue copies, and lists the ledger
+    /// for repair (EC7). Otherwise the ledger ends with a write failure, unless the store is unreachable: entries that cannot reach
+    /// Qa then wait (O3).
     pub(super) fn without_replacement(&mut self, short: bool, store_answers: bool, now: Instant) {
         self.look_after = now + self.config.look_interval / 4;
         if short {

@@ -45,7 +45,7 @@ impl MemoryNode {
         self.bookie = MemoryBookie::new(Incarnation(world.next_incarnation()));
     }
 
-    /// It becomes part of a generation of the cluster (G4).
+    /// Makes the bookie part of a generation of the cluster (G4).
     pub(crate) fn join(&self, generation: u8) {
         self.bookie.join(generation);
     }

@@ -2,7 +2,7 @@
 //! `replay` of its dead-letter topic.
 //!
 //! ```text
-//! the broker asked   selection.rs: filter and page token ─► queue.rs: finds the letters ─► here: list, discard; replay.rs
+//! called broker      selection.rs: filter, page token ─► queue.rs: finds dead letters ─► here: list, discard; replay.rs
 //! segments' owners   owner.rs: the cursor of `replay`, what a replay has stored; `publish/replayed.rs`: the replayed batch
 //! ```
 
@@ -32,11 +32,11 @@ use self::{
 use super::search::{shown, within};
 use crate::{context::SharedContext, errors::Refusal, listener::Connection, messages::Seen};
 
-/// Letters that are read, replayed or taken off at a time.
+/// Dead letters that are read, replayed or removed at a time.
 const LETTERS_MAX: usize = 1_000;
-/// A page takes no further letter after so many bytes.
+/// A page takes no further dead letter after this many bytes.
 const PAGE_BYTES_MAX: usize = 2 << 20;
-/// Keys, values and headers of listed letters are cut to so many bytes.
+/// Keys, values and headers of listed dead letters are truncated to this many bytes.
 const SHOWN_BYTES_MAX: usize = 4_096;
 
 pub(crate) async fn list(

@@ -139,8 +139,8 @@ impl<'a> Queue<'a> {
         pass.iter_mut().find(|stretch| has_time && stretch.next < stretch.end)
     }
 
-    /// The number of letters that the pass has yet to look at; an upper bound where an owner does not answer, since the call's
-    /// work is done by now and must be reported.
+    /// The number of dead letters that the pass has not examined yet. If an owner does not answer this is an upper bound, since the
+    /// call's work is done and must be reported.
     pub(super) async fn left(&self, pass: &[Stretch]) -> u64 {
         let mut left: u64 = 0;
         for stretch in pass {
@@ -171,14 +171,15 @@ impl<'a> Queue<'a> {
         Ok(reply.letters.unwrap_or_default())
     }
 
-    /// Whether a letter is one of this subscription. The copy of a very large message has no headers that say so.
+    /// Whether a dead letter belongs to this subscription. The copy of a very large message has no headers that say so.
     pub(super) fn owns(&self, letter: &Seen<'_>) -> bool {
         letter.delivery.producer_name.starts_with(&self.copier)
             || note(letter, dead_letter::ORIGIN_TOPIC) == self.origin
                 && note(letter, dead_letter::SUBSCRIPTION) == self.subscription.name.as_str()
     }
 
-    /// Offers the first selected letters of a stretch to `take`, in order, until it declines one. Returns where to go on.
+    /// Offers the first selected dead letters of a range to `take`, in order, until it declines one. Returns the position to
+    /// continue from.
     pub(super) async fn scan(
         &self,
         stretch: Stretch,
@@ -224,7 +225,7 @@ impl<'a> Queue<'a> {
     }
 }
 
-/// The subscription whose cursor says which letters are off the list.
+/// Creates the subscription whose cursor records which dead letters are off the list.
 async fn create_replay_subscription(
     shared: &SharedContext,
     letters: &Topic,

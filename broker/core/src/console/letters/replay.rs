@@ -6,9 +6,9 @@
 //!
 //! ```text
 //! 1. read sequence and checkpoint on each segment of the topic
-//! 2. take the checkpoints' letters off the list, and see which selected letters are still on it
+//! 2. remove the checkpoints' dead letters from the list, and see which selected ones are still on it
 //! 3. store those, one batch a segment, each only if it follows the sequence that was read
-//! 4. take them off the list
+//! 4. remove them from the list
 //! ```
 //! A checkpoint is replaced only after its dead letters are off the list, and of two concurrent rounds only one stores its batch.
 
@@ -41,12 +41,12 @@ use crate::{
     relay,
 };
 
-/// The letters of a round have at most so many bytes, unless it has only one.
+/// The byte limit of a round, unless it has only one dead letter.
 const ROUND_BYTES_MAX: usize = 1 << 20;
 /// Segments that are asked at a time.
 const ASKED_MAX: usize = 16;
 
-/// A letter's offset in the dead-letter topic, and the message that is made of it.
+/// A dead letter's offset in the dead-letter topic, and the message built from it.
 type Letter = (u64, Record);
 
 /// The progress of a replay from one dead-letter segment into one segment of the topic.
@@ -54,7 +54,7 @@ type Letter = (u64, Record);
 struct Mark {
     sequence: u64,
     done: Vec<OffsetRange>,
-    /// The last sequence of a replay below feature level 10. That went through the letters in order, and numbered them by offset.
+    /// The last sequence of a replay below feature level 10, which replayed dead letters in order and numbered them by offset.
     in_order_sequence: u64,
 }
 
@@ -107,7 +107,7 @@ impl Replay<'_> {
         segment.parse().ok().filter(|segment| topic.segment(*segment).is_ok())
     }
 
-    /// Replays the first selected letters of a stretch. Returns where to go on.
+    /// Replays the first selected dead letters of a range. Returns the position to continue from.
     async fn round(
         &self,
         stretch: Stretch,
@@ -171,7 +171,7 @@ impl Replay<'_> {
         refused.map_or(Ok(next), Err)
     }
 
-    /// The letters of a round, and where the next round begins. A letter that cannot be decoded stays on the list.
+    /// The dead letters of a round, and the start of the next round. A dead letter that cannot be decoded stays on the list.
     async fn select(&self, stretch: Stretch) -> Result<(Vec<Letter>, u64), Refusal> {
         let (mut letters, mut bytes) = (Vec::new(), 0);
         let add = |letter: Seen<'_>| {
@@ -218,7 +218,7 @@ impl Replay<'_> {
         outputs::producer_name(&job, self.queue.letters.id.0, from)
     }
 
-    /// Of every segment of the topic: since the last round the topic may have grown, and a key may have moved.
+    /// Reads the marks of every segment: since the last round the topic may have grown, and a key may have moved.
     async fn marks(&self, from: u32) -> Result<BTreeMap<u32, Mark>, Refusal> {
         let Queue { topic, subscription, letters, .. } = &self.queue;
         let in_order = outputs::producer_name(
@@ -254,8 +254,8 @@ impl Replay<'_> {
         ))
     }
 
-    /// Stores letters behind the batch that ends with `sequence`, and returns their offsets. All letters `below` are off the list:
-    /// the checkpoint says so too, so that they are not replayed again if the cursor of `replay` is moved back.
+    /// Stores dead letters after the batch that ends with `sequence`, and returns their offsets. All dead letters `below` are off
+    /// the list: the checkpoint records that too, so that they are not replayed again if the cursor of `replay` is moved back.
     async fn store(
         &self,
         (from, to): (u32, u32),

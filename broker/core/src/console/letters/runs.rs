@@ -26,7 +26,7 @@ pub(super) fn between(first: u64, end: u64) -> Option<OffsetRange> {
     (first < end).then(|| OffsetRange { first, last: end - 1 })
 }
 
-/// The runs from the first one on that ends at or behind this offset.
+/// The runs from the first one that ends at or after this offset.
 pub(super) fn from(runs: &[OffsetRange], offset: u64) -> &[OffsetRange] {
     &runs[runs.partition_point(|run| run.last < offset)..]
 }

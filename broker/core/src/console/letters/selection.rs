@@ -68,7 +68,7 @@ impl Selection {
         }
     }
 
-    /// Whether a letter meets the other conditions. One that cannot be decoded has only its time.
+    /// Whether a dead letter meets the other conditions. For one that cannot be decoded, only the time is known.
     pub(super) fn matches(&self, letter: &Seen<'_>) -> bool {
         let Ok(search) = Filter::new(&self.search) else { return false };
         (self.since_ms..self.until_ms).contains(&letter.delivery.publish_time_ms)
@@ -77,7 +77,7 @@ impl Selection {
     }
 }
 
-/// A header of a letter; empty if it is missing.
+/// A header of a dead letter; empty if it is missing.
 pub(super) fn note<'a>(letter: &'a Seen<'_>, name: &str) -> &'a str {
     let record = letter.content.as_ref().ok();
     record.and_then(|record| record.headers.get(name)).map_or("", String::as_str)
@@ -108,7 +108,7 @@ pub(super) fn token(pass: &[Stretch]) -> String {
 }
 
 /// # Errors
-/// INVALID_REQUEST for a token that [`token`] did not make.
+/// INVALID_REQUEST for a token that [`token`] did not create.
 pub(super) fn of_token(token: &str) -> Result<Vec<Stretch>, Refusal> {
     let stretch = |(segment, range): (u32, OffsetRange)| Stretch {
         segment,

@@ -128,7 +128,7 @@ impl Dispatcher {
         }
     }
 
-    /// Updates the metrics and what can be seen of the dispatcher.
+    /// Updates the metrics and the dispatcher's visible state.
     pub(super) fn count(&mut self) {
         let tally = self.core.take_tally();
         self.count_ignored_delays(tally.delays_ignored);

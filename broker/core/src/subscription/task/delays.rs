@@ -14,7 +14,7 @@ impl Dispatcher {
         self.core.on_timer_bytes_max(if has_capacity { TIMER_BYTES_MAX } else { 0 });
     }
 
-    /// So many messages were delivered before their time. The log says it once for each dispatcher.
+    /// Counts messages that were delivered before their time, and logs this once for each dispatcher.
     pub(super) fn count_ignored_delays(&mut self, messages: u64) {
         if messages == 0 {
             return;

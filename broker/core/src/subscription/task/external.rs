@@ -22,7 +22,7 @@ const ADOPT_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
 /// Commits on their way to the cursor log.
 pub(super) struct Commits {
-    /// Those that go back, by the core's record of the seek that each is.
+    /// Commits that move the cursor back, by the core's record of the corresponding seek.
     back: BTreeMap<u64, Commit>,
     /// The target offset of the last commit.
     last: u64,
@@ -96,7 +96,7 @@ impl Dispatcher {
         self.segment.dispatchers().external_consumer(self.id)
     }
 
-    /// Members keep their own place: they would undo a seek, and repeat the work of a native consumer.
+    /// Group members keep their own position: they would undo a seek, and repeat the work of a native consumer.
     pub(super) fn refuse_beside_external(&self) -> Result<(), Refusal> {
         let Some(member) = self.external_consumer() else { return Ok(()) };
         let words = format!(
@@ -105,7 +105,7 @@ impl Dispatcher {
         Err(Refusal::new(Reason::ConsumerExists, words).with("consumer", member))
     }
 
-    /// A native consumer uses the subscription: from now on that does not expire, and a group's tools cannot delete it.
+    /// A native consumer uses the subscription: from now on it does not expire, and a group's tools cannot delete it.
     pub(super) fn adopt(&mut self) {
         self.segment.ledger().set_external(self.id, false);
         if !std::mem::take(&mut self.commits.is_of_group) {

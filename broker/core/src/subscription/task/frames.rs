@@ -56,7 +56,7 @@ impl Dispatcher {
         self.finish(consumer, Err(Refusal::new(Reason::UnexpectedFrame, message)));
     }
 
-    /// Carries out a settle in its turn. A settle on a stream settles only what that stream was given.
+    /// Carries out a settle in order. A settle on a stream settles only what that stream was given.
     fn settle(&mut self, of: Option<u64>, wanted: Result<SettleWanted, Refusal>, to: AnswerTo) {
         let decided = wanted.and_then(|wanted| {
             let (epoch, seeks) = (self.segment.epoch(), self.core.seeks());

@@ -7,16 +7,17 @@ use tokio::time::Instant;
 use super::{Dispatcher, members::Member};
 use crate::listener::{Due, Hearing, silent};
 
-/// Why a stream takes no more frames.
+/// The reason why a stream takes no more frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
-    /// The client closed its half. It is a good end if the client still reads the end of the stream, else a broken one.
+    /// The client half-closed the stream. The end is clean if the client still reads the end of the stream; otherwise the stream is
+    /// broken.
     HalfClosed,
     /// The client said that it leaves.
     Left,
     /// The client was asked to reconnect, and its time is over. It may come back.
     TimeOver,
-    /// The segment goes to another broker, and the client with it.
+    /// The segment moves to another broker, and the client follows it.
     Moved,
 }
 
@@ -32,7 +33,7 @@ impl Member {
 }
 
 impl Dispatcher {
-    /// Sends heartbeats that are due, and tells old streams to go.
+    /// Sends heartbeats that are due, and asks old streams to reconnect.
     pub(super) fn look_at_lives(&mut self) {
         let now = Instant::now();
         while let Some((_, consumer)) = self.lives.first().copied().filter(|(at, _)| *at <= now) {
@@ -76,8 +77,8 @@ impl Dispatcher {
         }
     }
 
-    /// The stream is to end once its settles are answered. The first reason stands, with one exception: a client that closed its
-    /// half and never reads the end has until its time is over.
+    /// Marks the stream to end once its settles are answered. The first reason wins, with one exception: a client that half-closed
+    /// and never reads the end is ended at its deadline.
     pub(super) fn ends(&mut self, consumer: u64, ending: Ending) {
         let Some(member) = self.members.get_mut(&consumer) else { return };
         match (member.ending, ending) {
@@ -95,7 +96,7 @@ impl Dispatcher {
         }
     }
 
-    /// Ends the streams that were to end and have every answer.
+    /// Ends the streams that are marked to end and have received every answer.
     pub(super) fn let_leavers_go(&mut self) {
         let done = |member: &Member| member.ending.filter(|_| member.settles == 0);
         let leavers: Vec<(u64, Ending)> = self

@@ -66,7 +66,7 @@ impl Member {
         Box::pin(self.outbox.drained())
     }
 
-    /// Listens to the consumer while it reads its answers and has not too many settles on their way.
+    /// Reads the consumer's frames only while it reads its answers and does not have too many settles in flight.
     pub(super) fn set_valve(&self, settles_max: usize) {
         let hears = !matches!(self.ending, Some(Ending::TimeOver | Ending::Moved));
         self.valve.set(hears && self.outbox.is_open() && self.settles < settles_max);

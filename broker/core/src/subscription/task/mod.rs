@@ -72,7 +72,7 @@ use watchers::Watchers;
 
 /// Most time for the exact lease table to become durable before a segment is closed.
 const STOP_MAX: Duration = Duration::from_secs(3);
-/// A clock that is off by no more than this was not set.
+/// A wall-clock deviation up to this size is not treated as a clock change.
 const CLOCK_SET_MS: u64 = 2_000;
 /// The time for which an idle dispatcher keeps running.
 const IDLE_MAX: Duration = Duration::from_secs(5);
@@ -83,7 +83,7 @@ const CURSOR_EVERY: Duration = Duration::from_secs(5);
 /// Longest sleep, so that a change of the wall clock is noticed in time.
 const SLEEP_MAX: Duration = Duration::from_secs(10);
 
-/// The outcome of a record, or an answer in its turn.
+/// The outcome of a record, or an answer that waits for earlier records.
 enum Done {
     Record {
         id: u64,
@@ -137,15 +137,15 @@ pub(super) struct Dispatcher {
     records_again: Again,
     cursor_seen: Instant,
     idle_since: Option<Instant>,
-    /// The reason that was logged last for a failed record of the dispatcher itself.
+    /// The last logged reason for a failed record of the dispatcher itself.
     reported_failure: Option<Reason>,
-    /// The log has said that this subscription ignores delays.
+    /// The dispatcher has logged that this subscription ignores delays.
     reported_ignored_delays: bool,
-    /// When the cause that holds the next message up was last looked for.
+    /// The time of the last check for the cause that blocks the next message.
     looked: Option<Instant>,
     /// Notified when an outbox opened, or its client left.
     woken: Arc<OutboxNews>,
-    /// Answered once everything on its way is durable.
+    /// Answered once everything in flight is durable.
     stopping: Option<oneshot::Sender<()>>,
 }
 
@@ -326,7 +326,7 @@ impl Dispatcher {
         }
     }
 
-    /// Tells the core the time. If the wall clock differs from the time that passed, it was set.
+    /// Passes the time to the core. If the wall clock differs from the elapsed time, the clock was changed.
     fn tell_time(&mut self) {
         let (now_ms, now) = (self.shared.catalog.now_ms(), Instant::now());
         let (then_ms, then) = std::mem::replace(&mut self.reported_time, (now_ms, now));
@@ -473,7 +473,7 @@ impl Dispatcher {
         next.unwrap_or(by_time)
     }
 
-    /// Whether there was nothing to do for some time. Until then it stays, for calls that follow each other.
+    /// Whether the dispatcher has been idle for some time. Until then it keeps running, to serve consecutive calls.
     fn has_been_idle(&mut self) -> bool {
         if !self.core.is_idle() || !self.is_deserted() {
             self.idle_since = None;
@@ -520,7 +520,7 @@ impl Dispatcher {
         let _late = timeout(STOP_MAX, write).await;
     }
 
-    /// Writes the exact lease table, behind every record that is on its way (L4).
+    /// Writes the exact lease table, after every record in flight (L4).
     fn stop(&mut self, done: oneshot::Sender<()>) {
         if self.segment.is_moving() {
             for consumer in self.members.keys().copied().collect::<Vec<_>>() {

@@ -12,7 +12,7 @@ use crate::{
 };
 use geminga_dispatcher::AttachRefused;
 
-/// When a call's time is over, reads and records that are on their way are waited for, but not longer than this.
+/// After a call's deadline, the longest wait for reads and records that are in flight.
 const LOOK_MAX: Duration = Duration::from_secs(5);
 
 /// A call that waits for messages.
@@ -27,7 +27,7 @@ impl Pull {
         self.deliveries.push(delivery);
     }
 
-    /// When the call must be looked at even if nothing happens.
+    /// The time at which the call must be checked even if nothing happens.
     pub(super) fn next(&self, now: Instant) -> Instant {
         if self.deadline > now { self.deadline } else { self.deadline + LOOK_MAX }
     }

@@ -66,8 +66,8 @@ impl Batch for Queued {
         self.for_others
     }
 
-    /// Leaves messages out that are for other consumers, or for later, if they are most of the batch. A compressed batch is sent
-    /// whole: to unpack it costs more than it saves.
+    /// Leaves out messages that are for other consumers, or for later, if they are most of the batch. A compressed batch is sent
+    /// whole: decompressing it costs more than it saves.
     fn cut(&self, runs: &[(u64, u64)]) -> Self {
         let header = &self.stored.header;
         let wanted: u64 = runs.iter().map(|(start, end)| end - start).sum();

@@ -12,9 +12,9 @@ pub(crate) struct Assignment {
     /// The attached consumer that should be active. None: not computed since the consumers changed.
     wanted: Option<Option<u64>>,
     epoch: u64,
-    /// The active consumer must be rid of what it holds by then, because another one is to be active.
+    /// The deadline by which the active consumer must settle or release its messages, because another consumer is to become active.
     drain_until: Option<u64>,
-    /// Until then nobody is made active but by its claims.
+    /// Until this time a consumer becomes active only through its claims.
     awaited_until: Option<u64>,
 }
 
@@ -39,7 +39,7 @@ impl Assignment {
         self.active
     }
 
-    /// The active consumer, while no other one is to take its place.
+    /// The active consumer, unless another one is about to replace it.
     pub(crate) fn taker(&self) -> Option<u64> {
         self.active.filter(|_| !self.draining())
     }
@@ -52,7 +52,8 @@ impl Assignment {
         self.drain_until.or(self.awaited_until)
     }
 
-    /// The consumer that was active at the last owner has until then to bring its claims. The time that was set first stands.
+    /// Gives the consumer that was active under the previous owner until this time to present its claims. A deadline that is
+    /// already set is kept.
     pub(crate) fn await_former(&mut self, time: u64) {
         self.awaited_until.get_or_insert(time);
     }
@@ -62,7 +63,7 @@ impl Assignment {
         self.awaited_until.is_some()
     }
 
-    /// A consumer came or went: another one may have to be active.
+    /// Records that a consumer joined or left, so that another one may have to become active.
     pub(crate) fn set_candidate(&mut self, name: String, is_one: bool) {
         self.candidates.set(name, is_one);
         self.wanted = None;

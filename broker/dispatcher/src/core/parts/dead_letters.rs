@@ -11,19 +11,20 @@ use crate::DeadLetter;
 /// Copies that are stored as one batch.
 const COPIES_MAX: usize = 1_000;
 
-/// A dead letter is decided, with a dense number; its copy is stored; then its message is settled (L1). One decision is recorded
-/// at a time, so that numbers stay dense when a record fails. One batch of copies is stored at a time, in the order of the numbers.
+/// A dead letter is first decided, and gets the next consecutive number; then its copy is stored; then its message is settled (L1).
+/// One decision is recorded at a time, so that numbers stay consecutive when a record fails. One batch of copies is stored at a
+/// time, in the order of the numbers.
 #[derive(Debug)]
 pub(crate) struct DeadLetters {
     /// Decisions to be recorded, by the numbers of their records.
     undecided: VecDeque<(u64, Recording)>,
-    /// The record of a decision that is on its way, and how many letters it has.
+    /// The record of the decision in flight, and its number of dead letters.
     deciding: Option<(u64, u64)>,
-    /// The number of the last letter that was decided.
+    /// The number of the last dead letter that was decided.
     last: u64,
-    /// Letters whose copy is not stored, by their numbers.
+    /// Dead letters whose copy is not stored, by number.
     decided: BTreeMap<u64, DeadLetter>,
-    /// The numbers of the letters whose copies are being stored.
+    /// The numbers of the dead letters whose copies are being stored.
     publishing: Option<RangeInclusive<u64>>,
 }
 
@@ -54,7 +55,7 @@ impl DeadLetters {
         self.undecided.push_front((id, recording));
     }
 
-    /// The next decision to be recorded, unless one is.
+    /// The next decision to record, unless one is already being recorded.
     pub(crate) fn next_decision(&mut self) -> Option<(u64, Recording)> {
         if self.deciding.is_some() {
             return None;
@@ -64,7 +65,7 @@ impl DeadLetters {
         Some((id, recording))
     }
 
-    /// The letters of the next decision, as (offset, attempt), with their numbers.
+    /// The dead letters of the next decision, given as (offset, attempt), with their numbers assigned.
     pub(crate) fn numbered(&self, letters: &[(u64, u32)], reason: &str) -> Vec<DeadLetter> {
         let numbered = letters.iter().zip(self.last + 1..);
         let letter = |(&(offset, attempt), number)| DeadLetter {
@@ -76,22 +77,22 @@ impl DeadLetters {
         numbered.map(letter).collect()
     }
 
-    /// A record is answered: if it was a decision's, the next one may follow.
+    /// Handles the result of a record. If it was a decision's record, the next decision may follow.
     pub(crate) fn record_ended(&mut self, id: u64) {
         self.deciding = self.deciding.filter(|(deciding, _)| *deciding != id);
     }
 
-    /// A letter was decided, and uses up its number.
+    /// Marks the number of a decided dead letter as used.
     pub(crate) fn was_numbered(&mut self, letter: &DeadLetter) {
         self.last = letter.number;
     }
 
-    /// The copy of this letter is to be stored.
+    /// Queues the copy of this dead letter to be stored.
     pub(crate) fn add(&mut self, letter: DeadLetter) {
         self.decided.insert(letter.number, letter);
     }
 
-    /// The first letters whose copies are not stored, as far as their numbers have no gap. None while others are being stored.
+    /// The first dead letters whose copies are not stored, up to a gap in their numbers. None while other copies are being stored.
     pub(crate) fn next_copies(&mut self) -> Option<Vec<DeadLetter>> {
         if self.publishing.is_some() {
             return None;
@@ -104,12 +105,12 @@ impl DeadLetters {
         Some(letters)
     }
 
-    /// Whether this letter was among those whose copies were being stored. None is now.
+    /// Ends the batch of copies in progress. Returns whether this dead letter was in it.
     pub(crate) fn copies_ended(&mut self, number: u64) -> bool {
         self.publishing.take_if(|numbers| numbers.contains(&number)).is_some()
     }
 
-    /// Removes the first letter, unless its number is above this one.
+    /// Removes the first dead letter, unless its number is above this one.
     pub(crate) fn take_up_to(&mut self, number: u64) -> Option<DeadLetter> {
         self.decided
             .first_entry()
@@ -117,23 +118,23 @@ impl DeadLetters {
             .map(|first| first.remove())
     }
 
-    /// The messages below this offset were settled otherwise.
+    /// Forgets the dead letters below this offset, whose messages were settled in another way.
     pub(crate) fn forget_below(&mut self, offset: u64) {
         self.decided.retain(|_, letter| letter.offset >= offset);
     }
 
-    /// The subscription was moved. Numbers go on, and so do decisions: they are recorded without letters.
+    /// Handles a seek. Numbering continues, and pending decisions are still recorded, but without dead letters.
     pub(crate) fn was_reset(&mut self) {
         self.decided.clear();
         self.publishing = None;
     }
 
-    /// The number of the last letter that was decided.
+    /// The number of the last dead letter that was decided.
     pub(crate) fn last(&self) -> u64 {
         self.last
     }
 
-    /// Letters whose copy is not stored, also those that are not decided yet.
+    /// The number of dead letters whose copy is not stored, including those that are not decided yet.
     pub(crate) fn under_way(&self) -> u64 {
         let undecided: u64 =
             self.undecided.iter().map(|(_, recording)| letters_of(recording)).sum();

@@ -7,7 +7,7 @@
 //! - `keys`: which messages of a key-shared subscription may go to which consumer;
 //! - `reading`: batches in memory, and reads in flight;
 //! - `records`: records in flight to the cursor log;
-//! - `dead_letters`: decisions and copies, each in order;
+//! - `dead_letters`: the decisions to dead-letter messages and their copies, each in order;
 //! - `outgoing`: actions and notifications for the core's caller;
 //! - `rate`: the delivery rate limit.
 //!

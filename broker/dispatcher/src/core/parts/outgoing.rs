@@ -31,7 +31,7 @@ impl<B> Outgoing<B> {
         self.actions.is_empty()
     }
 
-    /// The consumer is to hear that this run is no longer its own; together with the last action, where that says the like.
+    /// Notifies the consumer that it no longer holds this run. Merges with the last action if that is a similar revocation.
     pub(crate) fn revoke(&mut self, consumer: u64, attempt: u32, seeks: u8, run: (u64, u64)) {
         if let Some(Action::Revoke { consumer: by, attempt: of, seeks: at, runs }) =
             self.actions.back_mut()
@@ -43,7 +43,7 @@ impl<B> Outgoing<B> {
         self.push(Action::Revoke { consumer, attempt, seeks, runs: vec![run] });
     }
 
-    /// These runs are leased to a consumer. They join what it was given since leases were last logged.
+    /// Logs that these runs are leased to a consumer. They are merged with its other deliveries since leases were last logged.
     pub(crate) fn log_lease(
         &mut self,
         (consumer, name): (u64, &str),

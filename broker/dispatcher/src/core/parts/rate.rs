@@ -1,4 +1,4 @@
-//! The rate that a policy allows.
+//! The delivery rate limit that a policy sets.
 
 use crate::{Rates, Throttle};
 
@@ -9,7 +9,7 @@ use crate::{Rates, Throttle};
 pub(crate) struct Throttled {
     throttle: Throttle,
     now_ms: u64,
-    /// Something deliverable waits for the rate, and was counted up to here.
+    /// Set while a deliverable message waits for the rate limit: the time up to which that wait was counted.
     holds_since: Option<u64>,
     /// The next delivery waited for the rate.
     waited: bool,
@@ -20,7 +20,7 @@ impl Throttled {
         self.throttle.set(rates, self.now_ms);
     }
 
-    /// Returns for how long something has waited since it was last counted.
+    /// Returns how long a message has waited since the wait was last counted.
     pub(crate) fn time_goes_on(&mut self, now_ms: u64) -> u64 {
         self.now_ms = self.now_ms.max(now_ms);
         match &mut self.holds_since {
@@ -29,7 +29,7 @@ impl Throttled {
         }
     }
 
-    /// Milliseconds until the rate lets something go; none: never.
+    /// Milliseconds until the rate limit allows a delivery; none: never.
     pub(crate) fn wait_ms(&self) -> Option<u64> {
         self.throttle.wait_ms(self.now_ms)
     }
@@ -40,7 +40,7 @@ impl Throttled {
         self.wait_ms()
     }
 
-    /// Whether the rate lets nothing go now.
+    /// Whether the rate limit blocks all deliveries now.
     pub(crate) fn holds(&self) -> bool {
         self.wait_ms() != Some(0)
     }
@@ -51,7 +51,7 @@ impl Throttled {
         self.holds_since = waits.then(|| self.holds_since.unwrap_or(self.now_ms));
     }
 
-    /// So much was given. Returns whether it had waited.
+    /// Charges a delivery to the rate limit. Returns whether it had waited.
     pub(crate) fn charge(&mut self, messages: u64, bytes: u64) -> bool {
         self.throttle.take(messages, bytes, self.now_ms);
         std::mem::take(&mut self.waited)

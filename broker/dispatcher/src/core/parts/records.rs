@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use super::State;
 use crate::{KeyRange, Redelivery};
 
-/// Runs, or letters, of one record of the core's own: far fewer than the cursor log takes, also with the longest reasons.
+/// The most runs or dead letters in one record that the core itself initiates. This is far below the cursor log's limit, even with
+/// the longest reasons.
 pub(crate) const RECORD_RUNS_MAX: usize = 4_096;
 
-/// A record on its way.
+/// A record in flight.
 #[derive(Clone, Debug)]
 pub(crate) struct Recording {
     /// The subscription's number of seeks when the record was created.
@@ -49,20 +50,19 @@ pub(crate) enum What {
     Reset,
 }
 
-/// Records by their numbers, which only rise. A record that was made before the subscription was moved counts for nothing after.
-/// While a move is being recorded nothing is delivered or settled. A failure holds back the core's own records until a pause is
-/// over.
+/// Records by their numbers, which only increase. A record created before a seek has no effect after it. While a seek is being
+/// recorded, nothing is delivered or settled. After a failure, the records that the core itself initiates wait for a pause.
 #[derive(Debug)]
 pub(crate) struct Records {
     on_their_way: BTreeMap<u64, Recording>,
     last: u64,
-    /// Records of the core's own that failed, to be tried again after the pause.
+    /// Failed records that the core itself initiated, to be retried after the pause.
     again: Vec<Recording>,
     failed: bool,
     runs_max: usize,
-    /// Moves that are being recorded.
+    /// The number of seeks that are being recorded.
     resets: u32,
-    /// Moves that were recorded.
+    /// The number of seeks that were recorded.
     generation: u64,
 }
 
@@ -79,7 +79,7 @@ impl Records {
         }
     }
 
-    /// A number for a record that is made later.
+    /// Reserves a number for a record that is created later.
     pub(crate) fn number(&mut self) -> u64 {
         self.last += 1;
         self.last
@@ -94,19 +94,19 @@ impl Records {
         self.on_their_way.insert(id, recording);
     }
 
-    /// The record of this number is answered. None: there is no such record on its way.
+    /// Ends the record with this number, which was answered. None if no such record is in flight.
     pub(crate) fn end(&mut self, id: u64) -> Option<Recording> {
         let recording = self.on_their_way.remove(&id)?;
         self.resets -= u32::from(matches!(recording.what, What::Reset));
         Some(recording)
     }
 
-    /// Whether the subscription was not moved since the record was made.
+    /// Whether no seek happened since the record was created.
     pub(crate) fn counts(&self, recording: &Recording) -> bool {
         recording.generation == self.generation
     }
 
-    /// Pauses of messages whose attempts end by these records keep their length.
+    /// Adjusts to a clock change, so that the pauses of messages whose attempts end by these records keep their length.
     pub(crate) fn clock_is_set(&mut self, moved: impl Fn(u64) -> u64) {
         for recording in self.on_their_way.values_mut().chain(&mut self.again) {
             if let What::Cancelled(found) = &mut recording.what {
@@ -133,7 +133,7 @@ impl Records {
         self.generation += 1;
     }
 
-    /// Whether the subscription is being moved.
+    /// Whether a seek is in progress.
     pub(crate) fn resetting(&self) -> bool {
         self.resets > 0
     }
@@ -151,7 +151,7 @@ impl Records {
         self.failed = false;
     }
 
-    /// A record of the core's own failed, and still counts.
+    /// Queues a retry of a failed record that the core itself initiated and that still applies.
     pub(crate) fn try_again(&mut self, what: What) {
         self.failed = true;
         self.again.push(self.recording(what));

@@ -9,12 +9,12 @@ pub(crate) enum State {
     Settling { by: u64, attempt: u32, until: u64, accept: bool },
     /// The attempt ended by a lease or by the loss of the consumer, and this is being recorded.
     Ending { attempt: u32 },
-    /// The message is to be delivered under this attempt, not before a time. `given`: the time came with the message, and is no
-    /// pause that began here.
+    /// The message is to be delivered under this attempt, but not before `due`. `given` means that the time came with the message,
+    /// and is not a pause that began here.
     Waiting { attempt: u32, due: u64, given: bool },
     /// The message is to be delivered under this attempt, now.
     Ready { attempt: u32 },
-    /// A consumer of the owner before has the message, and may come back (L4).
+    /// A consumer of the previous owner holds the message, and may return (L4).
     Kept { by: u64, attempt: u32 },
     /// The message was decided to be a dead letter. It is settled once its copy is stored.
     Dead,
@@ -49,7 +49,7 @@ impl State {
         matches!(self, Self::Waiting { .. } | Self::Ready { .. })
     }
 
-    /// When time alone makes the message ready.
+    /// The time at which a timer makes the message ready.
     pub(crate) fn timer(self) -> Option<u64> {
         match self {
             Self::Waiting { due, .. } => Some(due),

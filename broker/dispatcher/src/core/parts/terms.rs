@@ -3,7 +3,7 @@
 use super::State;
 use crate::{CoreLimits, Kind, Policy};
 
-/// Ends of leases fall on multiples of this at least, so that few of them are looked for.
+/// Lease ends are rounded to multiples of at least this, so that few distinct ones must be tracked.
 const LEASE_STEP_MS: u64 = 50;
 
 /// The subscription's settings, the limits and the time. The type never changes. Time goes forward, unless the clock is set.
@@ -29,7 +29,7 @@ impl Terms {
         self.policy.kind
     }
 
-    /// Whether any consumer may get any message, each for a time.
+    /// Whether any consumer may receive any message, each under a time-limited lease.
     pub(crate) fn is_shared(&self) -> bool {
         self.policy.kind.is_shared()
     }
@@ -63,7 +63,7 @@ impl Terms {
         self.now_ms
     }
 
-    /// False: it is not later than before.
+    /// Advances the time. Returns false if it is not later than before.
     pub(crate) fn time_goes_on(&mut self, now_ms: u64) -> bool {
         let later = now_ms > self.now_ms;
         self.now_ms = self.now_ms.max(now_ms);
@@ -79,7 +79,7 @@ impl Terms {
         since.saturating_add(self.limits.grace_ms)
     }
 
-    /// When a delay that begins now is over: never early, though the clock cuts milliseconds off.
+    /// The end of a delay that begins now. It is never early, although the clock truncates to milliseconds.
     pub(crate) fn delayed_by(&self, delay_ms: u64) -> u64 {
         if delay_ms == 0 { 0 } else { self.now_ms.saturating_add(delay_ms).saturating_add(1) }
     }
@@ -100,7 +100,7 @@ impl Terms {
         self.not_before(State::Waiting { attempt, due, given: false })
     }
 
-    /// This state while its time has not come; then the message is ready.
+    /// Returns this state while its time has not come, and the ready state afterwards.
     pub(crate) fn not_before(&self, waiting: State) -> State {
         match waiting {
             State::Waiting { attempt, due, .. } if due <= self.now_ms => State::Ready { attempt },

@@ -12,7 +12,7 @@ use crate::{
 
 pub(super) const CONSUMER: &str = "consumer";
 
-/// The topics that a joining consumer names, in any of its protocols that can be read. None if it is no consumer.
+/// The topics that a joining consumer names, in any of its protocols that can be read. None if it is not a consumer.
 #[must_use]
 pub fn subscribed_topics(request: &JoinGroupRequest) -> Option<BTreeSet<String>> {
     let topics = request.protocols.iter().flat_map(|protocol| first_list(&protocol.metadata));

@@ -57,11 +57,11 @@ pub enum Answer {
     Sync(SyncGroupResponse),
 }
 
-/// One group. `W` is whoever waits for an answer; each comes back from [`Self::take_answers`] exactly once.
+/// One group. `W` is a waiter for a response; [`Self::take_answers`] returns each waiter exactly once.
 pub struct Group<W> {
     classic: Classic<W>,
     consumers: Consumers,
-    /// Whether the last member that came spoke KIP-848.
+    /// Whether the last member that joined used KIP-848.
     is_consumer: bool,
     shared: Shared,
 }
@@ -112,8 +112,8 @@ impl<W> Group<W> {
         Ok(group)
     }
 
-    /// Rises whenever the group must be saved again before members hear their answers. Commits and heartbeats that bring no news
-    /// leave it as it is.
+    /// Rises whenever the group must be saved again before members receive their responses. Commits and heartbeats that change
+    /// nothing leave it unchanged.
     #[must_use]
     pub fn changes(&self) -> u64 {
         self.shared.changes()
@@ -209,7 +209,7 @@ impl<W> Group<W> {
         response
     }
 
-    /// A commit from outside (a generation below 0) is taken only while there are no members.
+    /// A commit from a non-member (a generation below 0) is accepted only while there are no members.
     pub fn may_commit(&mut self, request: &OffsetCommitRequest, now_ms: u64) -> Code {
         if request.generation_id_or_member_epoch < 0 && self.members() == 0 {
             return Code::NONE;
@@ -222,7 +222,7 @@ impl<W> Group<W> {
         verdict.err().unwrap_or_default()
     }
 
-    /// Does what is due.
+    /// Handles the deadlines that are due.
     pub fn tick(&mut self, now_ms: u64) {
         if self.shared.at(now_ms).take_due() {
             self.classic.tick(&mut self.shared);
@@ -230,7 +230,8 @@ impl<W> Group<W> {
         }
     }
 
-    /// When to [`Self::tick`]: maybe early, never late. An idle group with such a time may remember a stranger, and should be kept.
+    /// The time of the next [`Self::tick`]: maybe early, never late. An idle group with such a time may remember an unknown member,
+    /// and should be kept.
     #[must_use]
     pub fn next_due(&self) -> Option<u64> {
         self.shared.due_ms()
@@ -260,7 +261,7 @@ impl<W> Group<W> {
         self.classic.is_idle() && self.consumers.members() == 0
     }
 
-    /// About what it holds in memory.
+    /// The group's approximate size in memory.
     #[must_use]
     pub fn bytes(&self) -> usize {
         size_of::<Self>() + self.classic.bytes() + self.consumers.bytes()

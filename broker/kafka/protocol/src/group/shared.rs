@@ -8,7 +8,7 @@ use crate::Code;
 /// Members and pending ids together.
 pub(super) const MEMBERS_MAX: usize = 5_000;
 pub(super) const REBALANCE_MS_MAX: u64 = 24 * 3_600_000;
-/// About what an item of a map or list of texts costs beside its text.
+/// The approximate overhead of an item in a map or list of strings.
 pub(super) const ITEM_BYTES: usize = 64;
 /// A little more than the 3 s between the heartbeats of most clients.
 const HOLD_MS: u64 = 4_000;
@@ -42,7 +42,7 @@ impl Shared {
         self.due_ms
     }
 
-    /// Whether a tick has work. If so, it must name every deadline anew.
+    /// Whether a tick has work. If so, the tick must register every deadline again.
     pub(super) fn take_due(&mut self) -> bool {
         let is_due = self.due_ms.take_if(|due_ms| *due_ms <= self.now_ms).is_some();
         self.holds();

@@ -1,5 +1,5 @@
-//! The members of one share group. Each is assigned every partition of its topics, so nothing is ever revoked and no epoch has to be
-//! fenced: a member that names its topics is taken in at any epoch, as after a change of the coordinator.
+//! The members of one share group. Each is assigned every partition of its topics, so nothing is ever revoked and no epoch has to
+//! be fenced: a member that names its topics is accepted at any epoch, as after a change of the coordinator.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// About its memory.
+    /// The member's approximate size in memory.
     #[must_use]
     pub fn bytes(&self) -> usize {
         let texts = self.names.iter().chain(self.topics.iter().map(|topic| &topic.name));
@@ -59,7 +59,7 @@ impl ShareGroup {
         self.members.values().map(|(member, _)| member)
     }
 
-    /// Takes a member in, or keeps it.
+    /// Adds a member, or keeps it alive.
     ///
     /// # Errors
     /// The group is full.
@@ -116,13 +116,13 @@ impl ShareGroup {
         self.members.is_empty()
     }
 
-    /// As Kafka names it.
+    /// The group's state, as Kafka names it.
     #[must_use]
     pub fn state(&self) -> &'static str {
         if self.is_empty() { "Empty" } else { "Stable" }
     }
 
-    /// Without the group's id.
+    /// Describes the group, without its id.
     #[must_use]
     pub fn described(&self) -> DescribedShareGroup {
         let all = |topic: &Topic| NamedPartitions {

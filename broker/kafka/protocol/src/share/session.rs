@@ -56,7 +56,7 @@ pub struct Settle {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Acknowledged {
     pub settles: Vec<(Verdict, Settle)>,
-    /// An offset that the session does not hold. The others count all the same, since clients do not send them again.
+    /// An offset that the session does not hold. The other acknowledgements still apply, since clients do not send them again.
     pub not_held: Option<u64>,
 }
 
@@ -69,17 +69,17 @@ struct Held {
 
 #[derive(Debug, Default)]
 pub struct Session {
-    /// Of the last request.
+    /// The epoch of the last request.
     epoch: i32,
     partitions: BTreeSet<Partition>,
-    /// The partition that had the last turn.
+    /// The partition that was served last.
     last: Option<Partition>,
     /// Runs that do not overlap, by their first offset.
     held: BTreeMap<(Partition, u64), Held>,
 }
 
 impl Session {
-    /// The client begins anew. It goes on holding its records.
+    /// The client restarts the session, and keeps holding its records.
     pub fn reopen(&mut self) {
         self.epoch = 0;
         self.partitions.clear();
@@ -111,7 +111,7 @@ impl Session {
         if fits { Ok(()) } else { Err(Code::SHARE_SESSION_LIMIT_REACHED) }
     }
 
-    /// All partitions, beginning behind the one that had the last turn.
+    /// All partitions, beginning after the one that was served last.
     #[must_use]
     pub fn in_turn(&self) -> Vec<Partition> {
         let mut all: Vec<Partition> = self.partitions.iter().copied().collect();

@@ -26,7 +26,7 @@ const HOUR_MS: u32 = 3_600_000;
 pub enum Start {
     Latest,
     Earliest,
-    /// So many milliseconds before it first reads the topic.
+    /// This many milliseconds before the group first reads the topic.
     Ago(u64),
 }
 

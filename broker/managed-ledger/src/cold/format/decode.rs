@@ -58,7 +58,7 @@ pub(crate) fn decode_footer(
     Ok(footer)
 }
 
-/// The index that the footer names: dense from the first entry and the first byte on.
+/// Decodes the index that the footer points to. It must have no gaps, from the first entry and the first byte on.
 ///
 /// # Errors
 /// [`ObjectDamage`].

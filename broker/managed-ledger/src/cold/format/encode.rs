@@ -10,7 +10,7 @@ use super::{
     HEADER_MAGIC, ObjectId, ROWS_MAX, Row, VERSION,
 };
 
-/// Level of the compression: speed first, this runs beside publishes.
+/// The compression level. It favours speed, because compression runs concurrently with publishes.
 const ZSTD_LEVEL: i32 = 1;
 
 /// CRC32C of some bytes.
@@ -77,7 +77,7 @@ impl Encoder {
     /// The next entry; `base` is the offset in its header.
     ///
     /// # Panics
-    /// When it is not the next one: then the object would have a hole.
+    /// If the entry is not the next one, because the object would have a hole.
     pub(crate) fn push(&mut self, entry: &Entry, base: Offset) {
         assert_eq!(
             (entry.ledger, entry.id),
@@ -95,7 +95,7 @@ impl Encoder {
         }
     }
 
-    /// Bytes of the object so far, as they will be stored; without the block in the making.
+    /// The object's stored size so far in bytes, without the unfinished block.
     pub(crate) fn bytes(&self) -> u64 {
         self.taken + self.out.len() as u64
     }

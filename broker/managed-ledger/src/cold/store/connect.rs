@@ -20,7 +20,7 @@ pub enum ColdStorageError {
         "{url} is no cold storage: {why} (s3://bucket/prefix, gs://, az:// or file:///directory)"
     )]
     Url { url: String, why: &'static str },
-    /// Region, endpoint or credentials of the environment make no sense.
+    /// The region, endpoint or credentials in the environment are invalid.
     #[error("cold storage at {url} cannot be set up: {why}")]
     Setup { url: String, why: String },
     /// Nobody has ever used this directory.
@@ -30,8 +30,8 @@ pub enum ColdStorageError {
 
 impl ColdStorage {
     /// Cold storage at `s3://bucket/prefix`, `gs://bucket/prefix`, `az://container/prefix` or `file:///directory`, below
-    /// `cluster_id`. A directory is made; no request is. The environment gives credentials, region and endpoint (`AWS_*`, `GOOGLE_*`,
-    /// `AZURE_*`).
+    /// `cluster_id`. Creates the directory, but sends no request. The environment provides credentials, region and endpoint
+    /// (`AWS_*`, `GOOGLE_*`, `AZURE_*`).
     ///
     /// # Errors
     /// [`ColdStorageError`].
@@ -80,7 +80,7 @@ impl ColdStorage {
                 }
                 _ => {} // the store tells what else is wrong
             }
-            // An object survives a power cut before anybody counts on it.
+            // An object must be able to survive a power cut before anything relies on it.
             let store = LocalFileSystem::new_with_prefix(rest).map_err(setup)?.with_fsync(true);
             let directory = Some(rest.into());
             return Ok(Self { directory, ..Self::over(Arc::new(store), "", cluster_id, config) });

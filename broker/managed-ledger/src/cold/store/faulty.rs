@@ -67,17 +67,17 @@ impl FaultyObjects {
         Self { inner: inner.clone(), uploads: inner, state: Arc::default() }
     }
 
-    /// The next writes (objects, parts, completions) fare like this, one after the other.
+    /// Applies these faults to the next writes (objects, parts, completions), in order.
     pub fn fail_writes(&self, faults: impl IntoIterator<Item = ObjectFault>) {
         self.state.writes.lock().extend(faults);
     }
 
-    /// The next reads fare like this.
+    /// Applies these faults to the next reads, in order.
     pub fn fail_reads(&self, faults: impl IntoIterator<Item = ObjectFault>) {
         self.state.reads.lock().extend(faults);
     }
 
-    /// While it is down every request is refused.
+    /// Sets whether the store is down. It then refuses every request.
     pub fn set_down(&self, down: bool) {
         self.state.down.store(down, Ordering::SeqCst);
     }
@@ -233,7 +233,7 @@ impl MultipartStore for FaultyObjects {
 
     async fn abort_multipart(&self, path: &Path, id: &MultipartId) -> Result<()> {
         self.state.arrive()?;
-        // As S3 says it, of one that has ended.
+        // The answer that S3 gives for an upload that has ended.
         self.uploads
             .abort_multipart(path, id)
             .await

@@ -18,7 +18,7 @@ pub(super) enum Fate {
     Lost,
 }
 
-/// Requests to come, by method and a part of their path and query, and what becomes of the first that fits.
+/// Faults for future requests. Each applies to the first request that matches its method and a part of the path and query.
 type Fates = Arc<Mutex<Vec<(&'static str, &'static str, Fate)>>>;
 
 /// Serves until `tasks` ends; its address, and where its faults are set.
@@ -36,7 +36,7 @@ pub(super) async fn start(server: String, tasks: &Tasks) -> (String, Fates) {
     (address, fates)
 }
 
-/// One request a connection, so that each can have its own fate.
+/// Handles one request per connection, so that each can have its own fault.
 async fn carry(mut client: TcpStream, server: &str, fates: &Fates) -> std::io::Result<()> {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {

@@ -18,7 +18,7 @@ const NOTE: &str = ".parts";
 /// The separator in the name of a file that is being written in a directory.
 const STAGED: char = '#';
 
-/// The note beside an object in the making.
+/// The name of the note next to an object that is being uploaded.
 pub(super) fn note_of(object: &str) -> String {
     format!("{object}{NOTE}")
 }
@@ -31,7 +31,7 @@ pub(crate) enum Leftover {
 }
 
 impl Leftover {
-    /// Of which object, if it is any.
+    /// Parses a leftover's name into its kind and its object; none if it is not a leftover.
     pub(crate) fn parse(name: &str) -> Option<(Self, &str)> {
         let staged = || {
             let (object, number) = name.rsplit_once(STAGED)?;
@@ -71,7 +71,7 @@ impl ColdStorage {
         Ok(found)
     }
 
-    /// Removes a leftover and what it stands for; one that is gone is fine. For the janitor alone (X4).
+    /// Removes a leftover and the upload that it represents. A missing leftover is not an error. Only for the janitor (X4).
     pub(crate) async fn clear(&self, leftover: Leftover, name: &str) -> Result<(), ColdError> {
         match (leftover, &self.directory, &self.uploads) {
             (Leftover::Staged, Some(directory), _) => {
@@ -111,7 +111,7 @@ impl ColdStorage {
     }
 }
 
-/// A directory's files; none if it is none.
+/// A directory's files; none if the path is not a directory.
 async fn read(directory: &FilePath) -> Option<std::io::Result<tokio::fs::ReadDir>> {
     match tokio::fs::read_dir(directory).await {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {

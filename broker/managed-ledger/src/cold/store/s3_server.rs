@@ -14,7 +14,7 @@ pub(crate) const BUCKET: &str = "cold";
 const KEY: &str = "an-access-key";
 const SECRET: &str = "a-secret-key";
 
-/// Serves until `tasks` ends; where.
+/// Serves until `tasks` ends. Returns its address.
 pub(crate) async fn start(directory: &std::path::Path, tasks: &Tasks) -> String {
     std::fs::create_dir_all(directory.join(BUCKET)).expect("a bucket");
     let mut service = S3ServiceBuilder::new(FileSystem::new(directory).expect("a directory"));

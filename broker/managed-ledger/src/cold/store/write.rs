@@ -29,9 +29,9 @@ struct Object {
 
 /// An upload in parts.
 enum Parts {
-    /// Under an id, which lies in a note beside the object until it is there.
+    /// An upload with an id, which is stored in a note next to the object until the object is complete.
     Named { uploads: Uploads, id: MultipartId, sent: Vec<PartId> },
-    /// In the way of a store without ids: a directory.
+    /// An upload to a store without upload ids, that is, a directory.
     Plain(Box<dyn MultipartUpload>),
 }
 
@@ -41,10 +41,10 @@ impl ObjectWrite {
         Self { object, buffer: BytesMut::new(), sent_bytes: 0, parts: None }
     }
 
-    /// The next bytes. An error ends the object: what was sent is never named by anything.
+    /// Writes the next bytes. An error ends the object, and nothing ever refers to the bytes already sent.
     pub(crate) async fn write(&mut self, bytes: Bytes) -> Result<(), ColdError> {
         self.buffer.extend_from_slice(&bytes);
-        // The last part may be of any size, also an empty object's; all others are of the same.
+        // The last part may have any size, even zero for an empty object. All other parts have the same size.
         let part_bytes = self.object.cold.config.part_bytes;
         while self.buffer.len() > part_bytes {
             let part = self.buffer.split_to(part_bytes).freeze();
@@ -64,7 +64,7 @@ impl ObjectWrite {
         *sent_bytes += part.len() as u64;
         let sent = match parts {
             Parts::Named { uploads, id, sent } => {
-                // A part that was stored and is sent again takes its own place.
+                // A stored part that is sent again replaces itself.
                 let put = || uploads.0.put_part(path, id, sent.len(), part.clone().into());
                 let part = cold.retry(name, cold.config.part_tries, put).await;
                 part.map(|part| sent.push(part))
@@ -93,7 +93,7 @@ impl ObjectWrite {
             None => Ok(()),
             Some(Parts::Named { uploads, id, sent }) => {
                 object.complete(&uploads, &id, &sent, sent_bytes).await?;
-                // One that stays is the janitor's, and ends nothing any more.
+                // A note that remains is left to the janitor, and can no longer abort anything.
                 let _ = object.cold.delete(&note_of(&object.name)).await;
                 Ok(())
             }
@@ -105,7 +105,7 @@ impl ObjectWrite {
         }
     }
 
-    /// Best effort: what cannot be ended now is the janitor's.
+    /// Aborts the upload, best effort. The janitor removes whatever cannot be aborted now.
     async fn abandon(&mut self) {
         let Object { cold, name, path } = &self.object;
         let limit = cold.config.request_timeout;
@@ -141,7 +141,8 @@ impl Object {
         Ok(Parts::Named { uploads, id, sent: Vec::new() })
     }
 
-    /// Makes the object of its parts. A try that failed may have done it: then it is there, and the upload is not.
+    /// Assembles the object from its parts. A failed attempt may have succeeded: the object then exists, and the upload no longer
+    /// does.
     async fn complete(
         &self,
         uploads: &Uploads,

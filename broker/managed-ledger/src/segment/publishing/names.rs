@@ -23,18 +23,18 @@ use crate::{
 
 /// The interval between searches for idle names.
 const LOOK_EVERY: Duration = Duration::from_secs(3600);
-/// A full window gives up this part of its names at once: each time costs a snapshot.
+/// A full window evicts this fraction (as a divisor) of its names at once, because each eviction costs a snapshot.
 const CAPACITY_PARTS: usize = 100;
 
-/// Names on their way out. While `leaving` a snapshot without some of them is about to become durable, and no further name
-/// is let go.
+/// Names that are being removed. While `leaving` is set, a snapshot without some of them is about to become durable, and no further
+/// name is marked.
 pub(in crate::segment) struct Names {
-    /// A load gives everybody time to come back first.
+    /// The time of the next check. After a load, producers first get time to reconnect.
     next_look: Instant,
     search: Option<BoxFuture<'static, Found>>,
     /// To be left out of the next snapshot.
     idle: Vec<ProducerId>,
-    /// The window is full, and somebody wants to come in.
+    /// The window is full, and a producer is waiting to be admitted.
     capacity_wanted: bool,
     leaving: bool,
     /// Opens that wait until names have been removed.
@@ -57,14 +57,14 @@ impl Names {
         }
     }
 
-    /// The search for names that belong to nobody has an end. Cancel-safe.
+    /// Waits for the search for names without an owner to finish. Cancel-safe.
     pub(in crate::segment) async fn searched(&mut self) -> Found {
         take_outcome(&mut self.search).await
     }
 }
 
 impl Publishing {
-    /// Time has passed: idle names are looked for now and then.
+    /// Periodically starts a search for idle names.
     pub(in crate::segment) fn watch_names(&mut self) {
         let now = self.shared.resources.moment();
         self.window.see_connected(now.now_ms);
@@ -119,8 +119,8 @@ impl Publishing {
         ProducerError::TooManyProducers { limit: self.shared.config().producers_max }
     }
 
-    /// A state of deduplication is durable: names that it leaves out are forgotten. Who waited for that is returned, to open
-    /// their streams now.
+    /// Forgets the names that a deduplication state omits, once it is durable. Returns the producers that waited for this, so that
+    /// their streams can be opened.
     pub(in crate::segment) fn forget_names(&mut self) -> Vec<(ProducerOpen, Opened)> {
         if !std::mem::take(&mut self.names.leaving) {
             return Vec::new();

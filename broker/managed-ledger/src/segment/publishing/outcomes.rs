@@ -27,7 +27,7 @@ struct Confirmed {
 pub(in crate::segment) struct News {
     /// Payload bytes.
     pub(in crate::segment) bytes: u64,
-    /// Messages for later among them.
+    /// The delayed messages among them.
     pub(in crate::segment) dues: Vec<Due>,
     /// The outcome of an append is unknown: the segment cannot be served any more.
     pub(in crate::segment) indeterminate: bool,
@@ -36,7 +36,7 @@ pub(in crate::segment) struct News {
 impl Publishing {
     /// The oldest entry sent has an outcome, and perhaps later ones too. Moves the end, then answers the waiting callers.
     pub(in crate::segment) fn appended(&mut self, outcome: Appended) -> News {
-        // Only who consumes here is served from memory.
+        // Cache batches only if the segment has consumers here.
         let keep = !self.shared.cursors.lock().is_empty() || self.shared.is_followed();
         let mut confirmed = Confirmed::default();
         let mut outcome = Some(outcome);

@@ -22,7 +22,8 @@ pub(in crate::segment) struct Opening {
 }
 
 impl Publishing {
-    /// Opens a stream, or says why not; whether a grant goes into the log for it. `may_write`: whether a grant could.
+    /// Opens a stream, or answers with the reason for refusal. Returns whether a grant is written to the log for it. `may_write`
+    /// says whether a grant can be written.
     pub(in crate::segment) fn open_producer(
         &mut self,
         open: ProducerOpen,
@@ -96,7 +97,7 @@ impl Publishing {
         }
         let opening = Opening { id, session, stream, answer };
         match opened {
-            // Behind all that is on its way; the stream opens when the grant is durable (DD4).
+            // The grant is queued after everything in flight. The stream opens when the grant is durable (DD4).
             Ok(Opened::Grant(grant)) => {
                 self.push_control(Kind::Grant(grant), Some(opening));
                 true
@@ -175,7 +176,7 @@ impl Publishing {
         self.fail_waiting_opens(error);
     }
 
-    /// The window hears of the streams that ended.
+    /// Reports the ended streams to the window.
     pub(in crate::segment) fn note_ended_streams(&mut self) {
         let now_ms = self.shared.now_ms();
         for (producer, stream) in std::mem::take(&mut *self.shared.ended_streams.lock()) {

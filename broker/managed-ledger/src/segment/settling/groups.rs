@@ -1,4 +1,5 @@
-//! Group commit of cursor changes: one entry of the cursor log at a time takes what queued while the last one was written.
+//! Group commit of cursor changes. One cursor-log entry is written at a time, and it contains the changes that were queued while
+//! the previous one was written.
 
 use std::collections::BTreeMap;
 
@@ -71,7 +72,7 @@ impl Settling {
         self.lane.send(birth, |_| false, |group| group.payload());
     }
 
-    /// An entry that says nothing shows whether the open ledger still takes any.
+    /// Queues an empty entry, which shows whether the open ledger still accepts entries.
     pub(in crate::segment) fn push_probe(&mut self) {
         let entry = cursor_log::encode(Vec::new());
         self.lane.push(Group::Changes { entry, changes: Vec::new(), dedup: None });
@@ -88,7 +89,7 @@ impl Settling {
             return false;
         }
         let (mut records, mut replay_from) = (Vec::new(), None);
-        // Beside the state of cursors that were reset the state of deduplication might not fit.
+        // The deduplication state might not fit into the same entry as the state of reset cursors.
         if dedup_wanted && !self.snapshot_wanted && self.restate.is_empty() {
             let dedup = dedup();
             // A state that needs several entries comes into force only as a whole: in a snapshot.
@@ -126,8 +127,8 @@ impl Settling {
         }
     }
 
-    /// The state of cursors that were reset, once more in an entry of its own: no single damaged entry brings a mark-delete
-    /// back that the reset took away, which would skip messages (C4).
+    /// Writes the state of reset cursors once more, in a separate entry. A single damaged entry then cannot restore a mark-delete
+    /// that the reset removed, which would skip messages (C4).
     fn restate_cursors(&mut self, records: &mut Vec<Record>) {
         let cursors = self.shared.cursors.lock();
         for id in std::mem::take(&mut self.restate) {

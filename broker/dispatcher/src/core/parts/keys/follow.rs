@@ -7,7 +7,7 @@ use super::{
 
 impl Keys {
     pub(crate) fn follow(&mut self, changed: &Changed) {
-        // An accept on its way changes nothing for the keys.
+        // An accept in flight changes nothing for the keys.
         if let [(start, end, State::Held { by: holder, .. })] = changed.before()
             && let Some(State::Settling { by, accept: true, .. }) = changed.state()
             && ((*start, *end), *holder) == (changed.run(), by)
@@ -18,7 +18,7 @@ impl Keys {
         self.set(changed.run(), changed.state(), changed.orphaned());
     }
 
-    /// The key of a message was read. Its state is this one; none: fresh.
+    /// Records the key of a message that was read. `state` is the message's state; none if it is fresh.
     pub(crate) fn learn(&mut self, offset: u64, hash: u32, state: Option<State>, orphaned: bool) {
         if state == Some(State::Dead) {
             return;
@@ -36,7 +36,7 @@ impl Keys {
             let key = (*hash, *offset);
             let was_held = self.held.remove(&key).is_some();
             let waits = match state {
-                // A settle of a consumer that left may fail yet: what comes after it waits for that.
+                // The settle of a consumer that left may still fail, so later messages wait for its result.
                 Some(State::Held { by, .. } | State::Settling { by, accept: true, .. })
                     if !orphaned =>
                 {
@@ -69,7 +69,7 @@ impl Keys {
         self.looked_past -= u64::from(before == Some(true));
     }
 
-    /// The subscription was moved: all messages are fresh. Doubts stay, and the table.
+    /// Handles a seek: all messages become fresh. The doubt offset and the table are kept.
     pub(crate) fn forget_messages(&mut self) {
         self.hash_of.clear();
         self.held.clear();
@@ -92,7 +92,7 @@ impl Keys {
         self.seats.stand_up(consumer);
     }
 
-    /// Whether a consumer could take something now.
+    /// Sets whether a consumer can take messages now.
     pub(crate) fn set_free(&mut self, consumer: u64, free: bool) {
         if let Some(seat) = self.seats.set_free(consumer, free) {
             self.look_at_seat(seat);
@@ -128,7 +128,8 @@ impl Keys {
         let (first, ready) = self.first_waiting(hash)?;
         let seat = self.seats.of_hash(hash)?;
         let sits = |holder| self.seats.of_consumer(holder) == Some(seat);
-        // A delayed message that comes due waits for the later ones that went ahead: a consumer holds a key in the order of offsets.
+        // A delayed message that becomes due waits for the later ones that overtook it, because a consumer holds a key's messages
+        // in offset order.
         let passed = || self.held.range((hash, first)..=(hash, u64::MAX)).next().is_some();
         (ready && self.holder(hash).is_none_or(sits) && !passed()).then_some((seat, first))
     }

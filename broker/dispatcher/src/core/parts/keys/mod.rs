@@ -11,28 +11,29 @@ use self::{seats::Seats, turns::Turns};
 use super::StateRun;
 use crate::{KeyRange, RangeSet, looked::look};
 
-/// Messages that are looked past because their consumer or key is not ready.
+/// The most messages that are skipped because their consumer or key is not ready.
 const LOOK_PAST_MAX: u64 = 100_000;
 
 /// The state of keys; empty except on key-shared subscriptions.
 ///
-/// A message is first delivered only when no earlier one of its key hash waits, or is with another consumer than the one that has
-/// the hash. A hash whose range moved goes on once its former consumer holds nothing of it (L5).
+/// A message is first delivered only when no earlier one with its key hash is waiting, or is held by a consumer other than the
+/// hash's owner. A hash whose range moved is delivered again once its former consumer holds none of its messages (L5).
 ///
-/// Messages are kept by hash, and what may be given now by seat: a consumer's place in the key table, which outlives its streams
-/// and calls. So a consumer that comes or goes touches no message. All of it follows the states of offsets (`follow`).
+/// Messages are indexed by hash, and deliverable messages by seat. A seat is a consumer's place in the key table, which outlives
+/// its streams and calls, so no message is touched when a consumer joins or leaves. All of this is derived from the states of
+/// offsets (`follow`).
 #[derive(Debug)]
 pub(crate) struct Keys {
     /// The table in force, which is durable (L5).
     table: Vec<KeyRange>,
     /// Another table is being recorded.
     recording: bool,
-    /// The consumers that are to have keys may be others than those in the table.
+    /// Whether the consumers that should have keys may differ from those in the table.
     outdated: bool,
-    /// The names of those who are to have keys.
+    /// The names of the consumers that should have keys.
     candidates: BTreeSet<String>,
     seats: Seats,
-    /// The hash of each unsettled message that was looked at.
+    /// The hash of each unsettled message that was scanned.
     hash_of: BTreeMap<u64, u32>,
     /// Index: messages with a consumer, as (hash, offset), and that consumer.
     held: BTreeMap<(u32, u64), u64>,
@@ -40,13 +41,13 @@ pub(crate) struct Keys {
     waiting: BTreeMap<(u32, u64), bool>,
     /// Count: those of `waiting` that are ready.
     looked_past: u64,
-    /// Index: the message of each hash that may be given now, as (seat, offset); and the same the other way round.
+    /// Index: the message of each hash that may be delivered now, as (seat, offset); and the reverse mapping.
     head_of: BTreeMap<u32, (u32, u64)>,
     heads: BTreeSet<(u32, u64)>,
-    /// Index: consumers that could take something, and have a head.
+    /// Index: consumers that can take messages and have a deliverable one.
     turns: Turns,
-    /// From here on no handle of an earlier owner counts: the attempt of a message ended whose key is not known yet, and messages
-    /// behind it may be of the same key (L4).
+    /// Handles of an earlier owner are invalid from this offset on. The attempt of a message whose key is not known yet has ended,
+    /// and later messages may have the same key (L4).
     doubt: u64,
 }
 
@@ -71,7 +72,7 @@ impl Keys {
         }
     }
 
-    /// Whether as many messages as may be are held up by keys and their consumers.
+    /// Whether the number of messages blocked by keys and their consumers has reached the limit.
     pub(crate) fn looked_too_far(&self) -> bool {
         self.looked_past >= LOOK_PAST_MAX
     }
@@ -93,15 +94,15 @@ impl Keys {
         self.holder(*self.hash_of.get(&offset)?)
     }
 
-    /// The consumer that may get a fresh message of this hash: it has the hash and could take something, nobody else holds any of
-    /// the hash, and nothing of it waits.
+    /// The consumer that may get a fresh message of this hash. It owns the hash and can take messages, no other consumer holds a
+    /// message of the hash, and none is waiting.
     pub(crate) fn taker(&self, hash: u32) -> Option<u64> {
         let (consumer, free) = self.seats.taken(self.seats.of_hash(hash)?)?;
         let others = || self.holder(hash).is_some_and(|holder| holder != consumer);
         (free && !others() && self.first_waiting(hash).is_none()).then_some(consumer)
     }
 
-    /// Whether the message may be given now; else an earlier one of its key comes first.
+    /// Whether the message may be delivered now. If not, an earlier message of its key comes first.
     pub(crate) fn is_head(&self, offset: u64) -> bool {
         self.head_seat(offset).is_some()
     }
@@ -132,7 +133,7 @@ impl Keys {
         self.heads.range((seat, from)..(seat, to.max(from))).map(|(_, offset)| *offset)
     }
 
-    /// Consumers that could take something and may get something.
+    /// The consumers that can take messages and have a deliverable one.
     pub(crate) fn turns(&mut self) -> &mut Turns {
         &mut self.turns
     }
@@ -142,7 +143,7 @@ impl Keys {
         self.hash_of.range(start..end).count() as u64 >= end - start
     }
 
-    /// The key of a message from here on is not known, and its attempt ended.
+    /// Records that the attempt of a message with an unknown key has ended, at or after this offset.
     pub(crate) fn doubt_from(&mut self, offset: u64) {
         self.doubt = self.doubt.min(offset);
     }
@@ -169,8 +170,8 @@ impl Keys {
         behind
     }
 
-    /// Those of these held messages that nobody may hold now: an earlier one of the key waits, or another consumer holds
-    /// something of it.
+    /// The held messages in this range that may not be held now: an earlier message of the key is waiting, or another consumer
+    /// holds a message of it.
     pub(crate) fn held_too_early(&self, start: u64, end: u64) -> Vec<u64> {
         let too_early = |offset: u64, hash: u32| {
             let by = self.held.get(&(hash, offset));
@@ -182,7 +183,7 @@ impl Keys {
         known.filter(|(at, hash)| too_early(**at, **hash)).map(|(at, _)| *at).collect()
     }
 
-    /// These runs, without the messages of keys of which another consumer holds something: they come after it.
+    /// These runs, without the messages whose key has a message held by another consumer. Those must come after that message.
     pub(crate) fn without_those_of_others(
         &self,
         by: u64,

@@ -1,10 +1,10 @@
-//! Seats in the key table (L5): a number for each consumer in it, by name.
+//! Seats in the key table (L5): maps the name of each consumer in the table to a number.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{KeyRange, key_table::SLOTS};
 
-/// Seats by name and by hash, and which consumer sits there. A name keeps its seat as long as the table has the name.
+/// Seats by name and by hash, and the consumer in each seat. A name keeps its seat as long as it is in the table.
 #[derive(Debug, Default)]
 pub(super) struct Seats {
     names: BTreeMap<String, u32>,
@@ -13,13 +13,12 @@ pub(super) struct Seats {
     ranges: Vec<(u32, u32)>,
     /// The consumer on each seat, and whether it could take something now.
     taken: BTreeMap<u32, (u64, bool)>,
-    /// The seat of each consumer. Of two with one name the later one has taken it.
+    /// The seat of each consumer. If two have the same name, the later one has the seat.
     of_consumer: BTreeMap<u64, u32>,
 }
 
 impl Seats {
-    /// This table is in force. Returns the hashes, as `first..=last`, that have another seat than before; and the names that got a
-    /// seat or lost it.
+    /// Applies this table. Returns the hashes, as `first..=last`, whose seat changed, and the names that gained or lost a seat.
     pub(super) fn set(&mut self, table: &[KeyRange]) -> (Vec<(u32, u32)>, Vec<String>) {
         let named: BTreeSet<&str> = table.iter().map(|range| range.consumer.as_str()).collect();
         let seated: BTreeSet<&str> = self.names.keys().map(String::as_str).collect();
@@ -66,12 +65,12 @@ impl Seats {
         self.of_consumer.get(&consumer).copied()
     }
 
-    /// The consumer that sits there, and whether it could take something now.
+    /// The consumer in this seat, and whether it can take messages now.
     pub(super) fn taken(&self, seat: u32) -> Option<(u64, bool)> {
         self.taken.get(&seat).copied()
     }
 
-    /// Returns who sat there before.
+    /// Returns the consumer that had the seat before.
     pub(super) fn sit_down(&mut self, name: &str, consumer: u64) -> Option<u64> {
         let seat = *self.names.get(name)?;
         self.of_consumer.insert(consumer, seat);

@@ -6,12 +6,12 @@ use super::Keys;
 use crate::{KeyRange, hash_owner, key_table::SLOTS, looked::look, rebalanced};
 
 impl Keys {
-    /// The consumers that are to have keys may be others now.
+    /// Marks the table as outdated: the consumers that should have keys may have changed.
     pub(crate) fn look_again(&mut self) {
         self.outdated = true;
     }
 
-    /// Whether this name is to have keys.
+    /// Sets whether this name should have keys.
     pub(crate) fn set_candidate(&mut self, name: String, is_one: bool) {
         // A table outlives its last consumer, so a full table may still have a free slot.
         let counts = self.candidates.len() < SLOTS || !self.seats.are_all_before(&name);
@@ -20,13 +20,13 @@ impl Keys {
         self.outdated |= changed && counts;
     }
 
-    /// Whether the table is to be compared with the consumers, which is done now.
+    /// Returns whether the table must be compared with the consumers now, and if so clears that flag.
     pub(crate) fn take_outdated(&mut self) -> bool {
         !self.recording && std::mem::take(&mut self.outdated)
     }
 
-    /// The table for the candidates, if it is another one. It must be recorded now, and takes effect by [`Self::set_table`].
-    /// `in_grace`: those who have keys keep them, for they may come back.
+    /// The table for the candidates, if it differs from the current one. The caller must record it now, and applies it with
+    /// [`Self::set_table`]. With `in_grace`, consumers that have keys keep them, because they may return.
     pub(crate) fn next_table(&mut self, in_grace: bool) -> Option<Vec<KeyRange>> {
         let first = self.candidates.iter().take(SLOTS).inspect(|_| look());
         let mut members: BTreeSet<&str> = first.map(String::as_str).collect();
@@ -34,7 +34,7 @@ impl Keys {
             members.extend(self.table.iter().map(|range| range.consumer.as_str()));
         }
         if members.is_empty() {
-            return None; // the table stands for those who come next
+            return None; // keep the table for the next consumers
         }
         let members: Vec<&str> = members.into_iter().collect();
         let table = rebalanced(&self.table, &members);
@@ -42,14 +42,14 @@ impl Keys {
         self.recording.then_some(table)
     }
 
-    /// The record of the next table is answered.
+    /// Handles the result of the next table's record.
     pub(crate) fn table_recorded(&mut self) {
         self.recording = false;
         self.outdated = true;
     }
 
-    /// This table is in force. `named` gives the consumer of a name, and whether it is free. Returns how many of the table's
-    /// ranges had another consumer before.
+    /// Applies this table. `named` returns the consumer with a name, and whether it is free. Returns the number of the table's
+    /// ranges that had another consumer before.
     pub(crate) fn set_table(
         &mut self,
         table: Vec<KeyRange>,

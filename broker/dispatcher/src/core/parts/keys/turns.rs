@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Each such consumer, with the first message that it may get. One whose message is not in memory steps aside until that is
-/// read, or its first message is another: so it is passed over once, not at every step.
+/// Each such consumer, with the first message that it may get. A consumer whose message is not in memory is set aside until that is
+/// read or its first message changes, so it is skipped once and not at every step.
 #[derive(Debug, Default)]
 pub(crate) struct Turns {
     first: BTreeMap<u64, u64>,
@@ -13,7 +13,7 @@ pub(crate) struct Turns {
 }
 
 impl Turns {
-    /// The first message that a consumer may get now; none: there is none, or it could not take it.
+    /// Sets the first message that a consumer may get now; none if there is no such message, or the consumer cannot take it.
     pub(super) fn set(&mut self, consumer: u64, first: Option<u64>) {
         let before = match first {
             Some(first) => self.first.insert(consumer, first),
@@ -30,21 +30,21 @@ impl Turns {
         self.in_line.extend(first.map(|_| consumer));
     }
 
-    /// The next consumer behind the one that was served last, and its message.
+    /// The next consumer after the one that was served last, and its message.
     pub(crate) fn next(&self, served: u64) -> Option<(u64, u64)> {
         let after = self.in_line.range(served.saturating_add(1)..).next();
         after.or_else(|| self.in_line.first()).map(|consumer| (*consumer, self.first[consumer]))
     }
 
-    /// The message of this consumer is not in memory.
+    /// Sets aside a consumer whose message is not in memory.
     pub(crate) fn step_aside(&mut self, consumer: u64) {
         if self.in_line.remove(&consumer) {
             self.aside.insert((self.first[&consumer], consumer));
         }
     }
 
-    /// The message to read after a read that began at `last`. Reads sweep the log: one serves many consumers, and one that fails
-    /// again and again keeps nobody else waiting.
+    /// The message to read after a read that began at `last`. Reads sweep the log, so one read serves many consumers, and a read
+    /// that keeps failing does not block the others.
     pub(crate) fn to_read(&self, last: Option<u64>) -> Option<u64> {
         let after = last.and_then(|last| self.aside.range((last + 1, 0)..).next());
         after.or_else(|| self.aside.first()).map(|(offset, _)| *offset)

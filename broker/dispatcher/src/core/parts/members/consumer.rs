@@ -7,8 +7,8 @@ use crate::{ConsumerSeen, Kind, RangeSet};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Link {
     Stream,
-    /// By single calls. The consumer keeps its place until a time and while it holds something, and its share of the keys until
-    /// another, earlier time.
+    /// Connected by individual pull calls. The consumer keeps its place until a deadline and while it holds messages, and its share
+    /// of the keys until an earlier deadline.
     Pull {
         until: u64,
         share_until: u64,
@@ -21,7 +21,7 @@ pub(crate) enum Link {
     },
 }
 
-/// A consumer. Others change it by `Core::change_consumer`, after which the indexes are right again.
+/// A consumer. Other modules change it through `Core::change_consumer`, which also updates the indexes.
 #[derive(Debug)]
 pub(crate) struct Consumer {
     name: String,
@@ -33,7 +33,7 @@ pub(crate) struct Consumer {
     used_bytes: u64,
     /// Index: offsets that it has, or is settling.
     held: RangeSet,
-    /// Of what is given to a caller; 0: the subscription's.
+    /// The lease for messages delivered to a caller; 0: the subscription's lease.
     lease_ms: u64,
     lot: Lot,
     /// A lot was waived and the consumer settled later, since it last held nothing: a timeout that would have been long enough.
@@ -49,11 +49,11 @@ pub(crate) struct Consumer {
     pub(super) accepted: Accepted,
     /// The time under which [`super::Members`] has it in `timed`.
     pub(super) due: Option<u64>,
-    /// The messages and bytes that it has in the sum of what is wanted; no messages: it is not free.
+    /// Its contribution to the total of wanted messages and bytes. Zero messages means that it is not free.
     pub(super) wants: (u64, u64),
     /// Whether it is counted as idle: free, and holding nothing.
     pub(super) idle: bool,
-    /// Whether it was a candidate when it was last looked at.
+    /// Whether it was a candidate at the last check.
     pub(super) candidate: bool,
     /// The number in its name, if it is a caller that gave none.
     pub(super) number: Option<u64>,
@@ -135,12 +135,12 @@ impl Consumer {
         self.lot.capacity().min(window)
     }
 
-    /// Whether it gets suspects as any other messages, because it may wait for more before it settles.
+    /// Whether it gets suspects like any other messages, because it may wait for more messages before it settles.
     pub(crate) fn lot_is_waived(&self) -> bool {
         matches!(self.lot, Lot::Waived(_))
     }
 
-    /// The time at which its stream broke; else the present one.
+    /// The time at which its stream broke, or else the current time.
     pub(crate) fn lost_at(&self, now_ms: u64) -> u64 {
         if let Link::Broken { since } = self.link { since } else { now_ms }
     }
@@ -167,7 +167,7 @@ impl Consumer {
         }
     }
 
-    /// A suspect is next, whose holder holds at most `lot` messages. False: the consumer holds too many.
+    /// Limits the consumer to `lot` messages, because a suspect is next. Returns false if it holds too many.
     pub(crate) fn limit_to(&mut self, lot: u64, timeout_ms: u64, now_ms: u64) -> bool {
         self.lot.limit(lot.saturating_sub(self.held.len()), timeout_ms, now_ms);
         self.lot.capacity() > 0
@@ -179,7 +179,7 @@ impl Consumer {
         }
     }
 
-    /// It settles so many messages, of which this is the last, as (offset, end of its lease).
+    /// Records that the consumer settled this many messages. `last` is the last of them, as (offset, end of its lease).
     pub(crate) fn settles(&mut self, messages: u64, last: (u64, u64), now_ms: u64) {
         self.last_settled = Some(last);
         self.late_settle_ms = self.timeout_to_outlast(now_ms);
@@ -189,24 +189,25 @@ impl Consumer {
         }
     }
 
-    /// Of its messages whose lease ends then, those below this offset have left its stream's prefetch buffer: it has settled one
-    /// that was delivered later. A later lease alone may be an extension, and a caller may take a pull's messages in any order.
+    /// Among its messages whose lease ends at `until`, those below the returned offset have left its stream's prefetch buffer,
+    /// because it has settled one that was delivered later. A later lease alone proves nothing: it may be an extension, and a
+    /// caller may process a pull's messages in any order.
     pub(crate) fn overtaken_below(&self, until: u64) -> u64 {
         let later = self.last_settled.filter(|last| last.1 > until && self.link == Link::Stream);
         later.map_or(0, |last| last.0)
     }
 
-    /// Its handler is at work: it settles, even too late, or pulls.
+    /// Records that its handler is working: it has settled, even if too late, or pulled.
     pub(crate) fn is_responsive(&mut self) {
         self.stuck_on = None;
     }
 
-    /// Whether a lease ended since its handler was last seen at work: it may then have more messages than it holds.
+    /// Whether a lease has expired since its handler was last seen working. It may then have more messages than it holds.
     pub(crate) fn has_expired_messages(&self) -> bool {
         self.stuck_on.is_some()
     }
 
-    /// Leases ended, of this message first. Returns the message that its handler may hang on.
+    /// Records that leases expired, starting with this message. Returns the message on which its handler may be hanging.
     pub(crate) fn lease_ended(&mut self, offset: u64) -> u64 {
         if self.lot_is_waived() {
             self.lot = Lot::Unlimited; // else no suspect would ever reach it alone
@@ -218,7 +219,7 @@ impl Consumer {
         self.window.is_some()
     }
 
-    /// So many messages are deliverable and with nobody.
+    /// Sets the number of deliverable messages that no consumer holds.
     pub(crate) fn set_backlog(&mut self, messages: u64) {
         if let Some(window) = &mut self.window {
             window.set_backlog(messages);
@@ -251,12 +252,12 @@ impl Consumer {
         }
     }
 
-    /// Whether its call goes on, or it holds something.
+    /// Whether its call is in progress, or it holds messages.
     pub(super) fn is_at_work(&self, now_ms: u64) -> bool {
         matches!(self.link, Link::Pull { until, .. } if until > now_ms) || !self.held.is_empty()
     }
 
-    /// The lease of what is given to it now, when others have this one; 0: as long as it is connected.
+    /// The lease for messages delivered to it now, given the lease of other consumers; 0: as long as it is connected.
     pub(crate) fn lease_ms(&self, of_others: u64) -> u64 {
         if matches!(self.link, Link::Pull { .. }) { self.lease_ms } else { of_others }
     }
@@ -272,7 +273,7 @@ impl Consumer {
         }
     }
 
-    /// When time alone changes how it is connected, or how much it may take.
+    /// The next time at which a timer changes its connection state or its capacity.
     pub(super) fn next_due(&self, now_ms: u64, grace_ms: u64) -> Option<u64> {
         match self.link {
             Link::Stream => {
@@ -308,7 +309,7 @@ impl Consumer {
         }
     }
 
-    /// Its stream grants so much in total. A total that is lower than before is ignored (S7).
+    /// Sets the total credit of its stream. A total that is lower than before is ignored (S7).
     pub(crate) fn grant_total(&mut self, messages: u64, bytes: u64) {
         self.granted_messages = self.granted_messages.max(messages);
         self.granted_bytes = self.granted_bytes.max(bytes);
@@ -318,7 +319,7 @@ impl Consumer {
         }
     }
 
-    /// It takes so much from now on, beyond what it has had.
+    /// Grants this much credit beyond what it has already received.
     pub(crate) fn grant_more(&mut self, messages: u64, bytes: u64) {
         self.granted_messages = self.used_messages.saturating_add(messages);
         self.granted_bytes = self.used_bytes.saturating_add(bytes);

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use super::{super::Terms, Consumer};
 use crate::RangeSet;
 
-/// Indexes and sums over the consumers. Each consumer remembers what it has in them, so only differences are written.
+/// Indexes and sums over the consumers. Each consumer stores its own contribution, so only differences are applied.
 #[derive(Debug, Default)]
 pub(super) struct Indexes {
-    /// Those that could take something now, but for limits of the whole subscription.
+    /// The consumers that can take messages now, ignoring the limits of the whole subscription.
     pub(super) free: BTreeSet<u64>,
     /// The messages and bytes that they would take together.
     pub(super) wanted: (u128, u128),
@@ -25,7 +25,7 @@ pub(super) struct Indexes {
 }
 
 impl Indexes {
-    /// A consumer or the time changed.
+    /// Updates the indexes after a consumer or the time changed.
     pub(super) fn follow(&mut self, id: u64, known: &mut Consumer, terms: &Terms) {
         known.follow_window(terms.now());
         let capacity = known.capacity(terms.limits().unacked_per_consumer_max);
@@ -37,7 +37,7 @@ impl Indexes {
         self.set_at_work(known, known.is_at_work(terms.now()));
     }
 
-    /// A consumer leaves.
+    /// Removes a consumer from the indexes.
     pub(super) fn forget(&mut self, id: u64, known: &mut Consumer) {
         self.set_wants(id, known, (0, 0));
         self.set_idle(known, false);

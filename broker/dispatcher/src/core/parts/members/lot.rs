@@ -29,7 +29,7 @@ impl Lot {
         }
     }
 
-    /// A suspect is next, whose lot has `capacity` for further messages.
+    /// Sets the limit for the next suspect, whose lot has `capacity` for further messages.
     pub(super) fn limit(&mut self, capacity: u64, length_ms: u64, now_ms: u64) {
         let timeout = Timeout { since: now_ms, length_ms };
         *self = match *self {

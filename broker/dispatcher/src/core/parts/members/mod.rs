@@ -29,7 +29,7 @@ pub(crate) struct Members {
     /// Those that pull, and have no stream.
     callers: BTreeSet<u64>,
     indexes: Indexes,
-    /// Whether consumers that come get a prefetch window.
+    /// Whether new consumers get a prefetch window.
     windows: bool,
     pub(crate) suspects: Suspects,
     /// The number of state changes of offsets.
@@ -37,9 +37,9 @@ pub(crate) struct Members {
     /// The consumer that was served last. On shared subscriptions the one after it is next.
     served: u64,
     accepted_by_left: AcceptedByLeft,
-    /// Until then consumers of the owner before may come back for what they held (L4).
+    /// Until this time, consumers of the previous owner may return for the messages that they held (L4).
     grace_until: u64,
-    /// The names of consumers of the owner before.
+    /// The names of the previous owner's consumers.
     earlier_names: BTreeMap<u64, String>,
     /// The runs that are reserved for them, by name.
     kept: BTreeMap<String, Vec<(u64, u64)>>,
@@ -126,7 +126,7 @@ impl Members {
         Some((name, known.is_some_and(|known| known.candidate)))
     }
 
-    /// The first name for nameless callers under which nobody is at work.
+    /// The first name for unnamed callers that no working caller uses.
     pub(crate) fn unused_name(&self) -> String {
         format!("{NAMELESS}{}", self.indexes.numbers.next_outside(1))
     }
@@ -204,7 +204,7 @@ impl Members {
         self.earlier_names.insert(earlier, name);
     }
 
-    /// The name of a consumer of the owner before; empty: unknown.
+    /// The name of a consumer of the previous owner; empty if unknown.
     pub(crate) fn earlier_name(&self, id: u64) -> &str {
         self.earlier_names.get(&id).map_or("", String::as_str)
     }
@@ -218,7 +218,7 @@ impl Members {
         self.earlier_names.clear();
     }
 
-    /// A consumer takes its place, and the name: one that had it before is to leave next.
+    /// Adds a consumer under this name. A consumer that had the name before must be removed next.
     fn enter(&mut self, id: u64, name: &str, link: Link) {
         let mut consumer = Consumer::new(name, link, self.windows);
         let number = name.strip_prefix(NAMELESS).and_then(|number| number.parse::<u32>().ok());
@@ -242,14 +242,14 @@ impl Members {
 }
 
 impl<B: Batch> Core<B> {
-    /// A consumer takes its place. Another one of its name that is there must be let go next.
+    /// Adds a consumer. Any other consumer with its name must be removed next.
     pub(crate) fn enter_consumer(&mut self, id: u64, name: &str, link: Link) {
         self.keys.sit_down(name, id);
         self.members.enter(id, name, link);
         self.look_at(id);
     }
 
-    /// A consumer gives up its place. Returns what it held, whose state is to change next.
+    /// Removes a consumer. Returns the messages that it held, whose state the caller must change next.
     pub(crate) fn leave_consumer(&mut self, id: u64) -> Option<RangeSet> {
         let held = self.members.leave(id)?;
         self.keys.stand_up(id);
@@ -274,7 +274,7 @@ impl<B: Batch> Core<B> {
         Some(changed)
     }
 
-    /// Sees to the indexes that a consumer is in, after the time changed.
+    /// Updates a consumer's entries in the indexes after the time changed.
     pub(crate) fn look_at(&mut self, id: u64) {
         self.change_consumer(id, |_| ());
     }

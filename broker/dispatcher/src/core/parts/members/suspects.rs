@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::trial::Trial;
 use crate::{Run, RunMap, Suspect};
 
-/// Trials and the time to a crash are in memory only. They are kept so long after a loss, for a worker that is slow to start again.
+/// Trials and the time to a crash are in memory only. They are kept for this long after a loss, for a worker that is slow to
+/// restart.
 const KEPT_MS: u64 = 3_600_000;
 
 /// The suspects that are not settled, as their last durable records say.
@@ -70,13 +71,13 @@ impl Suspects {
         self.late_crash_ms
     }
 
-    /// A consumer was lost after its lot had timed out; this timeout would have been long enough.
+    /// Records that a consumer was lost after its lot had timed out. `timeout_ms` would have been long enough.
     pub(crate) fn crashed_late(&mut self, timeout_ms: u64, now_ms: u64) {
         self.late_crash_ms = self.late_crash_ms.max(timeout_ms);
         self.kept_until = now_ms.saturating_add(KEPT_MS);
     }
 
-    /// Whether the end of the dispatcher would lose evidence.
+    /// Whether stopping the dispatcher would lose evidence.
     pub(crate) fn are_kept(&self, now_ms: u64) -> bool {
         now_ms < self.kept_until
     }

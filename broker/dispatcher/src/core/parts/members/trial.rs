@@ -18,15 +18,15 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 const EVIDENCE_BITS: u32 = 20;
 /// Shorter exposures count as this one, so a trial takes at least three crashes.
 const EXPOSURE_MS_MIN: u64 = 10;
-/// The range is so many times the longest exposure.
+/// The range is this multiple of the longest exposure.
 const RANGE_PER_EXPOSURE: u64 = 32;
 /// The bounds of the range. Its limit starts at the lower one and is eight times as high after each loss, so that a long job which
 /// two deploys have interrupted does not wait for long.
 const RANGE_MS: (u64, u64) = (2_000, 3_600_000);
 /// The least pause is this fraction of the range, which is four exposures.
 const LEAST_PAUSE_PARTS: u64 = 8;
-/// After so many cancelled pauses, and after each doubling of that number, the message goes out at once. Workers whose lives are
-/// always shorter than the pause get it in this way.
+/// After this many cancelled pauses, and after each doubling of that number, the message is delivered at once. This lets it reach
+/// workers that never live as long as the pause.
 const CANCELLED_MIN: u32 = 4;
 
 #[derive(Debug, Default)]
@@ -51,7 +51,7 @@ enum Stage {
         pause: Pause,
     },
     Delivered(Pause),
-    /// The message goes out without a pause, and a loss does not count against it.
+    /// The message is delivered without a pause, and a loss is not counted against it.
     Exempt,
 }
 
@@ -67,8 +67,8 @@ impl Trial {
         self.evidence_bits >= EVIDENCE_BITS
     }
 
-    /// A consumer could take the message at this offset, which was lost alone so often. Returns the pause that begins now; none:
-    /// it may go out.
+    /// Called when a consumer could take the message at this offset, given how often it was lost alone. Returns the pause that
+    /// begins now; none if the message may be delivered.
     pub(crate) fn pause_ms(
         &mut self,
         consumer: u64,
@@ -88,10 +88,10 @@ impl Trial {
         let range_ms = range_ms.clamp(RANGE_MS.0, limit.min(RANGE_MS.1));
         let mut least_ms = range_ms / LEAST_PAUSE_PARTS;
         if self.cancelled > 0 {
-            // Workers crash without this message too. One that does so after every start must not get it at all.
+            // Workers also crash without this message. A worker that crashes after every start must not get it at all.
             least_ms = least_ms.saturating_add(self.crash_ms_max).min(RANGE_MS.1);
         }
-        // Consumers have random ids, so no two dispatchers draw alike.
+        // Consumers have random ids, so no two dispatchers draw the same pause.
         let seed = (consumer, offset, now_ms);
         let length_ms =
             least_ms + BuildHasherDefault::<DefaultHasher>::new().hash_one(seed) % range_ms;
@@ -100,8 +100,8 @@ impl Trial {
         Some(length_ms)
     }
 
-    /// This consumer's stream broke. If its pause stood, the next worker would get the message at its start, together with the
-    /// messages of all other trials.
+    /// Cancels the pause of a consumer whose stream broke. Otherwise the next worker would get the message at its start, together
+    /// with the messages of all other trials.
     pub(super) fn cancel_pause(&mut self, broken: u64) {
         if matches!(self.stage, Stage::Paused { consumer, .. } if consumer == broken) {
             (self.stage, self.cancelled) = (Stage::Pending, self.cancelled.saturating_add(1));

@@ -12,11 +12,12 @@ const CHOSEN_CREDIT_MAX: u64 = 1_000;
 /// A window is at least this fraction of the backlog. So a consumer whose window is too small for its handlers gets a larger one
 /// by falling behind.
 const BACKLOG_PARTS: u64 = 32;
-/// Settles are counted over the consumer's latency, within these bounds: slow handlers that run side by side need as many messages.
+/// Settles are counted over the consumer's latency, within these bounds, because slow handlers that run in parallel need that many
+/// messages.
 const PERIOD_MS: (u64, u64) = (1_000, 60_000);
 /// A full window first doubles after twice the consumer's latency, within these bounds; then after the shorter one.
 const DOUBLING_MS: (u64, u64) = (1_000, 10_000);
-/// A consumer hoards once it has held more than twice the size by its rate of settles for this long.
+/// A consumer hoards once it has held, for this long, more than twice the window size that its settle rate justifies.
 const HOARDS_AFTER_MS: u64 = 3_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,12 +34,12 @@ enum Hoarding {
 pub(super) struct Window {
     /// The most credit that the consumer had at a time.
     credit_max: u64,
-    /// The size by the rate of settles, or by doubling.
+    /// The window size from the settle rate, or from doubling.
     size: u64,
-    /// The size by the rate of settles alone.
+    /// The window size from the settle rate alone.
     earned: u64,
     hoarding: Hoarding,
-    /// The size by the backlog.
+    /// The window size from the backlog.
     share: u64,
     /// While the window is full: when it doubles.
     doubles_at: Option<u64>,
@@ -60,7 +61,7 @@ impl Window {
         self.size.max(self.share).max(SIZE_MIN)
     }
 
-    /// Messages that a consumer may get while it holds so many.
+    /// The number of further messages that a consumer may get while it holds `held`.
     pub(super) fn capacity(&self, held: u64) -> u64 {
         if self.doubles_at.is_some() { 0 } else { self.size().saturating_sub(held) }
     }
@@ -69,13 +70,13 @@ impl Window {
         self.credit_max = self.credit_max.max(messages);
     }
 
-    /// So many messages are deliverable and with nobody.
+    /// Sets the number of deliverable messages that no consumer holds.
     pub(super) fn set_backlog(&mut self, messages: u64) {
         self.share = messages / BACKLOG_PARTS;
     }
 
-    /// The consumer holds so many now. A full window opens when a quarter of it is free: a compressed batch is sent whole for each
-    /// delivery of a part of it.
+    /// Updates the window for the number of messages now held. A full window reopens when a quarter of it is free, because a
+    /// compressed batch is sent whole for each delivery of a part of it.
     pub(super) fn follow(&mut self, held: u64, now_ms: u64) {
         let size = self.size();
         if held >= size && self.doubles_at.is_none() {
@@ -85,7 +86,8 @@ impl Window {
         }
     }
 
-    /// The consumer holds so many messages that this stream has delivered. Those that it has claimed are with its application.
+    /// Updates the hoarding state. `held` counts the held messages that this stream delivered; those that the consumer claimed are
+    /// already with its application.
     pub(super) fn follow_hoarding(&mut self, held: u64, now_ms: u64) {
         let too_many = self.credit_max > CHOSEN_CREDIT_MAX && held > 2 * self.earned.max(SIZE_MIN);
         self.hoarding = match self.hoarding {

@@ -6,7 +6,7 @@ use super::super::State;
 use crate::{Batch, Core};
 
 impl<B: Batch> Core<B> {
-    /// Gives offsets a state, or takes it from them. Every change goes through here.
+    /// Sets or clears the state of offsets. Every change of state goes through here.
     pub(crate) fn put(&mut self, start: u64, end: u64, state: Option<State>) {
         if start >= end {
             return;
@@ -25,7 +25,7 @@ impl<B: Batch> Core<B> {
         matches!(state, State::Settling { by, .. } if self.members.get(by).is_none())
     }
 
-    /// Gives those of these offsets a state that the log has and that are not settled.
+    /// Sets the state of those of these offsets that are in the log and not settled.
     pub(crate) fn put_unsettled(&mut self, start: u64, end: u64, state: State) {
         let (mut at, end) = (start.max(self.offsets.mark_delete), end.min(self.offsets.end));
         while at < end {
@@ -36,7 +36,7 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// These runs are durably settled, and mark-delete stands here now.
+    /// Applies the durable settlement of these runs, and the new mark-delete.
     pub(crate) fn settle_runs(&mut self, runs: &[(u64, u64)], mark_delete: u64) {
         for (start, end) in runs {
             let start = (*start).max(self.offsets.mark_delete);
@@ -57,7 +57,7 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// The subscription was moved: everything from mark-delete on is fresh.
+    /// Handles a seek: everything from mark-delete on becomes fresh.
     pub(crate) fn make_all_fresh(&mut self, mark_delete: u64) {
         self.put(0, u64::MAX, None);
         self.offsets.settled = OffsetSet::default();

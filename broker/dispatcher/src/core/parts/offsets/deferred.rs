@@ -1,5 +1,5 @@
-//! Delayed messages beyond those that have a timer each (L6). They take a few bytes a run. Each page of offsets has one timer, for
-//! its earliest message; then the page is read again.
+//! Delayed messages beyond those that have their own timer (L6). They take a few bytes per run. Each page of offsets has one timer,
+//! for its earliest message; when it fires, the page is read again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,8 @@ use crate::RangeSet;
 /// Offsets that share a timer.
 const PAGE_OFFSETS: u64 = 4_096;
 
-/// Deferred offsets lie below the frontier, have no state, and are not settled. The page of each has a timer, or is to be read.
+/// Deferred offsets are below the frontier, have no state, and are not settled. The page of each has a timer, or is waiting to be
+/// read.
 #[derive(Debug, Default)]
 pub(crate) struct Deferred {
     offsets: OffsetSet,

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use crate::RunMap;
 
-/// Messages that were due within one step go out by offset. So a dispatcher that falls behind puts several messages of a batch into
-/// one delivery, which lets it catch up.
+/// Messages that became due within one step are delivered in offset order. A dispatcher that falls behind can thus put several
+/// messages of a batch into one delivery, and catch up.
 pub(crate) const DUE_STEP_MS: u64 = 200;
 
 /// Ready offsets by the step in which they came due. Step 0 has those that waited for no time, such as messages that were given back.

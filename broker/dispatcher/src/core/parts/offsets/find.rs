@@ -83,7 +83,7 @@ impl Offsets {
         std::iter::successors(self.next_fresh(at, end), move |run| self.next_fresh(run.1, end))
     }
 
-    /// The number of fresh offsets from `at` on, which lies at or behind the frontier.
+    /// The number of fresh offsets from `at` on. `at` is at or after the frontier.
     pub(crate) fn count_fresh(&self, at: u64) -> u64 {
         let settled = self.settled.within(at, self.end).map(|run| run.1 - run.0);
         let with_state = self.states.within(at, self.end).map(|run| run.1 - run.0);
@@ -103,7 +103,7 @@ impl Offsets {
         self.ready.len()
     }
 
-    /// The first ready offset that lies behind none that is fresh.
+    /// The first ready offset that has no fresh offset before it.
     pub(crate) fn first_ready(&self) -> Option<u64> {
         self.next_ready(self.mark_delete).filter(|at| *at < self.frontier)
     }
@@ -113,22 +113,22 @@ impl Offsets {
         self.ready.next_inside(offset)
     }
 
-    /// The offset behind the last ready one below `end`.
+    /// The offset after the last ready one below `end`.
     pub(crate) fn ready_end_below(&self, end: u64) -> u64 {
         self.ready.end_below(end)
     }
 
-    /// In order, nothing from here on is given.
+    /// With ordered delivery, the offset from which nothing is delivered.
     pub(crate) fn barrier(&self) -> u64 {
         self.barriers.next_inside(self.mark_delete).unwrap_or(u64::MAX)
     }
 
-    /// Whether, in order, something that waits comes before all that could be delivered.
+    /// Whether, with ordered delivery, a waiting message precedes all deliverable ones.
     pub(crate) fn barrier_comes_first(&self) -> bool {
         self.barrier() <= self.first_ready().unwrap_or(self.frontier)
     }
 
-    /// Whether as much is out of order as may be.
+    /// Whether the limit on out-of-order messages is reached.
     pub(crate) fn full(&self, parked_max: u64) -> bool {
         // Delayed messages use at most half of the capacity; further ones are deferred.
         let parked = match self.kind {
@@ -139,19 +139,19 @@ impl Offsets {
         parked.max(self.cursor_pending_runs as u64) >= parked_max || self.cursor_is_full()
     }
 
-    /// Whether the cursor has as many runs as it may.
+    /// Whether the cursor has reached its limit of runs.
     fn cursor_is_full(&self) -> bool {
         self.settled.runs().max(self.cursor_pending_runs) >= self.cursor_runs_max
     }
 
-    /// No fresh offset from here on is given. In order, what waits comes first. Where as much is out of order as may be, nothing
-    /// behind all of it is looked at; a fresh offset before its last run does not add to it.
+    /// The offset from which no fresh message is delivered. With ordered delivery, waiting messages come first. At the limit on
+    /// out-of-order messages, nothing after the last of them is scanned; a fresh offset before their last run does not add to them.
     pub(crate) fn fresh_until(&self, parked_max: u64) -> u64 {
         let known = || self.states.end().max(self.settled.last().map_or(0, |run| run.0));
         self.barrier().min(if self.full(parked_max) { known() } else { u64::MAX })
     }
 
-    /// Messages that are with consumers, or on the way out.
+    /// The number of messages that consumers hold, or whose settlement is in progress.
     pub(crate) fn unacked(&self) -> u64 {
         self.counts.unacked
     }
@@ -190,7 +190,7 @@ impl Offsets {
         self.timers.first().map(|timer| timer.0).into_iter().chain(self.deferred.next_time()).min()
     }
 
-    /// A run that waited for a time, which has come.
+    /// A waiting run whose due time has come.
     pub(crate) fn first_due(&self, now_ms: u64) -> Option<StateRun> {
         let (_, start, end) = self.timers.first().filter(|timer| timer.0 <= now_ms)?;
         Some((*start, *end, self.state(*start)?))
@@ -209,7 +209,7 @@ impl Offsets {
         })
     }
 
-    /// Ranges that have all deferred messages, and none that has a timer of its own.
+    /// Ranges that cover all deferred messages, and no message with its own timer.
     pub(crate) fn deferred_ranges(&self) -> Vec<(u64, u64)> {
         let range_from = |at: u64| {
             let start = self.deferred.offsets().next_inside(at)?;

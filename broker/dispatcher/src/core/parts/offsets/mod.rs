@@ -18,10 +18,11 @@ use crate::{Kind, RangeSet, Run, RunMap};
 /// Half-open offsets with their state.
 pub(crate) type StateRun = Run<State>;
 
-/// The state of each offset. Every offset below `end` is settled, has a state, is deferred, or is fresh: no consumer has ever come to it.
+/// The state of each offset. Every offset below `end` is settled, has a state, is deferred, or is fresh, which means that dispatch
+/// has never reached it.
 ///
-/// The indexes and counts are made of the states. `Offsets::put` alone changes a state, and changes them with it; it is private
-/// to this folder, where [`Core::put`](crate::Core::put) lets the other parts follow.
+/// The indexes and counts are derived from the states. Only `Offsets::put` changes a state, and it updates them too. It is private
+/// to this folder, where [`Core::put`](crate::Core::put) also updates the other parts.
 #[derive(Debug)]
 pub(crate) struct Offsets {
     kind: Kind,
@@ -44,11 +45,11 @@ pub(crate) struct Offsets {
     timers: BTreeSet<(u64, u64, u64)>,
     /// Index: runs with a lease, as (end of the lease, start, end).
     leases: BTreeSet<(u64, u64, u64)>,
-    /// Index, in order only: offsets that cannot be delivered yet, and come before everything behind them.
+    /// Index, for ordered delivery only: offsets that cannot be delivered yet, and block all later ones.
     barriers: RangeSet,
     counts: Counts,
 
-    /// Of settling offsets, how many records beyond the first accept them.
+    /// For settling offsets, the number of records beyond the first that accept them.
     repeats: RunMap<u32>,
     /// Runs of settled messages, and of ended attempts, that the cursor may have.
     cursor_runs_max: usize,
@@ -63,7 +64,7 @@ struct Counts {
     parked: u64,
     /// In any other state: with a consumer, or on the way out.
     unacked: u64,
-    /// Of whichever states: those whose attempt is ending.
+    /// The number of messages, in any state, whose attempt is ending.
     ending: u64,
 }
 
@@ -73,7 +74,7 @@ impl Counts {
     }
 }
 
-/// Offsets that changed their state. Only [`Offsets`] makes one: whatever is made of states elsewhere follows by it.
+/// Offsets whose state changed. Only [`Offsets`] creates this value, and other parts use it to update what they derive from states.
 #[derive(Debug)]
 pub(crate) struct Changed {
     start: u64,
@@ -138,17 +139,17 @@ impl Offsets {
         self.cursor_pending_runs = runs;
     }
 
-    /// Whatever lies below has been looked at. The frontier never goes back.
+    /// Advances the frontier to this offset, below which everything has been scanned. The frontier never moves back.
     pub(crate) fn looked_until(&mut self, offset: u64) {
         self.frontier = self.frontier.max(offset);
     }
 
-    /// The frontier passes what is settled.
+    /// Advances the frontier past settled offsets.
     pub(crate) fn skip_settled(&mut self) {
         self.frontier = self.settled.next_outside(self.frontier);
     }
 
-    /// The frontier passes what is settled or has a state, up to the first fresh offset.
+    /// Advances the frontier past offsets that are settled or have a state, up to the first fresh offset.
     pub(crate) fn skip_known(&mut self) {
         self.skip_settled();
         while let Some((_, end, _)) = self.states.get(self.frontier) {
@@ -157,7 +158,7 @@ impl Offsets {
         }
     }
 
-    /// Nothing behind these offsets is given, in order, until their state changes.
+    /// With ordered delivery, blocks all messages after these offsets until their state changes.
     pub(crate) fn hold_back_behind(&mut self, start: u64, end: u64) {
         self.barriers.insert(start, end);
     }

@@ -1,4 +1,4 @@
-//! Batches in memory, and the reads that bring them.
+//! Batches in memory, and the reads that load them.
 
 mod replay;
 mod timed;
@@ -12,7 +12,7 @@ use crate::{Action, Batch, ReadOf, looked::look};
 
 /// Messages that one read for a redelivery asks for.
 const REPLAY_MESSAGES: u64 = 1_024;
-/// A fresh read asks for so many more messages for each delayed one that was passed since the read before it.
+/// A fresh read asks for this many extra messages for each delayed one that was skipped since the previous read.
 const PER_DELAYED: u64 = 4;
 
 /// Fresh batches are in a queue, in log order. Batches for redelivery are kept beside it, each as long as any of its messages is
@@ -203,7 +203,7 @@ impl<B: Batch> Reading<B> {
         })
     }
 
-    /// The read is answered. Returns where it began.
+    /// Ends a read that was answered. Returns the offset at which it began.
     pub(crate) fn end(&mut self, of: ReadOf) -> Option<u64> {
         match of {
             ReadOf::Fresh => self.fresh_from.take(),
@@ -211,7 +211,7 @@ impl<B: Batch> Reading<B> {
         }
     }
 
-    /// A batch was read. It stays if it is the next fresh one, or something of it is ready.
+    /// Adds a batch that was read. It is kept if it is the next fresh one, or has a ready message.
     pub(crate) fn add(&mut self, of: ReadOf, batch: B, offsets: &Offsets) {
         match of {
             ReadOf::Replay if has_ready(&batch, offsets) => self.replay.put(batch),
@@ -252,7 +252,7 @@ impl<B: Batch> Reading<B> {
         self.replay_from.is_some()
     }
 
-    /// The subscription was moved here. Reads that are on their way count for nothing; a failure still does.
+    /// Handles a seek to this offset. The results of reads in flight are ignored, but a failure still applies.
     pub(crate) fn was_reset(&mut self, next: u64) {
         let mut timed = std::mem::replace(&mut self.timed, Timed::new());
         timed.clear();

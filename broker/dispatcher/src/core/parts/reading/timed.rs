@@ -9,7 +9,7 @@ use super::{
 };
 use crate::Batch;
 
-/// A batch is read so long before a message of it is due.
+/// A batch is read this long before one of its messages is due.
 pub(crate) const READ_AHEAD_MS: u64 = 5_000;
 /// Memory for the key hash and the time of one message, bytes.
 const INDEX_BYTES: u64 = 16;

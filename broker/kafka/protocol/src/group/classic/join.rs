@@ -21,7 +21,7 @@ const FIRST_JOIN_MS: u64 = 300_000;
 const ID_REQUIRED_FROM: i16 = 4;
 const SKIP_ASSIGNMENT_FROM: i16 = 9;
 
-/// A join on its way in.
+/// An incoming join request.
 pub(in crate::group) struct Joiner<'a, W> {
     pub request: JoinGroupRequest,
     pub version: i16,
@@ -30,7 +30,7 @@ pub(in crate::group) struct Joiner<'a, W> {
 }
 
 enum Arrival {
-    /// It must come again with its id, so that a client which gives up and retries leaves no member behind.
+    /// The client must join again with its id, so that one that gives up and retries leaves no member behind.
     WithoutId,
     New,
     Known,
@@ -150,7 +150,8 @@ impl<W> Classic<W> {
     }
 
     fn rejoin(&mut self, id: String, terms: Terms, waiter: W, shared: &mut Shared) {
-        // A stable group's leader joins to have partitions assigned anew; others that say nothing new have only missed their answer.
+        // A stable group's leader joins to have partitions reassigned; other members with unchanged metadata have only missed their
+        // response.
         let may_repeat =
             self.state == State::Syncing || (self.state == State::Stable && id != self.leader);
         if let Some(member) = self

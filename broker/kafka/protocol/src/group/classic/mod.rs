@@ -26,11 +26,11 @@ enum State {
         since_ms: u64,
         until_ms: u64,
     },
-    /// Until all have joined again.
+    /// Waits until all members have joined again.
     Joining {
         until_ms: u64,
     },
-    /// Until the leader has assigned.
+    /// Waits for the leader's assignment.
     Syncing,
     Stable,
 }
@@ -40,7 +40,7 @@ struct Terms {
     client: Client,
     session_ms: u64,
     rebalance_ms: u64,
-    /// The best first, no name twice.
+    /// In order of preference, without duplicate names.
     protocols: Vec<Protocol>,
     topics: BTreeSet<String>,
     bytes: usize,

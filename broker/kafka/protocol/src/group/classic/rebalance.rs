@@ -14,12 +14,12 @@ use crate::{
     messages::{JoinGroupResponse, JoinedMember},
 };
 
-/// Members that start together should need one rebalance: the first waits so long after each of them.
+/// Members that start together should need one rebalance, so the first rebalance waits this long after each join.
 const GATHER_MS: u64 = 300;
 const GATHER_MS_MAX: u64 = 3_000;
 
 impl<W> Classic<W> {
-    /// A member has come.
+    /// Handles the arrival of a member.
     pub(super) fn gather(&mut self, shared: &mut Shared) {
         let since_ms = match self.state {
             State::Empty => shared.now_ms,
@@ -73,7 +73,7 @@ impl<W> Classic<W> {
         }
         let joined = self.ids(|member| member.joining.is_some());
         let Some(leader) = joined.iter().find(|id| **id == self.leader).or(joined.first()) else {
-            // Nobody could lead. A timeout of 0 must not make the ticks spin.
+            // No member could lead. A timeout of 0 must not make the ticks spin.
             self.state =
                 State::Joining { until_ms: shared.after(self.rebalance_ms().max(GATHER_MS)) };
             return;

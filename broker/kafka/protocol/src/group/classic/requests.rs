@@ -94,7 +94,7 @@ impl<W> Classic<W> {
         if self.state == State::Syncing { Err(Code::REBALANCE_IN_PROGRESS) } else { Ok(()) }
     }
 
-    /// Without a member id, the instance says who is meant.
+    /// Without a member id, the instance id identifies the member.
     pub(in crate::group) fn leave(
         &mut self,
         id: &str,
@@ -117,7 +117,7 @@ impl<W> Classic<W> {
         Ok(())
     }
 
-    /// Any request of a member of this generation shows that it lives.
+    /// Any request from a member of this generation shows that it is alive.
     fn hear(
         &mut self,
         id: &str,

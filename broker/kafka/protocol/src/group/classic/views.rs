@@ -61,7 +61,7 @@ impl<W> Classic<W> {
         &self.protocol
     }
 
-    /// Bounded, since four bytes from the leader make an entry with two texts.
+    /// Bounded, since four bytes from the leader become an entry with two strings.
     pub(in crate::group) fn readers(&self) -> BTreeMap<(String, i32), String> {
         let members = self.members.iter().filter(|_| self.protocol_type == CONSUMER);
         let shares = members.flat_map(|(id, member)| {

@@ -13,19 +13,20 @@ const ROUNDS_MAX: usize = 32;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::group) enum Assignor {
-    /// No partition could go to a member that has two fewer than its own; partitions stay where they are unless that needs them to move.
+    /// Balances the load: no partition could move to a member that has two fewer than its owner. Partitions move only when balance
+    /// requires it.
     Uniform,
-    /// Each topic in equal runs: members with equal subscriptions get the same numbers of topics of equal size.
+    /// Splits each topic into equal runs: members with equal subscriptions get the same partition numbers of equally sized topics.
     Range,
 }
 
 pub(in crate::group) struct Subscriber<'a> {
     pub topics: &'a BTreeSet<Uuid>,
-    /// Its last target.
+    /// The member's previous target.
     pub had: &'a BTreeSet<Partition>,
 }
 
-/// Members, by their places in the list of subscribers.
+/// Members, by their indexes in the list of subscribers.
 type Audience = Vec<usize>;
 
 impl Assignor {
@@ -79,7 +80,7 @@ fn range(members: usize, audiences: Vec<(Audience, Vec<&Topic>)>) -> Vec<BTreeSe
     targets
 }
 
-/// A partition, and the place of its audience.
+/// A partition, and the index of its audience.
 type Held = (Partition, usize);
 
 fn uniform(
@@ -110,7 +111,7 @@ fn uniform(
                 .push((partition, place));
         }
     }
-    // Members give from the end: some of every topic, rather than all of one.
+    // Members give up partitions from the end: some of every topic, rather than all of one.
     held.iter_mut().for_each(|own| own.sort_by_key(|((_, index), _)| *index));
     let audiences: Vec<_> = audiences.into_iter().map(|(audience, _)| audience).collect();
     let mut scales = Scales::new(&audiences, &held);
@@ -127,7 +128,7 @@ fn uniform(
     held.into_iter().map(|own| own.into_iter().map(|(partition, _)| partition).collect()).collect()
 }
 
-/// One round in which the heaviest give to the lightest. Says whether anything moved.
+/// One round in which the most loaded members give to the least loaded. Returns whether anything moved.
 fn level(audiences: &[Audience], held: &mut [Vec<Held>]) -> bool {
     let mut scales = Scales::new(audiences, held);
     let mut givers: BTreeSet<(usize, usize)> = scales.loads.iter().copied().zip(0..).collect();

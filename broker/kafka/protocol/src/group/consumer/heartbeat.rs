@@ -116,7 +116,7 @@ impl Consumers {
     ) -> Result<Response, Code> {
         let epoch = request.member_epoch;
         if epoch == JOINING {
-            // A join says everything: nothing of an earlier subscription stays.
+            // A join is complete: nothing of an earlier subscription is kept.
             request.subscribed_topic_names.get_or_insert_default();
             request.subscribed_topic_regex.get_or_insert_default();
             request.topic_partitions.get_or_insert_default();
@@ -134,7 +134,7 @@ impl Consumers {
         if known.is_some_and(|member| !member.may_have(epoch, owned.as_ref())) {
             return Err(Code::FENCED_MEMBER_EPOCH);
         }
-        // Clients say everything after a request has failed, and then need to hear everything.
+        // After a failed request clients send all fields, and then need a full response.
         let is_full = request.rebalance_timeout_ms >= 0 && owned.is_some();
         let is_behind = known.is_none_or(|member| member.epoch != epoch);
         let before = known.map(|member| &member.subscription);
@@ -184,7 +184,7 @@ impl Consumers {
         }
     }
 
-    /// Gives a joining member its own earlier place, that of its instance, or a new one. Says whether it is new.
+    /// Gives a joining member its own earlier entry, that of its instance, or a new one. Returns whether it is new.
     fn seat(
         &mut self,
         id: &str,
@@ -210,7 +210,7 @@ impl Consumers {
         is_new
     }
 
-    /// Takes over what the request says. Says whether the group needs new targets.
+    /// Applies the request's subscription. Returns whether the group needs new targets.
     fn subscribe(
         &mut self,
         id: &str,
@@ -256,7 +256,7 @@ impl Member {
     }
 }
 
-/// Says whether it has changed.
+/// Returns whether the value changed.
 fn update<T: PartialEq>(place: &mut T, value: T) -> bool {
     std::mem::replace(place, value) != *place
 }

@@ -47,7 +47,7 @@ struct Member {
     rack: Option<String>,
     client: Client,
     subscription: Subscription,
-    /// Of its texts.
+    /// The size of its strings.
     bytes: usize,
     epoch: i32,
     /// The epoch that it still has if it missed the answer with the present one.
@@ -57,12 +57,12 @@ struct Member {
     assigned: BTreeSet<Partition>,
     /// The partitions that it has been asked to give up, and may still read.
     revoking: BTreeSet<Partition>,
-    /// Its epoch when it got each of those two.
+    /// The member's epoch when it got each assigned or revoking partition.
     given_at: BTreeMap<Partition, i32>,
     /// It has its whole target, and nothing else.
     is_settled: bool,
     rebalance_ms: u64,
-    /// Counts while it revokes.
+    /// The deadline for revoking; it applies only while the member revokes.
     revoke_by_ms: u64,
     expires_ms: u64,
 }
@@ -71,16 +71,16 @@ struct Member {
 pub(super) struct Consumers {
     /// Rises with every change of members, subscriptions or topics.
     epoch: i32,
-    /// The epoch that the targets were made for.
+    /// The epoch for which the targets were computed.
     assignment_epoch: i32,
     /// The targets are empty, since the first assignment is held back.
     is_held: bool,
     members: BTreeMap<String, Member>,
     /// The member id of each static member.
     instances: BTreeMap<String, String>,
-    /// At least those that a member subscribes to or has a partition of.
+    /// Includes at least the topics that a member subscribes to or has a partition of.
     topics: BTreeMap<Uuid, Topic>,
-    /// All that members are assigned or revoking.
+    /// All partitions that members are assigned or are revoking.
     taken: BTreeSet<Partition>,
     /// The number of settled members.
     settled: usize,
@@ -110,7 +110,8 @@ impl Consumers {
     ) -> Result<(), Code> {
         let member = self.identify(&request.member_id, None, shared)?;
         let epoch = request.generation_id_or_member_epoch;
-        // A commit may cross the heartbeat that raises the epoch. It counts if nobody else has had its partitions since (KIP-1251).
+        // A commit may race with the heartbeat that raises the epoch. It is valid if no other member has had its partitions since
+        // (KIP-1251).
         let has_kept = |asked: &CommitTopic| {
             let topic = self.topics.values().find(|topic| topic.name == asked.name);
             asked.partitions.iter().all(|one| {
@@ -125,7 +126,7 @@ impl Consumers {
         if is_current { Ok(()) } else { Err(Code::STALE_MEMBER_EPOCH) }
     }
 
-    /// Removes a member for good. Without a member id, the instance says who is meant.
+    /// Removes a member permanently. Without a member id, the instance id identifies the member.
     pub(super) fn dismiss(
         &mut self,
         id: &str,
@@ -185,7 +186,7 @@ impl Consumers {
         !self.is_assigning() && self.settled == self.members.len()
     }
 
-    /// The one that most members ask for.
+    /// The assignor that most members ask for.
     pub(super) fn assignor(&self) -> Assignor {
         let votes = |assignor| {
             self.members

@@ -7,7 +7,7 @@ use super::{AWAY, Consumers, Member, Partition, assignors::Subscriber};
 use crate::group::shared::Shared;
 
 impl Member {
-    /// The epoch before is good too, if the member claims nothing that is not its own: an answer was lost.
+    /// The previous epoch is also accepted if the member claims only its own partitions: a response was lost.
     pub(super) fn may_have(&self, epoch: i32, owned: Option<&BTreeSet<Partition>>) -> bool {
         let is_own =
             |partition| self.assigned.contains(partition) || self.revoking.contains(partition);
@@ -65,7 +65,7 @@ impl Consumers {
         }
     }
 
-    /// One step of a member that came with `epoch`. Says whether its assignment has changed.
+    /// One reconciliation step of a member that sent `epoch`. Returns whether its assignment has changed.
     pub(super) fn reconcile(
         &mut self,
         id: &str,

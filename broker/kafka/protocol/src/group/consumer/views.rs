@@ -34,7 +34,7 @@ impl Consumers {
         members.sum::<usize>() + texts + 2 * ITEM_BYTES * (self.taken.len() + self.topics.len())
     }
 
-    /// Those that a member subscribes to, or has yet to give up.
+    /// The topics that a member subscribes to, or has yet to give up.
     pub(super) fn used_topics(&self) -> BTreeSet<Uuid> {
         let subscribed = self.members.values().flat_map(|member| &member.subscription.topics);
         subscribed.chain(self.taken.iter().map(|(topic, _)| topic)).copied().collect()
