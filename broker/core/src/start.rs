@@ -208,6 +208,7 @@ impl Core {
         let limits = config.limits.clone();
         let (tracker, mut attachments) = (Tracker::default(), Extensions::new());
         attachments.insert(Arc::new(Snapshots::new(tracker.clone())));
+        attachments.insert(Arc::<subscription::LostStreams>::default());
         let shared = Arc::new(Context {
             catalog,
             ownership,

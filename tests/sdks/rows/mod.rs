@@ -135,7 +135,7 @@ rows! {
     Standalone workers {
         a_message_that_kills_its_worker_is_the_only_dead_letter,
         a_message_that_kills_its_worker_harms_no_other_segment,
-        a_message_that_kills_its_worker_harms_no_other_topic,
+        a_message_that_kills_its_worker_harms_no_other_subscription,
         a_worker_with_a_large_window_returns_its_prefetch_for_an_idle_one,
         a_second_worker_gets_work_behind_a_backlog,
         a_worker_with_a_long_job_leaves_the_backlog_to_others,

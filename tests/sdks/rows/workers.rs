@@ -102,33 +102,34 @@ pub(super) async fn a_message_that_kills_its_worker_harms_no_other_segment(langu
     one_poison_message(language, 4).await;
 }
 
-/// The worker takes one message of each of two brokers, and is killed by the first while the second is in work.
-pub(super) async fn a_message_that_kills_its_worker_harms_no_other_topic(language: Language) {
-    let start = || Backlog::start(1, &["shared"], 1);
-    let (poisoned, good) = tokio::join!(start(), start());
+/// The worker takes one message of each of two subscriptions, and is killed by the first while the second is in work.
+pub(super) async fn a_message_that_kills_its_worker_harms_no_other_subscription(
+    language: Language,
+) {
+    let it = Backlog::start(1, &["shared", "key_shared"], 1).await;
     for _ in 0..STARTS_MAX {
-        // Two drivers that end together are one process to the brokers.
-        let connect = async |it: &Backlog| Sdk::at(language, &it.server.address).await;
-        let (first, second) = tokio::join!(connect(&poisoned), connect(&good));
-        let receive = async |worker: &Sdk| {
-            let consumer = worker.open("consumer", of("shared", json!({"name": "worker"}))).await;
+        // Two drivers that end together are one process to the broker.
+        let connect = || Sdk::at(language, &it.server.address);
+        let (first, second) = tokio::join!(connect(), connect());
+        let receive = async |worker: &Sdk, kind: &str| {
+            let consumer = worker.open("consumer", of(kind, json!({"name": "worker"}))).await;
             worker.receive(consumer).await
         };
         let long_job = async {
-            assert_eq!(receive(&second).await.number("attempt"), 1);
+            assert_eq!(receive(&second, "key_shared").await.number("attempt"), 1);
             std::future::pending().await
         };
         let crash = async {
-            receive(&first).await;
+            receive(&first, "shared").await;
             tokio::time::sleep(Duration::from_millis(50)).await; // the work before the crash
         };
         tokio::select! {
             () = long_job => {}
             () = crash => {}
-            () = poisoned.is_worked_off("shared") => {
-                let left = good.admin.ask("backlog", of("shared", json!({}))).ok().await;
+            () = it.is_worked_off("shared") => {
+                let left = it.admin.ask("backlog", of("key_shared", json!({}))).ok().await;
                 assert_eq!(left["messages"], 1, "the good message is no dead letter");
-                return assert_eq!(poisoned.dead_letters("shared").await, 1);
+                return assert_eq!(it.dead_letters("shared").await, 1);
             }
         }
     }

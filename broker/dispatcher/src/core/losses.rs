@@ -10,7 +10,8 @@
 //! Handlers work from the front, so the first ones come alone. The next loss leaves a single lot, and its messages come alone too.
 //!
 //! A worker may also die of a message of another segment or topic. So a message that was lost alone is put on *trial*
-//! (`parts/members/trial.rs`), and its losses count only when the trial has proven that it causes them.
+//! (`parts/members/trial.rs`), and its losses count only when the trial has proven that it causes them. No trial is needed if the
+//! broker knows that no other stream broke at that time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,7 +53,7 @@ enum Evidence {
     None,
     /// A stream was lost with this message alone.
     Trial { is_proven: bool },
-    /// The lease of this message alone ended, or its caller was replaced.
+    /// The lease of this message alone ended, its caller was replaced, or its worker had no other stream.
     Lease(Link),
 }
 
@@ -72,6 +73,11 @@ impl Ended {
 }
 
 impl<B: Batch> Core<B> {
+    /// Sets whether the stream that broke last is known to be the only one of its worker.
+    pub fn on_isolated_loss(&mut self, is_isolated: bool) {
+        self.members.suspects.is_loss_isolated = is_isolated;
+    }
+
     /// Notes that a consumer is lost, before it is removed.
     pub(super) fn note_loss(&mut self, consumer: u64) -> Option<Loss> {
         self.members.suspects.cancel_pauses(consumer);
@@ -101,7 +107,8 @@ impl<B: Batch> Core<B> {
     }
 
     fn lost_alone(&mut self, loss: Loss, offset: u64) -> Evidence {
-        if matches!(loss.link, Link::Pull { .. }) {
+        let is_isolated = self.members.suspects.is_loss_isolated && !self.spans_segments(loss.link);
+        if is_isolated || matches!(loss.link, Link::Pull { .. }) {
             return Evidence::Lease(loss.link);
         }
         let trial = self.members.suspects.open_trial(offset, self.terms.now());

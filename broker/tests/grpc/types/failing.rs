@@ -56,7 +56,6 @@ async fn a_message_that_fails_too_often_or_is_rejected_goes_to_the_dead_letter_t
     assert!(consumer.quiet().await);
 }
 
-/// Each process of the worker accepts its messages in order until it meets the fifth. The owner is killed on the way too.
 /// The pauses of a trial grow with the time that a loaded machine takes to replace a worker.
 async fn delivery_after_pause(worker: &mut Consumer) -> Delivery {
     while worker.later.is_empty() {
@@ -68,6 +67,7 @@ async fn delivery_after_pause(worker: &mut Consumer) -> Delivery {
     delivery(worker).await
 }
 
+/// Each process of the worker accepts its messages in order until it meets the fifth. The owner is killed on the way too.
 #[tokio::test]
 async fn a_message_that_ends_its_worker_is_the_only_dead_letter() {
     let mut cluster = Cluster::start_with(|config| config.lease_ttl = Duration::from_secs(1)).await;
@@ -94,8 +94,9 @@ async fn a_message_that_ends_its_worker_is_the_only_dead_letter() {
         worker = reopened(&client, open("worker", &thrice)).await;
     }
     assert_eq!(poisoned[0], (100, 1));
-    assert!(poisoned[1..].iter().all(|alone| *alone == (1, 1)), "{poisoned:?}");
-    assert!((6..=14).contains(&poisoned.len()), "its losses count together: {poisoned:?}");
+    assert!(poisoned[1..].iter().all(|alone| alone.0 == 1), "{poisoned:?}");
+    // Five crashes, or those of a trial where the next worker came before the broker had seen the stream break.
+    assert!((5..=14).contains(&poisoned.len()), "{poisoned:?}");
     assert_eq!(dead_letters(&client, 1).await[0].headers["geminga-origin-offset"], "4");
 }
 

@@ -94,6 +94,11 @@ impl Dispatcher {
                 if let Some(earlier) = self.core.named(&name) {
                     self.take_back_unsent(earlier);
                     self.affinity.leave(earlier);
+                    if self.members.contains_key(&earlier) {
+                        // Its stream has not been seen to break yet, so neither may the worker's others.
+                        self.record_loss();
+                        self.core.on_isolated_loss(false);
+                    }
                 }
                 let attached = if open.resumes {
                     self.core.resume(consumer, &name, &claims)
@@ -235,7 +240,15 @@ impl Dispatcher {
     /// A consumer's stream broke; the consumer may come back.
     pub(super) fn lose(&mut self, consumer: u64) {
         self.take_back_unsent(consumer);
+        self.record_loss();
         self.core.detach(consumer, false);
+    }
+
+    fn record_loss(&mut self) {
+        let lost = self.shared.attached::<Arc<crate::subscription::LostStreams>>();
+        let series = lost.record((self.segment.id(), self.id), tokio::time::Instant::now());
+        let is_only_broker = self.shared.ownership.members().with(|view| view.brokers.len() == 1);
+        self.last_loss = is_only_broker.then_some(series);
     }
 
     /// Takes back deliveries that the consumer's connection never took: nobody saw them, so no attempt has failed.

@@ -141,6 +141,8 @@ pub(super) struct Dispatcher {
     reported_failure: Option<Reason>,
     /// The dispatcher has logged that this subscription ignores delays.
     reported_ignored_delays: bool,
+    /// The series of the stream that broke last. None if other brokers may have lost streams of the same worker.
+    last_loss: Option<super::lost_streams::Series>,
     /// The time of the last check for the cause that blocks the next message.
     looked: Option<Instant>,
     /// Notified when an outbox opened, or its client left.
@@ -225,6 +227,7 @@ impl Dispatcher {
             idle_since: None,
             reported_failure: None,
             reported_ignored_delays: false,
+            last_loss: None,
             looked: None,
             woken: Arc::default(),
             stopping: None,
@@ -328,6 +331,7 @@ impl Dispatcher {
 
     /// Passes the time to the core. If the wall clock differs from the elapsed time, the clock was changed.
     fn tell_time(&mut self) {
+        self.core.on_isolated_loss(self.last_loss.as_ref().is_some_and(|loss| loss.is_isolated()));
         let (now_ms, now) = (self.shared.catalog.now_ms(), Instant::now());
         let (then_ms, then) = std::mem::replace(&mut self.reported_time, (now_ms, now));
         let passed = u64::try_from((now - then).as_millis()).unwrap_or(u64::MAX);

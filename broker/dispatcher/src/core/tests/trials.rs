@@ -214,3 +214,15 @@ fn a_dispatcher_without_consumers_keeps_a_trial_for_an_hour() {
     segment.pass(3_600_000);
     assert!(segment.core.is_idle());
 }
+
+#[test]
+fn a_worker_without_other_streams_needs_no_trial() {
+    let crashes = |is_isolated: bool| {
+        let mut segments = topics(policy(Kind::Shared, 3), 1, 20);
+        segments[0].core.on_isolated_loss(is_isolated);
+        let worker = Worker { poisons: vec![(0, 0)], crash_ms: 300, ..WORKER };
+        worker.crashes(&mut segments)
+    };
+    assert_eq!(crashes(true), 4, "one crash with the prefetch, and one for each attempt");
+    assert!(crashes(false) > 4);
+}

@@ -17,6 +17,8 @@ pub(crate) struct Suspects {
     /// The longest timeout of a lot that a late crash has asked for.
     late_crash_ms: u64,
     kept_until: u64,
+    /// No other dispatcher lost a stream together with the one that broke last.
+    pub(crate) is_loss_isolated: bool,
     /// Consumers that get nothing, so that one of them can take the next suspect.
     draining: BTreeSet<u64>,
 }
