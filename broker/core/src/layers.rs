@@ -12,7 +12,7 @@ const ORDER: &[&str] = &[
     "metrics",
     "config",
     "followers",
-    "mirror",
+    "store_watch",
     "restore",
     "storage_errors",
     "auth",

@@ -22,11 +22,11 @@ spec:
     - jsonPath: .spec.cluster
       name: Cluster
       type: string
-    - description: Bookies asked for
+    - description: Desired bookies
       jsonPath: .spec.replicas
       name: Desired
       type: integer
-    - description: Bookies that serve
+    - description: Ready bookies
       jsonPath: .status.ready
       name: Bookies
       type: integer
@@ -47,8 +47,8 @@ spec:
     schema:
       openAPIV3Schema:
         description: >-
-          Bookies of one kind of a GemingaCluster, with a volume each. Fewer replicas
-          drain bookies before their volumes go.
+          A pool of identically configured bookies of a GemingaCluster, each with its own
+          volume. Scaling down drains bookies before their volumes are deleted.
         properties:
           spec:
             description: "Bookies of one kind: a StatefulSet with a volume each."
@@ -71,29 +71,29 @@ spec:
               replicas:
                 default: 3
                 description: |-
-                  How many. Fewer: the bookies with the highest ordinals are drained, one at a time, and go when it is proven that no
-                  ledger names them; more again before that takes a drain back.
+                  The number of bookies. Lowering it drains the bookies with the highest ordinals, one at a time, and removes each once no
+                  ledger references it. Raising it again before that cancels the drain.
                 format: int32
                 maximum: 1000.0
                 minimum: 0.0
                 type: integer
               resources:
                 default: {}
-                description: Requests and limits of each.
+                description: Resource requests and limits of each bookie.
                 properties:
                   limits:
                     additionalProperties:
                       type: string
-                    description: What the container may use at most.
+                    description: The maximum resources that the container may use.
                     type: object
                   requests:
                     additionalProperties:
                       type: string
-                    description: "What the scheduler sets aside, such as cpu: 500m, memory: 1Gi."
+                    description: "The resources that the scheduler reserves, such as cpu: 500m, memory: 1Gi."
                     type: object
                 type: object
               storage:
-                description: The volume of each.
+                description: The volume of each bookie.
                 properties:
                   size:
                     description: >-
@@ -120,7 +120,7 @@ spec:
                     || self.storageClass == oldSelf.storageClass)
               zone:
                 default: ""
-                description: "Failure domain of these bookies: copies are spread over zones first. Empty: none is known."
+                description: "The failure domain of these bookies. Copies are spread over zones first. Empty: unknown."
                 maxLength: 200
                 pattern: ^[A-Za-z0-9._~-]*$
                 type: string
@@ -129,11 +129,13 @@ spec:
             - storage
             type: object
           status:
-            description: What is known of a pool.
+            description: The observed state of a pool.
             nullable: true
             properties:
               clusterId:
-                description: The cluster that these bookies joined. A server of another one proves nothing.
+                description: >-
+                  The cluster that these bookies joined. Answers from any other cluster never
+                  confirm a drain.
                 nullable: true
                 type: string
               conditions:
@@ -147,14 +149,14 @@ spec:
                       format: date-time
                       type: string
                     message:
-                      description: Why, in a sentence.
+                      description: The reason, as a sentence.
                       type: string
                     observedGeneration:
-                      description: The generation of the spec that this is about.
+                      description: The generation of the spec that this condition describes.
                       format: int64
                       type: integer
                     reason:
-                      description: Why, in one word.
+                      description: The reason, as one word.
                       enum:
                       - AsSpecified
                       - Paused
@@ -182,14 +184,14 @@ spec:
                       - Deleting
                       type: string
                     status:
-                      description: Whether it holds.
+                      description: Whether the condition holds.
                       enum:
                       - "True"
                       - "False"
                       - Unknown
                       type: string
                     type:
-                      description: What it is about.
+                      description: The type of the condition.
                       enum:
                       - Ready
                       - Reconciling
@@ -209,14 +211,14 @@ spec:
                 x-kubernetes-list-type: map
               drains:
                 description: >-
-                  Bookies that the operator drains, from before the server is asked until their
-                  volumes are gone.
+                  The bookies that the operator is draining. Each is listed from before the drain
+                  is requested until its volume is deleted.
                 items:
                   description: A drain that the operator asked for.
                   properties:
                     blocked:
                       default: ""
-                      description: "What keeps it, as the server says; empty: nothing does."
+                      description: "The reason why the drain is blocked, as the server reports it; empty: not blocked."
                       type: string
                     bookie:
                       description: "The bookie's id: the name of its pod."
@@ -228,12 +230,14 @@ spec:
                       type: integer
                     ledgersLeft:
                       default: 0
-                      description: Ledgers that still name it, as last seen.
+                      description: Ledgers that still reference the bookie, as last seen.
                       format: int64
                       type: integer
                     proven:
                       default: false
-                      description: "It is proven that no ledger names it. From here on there is no way back: the pod goes, then its volume."
+                      description: |-
+                        The drain has confirmed that no ledger references the bookie. It can no longer be cancelled: the pod is deleted, then its
+                        volume.
                       type: boolean
                   required:
                   - bookie
@@ -265,7 +269,7 @@ spec:
                 type: integer
               replicas:
                 default: 0
-                description: Bookies there are, those being drained among them.
+                description: The number of bookies, including those being drained.
                 format: int32
                 type: integer
               selector:
@@ -274,7 +278,7 @@ spec:
                 type: string
               updated:
                 default: 0
-                description: Bookies of the present template.
+                description: The number of bookies with the current template.
                 format: int32
                 type: integer
             type: object

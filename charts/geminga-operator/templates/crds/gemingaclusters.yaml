@@ -19,11 +19,11 @@ spec:
   scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - description: Brokers that serve
+    - description: Ready brokers
       jsonPath: .status.brokers.ready
       name: Brokers
       type: integer
-    - description: Bookies that are registered
+    - description: Registered bookies
       jsonPath: .status.bookies
       name: Bookies
       type: integer
@@ -43,17 +43,17 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: "A Geminga cluster: its brokers, its metadata store and its defaults. BookiePools name it."
+        description: "A Geminga cluster: its brokers, its metadata store and its defaults. BookiePools refer to it by name."
         properties:
           spec:
             description: "A cluster: brokers under a Deployment; its bookies are BookiePools that name it."
             properties:
               auth:
-                description: "Who is let in; absent: everybody may do everything."
+                description: "Authentication and authorization; absent: everybody may do everything."
                 nullable: true
                 properties:
                   admins:
-                    description: Principals that are admin whatever is stored, beside the operator.
+                    description: "Superusers: principals that are admins regardless of stored grants, in addition to the operator."
                     items:
                       pattern: ^(user|k8s|oidc|group|cert):[^\s,]+$
                       type: string
@@ -66,7 +66,7 @@ spec:
                     pattern: ^[^\s,]+$
                     type: string
                   issuers:
-                    description: OIDC issuers whose tokens count.
+                    description: OIDC issuers whose tokens are accepted.
                     items:
                       description: An issuer of tokens.
                       properties:
@@ -80,7 +80,7 @@ spec:
                           nullable: true
                           type: string
                         clientId:
-                          description: The public client under which the console logs people in at this issuer.
+                          description: The public client id with which the console logs users in at this issuer.
                           nullable: true
                           pattern: ^[^\s,]+$
                           type: string
@@ -116,7 +116,7 @@ spec:
                           pattern: ^https://[^\s,]+$
                           type: string
                         url:
-                          description: As its tokens name it.
+                          description: The issuer URL, as it appears in its tokens.
                           pattern: ^https://[^\s,]+$
                           type: string
                       required:
@@ -128,8 +128,8 @@ spec:
                   mode:
                     default: "on"
                     description: >-
-                      open, observe (lets pass, and names what would be refused) or "on", which YAML
-                      needs in quotes.
+                      open, observe (allows everything, and logs what would be denied) or "on", which
+                      needs quotes in YAML.
                     enum:
                     - open
                     - observe
@@ -140,7 +140,7 @@ spec:
                       maximum: 16.0
                       minimum: 1.0
                       type: integer
-                    description: Weights of tenants when they compete, 1 to 16; others have 1.
+                    description: Fair-share weights of tenants, 1 to 16; other tenants have 1.
                     type: object
                 type: object
               backup:
@@ -152,7 +152,7 @@ spec:
                     nullable: true
                     type: string
                   intervalMs:
-                    description: "Time between two; 0: there are none."
+                    description: "The interval between backups; 0: no backups."
                     format: int64
                     maximum: 86400000.0
                     minimum: 0.0
@@ -179,13 +179,15 @@ spec:
                     type: boolean
                   drainGraceMs:
                     default: 30000
-                    description: Time after SIGTERM to hand topics over and to finish what was accepted.
+                    description: "Graceful shutdown timeout: time after SIGTERM to hand topics to other brokers and finish accepted requests."
                     format: int64
                     maximum: 3600000.0
                     minimum: 1000.0
                     type: integer
                   httpHosts:
-                    description: "Names under which browsers reach them, such as an ingress's: pages of other sites are refused by them."
+                    description: >-
+                      Host names under which browsers may reach the brokers, such as an ingress's.
+                      Requests from pages of other sites are refused.
                     items:
                       type: string
                     type: array
@@ -196,24 +198,26 @@ spec:
                     type: object
                   replicas:
                     default: 1
-                    description: "How many. They keep nothing: any number may be added or taken away."
+                    description: >-
+                      The number of brokers. They are stateless, so any number may be added or
+                      removed.
                     format: int32
                     maximum: 1000.0
                     minimum: 0.0
                     type: integer
                   resources:
                     default: {}
-                    description: Requests and limits of each.
+                    description: Resource requests and limits of each broker.
                     properties:
                       limits:
                         additionalProperties:
                           type: string
-                        description: What the container may use at most.
+                        description: The maximum resources that the container may use.
                         type: object
                       requests:
                         additionalProperties:
                           type: string
-                        description: "What the scheduler sets aside, such as cpu: 500m, memory: 1Gi."
+                        description: "The resources that the scheduler reserves, such as cpu: 500m, memory: 1Gi."
                         type: object
                     type: object
                 type: object
@@ -239,8 +243,8 @@ spec:
                     type: string
                   tlsSecret:
                     description: >-
-                      Secret with ca.crt, and tls.crt and tls.key where etcd asks for a certificate.
-                      Makes the connection TLS.
+                      Secret with ca.crt, and with tls.crt and tls.key if etcd requires a client
+                      certificate. Turns on TLS to etcd.
                     nullable: true
                     type: string
                 required:
@@ -265,7 +269,7 @@ spec:
                 type: string
               imagePullPolicy:
                 default: IfNotPresent
-                description: When the image is pulled.
+                description: The image pull policy.
                 enum:
                 - Always
                 - IfNotPresent
@@ -344,25 +348,25 @@ spec:
                   ackQuorum: 2
                   ensemble: 3
                   writeQuorum: 3
-                description: How ledgers are spread and copied.
+                description: "Ledger replication: ensemble size, write quorum and ack quorum."
                 properties:
                   ackQuorum:
                     default: 2
-                    description: Synced copies before a receipt.
+                    description: "Ack quorum: the number of copies that must be synced to disk before the producer gets a receipt."
                     format: int32
                     maximum: 100.0
                     minimum: 2.0
                     type: integer
                   ensemble:
                     default: 3
-                    description: Bookies that a ledger is spread over.
+                    description: "Ensemble size: the number of bookies that a ledger is striped over."
                     format: int32
                     maximum: 100.0
                     minimum: 2.0
                     type: integer
                   writeQuorum:
                     default: 3
-                    description: Copies of each entry.
+                    description: "Write quorum (replication factor): the number of copies of each entry."
                     format: int32
                     maximum: 100.0
                     minimum: 2.0
@@ -462,13 +466,15 @@ spec:
                       rule: "!has(self.port) || !(self.port in [8650, 8651])"
                 type: object
               policies:
-                description: "Policies of the cluster's level: what holds where no tenant, namespace or topic says otherwise."
+                description: >-
+                  Cluster-level policies, which apply unless a tenant, namespace or topic
+                  overrides them.
                 nullable: true
                 properties:
                   backlogAction:
                     description: >-
-                      What happens when more waits for the slowest subscription than the backlog
-                      quota allows.
+                      The action taken when the slowest subscription's backlog exceeds the backlog
+                      quota.
                     enum:
                     - Reject
                     - Hold
@@ -476,7 +482,7 @@ spec:
                     nullable: true
                     type: string
                   backlogQuotaBytes:
-                    description: What may wait for the slowest subscription of a segment, in bytes.
+                    description: The maximum backlog of a segment's slowest subscription, in bytes.
                     format: int64
                     maximum: 1.152921504606847e+18
                     minimum: 0.0
@@ -484,7 +490,7 @@ spec:
                     type: integer
                   backlogQuotaMs:
                     description: >-
-                      What may wait for the slowest subscription of a segment, by the age of the
+                      The maximum backlog of a segment's slowest subscription, as the age of its
                       oldest message.
                     format: int64
                     maximum: 316224000000.0
@@ -492,35 +498,41 @@ spec:
                     nullable: true
                     type: integer
                   compactAfterBytes:
-                    description: A segment is compacted when so many bytes were published behind its horizon.
+                    description: >-
+                      A segment is compacted when this many bytes were published after its compaction
+                      horizon.
                     format: int64
                     maximum: 1.152921504606847e+18
                     minimum: 0.0
                     nullable: true
                     type: integer
                   consumersMax:
-                    description: Consumers of a subscription on a segment at a time.
+                    description: Maximum concurrent consumers of a subscription per segment.
                     format: int64
                     maximum: 1000000000000.0
                     minimum: 0.0
                     nullable: true
                     type: integer
                   deleteLagMs:
-                    description: Time from an upload to the deletion of the ledger on bookies.
+                    description: The delay between offloading a ledger and deleting it from the bookies.
                     format: int64
                     maximum: 316224000000.0
                     minimum: 0.0
                     nullable: true
                     type: integer
                   deliverBytesPerS:
-                    description: "Payload bytes a second that each subscription of a topic gets; 0: none."
+                    description: >-
+                      Each subscription's delivery rate limit, in payload bytes per second; 0 blocks
+                      delivery.
                     format: int64
                     maximum: 1.152921504606847e+18
                     minimum: 0.0
                     nullable: true
                     type: integer
                   deliverMessagesPerS:
-                    description: "Messages a second that each subscription of a topic gets; 0: none."
+                    description: >-
+                      Each subscription's delivery rate limit, in messages per second; 0 blocks
+                      delivery.
                     format: int64
                     maximum: 1000000000000.0
                     minimum: 0.0
@@ -528,8 +540,8 @@ spec:
                     type: integer
                   offloadAboveBytes:
                     description: >-
-                      Closed ledgers are offloaded, oldest first, while more bytes than this lie on
-                      bookies.
+                      Closed ledgers are offloaded, oldest first, while bookies hold more than this
+                      many bytes.
                     format: int64
                     maximum: 1.152921504606847e+18
                     minimum: 0.0
@@ -543,28 +555,28 @@ spec:
                     nullable: true
                     type: integer
                   producersMax:
-                    description: Producers of a segment at a time.
+                    description: Maximum concurrent producers per segment.
                     format: int64
                     maximum: 1000000000000.0
                     minimum: 0.0
                     nullable: true
                     type: integer
                   publishBytesPerS:
-                    description: "Payload bytes a second that may be published to a topic; 0: none."
+                    description: A topic's publish rate limit, in payload bytes per second; 0 blocks publishing.
                     format: int64
                     maximum: 1.152921504606847e+18
                     minimum: 0.0
                     nullable: true
                     type: integer
                   publishMessagesPerS:
-                    description: "Messages a second that may be published to a topic; 0: none."
+                    description: A topic's publish rate limit, in messages per second; 0 blocks publishing.
                     format: int64
                     maximum: 1000000000000.0
                     minimum: 0.0
                     nullable: true
                     type: integer
                   retentionBytes:
-                    description: Messages that every subscription has settled are kept up to so many bytes.
+                    description: Messages that every subscription has settled are kept up to this many bytes.
                     format: int64
                     maximum: 1.152921504606847e+18
                     minimum: 0.0
@@ -578,14 +590,14 @@ spec:
                     nullable: true
                     type: integer
                   subscriptionsMax:
-                    description: Subscriptions of a topic.
+                    description: Maximum subscriptions per topic.
                     format: int64
                     maximum: 1000000000000.0
                     minimum: 0.0
                     nullable: true
                     type: integer
                   topicsMax:
-                    description: Topics of each namespace; not a policy of a topic.
+                    description: Maximum topics per namespace; cannot be set on a topic.
                     format: int64
                     maximum: 1000000000000.0
                     minimum: 0.0
@@ -635,7 +647,7 @@ spec:
                 - url
                 type: object
               tls:
-                description: "TLS on every link; absent: plain text."
+                description: "TLS on every connection; absent: plaintext."
                 nullable: true
                 properties:
                   bookieSecret:
@@ -651,25 +663,25 @@ spec:
                     minLength: 1
                     type: string
                   caConfigMap:
-                    description: "ConfigMap with ca.crt: the CAs that members and the operator trust."
+                    description: "ConfigMap with ca.crt: the CAs that brokers, bookies and the operator trust."
                     maxLength: 253
                     minLength: 1
                     pattern: ^[a-z0-9][-.a-z0-9]*$
                     type: string
                   clientCaSecret:
-                    description: Secret with ca.crt, by which clients are known as cert:NAME.
+                    description: Secret with ca.crt, for mTLS authentication of clients as cert:NAME.
                     nullable: true
                     type: string
                   clients:
                     default: require
-                    description: The same for clients and metrics.
+                    description: "TLS for clients and metrics: prefer or require."
                     enum:
                     - prefer
                     - require
                     type: string
                   internal:
                     default: require
-                    description: "Between brokers and bookies: prefer (plain text is taken too) or require. A cluster that runs goes through prefer."
+                    description: "TLS between brokers and bookies: prefer (plaintext is also accepted) or require. Switch a running cluster to prefer first."
                     enum:
                     - prefer
                     - require
@@ -690,12 +702,12 @@ spec:
             - image
             type: object
           status:
-            description: What is known of a cluster.
+            description: The observed state of a cluster.
             nullable: true
             properties:
               bookies:
                 default: 0
-                description: Bookies that are registered, of all pools.
+                description: The number of registered bookies in all pools.
                 format: int32
                 type: integer
               brokers:
@@ -708,12 +720,12 @@ spec:
                 properties:
                   ready:
                     default: 0
-                    description: Pods that serve.
+                    description: The number of ready pods.
                     format: int32
                     type: integer
                   replicas:
                     default: 0
-                    description: Pods there are.
+                    description: The number of pods.
                     format: int32
                     type: integer
                   selector:
@@ -722,7 +734,7 @@ spec:
                     type: string
                   updated:
                     default: 0
-                    description: Pods of the present template.
+                    description: The number of pods with the current template.
                     format: int32
                     type: integer
                 type: object
@@ -741,14 +753,14 @@ spec:
                       format: date-time
                       type: string
                     message:
-                      description: Why, in a sentence.
+                      description: The reason, as a sentence.
                       type: string
                     observedGeneration:
-                      description: The generation of the spec that this is about.
+                      description: The generation of the spec that this condition describes.
                       format: int64
                       type: integer
                     reason:
-                      description: Why, in one word.
+                      description: The reason, as one word.
                       enum:
                       - AsSpecified
                       - Paused
@@ -776,14 +788,14 @@ spec:
                       - Deleting
                       type: string
                     status:
-                      description: Whether it holds.
+                      description: Whether the condition holds.
                       enum:
                       - "True"
                       - "False"
                       - Unknown
                       type: string
                     type:
-                      description: What it is about.
+                      description: The type of the condition.
                       enum:
                       - Ready
                       - Reconciling
@@ -802,7 +814,7 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               managedPolicies:
-                description: Policies of the cluster's level that this object has set.
+                description: The cluster-level policies that this object has set.
                 items:
                   type: string
                 type: array
@@ -822,7 +834,7 @@ spec:
                 type: boolean
               underReplicatedLedgers:
                 default: 0
-                description: Ledgers that lack copies.
+                description: The number of under-replicated ledgers.
                 format: int64
                 type: integer
             type: object

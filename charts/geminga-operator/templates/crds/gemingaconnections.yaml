@@ -34,10 +34,14 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: "A Geminga cluster that this operator does not run: Tenants, TopicNamespaces, Topics, Subscriptions, Grants and Principals can name it."
+        description: >-
+          A Geminga cluster that this operator does not run. Tenants, TopicNamespaces,
+          Topics, Subscriptions, Grants and Principals can refer to it.
         properties:
           spec:
-            description: How to reach a cluster outside Kubernetes, or of another operator.
+            description: >-
+              The connection to a cluster that runs outside Kubernetes, or under another
+              operator.
             properties:
               caConfigMap:
                 description: "ConfigMap with ca.crt, for addresses with https; absent: the CAs of the operator's image."
@@ -46,7 +50,9 @@ spec:
                 pattern: ^[a-z0-9][-.a-z0-9]*$
                 type: string
               servers:
-                description: Addresses of brokers, such as http://geminga.example:8650; any of them will do.
+                description: >-
+                  Addresses of brokers, such as http://geminga.example:8650; any one of them is
+                  enough.
                 items:
                   pattern: ^https?://[^\s,]+$
                   type: string
@@ -55,8 +61,8 @@ spec:
                 type: array
               serviceAccount:
                 description: |-
-                  The service account of this namespace as which the operator acts there, with the audience geminga; absent: anonymous.
-                  It must be in connectionAccounts of the operator's chart.
+                  The service account in this namespace whose token, with the audience geminga, the operator presents to that cluster; absent:
+                  anonymous. It must be listed in connectionAccounts of the operator's chart.
                 maxLength: 253
                 nullable: true
                 pattern: ^[a-z0-9][-.a-z0-9]*$
@@ -68,7 +74,7 @@ spec:
             - message: a service account's token goes only to servers with https://
               rule: "!has(self.serviceAccount) || self.servers.all(server, server.startsWith('https://'))"
           status:
-            description: What is known of a connection.
+            description: The observed state of a connection.
             nullable: true
             properties:
               clusterId:
@@ -86,14 +92,14 @@ spec:
                       format: date-time
                       type: string
                     message:
-                      description: Why, in a sentence.
+                      description: The reason, as a sentence.
                       type: string
                     observedGeneration:
-                      description: The generation of the spec that this is about.
+                      description: The generation of the spec that this condition describes.
                       format: int64
                       type: integer
                     reason:
-                      description: Why, in one word.
+                      description: The reason, as one word.
                       enum:
                       - AsSpecified
                       - Paused
@@ -121,14 +127,14 @@ spec:
                       - Deleting
                       type: string
                     status:
-                      description: Whether it holds.
+                      description: Whether the condition holds.
                       enum:
                       - "True"
                       - "False"
                       - Unknown
                       type: string
                     type:
-                      description: What it is about.
+                      description: The type of the condition.
                       enum:
                       - Ready
                       - Reconciling

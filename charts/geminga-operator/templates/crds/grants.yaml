@@ -41,11 +41,11 @@ spec:
     schema:
       openAPIV3Schema:
         description: >-
-          Gives a principal a role on a scope of a Geminga cluster, until this object is
+          Grants a principal a role on a scope of a Geminga cluster, until this object is
           changed or deleted.
         properties:
           spec:
-            description: Who has which role where.
+            description: A principal's role on a scope.
             properties:
               clusterRef:
                 description: The cluster it belongs to. It cannot be changed.
@@ -98,7 +98,7 @@ spec:
             - scope
             type: object
           status:
-            description: What is known of a grant or a principal.
+            description: The observed state of a grant or a principal.
             nullable: true
             properties:
               conditions:
@@ -112,14 +112,14 @@ spec:
                       format: date-time
                       type: string
                     message:
-                      description: Why, in a sentence.
+                      description: The reason, as a sentence.
                       type: string
                     observedGeneration:
-                      description: The generation of the spec that this is about.
+                      description: The generation of the spec that this condition describes.
                       format: int64
                       type: integer
                     reason:
-                      description: Why, in one word.
+                      description: The reason, as one word.
                       enum:
                       - AsSpecified
                       - Paused
@@ -147,14 +147,14 @@ spec:
                       - Deleting
                       type: string
                     status:
-                      description: Whether it holds.
+                      description: Whether the condition holds.
                       enum:
                       - "True"
                       - "False"
                       - Unknown
                       type: string
                     type:
-                      description: What it is about.
+                      description: The type of the condition.
                       enum:
                       - Ready
                       - Reconciling
@@ -173,7 +173,9 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               held:
-                description: "What this object keeps on the server: what leaves the spec is taken back."
+                description: >-
+                  The rules that this object maintains on the server. Rules that are removed from
+                  the spec are revoked.
                 items:
                   type: string
                 type: array

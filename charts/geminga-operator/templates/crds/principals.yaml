@@ -38,11 +38,11 @@ spec:
     schema:
       openAPIV3Schema:
         description: >-
-          Static tokens of a user of a Geminga cluster, or that a principal of any kind
-          is disabled.
+          Registers static tokens for a user of a Geminga cluster, or disables a
+          principal of any kind.
         properties:
           spec:
-            description: Tokens of a user, or a ban of anybody.
+            description: A user's tokens, or the disabling of any principal.
             properties:
               clusterRef:
                 description: The cluster it belongs to. It cannot be changed.
@@ -67,7 +67,9 @@ spec:
                   rule: self == oldSelf
               disabled:
                 default: false
-                description: It is refused whatever its grants are. It stays so when this object is deleted.
+                description: >-
+                  Refuse the principal regardless of its grants. It stays disabled when this
+                  object is deleted.
                 type: boolean
               name:
                 description: Its name on the server, such as user:billing. It cannot be changed.
@@ -75,9 +77,9 @@ spec:
                 pattern: ^(user|k8s|oidc|group|cert):.+$
                 type: string
               tokenHashes:
-                description: >-
-                  SHA-256 of each token of a user, which is no secret. One that leaves the list
-                  is revoked, and all are with this object.
+                description: |-
+                  SHA-256 of each of the user's tokens; the hashes are not secret. Removing a hash revokes its token, and deleting this object
+                  revokes them all.
                 items:
                   pattern: ^[0-9a-fA-F]{64}$
                   type: string
@@ -93,7 +95,7 @@ spec:
                 has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name ==
                 oldSelf.name)
           status:
-            description: What is known of a grant or a principal.
+            description: The observed state of a grant or a principal.
             nullable: true
             properties:
               conditions:
@@ -107,14 +109,14 @@ spec:
                       format: date-time
                       type: string
                     message:
-                      description: Why, in a sentence.
+                      description: The reason, as a sentence.
                       type: string
                     observedGeneration:
-                      description: The generation of the spec that this is about.
+                      description: The generation of the spec that this condition describes.
                       format: int64
                       type: integer
                     reason:
-                      description: Why, in one word.
+                      description: The reason, as one word.
                       enum:
                       - AsSpecified
                       - Paused
@@ -142,14 +144,14 @@ spec:
                       - Deleting
                       type: string
                     status:
-                      description: Whether it holds.
+                      description: Whether the condition holds.
                       enum:
                       - "True"
                       - "False"
                       - Unknown
                       type: string
                     type:
-                      description: What it is about.
+                      description: The type of the condition.
                       enum:
                       - Ready
                       - Reconciling
@@ -168,7 +170,9 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               held:
-                description: "What this object keeps on the server: what leaves the spec is taken back."
+                description: >-
+                  The rules that this object maintains on the server. Rules that are removed from
+                  the spec are revoked.
                 items:
                   type: string
                 type: array

@@ -44,21 +44,21 @@ spec:
             properties:
               attemptsMax:
                 default: 0
-                description: "Deliveries of a message before it goes to the dead-letter topic; 0: no limit."
+                description: "Maximum deliveries of a message before it goes to the dead-letter topic; 0: no limit."
                 format: int32
                 maximum: 1000000.0
                 minimum: 0.0
                 type: integer
               backoffMaxMs:
                 default: 0
-                description: "The longest pause; 0: ten minutes."
+                description: "The maximum delay between deliveries; 0: ten minutes."
                 format: int64
                 maximum: 604800000.0
                 minimum: 0.0
                 type: integer
               backoffMs:
                 default: 0
-                description: "Pause before the second delivery, doubled for each further one; 0: none."
+                description: "The delay before the second delivery, doubled for each further one; 0: none."
                 format: int64
                 maximum: 604800000.0
                 minimum: 0.0
@@ -85,7 +85,7 @@ spec:
                 - message: it cannot move to another cluster
                   rule: self == oldSelf
               deadLetterTopic:
-                description: "Where messages go that used up their attempts, tenant/namespace/topic; absent: the topic's own, SUBSCRIPTION~dlq."
+                description: "The dead-letter topic for messages that have no attempts left, as tenant/namespace/topic; absent: TOPIC~SUBSCRIPTION~dlq."
                 maxLength: 602
                 nullable: true
                 pattern: ^[A-Za-z0-9._~-]+/[A-Za-z0-9._~-]+/[A-Za-z0-9._~-]+$
@@ -93,21 +93,21 @@ spec:
               deletionPolicy:
                 default: Retain
                 description: >-
-                  What the deletion of this object does on the server. Retain keeps the
-                  subscription with what it has not settled.
+                  The effect on the server of deleting this object. Retain keeps the subscription
+                  with its backlog.
                 enum:
                 - Retain
                 - Delete
                 type: string
               leaseMs:
                 default: 0
-                description: "How long a delivered message belongs to its consumer unless it is extended; 0: five minutes."
+                description: "The ack timeout: the time that a consumer holds a delivered message unless it extends the lease; 0: five minutes."
                 format: int64
                 maximum: 604800000.0
                 minimum: 0.0
                 type: integer
               name:
-                description: "Its name on the server; absent: that of this object. It cannot be changed."
+                description: "Its name on the server; absent: this object's name. It cannot be changed."
                 maxLength: 200
                 minLength: 1
                 nullable: true
@@ -115,13 +115,15 @@ spec:
                 type: string
               start:
                 default: Latest
-                description: Where it begins when it is created. It cannot be changed.
+                description: The start position when the subscription is created. It cannot be changed.
                 enum:
                 - Earliest
                 - Latest
                 type: string
                 x-kubernetes-validations:
-                - message: a subscription begins once; move it by geminga sub seek
+                - message: >-
+                    the start position cannot be changed; move the subscription with geminga sub
+                    seek
                   rule: self == oldSelf
               topic:
                 description: The topic on the server, tenant/namespace/topic. It cannot be changed.
@@ -134,7 +136,9 @@ spec:
                   rule: self == oldSelf
               type:
                 default: Exclusive
-                description: Who gets a message. It cannot be changed.
+                description: >-
+                  The subscription type, which decides how consumers share messages. It cannot be
+                  changed.
                 enum:
                 - Exclusive
                 - Failover
@@ -156,7 +160,7 @@ spec:
             - message: backoffMaxMs is smaller than backoffMs
               rule: self.backoffMaxMs == 0 || self.backoffMaxMs >= self.backoffMs
           status:
-            description: What is known of an object on the server.
+            description: The observed state of a resource on the server.
             nullable: true
             properties:
               conditions:
@@ -170,14 +174,14 @@ spec:
                       format: date-time
                       type: string
                     message:
-                      description: Why, in a sentence.
+                      description: The reason, as a sentence.
                       type: string
                     observedGeneration:
-                      description: The generation of the spec that this is about.
+                      description: The generation of the spec that this condition describes.
                       format: int64
                       type: integer
                     reason:
-                      description: Why, in one word.
+                      description: The reason, as one word.
                       enum:
                       - AsSpecified
                       - Paused
@@ -205,14 +209,14 @@ spec:
                       - Deleting
                       type: string
                     status:
-                      description: Whether it holds.
+                      description: Whether the condition holds.
                       enum:
                       - "True"
                       - "False"
                       - Unknown
                       type: string
                     type:
-                      description: What it is about.
+                      description: The type of the condition.
                       enum:
                       - Ready
                       - Reconciling
@@ -231,7 +235,9 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               managedPolicies:
-                description: "Policies that this object has set: those of them that leave the spec are un-set."
+                description: >-
+                  The policies that this object has set. A policy that is removed from the spec
+                  is unset on the server.
                 items:
                   type: string
                 type: array

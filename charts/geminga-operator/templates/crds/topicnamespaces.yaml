@@ -40,7 +40,7 @@ spec:
             description: A namespace of topics.
             properties:
               autoCreateTopics:
-                description: "Whether a missing topic is created on first use; absent: as the cluster does. It cannot be changed."
+                description: "Whether a missing topic is created on first use; absent: the cluster's setting. It cannot be changed."
                 nullable: true
                 type: boolean
               clusterRef:
@@ -67,27 +67,27 @@ spec:
               deletionPolicy:
                 default: Retain
                 description: >-
-                  What the deletion of this object does on the server. A namespace that is not
-                  empty is never deleted.
+                  The effect on the server of deleting this object. A namespace that is not empty
+                  is never deleted.
                 enum:
                 - Retain
                 - Delete
                 type: string
               name:
-                description: "Its name on the server; absent: that of this object. It cannot be changed."
+                description: "Its name on the server; absent: this object's name. It cannot be changed."
                 maxLength: 200
                 minLength: 1
                 nullable: true
                 pattern: ^[A-Za-z0-9._~-]+$
                 type: string
               policies:
-                description: Policies of the namespace's level.
+                description: Namespace-level policies.
                 nullable: true
                 properties:
                   backlogAction:
                     description: >-
-                      What happens when more waits for the slowest subscription than the backlog
-                      quota allows.
+                      The action taken when the slowest subscription's backlog exceeds the backlog
+                      quota.
                     enum:
                     - Reject
                     - Hold
@@ -95,7 +95,7 @@ spec:
                     nullable: true
                     type: string
                   backlogQuotaBytes:
-                    description: What may wait for the slowest subscription of a segment, in bytes.
+                    description: The maximum backlog of a segment's slowest subscription, in bytes.
                     format: int64
                     maximum: 1.152921504606847e+18
                     minimum: 0.0
@@ -103,7 +103,7 @@ spec:
                     type: integer
                   backlogQuotaMs:
                     description: >-
-                      What may wait for the slowest subscription of a segment, by the age of the
+                      The maximum backlog of a segment's slowest subscription, as the age of its
                       oldest message.
                     format: int64
                     maximum: 316224000000.0
@@ -111,35 +111,41 @@ spec:
                     nullable: true
                     type: integer
                   compactAfterBytes:
-                    description: A segment is compacted when so many bytes were published behind its horizon.
+                    description: >-
+                      A segment is compacted when this many bytes were published after its compaction
+                      horizon.
                     format: int64
                     maximum: 1.152921504606847e+18
                     minimum: 0.0
                     nullable: true
                     type: integer
                   consumersMax:
-                    description: Consumers of a subscription on a segment at a time.
+                    description: Maximum concurrent consumers of a subscription per segment.
                     format: int64
                     maximum: 1000000000000.0
                     minimum: 0.0
                     nullable: true
                     type: integer
                   deleteLagMs:
-                    description: Time from an upload to the deletion of the ledger on bookies.
+                    description: The delay between offloading a ledger and deleting it from the bookies.
                     format: int64
                     maximum: 316224000000.0
                     minimum: 0.0
                     nullable: true
                     type: integer
                   deliverBytesPerS:
-                    description: "Payload bytes a second that each subscription of a topic gets; 0: none."
+                    description: >-
+                      Each subscription's delivery rate limit, in payload bytes per second; 0 blocks
+                      delivery.
                     format: int64
                     maximum: 1.152921504606847e+18
                     minimum: 0.0
                     nullable: true
                     type: integer
                   deliverMessagesPerS:
-                    description: "Messages a second that each subscription of a topic gets; 0: none."
+                    description: >-
+                      Each subscription's delivery rate limit, in messages per second; 0 blocks
+                      delivery.
                     format: int64
                     maximum: 1000000000000.0
                     minimum: 0.0
@@ -147,8 +153,8 @@ spec:
                     type: integer
                   offloadAboveBytes:
                     description: >-
-                      Closed ledgers are offloaded, oldest first, while more bytes than this lie on
-                      bookies.
+                      Closed ledgers are offloaded, oldest first, while bookies hold more than this
+                      many bytes.
                     format: int64
                     maximum: 1.152921504606847e+18
                     minimum: 0.0
@@ -162,28 +168,28 @@ spec:
                     nullable: true
                     type: integer
                   producersMax:
-                    description: Producers of a segment at a time.
+                    description: Maximum concurrent producers per segment.
                     format: int64
                     maximum: 1000000000000.0
                     minimum: 0.0
                     nullable: true
                     type: integer
                   publishBytesPerS:
-                    description: "Payload bytes a second that may be published to a topic; 0: none."
+                    description: A topic's publish rate limit, in payload bytes per second; 0 blocks publishing.
                     format: int64
                     maximum: 1.152921504606847e+18
                     minimum: 0.0
                     nullable: true
                     type: integer
                   publishMessagesPerS:
-                    description: "Messages a second that may be published to a topic; 0: none."
+                    description: A topic's publish rate limit, in messages per second; 0 blocks publishing.
                     format: int64
                     maximum: 1000000000000.0
                     minimum: 0.0
                     nullable: true
                     type: integer
                   retentionBytes:
-                    description: Messages that every subscription has settled are kept up to so many bytes.
+                    description: Messages that every subscription has settled are kept up to this many bytes.
                     format: int64
                     maximum: 1.152921504606847e+18
                     minimum: 0.0
@@ -197,14 +203,14 @@ spec:
                     nullable: true
                     type: integer
                   subscriptionsMax:
-                    description: Subscriptions of a topic.
+                    description: Maximum subscriptions per topic.
                     format: int64
                     maximum: 1000000000000.0
                     minimum: 0.0
                     nullable: true
                     type: integer
                   topicsMax:
-                    description: Topics of each namespace; not a policy of a topic.
+                    description: Maximum topics per namespace; cannot be set on a topic.
                     format: int64
                     maximum: 1000000000000.0
                     minimum: 0.0
@@ -241,7 +247,7 @@ spec:
                 has(self.autoCreateTopics) == has(oldSelf.autoCreateTopics) &&
                 (!has(self.autoCreateTopics) || self.autoCreateTopics == oldSelf.autoCreateTopics)
           status:
-            description: What is known of an object on the server.
+            description: The observed state of a resource on the server.
             nullable: true
             properties:
               conditions:
@@ -255,14 +261,14 @@ spec:
                       format: date-time
                       type: string
                     message:
-                      description: Why, in a sentence.
+                      description: The reason, as a sentence.
                       type: string
                     observedGeneration:
-                      description: The generation of the spec that this is about.
+                      description: The generation of the spec that this condition describes.
                       format: int64
                       type: integer
                     reason:
-                      description: Why, in one word.
+                      description: The reason, as one word.
                       enum:
                       - AsSpecified
                       - Paused
@@ -290,14 +296,14 @@ spec:
                       - Deleting
                       type: string
                     status:
-                      description: Whether it holds.
+                      description: Whether the condition holds.
                       enum:
                       - "True"
                       - "False"
                       - Unknown
                       type: string
                     type:
-                      description: What it is about.
+                      description: The type of the condition.
                       enum:
                       - Ready
                       - Reconciling
@@ -316,7 +322,9 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               managedPolicies:
-                description: "Policies that this object has set: those of them that leave the spec are un-set."
+                description: >-
+                  The policies that this object has set. A policy that is removed from the spec
+                  is unset on the server.
                 items:
                   type: string
                 type: array
