@@ -27,7 +27,7 @@ use geminga_bookie::{
     AutoRecoveryMetrics, Bookie, BookieConfig, BookieMetrics, BookieParts, MAINTENANCE_THREADS,
     READ_THREADS,
     auto_recovery::{AutoRecoveryConfig, AutoRecoveryParts},
-    config::{journal_file_bytes, write_cache_bytes},
+    config::journal_file_bytes,
 };
 use geminga_broker::{Broker, BrokerConfig, BrokerParts};
 use geminga_broker::{
@@ -35,8 +35,7 @@ use geminga_broker::{
     ManagedLedgers, ManagedLedgersParts,
 };
 use geminga_ledger::{
-    ClientMetrics, LedgerClient, LedgerClientConfig, LedgerClientParts, Quorum,
-    bookie_rpc::loopback::Loopback,
+    ClientMetrics, LedgerClient, LedgerClientParts, Quorum, bookie_rpc::loopback::Loopback,
 };
 use geminga_metadata::{
     BUNDLES, EmbeddedStore, LeaseStatus, MetadataMetrics, MeteredStore, SharedStore, ensure_cluster,
@@ -55,6 +54,8 @@ use tokio::{
     time::{Instant, sleep},
 };
 
+use crate::roles::Memory;
+
 /// Most bookies in one process.
 pub(crate) const BOOKIES_MAX: u32 = 16;
 /// Time for tasks to end after the parts that they belong to.
@@ -69,6 +70,7 @@ pub(crate) struct Settings {
     /// None: as many as the directory has, or one.
     pub(crate) bookies: Option<u32>,
     pub(crate) broker: BrokerConfig,
+    pub(crate) memory: Memory,
     /// Whether the user has chosen an authentication mode.
     pub(crate) is_auth_chosen: bool,
     pub(crate) health_listen: Option<SocketAddr>,
@@ -169,6 +171,8 @@ impl Standalone {
             return Err(StartError::NoDirectory);
         }
         let lock = take(directory).await?;
+        settings.memory.log();
+        settings.memory.size_broker(&mut settings.broker);
         exposure::settle(directory, &mut settings.broker, settings.is_auth_chosen)?;
         let access =
             MetricsAccess { links: settings.broker.links.clone(), ..MetricsAccess::default() };
@@ -186,6 +190,7 @@ impl Standalone {
         let cluster = ensure_cluster(&shared, &random, clock.now(), BUNDLES)
             .await
             .map_err(|error| StartError::Broker(error.into()))?;
+        registry.name_cluster(&cluster.id);
         let cold = match &settings.tier_url {
             Some(url) => {
                 Some(ColdStorage::from_url(url, &cluster.id, ColdStorageConfig::default())?)
@@ -198,6 +203,7 @@ impl Standalone {
             clock: &clock,
             random: &random,
             registry: &registry,
+            memory: settings.memory,
             take_new_incarnation: settings.take_new_incarnation,
         };
         let bookies = start_bookies(count, &common).await?;
@@ -212,7 +218,7 @@ impl Standalone {
             clock: clock.clone(),
             random: random.fork(),
             tasks: tasks.child("ledgers"),
-            config: LedgerClientConfig::default(),
+            config: settings.memory.ledger_client(),
             metrics: registry.with(ClientMetrics::register),
             lease_status: LeaseStatus::always(), // an embedded store never fails alone
         });
@@ -246,7 +252,7 @@ impl Standalone {
                 quorum: quorum(count),
                 wrapping_producer_idle: settings.broker.kafka.producer_expires,
                 generation: cluster.generation,
-                ..ManagedLedgerConfig::default()
+                ..settings.memory.managed_ledgers()
             },
             metrics: registry.with(ManagedLedgerMetrics::register),
             cold,
@@ -358,6 +364,7 @@ struct Common<'a> {
     clock: &'a SharedClock,
     random: &'a Random,
     registry: &'a MetricsRegistry,
+    memory: Memory,
     take_new_incarnation: bool,
 }
 
@@ -415,10 +422,9 @@ async fn start_bookie(
         config: BookieConfig {
             id: bookie_id(number),
             address: format!("in-process-{number}"),
-            write_cache_bytes: write_cache_bytes(limits::memory(), count.into()),
             journal_file_bytes: journal_file_bytes(space.total, count.into()),
             take_new_incarnation: common.take_new_incarnation,
-            ..BookieConfig::default()
+            ..common.memory.bookie()
         },
         metrics,
         crash_points: geminga_bookie::crash_points::CrashPoints::default(),

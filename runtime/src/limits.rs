@@ -1,5 +1,7 @@
 //! Limits that the operating system sets for this process: raised once, when a role starts.
 
+use std::path::Path;
+
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -33,21 +35,49 @@ pub fn raise() {
     }
 }
 
-/// Bytes of memory that this process may use: what its control group allows, else what the machine has. 0 if neither tells.
+/// The memory limit of this process's container or service, in bytes. None without a limit.
 #[must_use]
-pub fn memory() -> u64 {
-    let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
-    let groups = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
-    let allowed = groups.iter().filter_map(|path| read(path).trim().parse::<u64>().ok());
-    let machine = read("/proc/meminfo");
-    let total = machine.lines().find_map(|line| line.strip_prefix("MemTotal:"));
-    let total = total.and_then(|rest| rest.trim().strip_suffix(" kB")?.trim().parse::<u64>().ok());
-    allowed.chain(total.map(|kib| kib * 1024)).min().unwrap_or(0)
+pub fn container_memory() -> Option<u64> {
+    control_group_memory(Path::new("/"))
+}
+
+/// The lowest memory limit of the process's control group and its ancestors, for cgroup v2 and v1.
+fn control_group_memory(root: &Path) -> Option<u64> {
+    /// Version 1 writes "no limit" as a number above this.
+    const UNLIMITED: u64 = 1 << 60;
+    let read = |path: &Path| std::fs::read_to_string(path).unwrap_or_default();
+    let (mount, groups) = (root.join("sys/fs/cgroup"), read(&root.join("proc/self/cgroup")));
+    let own = groups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();
+    let files = Path::new(own).ancestors().map(|group| mount.join(group).join("memory.max"));
+    files
+        .chain([mount.join("memory/memory.limit_in_bytes")])
+        .filter_map(|file| read(&file).trim().parse::<u64>().ok())
+        .filter(|limit| *limit < UNLIMITED)
+        .min()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_lowest_limit_of_the_control_groups_counts() {
+        let root = tempfile::tempdir().unwrap();
+        let write = |path: &str, text: &str| {
+            let path = root.path().join(path);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, text).unwrap();
+            control_group_memory(root.path())
+        };
+        assert_eq!(
+            write("sys/fs/cgroup/memory/memory.limit_in_bytes", "9223372036854771712"),
+            None
+        );
+        assert_eq!(write("sys/fs/cgroup/memory.max", "max\n"), None);
+        assert_eq!(write("sys/fs/cgroup/memory.max", "4000\n"), Some(4_000));
+        assert_eq!(write("sys/fs/cgroup/services/memory.max", "3000\n"), Some(4_000));
+        assert_eq!(write("proc/self/cgroup", "0::/services/geminga\n"), Some(3_000));
+    }
 
     #[tokio::test]
     async fn the_soft_limit_becomes_the_hard_one() {

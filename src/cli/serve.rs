@@ -112,6 +112,7 @@ pub(crate) async fn run(args: StandaloneArgs, global: &Global) -> Result<(), Fai
         data_dir: args.data_dir,
         bookies: args.bookies,
         broker,
+        memory: roles::Memory::of_standalone(&access).map_err(unusable)?,
         is_auth_chosen: access.is_given("auth.mode"),
         health_listen: Some(args.health_listen),
         tier_url: args.tier_url,

@@ -73,6 +73,7 @@ pub(crate) async fn run(args: Args, global: &Global) -> Result<(), Failure> {
         data_dir: directory.clone(),
         bookies: Some(BOOKIES),
         broker: geminga_broker::BrokerConfig::new("standalone", (Ipv4Addr::LOCALHOST, 0).into()),
+        memory: crate::roles::Memory::standalone_default(),
         is_auth_chosen: false,
         health_listen: None,
         tier_url: None,

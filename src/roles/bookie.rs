@@ -6,22 +6,22 @@ use geminga_bookie::{
     AutoRecoveryMetrics, Bookie, BookieConfig, BookieMetrics, BookieParts, CookieError,
     MAINTENANCE_THREADS, READ_THREADS, StartError,
     auto_recovery::{AutoRecoveryConfig, AutoRecoveryParts},
-    config::{journal_file_bytes, write_cache_bytes},
+    config::journal_file_bytes,
 };
 use geminga_ledger::{
-    ClientMetrics, LedgerClient, LedgerClientConfig, LedgerClientParts, RpcMetrics,
+    ClientMetrics, LedgerClient, LedgerClientParts, RpcMetrics,
     bookie_rpc::serve::{ServeConfig, serve},
 };
 use geminga_metadata::{Cluster, LeaseStatus, SharedStore, keys};
 use geminga_runtime::{
     disk::{Disk, RealDisk},
     io::Io,
-    limits, tls,
+    tls,
 };
 use tokio::{net::TcpListener, time::sleep};
 
 use super::{
-    Member, Missing, Process, cannot_listen, member_id, quorum, remote_bookies, start_again,
+    Member, Memory, Missing, Process, cannot_listen, member_id, quorum, remote_bookies, start_again,
 };
 use crate::{
     cli::{
@@ -58,8 +58,10 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
     let connections = process.tasks.child("connections");
     let (served, owner) = (Arc::new(bookie.clone()), connections.clone());
     let metrics = process.registry.with(|registry| RpcMetrics::register(registry, "server"));
-    let config =
-        ServeConfig { links: process.access.links.clone(), ..ServeConfig::new(&cluster.id) };
+    let config = ServeConfig {
+        links: process.access.links.clone(),
+        ..process.memory.bookie_listener(&cluster.id)
+    };
     connections.spawn("bookie listener", async move {
         serve(listener, served, config, metrics, &owner, owner.token()).await;
     });
@@ -174,9 +176,8 @@ fn bookie_config(
             .map_or_else(|| address.to_string(), ToOwned::to_owned),
         zone: settings.text("bookie.zone").unwrap_or_default().to_owned(),
         lease_ttl: settings.time("metadata.lease_ttl_ms")?,
-        write_cache_bytes: write_cache_bytes(limits::memory(), 1),
         take_new_incarnation: settings.parse("bookie.take_new_incarnation")?,
-        ..BookieConfig::default()
+        ..Memory::of_role(settings)?.bookie()
     })
 }
 
@@ -194,7 +195,7 @@ fn start_auto_recovery(
         clock: process.clock.clone(),
         random: process.random.fork(),
         tasks: tasks.child("ledgers"),
-        config: LedgerClientConfig::default(),
+        config: process.memory.ledger_client(),
         metrics: process.registry.with(ClientMetrics::register),
         lease_status: LeaseStatus::always(),
     });

@@ -9,7 +9,7 @@ use geminga_broker::{
     ColdStorage, ColdStorageConfig, ColdStorageError, ManagedLedgerConfig, ManagedLedgerMetrics,
     ManagedLedgers, ManagedLedgersParts,
 };
-use geminga_ledger::{ClientMetrics, LedgerClient, LedgerClientConfig, LedgerClientParts};
+use geminga_ledger::{ClientMetrics, LedgerClient, LedgerClientParts};
 use geminga_metadata::{
     Cluster, ClusterError, LeaseStatus, ROLLED_BACK, RangeRequest, StoreError, keys,
 };
@@ -18,7 +18,7 @@ use geminga_runtime::tls;
 use tokio::time::Instant;
 
 use super::{
-    Member, Missing, Process, access, cannot_listen, member_id, quorum, registered_bookies,
+    Member, Memory, Missing, Process, access, cannot_listen, member_id, quorum, registered_bookies,
     remote_bookies, start_again, store_seen,
 };
 use crate::{
@@ -68,7 +68,7 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
         clock: process.clock.clone(),
         random: process.random.fork(),
         tasks: process.tasks.child("ledgers"),
-        config: LedgerClientConfig::default(),
+        config: process.memory.ledger_client(),
         metrics: process.registry.with(ClientMetrics::register),
         lease_status,
     });
@@ -200,6 +200,7 @@ fn broker_config(settings: &Effective) -> Result<BrokerConfig, SettingsError> {
     let listeners = super::listeners(settings)?;
     let mut config = BrokerConfig::new(member_id(settings, "broker.id")?, listeners[0].listen);
     config.listeners = listeners;
+    Memory::of_role(settings)?.size_broker(&mut config);
     config.feature_level_max = feature_level_max(settings)?;
     config.http_hosts = settings.list("broker.http_hosts").map(ToOwned::to_owned).collect();
     config.limits.connections_per_address_max =
@@ -235,7 +236,7 @@ fn managed_ledger_config(settings: &Effective) -> Result<ManagedLedgerConfig, Se
         roll_age: settings.time("ledger.roll_ms")?,
         idle_after: settings.time("ledger.idle_ms")?,
         wrapping_producer_idle: settings.time("kafka.producer_expires_ms")?,
-        ..ManagedLedgerConfig::default()
+        ..Memory::of_role(settings)?.managed_ledgers()
     })
 }
 

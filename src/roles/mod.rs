@@ -9,6 +9,7 @@ pub(crate) mod bookie;
 pub(crate) mod broker;
 mod kafka;
 mod listeners;
+mod memory;
 #[cfg(feature = "kubernetes")]
 pub(crate) mod operator;
 
@@ -60,6 +61,7 @@ use crate::{
 pub(crate) use broker::feature_level_max;
 pub(crate) use kafka::{kafka_config, segments_max};
 pub(crate) use listeners::listeners;
+pub(crate) use memory::Memory;
 
 /// The interval at which a waiting process logs what it is waiting for.
 const WAIT_NOTE: Duration = Duration::from_secs(5);
@@ -73,6 +75,7 @@ const STOP_GRACE: Duration = Duration::from_secs(5);
 /// The state that broker and bookie processes have in common.
 pub(crate) struct Process {
     pub(crate) settings: Effective,
+    pub(crate) memory: Memory,
     pub(crate) tasks: Tasks,
     pub(crate) registry: MetricsRegistry,
     pub(crate) clock: SharedClock,
@@ -97,6 +100,8 @@ impl Process {
         health_key: &'static str,
     ) -> Result<Self, Failure> {
         limits::raise();
+        let memory = Memory::of_role(&settings)?;
+        memory.log();
         let name = member.as_str();
         let access =
             MetricsAccess { links: links(&settings, Some(member))?, ..MetricsAccess::default() };
@@ -125,6 +130,7 @@ impl Process {
         Ok(Self {
             store,
             settings,
+            memory,
             access,
             tasks,
             registry,
@@ -201,6 +207,7 @@ impl Process {
             })
             .await?;
         let Some(cluster) = cluster else { return Ok(None) };
+        self.registry.name_cluster(&cluster.id);
         let store = Arc::new(BoundStore::new(self.store.clone(), &cluster));
         self.store = store.clone();
         let (config, outdated) = (etcd_config(&self.settings)?, self.outdated.clone());
@@ -398,6 +405,7 @@ pub(crate) fn check(role: Reader, settings: &Effective) -> Result<(), Failure> {
             sound.map_err(|why| settings.invalid("telemetry.otlp_endpoint", why))?;
         }
         quorum(settings)?;
+        Memory::of_role(settings)?;
         settings.time("metadata.lease_ttl_ms")?;
         sample_ratio(settings)?;
     }
@@ -565,7 +573,10 @@ pub(crate) async fn store_seen(
 /// The bookies of the cluster over the network.
 fn remote_bookies(process: &Process, cluster: &Cluster, tasks: &Tasks) -> SharedBookies {
     Arc::new(RemoteBookies::new(
-        RemoteConfig { links: process.access.links.clone(), ..RemoteConfig::new(&cluster.id) },
+        RemoteConfig {
+            links: process.access.links.clone(),
+            ..process.memory.bookie_connections(&cluster.id)
+        },
         Directory::start(process.store.clone(), tasks),
         process.random.fork(),
         tasks.child("bookie connections"),

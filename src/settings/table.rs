@@ -15,7 +15,7 @@ pub(crate) enum Reader {
     /// Brokers and bookies.
     Both,
     Operator,
-    /// A standalone has flags of its own, and reads the broker's settings for listeners, security, traces and the feature level.
+    /// A standalone has flags of its own, and reads the broker's settings for listeners, security, traces, memory and the feature level.
     Standalone,
     /// Every role.
     All,
@@ -460,6 +460,12 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "524288",
         "Bytes in flight per unit of weight while several tenants publish; above that, a tenant's streams send one batch at a time",
     ),
+    setting(
+        "memory.limit_bytes",
+        Both,
+        "",
+        "Memory for which all buffers and caches are sized, at least 128MiB; empty: the container's limit, else 2GiB. A standalone's default is 256MiB",
+    ),
     setting("log.level", All, "info", "Log filter: a level, or target=level pairs"),
     setting("log.format", All, "pretty", "Log format: pretty or json"),
 ];
@@ -536,7 +542,9 @@ impl Setting {
     /// Whether a role reads it.
     pub(crate) fn is_for(&self, role: Reader) -> bool {
         match self.reader {
-            _ if role == Standalone && self.key == "grpc.listen" => true,
+            _ if role == Standalone && matches!(self.key, "grpc.listen" | "memory.limit_bytes") => {
+                true
+            }
             _ if role == Standalone && self.key.starts_with("telemetry.") => true,
             reader if role == Standalone => {
                 reader != Both

@@ -1,0 +1,172 @@
+//! Divides a process's memory among its buffers and caches.
+//!
+//! Every bound is a share of one limit. The shares do not all fill at once, and several count the same bytes: a published batch is
+//! in flight, then waits for bookies, then lies in the tail cache. The rest of the limit is for code, topics and connections.
+
+use geminga_bookie::BookieConfig;
+use geminga_broker::{BrokerConfig, ManagedLedgerConfig};
+use geminga_ledger::{
+    LedgerClientConfig,
+    bookie_rpc::{remote::RemoteConfig, serve::ServeConfig},
+};
+use geminga_runtime::{limits, units::ByteSize};
+
+use crate::settings::{Effective, SettingsError};
+
+const KEY: &str = "memory.limit_bytes";
+const MIB: u64 = 1 << 20;
+/// The smallest limit at which every buffer still holds a batch of the largest size.
+const LIMIT_MIN: u64 = 128 * MIB;
+/// The default for a standalone, which often shares a machine with its applications.
+const STANDALONE_DEFAULT: u64 = 256 * MIB;
+/// The default for a broker or bookie outside a container.
+const ROLE_DEFAULT: u64 = 2048 * MIB;
+
+/// The memory that a process plans for, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Memory(u64);
+
+impl Memory {
+    /// For a broker or bookie: the setting, else the container's limit, else 2 GiB.
+    pub(crate) fn of_role(settings: &Effective) -> Result<Self, SettingsError> {
+        let default = || limits::container_memory().unwrap_or(ROLE_DEFAULT).max(LIMIT_MIN);
+        Ok(Self::configured(settings)?.unwrap_or_else(|| Self(default())))
+    }
+
+    /// For a standalone: the setting, else [`Self::standalone_default`].
+    pub(crate) fn of_standalone(settings: &Effective) -> Result<Self, SettingsError> {
+        Ok(Self::configured(settings)?.unwrap_or_else(Self::standalone_default))
+    }
+
+    /// 256 MiB, or the container's limit if that is less.
+    pub(crate) fn standalone_default() -> Self {
+        Self(limits::container_memory().unwrap_or(u64::MAX).clamp(LIMIT_MIN, STANDALONE_DEFAULT))
+    }
+
+    fn configured(settings: &Effective) -> Result<Option<Self>, SettingsError> {
+        if settings.text(KEY).is_none() {
+            return Ok(None);
+        }
+        match settings.bytes(KEY)? {
+            bytes @ LIMIT_MIN.. => Ok(Some(Self(bytes))),
+            _ => Err(settings.invalid(KEY, format!("expected at least {}", ByteSize(LIMIT_MIN)))),
+        }
+    }
+
+    /// Logs the limit, once at startup.
+    pub(crate) fn log(self) {
+        tracing::info!(limit = %ByteSize(self.0), "buffers and caches are sized for this memory");
+    }
+
+    /// The limit divided by `parts`, but from `least` to `most` MiB.
+    fn share(self, parts: u64, least: u64, most: u64) -> u64 {
+        (self.0 / parts).clamp(least * MIB, most * MIB)
+    }
+
+    fn share_usize(self, parts: u64, least: u64, most: u64) -> usize {
+        usize::try_from(self.share(parts, least, most)).unwrap_or(usize::MAX)
+    }
+
+    pub(crate) fn size_broker(self, config: &mut BrokerConfig) {
+        let limits = &mut config.limits;
+        limits.broker_bytes_max = self.share(8, 24, 2048);
+        limits.connection_bytes_max = self.share(16, 16, 64);
+        limits.publish_window_bytes = self.share(32, 8, 32);
+        limits.dispatch_bytes_max = self.share(8, 24, 2048);
+        limits.http_bodies_bytes_max = self.share(8, 32, 256);
+        limits.relay_bytes_max = self.share(32, 32, 512);
+    }
+
+    pub(crate) fn managed_ledgers(self) -> ManagedLedgerConfig {
+        ManagedLedgerConfig {
+            cache_bytes: self.share(8, 16, 4095),
+            segment_cache_bytes: self.share(16, 16, 32),
+            catch_up_cache_bytes: self.share(6, 24, 2048),
+            compaction_table_bytes: self.share(16, 8, 64),
+            offload_bytes: self.share(12, 16, 512),
+            object_block_bytes: self.share(16, 16, 1024),
+            object_index_bytes: self.share(256, 2, 64),
+            ..ManagedLedgerConfig::default()
+        }
+    }
+
+    pub(crate) fn ledger_client(self) -> LedgerClientConfig {
+        LedgerClientConfig {
+            client_bytes_max: self.share_usize(8, 32, 2048),
+            writer_bytes_max: self.share_usize(16, 24, 32),
+            ..LedgerClientConfig::default()
+        }
+    }
+
+    pub(crate) fn bookie_connections(self, cluster: &str) -> RemoteConfig {
+        RemoteConfig {
+            bytes_max: self.share_usize(8, 32, 64),
+            buffer_bytes: self.share_usize(4, 32, 4096),
+            ..RemoteConfig::new(cluster)
+        }
+    }
+
+    pub(crate) fn bookie(self) -> BookieConfig {
+        BookieConfig {
+            queue_bytes_max: self.share_usize(8, 32, 64),
+            read_buffer_bytes: self.share_usize(4, 32, 4096),
+            move_bytes: self.share(8, 16, 128),
+            ..BookieConfig::default()
+        }
+    }
+
+    pub(crate) fn bookie_listener(self, cluster: &str) -> ServeConfig {
+        ServeConfig {
+            total_bytes_max: self.share_usize(4, 32, 512),
+            buffer_bytes: self.share_usize(4, 32, 512),
+            connection_bytes_max: self.share_usize(8, 32, 64),
+            ..ServeConfig::new(cluster)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::settings::{Flags, Reader};
+
+    fn settings(reader: Reader, limit: &str) -> Effective {
+        let variable =
+            |name: &str| (name == "GEMINGA_MEMORY_LIMIT_BYTES").then(|| limit.to_owned());
+        Effective::load(reader, &Flags::default(), variable).unwrap()
+    }
+
+    fn broker(memory: Memory) -> BrokerConfig {
+        let mut config = BrokerConfig::new("broker", ([127, 0, 0, 1], 0).into());
+        memory.size_broker(&mut config);
+        config
+    }
+
+    #[test]
+    fn every_role_reads_the_setting_and_refuses_too_little() {
+        for reader in [Reader::Broker, Reader::Bookie] {
+            assert_eq!(Memory::of_role(&settings(reader, "3GiB")), Ok(Memory(3 << 30)));
+            let refused = Memory::of_role(&settings(reader, "64MiB")).unwrap_err().to_string();
+            assert!(refused.contains("at least 128MiB"), "{refused}");
+        }
+        let standalone = |limit| Memory::of_standalone(&settings(Reader::Standalone, limit));
+        assert_eq!(standalone("1GiB"), Ok(Memory(1 << 30)));
+        assert!(standalone("").unwrap().0 <= 256 * MIB);
+        assert!(standalone("much").is_err());
+    }
+
+    #[test]
+    fn full_buffers_and_caches_leave_a_quarter_of_any_limit_free() {
+        for limit in [LIMIT_MIN, STANDALONE_DEFAULT, ROLE_DEFAULT, 64 << 30] {
+            let memory = Memory(limit);
+            let (limits, caches) = (broker(memory).limits, memory.managed_ledgers());
+            let sum = limits.broker_bytes_max
+                + limits.dispatch_bytes_max
+                + caches.cache_bytes
+                + caches.catch_up_cache_bytes;
+            assert!(sum <= limit / 4 * 3, "{sum} of {limit}");
+            assert!(limits.publish_window_bytes >= limits.batch_bytes_max);
+            assert!(limits.connection_bytes_max >= limits.frame_bytes_max() as u64);
+        }
+    }
+}
