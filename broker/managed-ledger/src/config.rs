@@ -52,10 +52,10 @@ pub struct ManagedLedgerConfig {
     pub commands_max: usize,
     /// Recent entries kept in memory for readers, payload bytes, all segments together.
     pub cache_bytes: u64,
-    /// The same limit for one segment. It also applies to the segment's batches behind the tail.
+    /// The same limit for one segment.
     pub segment_cache_bytes: u64,
-    /// The cache for batches behind the tail, in payload bytes for all segments together. They are kept briefly, so that several
-    /// readers of the same old range cause only one read from bookies. They never evict batches at the tail.
+    /// The cache for batches behind the tail, including those that are read ahead, in bytes for all segments together. It should
+    /// hold two batches for each reader that is catching up. They never evict batches at the tail.
     pub catch_up_cache_bytes: u64,
     /// The rate of compaction's reads and writes together with concurrent publishing and reading, in bytes per second. Compaction
     /// gets the remainder, and always a sixteenth.

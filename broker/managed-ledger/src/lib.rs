@@ -12,7 +12,7 @@
 //! does not know about the meaning of topic names, subscription names, consumers, protocols, or payload formats
 //! (`geminga-records`).
 
-// The layers, from the bottom up. A module may use only modules of lower layers, which `floors.rs` checks.
+// The layers, from the bottom up. A module may use only modules of lower layers, which the core's `layers.rs` checks.
 
 // Values, settings, metrics.
 mod addressed;
@@ -33,6 +33,7 @@ mod types;
 
 // Logic on those types.
 mod backlog;
+mod cache;
 pub mod cursor;
 mod error;
 
@@ -71,10 +72,6 @@ mod load;
 // The broker's entry points.
 mod factory;
 
-#[cfg(test)]
-mod floors;
-#[cfg(test)]
-mod neutral_words;
 #[cfg(test)]
 mod tests;
 

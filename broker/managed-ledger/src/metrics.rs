@@ -38,8 +38,7 @@ pub struct ManagedLedgerMetrics {
     /// Batches read at the tail from memory, and those that were no longer in memory.
     pub cache_hits: Counter,
     pub cache_misses: Counter,
-    /// Batches read behind the tail: those that another reader had just read or was reading, and those read from bookies or
-    /// objects.
+    /// Batches behind the tail: those that a reader found in memory, and those fetched from bookies or objects.
     pub catch_up_hits: Counter,
     pub catch_up_misses: Counter,
     /// Bytes kept in memory at the tail, and behind it.
@@ -174,7 +173,7 @@ impl ManagedLedgerMetrics {
         counter("cache_misses", "Batches read behind the tail", &metrics.cache_misses);
         counter(
             "catch_up_hits",
-            "Batches behind the tail that another reader had read or was reading",
+            "Batches behind the tail that a reader found in memory",
             &metrics.catch_up_hits,
         );
         counter(

@@ -12,6 +12,7 @@ use geminga_runtime::{budget::ByteBudget, clock::SharedClock, random::Random, ta
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::{
+    cache::{CatchUpCache, TailCache},
     cold::{ColdReader, ColdStorage, Lru},
     config::ManagedLedgerConfig,
     list::Listed,
@@ -54,10 +55,10 @@ pub(crate) struct Resources {
     pub(crate) feature_level: Arc<AtomicU32>,
     pub(crate) ledger_ids: IdBlocks,
     pub(crate) owners_of_names: Owners,
-    /// The memory budget for cached batches at the tail.
-    pub(crate) cache_bytes: ByteBudget,
-    /// The memory budget for cached reads behind the tail.
-    pub(crate) catch_up_bytes: ByteBudget,
+    pub(crate) tails: Arc<TailCache>,
+    pub(crate) catch_up: Arc<CatchUpCache>,
+    /// The number of views of segments so far.
+    pub(crate) views: AtomicU64,
     /// The memory budget for uploads.
     pub(crate) offload_bytes: ByteBudget,
     /// The rows of index ledgers, by ledger id.
@@ -87,8 +88,9 @@ impl Resources {
             ),
             feature_level: Arc::default(),
             owners_of_names: Owners::default(),
-            cache_bytes: ByteBudget::new(config.cache_bytes),
-            catch_up_bytes: ByteBudget::new(config.catch_up_cache_bytes),
+            tails: Arc::new(TailCache::new(config.cache_bytes, config.segment_cache_bytes)),
+            catch_up: Arc::new(CatchUpCache::new(config.catch_up_cache_bytes)),
+            views: AtomicU64::new(0),
             offload_bytes: ByteBudget::new(config.offload_bytes),
             chapters: Lru::new(CHAPTERS_BYTES),
             time: Timekeeper::new(clock, config.clock_proven),

@@ -179,10 +179,10 @@ impl Session {
         list.map(|list| ListValue::decode_value(&list)).transpose()
     }
 
-    /// Takes bytes from the broker's budget for messages on their way to clients, if they are free.
+    /// Takes bytes from the broker's budget for messages on their way to clients: fewer if it is scarce, and none if it is used up.
     #[must_use]
     pub fn try_reserve_delivery(&self, bytes: u64) -> Option<Permit> {
-        self.shared.dispatch_bytes.try_acquire(bytes)
+        crate::subscription::read_budget::share(&self.shared.dispatch_bytes, bytes)
     }
 
     /// The free bytes of that budget.

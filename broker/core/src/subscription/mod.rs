@@ -1,8 +1,7 @@
 //! Subscriptions in service: one dispatcher task per subscription of a segment, and the calls around them.
 //!
 //! - `start`: the first command starts a dispatcher's task, which ends when it is idle; `settings`: sends it changed settings;
-//! - `task`: owns the pure core and the consumers; `valve`: pauses a consumer's frames; `durable`: converts between core and cursor
-//!   log;
+//! - `task`: owns the pure core and the consumers; `durable`: converts between core and cursor log;
 //! - `handle`: the signed handle of a delivery;
 //! - `dead_letters`: publishes their `copies`; `service`, `calls`, `pull`, `delayed`, `reader` (with its `reader_throttle`): the RPCs;
 //! - `commits`: the offsets of external consumers; `leased_pull`: pulls that return stored batches.
@@ -15,8 +14,8 @@ mod delayed;
 pub(crate) mod durable;
 mod handle;
 mod leased_pull;
-mod lost_streams;
 mod pull;
+pub(crate) mod read_budget;
 mod reader;
 mod reader_throttle;
 mod service;
@@ -24,7 +23,7 @@ mod settings;
 mod start;
 mod takeover;
 mod task;
-mod valve;
+pub(crate) mod view;
 
 pub(crate) use calls::{
     explain, explain_here, peek, peek_admitted, seek, seek_here, settle, settle_admitted,
@@ -33,8 +32,7 @@ pub(crate) use calls::{
 pub(crate) use commits::{FENCE, commit_here, read_commit_here};
 pub(crate) use dead_letters::{decided as dead_letters, resume as resume_dead_letters};
 pub(crate) use delayed::{cancel_delayed, cancel_delayed_here, list_delayed, list_delayed_here};
-pub(crate) use leased_pull::{misses_view, pull_leased_here};
-pub(crate) use lost_streams::LostStreams;
+pub(crate) use leased_pull::pull_leased_here;
 pub(crate) use pull::{await_any, await_messages_here, pull, pull_admitted};
 pub(crate) use reader::offset_of;
 pub(crate) use service::serve as serve_stream;

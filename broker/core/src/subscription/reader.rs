@@ -1,23 +1,26 @@
 //! Reads without a subscription: a stream from a given position, and a peek. Neither moves a cursor, settles anything or delays a
 //! consumer.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use futures::StreamExt;
 use geminga_managed_ledger::{CompactedRead, CompactedReadError, ReadError, StoredBatch};
 use geminga_proto::{
     ids::Offset,
     reason::Reason,
+    records,
+    storage::v1::EntryHeader,
     v1::{
-        ConsumeFrame, ConsumeOpened, ConsumeReply, Credit, Delivery, OffsetRange, OpenConsume,
-        PeekRequest, PeekResponse, ReadFrom, ReaderAt, SettleRefused, SubscriptionStart,
-        consume_frame::Frame, consume_reply::Reply, read_from::From as Place, settle::Verb,
+        Codec, ConsumeFrame, ConsumeOpened, ConsumeReply, Credit, Delivery, OffsetRange,
+        OpenConsume, PayloadFormat, PeekRequest, PeekResponse, ReadFrom, ReaderAt, SettleRefused,
+        SubscriptionStart, consume_frame::Frame, consume_reply::Reply, read_from::From as Place,
+        settle::Verb,
     },
 };
-use geminga_runtime::waits::Seldom;
+use geminga_runtime::{budget::Permit, waits::Seldom};
 use tokio::time::{Duration, sleep};
 
-use super::{handle::invalid, reader_throttle::ReaderThrottle};
+use super::{handle::invalid, read_budget, reader_throttle::ReaderThrottle};
 use crate::{
     context::{Context, SharedContext},
     dispatchers::Frames,
@@ -31,6 +34,8 @@ use crate::{
 pub(super) const NEXT_OFFSET: &str = "next_offset";
 /// Bytes that a reader's stream asks for in one read, at most.
 const READ_BYTES: u64 = 256 * 1024;
+/// Batches below this size are sent whole, bytes.
+const CUT_BYTES_MIN: usize = 1024;
 /// Pause after a failed read.
 const RETRY: Duration = Duration::from_millis(250);
 /// Most messages, and payload bytes, of one peek; a single batch may exceed them.
@@ -39,9 +44,17 @@ const PEEK_BYTES_MAX: usize = 1 << 20;
 
 /// A stored batch as a delivery without handle and attempt: of all its messages, or of those that a compacted view kept.
 pub(super) fn as_stored(stored: &StoredBatch) -> Delivery {
+    let kept = stored.kept().into_iter();
+    delivery_of(
+        stored,
+        kept.map(|(first, last)| OffsetRange { first: first.0, last: last.0 }).collect(),
+    )
+}
+
+/// A delivery of these messages of a stored batch, without handle and attempt.
+pub(super) fn delivery_of(stored: &StoredBatch, deliver: Vec<OffsetRange>) -> Delivery {
     let header = &stored.header;
     let producer = header.producer.as_ref();
-    let kept = stored.kept().into_iter();
     Delivery {
         base_offset: stored.base_offset.0,
         count: header.count,
@@ -52,11 +65,40 @@ pub(super) fn as_stored(stored: &StoredBatch) -> Delivery {
         producer_name: producer.map(|p| p.name.clone()).unwrap_or_default(),
         lo_sequence: producer.map_or(0, |p| p.lo_sequence),
         hi_sequence: producer.map_or(0, |p| p.hi_sequence),
-        deliver: kept.map(|(first, last)| OffsetRange { first: first.0, last: last.0 }).collect(),
+        deliver,
         payload: stored.payload.clone(),
         traceparent: header.traceparent.clone(),
         ..Delivery::default()
     }
+}
+
+/// The batch without the messages outside these half-open runs, if they are most of it. A compressed batch is sent whole:
+/// decompressing it costs more than it saves.
+pub(super) fn part_of(stored: &StoredBatch, runs: &[(u64, u64)]) -> Option<StoredBatch> {
+    let (header, base) = (&stored.header, stored.base_offset.0);
+    let wanted: u64 = runs.iter().map(|(start, end)| end - start).sum();
+    let plain = header.codec() == Codec::Unspecified && header.format() == PayloadFormat::Native;
+    if !plain || wanted * 2 > u64::from(header.count) || stored.payload.len() < CUT_BYTES_MIN {
+        return None;
+    }
+    let runs: Vec<Range<u32>> =
+        runs.iter().map(|(start, end)| (start - base) as u32..(end - base) as u32).collect();
+    let (first, last) = (runs.first()?, runs.last()?);
+    // A batch that cannot be cut is damaged: the consumer's decoder will say so.
+    let payload = records::cut(&stored.payload, &runs).ok()?;
+    let base_offset = stored.base_offset.advance(first.start.into());
+    let header = EntryHeader {
+        base_offset: base_offset.0,
+        count: last.end - first.start,
+        publish_time_ms: header.publish_time_ms,
+        producer: header.producer.clone(),
+        format: header.format,
+        codec: header.codec,
+        uncompressed_size: payload.len() as u32,
+        traceparent: header.traceparent.clone(),
+        ..EntryHeader::default()
+    };
+    Some(StoredBatch { base_offset, header, payload })
 }
 
 /// Resolves a position to an offset: the first retained one for a trimmed position, and the end for one beyond it. So a reader of
@@ -330,11 +372,11 @@ impl Reader {
     async fn read(&mut self, outbox: &Outbox<ConsumeReply>) -> Result<bool, Refusal> {
         let messages = (self.granted.0 - self.used.0).min(usize::MAX as u64);
         let bytes = (self.granted.1 - self.used.1).min(READ_BYTES);
-        let held = self.shared.dispatch_bytes.try_acquire(bytes);
-        if held.is_none() {
-            outbox.drained().await; // beyond the budget one batch at a time
+        if read_budget::is_scarce(&self.shared.dispatch_bytes) {
+            outbox.drained().await;
         }
-        let bytes = if held.is_some() { bytes } else { 1 };
+        let mut held = read_budget::share(&self.shared.dispatch_bytes, bytes);
+        let bytes = held.as_ref().map_or(1, Permit::bytes);
         let CompactedRead { batches, next } = match self.batches(bytes, messages).await {
             Ok(read) => read,
             Err(CompactedReadError::Superseded) => {
@@ -356,7 +398,6 @@ impl Reader {
                 return if ends { Err(refusal) } else { Ok(true) };
             }
         };
-        let held = held.map(Arc::new);
         let nothing = batches.is_empty() && next.0 <= self.next;
         let mut all = true;
         for stored in batches {
@@ -367,10 +408,17 @@ impl Reader {
             }
             let whole = as_stored(&stored);
             let last = whole.deliver.last().map(|range| range.last);
-            let delivery = cut(whole, self.next, left);
+            let mut delivery = cut(whole, self.next, left);
             let Some(end) = delivery.deliver.last().map(|range| range.last) else { continue };
             let messages: u64 = delivery.deliver.iter().map(|r| r.last + 1 - r.first).sum();
-            let bytes = stored.payload.len();
+            // Otherwise a reader with little credit would get a large batch again and again.
+            if let [only] = delivery.deliver[..]
+                && stored.header.kept_runs.is_empty()
+                && let Some(part) = part_of(&stored, &[(only.first, only.last + 1)])
+            {
+                delivery = as_stored(&part);
+            }
+            let bytes = delivery.payload.len();
             self.used.0 += messages;
             self.used.1 += bytes as u64;
             // After its last kept message the rest of a batch is skipped.
@@ -380,7 +428,11 @@ impl Reader {
             self.shared.metrics.dispatch_messages.inc_by(messages);
             self.shared.metrics.dispatch_bytes.inc_by(bytes as u64);
             let reply = ConsumeReply { reply: Some(Reply::Delivery(delivery)) };
-            outbox.push_holding(reply, bytes, held.clone());
+            outbox.push_holding(
+                reply,
+                bytes,
+                held.as_mut().map(|held| Arc::new(held.split(bytes as u64))),
+            );
         }
         if all {
             self.next = self.next.max(next.0);
@@ -431,7 +483,7 @@ impl Reader {
                 outbox.push(ConsumeReply { reply: Some(Reply::SettleRefused(refused)) }, 0);
             }
             // A reader holds nothing that could be given back.
-            Some(Frame::Leave(_)) => {}
+            Some(Frame::Leave(_) | Frame::Flush(_)) => {}
             Some(Frame::Open(_)) => {
                 return Err(Refusal::new(Reason::UnexpectedFrame, "the stream is already open"));
             }
@@ -445,8 +497,6 @@ impl Reader {
 
 #[cfg(test)]
 mod tests {
-    use geminga_proto::storage::v1::EntryHeader;
-
     use super::*;
 
     fn stored(kept_runs: &[u32]) -> StoredBatch {

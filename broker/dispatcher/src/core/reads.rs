@@ -1,6 +1,9 @@
 //! Plans the reads that consumers need, within their credit, and handles the results.
 
-use super::{Action, Batch, Core, Kind, ReadOf, State};
+use super::{Action, Batch, Core, Kind, ReadOf, State, parts::READ_AHEAD_MS};
+
+/// The most runs that one read for redeliveries and timers looks for.
+const NEEDED_RUNS_MAX: usize = 1_024;
 
 impl<B: Batch> Core<B> {
     /// Messages and bytes that consumers would take now.
@@ -47,31 +50,48 @@ impl<B: Batch> Core<B> {
         self.reading.read_fresh(self.wanted(), bytes_max, generation)
     }
 
+    /// The runs of `[from, until)` that a read for redeliveries and timers is about, in order. The read may leave out batches that
+    /// hold none of them, apart from its first.
+    #[must_use]
+    pub fn needed(&self, from: u64, until: u64) -> Vec<(u64, u64)> {
+        let soon = self.terms.now().saturating_add(READ_AHEAD_MS);
+        let parked = self.offsets.within(from, until).filter(|run| match run.2 {
+            State::Waiting { due, given, .. } => given && due <= soon,
+            state => state.is_ready(),
+        });
+        let mut runs: Vec<_> = parked.map(|run| (run.0, run.1)).take(NEEDED_RUNS_MAX).collect();
+        runs.extend(self.offsets.deferred().unread(from, until).take(NEEDED_RUNS_MAX));
+        runs.sort_unstable();
+        runs.truncate(NEEDED_RUNS_MAX);
+        runs
+    }
+
     /// Handles the result of a read: batches in order, starting with the one that contains the offset.
-    pub fn on_read(&mut self, of: ReadOf, generation: u64, batches: Vec<B>) {
+    pub fn on_read(&mut self, of: ReadOf, generation: u64, batches: impl IntoIterator<Item = B>) {
         if generation != self.records.generation() {
             return;
         }
-        let from = self.reading.end(of);
-        if let (Some(from), Some(first)) = (from, batches.first())
-            && first.base() > from
-        {
-            self.gone_below(first.base()); // it was trimmed
-        }
-        if batches.is_empty() {
-            self.reading.has_failed(); // the read should have returned something; avoid a busy loop
-        }
-        if let (Some(first), Some(last)) = (batches.first(), batches.last()) {
-            self.keys.turns().were_read(first.base(), last.end());
+        let (from, mut batches) = (self.reading.end(of), batches.into_iter().peekable());
+        match batches.peek().map(Batch::base) {
+            Some(first) if from.is_some_and(|from| first > from) => self.gone_below(first), // it was trimmed
+            Some(_) => {}
+            None => self.reading.has_failed(), // the read should have returned something; avoid a busy loop
         }
         for batch in batches {
-            if batch.is_for_others() {
+            self.keys.turns().were_read(batch.base(), batch.end());
+            let absent = batch.absent();
+            if !absent.is_empty() {
                 if self.records.resetting() {
                     break; // nothing can be settled now: if the seek fails, it is read again
                 }
-                let from = batch.base().max(self.offsets.frontier());
-                let unseen = self.offsets.fresh(from, batch.end()).collect();
-                self.record_gone(unseen);
+                let mut gone = Vec::new();
+                // A read of the compacted view also leaves out the messages before its start.
+                let absent = absent.into_iter().map(|run| (run.0.max(from.unwrap_or(0)), run.1));
+                for (start, end) in absent.filter(|(start, end)| start < end) {
+                    gone.extend(self.waiting_between(start, end));
+                    gone.extend(self.offsets.fresh(start.max(self.offsets.frontier()), end));
+                }
+                self.record_gone(gone);
             }
             self.take_up_delays(&batch);
             self.reading.add(of, batch, &self.offsets);
@@ -100,13 +120,18 @@ impl<B: Batch> Core<B> {
         self.gone_between(self.offsets.mark_delete(), first);
     }
 
+    /// The runs of messages that were looked at, and that no consumer holds.
+    fn waiting_between(&self, from: u64, end: u64) -> Vec<(u64, u64)> {
+        let with_nobody = |state: State| state.is_parked() || matches!(state, State::Kept { .. });
+        let found = self.offsets.runs_where(from, end, with_nobody);
+        let deferred = self.offsets.deferred().offsets().within(from, end);
+        found.iter().map(|run| (run.0, run.1)).chain(deferred).collect()
+    }
+
     fn gone_between(&mut self, from: u64, first: u64) {
         let first = first.min(self.offsets.end());
         self.reading.skip_to(first);
-        let with_nobody = |state: State| state.is_parked() || matches!(state, State::Kept { .. });
-        let found = self.offsets.runs_where(from, first, with_nobody);
-        let mut gone: Vec<(u64, u64)> = found.iter().map(|run| (run.0, run.1)).collect();
-        gone.extend(self.offsets.deferred().offsets().within(from, first));
+        let mut gone = self.waiting_between(from, first);
         gone.extend(self.offsets.fresh(self.offsets.frontier(), first));
         self.offsets.looked_until(first);
         self.record_gone(gone);

@@ -171,6 +171,7 @@ impl Fetch<'_> {
             {
                 let bytes = self.parts[n].bytes_left.min(capacity);
                 let held = session.try_reserve_delivery(bytes as u64);
+                let bytes = held.as_ref().map_or(bytes, |held| held.bytes() as usize);
                 // Beyond the budget an answer has one batch.
                 if held.is_none() {
                     self.is_due = true;

@@ -131,8 +131,7 @@ impl ColdReader {
         self.metrics.object_read_bytes.inc_by(bytes.len() as u64);
         for row in rows {
             let at = (row.position - range.start) as usize;
-            // The block is copied, so that a cached block does not keep its neighbours in memory.
-            let block = bytes::Bytes::copy_from_slice(&bytes[at..at + row.length as usize]);
+            let block = bytes.slice(at..at + row.length as usize);
             let block = Arc::new(format::decode_block(&id, row, block).inspect_err(|damage| {
                 self.metrics.object_damage.inc();
                 tracing::error!(ledger = ledger.ledger.0, %damage, "object damaged");

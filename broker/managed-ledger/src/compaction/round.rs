@@ -275,7 +275,7 @@ impl Compaction {
         from: Offset,
         end: Offset,
     ) -> Result<(Vec<StoredBatch>, Offset), ReadError> {
-        match self.view.read_stored(from, end, self.read_bytes(), usize::MAX).await {
+        match self.view.read_stored(from, end, self.read_bytes()).await {
             Ok(batches) => {
                 let next = batches.last().map_or(from, StoredBatch::end);
                 Ok((batches, next))

@@ -1,17 +1,24 @@
 //! Reads through the caches: first the tail cache, then the catch-up cache, then bookies or objects.
 
+use std::sync::Arc;
+
 use geminga_proto::ids::Offset;
 
-use super::{
-    View,
-    catch_up::{self, Missed},
+use super::{View, fetch::Plan};
+use crate::{
+    cache::{Begun, Collected, Fetching, LogKey, Quota, ReadAhead, scaled},
+    error::ReadError,
+    list::Listed,
+    types::StoredBatch,
 };
-use crate::{error::ReadError, types::StoredBatch};
+
+/// The number of other fetches that one read waits for. They may fail, or end before its offset.
+const WAITS_MAX: u32 = 2;
 
 impl View {
     /// Batches from the one that contains `from` on, all below `end`.
     pub(crate) async fn read(
-        &self,
+        self: &Arc<Self>,
         from: Offset,
         end: Offset,
         bytes_max: usize,
@@ -24,85 +31,150 @@ impl View {
         if from < first {
             return Err(ReadError::Trimmed { first });
         }
-        let metrics = &self.resources.metrics;
-        let mut batches = self.cache.read(from, bytes_max, messages_max);
-        let mut counter = &metrics.cache_hits;
-        if batches.is_empty() {
-            batches = self.catch_up(from, end, bytes_max, messages_max).await?;
-            counter = &metrics.cache_misses;
+        let mut read = Collected::new(Quota::new(from, end, bytes_max, messages_max));
+        self.collect_tail(&mut read);
+        if read.batches.is_empty() {
+            // Boxed, so that the future of a read at the tail stays small.
+            Box::pin(self.catch_up(None, &mut read)).await?;
         }
-        // A batch is readable a moment before the end moves. A reader that got it would ask next for an offset beyond the end.
-        batches.retain(|batch| batch.base_offset < end);
-        counter.inc_by(batches.len() as u64);
+        Ok(read.batches.into_iter().map(Arc::unwrap_or_clone).collect())
+    }
+
+    /// The next batch of a read, if the tail cache has it and `is_wanted` agrees.
+    pub(crate) fn next_at_tail(
+        &self,
+        quota: &mut Quota,
+        is_wanted: impl FnOnce(&StoredBatch) -> bool,
+    ) -> Option<Arc<StoredBatch>> {
+        if quota.is_used_up() {
+            return None;
+        }
+        let batch = self.tail.get(quota.next).filter(|next| is_wanted(next) && quota.take(next))?;
+        self.resources.metrics.cache_hits.inc();
+        Some(batch)
+    }
+
+    fn collect_tail(&self, read: &mut Collected) {
+        while let Some(batch) = self.next_at_tail(&mut read.quota, |_| true) {
+            read.batches.push(batch);
+        }
+    }
+
+    /// Reads the log behind its tail, or a ledger of the compacted view. A read that finds batches in the cache returns them at once,
+    /// while the next ones are fetched in the background.
+    pub(super) async fn catch_up(
+        self: &Arc<Self>,
+        compacted: Option<&Listed>,
+        read: &mut Collected,
+    ) -> Result<(), ReadError> {
+        let (cache, metrics) = (&self.resources.catch_up, &self.resources.metrics);
+        let log = LogKey { segment: self.number, compacted: compacted.map(|listed| listed.id) };
+        let (from, end) = (read.quota.next, read.quota.end);
+        let (mut waits, mut has_fetched) = (0, false);
+        loop {
+            let before = read.batches.len();
+            cache.read(log, read);
+            metrics.catch_up_hits.inc_by((read.batches.len() - before) as u64);
+            if !read.wants_more() || !(read.batches.is_empty() || has_fetched) {
+                break;
+            }
+            let Quota { next, until, bytes_left: bytes, .. } = read.quota;
+            if compacted.is_none() && has_fetched && self.tail.get(next).is_some() {
+                break;
+            }
+            let until = until.min(self.uncached_until(compacted, next, end));
+            let spanned = if compacted.is_some() { 1 } else { self.offsets_in(bytes, next, end) };
+            let expected = next..until.min(Offset(next.0.saturating_add(spanned)));
+            let fetching = match cache.begin(log, expected, waits < WAITS_MAX) {
+                Begun::Fetch(fetching) => fetching,
+                Begun::Wait(_) if has_fetched => break,
+                Begun::Wait(mut ended) => {
+                    let _closed = ended.changed().await;
+                    waits += 1;
+                    continue;
+                }
+            };
+            let plan = Plan { from: next, until, bytes, end };
+            match self.fetch_into_cache(compacted, plan, fetching).await {
+                Ok(batches) if !batches.is_empty() => _ = read.extend(&batches),
+                Err(error) if read.batches.is_empty() => return Err(error),
+                // The batches read so far are good; the next read from there gets the error.
+                Ok(_) | Err(_) => break,
+            }
+            has_fetched = true;
+        }
+        metrics.cache_misses.inc_by(read.batches.len() as u64);
+        let uncached_until = self.uncached_until(compacted, from, end);
+        if let Some(ahead) = cache.note_read(log, from, read, uncached_until) {
+            self.read_ahead(compacted.cloned(), ahead, end);
+        }
+        if compacted.is_none() {
+            self.collect_tail(read);
+        }
+        Ok(())
+    }
+
+    /// A failure is dropped: the reader meets it when it gets there.
+    fn read_ahead(self: &Arc<Self>, compacted: Option<Listed>, ahead: ReadAhead, end: Offset) {
+        let ReadAhead { fetching, offsets, bytes } = ahead;
+        let plan = Plan { from: offsets.start, until: offsets.end, bytes, end };
+        let (view, tasks) = (Arc::clone(self), &self.resources.tasks);
+        let stopping = tasks.token();
+        tasks.spawn("read-ahead", async move {
+            let fetch = view.fetch_into_cache(compacted.as_ref(), plan, fetching);
+            stopping.run_until_cancelled(fetch).await;
+        });
+    }
+
+    async fn fetch_into_cache(
+        &self,
+        compacted: Option<&Listed>,
+        plan: Plan,
+        fetching: Fetching,
+    ) -> Result<Vec<Arc<StoredBatch>>, ReadError> {
+        let plan = Plan { until: plan.until.min(fetching.limit), ..plan };
+        let batches = self.fetch_batches(compacted, plan).await?;
+        let batches: Vec<_> = batches.into_iter().map(Arc::new).collect();
+        fetching.done(batches.clone());
+        let metrics = &self.resources.metrics;
+        metrics.catch_up_misses.inc_by(batches.len() as u64);
+        metrics.catch_up_bytes.set(self.resources.catch_up.bytes() as i64);
         Ok(batches)
     }
 
-    /// Reads batches behind the tail: from a recent or concurrent read if possible, or else from bookies or objects.
-    async fn catch_up(
-        &self,
-        from: Offset,
-        end: Offset,
-        bytes_max: usize,
-        messages_max: usize,
-    ) -> Result<Vec<StoredBatch>, ReadError> {
-        let metrics = &self.resources.metrics;
-        let hit = |batches: Vec<StoredBatch>| {
-            metrics.catch_up_hits.inc_by(batches.len() as u64);
-            Ok(batches)
-        };
-        let kept = self.catch_up.read(from, bytes_max, messages_max);
-        if !kept.is_empty() {
-            return hit(kept);
-        }
-        let reading = match self.catch_up.missed(from, self.about(from, bytes_max)) {
-            Missed::Read(reading) => Some(reading),
-            Missed::Wait(answer) => {
-                let shared = catch_up::wait(answer, from, bytes_max, messages_max).await;
-                if !shared.is_empty() {
-                    return hit(shared);
-                }
-                // That read failed, or ended before `from`: this one does not wait a second time for it.
-                match self.catch_up.missed(from, self.about(from, bytes_max)) {
-                    Missed::Read(reading) => Some(reading),
-                    Missed::Wait(_) => None,
-                }
-            }
-        };
-        let batches = self.read_stored(from, end, bytes_max, messages_max).await?;
-        metrics.catch_up_misses.inc_by(batches.len() as u64);
-        if let Some(reading) = reading {
-            self.catch_up.done(reading, &batches);
-            self.note_caches();
-        }
-        Ok(batches)
+    /// The offset at which a reader at `from` reaches the tail cache, or else the end.
+    fn uncached_until(&self, compacted: Option<&Listed>, from: Offset, end: Offset) -> Offset {
+        let tail = self.tail.start_above(from).filter(|_| compacted.is_none());
+        tail.map_or(end, |tail| tail.min(end))
     }
 
     /// The approximate number of offsets that this many bytes span at `from`.
-    fn about(&self, from: Offset, bytes: usize) -> u64 {
-        let list = self.list();
-        let counts = list.holding(from).map(|listed| listed.counts).filter(|c| c.bytes > 0);
-        counts.map_or(1, |counts| {
-            let about = u128::from(counts.records) * bytes as u128 / u128::from(counts.bytes);
-            u64::try_from(about).unwrap_or(u64::MAX)
+    fn offsets_in(&self, bytes: usize, from: Offset, end: Offset) -> u64 {
+        self.list().holding(from).map_or(1, |listed| {
+            let end = if listed.is_open() { end } else { listed.end() };
+            let offsets = end.0.saturating_sub(listed.base_offset.0);
+            scaled(offsets, bytes.min(super::SCAN_BYTES) as u64, self.stored_bytes(listed))
         })
     }
 
     /// Caches the newest batch for readers at the tail.
     pub(crate) fn keep_at_tail(&self, batch: StoredBatch) {
-        self.cache.insert(batch);
-        self.note_caches();
+        self.tail.insert(batch);
+        self.resources.metrics.cache_bytes.set(self.resources.tails.bytes() as i64);
     }
 
     /// Evicts expired batches from the caches.
     pub(crate) fn expire_caches(&self) {
-        self.cache.expire();
-        self.catch_up.expire();
-        self.note_caches();
+        let resources = &self.resources;
+        self.tail.expire();
+        resources.catch_up.expire();
+        resources.metrics.cache_bytes.set(resources.tails.bytes() as i64);
+        resources.metrics.catch_up_bytes.set(resources.catch_up.bytes() as i64);
     }
+}
 
-    fn note_caches(&self) {
-        let metrics = &self.resources.metrics;
-        metrics.cache_bytes.set(self.resources.cache_bytes.in_use() as i64);
-        metrics.catch_up_bytes.set(self.resources.catch_up_bytes.in_use() as i64);
+impl Drop for View {
+    fn drop(&mut self) {
+        self.resources.catch_up.forget(self.number);
     }
 }

@@ -1,11 +1,14 @@
 //! Reading the compacted view below its horizon, and the log from there on.
 
+use std::sync::Arc;
+
 use geminga_ledger::bookie_rpc::EntryRange;
 use geminga_proto::ids::{EntryId, Offset};
 use geminga_records::kept_runs;
 
-use super::{SCAN_BYTES, View, batch, damaged};
+use super::{View, batch, damaged};
 use crate::{
+    cache::{Collected, Quota},
     entry_header::{self, HeaderError},
     error::{CompactedReadError, ReadError},
     list::{Counts, List, Listed},
@@ -29,7 +32,7 @@ pub(crate) struct Wanted {
 impl View {
     /// See [`crate::ManagedLedger::read_compacted`].
     pub(crate) async fn read_compacted(
-        &self,
+        self: &Arc<Self>,
         wanted: Wanted,
     ) -> Result<CompactedRead, CompactedReadError> {
         if wanted.messages_max == 0 {
@@ -58,6 +61,13 @@ impl View {
                 read => return Ok(read?),
             }
         }
+    }
+
+    /// As [`Self::first_offset`], or the start of the compacted view if that reaches further back.
+    pub(crate) fn first_offset_with_view(&self) -> Offset {
+        let first = self.first_offset();
+        let in_view = self.list().compacted.first().map(|row| row.base_offset);
+        in_view.map_or(first, |start| start.max(self.log_start()).min(first))
     }
 
     /// The first offset that the next compaction reads from the log.
@@ -103,7 +113,7 @@ impl View {
 
     /// The log, from the horizon on.
     async fn read_on(
-        &self,
+        self: &Arc<Self>,
         from: Offset,
         wanted: &Wanted,
     ) -> Result<CompactedRead, CompactedReadError> {
@@ -122,32 +132,29 @@ impl View {
     }
 
     /// Batches of the view; empty if there is nothing from there on.
-    async fn read_view(&self, list: &List, wanted: &Wanted) -> Result<CompactedRead, ReadError> {
+    async fn read_view(
+        self: &Arc<Self>,
+        list: &List,
+        wanted: &Wanted,
+    ) -> Result<CompactedRead, ReadError> {
         let mut read = CompactedRead { batches: Vec::new(), next: wanted.from };
-        let (mut bytes_left, mut messages_left) = (wanted.bytes_max, wanted.messages_max as u64);
-        let since = wanted.since.unwrap_or(Offset(0));
-        for listed in list.view_from(wanted.from) {
-            let mut next = match self.locate_in_view(listed, read.next).await {
-                Ok(found) => found,
-                Err(error) if read.batches.is_empty() => return Err(error),
-                Err(_) => return Ok(read),
-            };
-            let budget = bytes_left.clamp(1, SCAN_BYTES);
-            loop {
-                let batches = match self.batches(listed, next, budget).await {
-                    Ok(Some((batches, after))) => {
-                        next = after;
-                        batches
-                    }
-                    Ok(None) => break,
+        let (mut bytes_left, mut messages_left) = (wanted.bytes_max, wanted.messages_max);
+        let (since, ledgers) = (wanted.since.unwrap_or(Offset(0)), list.view_from(wanted.from));
+        for (n, listed) in ledgers.iter().enumerate() {
+            let end = ledgers.get(n + 1).map_or(list.compacted_to, |next| next.base_offset);
+            let mut next = wanted.from.max(listed.base_offset);
+            while next < end {
+                // Only some of a view's offsets have a message.
+                let spanned = (end.0 - listed.base_offset.0) / listed.counts.records.max(1);
+                let offsets = messages_left.saturating_mul(spanned.max(1) as usize);
+                let mut part = Collected::new(Quota::new(next, end, bytes_left, offsets));
+                match Box::pin(self.catch_up(Some(listed), &mut part)).await {
+                    Ok(()) => {}
                     Err(error) if read.batches.is_empty() => return Err(error),
                     Err(_) => return Ok(read),
-                };
-                for batch in batches {
-                    let end = batch.end();
-                    if end <= read.next {
-                        continue;
-                    }
+                }
+                next = part.batches.last().map_or(end, |last| last.end());
+                for batch in part.batches.into_iter().map(Arc::unwrap_or_clone) {
                     let Some(batch) = as_read(batch, wanted.from, since) else { continue };
                     let bytes = batch.payload.len();
                     let full = bytes > bytes_left || messages_left == 0;
@@ -155,23 +162,18 @@ impl View {
                         return Ok(read);
                     }
                     bytes_left = bytes_left.saturating_sub(bytes);
-                    messages_left = messages_left.saturating_sub(batch.messages());
-                    read.next = end;
+                    messages_left = messages_left.saturating_sub(batch.messages() as usize);
+                    read.next = batch.end();
                     read.batches.push(batch);
                 }
-                if !read.batches.is_empty() && (bytes_left == 0 || messages_left == 0) {
+                let is_full = |last: &StoredBatch| last.payload.len() > bytes_left;
+                if read.batches.last().is_some_and(|last| is_full(last) || messages_left == 0) {
                     return Ok(read);
                 }
             }
         }
         read.next = list.compacted_to;
         Ok(read)
-    }
-
-    async fn locate_in_view(&self, listed: &Listed, from: Offset) -> Result<EntryId, ReadError> {
-        let place = self.place_of(listed).await?;
-        let Some(last) = place.last() else { return Ok(EntryId(0)) };
-        self.locate(&place, listed, last, from).await
     }
 
     /// Batches of a closed ledger from this entry on, about so many bytes, and the entry after them; none at its end.
@@ -192,10 +194,8 @@ impl View {
                     HeaderError::Newer(newer) => newer.into(),
                     HeaderError::Damaged(why) => damaged(listed.id, why),
                 })?;
-            if let Some(batch) = batch(header, payload) {
-                self.index(listed.id, batch.base_offset, entry.id);
-                batches.push(batch);
-            }
+            self.index(listed.id, entry.id, &header);
+            batches.extend(batch(header, payload));
         }
         if next == first {
             return Err(ReadError::Unavailable("an empty answer".to_owned()));

@@ -33,6 +33,10 @@ impl Place {
         Self { id: metadata.id, last, metadata: Some(metadata), objects: None }
     }
 
+    pub(super) fn is_on_bookies(&self) -> bool {
+        self.metadata.is_some()
+    }
+
     /// The last entry that may be read; none for an empty ledger.
     pub(crate) fn last(&self) -> Option<EntryId> {
         self.last

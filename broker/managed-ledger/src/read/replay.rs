@@ -5,7 +5,7 @@ use std::sync::Arc;
 use geminga_ledger::{LedgerWriter, bookie_rpc::EntryRange, entry::Entry};
 use geminga_proto::ids::{EntryId, Offset};
 
-use super::{Place, SCAN_BYTES, View};
+use super::{Place, SCAN_BYTES, View, index::Around};
 use crate::{
     entry_header::{self, HeaderError},
     error::ReadError,
@@ -28,7 +28,10 @@ impl View {
     ) -> Result<(), ReadError> {
         let place = self.place_of(listed).await?;
         let Some(last) = place.last() else { return Ok(()) };
-        let mut next = self.locate(&place, listed, last, from).await?;
+        // Control entries at `from` precede the batch that begins there.
+        let before = Offset(from.0.saturating_sub(1));
+        let whole = Around::ledger(listed.base_offset..listed.end(), last);
+        let (mut next, _) = self.locate(&place, whole, before).await?;
         let mut lost = 0;
         while next <= last {
             let range = EntryRange { first: next, last };
@@ -51,9 +54,7 @@ impl View {
                     }
                 };
                 let base_offset = Offset(header.base_offset);
-                if header.count > 0 {
-                    self.index(listed.id, base_offset, entry.id);
-                }
+                self.index(listed.id, entry.id, &header);
                 if base_offset >= from {
                     each(StoredBatch { base_offset, header, payload });
                 }

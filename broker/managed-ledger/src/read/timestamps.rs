@@ -181,7 +181,8 @@ impl View {
         let place = self.place_of(&part.row).await?;
         let Some(last) = place.last() else { return Ok(None) };
         let indexed = self.entry_at(&part.row, &place, last, least.cast_unsigned()).await?;
-        let mut next = indexed.max(self.locate(&place, &part.row, last, part.from).await?);
+        let whole = super::Around::ledger(part.row.base_offset..part.row.end(), last);
+        let mut next = indexed.max(self.locate(&place, whole, part.from).await?.0);
         let (mut found, mut least, mut bytes) = (None, least, FIRST_READ_BYTES);
         while let Some((batches, after)) = self.batches(&part.row, next, bytes).await? {
             (next, bytes) = (after, SCAN_BYTES);

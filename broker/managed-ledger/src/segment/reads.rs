@@ -1,13 +1,14 @@
 //! Reads through a segment's handle: the whole log by offset or time, or the compacted view. Reads run outside the owner's task, on
 //! confirmed entries.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use geminga_proto::ids::Offset;
+use geminga_proto::{ids::Offset, v1::PayloadFormat};
 use tokio::time::Instant;
 
 use super::{ManagedLedger, Shared};
 use crate::{
+    cache::Quota,
     error::{CompactedReadError, ReadError},
     read::Wanted,
     types::{CompactedRead, Status, StoredBatch, TimestampSought},
@@ -41,6 +42,22 @@ impl ManagedLedger {
     ) -> Result<Vec<StoredBatch>, ReadError> {
         let batches = self.read_as_stored(from, bytes_max, messages_max).await?;
         Ok(self.in_native_form(batches, from, bytes_max).0)
+    }
+
+    /// As [`Self::read`], as far as the tail cache has the batches in the native format. It neither waits nor allocates.
+    pub fn read_tail(
+        &self,
+        from: Offset,
+        bytes_max: usize,
+        messages_max: usize,
+    ) -> impl Iterator<Item = Arc<StoredBatch>> {
+        let view = &self.shared.view;
+        let is_readable = messages_max > 0 && from >= view.kept_from();
+        let end = if is_readable { *self.shared.end.borrow() } else { from };
+        let mut quota = Quota::new(from, end, bytes_max, messages_max);
+        let is_native = |batch: &StoredBatch| batch.header.format() == PayloadFormat::Native;
+        std::iter::from_fn(move || view.next_at_tail(&mut quota, is_native))
+            .inspect(|batch| self.shared.resources.note_traffic(batch.payload.len() as u64))
     }
 
     /// The batches in the native form, and whether that is all of them.

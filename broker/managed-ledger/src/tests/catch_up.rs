@@ -40,11 +40,13 @@ async fn several_readers_of_the_same_old_range_ask_bookies_once_and_push_out_not
     world.slow_reads(Duration::from_millis(5));
     let middle = Offset(end.0 / 2);
     let old = read_from(&log, Offset(0), middle).await;
-    assert_eq!((hits.get(), misses.get()), (0, old));
+    let (read_ahead, fetched) = (hits.get(), misses.get());
+    assert!(old <= fetched && fetched <= old + old / 10, "{fetched} for {old}");
     assert_eq!(read_from(&log, Offset(0), middle).await, old);
-    assert_eq!((hits.get(), misses.get()), (old, old), "the second one asks nobody");
+    assert_eq!(hits.get() - read_ahead, old, "the second one waits for no bookie");
+    assert!(misses.get() <= old + old / 10);
     // Kept a short while only.
-    pass(21.0).await;
+    pass(31.0).await;
     assert_eq!(node.metrics.catch_up_bytes.get(), 0);
     // At the same time: whoever comes second waits for the first.
     let reads: Vec<_> = (0..4)
@@ -94,6 +96,7 @@ async fn a_read_gives_no_cached_batch_beyond_the_end_that_its_reader_has_seen() 
     // A second view of the segment, whose cache is ahead of the end that the reader has seen.
     producer.store(&log, 2).await;
     let view = crate::read::View::new(node.ledgers.0.clone(), SEGMENT, world.list().await);
+    let view = std::sync::Arc::new(view);
     let all = log.read(Offset(0), usize::MAX, usize::MAX).await.expect("readable");
     all.into_iter().for_each(|batch| view.keep_at_tail(batch));
     let read = view.read(Offset(0), end, usize::MAX, usize::MAX).await.expect("readable");

@@ -20,6 +20,7 @@ mod log;
 mod offload;
 mod offload_faults;
 mod outage;
+mod read_counts;
 mod redelivery;
 mod retention;
 mod salvage;

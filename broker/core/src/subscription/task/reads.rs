@@ -1,30 +1,31 @@
 //! Reads batches into memory, within the broker's budget, so that consumers that do not read cannot fill it. When the budget is
-//! used up, one batch at a time may be read beyond it, each after a connection has taken what it was given: so such consumers
-//! cannot stop the others either.
+//! scarce, a read begins only after a connection has taken what it was given. When it is used up, one batch at a time is read beyond
+//! it: so such consumers cannot stop the others either.
 
-use std::{ops::Range, sync::Arc};
+use std::{sync::Arc, time::Duration};
 
-use futures::future::{BoxFuture, select_all};
-use geminga_managed_ledger::{ReadError, StoredBatch};
+use futures::{FutureExt, StreamExt, future::select_all, stream};
+use geminga_managed_ledger::{ManagedLedger, ReadError, StoredBatch};
 use geminga_proto::{
     ids::{Offset, SubscriptionId},
     reason::Reason,
-    records,
-    storage::v1::EntryHeader,
-    v1::{Codec, PayloadFormat},
 };
 use geminga_runtime::budget::{ByteBudget, Permit};
+use tokio::time::timeout;
 
-use super::Dispatcher;
+use super::{
+    super::{read_budget, reader::part_of},
+    Dispatcher,
+};
 use crate::{errors::Refusal, storage_errors};
 use geminga_dispatcher::{Batch, ReadOf};
 
 /// Connections that one read waits for; the first one is enough.
 const DRAINED_MAX: usize = 16;
-/// Batches below this size are sent whole, bytes.
-const CUT_BYTES_MIN: u64 = 1024;
-/// A budget with less left is treated as used up, unless the read wants less, bytes.
-const READ_BYTES_MIN: u64 = 64 * 1024;
+/// After this time a postponed read looks for other consumers, and at the budget again.
+const POSTPONED_MAX: Duration = Duration::from_millis(250);
+/// The reads in flight for scattered redeliveries.
+const READS_AT_ONCE: usize = 16;
 
 /// A stored batch, holding its share of the read-ahead budget until every connection it goes to has taken it.
 #[derive(Clone, Debug)]
@@ -62,40 +63,16 @@ impl Batch for Queued {
         self.delays
     }
 
-    fn is_for_others(&self) -> bool {
-        self.for_others
+    fn absent(&self) -> Vec<(u64, u64)> {
+        match self.for_others {
+            true => vec![(self.base(), self.end())],
+            false => self.stored.left_out(),
+        }
     }
 
-    /// Leaves out messages that are for other consumers, or for later, if they are most of the batch. A compressed batch is sent
-    /// whole: decompressing it costs more than it saves.
     fn cut(&self, runs: &[(u64, u64)]) -> Self {
-        let header = &self.stored.header;
-        let wanted: u64 = runs.iter().map(|(start, end)| end - start).sum();
-        let plain =
-            header.codec() == Codec::Unspecified && header.format() == PayloadFormat::Native;
-        if !plain || wanted * 2 > u64::from(header.count) || self.bytes() < CUT_BYTES_MIN {
-            return self.clone();
-        }
-        let base = self.base();
-        let runs: Vec<Range<u32>> =
-            runs.iter().map(|(start, end)| (start - base) as u32..(end - base) as u32).collect();
-        let (Some(first), Some(last)) = (runs.first(), runs.last()) else { return self.clone() };
-        // A batch that cannot be cut is damaged: the consumer's decoder will say so.
-        let Ok(payload) = records::cut(&self.stored.payload, &runs) else { return self.clone() };
-        let base_offset = self.stored.base_offset.advance(first.start.into());
-        let header = EntryHeader {
-            base_offset: base_offset.0,
-            count: last.end - first.start,
-            publish_time_ms: header.publish_time_ms,
-            producer: header.producer.clone(),
-            format: header.format,
-            codec: header.codec,
-            uncompressed_size: payload.len() as u32,
-            traceparent: header.traceparent.clone(),
-            ..EntryHeader::default()
-        };
-        let stored = Arc::new(StoredBatch { base_offset, header, payload });
-        Self { stored, held: self.held.clone(), delays: false, for_others: false }
+        let Some(part) = part_of(&self.stored, runs) else { return self.clone() };
+        Self { stored: Arc::new(part), held: self.held.clone(), delays: false, for_others: false }
     }
 }
 
@@ -103,37 +80,85 @@ impl Batch for Queued {
 pub(super) struct ReadDone {
     of: ReadOf,
     generation: u64,
-    result: Result<Vec<Queued>, ReadError>,
+    outcome: Outcome,
+}
+
+enum Outcome {
+    Read(Result<Vec<Queued>, ReadError>),
+    /// It has not begun: its start, and its limits in bytes and messages.
+    Postponed(u64, (u64, u64)),
 }
 
 impl Dispatcher {
+    /// Hands batches from the tail cache to the core at once. Other reads end in [`Self::read_done`].
     pub(super) fn read(
         &mut self,
         (of, generation): (ReadOf, u64),
         from: u64,
         (bytes_max, messages_max): (u64, u64),
     ) {
-        let ledger = self.segment.ledger().clone();
-        let (budget, id) = (self.shared.dispatch_bytes.clone(), self.id);
-        let mut held = share(&budget, bytes_max);
-        let awaited = self.members.values().take(if held.is_none() { DRAINED_MAX } else { 0 });
-        let drained: Vec<BoxFuture<'static, ()>> = awaited.map(|member| member.drained()).collect();
-        self.reads.push(Box::pin(async move {
-            if !drained.is_empty() {
-                select_all(drained).await;
-                held = share(&budget, bytes_max);
-            }
-            let bytes_max = held.as_ref().map_or(1, Permit::bytes);
-            let read = ledger.read(Offset(from), bytes_max as usize, messages_max as usize).await;
-            let result = read.map(|batches| {
-                batches.into_iter().map(|stored| queued(stored, id, &mut held, &budget)).collect()
+        let (ledger, budget, id) = (self.segment.ledger(), &self.shared.dispatch_bytes, self.id);
+        if !read_budget::is_scarce(budget) {
+            let cached = ledger.read_tail(Offset(from), bytes_max as usize, messages_max as usize);
+            let counted = cached.map_while(|stored| {
+                let held = budget.try_acquire(stored.payload.len() as u64)?;
+                Some(queued(stored, id, Some(held)))
             });
-            ReadDone { of, generation, result }
+            let mut batches = counted.peekable();
+            if batches.peek().is_some() {
+                self.reads_again.worked();
+                return self.core.on_read(of, generation, batches);
+            }
+        } else if self.is_backed_up() {
+            let drained = self.members.values().take(DRAINED_MAX).map(|member| member.drained());
+            let drained = timeout(POSTPONED_MAX, select_all(drained));
+            let outcome = Outcome::Postponed(from, (bytes_max, messages_max));
+            self.reads.push(Box::pin(drained.map(move |_| ReadDone { of, generation, outcome })));
+            return;
+        }
+        let (ledger, budget) = (ledger.clone(), budget.clone());
+        let mut held = read_budget::share(&budget, bytes_max);
+        let bytes_max = held.as_ref().map_or(1, Permit::bytes) as usize;
+        let needed = (of == ReadOf::Replay)
+            .then(|| self.core.needed(from, from.saturating_add(messages_max)));
+        self.reads.push(Box::pin(async move {
+            let read = match needed {
+                Some(runs) => read_runs(&ledger, from, &runs, bytes_max).await,
+                None => ledger.read(Offset(from), bytes_max, messages_max as usize).await,
+            };
+            let read = match read {
+                Err(ReadError::Trimmed { first }) => {
+                    let (offsets, messages) = ((Offset(from), first), messages_max as usize);
+                    Box::pin(crate::subscription::view::read(&ledger, offsets, bytes_max, messages))
+                        .await
+                }
+                read => read,
+            };
+            let counted = |stored: StoredBatch| {
+                let part = held.as_mut().map(|held| split(held, &stored, &budget));
+                queued(Arc::new(stored), id, part)
+            };
+            let result = read.map(|batches| batches.into_iter().map(counted).collect());
+            ReadDone { of, generation, outcome: Outcome::Read(result) }
         }));
     }
 
+    /// Whether all consumers are streams whose connections have yet to take something.
+    fn is_backed_up(&self) -> bool {
+        self.pulls.is_empty()
+            && !self.members.is_empty()
+            && self.members.values().all(|member| member.drained().now_or_never().is_none())
+    }
+
     pub(super) fn read_done(&mut self, done: ReadDone) -> Result<(), Refusal> {
-        let ReadDone { of, generation, result } = done;
+        let ReadDone { of, generation, outcome } = done;
+        let result = match outcome {
+            Outcome::Read(result) => result,
+            Outcome::Postponed(from, limits) => {
+                self.read((of, generation), from, limits);
+                return Ok(());
+            }
+        };
         match result {
             Ok(batches) => {
                 if batches.is_empty() {
@@ -174,38 +199,77 @@ impl Dispatcher {
     }
 }
 
-fn queued(
-    stored: StoredBatch,
-    reader: SubscriptionId,
-    held: &mut Option<Permit>,
-    budget: &ByteBudget,
-) -> Queued {
-    let part = held.as_mut().map(|held| {
-        let bytes = stored.payload.len() as u64;
-        let mut part = held.split(bytes);
-        // A batch larger than the read asked for is counted in full, if the budget allows.
-        if part.bytes() < bytes
-            && let Some(rest) = budget.try_acquire(bytes - part.bytes())
-        {
-            part.merge(rest);
+/// The batch at `from`, and those that hold the runs, as far as they fit. Batches between the runs are not read.
+async fn read_runs(
+    ledger: &ManagedLedger,
+    from: u64,
+    runs: &[(u64, u64)],
+    bytes_max: usize,
+) -> Result<Vec<StoredBatch>, ReadError> {
+    let until =
+        runs.iter().fold(from + 1, |end, run| if run.0 <= end { end.max(run.1) } else { end });
+    let mut batches = ledger.read(Offset(from), bytes_max, (until - from) as usize).await?;
+    let Some(last) = batches.last().filter(|last| last.end().0 >= until) else {
+        return Ok(batches);
+    };
+    // The next batches are assumed to be like this one. Runs with less than a batch between them are read together.
+    let (count, bytes) = (u64::from(last.header.count).max(1), last.payload.len().max(1));
+    let mut next = last.end().0;
+    let mut ranges: Vec<(u64, u64)> = Vec::new();
+    for &(start, end) in runs.iter().filter(|run| run.1 > next) {
+        match ranges.last_mut() {
+            Some(range) if start < range.1 + count => range.1 = end,
+            _ => ranges.push((start.max(next), end)),
         }
-        part
-    });
+    }
+    let mut left = bytes_max.saturating_sub(batches.iter().map(|batch| batch.payload.len()).sum());
+    let mut unplanned = left;
+    let plan = |(start, end): (u64, u64)| {
+        let expected = ((end - start).div_ceil(count) as usize).saturating_mul(bytes);
+        let allowed = Some(unplanned).filter(|unplanned| *unplanned >= bytes)?;
+        unplanned = unplanned.saturating_sub(expected);
+        Some(ledger.read(Offset(start), allowed.min(expected * 2), (end - start) as usize))
+    };
+    let reads: Vec<_> = ranges.into_iter().map_while(plan).collect();
+    let mut reads = stream::iter(reads).buffered(READS_AT_ONCE);
+    // After an error the batches so far are good. A later read begins at the one that failed.
+    while let Some(Ok(more)) = reads.next().await {
+        for batch in more {
+            if batch.base_offset.0 >= next && batch.payload.len() <= left {
+                (next, left) = (batch.end().0, left - batch.payload.len());
+                batches.push(batch);
+            }
+        }
+    }
+    Ok(batches)
+}
+
+/// A batch's part of the bytes of its read. A batch larger than the read asked for is counted in full, if the budget allows.
+fn split(held: &mut Permit, stored: &StoredBatch, budget: &ByteBudget) -> Permit {
+    let bytes = stored.payload.len() as u64;
+    let mut part = held.split(bytes);
+    if part.bytes() < bytes
+        && let Some(rest) = budget.try_acquire(bytes - part.bytes())
+    {
+        part.merge(rest);
+    }
+    part
+}
+
+fn queued(stored: Arc<StoredBatch>, reader: SubscriptionId, held: Option<Permit>) -> Queued {
     let index = stored.header.index.as_ref();
     let delays = index.is_some_and(|index| index.deliver_at_ms.iter().any(|at| *at != 0));
     let for_others = !stored.is_for(Some(reader));
-    Queued { stored: Arc::new(stored), held: part.map(Arc::new), delays, for_others }
-}
-
-/// The bytes that a read gets from the budget; none when next to nothing is left.
-fn share(budget: &ByteBudget, wanted: u64) -> Option<Permit> {
-    let free = budget.total() - budget.in_use();
-    (free >= wanted.min(READ_BYTES_MIN)).then(|| budget.try_acquire(wanted.min(free))).flatten()
+    Queued { stored, held: held.map(Arc::new), delays, for_others }
 }
 
 #[cfg(test)]
 mod tests {
-    use geminga_proto::v1::{Record, RecordBatch};
+    use geminga_proto::{
+        records,
+        storage::v1::EntryHeader,
+        v1::{Codec, PayloadFormat, Record, RecordBatch},
+    };
     use prost::Message as _;
 
     use super::*;

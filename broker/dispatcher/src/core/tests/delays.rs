@@ -40,7 +40,7 @@ fn messages_beyond_the_limit_of_timers_are_deferred_and_hold_up_no_other() {
             match action {
                 Action::Read { of, generation, from, .. } => {
                     let batches = (0..4).map(|n| from / 1_000 * 1_000 + n * 1_000);
-                    let batches = batches.filter(|base| *base <= many).map(batch_of).collect();
+                    let batches = batches.filter(|base| *base <= many).map(batch_of);
                     core.on_read(of, generation, batches);
                 }
                 Action::Deliver(delivery) => {

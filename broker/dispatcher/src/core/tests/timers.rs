@@ -161,7 +161,7 @@ fn a_consumer_of_one_message_gets_past_many_delayed_ones_in_few_reads() {
                 Action::Read { of, generation, from, messages_max, .. } => {
                     let wanted =
                         |batch: &&Stored| from < batch.end() && batch.base < from + messages_max;
-                    core.on_read(of, generation, log.iter().filter(wanted).cloned().collect());
+                    core.on_read(of, generation, log.iter().filter(wanted).cloned());
                     reads += 1;
                 }
                 Action::Record { id, .. } => core.on_recorded(id, Ok(0)),

@@ -109,7 +109,7 @@ impl ManyConsumers {
                     let most = messages_max.min(bytes_max.div_ceil(BYTES));
                     let offsets = from..self.core.offsets.end().min(from + most);
                     let single = |offset| Single { offset, delayed: offset < self.parked };
-                    self.core.on_read(of, generation, offsets.map(single).collect());
+                    self.core.on_read(of, generation, offsets.map(single));
                 }
                 Action::Deliver(given) => self.held.push_back((given.consumer, given.batch.offset)),
                 Action::Record { id, change } => {

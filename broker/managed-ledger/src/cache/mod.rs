@@ -1,0 +1,105 @@
+//! Batches in memory: the newest of each segment ([`tail`]), and those that were fetched for readers further back ([`catch_up`]).
+//! Each cache has one bound for the whole broker, so readers of old messages evict nothing at the tail.
+
+mod catch_up;
+mod tail;
+
+use std::sync::Arc;
+
+use geminga_proto::ids::Offset;
+
+pub(crate) use self::{
+    catch_up::{Begun, CatchUpCache, Fetching, LogKey, ReadAhead},
+    tail::{Tail, TailCache},
+};
+use crate::types::StoredBatch;
+
+/// The memory of a batch beyond its payload and its index.
+const OVERHEAD_BYTES: u64 = 512;
+
+/// The memory that a cached batch takes, in bytes.
+fn size(batch: &StoredBatch) -> u64 {
+    let index = batch.header.index.as_ref();
+    let index = index.map_or(0, |index| 4 * index.key_hash.len() + 8 * index.deliver_at_ms.len());
+    (batch.payload.len() + index) as u64 + OVERHEAD_BYTES
+}
+
+/// `value * part / whole`, rounded down; for estimates.
+pub(crate) fn scaled(value: u64, part: u64, whole: u64) -> u64 {
+    let scaled = u128::from(value) * u128::from(part) / u128::from(whole.max(1));
+    u64::try_from(scaled).unwrap_or(u64::MAX)
+}
+
+/// The progress of one read against its limits. The first batch is taken whatever its size.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Quota {
+    pub(crate) next: Offset,
+    /// The end that the reader has seen. A batch is readable a moment before the end moves; a reader that got it would ask next for
+    /// an offset beyond the end.
+    pub(crate) end: Offset,
+    /// The reader has no credit for messages from here on.
+    pub(crate) until: Offset,
+    pub(crate) bytes_left: usize,
+    has_batch: bool,
+}
+
+impl Quota {
+    pub(crate) fn new(from: Offset, end: Offset, bytes_max: usize, messages_max: usize) -> Self {
+        let until = Offset(from.0.saturating_add(messages_max as u64)).min(end);
+        Self { next: from, end, until, bytes_left: bytes_max, has_batch: false }
+    }
+
+    pub(crate) fn is_used_up(&self) -> bool {
+        self.next >= self.end
+            || (self.has_batch && (self.next >= self.until || self.bytes_left == 0))
+    }
+
+    /// Counts the next batch if it fits; false if the read ends before it.
+    pub(crate) fn take(&mut self, batch: &StoredBatch) -> bool {
+        let bytes = batch.payload.len();
+        let is_too_large = self.has_batch && bytes > self.bytes_left;
+        if self.is_used_up() || batch.base_offset >= self.end || is_too_large {
+            (self.bytes_left, self.has_batch) = (0, true);
+            return false;
+        }
+        self.bytes_left = self.bytes_left.saturating_sub(bytes);
+        (self.next, self.has_batch) = (batch.end(), true);
+        true
+    }
+}
+
+/// The batches of one read.
+#[derive(Debug)]
+pub(crate) struct Collected {
+    pub(crate) batches: Vec<Arc<StoredBatch>>,
+    pub(crate) quota: Quota,
+}
+
+impl Collected {
+    pub(crate) fn new(quota: Quota) -> Self {
+        Self { batches: Vec::new(), quota }
+    }
+
+    /// Takes batches from the next offset on; false if one did not fit.
+    pub(crate) fn extend(&mut self, batches: &[Arc<StoredBatch>]) -> bool {
+        let first = batches.partition_point(|batch| batch.end() <= self.quota.next);
+        let fitting = batches[first..].iter().take_while(|batch| self.quota.take(batch)).count();
+        self.batches.extend_from_slice(&batches[first..first + fitting]);
+        first + fitting == batches.len()
+    }
+
+    /// Whether another batch like the last one would fit.
+    pub(crate) fn wants_more(&self) -> bool {
+        let fits = |last: &Arc<StoredBatch>| last.payload.len() <= self.quota.bytes_left;
+        !self.quota.is_used_up() && self.batches.last().is_none_or(fits)
+    }
+}
+
+/// A batch of ten messages that takes 1,000 bytes in a cache.
+#[cfg(test)]
+fn batch_at(base: u64) -> StoredBatch {
+    use geminga_proto::storage::v1::EntryHeader;
+
+    let header = EntryHeader { base_offset: base, count: 10, ..EntryHeader::default() };
+    StoredBatch { base_offset: Offset(base), header, payload: vec![0; 488].into() }
+}
