@@ -287,3 +287,22 @@ def test_only_the_default_window_of_shared_work_follows_the_rate_within_its_boun
     assert [window.messages for window in windows] == [20_000, 20_000, 10_000, 16]
     assert after(Window.of(None, 0).at_open(False), 20, 5).messages == 20_000
     assert after(Window.of(100, 0).at_open(True), 20, 0).messages == 100
+
+
+def test_accepts_are_unawaited_until_a_caller_waits_and_only_for_a_server_that_knows_that() -> None:
+    holds = Holds()
+    settles: Settles = Settles(holds, lambda: settles.hurry())
+    held = iter(seen(holds, list(range(20))))
+
+    def is_unawaited(ask: Ask = ACCEPT, waits: bool = False) -> bool:
+        request = settles.request(next(held), ask, inf)
+        if waits:
+            request.block(0)
+        (frame,) = settles.frames()
+        return frame.unawaited
+
+    assert not is_unawaited()
+    settles.server_holds_back = True
+    assert all(is_unawaited() for _ in range(8)) and settles.awaited_frames == 1
+    assert not is_unawaited(Ask("release")) and not settles.unflushed
+    assert [is_unawaited(waits=True), is_unawaited(), is_unawaited()] == [False, False, True]

@@ -12,6 +12,7 @@ mod load;
 mod publishing;
 mod script;
 mod served;
+mod suspects;
 mod workers;
 
 use futures::{FutureExt, future::LocalBoxFuture};
@@ -89,6 +90,11 @@ rows! {
         a_reader_resumes_at_its_position,
         frames_fields_and_values_of_a_newer_server_harm_no_consumer,
     }
+    Script suspects {
+        a_suspect_is_handed_out_once_the_server_knows_of_its_start,
+        an_isolated_suspect_is_the_only_message_in_work_in_its_process,
+        isolation_ends_for_an_application_that_collects_a_batch,
+    }
     Script connecting {
         not_owner_leads_to_the_owner,
         an_owner_that_cannot_be_dialed_is_reached_by_relay,
@@ -136,6 +142,7 @@ rows! {
         a_message_that_kills_its_worker_is_the_only_dead_letter,
         a_message_that_kills_its_worker_harms_no_other_segment,
         a_message_that_kills_its_worker_harms_no_other_subscription,
+        a_message_that_kills_its_worker_is_found_through_a_kill_of_the_server,
         a_worker_with_a_large_window_returns_its_prefetch_for_an_idle_one,
         a_second_worker_gets_work_behind_a_backlog,
         a_worker_with_a_long_job_leaves_the_backlog_to_others,

@@ -12,8 +12,10 @@ use crate::{
 };
 
 const TOPIC: &str = "public/default/t";
-/// A worker is started at most this often for one poison message.
-const STARTS_MAX: usize = 20;
+const COUNT: u64 = 100;
+/// A worker is started at most this often for one poison message: six crashes, and one worker that finishes. Four crashes are
+/// enough unless a loaded machine takes longer to kill a worker than its message is isolated.
+const STARTS_MAX: usize = 7;
 
 /// A topic that has the numbers from 0 on, with 20 keys.
 struct Backlog {
@@ -42,37 +44,53 @@ impl Backlog {
     }
 
     async fn is_worked_off(&self, subscription: &str) {
-        // The pauses of a poison message grow with the time that a loaded machine takes to kill its worker.
-        within(5 * TIMEOUT, Duration::from_millis(100), async || {
+        within(2 * TIMEOUT, Duration::from_millis(100), async || {
             let backlog = self.admin.ask("backlog", of(subscription, json!({}))).ok().await;
             (backlog["messages"] == 0).then_some(()).ok_or_else(|| "nothing is left".to_owned())
         })
         .await;
     }
 
-    /// Starts a worker again and again, which is killed whenever it receives `poison`. Returns the messages that it has handled.
-    async fn crash_on(&self, poison: &str, language: Language, kind: &str) -> BTreeSet<String> {
-        let mut handled = BTreeSet::new();
-        for _ in 0..STARTS_MAX {
-            let worker = Sdk::at(language, &self.server.address).await;
-            // Under the same name the server does not wait for the killed one to come back.
-            let consumer = worker.open("consumer", of(kind, json!({"name": "worker"}))).await;
-            let work = async {
-                loop {
-                    let message = worker.receive(consumer).await;
-                    if message.text() == poison {
-                        return;
-                    }
-                    handled.insert(message.text());
-                    worker.accept(&message).ok().await;
+    /// Starts a worker, which is killed when it receives `poison`. False: it was killed.
+    async fn works_off(
+        &self,
+        (language, kind): (Language, &str),
+        poison: &str,
+        handled: &mut BTreeSet<String>,
+    ) -> bool {
+        let worker = Sdk::at(language, &self.server.address).await;
+        // Under the same name the server does not wait for the killed one to come back.
+        let consumer = worker.open("consumer", of(kind, json!({"name": "worker"}))).await;
+        let work = async {
+            loop {
+                let message = worker.receive(consumer).await;
+                if message.text() == poison {
+                    return;
                 }
-            };
-            tokio::select! {
-                () = work => {}
-                () = self.is_worked_off(kind) => return handled,
+                assert_eq!(message.number("attempt"), 1, "{kind}: {}", message.text());
+                handled.insert(message.text());
+                worker.accept(&message).ok().await;
+            }
+        };
+        tokio::select! {
+            () = work => false,
+            () = self.is_worked_off(kind) => true,
+        }
+    }
+
+    /// Starts workers until the backlog is worked off, and checks that the message "5" is the only dead letter.
+    async fn crash_on_one(&self, worker: (Language, &str), mut handled: BTreeSet<String>) {
+        for _ in 0..STARTS_MAX {
+            if self.works_off(worker, "5", &mut handled).await {
+                let letters = self.dead_letters(worker.1).await;
+                return assert_eq!(
+                    (handled.len() as u64, letters),
+                    (COUNT - 1, json!(1)),
+                    "{worker:?}"
+                );
             }
         }
-        panic!("{kind}: the message has ended {STARTS_MAX} workers");
+        panic!("{worker:?}: the message has ended {STARTS_MAX} workers");
     }
 
     async fn dead_letters(&self, subscription: &str) -> Value {
@@ -84,14 +102,9 @@ impl Backlog {
 }
 
 async fn one_poison_message(language: Language, segments: u32) {
-    let (types, count) = (["exclusive", "failover", "shared", "key_shared"], 100);
-    let it = Backlog::start(segments, &types, count).await;
-    join_all(types.map(async |kind| {
-        let handled = it.crash_on("5", language, kind).await;
-        let letters = it.dead_letters(kind).await;
-        assert_eq!((handled.len() as u64, letters), (count - 1, json!(1)), "{kind}");
-    }))
-    .await;
+    let types = ["exclusive", "failover", "shared", "key_shared"];
+    let it = Backlog::start(segments, &types, COUNT).await;
+    join_all(types.map(|kind| it.crash_on_one((language, kind), BTreeSet::new()))).await;
 }
 
 pub(super) async fn a_message_that_kills_its_worker_is_the_only_dead_letter(language: Language) {
@@ -102,35 +115,51 @@ pub(super) async fn a_message_that_kills_its_worker_harms_no_other_segment(langu
     one_poison_message(language, 4).await;
 }
 
-/// The worker takes one message of each of two subscriptions, and is killed by the first while the second is in work.
+pub(super) async fn a_message_that_kills_its_worker_is_found_through_a_kill_of_the_server(
+    language: Language,
+) {
+    let mut it = Backlog::start(4, &["key_shared"], COUNT).await;
+    let (worker, mut handled) = ((language, "key_shared"), BTreeSet::new());
+    for _ in 0..3 {
+        assert!(!it.works_off(worker, "5", &mut handled).await);
+    }
+    it.server.process.kill();
+    it.server.start_again().await;
+    it.admin = Sdk::at(Language::Rust, &it.server.address).await;
+    it.crash_on_one(worker, handled).await;
+}
+
+/// The worker takes one message of each of two subscriptions. The first kills it, and the job of the second can finish only while
+/// the worker does not have the first.
 pub(super) async fn a_message_that_kills_its_worker_harms_no_other_subscription(
     language: Language,
 ) {
     let it = Backlog::start(1, &["shared", "key_shared"], 1).await;
+    let mut is_handled = false;
     for _ in 0..STARTS_MAX {
-        // Two drivers that end together are one process to the broker.
-        let connect = || Sdk::at(language, &it.server.address);
-        let (first, second) = tokio::join!(connect(), connect());
-        let receive = async |worker: &Sdk, kind: &str| {
-            let consumer = worker.open("consumer", of(kind, json!({"name": "worker"}))).await;
-            worker.receive(consumer).await
-        };
-        let long_job = async {
-            assert_eq!(receive(&second, "key_shared").await.number("attempt"), 1);
+        let worker = Sdk::at(language, &it.server.address).await;
+        let open = |kind| worker.open("consumer", of(kind, json!({"name": "worker"})));
+        let (first, second) = tokio::join!(open("shared"), open("key_shared"));
+        let job = async {
+            let message = worker.receive(second).await;
+            assert_eq!(message.number("attempt"), 1);
+            tokio::time::sleep(Duration::from_millis(500)).await; // the work
+            is_handled = true;
+            worker.accept(&message).ok().await;
             std::future::pending().await
         };
         let crash = async {
-            receive(&first, "shared").await;
+            worker.receive(first).await;
             tokio::time::sleep(Duration::from_millis(50)).await; // the work before the crash
         };
-        tokio::select! {
-            () = long_job => {}
-            () = crash => {}
-            () = it.is_worked_off("shared") => {
-                let left = it.admin.ask("backlog", of("key_shared", json!({}))).ok().await;
-                assert_eq!(left["messages"], 1, "the good message is no dead letter");
-                return assert_eq!(it.dead_letters("shared").await, 1);
-            }
+        let is_done = tokio::select! {
+            () = job => false,
+            () = crash => false,
+            _ = join_all(["shared", "key_shared"].map(|kind| it.is_worked_off(kind))) => true,
+        };
+        if is_done {
+            assert!(is_handled, "the good message is no dead letter");
+            return assert_eq!(it.dead_letters("shared").await, 1);
         }
     }
     panic!("the message has ended {STARTS_MAX} workers");

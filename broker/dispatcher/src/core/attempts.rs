@@ -10,6 +10,7 @@ use super::{
 impl<B: Batch> Core<B> {
     /// Makes a change durable. Returns the number of its record.
     pub(super) fn record(&mut self, what: What, change: Change) -> u64 {
+        self.flush();
         let id = self.records.number();
         let recording = self.records.recording(what);
         self.records.begin(id, recording);
@@ -109,6 +110,7 @@ impl<B: Batch> Core<B> {
             return;
         }
         let Some((id, recording)) = self.dead_letters.next_decision() else { return };
+        self.flush();
         let letters = match &recording.what {
             What::Dead { letters, reason, .. } if self.records.counts(&recording) => {
                 self.dead_letters.numbered(letters, reason)

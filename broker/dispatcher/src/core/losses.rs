@@ -10,14 +10,16 @@
 //! Handlers work from the front, so the first ones come alone. The next loss leaves a single lot, and its messages come alone too.
 //!
 //! A worker may also die of a message of another segment or topic. So a message that was lost alone is put on *trial*
-//! (`parts/members/trial.rs`), and its losses count only when the trial has proven that it causes them. No trial is needed if the
-//! broker knows that no other stream broke at that time.
+//! (`parts/members/trial.rs`), and its losses count only when the trial has proven that it causes them.
+//!
+//! Lots and trials are the fallback. Current SDKs report which suspects they start, and need neither (`starts.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Batch, Core, Kind, State, Suspect,
-    parts::{Consumer, Link, StateRun},
+    parts::{Consumer, Link, Start, StateRun},
+    starts::{LOSSES_STARTED_MAX, isolation_ms},
 };
 
 /// Lots of one size after a message's first loss; four times as many after each further one.
@@ -31,11 +33,14 @@ const LOT_TIMEOUT_STEPS: u32 = 6;
 /// that waits for a full batch wait for days.
 const LOT_TIMEOUT_MS_MAX: u64 = 192_000;
 /// After this many losses of a message held alone, they count even without enough evidence: the crashes come too late for a trial,
-/// or each new owner has restarted the trial.
-const LOSSES_ALONE_MAX: u32 = 12;
+/// or each new owner has restarted the trial. A good message has then lost as many races of random pauses in a row.
+const LOSSES_ALONE_MAX: u32 = 20;
 /// The number of leases that must expire on a message held alone, if its consumer's handler may be hanging on a message of another
 /// segment.
 const LEASES_ACROSS_SEGMENTS: u32 = 3;
+/// The number of times that a message must be pulled alone and lost before it is a dead letter, with one segment and with several.
+/// The caller may have pulled a message of another segment at the same time.
+const PULLS_ALONE: (u32, u32) = (2, 4);
 
 /// The circumstances in which a consumer was lost.
 #[derive(Clone, Copy, Debug)]
@@ -44,6 +49,8 @@ pub(super) struct Loss {
     at_ms: u64,
     /// Its buffer may also have had messages whose leases had ended.
     had_more: bool,
+    held_several: bool,
+    reports_starts: bool,
 }
 
 /// The evidence against the messages of a loss.
@@ -53,8 +60,12 @@ enum Evidence {
     None,
     /// A stream was lost with this message alone.
     Trial { is_proven: bool },
-    /// The lease of this message alone ended, its caller was replaced, or its worker had no other stream.
-    Lease(Link),
+    /// A stream was lost after it had reported the start of this message.
+    Started { is_isolated: bool, is_last: bool },
+    /// The lease of this message ended, which a stream held alone or had started.
+    Lease { is_started: bool },
+    /// This message is the only one that a caller has not settled. `is_alone`: the caller got no other with it.
+    Pulled { is_alone: bool },
 }
 
 /// The end of the attempts of a held run.
@@ -73,18 +84,22 @@ impl Ended {
 }
 
 impl<B: Batch> Core<B> {
-    /// Sets whether the stream that broke last is known to be the only one of its worker.
-    pub fn on_isolated_loss(&mut self, is_isolated: bool) {
-        self.members.suspects.is_loss_isolated = is_isolated;
-    }
-
     /// Notes that a consumer is lost, before it is removed.
     pub(super) fn note_loss(&mut self, consumer: u64) -> Option<Loss> {
         self.members.suspects.cancel_pauses(consumer);
         self.note_late_crash(consumer);
+        if let Some(offset) = self.members.get(consumer)?.started_last {
+            self.members.suspects.was_started_last(offset);
+        }
         let known = self.members.get(consumer)?;
         let at_ms = known.lost_at(self.terms.now());
-        Some(Loss { link: known.link(), at_ms, had_more: known.has_expired_messages() })
+        Some(Loss {
+            link: known.link(),
+            at_ms,
+            had_more: known.has_expired_messages(),
+            held_several: known.held_several(),
+            reports_starts: known.reports_starts(),
+        })
     }
 
     fn note_late_crash(&mut self, consumer: u64) {
@@ -97,19 +112,24 @@ impl<B: Batch> Core<B> {
 
     /// Handles a lost consumer. `runs` are all the messages that it held.
     pub(super) fn consumer_lost(&mut self, loss: Loss, runs: &[StateRun]) {
-        let may_count = !loss.had_more && self.terms.policy().attempts_max > 0;
+        let may_count =
+            !loss.reports_starts && !loss.had_more && self.terms.policy().attempts_max > 0;
         let evidence = match *runs {
             [(start, end, _)] if may_count && end - start == 1 => self.lost_alone(loss, start),
             _ => Evidence::None,
         };
-        let ended = self.judge(runs, evidence);
+        let ended = self.judge(runs, |_, started| match started {
+            Some(Start { isolated_until, is_last }) => {
+                Evidence::Started { is_isolated: loss.at_ms < isolated_until, is_last }
+            }
+            None => evidence,
+        });
         self.end_attempts(&ended, "its consumer was lost");
     }
 
     fn lost_alone(&mut self, loss: Loss, offset: u64) -> Evidence {
-        let is_isolated = self.members.suspects.is_loss_isolated && !self.spans_segments(loss.link);
-        if is_isolated || matches!(loss.link, Link::Pull { .. }) {
-            return Evidence::Lease(loss.link);
+        if matches!(loss.link, Link::Pull { .. }) {
+            return self.pulled(offset, !loss.held_several);
         }
         let trial = self.members.suspects.open_trial(offset, self.terms.now());
         if trial.lost_alone(loss.at_ms) {
@@ -117,6 +137,15 @@ impl<B: Batch> Core<B> {
         } else {
             Evidence::None
         }
+    }
+
+    /// A pull has no stream whose end shows the time of a crash, so its trial finds no evidence. But its random pauses separate the
+    /// message from those that the caller has pulled from other segments and topics.
+    fn pulled(&mut self, offset: u64, is_alone: bool) -> Evidence {
+        if is_alone {
+            self.members.suspects.open_trial(offset, self.terms.now());
+        }
+        Evidence::Pulled { is_alone }
     }
 
     /// Handles the expiry of the leases of these held runs.
@@ -138,8 +167,17 @@ impl<B: Batch> Core<B> {
             ended.extend(overtaken.into_iter().map(Ended::failed));
             // If the handler hangs on another message, even a message held alone only waits in the buffer.
             let alone = known.held().len() == 1 && stuck_on == Some(runs[0].0);
-            let evidence = if alone { Evidence::Lease(known.link()) } else { Evidence::None };
-            ended.extend(self.judge(&rest, evidence));
+            let reports_starts = known.reports_starts();
+            let evidence = match known.link() {
+                _ if !alone => Evidence::None,
+                Link::Pull { .. } => self.pulled(runs[0].0, !known.held_several()),
+                Link::Stream | Link::Broken { .. } => Evidence::Lease { is_started: false },
+            };
+            ended.extend(self.judge(&rest, |before, started| match started {
+                Some(_) => Evidence::Lease { is_started: true },
+                None if reports_starts && isolation_ms(before).is_some() => Evidence::None,
+                None => evidence,
+            }));
         }
         ended.sort_unstable_by_key(|ended| ended.run.0);
         self.end_attempts(&ended, "its lease ran out");
@@ -170,21 +208,30 @@ impl<B: Batch> Core<B> {
         (overtaken, rest)
     }
 
-    /// The result of a loss for the runs of one consumer, which are in order.
-    fn judge(&self, runs: &[StateRun], evidence: Evidence) -> Vec<Ended> {
+    /// The result of a loss for the runs of one consumer, which are in order. `evidence` gets a message's earlier losses and, if it
+    /// was reported, its start.
+    fn judge(
+        &self,
+        runs: &[StateRun],
+        evidence: impl Fn(Suspect, Option<Start>) -> Evidence,
+    ) -> Vec<Ended> {
         if self.terms.policy().attempts_max == 0 {
             // Attempts are unlimited, and the attempt number tells the application that it may have seen the message.
             return runs.iter().copied().map(Ended::failed).collect();
         }
-        let alone = !matches!(evidence, Evidence::None);
         let (mut ended, mut rank) = (Vec::new(), 0);
         for &(mut start, end, state) in runs {
             while start < end {
                 let (same_until, before) = self.members.suspects.run_from(start);
+                let (started_until, started) = self.members.suspects.started_from(start);
+                let evidence = evidence(before, started);
+                let alone =
+                    !matches!(evidence, Evidence::None | Evidence::Pulled { is_alone: false });
                 let losses = before.losses.saturating_add(1);
                 let losses_alone = before.losses_alone.saturating_add(u32::from(alone));
                 let (lot, ranks_left) = lot_at(rank, losses);
-                let until = end.min(same_until).min(start.saturating_add(ranks_left));
+                let until =
+                    end.min(same_until).min(started_until).min(start.saturating_add(ranks_left));
                 let lot = if losses_alone > 0 { 1 } else { lot };
                 ended.push(Ended {
                     run: (start, until, state),
@@ -197,35 +244,48 @@ impl<B: Batch> Core<B> {
         ended
     }
 
-    /// The number of attempts that a loss counts as failed, given how often the message has now been lost while held alone.
+    /// The number of attempts that a loss counts as failed, given how often the message has now been lost alone or started.
     fn failed(&self, evidence: Evidence, state: State, losses_alone: u32) -> u32 {
         let State::Held { attempt, .. } = state else { return 0 };
         let max = self.terms.policy().attempts_max;
         // The earlier losses count together with the one that completes the evidence.
         let all = losses_alone.min(max).saturating_sub(attempt).saturating_add(1);
+        let all_if = |is_guilty: bool| if is_guilty { all } else { 0 };
+        // A deploy may have stopped the worker, so the last attempt needs more than one loss.
+        let one_unless_last = |is_guilty: bool| u32::from(is_guilty || attempt < max);
+        let has_segments = self.assignment.place().1 > 1;
         match evidence {
-            Evidence::Trial { is_proven } if is_proven || losses_alone >= LOSSES_ALONE_MAX => all,
-            Evidence::None | Evidence::Trial { .. } => 0,
-            Evidence::Lease(link) if self.spans_segments(link) => {
-                if losses_alone >= LEASES_ACROSS_SEGMENTS { all } else { 0 }
+            Evidence::None => 0,
+            Evidence::Trial { is_proven } => all_if(is_proven || losses_alone >= LOSSES_ALONE_MAX),
+            Evidence::Started { is_isolated, is_last } => {
+                let needed = if is_last {
+                    LOSSES_STARTED_MAX
+                } else {
+                    LOSSES_STARTED_MAX.max(max).saturating_add(1)
+                };
+                all_if(is_isolated || losses_alone >= needed)
             }
-            // A deploy may have stopped the worker, so a single loss does not produce a dead letter.
-            Evidence::Lease(_) => u32::from(losses_alone > 1 || attempt < max),
+            Evidence::Lease { is_started: false } if has_segments => {
+                all_if(losses_alone >= LEASES_ACROSS_SEGMENTS)
+            }
+            Evidence::Lease { .. } => one_unless_last(losses_alone > 1),
+            Evidence::Pulled { is_alone } => {
+                let needed = if has_segments { PULLS_ALONE.1 } else { PULLS_ALONE.0 };
+                one_unless_last(is_alone && losses_alone >= needed)
+            }
         }
-    }
-
-    /// Whether a consumer may also hold messages of other segments. The answer to a pull has messages of only one segment.
-    fn spans_segments(&self, link: Link) -> bool {
-        self.assignment.place().1 > 1 && !matches!(link, Link::Pull { .. })
     }
 
     /// Prepares to deliver the ready message `first` to a consumer, with others below `end`. Limits the consumer's capacity if the
     /// message is a suspect, and returns the latest offset at which the delivery ends. None means that the consumer or the message
     /// now waits, and the caller must choose again.
     pub(super) fn admit(&mut self, consumer: u64, first: u64, end: u64) -> Option<u64> {
-        let has_limit = self.members.get(consumer).is_some_and(|known| !known.lot_is_waived());
-        if !has_limit || self.terms.policy().attempts_max == 0 {
+        let known = self.members.get(consumer).filter(|known| !known.lot_is_waived());
+        let Some(known) = known.filter(|_| self.terms.policy().attempts_max > 0) else {
             return Some(end);
+        };
+        if known.reports_starts() {
+            return Some(self.reported_alike(first, end));
         }
         let suspect = self.members.suspects.at(first);
         if let Some(suspect) = suspect {

@@ -11,8 +11,10 @@ mod model;
 mod order;
 mod rate;
 mod records;
+mod starts;
 mod timers;
 mod trials;
+mod unawaited;
 mod windows;
 
 use super::*;

@@ -94,9 +94,8 @@ async fn a_message_that_ends_its_worker_is_the_only_dead_letter() {
         worker = reopened(&client, open("worker", &thrice)).await;
     }
     assert_eq!(poisoned[0], (100, 1));
-    assert!(poisoned[1..].iter().all(|alone| alone.0 == 1), "{poisoned:?}");
-    // Five crashes, or those of a trial where the next worker came before the broker had seen the stream break.
-    assert!((5..=14).contains(&poisoned.len()), "{poisoned:?}");
+    assert!(poisoned[1..].iter().all(|alone| *alone == (1, 1)), "{poisoned:?}");
+    assert!((6..=22).contains(&poisoned.len()), "its losses count together: {poisoned:?}");
     assert_eq!(dead_letters(&client, 1).await[0].headers["geminga-origin-offset"], "4");
 }
 

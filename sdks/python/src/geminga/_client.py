@@ -178,6 +178,7 @@ class Client:
             consumer_name=f"consumer-{secrets.token_hex(8)}" if name is None else check.name("consumer", name),
             create_at=None if start is None else choice("start", start, STARTS),
             settings=settings_on_the_wire(settings),
+            reports_starts=True,
         )
         time = check.seconds("processing_time_max", processing_time_max)
         inbox = self._inbox(opening, segments, Window.of(window_messages, window_bytes), time, create_topic)

@@ -25,6 +25,7 @@ from ._records import offsets_of
 from ._runtime import runtime
 from ._settles import SETTLE_TIMEOUT, Ask, Request, Settles
 from ._status import in_stream
+from ._suspects import Suspect, isolation
 from ._window import Window
 from .reasons import (
     ConsumerExists,
@@ -43,6 +44,7 @@ from .v1.publisher_pb2 import Ping
 _EXISTING_CONSUMER_WAIT = 2.0  # for one that is about to go
 _SETTLE_LINGER = 0.003
 _SWEEP = 5.0
+_UNAWAITED_LEVEL = 11  # the feature level from which servers know unawaited accepts
 _CLAIMS_BYTES_MAX = 256 * 1024
 
 
@@ -98,7 +100,8 @@ class ConsumeLine(Line[wire.ConsumeReply]):
         self._settings, self._receiver, self._open_by = settings, receiver, open_by
         self.topic, self._reads = settings.open.topic, settings.open.HasField("reader")
         self._holds = Holds()
-        self._settles = Settles(self._holds)
+        self._settles = Settles(self._holds, self._on_awaited)
+        self._wants_flush = False
         self.order = Order()
         self._frames: deque[wire.Settle] = deque()
         self.ready = Outcome()
@@ -113,6 +116,7 @@ class ConsumeLine(Line[wire.ConsumeReply]):
         self._warned = ""  # the last error that was logged as a warning, since the last delivery
         self._started_at = self._sweep_at = self._settled_at = self._warn_at = self._hold_until = monotonic()
         self._reset_credit()
+        isolation.add(self)
 
     def _reset_credit(self) -> None:
         self._window = self._settings.window
@@ -125,6 +129,14 @@ class ConsumeLine(Line[wire.ConsumeReply]):
         """From any thread."""
         with self.lock:
             return self.request(hold, ask, monotonic() + SETTLE_TIMEOUT)
+
+    @locking
+    def _on_awaited(self) -> None:
+        with self.lock:
+            self._settles.hurry()
+            if self._settles.unflushed:
+                self._wants_flush = True
+                self.wake()
 
     def request(self, hold: Hold, ask: Ask, deadline: float) -> Request:
         returns = self.order.is_promised and ask.verb in ("release", "give_back")
@@ -144,11 +156,29 @@ class ConsumeLine(Line[wire.ConsumeReply]):
             self.order.on_release(hold)
         return request
 
-    def begin(self, hold: Hold) -> bool:
-        """Starts the processing time of a message that was handed out earlier. False if it is held no more."""
+    def begin(self, hold: Hold) -> bool | Outcome:
+        """Starts the processing time of a message that a pool has taken.
+
+        False if it is held no more. An event if a handler may not get it yet: ask again after that.
+        """
         with self.lock:
             hold.keep_until = monotonic() + self._settings.processing_time_max
-            return self._holds.held.get(hold.offset) is hold
+            if self._holds.held.get(hold.offset) is not hold:
+                return False
+            hold.in_work = True
+            return (hold.suspect is None and isolation.turn is None) or isolation.wait_for(self, hold) or True
+
+    def holds(self, hold: Hold) -> bool:
+        """From any thread, without the lock."""
+        return self._over is None and self._holds.held.get(hold.offset) is hold
+
+    def has_work(self) -> bool:
+        """From any thread, without the lock."""
+        held = [] if self.ended.finished else list(self._holds.held.values())
+        return any(hold.in_work and hold.request is None for hold in held)
+
+    def report(self, hold: Hold, is_isolated: bool) -> Outcome:
+        return self.request(hold, Ask("extend", isolated=is_isolated), monotonic() + SETTLE_TIMEOUT)
 
     def in_work(self) -> list[Hold]:
         """The messages that the application has received and not settled."""
@@ -206,6 +236,7 @@ class ConsumeLine(Line[wire.ConsumeReply]):
             self.give_up(UnexpectedFrame("the server granted messages that were not claimed"))
             return
         self._settles.on_regranted()
+        self._settles.server_holds_back = opened.feature_level >= _UNAWAITED_LEVEL
         self._attached, self._hears_resumes = True, opened.feature_level >= 2
         self.active, self._assigned = opened.settings.type != SUBSCRIPTION_TYPE_FAILOVER, 0
         self.order.is_promised = opened.settings.type != SUBSCRIPTION_TYPE_SHARED
@@ -255,6 +286,9 @@ class ConsumeLine(Line[wire.ConsumeReply]):
             arrival.holds, replaced = self._holds.add(arrival.offsets, delivery.handle, lease, now)
             if replaced:
                 self._settles.on_replaced(replaced)
+            if delivery.suspect:
+                for hold in arrival.holds:
+                    hold.suspect = Suspect(delivery.isolation_ms / 1000, self._settings.processing_time_max)
         if not self.closing:
             self._receiver.arrive(arrival)
 
@@ -325,7 +359,7 @@ class ConsumeLine(Line[wire.ConsumeReply]):
         if self.order.stall_can_end and not self.closing:
             self._end_stall()
         if self.stream is not None:
-            self.stream.set_busy(bool(settles.flying))
+            self.stream.set_busy(bool(settles.awaited_frames))
         # Amid a rewind there is no stream to leave by, and what was fetched ahead would count as failed.
         if self.closing and not self._rewinding and not settles.unanswered():
             self.end(None if self._reads else wire.ConsumeFrame(leave=wire.Leave()), now)
@@ -342,6 +376,9 @@ class ConsumeLine(Line[wire.ConsumeReply]):
 
     def _send_settles(self, now: float) -> float:
         settles, due = self._settles, inf
+        if self.closing or self.leave_by != inf or self.order.stalled:
+            settles.hurry()
+            self._wants_flush = True
         if not self._frames:
             if settles.may_send:
                 # At once if none is in flight; else others may join for a moment.
@@ -354,4 +391,8 @@ class ConsumeLine(Line[wire.ConsumeReply]):
             self.send(wire.ConsumeFrame(settle=self._frames.popleft()), now)
         if self._frames:
             return inf  # the stream says when it has capacity
+        if self._wants_flush and settles.unflushed:
+            settles.unflushed.clear()
+            self.send(wire.ConsumeFrame(flush=wire.Flush()), now)
+        self._wants_flush = False
         return min(due, self._holds.renew_at, now + _SETTLE_LINGER if settles.may_send and due == inf else inf)

@@ -33,7 +33,8 @@ class Source(Part, Generic[M]):
 
     async def receive(self, timeout: float | None = None) -> M:
         """Returns the next message, or raises TimeoutError after `timeout` seconds. Cancelling loses no message."""
-        no_timedelta("timeout", timeout)
+        if timeout is not None:
+            no_timedelta("timeout", timeout)
         self._handed_out += 1
         if self._handed_out % _TURN == 0:
             await asyncio.sleep(0)

@@ -11,6 +11,7 @@ from .v1.subscriber_pb2 import Claim, OffsetRange
 
 if TYPE_CHECKING:
     from ._settles import Request
+    from ._suspects import Suspect
 
 RANGES_MAX = 1_000  # in one frame or claim
 _CLAIMS_MAX = 1_000
@@ -19,7 +20,7 @@ _CLAIMS_MAX = 1_000
 class Hold:
     """One delivery of one message. It stays the same over breaks, while its handle changes."""
 
-    __slots__ = ("offset", "handle", "lease", "renew_at", "keep_until", "lost", "request")
+    __slots__ = ("offset", "handle", "lease", "renew_at", "keep_until", "lost", "request", "in_work", "suspect")
 
     def __init__(self, offset: int, handle: bytes, lease: float, renew_at: float) -> None:
         self.offset = offset
@@ -32,6 +33,9 @@ class Hold:
         """It was taken from us unsettled."""
         self.request: Request | None = None
         """The settlement that the application requested."""
+        self.in_work = False
+        """The application has received it. A message that a pool has parked is not in work yet."""
+        self.suspect: Suspect | None = None
 
 
 def runs(offsets: Iterable[int]) -> list[list[int]]:

@@ -22,6 +22,7 @@ from ._message import Message, reject_damaged, release_failed
 from ._pending import Outcome, locking
 from ._records import split
 from ._runtime import runtime
+from ._suspects import isolation
 from .reasons import InvalidRequest, SegmentNotFound, SubscriptionNotFound
 from .v1.subscriber_pb2 import SUBSCRIPTION_START_EARLIEST
 
@@ -145,7 +146,8 @@ class Inbox:
     def take(self, kind: type[M], busy: Container[object] = (), keep: float | None = None) -> M | Outcome:
         """The next message of a segment that is not `busy`, or what to wait for before asking again. From any thread.
 
-        Its lease is extended for `keep` seconds; by default for the consumer's processing time.
+        Its lease is extended for `keep` seconds; by default for the consumer's processing time. With `keep`, the caller
+        must call `ConsumeLine.begin` before the application gets the message.
         """
         with self._lock:
             if self._refusal is not None:
@@ -170,7 +172,7 @@ class Inbox:
                 return line
         return None
 
-    def _hand_out(self, arrival: Arrival, kind: type[M], keep: float | None) -> M | None:
+    def _hand_out(self, arrival: Arrival, kind: type[M], keep: float | None) -> M | Outcome | None:
         at = arrival.at
         offset, hold = arrival.offsets[at], None if arrival.holds is None else arrival.holds[at]
         message = None
@@ -178,6 +180,11 @@ class Inbox:
             if arrival.line.order.returning and not arrival.line.order.admits(offset):
                 self._set_aside(arrival.line)
                 return None
+            if hold is not None and keep is None:
+                hold.in_work = True
+                # No other segment overtakes a suspect, which the server may believe to be started.
+                if (hold.suspect or isolation.turn) and (later := isolation.wait_for(arrival.line, hold)):
+                    return later
             try:
                 if arrival.records is None:
                     arrival.records = split(arrival.delivery)

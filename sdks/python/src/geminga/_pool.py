@@ -73,7 +73,11 @@ class Pool(Generic[H]):
             while message is not None and not self._inbox.stopped.finished:
                 hold = message._hold
                 assert hold is not None
-                if _line_of(message).begin(hold):  # else it was revoked while it was parked, and comes again
+                while isinstance(begun := _line_of(message).begin(hold), Outcome):
+                    yield begun
+                    if self._inbox.stopped.finished:
+                        return
+                if begun:  # else it was revoked while it was parked, and comes again
                     yield message
                     # The server revokes the later messages of the key before it answers a release.
                     while lane is not None and (request := hold.request) is not None and not request.finished:

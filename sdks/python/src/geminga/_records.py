@@ -60,8 +60,11 @@ def encode(
     key: bytes | None, value: bytes | None, headers: Sequence[tuple[str, bytes]], event_time_ms: int | None
 ) -> tuple[bytes, bool]:
     """One record as a batch holds it, and whether it has headers that the first release does not know."""
-    if key is None and value is not None and not headers and event_time_ms is None:
-        return _before_a_bare_value(len(value)) + value, False
+    if value is not None and not headers and event_time_ms is None:
+        if key is None:
+            return _before_a_bare_value(len(value)) + value, False
+        before, between = _around_a_key(len(key), len(value))
+        return b"".join((before, key, between, value)), False
     before = b"" if key is None else b"\x0a" + varint(len(key)) + key
     if value is None:
         value = b""
@@ -77,6 +80,12 @@ def encode(
 def _before_a_bare_value(size: int) -> bytes:
     field = b"\x12" + varint(size)
     return b"\x0a" + varint(len(field) + size) + field
+
+
+@functools.lru_cache(maxsize=4096)
+def _around_a_key(key_size: int, value_size: int) -> tuple[bytes, bytes]:
+    before, between = b"\x0a" + varint(key_size), b"\x12" + varint(value_size)
+    return b"\x0a" + varint(len(before) + key_size + len(between) + value_size) + before, between
 
 
 def _encode_headers(headers: Sequence[tuple[str, bytes]]) -> tuple[bytes, bool]:

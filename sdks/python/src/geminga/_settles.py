@@ -6,11 +6,13 @@
 
 After a break an accept of what was not granted is presented once more under its old handle, since the server answers
 one that it took before with success. A request's deadline ends the wait for it, not the settle.
+
+Accepts are sent as unawaited, so that the server may hold their record for a second, until a caller waits for one.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from itertools import groupby
 from math import inf
 from operator import attrgetter
@@ -26,6 +28,7 @@ SETTLE_TIMEOUT = 60.0
 # gRPC hands over one reply for each turn of two threads. On a busy machine, with an answer for each message,
 # the answers would fall behind the deliveries.
 _IN_FLIGHT_MAX = 4
+_PROMPT_ROUNDS = 2  # after a wait: the present request's, and the next one's, whose caller probably waits too
 _NOT_HELD = "the message is not held by this consumer any more"
 
 
@@ -33,6 +36,8 @@ class Ask(NamedTuple):
     verb: Literal["accept", "accept_up_to", "release", "give_back", "reject", "extend"]
     ms: int | None = None
     reason: str = ""
+    isolated: bool | None = None
+    """Makes an extend the report that the application is about to get a suspect."""
 
     def frame(self, token: int, handle: bytes, ranges: list[list[int]]) -> wire.Settle:
         if self.verb == "accept_up_to":
@@ -42,6 +47,8 @@ class Ask(NamedTuple):
             return wire.Settle(token=token, accept=wire.Accept(ranges=named, handle=handle))
         if self.verb == "reject":
             return wire.Settle(token=token, reject=wire.Reject(ranges=named, handle=handle, reason=self.reason))
+        if self.isolated is not None:
+            return wire.Settle(token=token, started=wire.Started(ranges=named, handle=handle, isolated=self.isolated))
         if self.verb == "extend":
             return wire.Settle(token=token, extend=wire.Extend(ranges=named, handle=handle, lease_ms=self.ms))
         release = wire.Release(ranges=named, handle=handle, delay_ms=self.ms, counts=self.verb == "release")
@@ -55,15 +62,20 @@ _GONE = Hold(0, b"", 0, inf)  # in answered requests: a cycle for each message w
 
 
 class Request(Outcome, Pending[None]):
-    __slots__ = ("hold", "ask", "deadline", "uncertain", "together_max")
+    __slots__ = ("hold", "ask", "deadline", "uncertain", "together_max", "_on_awaited")
 
-    def __init__(self, hold: Hold, ask: Ask, deadline: float) -> None:
+    def __init__(self, hold: Hold, ask: Ask, deadline: float, on_awaited: Callable[[], None] = lambda: None) -> None:
         Outcome.__init__(self)
+        self._on_awaited = on_awaited
         self.hold = hold
         self.ask = ask
         self.deadline = deadline
         self.uncertain = False  # it was on its way when a stream broke
         self.together_max = inf
+
+    def _register(self, wake: Callable[[], object]) -> list[Callable[[], object]]:
+        self._on_awaited()
+        return super()._register(wake)
 
     def _outcome(self) -> Outcome:
         return self
@@ -73,8 +85,13 @@ class Request(Outcome, Pending[None]):
 
 
 class Settles:
-    def __init__(self, holds: Holds) -> None:
-        self._holds = holds
+    def __init__(self, holds: Holds, on_awaited: Callable[[], None] = lambda: None) -> None:
+        self._holds, self._on_awaited = holds, on_awaited
+        self.server_holds_back = False
+        """The server knows unawaited accepts."""
+        self.unflushed: set[int] = set()
+        """The flying frames whose record the server may be holding back."""
+        self._prompt_rounds = 0
         self.waiting: list[Request] = []
         self.flying: dict[int, list[Request]] = {}
         self._renewals: dict[int, list[list[int]]] = {}
@@ -89,7 +106,7 @@ class Settles:
         if earlier is not None and earlier.ask == ask:
             earlier.deadline = min(earlier.deadline, deadline)
             return earlier
-        request = Request(hold, ask, deadline)
+        request = Request(hold, ask, deadline, self._on_awaited)
         is_held = self._holds.held.get(hold.offset) is hold
         if hold.lost or (earlier is not None and not (_accepts(ask) and _accepts(earlier.ask))):
             self._answer(request, NotHeld(_NOT_HELD))
@@ -129,9 +146,17 @@ class Settles:
         unknown = Indeterminate("the stream broke while the settle was on its way, and the message is held no more")
         self._answer(request, unknown if request.uncertain else NotHeld(_NOT_HELD))
 
+    def hurry(self) -> None:
+        """The requests that wait now are sent as awaited."""
+        self._prompt_rounds = _PROMPT_ROUNDS
+
+    @property
+    def awaited_frames(self) -> int:
+        return len(self.flying) - len(self.unflushed)
+
     @property
     def may_send(self) -> bool:
-        return bool(self.waiting) and len(self.flying) < _IN_FLIGHT_MAX
+        return bool(self.waiting) and self.awaited_frames < _IN_FLIGHT_MAX
 
     def frames(self) -> list[wire.Settle]:
         """All that waits, in as few frames as may be."""
@@ -152,6 +177,7 @@ class Settles:
                     frames.append(self._frame(ask, handle, runs(request.hold.offset for request in part), part))
                 continue
             frames.append(self._frame(ask, handle, ranges, requests))
+        self._prompt_rounds = max(self._prompt_rounds - 1, 0)
         return frames
 
     def _frame(self, ask: Ask, handle: bytes, ranges: list[list[int]], requests: list[Request]) -> wire.Settle:
@@ -159,7 +185,13 @@ class Settles:
         self.flying[self._token] = requests
         if ask is ACCEPT_UP_TO:
             self._covered[self._token] = self._holds.within(self._holds.mark, ranges[-1][1])
-        return ask.frame(self._token, handle, ranges)
+        frame = ask.frame(self._token, handle, ranges)
+        if self.server_holds_back and not self._prompt_rounds and _accepts(ask):
+            frame.unawaited = True
+            self.unflushed.add(self._token)
+        else:
+            self.unflushed.clear()  # the server writes them before this one
+        return frame
 
     def renewals(self, now: float) -> list[wire.Settle]:
         if now < self._holds.renew_at:
@@ -175,6 +207,7 @@ class Settles:
 
     def on_settled(self, token: int, mark: int, now: float) -> None:
         requests = self.flying.pop(token, None)
+        self.unflushed.discard(token)
         if requests is None:
             if self._renewals.pop(token, None) is not None:
                 self._holds.on_mark(mark)
@@ -197,6 +230,8 @@ class Settles:
         self._holds.renew_soon(self._renewals.pop(token, []), now)
         self._covered.pop(token, None)
         requests = self.flying.pop(token, [])
+        self.unflushed.discard(token)
+        self.hurry()  # a caller may be waiting for those that are sent again
         not_held = isinstance(error, InvalidHandle)
         if error.retry is not Retry.NEVER:
             self.waiting[:0] = requests
@@ -234,7 +269,10 @@ class Settles:
         for request in sent:
             request.uncertain = True
         self.waiting[:0] = sent
+        if sent:
+            self.hurry()
         self.flying.clear()
+        self.unflushed.clear()
         self._renewals.clear()
         self._covered.clear()
 
@@ -267,7 +305,7 @@ class Settles:
 
     def _successor(self, late: Request) -> Request:
         """Nobody else would settle the message, and it would be claimed after each break for as long as we live."""
-        request = Request(late.hold, late.ask, inf)
+        request = Request(late.hold, late.ask, inf, self._on_awaited)
         request.uncertain, request.together_max = late.uncertain, late.together_max
         if late.hold.request is late:
             late.hold.request = request

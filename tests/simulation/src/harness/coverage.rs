@@ -167,6 +167,7 @@ kinds! {
     AppReplay: "application with a replay",
     // Applications: what happened.
     AppCrashed: "worker crashed by a poison message, with prefetched messages",
+    AppIsolated: "worker reported the start of an isolated suspect (L7)",
     AppKilled: "worker killed in a deploy, with prefetched messages",
     AppLeft: "worker shut down gracefully, with prefetched messages",
     AppResumed: "worker kept its messages over a restart of the broker",

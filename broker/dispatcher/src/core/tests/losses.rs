@@ -1,6 +1,6 @@
 //! A poison message costs one dead letter, and messages that were only prefetched use up no attempts (L7).
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use super::*;
 
@@ -13,6 +13,8 @@ pub(super) struct Segment {
     pub(super) core: Core<Stored>,
     pub(super) now: u64,
     pending: Vec<Redelivery>,
+    /// For each delivered offset whose start is to be reported, the length of its isolation.
+    pub(super) marks: BTreeMap<u64, Option<u32>>,
     /// The letters of each batch of copies.
     copied: Vec<Vec<DeadLetter>>,
 }
@@ -43,11 +45,18 @@ impl Segment {
         let owner = Owner { segment: place.0, segments: place.1, ..OWNER };
         let restored = Restored { pending: pending.clone(), ..Restored::default() };
         let core = Core::new(policy, limits, owner, restored, (end, 1));
-        Self { core, now: 1, pending, copied: Vec::new() }
+        Self { core, now: 1, pending, marks: BTreeMap::new(), copied: Vec::new() }
     }
 
     pub(super) fn attach(&mut self, consumer: u64, name: &str) -> Vec<Given> {
         self.core.attach(consumer, name, &[]).expect("free");
+        self.core.on_credit(consumer, 1 << 30, u64::MAX);
+        self.run()
+    }
+
+    pub(super) fn attach_reporting(&mut self, consumer: u64) -> Vec<Given> {
+        self.core.attach(consumer, "worker", &[]).expect("free");
+        self.core.on_reports_starts(consumer);
         self.core.on_credit(consumer, 1 << 30, u64::MAX);
         self.run()
     }
@@ -73,7 +82,11 @@ impl Segment {
                     let batch = Stored { base, count, bytes: 1, delays: Vec::new() };
                     self.core.on_read(of, generation, vec![batch]);
                 }
-                Action::Deliver(Delivery { consumer, runs, attempt, .. }) => {
+                Action::Deliver(delivery) => {
+                    let mark = self.core.isolation_ms(&delivery);
+                    let Delivery { consumer, runs, attempt, .. } = delivery;
+                    self.marks
+                        .extend(runs.iter().flat_map(|run| run.0..run.1).map(|at| (at, mark)));
                     let who = Presented { consumer, attempt, earlier: false };
                     given.extend(runs.iter().flat_map(|run| run.0..run.1).map(|at| (at, who)));
                 }
@@ -212,7 +225,7 @@ fn a_busy_worker_gets_a_suspect_only_when_it_holds_nothing_and_drains_only_for_t
 fn suspects_are_still_isolated_by_the_next_owner() {
     for kind in KINDS {
         let mut segment = Segment::new(kind, 1, 50);
-        for _ in 0..13 {
+        for _ in 0..21 {
             segment = Segment::load(segment.core.policy(), (0, 1), segment.pending, 50);
             segment.attach(1, "a");
             segment.core.detach(1, false);
@@ -269,7 +282,43 @@ fn a_caller_that_dies_of_one_message_of_its_pull_loses_only_that_one() {
         }
         segment.pass(2_000);
     }
-    assert_eq!((segment.dead(), segment.core.backlog(), crashes), (vec![40], 0, 4));
+    assert_eq!((segment.dead(), segment.core.backlog(), crashes), (vec![40], 0, 6));
+}
+
+/// Pulls whatever is ready now, and never settles it.
+fn pull(segment: &mut Segment, call: u64) -> Vec<Given> {
+    let name = segment.core.name_for_call(call);
+    segment.core.attach_pull(call, &name, (1_000, 0, false)).expect("free");
+    segment.core.set_credit(call, 100, u64::MAX);
+    let given = segment.run();
+    segment.core.on_call_over(call);
+    given
+}
+
+#[test]
+fn the_last_unsettled_message_of_a_pull_dies_only_after_it_was_pulled_alone_twice() {
+    let mut segment = Segment::new(Kind::Shared, 1, 2);
+    let first = pull(&mut segment, 1)[0];
+    segment.accept(first);
+    let mut alone = 0;
+    for call in 2..20 {
+        segment.pass(3_000);
+        alone += pull(&mut segment, call).len();
+    }
+    assert_eq!((segment.dead(), alone), (vec![1], 2));
+}
+
+#[test]
+fn messages_that_a_caller_pulled_from_two_segments_and_lost_together_come_again_apart() {
+    let policy = Segment::new(Kind::Shared, 1, 0).core.policy();
+    let came_at = [0, 1].map(|n| {
+        let mut segment = Segment::load(policy, (n, 2), Vec::new(), 1);
+        let id = |call: u64| call * 2 + u64::from(n);
+        assert_eq!(pull(&mut segment, id(0)).len(), 1);
+        (1..1_000)
+            .find(|call| segment.pass(10).is_empty() && !pull(&mut segment, id(*call)).is_empty())
+    });
+    assert!(came_at.iter().all(Option::is_some) && came_at[0] != came_at[1], "{came_at:?}");
 }
 
 /// Offsets 0 and 5 have one key.

@@ -1,4 +1,4 @@
-//! One worker process consumes several segments or topics. Only the messages that crash it use up attempts (L7).
+//! One worker process that reports no starts consumes several segments or topics. Only the messages that crash it use up attempts (L7).
 
 use std::collections::VecDeque;
 
@@ -35,7 +35,7 @@ const WORKER: Worker = Worker {
 };
 
 /// Passes time on all segments, at most until something is due on one of them.
-fn pass(segments: &mut [Segment], until: u64) -> Vec<(usize, Given)> {
+pub(super) fn pass(segments: &mut [Segment], until: u64) -> Vec<(usize, Given)> {
     let now = segments[0].now;
     let due = segments.iter().filter_map(|segment| segment.core.next_time()).fold(until, u64::min);
     assert!(due < u64::MAX, "the subscriptions are stuck");
@@ -95,7 +95,7 @@ impl Worker {
     }
 }
 
-fn policy(kind: Kind, attempts_max: u32) -> Policy {
+pub(super) fn policy(kind: Kind, attempts_max: u32) -> Policy {
     Policy { kind, attempts_max, backoff_ms: 0, backoff_ms_max: 0, lease_ms: 1 << 40 }
 }
 
@@ -105,7 +105,7 @@ fn topics(policy: Policy, count: u32, messages: u64) -> Vec<Segment> {
 }
 
 /// The segments of one topic.
-fn segments(policy: Policy, count: u32, messages: u64) -> Vec<Segment> {
+pub(super) fn segments(policy: Policy, count: u32, messages: u64) -> Vec<Segment> {
     (0..count).map(|n| Segment::load(policy, (n, count), Vec::new(), messages)).collect()
 }
 
@@ -213,16 +213,4 @@ fn a_dispatcher_without_consumers_keeps_a_trial_for_an_hour() {
     assert!(!segment.core.is_idle());
     segment.pass(3_600_000);
     assert!(segment.core.is_idle());
-}
-
-#[test]
-fn a_worker_without_other_streams_needs_no_trial() {
-    let crashes = |is_isolated: bool| {
-        let mut segments = topics(policy(Kind::Shared, 3), 1, 20);
-        segments[0].core.on_isolated_loss(is_isolated);
-        let worker = Worker { poisons: vec![(0, 0)], crash_ms: 300, ..WORKER };
-        worker.crashes(&mut segments)
-    };
-    assert_eq!(crashes(true), 4, "one crash with the prefetch, and one for each attempt");
-    assert!(crashes(false) > 4);
 }

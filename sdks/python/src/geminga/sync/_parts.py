@@ -159,7 +159,8 @@ class _Source(_Opened, Generic[M]):
 
     def receive(self, timeout: float | None = None) -> M:
         """Returns the next message. Raises TimeoutError after `timeout` seconds."""
-        no_timedelta("timeout", timeout)
+        if timeout is not None:
+            no_timedelta("timeout", timeout)
         deadline = None if timeout is None else monotonic() + timeout
         while isinstance(taken := self._inbox.take(self._kind), Outcome):
             if not taken.block(None if deadline is None else deadline - monotonic()):

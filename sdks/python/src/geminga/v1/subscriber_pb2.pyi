@@ -60,7 +60,7 @@ HELD_BY_RATE_LIMIT: HeldBy
 HELD_BY_ORDER: HeldBy
 
 class OpenConsume(_message.Message):
-    __slots__ = ("topic", "segment", "layout_epoch", "subscription", "consumer_name", "route", "create_at", "settings", "claims", "reader", "compacted", "heartbeat_ms", "resumes", "feature_level", "home")
+    __slots__ = ("topic", "segment", "layout_epoch", "subscription", "consumer_name", "route", "create_at", "settings", "claims", "reader", "compacted", "heartbeat_ms", "resumes", "feature_level", "home", "reports_starts")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     SEGMENT_FIELD_NUMBER: _ClassVar[int]
     LAYOUT_EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -76,6 +76,7 @@ class OpenConsume(_message.Message):
     RESUMES_FIELD_NUMBER: _ClassVar[int]
     FEATURE_LEVEL_FIELD_NUMBER: _ClassVar[int]
     HOME_FIELD_NUMBER: _ClassVar[int]
+    REPORTS_STARTS_FIELD_NUMBER: _ClassVar[int]
     topic: str
     segment: int
     layout_epoch: int
@@ -91,7 +92,8 @@ class OpenConsume(_message.Message):
     resumes: bool
     feature_level: int
     home: Home
-    def __init__(self, topic: _Optional[str] = ..., segment: _Optional[int] = ..., layout_epoch: _Optional[int] = ..., subscription: _Optional[str] = ..., consumer_name: _Optional[str] = ..., route: _Optional[_Union[_common_pb2.Route, str]] = ..., create_at: _Optional[_Union[SubscriptionStart, str]] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ..., claims: _Optional[_Iterable[_Union[Claim, _Mapping]]] = ..., reader: _Optional[_Union[ReadFrom, _Mapping]] = ..., compacted: bool = ..., heartbeat_ms: _Optional[int] = ..., resumes: bool = ..., feature_level: _Optional[int] = ..., home: _Optional[_Union[Home, str]] = ...) -> None: ...
+    reports_starts: bool
+    def __init__(self, topic: _Optional[str] = ..., segment: _Optional[int] = ..., layout_epoch: _Optional[int] = ..., subscription: _Optional[str] = ..., consumer_name: _Optional[str] = ..., route: _Optional[_Union[_common_pb2.Route, str]] = ..., create_at: _Optional[_Union[SubscriptionStart, str]] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ..., claims: _Optional[_Iterable[_Union[Claim, _Mapping]]] = ..., reader: _Optional[_Union[ReadFrom, _Mapping]] = ..., compacted: bool = ..., heartbeat_ms: _Optional[int] = ..., resumes: bool = ..., feature_level: _Optional[int] = ..., home: _Optional[_Union[Home, str]] = ..., reports_starts: bool = ...) -> None: ...
 
 class Roam(_message.Message):
     __slots__ = ()
@@ -124,20 +126,24 @@ class Credit(_message.Message):
     def __init__(self, messages: _Optional[int] = ..., bytes: _Optional[int] = ...) -> None: ...
 
 class Settle(_message.Message):
-    __slots__ = ("token", "accept", "accept_up_to", "release", "reject", "extend")
+    __slots__ = ("token", "accept", "accept_up_to", "release", "reject", "extend", "started", "unawaited")
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     ACCEPT_FIELD_NUMBER: _ClassVar[int]
     ACCEPT_UP_TO_FIELD_NUMBER: _ClassVar[int]
     RELEASE_FIELD_NUMBER: _ClassVar[int]
     REJECT_FIELD_NUMBER: _ClassVar[int]
     EXTEND_FIELD_NUMBER: _ClassVar[int]
+    STARTED_FIELD_NUMBER: _ClassVar[int]
+    UNAWAITED_FIELD_NUMBER: _ClassVar[int]
     token: int
     accept: Accept
     accept_up_to: AcceptUpTo
     release: Release
     reject: Reject
     extend: Extend
-    def __init__(self, token: _Optional[int] = ..., accept: _Optional[_Union[Accept, _Mapping]] = ..., accept_up_to: _Optional[_Union[AcceptUpTo, _Mapping]] = ..., release: _Optional[_Union[Release, _Mapping]] = ..., reject: _Optional[_Union[Reject, _Mapping]] = ..., extend: _Optional[_Union[Extend, _Mapping]] = ...) -> None: ...
+    started: Started
+    unawaited: bool
+    def __init__(self, token: _Optional[int] = ..., accept: _Optional[_Union[Accept, _Mapping]] = ..., accept_up_to: _Optional[_Union[AcceptUpTo, _Mapping]] = ..., release: _Optional[_Union[Release, _Mapping]] = ..., reject: _Optional[_Union[Reject, _Mapping]] = ..., extend: _Optional[_Union[Extend, _Mapping]] = ..., started: _Optional[_Union[Started, _Mapping]] = ..., unawaited: bool = ...) -> None: ...
 
 class Accept(_message.Message):
     __slots__ = ("ranges", "handle")
@@ -189,6 +195,16 @@ class Extend(_message.Message):
     lease_ms: int
     def __init__(self, ranges: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ..., handle: _Optional[bytes] = ..., lease_ms: _Optional[int] = ...) -> None: ...
 
+class Started(_message.Message):
+    __slots__ = ("ranges", "handle", "isolated")
+    RANGES_FIELD_NUMBER: _ClassVar[int]
+    HANDLE_FIELD_NUMBER: _ClassVar[int]
+    ISOLATED_FIELD_NUMBER: _ClassVar[int]
+    ranges: _containers.RepeatedCompositeFieldContainer[OffsetRange]
+    handle: bytes
+    isolated: bool
+    def __init__(self, ranges: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ..., handle: _Optional[bytes] = ..., isolated: bool = ...) -> None: ...
+
 class OffsetRange(_message.Message):
     __slots__ = ("first", "last")
     FIRST_FIELD_NUMBER: _ClassVar[int]
@@ -198,18 +214,24 @@ class OffsetRange(_message.Message):
     def __init__(self, first: _Optional[int] = ..., last: _Optional[int] = ...) -> None: ...
 
 class ConsumeFrame(_message.Message):
-    __slots__ = ("open", "credit", "settle", "ping", "leave")
+    __slots__ = ("open", "credit", "settle", "ping", "leave", "flush")
     OPEN_FIELD_NUMBER: _ClassVar[int]
     CREDIT_FIELD_NUMBER: _ClassVar[int]
     SETTLE_FIELD_NUMBER: _ClassVar[int]
     PING_FIELD_NUMBER: _ClassVar[int]
     LEAVE_FIELD_NUMBER: _ClassVar[int]
+    FLUSH_FIELD_NUMBER: _ClassVar[int]
     open: OpenConsume
     credit: Credit
     settle: Settle
     ping: _publisher_pb2.Ping
     leave: Leave
-    def __init__(self, open: _Optional[_Union[OpenConsume, _Mapping]] = ..., credit: _Optional[_Union[Credit, _Mapping]] = ..., settle: _Optional[_Union[Settle, _Mapping]] = ..., ping: _Optional[_Union[_publisher_pb2.Ping, _Mapping]] = ..., leave: _Optional[_Union[Leave, _Mapping]] = ...) -> None: ...
+    flush: Flush
+    def __init__(self, open: _Optional[_Union[OpenConsume, _Mapping]] = ..., credit: _Optional[_Union[Credit, _Mapping]] = ..., settle: _Optional[_Union[Settle, _Mapping]] = ..., ping: _Optional[_Union[_publisher_pb2.Ping, _Mapping]] = ..., leave: _Optional[_Union[Leave, _Mapping]] = ..., flush: _Optional[_Union[Flush, _Mapping]] = ...) -> None: ...
+
+class Flush(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
 
 class Leave(_message.Message):
     __slots__ = ()
@@ -254,7 +276,7 @@ class Revoked(_message.Message):
     def __init__(self, ranges: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ..., handle: _Optional[bytes] = ...) -> None: ...
 
 class Delivery(_message.Message):
-    __slots__ = ("base_offset", "count", "format", "codec", "uncompressed_size", "publish_time_ms", "producer_name", "lo_sequence", "hi_sequence", "deliver", "attempt", "handle", "payload", "traceparent", "lease_ms")
+    __slots__ = ("base_offset", "count", "format", "codec", "uncompressed_size", "publish_time_ms", "producer_name", "lo_sequence", "hi_sequence", "deliver", "attempt", "handle", "payload", "traceparent", "lease_ms", "suspect", "isolation_ms")
     BASE_OFFSET_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
     FORMAT_FIELD_NUMBER: _ClassVar[int]
@@ -270,6 +292,8 @@ class Delivery(_message.Message):
     PAYLOAD_FIELD_NUMBER: _ClassVar[int]
     TRACEPARENT_FIELD_NUMBER: _ClassVar[int]
     LEASE_MS_FIELD_NUMBER: _ClassVar[int]
+    SUSPECT_FIELD_NUMBER: _ClassVar[int]
+    ISOLATION_MS_FIELD_NUMBER: _ClassVar[int]
     base_offset: int
     count: int
     format: _common_pb2.PayloadFormat
@@ -285,7 +309,9 @@ class Delivery(_message.Message):
     payload: bytes
     traceparent: str
     lease_ms: int
-    def __init__(self, base_offset: _Optional[int] = ..., count: _Optional[int] = ..., format: _Optional[_Union[_common_pb2.PayloadFormat, str]] = ..., codec: _Optional[_Union[_common_pb2.Codec, str]] = ..., uncompressed_size: _Optional[int] = ..., publish_time_ms: _Optional[int] = ..., producer_name: _Optional[str] = ..., lo_sequence: _Optional[int] = ..., hi_sequence: _Optional[int] = ..., deliver: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ..., attempt: _Optional[int] = ..., handle: _Optional[bytes] = ..., payload: _Optional[bytes] = ..., traceparent: _Optional[str] = ..., lease_ms: _Optional[int] = ...) -> None: ...
+    suspect: bool
+    isolation_ms: int
+    def __init__(self, base_offset: _Optional[int] = ..., count: _Optional[int] = ..., format: _Optional[_Union[_common_pb2.PayloadFormat, str]] = ..., codec: _Optional[_Union[_common_pb2.Codec, str]] = ..., uncompressed_size: _Optional[int] = ..., publish_time_ms: _Optional[int] = ..., producer_name: _Optional[str] = ..., lo_sequence: _Optional[int] = ..., hi_sequence: _Optional[int] = ..., deliver: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ..., attempt: _Optional[int] = ..., handle: _Optional[bytes] = ..., payload: _Optional[bytes] = ..., traceparent: _Optional[str] = ..., lease_ms: _Optional[int] = ..., suspect: bool = ..., isolation_ms: _Optional[int] = ...) -> None: ...
 
 class Settled(_message.Message):
     __slots__ = ("token", "mark_delete_next")

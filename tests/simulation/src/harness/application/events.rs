@@ -15,6 +15,7 @@ pub(crate) struct Terms {
     pub(crate) expires_ms: Option<u64>,
     /// The time that a worker usually needs for each message, all its handlers together.
     pub(crate) interval_ms: u64,
+    pub(crate) reports_starts: bool,
 }
 
 /// The outcome of a handler.
@@ -79,6 +80,10 @@ pub(crate) enum WorkerEvent {
         delivery: u64,
         message: u64,
         attempt: u32,
+    },
+    /// The worker has reported that it starts this suspect.
+    Reported {
+        delivery: u64,
     },
     /// A handler has the message.
     Began {

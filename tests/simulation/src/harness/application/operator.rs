@@ -57,6 +57,7 @@ impl<'a> Operator<'a> {
                 backoff_ms_max: subscription.backoff_ms_max(),
                 expires_ms: plan.expires_ms(),
                 interval_ms: subscription.work_ms.max(TICK_MS) / subscription.handlers as u64,
+                reports_starts: subscription.reports_starts,
             };
             let retry = RetryPolicy {
                 attempts_max: terms.attempts_max,

@@ -43,6 +43,8 @@ pub(super) struct SubscriptionPlan {
     pub(super) lease_ms: u64,
     /// Whether workers extend their leases, as SDKs do and programs on bare stubs do not.
     pub(super) extends: bool,
+    /// Whether workers report the start of suspects, as current SDKs do.
+    pub(super) reports_starts: bool,
     /// Messages that a worker asks for beyond those that its handlers have taken.
     pub(super) prefetch: u64,
     /// Handlers of each worker.
@@ -203,6 +205,7 @@ impl SubscriptionPlan {
             backoff_ms: 0,
             lease_ms: 300_000,
             extends: true,
+            reports_starts: true,
             prefetch: 20_000,
             handlers: 8,
             work_ms: 1,
@@ -229,12 +232,14 @@ impl SubscriptionPlan {
             WorkerPlan { start_ms: random.below(1 + number * 4_000), stops }
         };
         let work_ms = pick(random, &[1, 50, 400]);
+        let extends = random.chance(0.8);
         Self {
             kind,
             attempts_max: pick(random, &[0, 1, 2, 3, 3]),
             backoff_ms: pick(random, &[0, 0, 100, 1_000]),
             lease_ms: pick(random, &[6_000, 30_000, 300_000]),
-            extends: random.chance(0.8),
+            extends,
+            reports_starts: extends && random.chance(0.6),
             prefetch: pick(random, &[1, 10, 20_000, 20_000]),
             handlers: if in_order { 1 } else { pick(random, &[1, 1, 4]) },
             work_ms,

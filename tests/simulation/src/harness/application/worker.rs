@@ -1,6 +1,6 @@
 //! A worker: a consumer with a prefetch buffer and a pool of handlers, whose process is replaced whenever it ends.
 //!
-//! It speaks the protocol of the first release, and relies on what the docs promise: it goes on with a key as soon as the broker
+//! It speaks the protocol of the first release, with or without reports of starts, and relies on what the docs promise: it goes on with a key as soon as the broker
 //! has answered a release. Settles leave one turn after their handler ended, so a crash loses the last ones.
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 use geminga_proto::v1::{
     Accept, Claim, Credit, Delivery, Extend, Leave, OffsetRange, OpenConsume, Reject, Release,
-    Settle, SubscriptionType, consume_frame::Frame, consume_reply::Reply, settle::Verb,
+    Settle, Started, SubscriptionType, consume_frame::Frame, consume_reply::Reply, settle::Verb,
 };
 use tokio::time::sleep_until;
 use tonic::Code;
@@ -28,6 +28,8 @@ const RECONNECT_MS: u64 = 200;
 const SLEEP_MS_MAX: u64 = 600_000;
 /// The token of extensions. That of any other settle is the number of its delivery, from 1.
 const EXTENSION: u64 = 0;
+/// Added to the token of a start report.
+const REPORT: u64 = 1 << 63;
 
 /// Runs one process after the other, until the task is aborted.
 pub(super) async fn run(scene: Arc<Scene>, subscription: usize, number: usize) {
@@ -52,6 +54,7 @@ pub(super) async fn run(scene: Arc<Scene>, subscription: usize, number: usize) {
             extend_ms: 0,
             deliveries: 0,
             held: BTreeMap::new(),
+            turn: None,
         };
         let exit = process.run().await;
         let prefetched = process.count(|state| state == State::Prefetched) > 0;
@@ -83,6 +86,8 @@ struct Process<'a> {
     deliveries: u64,
     /// By the number of the delivery.
     held: BTreeMap<u64, Held>,
+    /// The delivery that is isolated, and the end of its isolation.
+    turn: Option<(u64, u64)>,
 }
 
 struct Connection {
@@ -98,6 +103,17 @@ struct Held {
     attempt: u32,
     handle: Bytes,
     state: State,
+    /// The length of its isolation; 0: it has none, or none any more.
+    isolation_ms: u64,
+    report: Report,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Report {
+    Needed,
+    Sent,
+    /// It is answered, or the message is no suspect.
+    Done,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -162,6 +178,7 @@ impl Process<'_> {
         let others = [
             self.stop.map(|(at_ms, _)| at_ms).filter(|at_ms| *at_ms > now_ms),
             extends.then_some(self.extend_ms),
+            self.turn.map(|(_, until_ms)| until_ms).filter(|until_ms| *until_ms > now_ms),
             self.connection.is_none().then_some(self.connect_ms),
         ];
         let next_ms = of_messages.chain(others.into_iter().flatten()).min();
@@ -182,6 +199,7 @@ impl Process<'_> {
             consumer_name: self.name.clone(),
             claims: self.held.values().map(claim).collect(),
             resumes: self.resumes,
+            reports_starts: self.plan.reports_starts,
             ..OpenConsume::default()
         };
         self.connect_ms = self.scene.now_ms() + RECONNECT_MS;
@@ -205,12 +223,17 @@ impl Process<'_> {
                     self.scene.history.saw_if(!lost.is_empty(), Seen::AppRevoked);
                     lost.into_iter().for_each(|delivery| self.give_up(delivery));
                 }
+                Ok(Reply::Settled(settled)) if settled.token >= REPORT => {
+                    if let Some(held) = self.held.get_mut(&(settled.token - REPORT)) {
+                        held.report = Report::Done;
+                    }
+                }
                 Ok(Reply::Settled(settled)) => {
                     if self.held.remove(&settled.token).is_some() {
                         self.record(WorkerEvent::Confirmed { delivery: settled.token });
                     }
                 }
-                Ok(Reply::SettleRefused(refused)) => self.give_up(refused.token),
+                Ok(Reply::SettleRefused(refused)) => self.give_up(refused.token % REPORT),
                 Ok(Reply::GoAway(_)) => self.disconnect(),
                 Ok(_) => {}
                 Err(status) => {
@@ -234,6 +257,9 @@ impl Process<'_> {
         }
         for held in self.held.values_mut() {
             held.handle = handles[&held.offset].clone();
+            if held.report == Report::Sent {
+                held.report = Report::Needed;
+            }
             if let State::Settling(outcome) = held.state {
                 held.state = State::Handled(outcome);
             }
@@ -256,7 +282,9 @@ impl Process<'_> {
             self.deliveries += 1;
             self.connection.as_mut().expect("it has delivered").received += 1;
             let (attempt, handle) = (delivery.attempt, delivery.handle.clone());
-            let held = Held { offset, message, attempt, handle, state: State::Prefetched };
+            let (state, isolation_ms) = (State::Prefetched, delivery.isolation_ms.into());
+            let report = if delivery.suspect { Report::Needed } else { Report::Done };
+            let held = Held { offset, message, attempt, handle, state, isolation_ms, report };
             self.held.insert(self.deliveries, held);
             self.record(WorkerEvent::Received { delivery: self.deliveries, message, attempt });
         }
@@ -288,32 +316,60 @@ impl Process<'_> {
 
     /// Gives prefetched messages to free handlers. On key-shared a key is with one handler at a time.
     fn begin_handlers(&mut self, now_ms: u64) {
+        if let Some((delivery, _)) = self.turn.take_if(|(delivery, until_ms)| {
+            *until_ms <= now_ms || !self.held.contains_key(delivery)
+        }) && let Some(held) = self.held.get_mut(&delivery)
+        {
+            held.isolation_ms = 0;
+        }
         let running = self.count(|state| matches!(state, State::Running { .. }));
         let mut free = self.plan.handlers - running;
-        let (mut busy_keys, mut begun) = (Vec::new(), Vec::new());
-        for (delivery, held) in &mut self.held {
+        let mut busy_keys = Vec::new();
+        for delivery in self.deliveries_where(|_| true) {
             if free == 0 {
                 break;
             }
-            let key = self.scene.keys[held.message as usize];
+            let Held { message, attempt, state, .. } = self.held[&delivery];
+            let key = self.scene.keys[message as usize];
             let waits = self.plan.kind == SubscriptionType::KeyShared && busy_keys.contains(&key);
-            if held.state == State::Prefetched && !waits {
-                let trouble = self.plan.troubles.get(&held.message);
-                let (takes_ms, outcome) = trouble
-                    .filter(|trouble| now_ms < FIXED_MS && held.attempt <= trouble.attempts)
+            let has_turn = self.turn.is_none_or(|(isolated, _)| isolated == delivery);
+            if state == State::Prefetched && !waits && has_turn {
+                if !self.is_admitted(delivery, now_ms) {
+                    break;
+                }
+                let (takes_ms, outcome) = (self.plan.troubles.get(&message))
+                    .filter(|trouble| now_ms < FIXED_MS && attempt <= trouble.attempts)
                     .map_or((self.plan.work_ms, Outcome::Accept), |t| (t.takes_ms, t.outcome));
-                held.state = State::Running { until_ms: now_ms + takes_ms, outcome };
-                begun.push(*delivery);
+                self.held.get_mut(&delivery).expect("it is held").state =
+                    State::Running { until_ms: now_ms + takes_ms, outcome };
+                self.record(WorkerEvent::Began { delivery });
                 free -= 1;
             }
-            if !matches!(
-                held.state,
-                State::Handled(Outcome::Accept) | State::Settling(Outcome::Accept)
-            ) {
+            if !matches!(state, State::Handled(Outcome::Accept) | State::Settling(Outcome::Accept))
+            {
                 busy_keys.push(key);
             }
         }
-        begun.into_iter().for_each(|delivery| self.record(WorkerEvent::Began { delivery }));
+    }
+
+    /// Whether a handler may get the message now. A suspect is reported first; if it is isolated, once no handler runs.
+    fn is_admitted(&mut self, delivery: u64, now_ms: u64) -> bool {
+        let Held { isolation_ms, report, .. } = self.held[&delivery];
+        let isolated = isolation_ms > 0;
+        let is_busy = self.count(|state| matches!(state, State::Running { .. })) > 0;
+        if isolated && (self.turn.is_none() || !is_busy) {
+            self.turn = Some((delivery, now_ms + isolation_ms));
+        }
+        if report == Report::Needed && self.is_open() && !(isolated && is_busy) {
+            let held = self.held.get_mut(&delivery).expect("it is held");
+            held.report = Report::Sent;
+            let started = Started { ranges: held.ranges(), handle: held.handle.clone(), isolated };
+            let verb = Some(Verb::Started(started));
+            self.send(Frame::Settle(Settle { token: REPORT + delivery, unawaited: false, verb }));
+            self.record(WorkerEvent::Reported { delivery });
+            self.scene.history.saw_if(isolated, Seen::AppIsolated);
+        }
+        report == Report::Done
     }
 
     fn settle(&mut self, delivery: u64) {
@@ -335,7 +391,9 @@ impl Process<'_> {
             }
             Outcome::Crash => unreachable!("a crashed process settles nothing"),
         };
-        self.send(Frame::Settle(Settle { token: delivery, verb: Some(verb) }));
+        // Every second worker does not wait for its accepts, so the broker holds their records back.
+        let unawaited = (self.subscription + self.number).is_multiple_of(2);
+        self.send(Frame::Settle(Settle { token: delivery, unawaited, verb: Some(verb) }));
     }
 
     /// Extends all leases, three times in each lease time.
@@ -347,7 +405,11 @@ impl Process<'_> {
         // One by one: a release on its way may take some back, and a settle is refused as a whole.
         for held in self.held.values().filter(|held| !matches!(held.state, State::Settling(_))) {
             let extend = Extend { ranges: held.ranges(), handle: held.handle.clone(), lease_ms: 0 };
-            self.send(Frame::Settle(Settle { token: EXTENSION, verb: Some(Verb::Extend(extend)) }));
+            self.send(Frame::Settle(Settle {
+                token: EXTENSION,
+                unawaited: false,
+                verb: Some(Verb::Extend(extend)),
+            }));
         }
     }
 

@@ -30,7 +30,9 @@ const BACKLOG_MS: u64 = 15_000;
 /// A consumer that acks nothing for this long may be collecting a batch, so the broker gives it more (L8).
 const SILENCE_MS: u64 = 1_000;
 /// Crashes beyond `attempts_max` that the broker may need to find the poison message among the prefetched ones.
-const SEARCH_CRASHES_MAX: u32 = 12;
+const SEARCH_CRASHES_MAX: u32 = 20;
+/// The same for workers that report starts. One is for a restart of the broker.
+const REPORTED_CRASHES_MAX: u32 = 5;
 /// A message that becomes due has its place in its key after this time.
 const PLACE_MS: u64 = 1_000;
 
@@ -79,6 +81,8 @@ struct Message {
     /// Handlers that failed on it or were interrupted, and those that rejected it. A dead letter uses them up.
     failures: u32,
     rejects: u32,
+    /// Crashes of other handlers after its start was reported. They count too, but only together with a failure of its own.
+    started_in_crashes: u32,
     /// Since the last seek.
     releases: u32,
     crashes: u32,
@@ -97,7 +101,9 @@ struct Held {
     message: u64,
     /// It came while the worker had acked nothing for a while.
     came_in_silence: bool,
+    /// A handler has it, or its start was reported.
     has_begun: bool,
+    is_reported: bool,
     outcome: Option<Outcome>,
     /// The deliveries of its key that the worker had prefetched when the handler released it.
     followers: Vec<u64>,
@@ -202,6 +208,10 @@ impl Subscription {
                 worker.held.insert(delivery, Held { message, came_in_silence, ..Held::default() });
                 return self.received(now_ms, message, attempt);
             }
+            WorkerEvent::Reported { delivery } => {
+                let held = worker.held(delivery);
+                (held.has_begun, held.is_reported) = (true, true);
+            }
             WorkerEvent::Began { delivery } => worker.held(delivery).has_begun = true,
             WorkerEvent::Ended { delivery, outcome } => {
                 return self.ended(number, delivery, outcome);
@@ -228,7 +238,8 @@ impl Subscription {
         let is_open = |held: &Held| matches!(held.outcome, None | Some(Outcome::Crash));
         let open = held.values().filter(|held| is_open(held)).count();
         for held in held.values().filter(|held| open == usize::from(is_open(held))) {
-            self.message(held.message).is_on_trial = self.terms.attempts_max > 0;
+            self.message(held.message).is_on_trial =
+                self.terms.attempts_max > 0 && !self.terms.reports_starts;
         }
     }
 
@@ -272,10 +283,11 @@ impl Subscription {
             }
         }
         let crashes = message.crashes;
+        let search = if terms.reports_starts { REPORTED_CRASHES_MAX } else { SEARCH_CRASHES_MAX };
         must!(
             "poison",
             terms.attempts_max == 0
-                || crashes <= (terms.attempts_max + SEARCH_CRASHES_MAX) * (1 + message.replays),
+                || crashes <= (terms.attempts_max + search) * (1 + message.replays),
             "message {number} has crashed {crashes} workers of subscription {subscription}"
         );
         Ok(())
@@ -349,6 +361,7 @@ impl Subscription {
         let message = self.message(held.message);
         message.retry_ms = now_ms + pause_ms;
         message.failures += u32::from(interrupts && held.has_begun && !is_counted);
+        message.started_in_crashes += u32::from(!interrupts && held.is_reported && !is_counted);
     }
 
     fn dead(&mut self, now_ms: u64, number: u64) -> Verdict {
@@ -361,10 +374,12 @@ impl Subscription {
         } else {
             must!(
                 "innocent",
-                attempts_max > 0 && failures >= attempts_max,
+                attempts_max > 0
+                    && failures > 0
+                    && failures + message.started_in_crashes >= attempts_max,
                 "message {number} is a dead letter of subscription {subscription} after {failures} failures of its handler; {attempts_max} attempts are allowed"
             );
-            message.failures -= attempts_max;
+            message.failures = failures.saturating_sub(attempts_max);
         }
         must!(
             "poison",

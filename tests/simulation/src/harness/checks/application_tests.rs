@@ -22,6 +22,7 @@ impl Story {
             backoff_ms_max: 0,
             expires_ms: None,
             interval_ms: 1_000,
+            reports_starts: false,
         };
         for subscription in 0..2 {
             story.tell(AppEvent::Subscribed(terms));

@@ -35,6 +35,12 @@ pub(crate) struct Consumer {
     held: RangeSet,
     /// The lease for messages delivered to a caller; 0: the subscription's lease.
     lease_ms: u64,
+    /// It reports the start of each suspect, and so needs no lots (L7).
+    reports_starts: bool,
+    /// The suspect whose start it reported last.
+    pub(crate) started_last: Option<u64>,
+    /// It has held several messages at once, since it last held nothing.
+    held_several: bool,
     lot: Lot,
     /// A lot was waived and the consumer settled later, since it last held nothing: a timeout that would have been long enough.
     late_settle_ms: Option<u64>,
@@ -71,6 +77,9 @@ impl Consumer {
             used_bytes: 0,
             held: RangeSet::default(),
             lease_ms: 0,
+            reports_starts: false,
+            started_last: None,
+            held_several: false,
             lot: Lot::default(),
             late_settle_ms: None,
             keys_moved: false,
@@ -133,6 +142,18 @@ impl Consumer {
         let window =
             self.window.as_ref().map_or(u64::MAX, |window| window.capacity(self.held.len()));
         self.lot.capacity().min(window)
+    }
+
+    pub(crate) fn reports_starts(&self) -> bool {
+        self.reports_starts
+    }
+
+    pub(crate) fn announce_starts(&mut self) {
+        self.reports_starts = true;
+    }
+
+    pub(crate) fn held_several(&self) -> bool {
+        self.held_several
     }
 
     /// Whether it gets suspects like any other messages, because it may wait for more messages before it settles.
@@ -300,12 +321,14 @@ impl Consumer {
             window.begins_work(now_ms);
         }
         self.held.insert(start, end);
+        self.held_several |= self.held.len() > 1;
     }
 
     pub(super) fn hold_no_more(&mut self, start: u64, end: u64) {
         self.held.remove(start, end);
         if self.held.is_empty() {
             (self.lot, self.late_settle_ms, self.keys_moved) = (Lot::Unlimited, None, false);
+            self.held_several = false;
         }
     }
 

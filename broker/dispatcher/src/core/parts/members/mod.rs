@@ -10,8 +10,11 @@ mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(crate) use self::consumer::{Consumer, Link};
 use self::{accepted::AcceptedByLeft, indexes::Indexes, suspects::Suspects};
+pub(crate) use self::{
+    consumer::{Consumer, Link},
+    suspects::Start,
+};
 use super::offsets::Changed;
 use crate::{Batch, Core, RangeSet, looked::look};
 
@@ -287,6 +290,10 @@ impl<B: Batch> Core<B> {
             self.members.suspects.set(start, end, None);
         }
         let holder = changed.state().and_then(super::State::holder);
+        if holder.is_none() {
+            let (start, end) = changed.run();
+            self.members.suspects.forget_starts(start, end);
+        }
         if let [(start, end, before)] = changed.before()
             && ((*start, *end), before.holder()) == (changed.run(), holder)
         {

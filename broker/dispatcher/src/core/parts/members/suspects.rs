@@ -9,6 +9,15 @@ use crate::{Run, RunMap, Suspect};
 /// restart.
 const KEPT_MS: u64 = 3_600_000;
 
+/// The reported start of a suspect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Start {
+    /// The end of its isolation; 0: it has none.
+    pub(crate) isolated_until: u64,
+    /// Its consumer was lost, and had started no other message of the segment after it.
+    pub(crate) is_last: bool,
+}
+
 /// The suspects that are not settled, as their last durable records say.
 #[derive(Debug, Default)]
 pub(crate) struct Suspects {
@@ -17,8 +26,9 @@ pub(crate) struct Suspects {
     /// The longest timeout of a lot that a late crash has asked for.
     late_crash_ms: u64,
     kept_until: u64,
-    /// No other dispatcher lost a stream together with the one that broke last.
-    pub(crate) is_loss_isolated: bool,
+    /// Held suspects whose start was reported. In memory only: a new owner does
+    /// not count the loss of a message that was started under the previous one.
+    started: RunMap<Start>,
     /// Consumers that get nothing, so that one of them can take the next suspect.
     draining: BTreeSet<u64>,
 }
@@ -55,6 +65,31 @@ impl Suspects {
         }
     }
 
+    pub(crate) fn start(&mut self, start: u64, end: u64, isolated_until: u64) {
+        self.started.put(start, end, Some(Start { isolated_until, is_last: false }));
+    }
+
+    pub(crate) fn was_started_last(&mut self, offset: u64) {
+        if let Some((_, _, start)) = self.started.get(offset) {
+            self.started.put(offset, offset + 1, Some(Start { is_last: true, ..start }));
+        }
+    }
+
+    /// No consumer holds these messages any more.
+    pub(super) fn forget_starts(&mut self, start: u64, end: u64) {
+        if !self.started.is_empty() {
+            self.started.put(start, end, None);
+        }
+    }
+
+    /// The start of the message at `start`, if it was reported, and the end of the run that has the same.
+    pub(crate) fn started_from(&self, start: u64) -> (u64, Option<Start>) {
+        match self.started.next(start) {
+            Some((first, end, started)) if first <= start => (end, Some(started)),
+            next => (next.map_or(u64::MAX, |run| run.0), None),
+        }
+    }
+
     pub(crate) fn trial(&mut self, offset: u64) -> Option<&mut Trial> {
         self.trials.get_mut(&offset)
     }
@@ -86,6 +121,10 @@ impl Suspects {
 
     pub(super) fn move_time(&mut self, moved: impl Fn(u64) -> u64) {
         self.trials.values_mut().for_each(|trial| trial.move_time(&moved));
+        let isolated: Vec<_> = self.started.iter().filter(|run| run.2.isolated_until > 0).collect();
+        for (start, end, started) in isolated {
+            self.start(start, end, moved(started.isolated_until));
+        }
     }
 
     pub(crate) fn set_draining(&mut self, consumer: u64, draining: bool) {

@@ -1,4 +1,4 @@
-//! The trial of a message that was the only one its consumer held when the consumer was lost (L7).
+//! The trial of a message that was the only one of a lost consumer that reports no starts (L7).
 //!
 //! The worker may have died of a message of another segment, topic or cluster, and no dispatcher sees those. So the message comes
 //! again after a random pause. A crash with another cause does not depend on that pause:
@@ -18,13 +18,13 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 const EVIDENCE_BITS: u32 = 20;
 /// Shorter exposures count as this one, so a trial takes at least three crashes.
 const EXPOSURE_MS_MIN: u64 = 10;
-/// The range is this multiple of the longest exposure.
-const RANGE_PER_EXPOSURE: u64 = 32;
+/// The range is this multiple of the longest exposure. A smaller one needs more crashes, a larger one longer pauses.
+const RANGE_PER_EXPOSURE: u64 = 8;
 /// The bounds of the range. Its limit starts at the lower one and is eight times as high after each loss, so that a long job which
 /// two deploys have interrupted does not wait for long.
 const RANGE_MS: (u64, u64) = (2_000, 3_600_000);
-/// The least pause is this fraction of the range, which is four exposures.
-const LEAST_PAUSE_PARTS: u64 = 8;
+/// The least pause is this fraction of the range, which is two exposures.
+const LEAST_PAUSE_PARTS: u64 = 4;
 /// After this many cancelled pauses, and after each doubling of that number, the message is delivered at once. This lets it reach
 /// workers that never live as long as the pause.
 const CANCELLED_MIN: u32 = 4;
