@@ -7,6 +7,8 @@
 //! - [`tasks`]: every task has an owner that cancels it, waits for it and learns of its failure.
 //! - [`waits`]: timers and rare events that cost a busy loop next to nothing.
 //! - [`budget`]: a byte budget, taken when work is accepted and released when it completes.
+//! - [`pieces`]: encodes messages for a vectored write, without a copy of their payloads.
+//! - [`counts`]: task polls and allocations of the process.
 //! - [`telemetry`]: logs, the metrics registry, the health endpoint, trace context.
 //! - [`tls`] and [`secret`]: certificates and tokens, from files that are [`reread`] while the process runs.
 //! - [`units`]: sizes and times in configuration.
@@ -15,9 +17,11 @@
 
 pub mod budget;
 pub mod clock;
+pub mod counts;
 pub mod disk;
 pub mod io;
 pub mod limits;
+pub mod pieces;
 pub mod random;
 pub mod reread;
 pub mod secret;

@@ -17,12 +17,11 @@ use tokio::{
     time::{Instant, Sleep, sleep_until},
 };
 
-/// A future that is polled only after it asked for that, however often its task is woken for other reasons.
-pub struct Seldom<'a, T> {
-    future: Pin<Box<dyn Future<Output = T> + Send + 'a>>,
-    bell: Option<Arc<Bell>>,
-}
+/// Skips the polls of a future or stream that is pending and has not woken its task since.
+#[derive(Debug, Default)]
+pub struct Gate(Option<(Arc<Bell>, Waker)>);
 
+#[derive(Debug)]
 struct Bell {
     rang: AtomicBool,
     task: Waker,
@@ -30,33 +29,79 @@ struct Bell {
 
 impl Wake for Bell {
     fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
         self.rang.store(true, Ordering::Release);
         self.task.wake_by_ref();
     }
 }
 
+/// A waker that its clones recognize in [`Waker::will_wake`]. The compiler may give the first one a table of functions of its own.
+#[must_use]
+pub fn waker_of(wake: Arc<impl Wake + Send + Sync + 'static>) -> Waker {
+    Waker::clone(&Waker::from(wake))
+}
+
+impl Gate {
+    /// Calls `poll`, unless its last call was pending, came from the same task, and has not woken that task since.
+    #[inline]
+    pub fn poll<T>(
+        &mut self,
+        context: &Context<'_>,
+        poll: impl FnOnce(&mut Context<'_>) -> Poll<T>,
+    ) -> Poll<T> {
+        let (bell, waker) = match &self.0 {
+            Some(known @ (bell, _)) if bell.task.will_wake(context.waker()) => {
+                if !bell.rang.load(Ordering::Relaxed) || !bell.rang.swap(false, Ordering::Acquire) {
+                    return Poll::Pending;
+                }
+                known
+            }
+            _ => self.attach(context.waker()),
+        };
+        let polled = poll(&mut Context::from_waker(waker));
+        if polled.is_ready() {
+            bell.rang.store(true, Ordering::Relaxed);
+        }
+        polled
+    }
+
+    /// Lets the next poll through.
+    pub fn open(&mut self) {
+        if let Some((bell, _)) = &self.0 {
+            bell.rang.store(true, Ordering::Relaxed);
+        }
+    }
+
+    #[cold]
+    fn attach(&mut self, task: &Waker) -> &(Arc<Bell>, Waker) {
+        let bell = Arc::new(Bell { rang: false.into(), task: task.clone() });
+        self.0.insert((Arc::clone(&bell), waker_of(bell)))
+    }
+}
+
+/// A future that is polled only after it asked for that, however often its task is woken for other reasons.
+pub struct Seldom<'a, T> {
+    future: Pin<Box<dyn Future<Output = T> + Send + 'a>>,
+    gate: Gate,
+}
+
 impl<'a, T> Seldom<'a, T> {
-    /// Like the future itself, it must not be polled after it has resolved.
+    /// It may be polled after it has resolved only if the future itself may.
     pub fn new(future: impl Future<Output = T> + Send + 'a) -> Self {
-        Self { future: Box::pin(future), bell: None }
+        Self { future: Box::pin(future), gate: Gate::default() }
     }
 }
 
 impl<T> Future for Seldom<'_, T> {
     type Output = T;
 
+    #[inline]
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
-        let Self { future, bell } = self.get_mut();
-        let bell = match bell {
-            Some(bell) if bell.task.will_wake(context.waker()) => {
-                if !bell.rang.load(Ordering::Relaxed) || !bell.rang.swap(false, Ordering::Acquire) {
-                    return Poll::Pending;
-                }
-                bell
-            }
-            _ => bell.insert(Arc::new(Bell { rang: false.into(), task: context.waker().clone() })),
-        };
-        future.as_mut().poll(&mut Context::from_waker(&Waker::from(Arc::clone(bell))))
+        let Self { future, gate } = self.get_mut();
+        gate.poll(context, |context| future.as_mut().poll(context))
     }
 }
 
@@ -81,21 +126,28 @@ impl<T: Send + Sync + 'static> Changed<T> {
     }
 }
 
-/// One timer for a deadline that moves.
+/// One timer for a deadline that moves. A move to a later time takes no lock.
 #[derive(Debug, Default)]
-pub struct Alarm(Option<Pin<Box<Sleep>>>);
+pub struct Alarm {
+    timer: Option<Pin<Box<Sleep>>>,
+    gate: Gate,
+}
 
 impl Alarm {
     /// Resolves at this time; never without one. Cancel-safe.
     pub fn until(&mut self, at: Option<Instant>) -> impl Future<Output = ()> {
-        poll_fn(move |context| {
-            let Some(at) = at else { return Poll::Pending };
-            let timer = self.0.get_or_insert_with(|| Box::pin(sleep_until(at)));
-            if timer.deadline() != at {
-                timer.as_mut().reset(at);
-            }
-            timer.as_mut().poll(context)
-        })
+        poll_fn(move |context| self.poll_until(context, at))
+    }
+
+    /// One poll of [`Self::until`].
+    pub fn poll_until(&mut self, context: &mut Context<'_>, at: Option<Instant>) -> Poll<()> {
+        let Some(at) = at else { return Poll::Pending };
+        let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(at)));
+        if timer.deadline() != at {
+            timer.as_mut().reset(at);
+            self.gate.open();
+        }
+        self.gate.poll(context, |context| timer.as_mut().poll(context))
     }
 }
 

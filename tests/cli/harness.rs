@@ -67,7 +67,18 @@ impl Standalone {
         listen: &str,
         variables: &[(&str, &str)],
     ) -> Result<Self, String> {
-        let mut child = geminga()
+        Self::try_start_by(geminga(), data, bookies, listen, variables)
+    }
+
+    /// `command` is the executable, or a tool whose last argument is the executable.
+    pub(crate) fn try_start_by(
+        mut command: Command,
+        data: &Path,
+        bookies: u32,
+        listen: &str,
+        variables: &[(&str, &str)],
+    ) -> Result<Self, String> {
+        let mut child = command
             .args([
                 "standalone",
                 "-o",
@@ -104,6 +115,10 @@ impl Standalone {
             log,
             child,
         })
+    }
+
+    pub(crate) fn pid(&self) -> u32 {
+        self.child.id()
     }
 
     /// Ends the process as `kill -9` does.

@@ -1,18 +1,21 @@
 //! The gRPC API of a broker: thin adapters from the generated services to the core's `Session`.
 //!
 //! ```text
-//! Socket ─► server.rs ─► typed_errors.rs ─► auth_layer.rs ─► services.rs ─► Session
-//!           HTTP/1.1, HTTP/2                Credentials      one line per RPC
+//! Socket ─► connection.rs ─► calls.rs ───┬─► services.rs  one line per RPC        ─┬─► Session
+//!           HTTP/1.1, HTTP/2 Credentials └─► codec.rs     batches, without a copy ─┘
 //! ```
 //! The port also carries other brokers' calls and plain HTTP. The code that starts a broker passes those routes in, so this crate
 //! knows no other protocol.
 
-mod auth_layer;
+mod calls;
+mod codec;
+mod connection;
+mod corked;
+mod group;
 mod server;
 mod services;
-mod typed_errors;
 
 pub use self::{
-    auth_layer::PlainHttp,
+    calls::PlainHttp,
     server::{Health, routes, serve},
 };

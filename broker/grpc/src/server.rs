@@ -1,6 +1,8 @@
 //! The routes of the gRPC services with their size limits, health and reflection, and the HTTP server for them.
 
-use futures::future::BoxFuture;
+use std::{convert::Infallible, sync::Arc};
+
+use futures::{StreamExt, future::BoxFuture};
 use geminga_core::{
     Connections, CoreHandle,
     config::{FRAME_OVERHEAD_BYTES, Limits, REQUEST_BYTES_MAX},
@@ -15,22 +17,16 @@ use geminga_proto::{
         publisher_server::PublisherServer, subscriber_server::SubscriberServer,
     },
 };
+use geminga_runtime::tasks::Tasks;
 use tokio_util::sync::CancellationToken;
-use tonic::{server::NamedService, service::Routes, transport::Server};
+use tonic::{server::NamedService, service::Routes};
 use tonic_health::{ServingStatus, server::HealthReporter};
 
 use crate::{
-    auth_layer::{AuthLayer, PlainHttp},
+    calls::{Calls, PlainHttp},
+    connection,
     services::Services,
-    typed_errors::TypedErrors,
 };
-
-/// HTTP/2 flow-control windows, bytes.
-const WINDOW_BYTES: u32 = 4 * 1024 * 1024;
-/// Largest header list of a request, bytes: it comes before the caller is authenticated (S4).
-const HEADERS_BYTES_MAX: u32 = 16 * 1024;
-/// Streams that HTTP/2 allows beyond the broker's own limit, so that the refusal is a typed one.
-const SPARE_STREAMS: u32 = 64;
 
 /// The names that balancers ask about: the whole server, and each service.
 const HEALTH_OF: [&str; 6] = [
@@ -98,21 +94,20 @@ pub fn serve(
     limits: &Limits,
     routes: Routes,
     http: PlainHttp,
-    connections: Connections,
+    mut connections: Connections,
     closing: CancellationToken,
-) -> BoxFuture<'static, Result<(), tonic::transport::Error>> {
-    let streams_max = u32::try_from(limits.streams_per_connection_max).unwrap_or(u32::MAX);
-    let router = Server::builder()
-        .accept_http1(true) // curl and webhooks
-        .max_frame_size(geminga_proto::HTTP2_FRAME_BYTES_MAX)
-        .initial_stream_window_size(WINDOW_BYTES)
-        .initial_connection_window_size(WINDOW_BYTES)
-        .max_concurrent_streams(streams_max.saturating_add(SPARE_STREAMS))
-        .http2_keepalive_interval(Some(limits.keepalive_interval))
-        .http2_keepalive_timeout(Some(limits.keepalive_timeout))
-        .http2_max_header_list_size(HEADERS_BYTES_MAX)
-        .layer(TypedErrors)
-        .layer(AuthLayer(http))
-        .add_routes(routes);
-    Box::pin(router.serve_with_incoming_shutdown(connections, closing.cancelled_owned()))
+) -> BoxFuture<'static, Result<(), Infallible>> {
+    let calls = Arc::new(Calls { limits: limits.clone(), routes: routes.prepare(), http });
+    Box::pin(async move {
+        let tasks = Tasks::new("grpc");
+        while let Some(socket) = connections.next().await {
+            tasks.spawn(
+                "connection",
+                connection::serve(Arc::clone(&calls), socket, closing.clone()),
+            );
+        }
+        drop(connections);
+        tasks.idle().await;
+        Ok(())
+    })
 }

@@ -1,4 +1,4 @@
-//! Process metrics from the operating system: memory, CPU time and start time.
+//! Process metrics: memory, CPU time and start time from the operating system, and the process's own counts.
 
 use std::fs;
 
@@ -8,6 +8,8 @@ use prometheus_client::{
     metrics::{counter::ConstCounter, gauge::ConstGauge},
     registry::{Registry, Unit},
 };
+
+use crate::counts::{ALLOCATIONS, CHECKSUMMED_BYTES, TASK_POLLS};
 
 /// Process metrics from `/proc`, under the standard Prometheus names.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -36,7 +38,7 @@ impl ProcessMetrics {
 
     /// Makes every scrape of the registry read them.
     pub fn register(registry: &mut Registry) {
-        registry.register_collector(Box::new(FromProc));
+        registry.register_collector(Box::new(OfProcess));
     }
 
     fn parse(
@@ -63,10 +65,22 @@ impl ProcessMetrics {
 }
 
 #[derive(Debug)]
-struct FromProc;
+struct OfProcess;
 
-impl Collector for FromProc {
+impl Collector for OfProcess {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
+        for (name, help, count) in [
+            ("geminga_process_allocations", "Calls that allocate or resize memory", &ALLOCATIONS),
+            (
+                "geminga_process_checksummed_bytes",
+                "Bytes of entries checksummed",
+                &CHECKSUMMED_BYTES,
+            ),
+            ("geminga_process_task_polls", "Polls of asynchronous tasks", &TASK_POLLS),
+        ] {
+            let count = ConstCounter::new(count.total());
+            count.encode(encoder.encode_descriptor(name, help, None, count.metric_type())?)?;
+        }
         let Some(found) = ProcessMetrics::read() else { return Ok(()) };
         let memory = i64::try_from(found.resident_memory_bytes).unwrap_or(i64::MAX);
         let (cpu, start) =

@@ -3,7 +3,11 @@
 use std::{fmt, sync::Arc};
 
 use parking_lot::Mutex;
-use prometheus_client::{encoding::text, metrics::histogram::Histogram, registry::Registry};
+use prometheus_client::{
+    encoding::text,
+    metrics::{gauge::ConstGauge, histogram::Histogram},
+    registry::Registry,
+};
 
 use super::ProcessMetrics;
 
@@ -40,6 +44,15 @@ impl MetricsRegistry {
     /// Registers a crate's metrics: `registry.with(BookieMetrics::register)`.
     pub fn with<T>(&self, register: impl FnOnce(&mut Registry) -> T) -> T {
         register(&mut self.0.lock())
+    }
+
+    /// Adds the id of the cluster that this process belongs to.
+    pub fn name_cluster(&self, id: &str) {
+        self.0.lock().sub_registry_with_label(("id".into(), id.to_owned().into())).register(
+            metric_name("cluster.info"),
+            "Always 1; its label is the id of the cluster that the process belongs to",
+            ConstGauge::new(1),
+        );
     }
 
     /// All metrics now, as OpenMetrics text.

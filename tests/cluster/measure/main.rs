@@ -9,6 +9,7 @@
 
 mod access;
 mod backups;
+mod counts;
 #[allow(dead_code, unused_imports, reason = "each test target uses a part of the harness")]
 #[path = "../harness/mod.rs"]
 mod harness;

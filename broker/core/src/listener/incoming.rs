@@ -12,7 +12,10 @@ use std::{
 };
 
 use futures::{Stream, stream};
-use geminga_runtime::tls::{self, ServerTls};
+use geminga_runtime::{
+    tls::{self, ServerTls},
+    waits::Seldom,
+};
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
@@ -20,7 +23,7 @@ use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{Instant, Sleep, sleep, sleep_until},
 };
-use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+use tokio_util::sync::CancellationToken;
 
 use super::Connection;
 use crate::{
@@ -142,7 +145,7 @@ pub(crate) struct Incoming {
     authorizer: Arc<Authorizer>,
     connection: Connection,
     metrics: Metrics,
-    killed: Pin<Box<WaitForCancellationFutureOwned>>,
+    killed: Seldom<'static, ()>,
     /// The bytes that the peer must still send at the start, and the deadline for them; none afterwards.
     hello: Option<(usize, Pin<Box<Sleep>>)>,
     write_stall_max: Duration,
@@ -164,7 +167,7 @@ impl Incoming {
             authorizer: Arc::clone(&parts.authorizer),
             connection: Connection::new(peer, handshake, &parts.limits),
             metrics: parts.metrics.clone(),
-            killed: Box::pin(parts.killed.clone().cancelled_owned()),
+            killed: Seldom::new(parts.killed.clone().cancelled_owned()),
             hello: Some((0, Box::pin(sleep(parts.limits.open_deadline)))),
             write_stall_max: parts.limits.write_stall_max,
             stalled: None,
@@ -179,7 +182,7 @@ impl Incoming {
     }
 
     fn check_killed(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
-        match self.killed.as_mut().poll(cx) {
+        match Pin::new(&mut self.killed).poll(cx) {
             Poll::Ready(()) => Err(io::ErrorKind::ConnectionReset.into()),
             Poll::Pending => Ok(()),
         }

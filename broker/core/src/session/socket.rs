@@ -7,7 +7,6 @@ use std::{
 };
 
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
-use tonic::transport::server::Connected;
 
 use super::Accepted;
 use crate::listener::Incoming;
@@ -21,6 +20,14 @@ pub struct Socket {
 pub(crate) enum Transport {
     Network(Box<Incoming>),
     InProcess(DuplexStream),
+}
+
+impl Socket {
+    /// The connection, for authenticating its requests.
+    #[must_use]
+    pub fn accepted(&self) -> Accepted {
+        self.accepted.clone()
+    }
 }
 
 impl fmt::Debug for Socket {
@@ -79,14 +86,5 @@ impl AsyncWrite for Socket {
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         delegate!(self.poll_shutdown(cx))
-    }
-}
-
-/// The HTTP server puts the [`Accepted`] into each request's extensions.
-impl Connected for Socket {
-    type ConnectInfo = Accepted;
-
-    fn connect_info(&self) -> Accepted {
-        self.accepted.clone()
     }
 }

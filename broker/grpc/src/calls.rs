@@ -1,0 +1,246 @@
+//! Answers one request on the gRPC port: authenticates it before its body is read, keeps its deadline, and routes it.
+
+use std::{
+    future::ready,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use futures::{Stream, StreamExt, stream};
+use geminga_core::{Accepted, Credentials, Refusal, Session, config::Limits, unreadable};
+use geminga_runtime::pieces::Pieces;
+use hyper::{
+    HeaderMap, Request, Response, Version,
+    body::{Body, Frame, Incoming, SizeHint},
+    header::{CONTENT_TYPE, HeaderValue},
+};
+use prost::Message;
+use tonic::{Code, Status, metadata::MetadataMap, service::Routes};
+use tower::ServiceExt;
+
+use crate::codec::{Replies, Requests};
+
+/// Probes and balancers have no credentials.
+const HEALTH: &str = "/grpc.health.v1.Health/";
+const GRPC: &str = "application/grpc";
+
+/// The rules for requests on the same port that are not gRPC.
+#[derive(Clone, Copy, Debug)]
+pub struct PlainHttp {
+    /// Whether a path needs no credentials.
+    pub is_public: fn(&str) -> bool,
+    /// The response to a request that failed authentication.
+    pub refuse: fn(Refusal) -> Response<tonic::body::Body>,
+}
+
+/// A call whose batches go through `codec.rs`. The routes have these calls too, for callers in the same process and for refusing
+/// unusual requests.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum BatchCall {
+    PublishStream,
+    Consume,
+    Pull,
+    Peek,
+}
+
+impl BatchCall {
+    pub(crate) fn of(request: &Request<Incoming>) -> Option<Self> {
+        let call = match request.uri().path() {
+            "/geminga.v1.Publisher/PublishStream" => Self::PublishStream,
+            "/geminga.v1.Subscriber/Consume" => Self::Consume,
+            "/geminga.v1.Subscriber/Pull" => Self::Pull,
+            "/geminga.v1.Subscriber/Peek" => Self::Peek,
+            _ => return None,
+        };
+        let is_plain = request.headers().get("grpc-encoding").is_none_or(|name| name == "identity");
+        (request.version() == Version::HTTP_2 && is_grpc(request.headers()) && is_plain)
+            .then_some(call)
+    }
+
+    pub(crate) fn is_stream(self) -> bool {
+        matches!(self, Self::PublishStream | Self::Consume)
+    }
+}
+
+/// The body of a response.
+pub(crate) enum Answer {
+    Routed(tonic::body::Body),
+    Batches(Pin<Box<dyn Body<Data = Pieces, Error = Status> + Send>>),
+}
+
+/// The parts that all connections share.
+pub(crate) struct Calls {
+    pub(crate) limits: Limits,
+    pub(crate) routes: Routes,
+    pub(crate) http: PlainHttp,
+}
+
+impl Calls {
+    pub(crate) async fn answer(
+        self: Arc<Self>,
+        accepted: Accepted,
+        call: Option<BatchCall>,
+        request: Request<Incoming>,
+    ) -> Response<Answer> {
+        let deadline = timeout_of(request.headers());
+        let answer = Box::pin(self.admit_and_route(accepted, call, request));
+        let Some(deadline) = deadline else { return answer.await };
+        let late = |_| refused(Status::cancelled(tonic::TimeoutExpired(()).to_string()));
+        tokio::time::timeout(deadline, answer).await.unwrap_or_else(late)
+    }
+
+    async fn admit_and_route(
+        &self,
+        accepted: Accepted,
+        call: Option<BatchCall>,
+        mut request: Request<Incoming>,
+    ) -> Response<Answer> {
+        let path = request.uri().path();
+        // A connection that is refused for being plain text gets no public page either: the page would ask for a token.
+        if path.starts_with(HEALTH) || ((self.http.is_public)(path) && !accepted.lacks_tls()) {
+            return self.route(request).await;
+        }
+        let is_grpc = is_grpc(request.headers());
+        let headers = MetadataMap::from_headers(std::mem::take(request.headers_mut()));
+        let session = match accepted.authenticate(Credentials::Headers(&headers)).await {
+            Ok(session) => session,
+            Err(refusal) if is_grpc => return refused(refusal.into()),
+            Err(refusal) => return (self.http.refuse)(refusal).map(Answer::Routed),
+        };
+        if let Some(call) = call {
+            let answer = self.batches(call, session, request.into_body()).await;
+            return answer.unwrap_or_else(|refusal| refused(refusal.into()));
+        }
+        *request.headers_mut() = headers.into_headers();
+        session.attach_to(request.extensions_mut());
+        self.route(request).await
+    }
+
+    /// Adds a typed reason to the errors that tonic returns before a handler runs: a unary request that exceeds its frame limit, or
+    /// that cannot be decoded.
+    async fn route(&self, request: Request<Incoming>) -> Response<Answer> {
+        let Ok(response) = self.routes.clone().oneshot(request).await;
+        // Only a refusal without a body carries its status in the headers; one of ours has details.
+        match Status::from_header_map(response.headers()) {
+            Some(status)
+                if status.details().is_empty()
+                    && matches!(status.code(), Code::OutOfRange | Code::Internal) =>
+            {
+                refused(unreadable(&status).into())
+            }
+            _ => response.map(Answer::Routed),
+        }
+    }
+
+    async fn batches(
+        &self,
+        call: BatchCall,
+        session: Session,
+        body: Incoming,
+    ) -> Result<Response<Answer>, Refusal> {
+        let (of_producer, of_consumer) =
+            (self.limits.frame_bytes_max(), self.limits.consume_frame_bytes_max());
+        Ok(match call {
+            BatchCall::PublishStream => {
+                self.replies(session.publish_stream(Requests::new(body, of_producer).boxed())?)
+            }
+            BatchCall::Consume => {
+                self.replies(session.consume(Requests::new(body, of_consumer).boxed())?)
+            }
+            BatchCall::Pull => {
+                let request = Requests::new(body, of_consumer).only().await?;
+                self.replies(stream::once(ready(Ok(session.pull(request).await?))))
+            }
+            BatchCall::Peek => {
+                let request = Requests::new(body, of_consumer).only().await?;
+                self.replies(stream::once(ready(Ok(session.peek(request).await?))))
+            }
+        })
+    }
+
+    fn replies<M: Message>(
+        &self,
+        replies: impl Stream<Item = Result<M, Refusal>> + Send + Unpin + 'static,
+    ) -> Response<Answer> {
+        let body = Replies::new(replies, self.limits.frame_bytes_max());
+        let mut response = Response::new(Answer::Batches(Box::pin(body)));
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(GRPC));
+        response
+    }
+}
+
+fn is_grpc(headers: &HeaderMap) -> bool {
+    headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(GRPC.as_bytes()))
+}
+
+fn refused(status: Status) -> Response<Answer> {
+    status.into_http().map(Answer::Routed)
+}
+
+/// The time that the caller waits for the response's headers: up to eight digits and a unit. A malformed one is ignored.
+fn timeout_of(headers: &HeaderMap) -> Option<Duration> {
+    let (unit, digits) = headers.get("grpc-timeout")?.as_bytes().split_last()?;
+    let count: u64 = str::from_utf8(digits).ok().filter(|text| text.len() <= 8)?.parse().ok()?;
+    Some(match unit {
+        b'H' => Duration::from_secs(count * 3_600),
+        b'M' => Duration::from_secs(count * 60),
+        b'S' => Duration::from_secs(count),
+        b'm' => Duration::from_millis(count),
+        b'u' => Duration::from_micros(count),
+        b'n' => Duration::from_nanos(count),
+        _ => return None,
+    })
+}
+
+impl Body for Answer {
+    type Data = Pieces;
+    type Error = Status;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Pieces>, Status>>> {
+        match self.get_mut() {
+            Self::Routed(body) => {
+                Pin::new(body).poll_frame(context).map_ok(|frame| frame.map_data(Pieces::from))
+            }
+            Self::Batches(body) => body.as_mut().poll_frame(context),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self {
+            Self::Routed(body) => body.is_end_stream(),
+            Self::Batches(body) => body.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            Self::Routed(body) => body.size_hint(),
+            Self::Batches(_) => SizeHint::default(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_timeout_is_read_in_every_unit_and_a_malformed_one_is_ignored() {
+        let nanoseconds = |text| {
+            let mut headers = HeaderMap::new();
+            headers.insert("grpc-timeout", HeaderValue::from_static(text));
+            timeout_of(&headers).map(|time| time.as_nanos())
+        };
+        let second = 1_000_000_000;
+        assert_eq!(
+            ["2H", "2M", "2S", "2m", "2u", "99999999n"].map(nanoseconds),
+            [7_200 * second, 120 * second, 2 * second, 2_000_000, 2_000, 99_999_999].map(Some)
+        );
+        assert_eq!(["", "S", "2", "2s", "-2S", "100000000H"].map(nanoseconds), [None; 6]);
+    }
+}

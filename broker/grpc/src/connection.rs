@@ -1,0 +1,109 @@
+//! Serves one connection with HTTP/1.1 or HTTP/2. Its publish and consume streams run in the connection's task, because they hand
+//! over to it with every message. Any other call may compute for long, and gets a task of its own.
+
+use std::{
+    convert::Infallible,
+    future::poll_fn,
+    pin::{Pin, pin},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    task::{Poll, ready},
+};
+
+use futures::FutureExt;
+use geminga_core::{Socket, config::Limits};
+use geminga_runtime::{tasks::Tasks, waits::Seldom};
+use hyper::{rt::Executor, service::service_fn};
+use hyper_util::{
+    rt::{TokioIo, TokioTimer},
+    server::conn::auto::Builder,
+};
+use tokio::task::coop::unconstrained;
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    calls::{BatchCall, Calls},
+    corked::Corked,
+    group::{Group, GroupHandle},
+};
+
+/// Largest header list of a request, bytes: it comes before the caller is authenticated (S4).
+const HEADERS_BYTES_MAX: u32 = 16 * 1024;
+/// Streams that HTTP/2 allows beyond the broker's own limit, so that the refusal is a typed one.
+const SPARE_STREAMS: u32 = 64;
+
+/// Starts the future of each HTTP/2 request. hyper passes it in right after it has called the service with that request.
+#[derive(Clone)]
+struct Starter {
+    is_stream: Arc<AtomicBool>,
+    group: GroupHandle,
+    tasks: Tasks,
+}
+
+impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Starter {
+    fn execute(&self, request: F) {
+        if self.is_stream.swap(false, Ordering::Relaxed) {
+            self.group.add(Box::pin(request));
+        } else {
+            self.tasks.spawn("request", request);
+        }
+    }
+}
+
+/// The connection's task. After `closing` it ends once its last response is sent.
+pub(crate) fn serve(calls: Arc<Calls>, socket: Socket, closing: CancellationToken) -> Group {
+    let (mut group, is_stream) = (Group::default(), Arc::new(AtomicBool::new(false)));
+    let (handle, tasks) = (group.handle(), Tasks::new("grpc connection"));
+    let starter = Starter { is_stream: Arc::clone(&is_stream), group: handle, tasks };
+    let builder = builder(starter, &calls.limits);
+    let (accepted, socket) = (socket.accepted(), Corked::new(socket));
+    let service = service_fn(move |request| {
+        let call = BatchCall::of(&request);
+        is_stream.store(call.is_some_and(BatchCall::is_stream), Ordering::Relaxed);
+        Arc::clone(&calls).answer(accepted.clone(), call, request).map(Ok::<_, Infallible>).boxed()
+    });
+    let http = builder.serve_connection(TokioIo::new(socket.clone()), service).into_owned();
+    let (mut http, mut closing) =
+        (Some(Box::pin(http)), Seldom::new(closing.cancelled_owned()).fuse());
+    group.add(Box::pin(poll_fn(move |context| {
+        if let Some(open) = &mut http {
+            if Pin::new(&mut closing).poll(context).is_ready() {
+                open.as_mut().graceful_shutdown();
+            }
+            if let Poll::Ready(ended) = open.as_mut().poll(context) {
+                if let Err(error) = ended {
+                    tracing::debug!(%error, "a connection failed");
+                }
+                http = None;
+            }
+        }
+        // Busy streams may have used up the task's budget, and must not delay the answers that are ready.
+        let uncork = pin!(unconstrained(poll_fn(|context| socket.poll_uncork(context))));
+        match ready!(uncork.poll(context)) {
+            Ok(()) if http.is_some() => Poll::Pending,
+            _ => Poll::Ready(()),
+        }
+    })));
+    group
+}
+
+fn builder(starter: Starter, limits: &Limits) -> Builder<Starter> {
+    let streams_max = u32::try_from(limits.streams_per_connection_max).unwrap_or(u32::MAX);
+    let mut builder = Builder::new(starter);
+    builder.http1().timer(TokioTimer::new());
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .max_frame_size(geminga_proto::HTTP2_FRAME_BYTES_MAX)
+        .initial_stream_window_size(limits.receive_window_bytes)
+        .initial_connection_window_size(limits.receive_window_bytes)
+        .max_send_buf_size(limits.send_buffer_bytes)
+        .max_concurrent_streams(streams_max.saturating_add(SPARE_STREAMS))
+        .max_local_error_reset_streams(None)
+        .keep_alive_interval(limits.keepalive_interval)
+        .keep_alive_timeout(limits.keepalive_timeout)
+        .max_header_list_size(HEADERS_BYTES_MAX);
+    builder
+}
