@@ -9,17 +9,22 @@
 //! A confirmed entry stays on record until Qw slots hold it, because an ensemble change and a close list the ledger if one of
 //! its entries has fewer acks (EC3, "Closing by the writer"). The recoverer's write-back uses the same record (R4).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use geminga_proto::ids::{EntryId, Incarnation, Slot};
+use smallvec::{SmallVec, smallvec};
 
 use crate::{
     metadata::{Fragment, Holder, fragment_of},
     quorum::Quorum,
+    window::Window,
 };
 
 /// Acks of one entry, by position in its write set, with the incarnation that gave them (W4).
-type Acks = Vec<Holder>;
+type Acks = SmallVec<[Holder; 3]>;
+
+/// Entries that an event has confirmed, oldest first.
+pub type Confirmed = SmallVec<[EntryId; 2]>;
 
 /// The acks of a ledger's entries and the resulting LAC; see the module documentation.
 #[derive(Clone, Debug)]
@@ -28,7 +33,7 @@ pub struct AckTracker {
     fragments: Vec<Fragment>,
     lac: Option<EntryId>,
     next: EntryId,
-    entries: BTreeMap<EntryId, Acks>,
+    entries: Window<Acks>,
     /// First entries of fragments in which an entry was forgotten with fewer than Qw acks.
     short: BTreeSet<EntryId>,
     /// An ensemble change runs: acks are recorded, nothing is acknowledged (EC2).
@@ -47,7 +52,7 @@ impl AckTracker {
             fragments,
             lac,
             next,
-            entries: BTreeMap::new(),
+            entries: Window::new(next),
             short: BTreeSet::new(),
             changing: false,
             stopped: false,
@@ -57,7 +62,7 @@ impl AckTracker {
     /// Registers the next entry (ids are dense, W1).
     pub fn push(&mut self) -> EntryId {
         let entry = self.next;
-        self.entries.insert(entry, vec![None; self.quorum.write()]);
+        self.entries.push(smallvec![None; self.quorum.write()]);
         self.next = entry.next();
         entry
     }
@@ -65,14 +70,14 @@ impl AckTracker {
     /// Records that the incarnation `from` stored `entry` in `slot`; returns the entries this confirms, oldest first.
     /// An entry waits for every entry before it, so the last-add-confirmed never jumps a hole (W2). An ack from an
     /// incarnation that does not hold the slot, in the fragment that contains the entry, counts for nothing (W4).
-    pub fn on_stored(&mut self, entry: EntryId, slot: Slot, from: Incarnation) -> Vec<EntryId> {
+    pub fn on_stored(&mut self, entry: EntryId, slot: Slot, from: Incarnation) -> Confirmed {
         if fragment_of(&self.fragments, entry).holder(slot) != Some(from) {
-            return Vec::new();
+            return Confirmed::new();
         }
         let Some(position) = self.quorum.position(entry, slot) else {
-            return Vec::new();
+            return Confirmed::new();
         };
-        if let Some(acks) = self.entries.get_mut(&entry) {
+        if let Some(acks) = self.entries.get_mut(entry) {
             acks[position] = Some(from); // a set: a repeated ack counts once
         }
         self.drop_if_complete(entry);
@@ -87,12 +92,13 @@ impl AckTracker {
 
     /// Finishes a committed ensemble change. A pending entry keeps only the acks of incarnations that the new fragment names in the
     /// same slot (EC5). A stored list of replaced bookies would miss acks that arrived in between (T6).
-    pub fn finish_change(&mut self, fragments: Vec<Fragment>) -> Vec<EntryId> {
+    pub fn finish_change(&mut self, fragments: Vec<Fragment>) -> Confirmed {
         self.fragments = fragments;
         let first = self.first_unconfirmed();
-        for (entry, acks) in self.entries.range_mut(first..) {
-            let fragment = fragment_of(&self.fragments, *entry);
-            for (ack, slot) in acks.iter_mut().zip(self.quorum.write_set(*entry)) {
+        for entry in (first.0..self.next.0).map(EntryId) {
+            let fragment = fragment_of(&self.fragments, entry);
+            let acks = self.entries.get_mut(entry).into_iter().flatten();
+            for (ack, slot) in acks.zip(self.quorum.write_set(entry)) {
                 if *ack != fragment.holder(slot) {
                     *ack = None;
                 }
@@ -109,7 +115,7 @@ impl AckTracker {
 
     /// Stops waiting for the missing acks of a confirmed entry. Its fragment is recorded as having fewer than Qw copies.
     pub fn forget(&mut self, entry: EntryId) {
-        if self.lac.is_some_and(|lac| entry <= lac) && self.entries.remove(&entry).is_some() {
+        if self.lac.is_some_and(|lac| entry <= lac) && self.entries.remove(entry) {
             self.short.insert(fragment_of(&self.fragments, entry).first_entry);
         }
     }
@@ -120,8 +126,8 @@ impl AckTracker {
         let Some(last) = last else { return false };
         let end = self.fragments.iter().map(|f| f.first_entry).find(|f| *f > first);
         let pending =
-            |(entry, _): (&EntryId, &Acks)| *entry <= last && end.is_none_or(|end| *entry < end);
-        self.short.contains(&first) || self.entries.range(first..).any(pending)
+            |(entry, _): (EntryId, &Acks)| entry <= last && end.is_none_or(|end| entry < end);
+        self.short.contains(&first) || self.entries.iter_from(first).any(pending)
     }
 
     /// Whether any entry up to the LAC has fewer than Qw acks, in any fragment.
@@ -134,7 +140,7 @@ impl AckTracker {
     #[must_use]
     pub fn is_stored(&self, entry: EntryId, slot: Slot) -> bool {
         let position = self.quorum.position(entry, slot);
-        match (self.entries.get(&entry), position) {
+        match (self.entries.get(entry), position) {
             (Some(acks), Some(position)) => acks[position].is_some(),
             (None, _) => true,
             (Some(_), None) => false,
@@ -148,9 +154,9 @@ impl AckTracker {
             acks.iter().zip(slots).filter(|(ack, slot)| ack.is_some() || hopeful(*slot)).count()
         };
         self.entries
-            .range(self.first_unconfirmed()..)
-            .find(|(entry, acks)| reach(**entry, acks) < self.quorum.ack())
-            .map(|(entry, _)| *entry)
+            .iter_from(self.first_unconfirmed())
+            .find(|(entry, acks)| reach(*entry, acks) < self.quorum.ack())
+            .map(|(entry, _)| entry)
     }
 
     /// The last-add-confirmed (W3).
@@ -183,12 +189,12 @@ impl AckTracker {
         &self.fragments
     }
 
-    fn confirm(&mut self) -> Vec<EntryId> {
-        let mut confirmed = Vec::new();
+    fn confirm(&mut self) -> Confirmed {
+        let mut confirmed = Confirmed::new();
         if self.changing || self.stopped {
             return confirmed; // recorded, not yet counted (W2, EC2)
         }
-        while let Some(acks) = self.entries.get(&self.first_unconfirmed()) {
+        while let Some(acks) = self.entries.get(self.first_unconfirmed()) {
             if acks.iter().flatten().count() < self.quorum.ack() {
                 break;
             }
@@ -202,10 +208,9 @@ impl AckTracker {
 
     fn drop_if_complete(&mut self, entry: EntryId) {
         let confirmed = self.lac.is_some_and(|lac| entry <= lac);
-        if confirmed
-            && self.entries.get(&entry).is_some_and(|acks| acks.iter().all(Option::is_some))
+        if confirmed && self.entries.get(entry).is_some_and(|acks| acks.iter().all(Option::is_some))
         {
-            self.entries.remove(&entry);
+            self.entries.remove(entry);
         }
     }
 }

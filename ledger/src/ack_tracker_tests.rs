@@ -1,5 +1,7 @@
 //! However acks are shuffled, repeated and mixed with ensemble changes, the LAC follows the record.
 
+use std::collections::BTreeMap;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -81,7 +83,7 @@ fn a_vacant_slot_never_acknowledges() {
     let mut tracker = tracker(Quorum::default(), &[1, 2, 0], 1);
     assert!(tracker.on_stored(EntryId(0), Slot(0), Incarnation(1)).is_empty());
     assert!(tracker.on_stored(EntryId(0), Slot(2), Incarnation(0)).is_empty());
-    assert_eq!(tracker.on_stored(EntryId(0), Slot(1), Incarnation(2)), [EntryId(0)]);
+    assert_eq!(tracker.on_stored(EntryId(0), Slot(1), Incarnation(2))[..], [EntryId(0)]);
     assert!(tracker.any_short(), "confirmed, and short of Qw");
 }
 
@@ -90,7 +92,7 @@ fn slots_outside_the_write_set_count_for_nothing() {
     let mut tracker = tracker(Quorum::new(3, 2, 2).expect("valid"), &[1, 2, 3], 1);
     tracker.on_stored(EntryId(0), Slot(0), Incarnation(1));
     assert!(tracker.on_stored(EntryId(0), Slot(2), Incarnation(3)).is_empty());
-    assert_eq!(tracker.on_stored(EntryId(0), Slot(1), Incarnation(2)), [EntryId(0)]);
+    assert_eq!(tracker.on_stored(EntryId(0), Slot(1), Incarnation(2))[..], [EntryId(0)]);
 }
 
 #[test]

@@ -25,6 +25,7 @@ pub mod recovery;
 #[cfg(test)]
 mod testing;
 mod verdict;
+mod window;
 pub mod writer;
 
 pub use client::{LedgerClient, LedgerClientParts, NewLedger};
@@ -39,4 +40,4 @@ pub use quorum::{ENSEMBLE_SIZE_MAX, Quorum, QuorumError};
 pub use reader::{LedgerReader, ReadError};
 pub use recovery::{ClosedLedger, Recovered, RecoveryError, RecoveryStart};
 pub use verdict::{CloseVerdict, judge_close, judge_recovery, listing_op};
-pub use writer::{AppendError, AppendFuture, LedgerWriter, Poison, SealError, Sealed};
+pub use writer::{AppendError, AppendFuture, Appender, LedgerWriter, Poison, SealError, Sealed};

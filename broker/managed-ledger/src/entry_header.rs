@@ -81,12 +81,20 @@ pub fn traceparent(text: String) -> String {
 /// The entry of a header and a payload; the payload is not copied.
 #[must_use]
 pub fn encode(header: &EntryHeader, payload: Bytes) -> Payload {
-    let length = header.encoded_len();
-    let mut head = BytesMut::with_capacity(PREFIX_BYTES + length);
+    encode_reusing(&mut BytesMut::new(), header, payload)
+}
+
+/// As [`encode`]. A small header goes into `spare`, which needs no allocation once the entry before it was dropped.
+#[must_use]
+pub fn encode_reusing(spare: &mut BytesMut, header: &EntryHeader, payload: Bytes) -> Payload {
+    const REUSED_BYTES_MAX: usize = 512;
+    let (length, mut own) = (header.encoded_len(), BytesMut::new());
+    let head = if length <= REUSED_BYTES_MAX { spare } else { &mut own };
+    head.reserve(PREFIX_BYTES + length);
     head.put_u8(VERSION);
     head.put_u32_le(length as u32);
-    header.encode_raw(&mut head);
-    Payload { head: head.freeze(), body: payload, trace: None }
+    header.encode_raw(head);
+    Payload { head: head.split().freeze(), body: payload, trace: None }
 }
 
 /// Reads an entry: its header, and the payload as a slice of it.

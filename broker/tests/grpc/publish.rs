@@ -1,13 +1,17 @@
 //! Publishing: receipts, order, refusals that leave the stream open, and unary calls.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use geminga_proto::{
     key_hash::key_hash,
     reason::Reason,
     v1::{Batch, Codec, OpenPublish, PublishRequest, RecordIndex, publish_frame, publish_reply},
 };
+use tonic::transport::Endpoint;
 
-use crate::harness::{Cluster, batch, open_consume, reason, refused};
+use crate::access::{ADMIN_TOKEN, Headers};
+use crate::harness::{Channel, Client, Cluster, batch, eventually, open_consume, reason, refused};
 
 const TOPIC: &str = "public/default/t";
 
@@ -129,6 +133,56 @@ async fn credit_is_given_back_so_that_a_producer_within_it_goes_on_for_ever() {
             Some(publish_reply::Reply::Credit(credit)) => granted = credit.granted_batches,
             other => panic!("unexpected: {other:?}"),
         }
+    }
+}
+
+/// The transport polls no stream whose window is closed.
+#[tokio::test]
+async fn a_producer_that_reads_no_receipts_is_served_and_holds_no_budget() {
+    const BATCHES: u64 = 400;
+    let cluster = Cluster::start_with(|config| config.limits.broker_bytes_max = 100_000).await;
+    let client = cluster.client().await;
+    client.topic(TOPIC, 1).await;
+    let mut consumer = client.consumer(TOPIC, "s").await;
+    let endpoint = Endpoint::from_shared(format!("http://{}", cluster.broker().address()));
+    let narrow = endpoint.expect("valid").initial_stream_window_size(512).connect().await;
+    let channel = Channel::new(narrow.expect("connects"), Headers::bearer(ADMIN_TOKEN));
+    let mut stalled = Client { channel }.producer(TOPIC).await;
+    for offset in 0..BATCHES {
+        stalled.send(1, vec![0; 1_000]).await;
+        assert_eq!(consumer.delivery().await, [offset]);
+    }
+    eventually("the budget is whole", async || cluster.broker().held().publish_bytes == 0).await;
+    client.producer(TOPIC).await.publish(1, vec![0; 90_000]).await;
+    for offset in 0..BATCHES {
+        assert_eq!(stalled.receipt().await.base_offset, offset);
+    }
+}
+
+#[tokio::test]
+async fn a_stream_whose_batches_stall_leaves_a_quarter_of_the_budget_to_others() {
+    let cluster = Cluster::start_with(|config| {
+        config.limits.broker_bytes_max = 100_000;
+        config.limits.unary_deadline = Duration::from_secs(1);
+        config.limits.busy_after = Duration::from_millis(100);
+    })
+    .await;
+    let client = cluster.client().await;
+    client.topic(TOPIC, 1).await;
+    let mut stalled = client.producer(TOPIC).await;
+    stalled.publish(1, "stored").await;
+    cluster.cut_bookies_off(true);
+    for _ in 0..30 {
+        stalled.send(1, vec![0; 5_000]).await;
+    }
+    eventually("much is held", async || cluster.broker().held().publish_bytes > 75_000).await;
+    let batch = Some(batch(0, 1, vec![0; 10_000]));
+    let request = PublishRequest { topic: TOPIC.into(), batch, ..PublishRequest::default() };
+    let answer = cluster.client().await.publisher().publish(request).await;
+    assert_eq!(refused(answer), Reason::DeadlineExceeded, "it was admitted, and waits for bookies");
+    cluster.cut_bookies_off(false);
+    for _ in 0..30 {
+        stalled.receipt().await;
     }
 }
 

@@ -17,10 +17,11 @@ mod changes;
 mod ending;
 mod lease_status;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use geminga_proto::ids::{EntryId, Incarnation, Slot};
 use geminga_runtime::random::Random;
+use smallvec::{SmallVec, smallvec};
 use tokio::time::Instant;
 
 use super::{
@@ -35,9 +36,10 @@ use crate::{
     ensemble::{self, Available, LedgerAge},
     entry::{Entry, Payload},
     metadata::{Fragment, LedgerMetadata, Versioned},
+    window::Window,
 };
 
-/// An action that the writer's task must execute.
+/// An action that the writer's owner must execute.
 #[derive(Clone, Debug)]
 pub enum Action {
     /// ADD to the incarnation; its outcome comes back as `on_answered`.
@@ -109,7 +111,7 @@ struct InFlight {
     pushed_at: Instant,
     confirmed_at: Option<Instant>,
     /// By position in the write set.
-    copies: Vec<Copy>,
+    copies: SmallVec<[Copy; 3]>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -126,7 +128,7 @@ pub struct WriterCore {
     tracker: AckTracker,
     slots: Vec<SlotState>,
     slowness: Slowness,
-    in_flight: BTreeMap<EntryId, InFlight>,
+    in_flight: Window<InFlight>,
     held_bytes: usize,
     /// Payload bytes up to the last entry pushed, and up to the LAC.
     pushed_length: u64,
@@ -157,6 +159,8 @@ const HEALTHY_LOOK_FACTOR: u32 = 5;
 /// While memory is short, an acknowledged add that a slot has not answered is overdue after this fraction (as a divisor) of its
 /// deadline.
 const OVERDUE_SHARE: u32 = 5;
+/// An idle writer keeps space for at most this many actions.
+const ACTIONS_KEPT: usize = 16;
 
 impl WriterCore {
     /// Creates the core for a ledger that this caller has just created, to which no entry was ever sent.
@@ -170,6 +174,7 @@ impl WriterCore {
         let fragment = value.last_fragment();
         // A ledger handed over with several fragments starts at its last one.
         let lac = fragment.first_entry.0.checked_sub(1).map(EntryId);
+        let in_flight = Window::new(fragment.first_entry);
         Self {
             tracker: AckTracker::new(value.quorum, value.fragments.clone(), lac),
             slots: fragment.slots.iter().map(|holder| SlotState::new(*holder)).collect(),
@@ -177,7 +182,7 @@ impl WriterCore {
             next_wish: now + config.look_interval,
             config,
             metadata,
-            in_flight: BTreeMap::new(),
+            in_flight,
             held_bytes: 0,
             pushed_length: 0,
             length: 0,
@@ -202,6 +207,14 @@ impl WriterCore {
         std::mem::take(&mut self.actions)
     }
 
+    /// Takes back the emptied list of [`Self::take_actions`], so that the next entry allocates none.
+    pub fn reuse(&mut self, actions: Vec<Action>) {
+        if self.actions.capacity() == 0 && actions.is_empty() && actions.capacity() <= ACTIONS_KEPT
+        {
+            self.actions = actions;
+        }
+    }
+
     /// Accepts an entry and sends it to its write set (W1). Its lac is the current LAC, because its bytes are frozen here ("Frozen
     /// bytes"). None after a poison or seal.
     pub fn push(&mut self, payload: Payload, now: Instant) -> Option<EntryId> {
@@ -217,9 +230,8 @@ impl WriterCore {
         let bytes = entry.encoded_len();
         let quorum = self.metadata.value.quorum;
         self.held_bytes += bytes;
-        let copies = vec![Copy::GivenUp; quorum.write()];
-        self.in_flight
-            .insert(id, InFlight { entry, bytes, pushed_at: now, confirmed_at: None, copies });
+        let copies = smallvec![Copy::GivenUp; quorum.write()];
+        self.in_flight.push(InFlight { entry, bytes, pushed_at: now, confirmed_at: None, copies });
         for slot in quorum.write_set(id) {
             self.dispatch(id, slot);
         }
@@ -460,12 +472,22 @@ impl WriterCore {
         self.held_bytes
     }
 
+    /// Whether a shortage of memory would change anything: an acknowledged entry is still held, or a slot fails while entries are
+    /// held. Only then must [`Self::on_memory`] be kept up to date.
+    #[must_use]
+    pub fn minds_memory(&self) -> bool {
+        self.in_flight.oldest().is_some_and(|(_, oldest)| {
+            oldest.confirmed_at.is_some()
+                || self.slots.iter().any(|slot| slot.failing_since.is_some())
+        })
+    }
+
     // ---- sending ----
 
     /// Sends one copy, or lets it wait, or gives it up, as the slot's state asks.
     fn dispatch(&mut self, id: EntryId, slot: Slot) {
         let Some(position) = self.metadata.value.quorum.position(id, slot) else { return };
-        let Some(in_flight) = self.in_flight.get_mut(&id) else { return };
+        let Some(in_flight) = self.in_flight.get_mut(id) else { return };
         let state = &mut self.slots[slot.0];
         let copy = match state.holder {
             None => Copy::Vacant,
@@ -504,9 +526,9 @@ impl WriterCore {
 
     fn given_up(&self, slot: Slot, from: EntryId) -> impl Iterator<Item = EntryId> + '_ {
         let quorum = self.metadata.value.quorum;
-        self.in_flight.range(from..).filter_map(move |(id, in_flight)| {
-            let position = quorum.position(*id, slot)?;
-            (in_flight.copies[position] == Copy::GivenUp).then_some(*id)
+        self.in_flight.iter_from(from).filter_map(move |(id, in_flight)| {
+            let position = quorum.position(id, slot)?;
+            (in_flight.copies[position] == Copy::GivenUp).then_some(id)
         })
     }
 
@@ -515,7 +537,7 @@ impl WriterCore {
         let confirmed = self.tracker.on_stored(id, slot, from);
         let stored = self.tracker.is_stored(id, slot);
         let position = self.metadata.value.quorum.position(id, slot);
-        if let (Some(position), Some(in_flight)) = (position, self.in_flight.get_mut(&id)) {
+        if let (Some(position), Some(in_flight)) = (position, self.in_flight.get_mut(id)) {
             let copy = &mut in_flight.copies[position];
             if stored {
                 *copy = Copy::Stored;
@@ -545,7 +567,7 @@ impl WriterCore {
             state.fail(id, hard, now, &self.config);
         }
         let Some(position) = self.metadata.value.quorum.position(id, slot) else { return };
-        let Some(in_flight) = self.in_flight.get_mut(&id) else { return };
+        let Some(in_flight) = self.in_flight.get_mut(id) else { return };
         if in_flight.copies[position] == Copy::Sending(from) {
             in_flight.copies[position] = if replaced || state.suspended || self.poison.is_some() {
                 Copy::GivenUp
@@ -559,7 +581,7 @@ impl WriterCore {
     fn confirm(&mut self, confirmed: &[EntryId], now: Instant) {
         for id in confirmed {
             self.last_activity = now;
-            if let Some(in_flight) = self.in_flight.get_mut(id) {
+            if let Some(in_flight) = self.in_flight.get_mut(*id) {
                 in_flight.confirmed_at = Some(now);
                 self.length = in_flight.entry.acc_length;
             }
@@ -571,11 +593,11 @@ impl WriterCore {
     /// Frees an entry that is confirmed (or never will be) and for which no slot owes an answer (W5).
     fn resolve(&mut self, id: EntryId) {
         let settled = id < self.tracker.first_unconfirmed() || self.poison.is_some() || self.sealed;
-        let Some(in_flight) = self.in_flight.get(&id) else { return };
+        let Some(in_flight) = self.in_flight.get(id) else { return };
         let owed = in_flight.copies.iter().any(|c| matches!(c, Copy::Sending(_) | Copy::Waiting));
         if settled && !owed {
             self.held_bytes -= in_flight.bytes;
-            self.in_flight.remove(&id);
+            self.in_flight.remove(id);
             self.tracker.forget(id);
             self.actions.push(Action::Release { entry: id });
         }

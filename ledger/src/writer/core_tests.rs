@@ -2,7 +2,10 @@
 //! ensemble changes that land late. Every acknowledgement is checked against what bookies really hold and what the store
 //! really says.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use proptest::prelude::*;

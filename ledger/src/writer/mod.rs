@@ -1,10 +1,13 @@
-//! The writer of one open ledger: a handle with a bounded queue, and the one task that owns the state.
+//! The writer of one open ledger: a handle, and one owner of the state. A task of the writer polls the owner, until a caller takes
+//! that over with an [`Appender`].
 //!
 //! ```text
 //! LedgerWriter::append --queue--> Owner: WriterCore (pure) --Send--> bookies
-//!        AppendFuture <--Confirm, in order--        ^------ answers, registrations, the store's verdict, time
+//!     Appender::append ---------->  |        ^------ answers, registrations, the store's verdict, time
+//! AppendFuture, Appender::outcome <-+ Confirm, in order
 //! ```
 
+mod appender;
 mod change;
 pub mod core;
 mod memory;
@@ -13,19 +16,27 @@ mod slot;
 mod slowness;
 mod types;
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::VecDeque,
+    future::poll_fn,
+    sync::{Arc, Weak},
+    task::Poll,
+};
 
 use geminga_metadata::LeaseStatus;
 use geminga_proto::ids::{EntryId, LedgerId};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::{Notify, oneshot, watch},
     time::Instant,
 };
 
 pub(crate) use self::memory::ClientMemory;
-pub use self::types::{AppendError, AppendFuture, Poison, SealError, Sealed};
-use self::{memory::Share, types::Outcome};
+pub use self::{
+    appender::Appender,
+    types::{AppendError, AppendFuture, Poison, SealError, Sealed},
+};
+use self::{memory::Share, owner::Owner, types::Outcome};
 use crate::{
     client::LedgerClient,
     config::LedgerClientConfig,
@@ -44,6 +55,8 @@ pub struct LedgerWriter {
 #[derive(Debug)]
 struct Handle {
     shared: Arc<AppendQueue>,
+    /// The owner, while the writer's task has it.
+    owner: Weak<Mutex<Option<Box<Owner>>>>,
 }
 
 #[derive(Debug)]
@@ -67,10 +80,12 @@ struct State {
     sealed: Option<Box<Sealed>>,
     /// No more appends: sealing, poisoned, or over.
     ended: bool,
-    /// The owner's task is gone.
+    /// The owner is gone.
     over: bool,
     /// The last handle is gone.
     abandoned: bool,
+    /// A caller waits for this writer to release memory.
+    awaits_capacity: bool,
     /// Bytes held.
     share: Share,
     held_entries: usize,
@@ -112,6 +127,7 @@ impl LedgerWriter {
                 ended: false,
                 over: false,
                 abandoned: false,
+                awaits_capacity: false,
                 share: Share::new(Arc::clone(&client.memory), Arc::clone(&capacity)),
                 held_entries: 0,
                 pushed: 0,
@@ -123,9 +139,25 @@ impl LedgerWriter {
             capacity,
             poison: watch::Sender::new(None),
         });
-        let owner = owner::Owner::new(client.clone(), Arc::clone(&shared), metadata, urgent);
-        client.parts.tasks.spawn("ledger writer", Box::new(owner).run());
-        Self { handle: Arc::new(Handle { shared }) }
+        let owner = Owner::new(client.clone(), Arc::clone(&shared), metadata, urgent);
+        let owner = Arc::new(Mutex::new(Some(Box::new(owner))));
+        let handle = Arc::new(Handle { shared, owner: Arc::downgrade(&owner) });
+        let run = poll_fn(move |context| {
+            let mut owner = owner.lock();
+            owner.take_if(|owner| owner.poll(context, Instant::now()).is_ready());
+            if owner.is_some() { Poll::Pending } else { Poll::Ready(()) }
+        });
+        client.parts.tasks.spawn("ledger writer", run);
+        Self { handle }
+    }
+
+    /// Moves the writer's work into the caller's task, and ends the writer's own. Only the first call gets an appender that can
+    /// append.
+    #[must_use]
+    pub fn appender(self) -> Appender {
+        let owner = self.handle.owner.upgrade().and_then(|owner| owner.lock().take());
+        self.handle.shared.wake.notify_one();
+        Appender::new(self, owner)
     }
 
     /// Appends an entry. Entries are written in call order (W1). This does not wait: beyond the limit of this writer, or of all
@@ -134,19 +166,10 @@ impl LedgerWriter {
     #[must_use]
     pub fn append(&self, payload: Payload) -> AppendFuture {
         let shared = &self.handle.shared;
-        if payload.len() > ENTRY_PAYLOAD_BYTES_MAX {
-            return AppendFuture(Outcome::Refused(AppendError::TooLarge));
-        }
-        let bytes = charge(&payload);
-        let mut state = shared.state.lock();
-        if state.ended {
-            return AppendFuture(Outcome::Refused(AppendError::Ended));
-        }
-        if !shared.has_capacity(&state, bytes) || !state.share.take(bytes) {
-            return AppendFuture(Outcome::Refused(AppendError::Full));
-        }
-        state.held_entries += 1;
-        state.pushed += 1;
+        let mut state = match shared.admit(&payload) {
+            Ok(state) => state,
+            Err(refusal) => return AppendFuture(Outcome::Refused(refusal)),
+        };
         let (answer, outcome) = oneshot::channel();
         let wake = state.appends.is_empty();
         state.appends.push_back(Append { payload, at: Instant::now(), answer });
@@ -171,6 +194,7 @@ impl LedgerWriter {
                 {
                     return;
                 }
+                state.awaits_capacity = true;
             }
             capacity.await;
         }
@@ -275,6 +299,24 @@ impl State {
 }
 
 impl AppendQueue {
+    /// Takes the memory for an entry (W5). The lock stays held, so that no seal overtakes an entry on its way into the queue.
+    fn admit(&self, payload: &Payload) -> Result<MutexGuard<'_, State>, AppendError> {
+        if payload.len() > ENTRY_PAYLOAD_BYTES_MAX {
+            return Err(AppendError::TooLarge);
+        }
+        let bytes = charge(payload);
+        let mut state = self.state.lock();
+        if state.ended {
+            return Err(AppendError::Ended);
+        }
+        if !self.has_capacity(&state, bytes) || !state.share.take(bytes) {
+            return Err(AppendError::Full);
+        }
+        state.held_entries += 1;
+        state.pushed += 1;
+        Ok(state)
+    }
+
     /// Whether the entry fits within this writer's own limits.
     fn has_capacity(&self, state: &State, bytes: usize) -> bool {
         let held = state.share.held();

@@ -1,9 +1,8 @@
-//! The task that owns a writer: carries out the core's actions and feeds their outcomes back. One loop.
+//! The owner of a writer's state: carries out the core's actions and feeds their outcomes back. It has no task of its own, and is
+//! polled through an [`Appender`](super::Appender) or by the task of a [`LedgerWriter`](super::LedgerWriter).
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    future::Future,
-    pin::{Pin, pin},
     sync::Arc,
     task::{Context, Poll},
     time::Duration,
@@ -12,10 +11,10 @@ use std::{
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use geminga_metadata::{StoreError, Txn, commit};
 use geminga_proto::ids::{EntryId, Incarnation, Slot};
-use geminga_runtime::{random::Random, waits::Seldom};
+use geminga_runtime::waits::{Alarm, Seldom};
 use tokio::{
     sync::oneshot,
-    time::{Instant, sleep_until, timeout},
+    time::{Instant, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -25,66 +24,60 @@ use super::{
     types::{AppendError, Poison, SealError, Sealed},
 };
 use crate::{
-    bookie_rpc::{AddAnswer, AddRequest, Answer, BookieRpc},
+    bookie_rpc::{AddRequest, Adds, BookieRpc},
     client::LedgerClient,
     ensemble::Available,
+    entry::Payload,
     metadata::{LedgerMetadata, Versioned},
     verdict::listing_op,
 };
 
-/// The most answers that are processed before commands are served again.
-const ANSWERS_PER_TURN: usize = 256;
-/// The loop wakes at least this often, even without a timer.
-const IDLE_TURN: Duration = Duration::from_secs(60);
-/// While bookies owe answers, the loop checks the client's memory this often, because other writers may have filled it.
+/// While bookies owe answers, the owner checks the client's memory this often, because other writers may have filled it.
 const OWED_TURN: Duration = Duration::from_secs(1);
 /// A read of the registrations that takes longer counts as a store that does not answer.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(5);
+/// An idle writer keeps space for this many entries.
+const PENDING_KEPT: usize = 16;
+
+pub(super) type Answer = Result<EntryId, AppendError>;
 
 pub(super) struct Owner {
     client: LedgerClient,
     shared: Arc<AppendQueue>,
-    core: WriterCore,
-    random: Random,
+    pub(super) core: WriterCore,
     token: CancellationToken,
     /// The ledger's entries help to free disk space (D10).
     urgent: bool,
     bookies: BTreeMap<Incarnation, Arc<dyn BookieRpc>>,
-    adds: FuturesUnordered<Sent>,
+    adds: Adds<(EntryId, Slot, Incarnation)>,
     jobs: FuturesUnordered<BoxFuture<'static, Event>>,
-    pending: BTreeMap<EntryId, Pending>,
-    /// The writer is sealed, stopped, or poisoned by somebody else: its task ends.
+    /// The entries without an outcome, oldest first.
+    pending: VecDeque<Pending>,
+    /// The outcomes of entries that came without a channel for them, oldest first.
+    pub(super) outcomes: VecDeque<Answer>,
+    /// The bytes of the core's entries that are charged to the writer's memory (W5).
+    charged: usize,
+    signal: Seldom<'static, Event>,
+    is_confirmed: bool,
+    /// The last handle is gone.
+    is_abandoned: bool,
+    alarm: Alarm,
+    due_at: Option<Instant>,
+    /// The core has taken an event since `due_at` was set.
+    has_changed: bool,
+    /// The writer is sealed, stopped, or poisoned by somebody else.
     over: bool,
 }
 
 /// An entry as its caller sees it.
 struct Pending {
-    bytes: usize,
     at: Instant,
     payload_bytes: u64,
-    answer: Option<oneshot::Sender<Result<EntryId, AppendError>>>,
-}
-
-/// An add on its way.
-struct Sent {
-    entry: EntryId,
-    slot: Slot,
-    to: Incarnation,
-    answer: Answer<AddAnswer>,
-}
-
-impl Future for Sent {
-    type Output = (EntryId, Slot, Incarnation, AddAnswer);
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let (entry, slot, to) = (self.entry, self.slot, self.to);
-        self.answer.poll_unpin(context).map(|answer| (entry, slot, to, answer))
-    }
+    answer: Option<oneshot::Sender<Answer>>,
 }
 
 enum Event {
     Stop,
-    Answered(EntryId, Slot, Incarnation, AddAnswer),
     Candidates {
         available: Result<Arc<Vec<Available>>, StoreError>,
         hint: bool,
@@ -92,8 +85,9 @@ enum Event {
     Changed(ChangeOutcome),
     /// The claim is confirmed, or provisional (O3).
     LeaseStatus(bool),
-    /// Commands, time, or nothing to act on.
-    Turn,
+    /// A handle has a request.
+    Asked,
+    Listed,
 }
 
 impl Owner {
@@ -104,81 +98,122 @@ impl Owner {
         urgent: bool,
     ) -> Self {
         let config = Arc::new(client.parts.config.clone());
+        let token = client.parts.tasks.token();
         Self {
             core: WriterCore::new(metadata, config, Instant::now()),
-            random: client.parts.random.clone(),
-            token: client.parts.tasks.token(),
+            signal: signal(&shared, &token, true),
+            token,
             client,
             shared,
             urgent,
             bookies: BTreeMap::new(),
-            adds: FuturesUnordered::new(),
+            adds: Adds::default(),
             jobs: FuturesUnordered::new(),
-            pending: BTreeMap::new(),
+            pending: VecDeque::new(),
+            outcomes: VecDeque::new(),
+            charged: 0,
+            is_confirmed: true,
+            is_abandoned: false,
+            alarm: Alarm::default(),
+            due_at: None,
+            has_changed: true,
             over: false,
         }
     }
 
-    pub(super) async fn run(mut self: Box<Self>) {
-        let mut stopped = Seldom::new(self.token.clone().cancelled_owned());
-        let shared = Arc::clone(&self.shared);
-        let mut timer = pin!(sleep_until(Instant::now() + IDLE_TURN));
-        let mut look_around = Instant::now() + OWED_TURN;
-        let mut confirmed = true;
-        let mut lease_status = shared.lease_status.turns(confirmed);
-        let mut woken = pin!(shared.wake.notified());
-        loop {
-            let now = self.take_commands();
-            self.carry_out();
-            if self.is_done() {
+    /// Does all work that is ready. Resolves when the writer has ended; every entry has its outcome then.
+    pub(super) fn poll(&mut self, context: &mut Context<'_>, mut now: Instant) -> Poll<()> {
+        while !self.over {
+            if let Poll::Ready(event) = self.poll_event(context) {
+                self.apply(event, now);
+            } else if self.take_answers(context, now) {
+                self.mind_memory(now);
+            } else if self.is_abandoned && self.core.is_idle() {
                 break;
-            }
-            let mut at = self.core.next_timer().unwrap_or_else(|| now + IDLE_TURN);
-            if self.core.held_bytes() > 0 {
-                look_around = if look_around <= now { now + OWED_TURN } else { look_around };
-                at = at.min(look_around);
-            }
-            if timer.deadline() != at {
-                timer.as_mut().reset(at);
-            }
-            let event = tokio::select! {
-                biased;
-                () = &mut stopped => Event::Stop,
-                Some(event) = self.jobs.next(), if !self.jobs.is_empty() => event,
-                Some((entry, slot, from, answer)) = self.adds.next(), if !self.adds.is_empty() => {
-                    Event::Answered(entry, slot, from, answer)
+            } else {
+                if std::mem::take(&mut self.has_changed) {
+                    self.set_timer(now);
                 }
-                () = &mut lease_status => {
-                    confirmed = !confirmed;
-                    lease_status = shared.lease_status.turns(confirmed);
-                    Event::LeaseStatus(confirmed)
-                }
-                () = &mut woken => {
-                    woken.set(shared.wake.notified());
-                    Event::Turn
-                }
-                () = &mut timer => Event::Turn,
-            };
-            self.apply(event);
+                std::task::ready!(self.alarm.poll_until(context, self.due_at));
+                now = Instant::now(); // the timer may have rung after the caller read the clock
+                self.on_timer(now);
+            }
+            self.carry_out(now);
+        }
+        Poll::Ready(())
+    }
+
+    /// Sends an entry whose memory is taken. Without `answer`, its outcome goes to `outcomes`.
+    pub(super) fn push(
+        &mut self,
+        payload: Payload,
+        answer: Option<oneshot::Sender<Answer>>,
+        (at, now): (Instant, Instant),
+    ) {
+        let (bytes, payload_bytes) = (super::charge(&payload), payload.len() as u64);
+        let pending = Pending { at, payload_bytes, answer };
+        if self.core.push(payload, now).is_some() {
+            self.charged += bytes;
+            self.pending.push_back(pending);
+        } else {
+            self.give_back(bytes, 1);
+            self.answer(pending, Err(AppendError::Ended));
+        }
+        self.mind_memory(now);
+        self.carry_out(now);
+    }
+
+    fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<Event> {
+        if let Poll::Ready(event) = self.signal.poll_unpin(context) {
+            if let Event::LeaseStatus(is_confirmed) = event {
+                self.is_confirmed = is_confirmed;
+            }
+            self.signal = signal(&self.shared, &self.token, self.is_confirmed);
+            return Poll::Ready(event);
+        }
+        if !self.jobs.is_empty()
+            && let Poll::Ready(Some(event)) = self.jobs.poll_next_unpin(context)
+        {
+            return Poll::Ready(event);
+        }
+        Poll::Pending
+    }
+
+    /// Gives the core the bookies' answers, and returns whether there were any.
+    fn take_answers(&mut self, context: &mut Context<'_>, now: Instant) -> bool {
+        let mut any = false;
+        while let Poll::Ready(((entry, slot, from), answer)) = self.adds.poll_next(context) {
+            self.core.on_answered(entry, slot, from, answer, now);
+            any = true;
+        }
+        any
+    }
+
+    /// While entries are in flight the timer is only moved nearer. Otherwise it would move away and back for each of them.
+    fn set_timer(&mut self, now: Instant) {
+        let look_around = self.core.minds_memory().then(|| now + OWED_TURN);
+        let running = self.due_at.filter(|_| !self.core.is_idle());
+        self.due_at = [self.core.next_timer(), look_around, running].into_iter().flatten().min();
+    }
+
+    fn on_timer(&mut self, now: Instant) {
+        self.due_at = None;
+        self.mind_memory(now);
+        if self.core.next_timer().is_some_and(|at| at <= now) {
+            self.core.on_timer(now);
         }
     }
 
-    fn apply(&mut self, event: Event) {
-        let now = Instant::now();
+    fn mind_memory(&mut self, now: Instant) {
+        let pressed = self.core.minds_memory() && self.shared.state.lock().share.is_pressed();
+        self.core.on_memory(pressed, now);
+    }
+
+    fn apply(&mut self, event: Event, now: Instant) {
         match event {
             Event::Stop => {
                 self.core.stop();
                 self.over = true; // also after a write failure, where nobody may come to seal
-            }
-            Event::Answered(entry, slot, from, answer) => {
-                self.core.on_answered(entry, slot, from, answer, now);
-                for _ in 1..ANSWERS_PER_TURN {
-                    let Some(Some((entry, slot, from, answer))) = self.adds.next().now_or_never()
-                    else {
-                        break;
-                    };
-                    self.core.on_answered(entry, slot, from, answer, now);
-                }
             }
             Event::Candidates { available, hint } => {
                 if let Err(error) = &available {
@@ -191,7 +226,7 @@ impl Owner {
                 let available =
                     if self.urgent { available.map(|list| urgent(&list)) } else { available };
                 let available = available.as_ref().map(|list| &list[..]).map_err(|_| ());
-                self.core.on_candidates(available, hint, &self.random, now);
+                self.core.on_candidates(available, hint, &self.client.parts.random, now);
             }
             Event::Changed(outcome) => {
                 if let ChangeOutcome::Landed(metadata) = &outcome {
@@ -210,75 +245,48 @@ impl Owner {
                 tracing::info!(ledger = self.shared.id.0, confirmed, "lease status changed");
                 self.core.on_lease_status(confirmed, now);
             }
-            Event::Turn => {}
-        }
-        if self.core.next_timer().is_some_and(|at| at <= now) {
-            self.core.on_timer(now);
+            Event::Asked => self.take_requests(now),
+            Event::Listed => {}
         }
     }
 
-    /// Takes all commands from the handles at once, and checks whether the client's memory is short. Returns the current time.
-    fn take_commands(&mut self) -> Instant {
-        let (appends, seal, pressed) = {
+    /// Takes all requests from the handles at once.
+    fn take_requests(&mut self, now: Instant) {
+        let (appends, seal) = {
             let mut state = self.shared.state.lock();
-            let pressed = state.share.is_pressed();
-            (std::mem::take(&mut state.appends), !state.seals.is_empty(), pressed)
+            self.is_abandoned = state.abandoned;
+            (std::mem::take(&mut state.appends), !state.seals.is_empty())
         };
-        let now = Instant::now();
-        self.core.on_memory(pressed, now);
-        self.push(appends, now);
+        for Append { payload, at, answer } in appends {
+            self.push(payload, Some(answer), (at, now));
+        }
         if seal {
             self.core.seal(now);
         }
-        now
     }
 
-    fn push(&mut self, appends: VecDeque<Append>, now: Instant) {
-        for Append { payload, at, answer } in appends {
-            let bytes = super::charge(&payload);
-            let payload_bytes = payload.len() as u64;
-            match self.core.push(payload, now) {
-                Some(entry) => {
-                    let pending = Pending { bytes, at, payload_bytes, answer: Some(answer) };
-                    self.pending.insert(entry, pending);
-                }
-                None => {
-                    let _ = answer.send(Err(AppendError::Ended));
-                    self.give_back(bytes, 1);
-                }
-            }
-        }
-    }
-
-    fn carry_out(&mut self) {
-        let now = Instant::now();
+    fn carry_out(&mut self, now: Instant) {
+        self.has_changed = true;
         self.show_state(); // first, so that a caller that receives an acknowledgement sees the new LAC
-        let (mut bytes_free, mut entries_free) = (0, 0);
-        for action in self.core.take_actions() {
+        let mut entries_free = 0;
+        let mut actions = self.core.take_actions();
+        for action in actions.drain(..) {
             match action {
                 Action::Send { entry, slot, to } => {
-                    let id = entry.id;
+                    let tag = (entry.id, slot, to);
                     let deadline = now + self.client.parts.config.add_timeout;
                     let urgent = self.urgent;
                     let request = AddRequest { to, entry, recovery: false, urgent, deadline };
-                    let answer = self.bookie(to).add(request);
-                    self.adds.push(Sent { entry: id, slot, to, answer });
+                    self.adds.send(bookie(&mut self.bookies, &self.client, to), request, tag);
                 }
                 Action::Confirm { entry } => self.confirm(entry, now),
                 Action::FailPending(error) => {
                     self.shared.state.lock().end();
-                    for pending in self.pending.values_mut() {
-                        if let Some(answer) = pending.answer.take() {
-                            let _ = answer.send(Err(error));
-                        }
+                    while let Some(pending) = self.pending.pop_front() {
+                        self.answer(pending, Err(error));
                     }
                 }
-                Action::Release { entry } => {
-                    if let Some(pending) = self.pending.remove(&entry) {
-                        bytes_free += pending.bytes;
-                        entries_free += 1;
-                    }
-                }
+                Action::Release { .. } => entries_free += 1,
                 Action::Look { hint } => self.look(hint),
                 Action::Commit(plan) => {
                     let store = Arc::clone(&self.client.parts.store);
@@ -289,9 +297,8 @@ impl Owner {
                 Action::List => self.list(),
                 Action::WriteLac { lac, to } => {
                     for to in to {
-                        let reported = self.bookie(to).write_lac(to, self.shared.id, lac);
-                        let reported = timeout(self.client.parts.config.add_timeout, reported);
-                        self.jobs.push(reported.map(|_| Event::Turn).boxed());
+                        let bookie = bookie(&mut self.bookies, &self.client, to);
+                        drop(bookie.write_lac(to, self.shared.id, lac)); // no answer matters
                     }
                 }
                 Action::Poisoned(poison) => self.poisoned(poison),
@@ -305,25 +312,42 @@ impl Owner {
                 }
             }
         }
+        self.core.reuse(actions);
         if entries_free > 0 {
+            let held = self.core.held_bytes();
+            let bytes_free = std::mem::replace(&mut self.charged, held) - held;
             self.give_back(bytes_free, entries_free);
         }
     }
 
+    /// Entries are confirmed in order (W2), so this one is the oldest without an outcome.
     fn confirm(&mut self, entry: EntryId, now: Instant) {
+        let Some(pending) = self.pending.pop_front() else { return };
         let metrics = &self.client.parts.metrics;
-        if let Some(pending) = self.pending.get_mut(&entry) {
-            metrics.append_duration.observe((now - pending.at).as_secs_f64());
-            metrics.append_bytes.inc_by(pending.payload_bytes);
-            if let Some(answer) = pending.answer.take() {
-                let _ = answer.send(Ok(entry));
-            }
+        metrics.append_duration.observe((now - pending.at).as_secs_f64());
+        metrics.append_bytes.inc_by(pending.payload_bytes);
+        self.answer(pending, Ok(entry));
+        if self.pending.is_empty() {
+            self.pending.shrink_to(PENDING_KEPT);
         }
     }
 
-    fn bookie(&mut self, to: Incarnation) -> Arc<dyn BookieRpc> {
-        let bookies = &self.client.parts.bookies;
-        Arc::clone(self.bookies.entry(to).or_insert_with(|| bookies.bookie(to)))
+    fn answer(&mut self, pending: Pending, outcome: Answer) {
+        match pending.answer {
+            Some(answer) => {
+                let _gone = answer.send(outcome);
+            }
+            None => self.outcomes.push_back(outcome),
+        }
+    }
+
+    /// The oldest of `outcomes`.
+    pub(super) fn outcome(&mut self) -> Option<Answer> {
+        let outcome = self.outcomes.pop_front()?;
+        if self.outcomes.is_empty() {
+            self.outcomes.shrink_to(PENDING_KEPT);
+        }
+        Some(outcome)
     }
 
     fn look(&mut self, hint: bool) {
@@ -355,7 +379,7 @@ impl Owner {
         let txn = Txn::new().then(listing_op(self.shared.id, "a slot has no replacement"));
         let list = async move {
             drop(commit(&store, &txn, &token).await);
-            Event::Turn
+            Event::Listed
         };
         self.jobs.push(list.boxed());
     }
@@ -392,17 +416,43 @@ impl Owner {
         let mut state = self.shared.state.lock();
         state.share.give_back(bytes);
         state.held_entries -= entries;
+        let is_awaited = std::mem::take(&mut state.awaits_capacity);
         drop(state);
-        self.shared.capacity.notify_waiters();
-    }
-
-    fn is_done(&self) -> bool {
-        self.over || (self.core.is_idle() && self.shared.state.lock().abandoned)
+        if is_awaited {
+            self.shared.capacity.notify_waiters();
+        }
     }
 }
 
+fn bookie<'a>(
+    known: &'a mut BTreeMap<Incarnation, Arc<dyn BookieRpc>>,
+    client: &LedgerClient,
+    to: Incarnation,
+) -> &'a dyn BookieRpc {
+    &**known.entry(to).or_insert_with(|| client.parts.bookies.bookie(to))
+}
+
+/// Waits for the next event that comes neither from a bookie nor from a job.
+fn signal(
+    shared: &Arc<AppendQueue>,
+    token: &CancellationToken,
+    is_confirmed: bool,
+) -> Seldom<'static, Event> {
+    let (shared, token) = (Arc::clone(shared), token.clone());
+    Seldom::new(async move {
+        let lease = &shared.lease_status;
+        tokio::select! {
+            biased;
+            () = token.cancelled() => Event::Stop,
+            () = lease.until_provisional(), if is_confirmed => Event::LeaseStatus(false),
+            () = lease.until_confirmed(), if !is_confirmed => Event::LeaseStatus(true),
+            () = shared.wake.notified() => Event::Asked,
+        }
+    })
+}
+
 impl Drop for Owner {
-    /// However the task ends (seal, poison, abort as by kill -9), nobody waits for it any more and its memory is free.
+    /// However the writer ends (seal, poison, abort as by kill -9), nobody waits for it any more and its memory is free.
     fn drop(&mut self) {
         let mut state = self.shared.state.lock();
         state.end();

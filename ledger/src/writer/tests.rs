@@ -229,6 +229,69 @@ async fn memory_is_held_until_the_third_bookie_answers_and_then_the_writer_waits
     }
 }
 
+/// Polls an appender until its oldest entry has an outcome.
+async fn outcome(appender: &mut Appender) -> Result<EntryId, AppendError> {
+    let poll = poll_fn(|context| {
+        appender.poll(context, Instant::now());
+        appender.outcome().map_or(Poll::Pending, Poll::Ready)
+    });
+    poll.await
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_appender_changes_its_ensemble_and_seals_without_a_task() {
+    let mut world = World::new(3).await;
+    let tasks = world.tasks.running();
+    let writer = world.create().await;
+    append(&writer, 0..1).await;
+    let mut appender = writer.clone().appender();
+    pass(0.1).await;
+    assert_eq!(world.tasks.running(), tasks);
+    world.add_bookie(4).await;
+    world.bookies[&1].set_mode(AddMode::ReadOnly);
+    world.bookies[&2].set_mode(AddMode::ReadOnly);
+    for _ in 1..5 {
+        appender.append(payload("x"), Instant::now()).expect("taken");
+    }
+    for id in 1..5 {
+        assert_eq!(outcome(&mut appender).await, Ok(EntryId(id)));
+    }
+    tokio::select! {
+        biased;
+        sealed = close(&world, &writer) => assert_eq!(sealed.last, Some(EntryId(4))),
+        more = outcome(&mut appender) => panic!("{more:?}"),
+    }
+    assert_eq!((writer.held_bytes(), appender.poison()), (0, None));
+    assert_eq!(appender.append(payload("late"), Instant::now()), Err(AppendError::Ended));
+}
+
+/// The outcomes outlive the writer (W6).
+#[tokio::test(start_paused = true)]
+async fn a_fenced_appender_reports_every_pending_entry_as_indeterminate() {
+    let world = World::new(3).await;
+    let mut appender = world.create().await.appender();
+    let rival = world.client_with(None, |_| {});
+    rival.recover_and_close(LEDGER, Epoch(2)).await.expect("recovers");
+    for _ in 0..2 {
+        appender.append(payload("x"), Instant::now()).expect("taken");
+    }
+    for _ in 0..2 {
+        assert_eq!(outcome(&mut appender).await, Err(AppendError::Indeterminate));
+    }
+    assert_eq!((appender.poison(), appender.outcome()), (Some(Poison::Fenced), None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dropped_appender_stops_its_writer_and_frees_its_memory() {
+    let world = World::new(3).await;
+    let writer = world.create().await;
+    let mut appender = writer.clone().appender();
+    appender.append(payload("x"), Instant::now()).expect("taken");
+    assert!(writer.held_bytes() > 0);
+    drop(appender);
+    assert_eq!((writer.held_bytes(), writer.poison()), (0, Some(Poison::Stopped)));
+}
+
 /// Writers of ledgers of their own.
 async fn writers(
     world: &World,

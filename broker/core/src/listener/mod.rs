@@ -3,6 +3,7 @@
 mod connection;
 mod first_frame;
 mod incoming;
+mod inline;
 mod life;
 mod outbox;
 mod port;
@@ -12,8 +13,9 @@ pub(crate) use connection::{Connection, StreamSlot};
 pub use first_frame::Inbound;
 pub(crate) use first_frame::{first_frame, known_frames, not_opened, unknown_frame};
 pub(crate) use incoming::{Incoming, ListenerParts, OpenConnections, incoming};
+pub(crate) use inline::inline;
 pub(crate) use life::{Due, Hearing, Life, Traffic, check_heartbeat, respite, silent};
+pub(crate) use outbox::Cutter;
 pub use outbox::OutboxStream;
-pub(crate) use outbox::{Cutter, OutboxNews};
 pub(crate) use outbox::{Outbox, outbox};
 pub(crate) use port::Port;

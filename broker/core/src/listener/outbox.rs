@@ -6,7 +6,7 @@
 //! does anything that produces more.
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::VecDeque,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, Waker},
@@ -18,7 +18,7 @@ use geminga_runtime::budget::Permit;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::Traffic;
+use super::{Traffic, inline::Transport};
 use crate::errors::Refusal;
 
 /// The cost of a reply in addition to its payload.
@@ -30,7 +30,7 @@ pub(crate) struct Outbox<T>(Arc<Buffer<T>>);
 
 /// The end that the transport reads from.
 #[derive(Debug)]
-pub struct OutboxStream<T>(Arc<Buffer<T>>);
+pub struct OutboxStream<T>(Arc<Buffer<T>>, Option<Transport>);
 
 #[derive(Debug)]
 struct Buffer<T> {
@@ -49,8 +49,8 @@ struct State<T> {
     end: Option<Result<(), Box<Refusal>>>,
     /// The transport has taken the end of the stream.
     ended: bool,
-    /// Receives this number whenever `changed` is notified.
-    updates: Option<(Arc<OutboxNews>, u64)>,
+    /// Woken whenever `changed` is notified.
+    updates: Option<Waker>,
     gone: bool,
     waker: Option<Waker>,
 }
@@ -64,25 +64,9 @@ struct Waiting<T> {
 
 impl<T> State<T> {
     fn tell(&self) {
-        if let Some((news, number)) = &self.updates {
-            news.changed.lock().insert(*number);
-            news.any.notify_one();
+        if let Some(waker) = &self.updates {
+            waker.wake_by_ref();
         }
-    }
-}
-
-/// Tracks the changed ones among a task's many outboxes.
-#[derive(Debug, Default)]
-pub(crate) struct OutboxNews {
-    changed: Mutex<BTreeSet<u64>>,
-    any: Notify,
-}
-
-impl OutboxNews {
-    /// The numbers of those that changed since the last call; waits for one. Cancel-safe.
-    pub(crate) async fn next(&self) -> BTreeSet<u64> {
-        self.any.notified().await;
-        std::mem::take(&mut self.changed.lock())
     }
 }
 
@@ -102,7 +86,7 @@ pub(crate) fn outbox<T>(bytes_max: usize) -> (Outbox<T>, OutboxStream<T>) {
     let state = Mutex::new(state);
     let shared =
         Arc::new(Buffer { bytes_max, state, changed: Notify::new(), drained: Notify::new() });
-    (Outbox(Arc::clone(&shared)), OutboxStream(shared))
+    (Outbox(Arc::clone(&shared)), OutboxStream(shared, None))
 }
 
 impl<T> Outbox<T> {
@@ -163,10 +147,10 @@ impl<T> Outbox<T> {
         self.0.state.lock().traffic
     }
 
-    /// From now on `news` receives this number whenever [`Self::changed`] would resolve.
-    pub(crate) fn tell(&self, news: Arc<OutboxNews>, number: u64) {
+    /// From now on this waker is woken whenever [`Self::changed`] would resolve.
+    pub(crate) fn register(&self, waker: Waker) {
         let mut state = self.0.state.lock();
-        state.updates = Some((news, number));
+        state.updates = Some(waker);
         if state.gone {
             state.tell();
         }
@@ -226,28 +210,44 @@ impl<T> Drop for Outbox<T> {
     }
 }
 
+impl<T> OutboxStream<T> {
+    /// From now on a poll of this stream also runs the future that fills it.
+    pub(crate) fn running(mut self, transport: Transport) -> Self {
+        self.1 = Some(transport);
+        self
+    }
+}
+
 impl<T> Stream for OutboxStream<T> {
     type Item = Result<T, Refusal>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let mut state = self.0.state.lock();
+        let Self(buffer, transport) = self.get_mut();
+        let Some(transport) = transport else { return buffer.poll_reply(cx) };
+        transport.poll(cx, || buffer.state.lock().waker = None, |cx| buffer.poll_reply(cx))
+    }
+}
+
+impl<T> Buffer<T> {
+    fn poll_reply(&self, cx: &mut Context<'_>) -> Poll<Option<Result<T, Refusal>>> {
+        let mut state = self.state.lock();
         if let Some(Waiting { reply, bytes, held: _held }) = state.replies.pop_front() {
-            let was_full = state.bytes >= self.0.bytes_max;
+            let was_full = state.bytes >= self.bytes_max;
             state.bytes -= bytes;
             state.traffic.taken += 1;
-            if was_full && state.bytes < self.0.bytes_max {
-                self.0.changed.notify_one();
+            if was_full && state.bytes < self.bytes_max {
+                self.changed.notify_one();
                 state.tell();
             }
             if state.replies.is_empty() {
-                self.0.drained.notify_waiters();
+                self.drained.notify_waiters();
             }
             return Poll::Ready(Some(Ok(reply)));
         }
         match &state.end {
             Some(Ok(())) => {
                 state.ended |= !state.gone;
-                self.0.changed.notify_one();
+                self.changed.notify_one();
                 state.tell();
                 Poll::Ready(None)
             }
@@ -257,7 +257,9 @@ impl<T> Stream for OutboxStream<T> {
                 Poll::Ready(Some(Err(refusal)))
             }
             None => {
-                state.waker = Some(cx.waker().clone());
+                if !state.waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
+                    state.waker = Some(cx.waker().clone());
+                }
                 Poll::Pending
             }
         }

@@ -3,6 +3,7 @@
 mod admission;
 mod batch;
 mod inflate;
+mod key_search;
 mod keys;
 mod order;
 mod replayed;
@@ -24,11 +25,11 @@ use crate::{
 };
 
 pub(crate) use admission::{Admission, Overload};
-pub(crate) use admission::{Appending, not_stored_in_time};
+pub(crate) use admission::{Appending, not_stored_in_time, stops_pipelining};
 pub use inflate::{INFLATE_INLINE_BYTES_MAX, inflate_elsewhere};
+pub(crate) use key_search::step as search_keys;
 pub use keys::KeyCheck;
 pub(crate) use keys::admit_misplaced;
-pub(crate) use keys::holds_native_keys;
 pub(crate) use replayed::store as store_replayed;
 pub(crate) use service::serve as serve_stream;
 pub(crate) use unary::admitted as publish_admitted;

@@ -1,13 +1,20 @@
 //! The order of one publish stream: batches are stored one after the other, answers come in the same order, and each answer gives
 //! credit back. No I/O of its own.
 
-use std::pin::Pin;
+use std::{
+    collections::VecDeque,
+    task::{Context, Poll, ready},
+};
 
-use futures::{Stream, stream::FuturesOrdered};
-use geminga_managed_ledger::Stored;
+use futures::FutureExt;
+use geminga_managed_ledger::{PublishError, Stored};
 use geminga_proto::v1::PublishCredit;
 
-use crate::errors::Refusal;
+use super::Appending;
+use crate::{errors::Refusal, metrics::Metrics, storage_errors};
+
+/// An idle stream keeps space for this many batches.
+const BATCHES_KEPT: usize = 4;
 
 /// The outcome of one batch.
 #[derive(Debug)]
@@ -19,35 +26,58 @@ pub(super) struct Outcome {
     pub(super) result: Result<Stored, Refusal>,
 }
 
-type Pending = Pin<Box<dyn Future<Output = Outcome> + Send>>;
-
-/// Batches between their arrival and their answer.
+/// Batches between their arrival and their answer. Only the oldest is waited for, since its answer comes first.
 #[derive(Default)]
 pub(super) struct InFlight {
-    pending: FuturesOrdered<Pending>,
+    batches: VecDeque<Pending>,
+}
+
+struct Pending {
+    hi_sequence: u64,
+    payload_bytes: u64,
+    appending: Result<Appending, Box<Refusal>>,
 }
 
 impl InFlight {
-    pub(super) fn push(&mut self, outcome: impl Future<Output = Outcome> + Send + 'static) {
-        self.pending.push_back(Box::pin(outcome));
+    /// Queues a batch that the segment has taken, or the refusal of one of which nothing is stored.
+    pub(super) fn push(
+        &mut self,
+        (hi_sequence, payload_bytes): (u64, u64),
+        appending: Result<Appending, Box<Refusal>>,
+    ) {
+        self.batches.push_back(Pending { hi_sequence, payload_bytes, appending });
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.pending.is_empty()
+        self.batches.is_empty()
     }
 
-    /// The next answer, in the order of arrival. Waits for ever while nothing is in flight. Cancel-safe.
-    pub(super) async fn next(&mut self) -> Outcome {
-        std::future::poll_fn(|cx| match Pin::new(&mut self.pending).poll_next(cx) {
-            std::task::Poll::Ready(Some(outcome)) => std::task::Poll::Ready(outcome),
-            std::task::Poll::Ready(None) | std::task::Poll::Pending => std::task::Poll::Pending,
-        })
-        .await
-    }
-
-    /// The next answer if it is there already.
-    pub(super) fn ready(&mut self) -> Option<Outcome> {
-        futures::FutureExt::now_or_never(self.next())
+    /// The next answer, in the order of arrival. Pending while nothing is in flight.
+    pub(super) fn poll_next(
+        &mut self,
+        context: &mut Context<'_>,
+        metrics: &Metrics,
+    ) -> Poll<Outcome> {
+        let stored = match self.batches.front_mut().map(|oldest| &mut oldest.appending) {
+            None => return Poll::Pending,
+            Some(Ok(appending)) => Some(ready!(appending.stored.poll_unpin(context))),
+            Some(Err(_)) => None,
+        };
+        let Pending { hi_sequence, payload_bytes, appending } =
+            self.batches.pop_front().expect("it was just seen");
+        if self.batches.is_empty() {
+            self.batches.shrink_to(BATCHES_KEPT);
+        }
+        let pushed = match stored {
+            Some(Err(PublishError::OutOfSequence { pushed })) => Some(pushed),
+            _ => None,
+        };
+        let result = appending.map_err(|refusal| *refusal).and_then(|appending| {
+            let stored = stored.expect("the batch was appended");
+            appending.publishing.finish(metrics, stored.as_ref());
+            stored.map_err(|error| storage_errors::of_publish(&error))
+        });
+        Poll::Ready(Outcome { hi_sequence, payload_bytes, pushed, result })
     }
 }
 
@@ -145,22 +175,5 @@ mod tests {
         assert!(window.take(1) && window.take(1) && !window.take(1));
         let mut window = Window::new(100, 10);
         assert!(window.take(10) && !window.take(1));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn answers_come_in_the_order_of_the_batches() {
-        let mut in_flight = InFlight::default();
-        for hi_sequence in 0..4u64 {
-            in_flight.push(async move {
-                tokio::time::sleep(std::time::Duration::from_millis(100 - hi_sequence)).await;
-                let result = Err(Refusal::request("any"));
-                Outcome { hi_sequence, payload_bytes: 0, pushed: None, result }
-            });
-        }
-        assert!(in_flight.ready().is_none());
-        for expected in 0..4 {
-            assert_eq!(in_flight.next().await.hi_sequence, expected);
-        }
-        assert!(in_flight.is_empty());
     }
 }

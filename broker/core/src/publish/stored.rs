@@ -10,8 +10,8 @@ use geminga_runtime::{budget::Permit, telemetry::TraceContext};
 
 use crate::{ownership::Segment, spans};
 
-/// A smaller payload is copied: in the caches it would keep a whole receive buffer of 8 KiB alive, which no budget counts.
-const COPIED_BELOW_BYTES: usize = 2_048;
+/// A smaller payload is copied: in the caches it would keep a whole receive buffer of up to 128 KiB alive, which no budget counts.
+const COPIED_BELOW_BYTES: usize = 16 * 1024;
 
 pub(super) fn receipt(segment: &Segment, hi_sequence: u64, stored: &Stored) -> Receipt {
     Receipt {

@@ -1,10 +1,10 @@
-//! The task of one publish stream: waits for the topic's rate, reserves each batch's bytes, appends in order and answers in order.
+//! One open publish stream: waits for the topic's rate, reserves each batch's bytes, appends in order and answers in order.
 //! While a batch waits nothing more is read, so a stream exceeds its budget by at most one batch.
 
-use std::{pin::Pin, sync::Arc};
+use std::{future::poll_fn, pin::Pin, sync::Arc};
 
 use futures::{Stream, StreamExt};
-use geminga_managed_ledger::{ProducerOpened, PublishError};
+use geminga_managed_ledger::ProducerOpened;
 use geminga_proto::{
     payload::NEEDS_UPGRADE,
     reason::Reason,
@@ -16,7 +16,7 @@ use geminga_runtime::waits::{Alarm, Seldom};
 use tokio::time::Instant;
 
 use super::{
-    admission::{Appending, Overload, Reserved},
+    admission::{Overload, Reserved, stops_pipelining},
     batch, keys,
     order::{InFlight, Outcome, Window},
     stored::{receipt, to_publish},
@@ -28,7 +28,6 @@ use crate::{
     limits::{ProducerSlot, Tenant},
     listener::{Connection, Due, Hearing, Life, Outbox, silent, unknown_frame},
     ownership::Segment,
-    storage_errors,
 };
 
 /// The refusal says why the batch gets no bytes.
@@ -95,12 +94,12 @@ impl<I: Stream<Item = Result<PublishFrame, Refusal>> + Unpin> PublishStream<I> {
             if (half_closed || leaves) && in_flight.is_empty() && waiting.is_none() {
                 return Ok(());
             }
-            let holds_back = !in_flight.is_empty() && self.tenant.is_ahead();
+            let holds_back = !in_flight.is_empty() && stops_pipelining(&shared, &self.tenant);
             let listens = !half_closed && !leaves && waiting.is_none() && !holds_back;
             let takes_frames = listens && outbox.is_open();
             let event = tokio::select! {
                 biased;
-                outcome = in_flight.next() => Event::Answer(outcome),
+                outcome = poll_fn(|context| in_flight.poll_next(context, &shared.metrics)) => Event::Answer(outcome),
                 why = &mut ended => return Err(why),
                 go_away = &mut asked_to_leave, if !notified => Event::GoAway(go_away),
                 () = &mut woken => Event::Woken,
@@ -127,9 +126,6 @@ impl<I: Stream<Item = Result<PublishFrame, Refusal>> + Unpin> PublishStream<I> {
                 }
                 Event::Answer(outcome) => {
                     self.answer(outbox, outcome)?;
-                    while let Some(outcome) = in_flight.ready() {
-                        self.answer(outbox, outcome)?;
-                    }
                     if let Some(credit) = self.window.grant() {
                         outbox.push(reply(Reply::Credit(credit)), 0);
                     }
@@ -274,18 +270,7 @@ impl<I: Stream<Item = Result<PublishFrame, Refusal>> + Unpin> PublishStream<I> {
         let (permit, publishing) = reserved.begin(&self.segment, &batch.traceparent);
         let batch =
             to_publish(batch, &self.producer, self.stream_number, (permit, publishing.trace()));
-        let Appending { stored, publishing } = publishing.append(&self.segment, batch);
-        let shared = Arc::clone(&self.shared);
-        in_flight.push(async move {
-            let result = stored.await;
-            publishing.finish(&shared.metrics, result.as_ref());
-            let pushed = match result {
-                Err(PublishError::OutOfSequence { pushed }) => Some(pushed),
-                _ => None,
-            };
-            let result = result.map_err(|error| storage_errors::of_publish(&error));
-            Outcome { hi_sequence, payload_bytes, pushed, result }
-        });
+        in_flight.push((hi_sequence, payload_bytes), Ok(publishing.append(&self.segment, batch)));
     }
 
     /// Sends the answer to one batch.
@@ -315,13 +300,7 @@ impl<I: Stream<Item = Result<PublishFrame, Refusal>> + Unpin> PublishStream<I> {
 
 /// Queues the refusal of a batch behind the answers before it. Nothing of the batch is stored.
 fn refuse(in_flight: &mut InFlight, batch: &Batch, refusal: Refusal) {
-    let outcome = Outcome {
-        hi_sequence: batch.hi_sequence,
-        payload_bytes: batch.payload.len() as u64,
-        pushed: None,
-        result: Err(refusal),
-    };
-    in_flight.push(async move { outcome });
+    in_flight.push((batch.hi_sequence, batch.payload.len() as u64), Err(Box::new(refusal)));
 }
 
 /// Whether a refusal ends the stream: the outcome of what was in flight is unknown, or the producer was replaced.

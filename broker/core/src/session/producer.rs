@@ -138,10 +138,11 @@ impl Session {
         }
     }
 
-    /// Whether the tenant has more than its fair share in the bookies' queues (S8). Its next publish request waits for [`Self::until_idle`].
+    /// Whether the tenant has more than its fair share in the bookies' queues (S8), or the broker's budget is nearly used. The next
+    /// publish request then waits for [`Self::until_idle`].
     #[must_use]
     pub fn exceeds_fair_share(&self) -> bool {
-        self.connection.tenant().is_ahead()
+        publish::stops_pipelining(&self.shared, &self.connection.tenant())
     }
 
     /// Waits until no request of the connection holds [`RequestBytes`].

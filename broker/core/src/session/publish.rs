@@ -9,7 +9,7 @@ use super::Session;
 use crate::{
     auth::Authorized,
     errors::Refusal,
-    listener::{Connection, Inbound, OutboxStream},
+    listener::{Connection, Inbound, OutboxStream, inline},
     messages,
     metrics::CallOf,
     publish,
@@ -25,19 +25,18 @@ impl Session {
         frames: Inbound<PublishFrame>,
     ) -> Result<OutboxStream<PublishReply>, Refusal> {
         let connection = self.connection.for_request();
-        self.counted(self.shared.serve_stream(
-            "publish",
-            connection,
-            |shared, connection, outbox| {
-                async move {
+        let (standby, transport) = inline();
+        let replies =
+            self.shared.serve_stream("publish", connection, |shared, connection, outbox| {
+                let serving = async move {
                     let serve = publish::serve_stream(&shared, connection, frames, &outbox);
                     let served = shared.until_over(Box::pin(serve)).await;
                     outbox.finish(served.clone());
                     served
-                }
-                .boxed()
-            },
-        ))
+                };
+                standby.run(serving.boxed()).boxed()
+            });
+        Ok(self.counted(replies)?.running(transport))
     }
 
     /// Stores one batch.

@@ -12,7 +12,7 @@ use crate::{
 };
 
 impl Owner {
-    pub(super) async fn finish(&mut self, done: Done) {
+    pub(super) fn finish(&mut self, done: Done) {
         match done {
             Done::Opened(log, Ok((current, writer))) => {
                 self.changes.made(current);
@@ -32,7 +32,7 @@ impl Owner {
                 }
             }
             Done::Sealed { log, open_next, sealed: Ok(sealed) } => {
-                self.sealed(log, open_next, sealed).await
+                self.sealed(log, open_next, sealed)
             }
             Done::Sealed { sealed: Err(error), .. } => self.life.fence(&error.to_string()),
             Done::Closed(log, Ok((current, next))) => self.closed(log, current, next),
@@ -71,17 +71,17 @@ impl Owner {
     }
 
     /// The ledger ends here. Every append is answered by now; what was acknowledged is counted before the list says so.
-    async fn sealed(&mut self, log: Log, open_next: bool, sealed: Sealed) {
+    fn sealed(&mut self, log: Log, open_next: bool, sealed: Sealed) {
         let entries = sealed.last.map_or(0, |last| last.0 + 1);
         let counts = match log {
             Log::Data => {
-                while let Some(outcome) = self.publishing.lane.appended_or_empty().await {
+                while let Some(outcome) = self.publishing.lane.appended() {
                     self.data_appended(outcome);
                 }
                 Counts { bytes: sealed.length, ..self.publishing.counts() }
             }
             Log::Cursor => {
-                while let Some(outcome) = self.settling.lane.appended_or_empty().await {
+                while let Some(outcome) = self.settling.lane.appended() {
                     self.log_appended(outcome);
                 }
                 Counts { entries, bytes: sealed.length, ..Counts::default() }

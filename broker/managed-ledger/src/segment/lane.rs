@@ -8,16 +8,18 @@
 
 use std::{
     collections::VecDeque,
-    future::poll_fn,
-    task::{Context, Poll, ready},
+    task::{Context, Poll},
     time::Duration,
 };
 
 use futures::FutureExt;
-use geminga_ledger::{AppendError, AppendFuture, LedgerWriter, Poison, entry::Payload};
+use geminga_ledger::{AppendError, Appender, LedgerWriter, Poison, entry::Payload};
 use geminga_proto::ids::EntryId;
 use geminga_runtime::waits::Seldom;
 use tokio::time::Instant;
+
+/// An idle lane keeps space for this many entries.
+const PENDING_KEPT: usize = 16;
 
 /// The write queue of a log. The first `sent` of `pending` are in flight, in order. Everything in `pending` is stored once and in
 /// this order, whatever happens to a ledger.
@@ -27,15 +29,20 @@ pub(super) struct Lane<T> {
     sent: usize,
     /// The open ledger is to be closed, and the next one to take its place.
     roll: bool,
-    in_flight: VecDeque<AppendFuture>,
+    /// The entries that the writer owes an outcome, a header entry included.
+    in_flight: usize,
     birth: Birth,
     /// The writer is full; this resolves when it has capacity again.
     blocked: Option<Seldom<'static, ()>>,
-    poisoned: Option<Seldom<'static, Poison>>,
+    /// The writer can never take the next entry.
+    is_stuck: bool,
+    has_told_poison: bool,
     /// The time since which entries have been waiting without an open ledger.
     waiting_since: Option<Instant>,
     /// The time since which no entry in flight was answered; none while no entry is in flight.
     silent_since: Option<Instant>,
+    /// The time of the owner's turn.
+    now: Instant,
 }
 
 /// The state of the open ledger's header entry (M5).
@@ -49,16 +56,16 @@ enum Birth {
 }
 
 /// The state of the lane's ledger.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 enum Phase {
     /// No ledger is open.
     Idle,
     /// A list change that will open one runs.
     Opening,
     /// Entries are sent.
-    Open(LedgerWriter),
+    Open(Appender),
     /// No more entries: it is being sealed, then closed by a list change.
-    Closing(LedgerWriter),
+    Closing(Appender),
 }
 
 /// An event in a lane.
@@ -89,13 +96,24 @@ impl<T> Lane<T> {
             pending: VecDeque::new(),
             sent: 0,
             roll: false,
-            in_flight: VecDeque::new(),
+            in_flight: 0,
             birth: Birth::Done,
             blocked: None,
-            poisoned: None,
+            is_stuck: false,
+            has_told_poison: false,
             waiting_since: None,
             silent_since: None,
+            now: Instant::now(),
         }
+    }
+
+    /// Begins a turn of the owner, which reads the clock once for all.
+    pub(super) fn set_time(&mut self, now: Instant) {
+        self.now = now;
+    }
+
+    pub(super) fn now(&self) -> Instant {
+        self.now
     }
 
     // ---- the ledger ----
@@ -110,11 +128,9 @@ impl<T> Lane<T> {
         self.phase = Phase::Idle;
     }
 
-    /// A ledger is open from now on.
+    /// A ledger is open from now on. Its writer works in [`Self::poll`].
     pub(super) fn open(&mut self, writer: LedgerWriter) {
-        let watched = writer.clone();
-        self.poisoned = Some(Seldom::new(async move { watched.poisoned().await }));
-        self.phase = Phase::Open(writer);
+        (self.phase, self.has_told_poison) = (Phase::Open(writer.appender()), false);
         (self.blocked, self.roll, self.birth) = (None, false, Birth::Due);
     }
 
@@ -135,31 +151,35 @@ impl<T> Lane<T> {
 
     /// The open ledger takes no more entries.
     pub(super) fn begin_closing(&mut self) -> Option<LedgerWriter> {
-        let Phase::Open(writer) = &self.phase else { return None };
-        let writer = writer.clone();
-        self.phase = Phase::Closing(writer.clone());
-        self.blocked = None;
+        let writer = self.writer().filter(|_| self.is_open())?.clone();
+        if let Phase::Open(appender) = std::mem::replace(&mut self.phase, Phase::Idle) {
+            (self.phase, self.blocked) = (Phase::Closing(appender), None);
+        }
         Some(writer)
     }
 
     /// No ledger: whatever was sent and not acknowledged is to be sent again.
     pub(super) fn idle(&mut self) {
-        debug_assert!(self.in_flight.is_empty());
-        (self.phase, self.sent, self.poisoned, self.blocked) = (Phase::Idle, 0, None, None);
+        debug_assert!(self.in_flight == 0);
+        (self.phase, self.sent, self.blocked) = (Phase::Idle, 0, None);
         self.silent_since = None;
     }
 
     /// The open ledger's writer.
     pub(super) fn writer(&self) -> Option<&LedgerWriter> {
+        self.appender().map(Appender::writer)
+    }
+
+    fn appender(&self) -> Option<&Appender> {
         match &self.phase {
-            Phase::Open(writer) | Phase::Closing(writer) => Some(writer),
+            Phase::Open(appender) | Phase::Closing(appender) => Some(appender),
             Phase::Idle | Phase::Opening => None,
         }
     }
 
     /// Bytes in the writer's ledger; 0 without one.
     pub(super) fn length(&self) -> u64 {
-        self.writer().map_or(0, LedgerWriter::length)
+        self.appender().map_or(0, Appender::length)
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -180,7 +200,11 @@ impl<T> Lane<T> {
 
     /// The oldest entry, once it is stored.
     pub(super) fn pop(&mut self) -> Option<T> {
-        self.pending.pop_front()
+        let oldest = self.pending.pop_front();
+        if self.pending.is_empty() {
+            self.pending.shrink_to(PENDING_KEPT);
+        }
+        oldest
     }
 
     /// Everything that is not acknowledged; the lane is empty then.
@@ -230,8 +254,8 @@ impl<T> Lane<T> {
         needs_next_ledger: impl Fn(&T) -> bool,
         mut encode: impl FnMut(&mut T) -> Payload,
     ) {
-        let Phase::Open(writer) = &self.phase else { return };
-        while self.blocked.is_none() && self.sent < self.pending.len() {
+        let Phase::Open(appender) = &mut self.phase else { return };
+        while self.blocked.is_none() && !self.is_stuck && self.sent < self.pending.len() {
             let next = &mut self.pending[self.sent];
             if needs_next_ledger(next) {
                 self.roll = true;
@@ -241,65 +265,61 @@ impl<T> Lane<T> {
             let begins = first.is_some();
             let payload = first.unwrap_or_else(|| encode(next));
             let bytes = payload.len();
-            let append = writer.append(payload);
-            // A refusal is known at once, and a later entry must not overtake a refused one. An accepted entry may already be
-            // answered if this thread was delayed, but its answer is still processed in order.
-            match append.refused() {
-                Some(AppendError::Full) => {
-                    let writer = writer.clone();
-                    self.blocked = Some(Seldom::new(async move { writer.ready(bytes).await }));
-                }
-                Some(AppendError::Ended) => return, // `poisoned` tells why
-                // An entry that is too large counts as sent. Its answer reports the error in order.
-                Some(_) | None => {
-                    self.in_flight.push_back(append);
+            // A later entry must not overtake a refused one.
+            match appender.append(payload, self.now) {
+                Ok(()) => {
+                    self.in_flight += 1;
                     if self.birth == Birth::Due {
                         self.birth = if begins { Birth::Sent } else { Birth::Done };
                     }
                     self.sent += usize::from(!begins);
-                    self.silent_since.get_or_insert_with(Instant::now);
+                    self.silent_since.get_or_insert(self.now);
                 }
+                Err(AppendError::Full) => {
+                    let writer = appender.writer().clone();
+                    self.blocked = Some(Seldom::new(async move { writer.ready(bytes).await }));
+                }
+                Err(AppendError::TooLarge) => self.is_stuck = true,
+                Err(_) => return, // the poison tells why
             }
         }
     }
 
-    /// Waits for the lane's next event. Cancel-safe; pending forever if none can occur.
-    pub(super) fn next(&mut self) -> impl Future<Output = LaneEvent> {
-        poll_fn(|context| {
-            if let Poll::Ready(poison) = poll_once(&mut self.poisoned, context) {
-                return Poll::Ready(LaneEvent::Poisoned(poison));
-            }
-            if let Poll::Ready(Some(appended)) = self.poll_appended(context) {
-                return Poll::Ready(LaneEvent::Appended(appended));
-            }
-            poll_once(&mut self.blocked, context).map(|()| LaneEvent::Capacity)
-        })
+    /// Lets the writer work, and returns the lane's next event. It must follow every [`Self::send`].
+    pub(super) fn poll(&mut self, context: &mut Context<'_>) -> Poll<LaneEvent> {
+        let (Phase::Open(appender) | Phase::Closing(appender)) = &mut self.phase else {
+            return Poll::Pending;
+        };
+        appender.poll(context, self.now);
+        if !self.has_told_poison
+            && let Some(poison) = appender.poison()
+        {
+            self.has_told_poison = true;
+            return Poll::Ready(LaneEvent::Poisoned(poison));
+        }
+        if let Some(appended) = self.appended() {
+            return Poll::Ready(LaneEvent::Appended(appended));
+        }
+        let freed = self.blocked.take_if(|blocked| blocked.poll_unpin(context).is_ready());
+        freed.map_or(Poll::Pending, |_| Poll::Ready(LaneEvent::Capacity))
     }
 
-    /// The outcome of the oldest entry sent, if it is there already.
-    pub(super) fn appended_now(&mut self) -> Option<Appended> {
-        self.appended_or_empty().now_or_never().flatten()
-    }
-
-    /// All outcomes, after a seal: every append is answered by then.
-    pub(super) async fn appended_or_empty(&mut self) -> Option<Appended> {
-        poll_fn(|context| self.poll_appended(context)).await
-    }
-
-    fn poll_appended(&mut self, context: &mut Context<'_>) -> Poll<Option<Appended>> {
-        let Some(oldest) = self.in_flight.front_mut() else { return Poll::Ready(None) };
-        let answer = ready!(oldest.poll_unpin(context));
-        self.in_flight.pop_front();
-        Poll::Ready(Some(self.judge(answer)))
-    }
-
-    fn judge(&mut self, answer: Result<EntryId, AppendError>) -> Appended {
-        self.silent_since = (!self.in_flight.is_empty()).then(Instant::now);
+    /// The outcome of the oldest entry sent, if it is there already. After a seal every entry has one.
+    pub(super) fn appended(&mut self) -> Option<Appended> {
+        if self.in_flight == 0 {
+            return std::mem::take(&mut self.is_stuck).then_some(Appended::Indeterminate);
+        }
+        let (Phase::Open(appender) | Phase::Closing(appender)) = &mut self.phase else {
+            return None;
+        };
+        let answer = appender.outcome()?;
+        self.in_flight -= 1;
+        self.silent_since = (self.in_flight > 0).then_some(self.now);
         let begins = self.birth == Birth::Sent;
         if begins {
             self.birth = Birth::Done;
         }
-        match answer {
+        Some(match answer {
             Ok(entry) if begins => Appended::Begun(entry),
             Ok(entry) => {
                 self.sent -= 1;
@@ -309,14 +329,6 @@ impl<T> Lane<T> {
                 Appended::NotStored
             }
             Err(AppendError::Indeterminate | AppendError::TooLarge) => Appended::Indeterminate,
-        }
+        })
     }
-}
-
-/// Polls a wait, which is gone once it has resolved.
-fn poll_once<T>(wait: &mut Option<Seldom<'static, T>>, context: &mut Context<'_>) -> Poll<T> {
-    let Some(future) = wait else { return Poll::Pending };
-    let outcome = ready!(future.poll_unpin(context));
-    *wait = None;
-    Poll::Ready(outcome)
 }

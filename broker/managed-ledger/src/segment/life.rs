@@ -47,8 +47,8 @@ impl Life {
     // ---- idle close ----
 
     /// Records use of the segment. Its ledgers stay open, unless a close was requested.
-    pub(super) fn note_activity(&mut self) {
-        self.last_activity = Instant::now();
+    pub(super) fn note_activity(&mut self, now: Instant) {
+        self.last_activity = now;
         self.to_rest &= self.is_closing();
         self.wakes += u32::from(std::mem::take(&mut self.rests));
     }

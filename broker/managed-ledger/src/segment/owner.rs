@@ -1,8 +1,15 @@
 //! The owner of a segment's state: one task with one loop, which applies every event at once. The state is divided into parts, each
 //! in its own file. Decisions that span several parts are made here and in `publish.rs`, `settle.rs`, `jobs.rs` and `offload.rs`.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    future::poll_fn,
+    pin::pin,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
 
+use futures::FutureExt;
 use geminga_ledger::{LedgerWriter, Poison};
 use geminga_proto::ids::LedgerId;
 use geminga_runtime::waits::{Alarm, Changed, Seldom};
@@ -54,6 +61,19 @@ pub(super) struct Owner {
     pub(super) life: Life,
 }
 
+/// The sources of events that belong to no part of the owner.
+struct Waits {
+    commands: mpsc::Receiver<Command>,
+    stopped: Seldom<'static, ()>,
+    lease_status: Seldom<'static, ()>,
+    policy: Changed<Option<TierPolicy>>,
+    alarm: Alarm,
+    tick_at: Instant,
+    due: (Instant, Due),
+    /// An event was applied since the last [`Owner::progress`].
+    has_changed: bool,
+}
+
 /// Time-driven work. If two are due at the same time, the one declared first runs first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Due {
@@ -86,71 +106,140 @@ impl Owner {
     /// Serves until the segment is fenced or closed, or nobody holds it any more.
     pub(super) async fn run(
         mut self: Box<Self>,
-        mut commands: mpsc::Receiver<Command>,
+        commands: mpsc::Receiver<Command>,
         policy: watch::Receiver<Option<TierPolicy>>,
     ) {
-        let mut stopped = Seldom::new(self.shared.resources.tasks.token().cancelled_owned());
-        let mut lease_status_changes = self.lease_status_changes();
-        let mut policy = Changed::new(policy);
-        let (mut alarm, mut tick_at) = (Alarm::default(), Instant::now() + TICK);
+        let tick_at = Instant::now() + TICK;
+        let mut waits = Waits {
+            commands,
+            stopped: Seldom::new(self.shared.resources.tasks.token().cancelled_owned()),
+            lease_status: self.lease_status_changes(),
+            policy: Changed::new(policy),
+            alarm: Alarm::default(),
+            tick_at,
+            due: (tick_at, Due::Tick),
+            has_changed: true,
+        };
+        poll_fn(|context| self.poll(&mut waits, context)).await;
+        self.end(waits.commands);
+    }
+
+    /// Applies events until none is ready. An event of any kind is followed by [`Self::progress`], and then every wait is polled
+    /// again, so that nothing which was started is left without a waker.
+    fn poll(&mut self, waits: &mut Waits, context: &mut Context<'_>) -> Poll<()> {
+        if waits.stopped.poll_unpin(context).is_ready() {
+            self.life.fence("the broker is stopping");
+        }
+        self.read_clock();
+        let mut has_commands = true;
         while self.life.fenced().is_none() {
-            self.progress();
-            if self.is_closed() {
-                break;
+            if has_commands && self.takes_commands() {
+                has_commands = self.take_commands(waits, context);
             }
-            let (due_at, due) = self.next_due(tick_at);
-            tokio::select! {
-                biased;
-                () = &mut stopped => self.life.fence("the broker is stopping"),
-                done = self.changes.finished() => Box::pin(self.finish(done)).await,
-                event = self.publishing.lane.next() => match event {
-                    LaneEvent::Poisoned(poison) => self.poisoned(Log::Data, poison),
-                    LaneEvent::Appended(outcome) => self.data_appended(outcome),
-                    LaneEvent::Capacity => {}
-                },
-                event = self.settling.lane.next() => match event {
-                    LaneEvent::Poisoned(poison) => self.poisoned(Log::Cursor, poison),
-                    LaneEvent::Appended(outcome) => self.log_appended(outcome),
-                    LaneEvent::Capacity => {}
-                },
-                command = commands.recv(), if self.takes_commands() => match command {
-                    Some(command) => {
-                        self.apply(command);
-                        while self.takes_commands() && let Ok(command) = commands.try_recv() {
-                            self.apply(command);
-                        }
-                    }
-                    None => {
-                        self.life.abandon();
-                        self.begin_close(None);
-                    }
-                },
-                () = policy.next() => self.old_ledgers_event(OldLedgersEvent::PolicySet),
-                event = self.old_ledgers.next() => self.old_ledgers_event(event),
-                event = self.compaction.next() => match event {
-                    CompactionEvent::Asked => {}
-                    CompactionEvent::Ended(result) => self.compaction_ended(result),
-                },
-                found = self.expiry.searched() => self.searched(found),
-                found = self.log_start.searched() => self.log_start_searched(found),
-                found = self.publishing.names.searched() => self.publishing.names_found(found),
-                () = &mut lease_status_changes => {
-                    self.life.forget_probes();
-                    lease_status_changes = self.lease_status_changes();
+            if std::mem::take(&mut waits.has_changed) {
+                self.progress();
+                if self.is_closed() {
+                    break;
                 }
-                () = alarm.until(Some(due_at)) => match due {
-                    Due::Held => self.refuse_held(),
-                    Due::Probe => self.probe(),
-                    Due::Retry => {}
-                    Due::Timeout => self.timed_out(),
-                    Due::Tick => {
-                        tick_at = Instant::now() + TICK;
-                        self.on_tick();
-                    }
-                },
+                waits.due = self.next_due(waits.tick_at);
+            }
+            waits.has_changed = self.poll_lanes(context) || self.poll_seldom(waits, context);
+            let has_more = waits.has_changed || (has_commands && self.takes_commands());
+            if !has_more {
+                return Poll::Pending;
             }
         }
-        self.end(commands);
+        Poll::Ready(())
+    }
+
+    fn read_clock(&mut self) {
+        let now = Instant::now();
+        self.publishing.lane.set_time(now);
+        self.settling.lane.set_time(now);
+    }
+
+    /// Applies the waiting commands. Returns whether some are left, because too much work waits here already.
+    fn take_commands(&mut self, waits: &mut Waits, context: &mut Context<'_>) -> bool {
+        while self.takes_commands() {
+            let Poll::Ready(command) = waits.commands.poll_recv(context) else { return false };
+            waits.has_changed = true;
+            let Some(command) = command else {
+                self.life.abandon();
+                self.begin_close(None);
+                return false;
+            };
+            self.apply(command);
+            // These take nothing from the task's budget, which the timers of this turn need too.
+            while self.takes_commands()
+                && !waits.commands.is_empty()
+                && let Ok(command) = waits.commands.try_recv()
+            {
+                self.apply(command);
+            }
+        }
+        true
+    }
+
+    /// Lets both writers work. Returns whether a lane had an event.
+    fn poll_lanes(&mut self, context: &mut Context<'_>) -> bool {
+        let mut any = false;
+        for log in [Log::Data, Log::Cursor] {
+            let event = match log {
+                Log::Data => self.publishing.lane.poll(context),
+                Log::Cursor => self.settling.lane.poll(context),
+            };
+            let Poll::Ready(event) = event else { continue };
+            any = true;
+            match (event, log) {
+                (LaneEvent::Poisoned(poison), _) => self.poisoned(log, poison),
+                (LaneEvent::Appended(outcome), Log::Data) => self.data_appended(outcome),
+                (LaneEvent::Appended(outcome), Log::Cursor) => self.log_appended(outcome),
+                (LaneEvent::Capacity, _) => {}
+            }
+        }
+        any
+    }
+
+    /// Applies one event that no single message causes, and returns whether there was one. A wait for work that is not running
+    /// costs one comparison.
+    fn poll_seldom(&mut self, waits: &mut Waits, context: &mut Context<'_>) -> bool {
+        if let Some(done) = ready_now(self.changes.finished(), context) {
+            self.finish(done);
+        } else if ready_now(waits.policy.next(), context).is_some() {
+            self.old_ledgers_event(OldLedgersEvent::PolicySet);
+        } else if let Some(event) = ready_now(self.old_ledgers.next(), context) {
+            self.old_ledgers_event(event);
+        } else if let Some(event) = ready_now(self.compaction.next(), context) {
+            if let CompactionEvent::Ended(result) = event {
+                self.compaction_ended(result);
+            }
+        } else if let Some(found) = ready_now(self.expiry.searched(), context) {
+            self.searched(found);
+        } else if let Some(found) = ready_now(self.log_start.searched(), context) {
+            self.log_start_searched(found);
+        } else if let Some(found) = ready_now(self.publishing.names.searched(), context) {
+            self.publishing.names_found(found);
+        } else if waits.lease_status.poll_unpin(context).is_ready() {
+            self.life.forget_probes();
+            waits.lease_status = self.lease_status_changes();
+        } else {
+            let (due_at, due) = waits.due;
+            if waits.alarm.poll_until(context, Some(due_at)).is_pending() {
+                return false;
+            }
+            match due {
+                Due::Held => self.refuse_held(),
+                Due::Probe => self.probe(),
+                Due::Retry => {}
+                Due::Timeout => self.timed_out(),
+                Due::Tick => {
+                    waits.tick_at = Instant::now() + TICK;
+                    self.on_tick();
+                }
+            }
+        }
+        self.read_clock(); // such an event may take long
+        true
     }
 
     /// The work that is due first, and its time.
@@ -330,6 +419,14 @@ impl Owner {
         self.publishing.fail(&PublishError::Fenced);
         self.fail_settles(&SettleError::Fenced);
         self.life.ended();
+    }
+}
+
+/// Polls a cancel-safe wait once.
+fn ready_now<T>(wait: impl Future<Output = T>, context: &mut Context<'_>) -> Option<T> {
+    match pin!(wait).poll(context) {
+        Poll::Ready(event) => Some(event),
+        Poll::Pending => None,
     }
 }
 

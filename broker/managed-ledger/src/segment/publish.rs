@@ -29,7 +29,7 @@ impl Owner {
         }
         let may_write = !self.refuses_batches();
         if self.publishing.open_producer(open, answer, may_write) {
-            self.life.note_activity();
+            self.life.note_activity(self.publishing.lane.now());
         }
     }
 
@@ -63,7 +63,7 @@ impl Owner {
             }
             let _ = answer.send(Err(refusal));
         } else if self.publishing.take_up(batch, answer, now_ms) {
-            self.life.note_activity();
+            self.life.note_activity(self.publishing.lane.now());
         }
     }
 

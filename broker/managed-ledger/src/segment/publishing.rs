@@ -6,7 +6,7 @@ mod streams;
 
 use std::{cell::Cell, sync::Arc, time::Duration};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use geminga_ledger::{LedgerWriter, entry::Payload};
 use geminga_proto::{
     ids::Offset,
@@ -52,8 +52,12 @@ pub(super) struct Publishing {
     last_publish_ms: u64,
     /// Streams that open once the batches of their producers' earlier streams have an outcome.
     openings: Vec<Opening>,
+    /// The answers to batches that became durable together, until the end has moved.
+    receipts: Vec<(Answer<Stored, PublishError>, Stored)>,
     /// Names of producers that are to leave the window.
     pub(super) names: Names,
+    /// The buffer for the headers of entries.
+    spare: BytesMut,
     /// When the open ledger was opened.
     opened_at: Option<Instant>,
     /// The confirmed counts of the open ledger.
@@ -108,7 +112,9 @@ impl Publishing {
             next_offset: list.closed_end(),
             last_publish_ms: stamped.find(|at_ms| *at_ms > 0).unwrap_or(0),
             openings: Vec::new(),
+            receipts: Vec::new(),
             names: Names::new(),
+            spare: BytesMut::new(),
             opened_at: None,
             counts: Counts::default(),
             time_bound_ms: time_index::LOWEST,
@@ -152,14 +158,15 @@ impl Publishing {
             item.header().publish_time_ms < earliest_ms.get()
                 && shared.resources.client.lease_status().confirmed()
         };
-        let bound = &mut self.time_bound_ms;
+        let (bound, spare) = (&mut self.time_bound_ms, &mut self.spare);
         self.lane.send(birth, needs_next_ledger, |item| {
             earliest_ms.set(item.header().publish_time_ms);
             match item {
                 Item::Batch(batch) => {
                     *bound = time_index::joined(*bound, batch.time_bound_ms);
                     batch.header.time_bound_ms = *bound;
-                    let entry = entry_header::encode(&batch.header, batch.payload.clone());
+                    let entry =
+                        entry_header::encode_reusing(spare, &batch.header, batch.payload.clone());
                     Payload { trace: batch.trace, ..entry }
                 }
                 Item::Control(header, _) => {
@@ -264,7 +271,10 @@ impl Publishing {
         batch.payload =
             geminga_records::with_append_time(batch.format, batch.payload, publish_time_ms);
         let chain = chain(&batch);
-        let name = String::from_utf8_lossy(&batch.producer).into_owned();
+        let name = match str::from_utf8(&batch.producer) {
+            Ok(name) => name.to_owned(),
+            Err(_) => String::from_utf8_lossy(&batch.producer).into_owned(),
+        };
         let session = name.starts_with(SESSION_PREFIX);
         let epoch = self.window.epoch(&batch.producer);
         let header = EntryHeader {
@@ -309,7 +319,7 @@ impl Publishing {
             trace: batch.trace,
             answer,
             attached: Vec::new(),
-            taken_at: Instant::now(),
+            taken_at: self.lane.now(),
             _permit: batch.permit,
         })));
         true

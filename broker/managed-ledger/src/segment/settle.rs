@@ -18,7 +18,7 @@ impl Owner {
         change: CursorChange,
         answer: Answer<Offset, SettleError>,
     ) {
-        self.life.note_activity();
+        self.life.note_activity(self.settling.lane.now());
         let resolved = match self.refusal_to_settle() {
             Some(refusal) => Err(Err(refusal)),
             None => self.settling.resolve(change),

@@ -192,13 +192,14 @@ impl Settling {
                 _ => {
                     let at = match start {
                         Start::Earliest | Start::NoOffset => self.shared.view.first_offset(),
+                        Start::EarliestWithView => self.shared.view.first_offset_with_view(),
                         Start::Latest => *self.shared.end.borrow(),
                     };
                     let lost = self.lost.saturating_mul(LOST_DECISIONS);
                     let cursor = Cursor::starting_at(at, lost);
                     Ok(match start {
                         Start::NoOffset => Resolved::Create(id, cursor.without_offset()),
-                        Start::Earliest | Start::Latest => Resolved::Create(id, cursor),
+                        _ => Resolved::Create(id, cursor),
                     })
                 }
             },
@@ -219,7 +220,10 @@ impl Settling {
         cursor: &Cursor,
         settlement: &Settlement,
     ) -> Result<Resolved, SettleError> {
-        let bounds = self.bounds(id);
+        let mut bounds = self.bounds(id);
+        if matches!(settlement, Settlement::Reset(_)) {
+            bounds.first = self.shared.view.first_offset_with_view();
+        }
         let decided = cursor.settle(id, settlement, &bounds).map_err(|error| match error {
             CursorError::OutOfRange => SettleError::OutOfRange { end: bounds.end },
             CursorError::TooManyRuns { limit } => SettleError::TooManyHoles { limit },

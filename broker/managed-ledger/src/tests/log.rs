@@ -33,6 +33,19 @@ async fn stored_messages_and_settles_survive_a_crash() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn open_ledgers_have_no_task_beside_their_segments() {
+    let world = World::new().await;
+    let node = world.node();
+    let log = node.load().await;
+    pass(1.0).await;
+    let tasks = node.tasks.running();
+    log.create_cursor(SUB, Start::Latest).await.expect("made");
+    Producer::named(&log, "p", 1).await.store(&log, 3).await;
+    pass(1.0).await;
+    assert_eq!(node.tasks.running(), tasks);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_reader_crosses_ledgers_whatever_the_size_of_its_steps() {
     let world = World::new().await;
     let node = world.node_with(|config| config.roll_bytes = 600);

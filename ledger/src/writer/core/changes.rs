@@ -80,7 +80,7 @@ impl WriterCore {
         if state.holder != Some(from) || !state.is_hopeful() {
             return; // an add sent again took long for other reasons
         }
-        let Some(in_flight) = self.in_flight.get(&id) else { return };
+        let Some(in_flight) = self.in_flight.get(id) else { return };
         let time = now.saturating_duration_since(in_flight.pushed_at);
         if let Some(slow) = self.slowness.on_answer(slot.0, time, now) {
             let ledger = self.metadata.value.id.0;
@@ -97,9 +97,9 @@ impl WriterCore {
         if self.overdue_at().is_none_or(|at| at > now) {
             return;
         }
-        let Some((id, in_flight)) = self.in_flight.first_key_value() else { return };
+        let Some((id, in_flight)) = self.in_flight.oldest() else { return };
         let quorum = self.metadata.value.quorum;
-        for (slot, copy) in quorum.write_set(*id).zip(&in_flight.copies) {
+        for (slot, copy) in quorum.write_set(id).zip(&in_flight.copies) {
             if let Copy::Sending(to) = copy
                 && self.slots[slot.0].holder == Some(*to)
             {
@@ -110,10 +110,10 @@ impl WriterCore {
 
     pub(super) fn overdue_at(&self) -> Option<Instant> {
         let first_unconfirmed = self.tracker.first_unconfirmed();
-        let oldest = self.in_flight.first_key_value().filter(|_| self.is_pressed());
-        let (id, oldest) = oldest.filter(|(id, _)| **id < first_unconfirmed)?;
+        let oldest = self.is_pressed().then(|| self.in_flight.oldest())?;
+        let (id, oldest) = oldest.filter(|(id, _)| *id < first_unconfirmed)?;
         let quorum = self.metadata.value.quorum;
-        let owed_by_healthy = quorum.write_set(*id).zip(&oldest.copies).any(|(slot, copy)| {
+        let owed_by_healthy = quorum.write_set(id).zip(&oldest.copies).any(|(slot, copy)| {
             matches!(copy, Copy::Sending(to) if self.slots[slot.0].holder == Some(*to))
                 && self.slots[slot.0].is_hopeful()
         });
@@ -187,10 +187,10 @@ impl WriterCore {
             self.look_after = now + pause.min(self.config.resend_pause_max);
         }
         let quorum = self.metadata.value.quorum;
-        let ids: Vec<EntryId> = self.in_flight.keys().copied().collect();
+        let ids = self.in_flight.ids();
         for id in &ids {
             for (position, slot) in quorum.write_set(*id).enumerate() {
-                let Some(in_flight) = self.in_flight.get_mut(id) else { break };
+                let Some(in_flight) = self.in_flight.get_mut(*id) else { break };
                 if !replaced[slot.0] {
                     continue; // adds that are in flight or waiting there continue
                 }
@@ -246,11 +246,11 @@ impl WriterCore {
         state.waiting.clear();
         state.probing = None;
         state.retry_at = Some(now + self.config.look_interval);
-        let ids: Vec<EntryId> = self.in_flight.keys().copied().collect();
+        let ids = self.in_flight.ids();
         let quorum = self.metadata.value.quorum;
         for id in ids {
             if let (Some(position), Some(in_flight)) =
-                (quorum.position(id, slot), self.in_flight.get_mut(&id))
+                (quorum.position(id, slot), self.in_flight.get_mut(id))
                 && matches!(in_flight.copies[position], Copy::Sending(_) | Copy::Waiting)
             {
                 in_flight.copies[position] = Copy::GivenUp;

@@ -23,9 +23,8 @@ impl WriterCore {
     }
 
     fn give_up_waiting(&mut self) {
-        let ids: Vec<EntryId> = self.in_flight.keys().copied().collect();
-        for id in ids {
-            if let Some(in_flight) = self.in_flight.get_mut(&id) {
+        for id in self.in_flight.ids() {
+            if let Some(in_flight) = self.in_flight.get_mut(id) {
                 for copy in &mut in_flight.copies {
                     if *copy == Copy::Waiting {
                         *copy = Copy::GivenUp;
@@ -51,7 +50,7 @@ impl WriterCore {
         }
         let all_acked = self.tracker.all_confirmed();
         // From the acknowledgement on, so that a bookie which has hung for a while is not waited for anew.
-        let oldest = self.in_flight.values().next().and_then(|oldest| oldest.confirmed_at);
+        let oldest = self.in_flight.oldest().and_then(|(_, oldest)| oldest.confirmed_at);
         let stragglers_by =
             all_acked.then(|| oldest.unwrap_or(now) + self.config.straggler_timeout);
         self.sealing = Some(Sealing { stragglers_by, ..sealing });
@@ -73,7 +72,7 @@ impl WriterCore {
     /// A healthy slot still owes an answer.
     fn owes(&self, slot: &SlotState) -> bool {
         slot.is_hopeful()
-            && self.in_flight.values().any(|in_flight| {
+            && self.in_flight.iter_from(EntryId(0)).any(|(_, in_flight)| {
                 in_flight
                     .copies
                     .iter()

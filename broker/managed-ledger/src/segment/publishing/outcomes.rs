@@ -3,7 +3,7 @@
 use geminga_ledger::LedgerWriter;
 use geminga_proto::ids::{EntryId, Offset};
 
-use super::{super::lane::Appended, Answer, Item, Publishing, streams::Opening};
+use super::{super::lane::Appended, Item, Publishing, streams::Opening};
 use crate::{
     dues::{self, Due},
     error::{ProducerError, PublishError},
@@ -11,13 +11,15 @@ use crate::{
     types::{Stored, StoredBatch},
 };
 
+/// An idle segment keeps space for this many receipts.
+const RECEIPTS_KEPT: usize = 16;
+
 /// Batches that became durable together. They are answered only after the end has moved, so a client with a receipt can read its
 /// message.
 #[derive(Default)]
 struct Confirmed {
     /// The last entry, and the offset after it.
     last: Option<(EntryId, Offset)>,
-    receipts: Vec<(Answer<Stored, PublishError>, Stored)>,
     granted: Vec<Opening>,
     news: News,
 }
@@ -51,16 +53,24 @@ impl Publishing {
                     break;
                 }
             }
-            outcome = self.lane.appended_now();
+            outcome = self.lane.appended();
         }
         if let Some((entry, end)) = confirmed.last {
             let counts = Counts { bytes: self.lane.length(), ..self.counts };
             *self.shared.open_counts.lock() = counts;
             self.shared.view.confirmed(entry);
-            self.shared.end.send_replace(end);
+            self.shared.end.send_if_modified(|known| {
+                *known = end;
+                false
+            });
         }
-        for (answer, stored) in confirmed.receipts {
+        for (answer, stored) in self.receipts.drain(..) {
             let _ = answer.send(Ok(stored));
+        }
+        self.receipts.shrink_to(RECEIPTS_KEPT);
+        // Readers are woken last, so they run first, and a connection writes the receipt and the delivery together.
+        if confirmed.last.is_some() {
+            self.shared.end.send_modify(|_| {});
         }
         for opening in confirmed.granted {
             self.retry(opening);
@@ -100,7 +110,7 @@ impl Publishing {
         confirmed.news.bytes += batch.payload.len() as u64;
         let metrics = self.shared.metrics();
         metrics.appends.inc();
-        metrics.append_duration.observe(batch.taken_at.elapsed().as_secs_f64());
+        metrics.append_duration.observe((self.lane.now() - batch.taken_at).as_secs_f64());
         let publish_time_ms = Some(batch.header.publish_time_ms);
         if keep {
             let stored =
@@ -108,9 +118,9 @@ impl Publishing {
             self.shared.view.keep_at_tail(stored);
         }
         let stored = Stored { base_offset: Some(base), count, duplicate: false, publish_time_ms };
-        confirmed.receipts.push((batch.answer, stored));
+        self.receipts.push((batch.answer, stored));
         let duplicate = Stored { duplicate: true, ..stored };
-        confirmed.receipts.extend(batch.attached.into_iter().map(|answer| (answer, duplicate)));
+        self.receipts.extend(batch.attached.into_iter().map(|answer| (answer, duplicate)));
         confirmed.last = Some((entry, end.max(before)));
     }
 

@@ -85,7 +85,9 @@ impl Settling {
         dedup_wanted: bool,
         dedup: impl Fn() -> DedupSnapshot,
     ) -> bool {
-        if !self.lane.is_open() || !self.lane.is_empty() {
+        let has_state = dedup_wanted || self.snapshot_wanted || !self.restate.is_empty();
+        if (self.waiting.is_empty() && !has_state) || !self.lane.is_open() || !self.lane.is_empty()
+        {
             return false;
         }
         let (mut records, mut replay_from) = (Vec::new(), None);
