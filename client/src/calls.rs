@@ -353,7 +353,7 @@ impl Pull {
             topic: topic.to_string(),
             segment: *segment,
             subscription: subscription.to_string(),
-            settle: Some(Settle { token: 0, verb: Some(verb) }),
+            settle: Some(Settle { token: 0, unawaited: false, verb: Some(verb) }),
         };
         let answer = call(parts, parts.open_timeout, |mut client, limit| {
             let request = timed(request.clone(), limit);

@@ -18,7 +18,7 @@ use geminga_proto::{
     reason::Retry,
     v1::{
         ConsumeFrame, ConsumeReply, PublishFrame, PublishReply, discovery_client::DiscoveryClient,
-        publisher_client::PublisherClient, subscriber_client::SubscriberClient,
+        subscriber_client::SubscriberClient,
     },
 };
 use parking_lot::Mutex;
@@ -40,7 +40,8 @@ use crate::{
     credentials::{Bearer, Credentials},
     dial::{CONNECT_TIMEOUT, Dialer, where_servers_are},
     error::{Error, innermost},
-    places::{Frames, Place, Places, STREAMS_MAX},
+    framing::{self, Encode, Replies},
+    places::{Place, Places, STREAMS_MAX},
 };
 
 /// A silent connection is pinged this often, and given up when a ping is not answered for as long.
@@ -49,7 +50,7 @@ const KEEPALIVE: Duration = Duration::from_secs(10);
 /// before its lease expires. Dropping such a connection needlessly delays no message.
 const WATCH_KEEPALIVE: Duration = Duration::from_secs(2);
 /// The largest gRPC message in either direction, in bytes.
-const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
+pub(crate) const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// HTTP/2 flow control, bytes: a batch of the largest size fits.
 const STREAM_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
@@ -100,9 +101,6 @@ struct Pooled {
     channel: Channel,
     places: Arc<Places>,
 }
-
-/// The frames of a stream on their way to a connection.
-pub(crate) type Outgoing<T> = Frames<ReceiverStream<T>>;
 
 /// A call that opens a stream.
 pub(crate) type Opening<R> = BoxFuture<'static, Result<Response<Streaming<R>>, Status>>;
@@ -177,18 +175,18 @@ impl Connections {
 
     /// Opens a stream with its first frame and a queue of the given capacity. If a connection does not accept the stream, it gets
     /// no more streams, and this one uses another connection.
-    async fn open<T: Clone, R>(
+    async fn open<T: Encode + Clone, R>(
         &self,
         owner: Option<&str>,
         (first, frames_max): (T, usize),
-        call: impl Fn(Channel, Outgoing<T>) -> Opening<R>,
-    ) -> Result<(mpsc::Sender<T>, Streaming<R>), Status> {
+        method: &'static str,
+    ) -> Result<(mpsc::Sender<T>, Replies<R>), Status> {
         loop {
             let (channel, place) = self.for_stream(&To::of(owner));
             let (frames, outgoing) = mpsc::channel(frames_max);
             frames.try_send(first.clone()).expect("a new queue has capacity");
             let (taking, outgoing) = place.with(ReceiverStream::new(outgoing));
-            let mut opening = call(channel, outgoing);
+            let opening = framing::call(channel, method, outgoing);
             let pending = async {
                 sleep(TAKEN_WITHIN).await;
                 if taking.is_taken() {
@@ -197,7 +195,7 @@ impl Connections {
             };
             tokio::select! {
                 biased;
-                opened = &mut opening => return Ok((frames, opened?.into_inner())),
+                opened = opening => return Ok((frames, opened?)),
                 () = pending => self.on_pending(taking.places()),
             }
         }
@@ -270,14 +268,8 @@ impl Connections {
         &self,
         owner: Option<&str>,
         first: (PublishFrame, usize),
-    ) -> Result<(mpsc::Sender<PublishFrame>, Streaming<PublishReply>), Status> {
-        let call = |channel, frames| -> Opening<PublishReply> {
-            let mut client = PublisherClient::new(channel)
-                .max_decoding_message_size(FRAME_BYTES_MAX)
-                .max_encoding_message_size(FRAME_BYTES_MAX);
-            Box::pin(async move { client.publish_stream(frames).await })
-        };
-        self.open(owner, first, call).await
+    ) -> Result<(mpsc::Sender<PublishFrame>, Replies<PublishReply>), Status> {
+        self.open(owner, first, "/geminga.v1.Publisher/PublishStream").await
     }
 
     /// Opens a consume stream.
@@ -285,17 +277,15 @@ impl Connections {
         &self,
         owner: Option<&str>,
         first: (ConsumeFrame, usize),
-    ) -> Result<(mpsc::Sender<ConsumeFrame>, Streaming<ConsumeReply>), Status> {
-        let call = |channel, frames| -> Opening<ConsumeReply> {
-            let mut client = subscriber(channel);
-            Box::pin(async move { client.consume(frames).await })
-        };
-        self.open(owner, first, call).await
+    ) -> Result<(mpsc::Sender<ConsumeFrame>, Replies<ConsumeReply>), Status> {
+        self.open(owner, first, "/geminga.v1.Subscriber/Consume").await
     }
 
     /// A subscriber client for one call.
     pub(crate) fn subscriber_call(&self, owner: Option<&str>) -> SubscriberClient<Channel> {
-        subscriber(self.channel(owner))
+        SubscriberClient::new(self.channel(owner))
+            .max_decoding_message_size(FRAME_BYTES_MAX)
+            .max_encoding_message_size(FRAME_BYTES_MAX)
     }
 
     /// Opens a watch, which occupies its stream slot until it is dropped.
@@ -330,12 +320,6 @@ impl Connections {
     pub(crate) fn admin(&self) -> AdminClient<Channel> {
         AdminClient::new(self.channel(None)).max_decoding_message_size(FRAME_BYTES_MAX)
     }
-}
-
-fn subscriber(channel: Channel) -> SubscriberClient<Channel> {
-    SubscriberClient::new(channel)
-        .max_decoding_message_size(FRAME_BYTES_MAX)
-        .max_encoding_message_size(FRAME_BYTES_MAX)
 }
 
 fn endpoint(dialer: &Dialer, keepalive: Duration) -> Endpoint {

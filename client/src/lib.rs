@@ -31,13 +31,14 @@
 //! - Everything is bounded: a producer by its byte budget, a consumer by its credit; every wait has a deadline.
 //! - An [`Error`] says what the caller may do next ([`Error::retry`]).
 //!
-//! The main path: [`Producer`] uses the watched layout ([`routing`]) to pass a message to the task that owns its segment's stream.
-//! That task forms batches (`producer/batcher.rs`) and tracks their sequence numbers (`producer/chain.rs`); both are plain
+//! The main path: [`Producer`] uses the watched layout ([`routing`]) to put a message into a batch of its segment
+//! (`producer/batcher.rs`). That segment's task sends batches and tracks their sequence numbers (`producer/chain.rs`); both are plain
 //! synchronous code. The SDK deliberately knows nothing of ledgers, brokers or bookies: it sees segments and offsets.
 
 mod address;
 mod admin;
 mod backoff;
+mod bell;
 mod builder;
 mod calls;
 mod codec;
@@ -47,6 +48,7 @@ mod credentials;
 mod damage;
 mod dial;
 mod error;
+mod framing;
 mod heartbeat;
 mod layout;
 mod message;

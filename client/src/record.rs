@@ -150,16 +150,15 @@ impl StoredRecord {
     /// Converts to a [`Stored`], with the same loss as [`Record::to_message`].
     #[must_use]
     pub fn to_stored(&self) -> Stored {
+        self.clone().into_stored()
+    }
+
+    pub(crate) fn into_stored(self) -> Stored {
         let Self { id, record, publish_time_ms, producer } = self;
-        Stored {
-            id: *id,
-            key: record.key.clone(),
-            value: record.value.clone().unwrap_or_default(),
-            headers: record.texts(),
-            event_time_ms: record.event_time_ms,
-            publish_time_ms: *publish_time_ms,
-            producer: Arc::clone(producer),
-        }
+        let headers = record.texts();
+        let Record { key, value, event_time_ms, .. } = record;
+        let value = value.unwrap_or_default();
+        Stored { id, key, value, headers, event_time_ms, publish_time_ms, producer }
     }
 }
 

@@ -29,6 +29,8 @@ type ask struct {
 	counts, hasDelay bool
 	time             time.Duration
 	reason           string
+	// starts makes an extend the report that the application is about to get a suspect.
+	starts, isolated bool
 }
 
 func askRelease() ask { return ask{verb: verbRelease, counts: true} }
@@ -63,7 +65,11 @@ func (a ask) frame(token uint64, handle string, ranges []*pb.OffsetRange) *pb.Se
 	settle, bytes, ms := &pb.Settle{Token: token}, []byte(handle), toMillis(a.time)
 	switch a.verb {
 	case verbExtend:
-		settle.Verb = &pb.Settle_Extend{Extend: &pb.Extend{Ranges: ranges, Handle: bytes, LeaseMs: ms}}
+		if a.starts {
+			settle.Verb = &pb.Settle_Started{Started: &pb.Started{Ranges: ranges, Handle: bytes, Isolated: a.isolated}}
+		} else {
+			settle.Verb = &pb.Settle_Extend{Extend: &pb.Extend{Ranges: ranges, Handle: bytes, LeaseMs: ms}}
+		}
 	case verbAcceptUpTo:
 		settle.Verb = &pb.Settle_AcceptUpTo{AcceptUpTo: &pb.AcceptUpTo{Offset: ranges[len(ranges)-1].Last, Handle: bytes}}
 	case verbAccept:

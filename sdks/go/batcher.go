@@ -1,7 +1,6 @@
 package geminga
 
 import (
-	"slices"
 	"time"
 
 	pb "geminga.io/sdks/go/gemingav1"
@@ -83,7 +82,7 @@ func (g *batcher) add(m *Message, e entry, now instant) (p Pending, news bool) {
 	}
 	if news = g.open == nil; news {
 		g.open = &batch{
-			payload: make([]byte, 0, max(min(g.lastBytes, g.bytesMax), e.size)),
+			payload: (*buffers.Get(max(min(g.lastBytes, g.bytesMax), e.size)))[:0],
 			index:   &pb.RecordIndex{KeyHash: make([]uint32, 0, g.lastCount)},
 			number:  g.begun, since: now, deadline: never, expected: e.expected, needsLevel2: needs,
 			outcome: &outcome{done: make(chan struct{})},
@@ -93,7 +92,9 @@ func (g *batcher) add(m *Message, e entry, now instant) (p Pending, news bool) {
 	b := g.open
 	p = Pending{b.outcome, b.count()}
 	if need := len(b.payload) + e.size; need > cap(b.payload) {
-		b.payload = slices.Grow(b.payload, min(2*need, g.bytesMax)-len(b.payload))
+		small := b.payload
+		b.payload = append((*buffers.Get(min(2*need, g.bytesMax)))[:0], small...)
+		recycle(small)
 	}
 	b.payload = appendRecord(b.payload, m)
 	b.index.KeyHash = append(b.index.KeyHash, e.hash)

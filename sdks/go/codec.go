@@ -1,21 +1,38 @@
 package geminga
 
 import (
+	"bytes"
 	"math/bits"
 	"sync"
 
 	"google.golang.org/grpc/mem"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
+
+	pb "geminga.io/sdks/go/gemingav1"
 )
 
-// codec is protobuf with buffers that fit batches. gRPC's own takes and clears a whole MiB for each frame above 32 KiB, which costs a
-// sixth of all processor time.
+const (
+	// sharedBytesMin is the size from which a payload is not copied into or out of its frame.
+	sharedBytesMin = 4 << 10
+
+	fieldBatch           = 2
+	fieldBatchPayload    = 9
+	fieldDelivery        = 2
+	fieldDeliveryPayload = 13
+)
+
+// codec is protobuf without copies of large payloads, and with buffers that fit batches. gRPC's own takes and clears a whole MiB for
+// each frame above 32 KiB.
 type codec struct{}
 
 // Name is empty, so that the content type is plain application/grpc.
 func (codec) Name() string { return "" }
 
 func (codec) Marshal(v any) (mem.BufferSlice, error) {
+	if frame, ok := v.(*pb.PublishFrame); ok && len(frame.GetBatch().GetPayload()) >= sharedBytesMin {
+		return marshalBatch(frame.GetBatch())
+	}
 	frame := v.(proto.Message)
 	buffer := buffers.Get(proto.Size(frame))
 	encoded, err := proto.MarshalOptions{UseCachedSize: true}.MarshalAppend((*buffer)[:0], frame)
@@ -26,11 +43,56 @@ func (codec) Marshal(v any) (mem.BufferSlice, error) {
 	return mem.BufferSlice{mem.NewBuffer(buffer, &buffers)}, nil
 }
 
+// marshalBatch encodes the frame of a batch, with the payload as its last field and in a buffer of its own.
+func marshalBatch(b *pb.Batch) (mem.BufferSlice, error) {
+	size, payload := proto.Size(b), b.Payload
+	b.Payload = nil // the frame is made for this one call
+	defer func() { b.Payload = payload }()
+	head := appendHead(make([]byte, 0, size-len(payload)+8), fieldBatch, size)
+	head, err := proto.MarshalOptions{}.MarshalAppend(head, b)
+	return mem.BufferSlice{mem.SliceBuffer(appendHead(head, fieldBatchPayload, len(payload))), mem.SliceBuffer(payload)}, err
+}
+
 func (codec) Unmarshal(data mem.BufferSlice, v any) error {
+	if reply, ok := v.(*pb.ConsumeReply); ok && data.Len() >= sharedBytesMin {
+		pieces := make([][]byte, 0, 8)
+		for _, buffer := range data {
+			pieces = append(pieces, buffer.ReadOnlyData())
+		}
+		return unmarshalReply(bytes.Join(pieces, nil), reply) // unlike make, Join does not clear its memory first
+	}
 	whole := data.MaterializeToBuffer(&buffers)
 	defer whole.Free()
 	return proto.Unmarshal(whole.ReadOnlyData(), v.(proto.Message))
 }
+
+// unmarshalReply leaves the payload of a delivery where it is.
+func unmarshalReply(frame []byte, reply *pb.ConsumeReply) error {
+	outer, rest, err := nextField(frame)
+	if err != nil || len(rest) > 0 || outer.number != fieldDelivery || outer.kind != protowire.BytesType {
+		return proto.Unmarshal(frame, reply)
+	}
+	d := new(pb.Delivery)
+	reply.Reply = &pb.ConsumeReply_Delivery{Delivery: d}
+	for rest := outer.bytes; len(rest) > 0; {
+		f, after, err := nextField(rest)
+		if err != nil {
+			return err
+		}
+		if f.number == fieldDeliveryPayload && f.kind == protowire.BytesType {
+			if err := proto.Unmarshal(outer.bytes[:len(outer.bytes)-len(rest)], d); err != nil {
+				return err
+			}
+			d.Payload = f.bytes
+			return proto.UnmarshalOptions{Merge: true}.Unmarshal(after, d)
+		}
+		rest = after
+	}
+	return proto.Unmarshal(outer.bytes, d)
+}
+
+// recycle takes a buffer that nothing refers to any more.
+func recycle(buffer []byte) { buffers.Put(&buffer) }
 
 // bufferPool has a pool for each power of two. Buffers are not cleared: whoever gets one fills it.
 type bufferPool [bits.UintSize]sync.Pool

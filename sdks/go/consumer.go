@@ -96,7 +96,7 @@ func (c *Client) Consumer(ctx context.Context, topic, subscription string, optio
 	if err != nil {
 		return nil, err
 	}
-	open := &pb.OpenConsume{Subscription: subscription, Settings: o.Settings.frame()}
+	open := &pb.OpenConsume{Subscription: subscription, Settings: o.Settings.frame(), ReportsStarts: true}
 	if open.ConsumerName, err = consumerName(o.Name, "consumer"); err != nil {
 		return nil, err
 	}
@@ -105,7 +105,7 @@ func (c *Client) Consumer(ctx context.Context, topic, subscription string, optio
 	} else if open.Settings != nil {
 		return nil, refusal(ReasonInvalidRequest, "Settings count only with a Start: give StartEarliest or StartLatest, which moves no subscription that exists")
 	}
-	f := &feed{topic: topic, window: newWindow(o.WindowMessages, o.WindowBytes), open: open}
+	f := &feed{topic: topic, window: newWindow(o.WindowMessages, o.WindowBytes), open: open, hasLongJobs: o.ProcessingTimeMax > isolationMax}
 	if err := f.start(ctx, c, o.Segments, o.CreateTopic); err != nil {
 		return nil, err
 	}

@@ -54,6 +54,8 @@ type consuming struct {
 	assigned  uint64
 	// settleAt is when waiting settles go at the latest, holdUntil the end of the pause after a refusal.
 	settleAt, holdUntil, leaseAt, sweepAt instant
+	// settledAt is when settles were sent last.
+	settledAt instant
 }
 
 func newConsuming(opening context.Context, s *source, watch *layoutWatch, ready chan<- *Error) *consuming {
@@ -134,7 +136,7 @@ func (s *consuming) step(now instant) (due instant) {
 	return min(due, s.due(true))
 }
 
-// endStall is called under the source's lock, as are the four functions behind it.
+// endStall is called under the source's lock, as are the five functions behind it.
 func (s *consuming) endStall(now instant) {
 	switch shared := s.source; {
 	case shared.order.byKey:
@@ -165,26 +167,44 @@ func (s *consuming) open(now instant) {
 	})
 }
 
-// sendSettles sends what waits: at once if nothing is in flight, else after the linger time.
+// sendSettles sends what waits, and a flush if somebody has begun to wait for an accept that the server may be holding.
 func (s *consuming) sendSettles(now instant) (due instant) {
-	settles := &s.source.settles
-	switch {
-	case len(settles.waiting) == 0:
-		s.settleAt = never
-		return never
-	case now < s.holdUntil:
+	shared, settles := s.source, &s.source.settles
+	// In these states the SDK itself waits for the answers.
+	settles.urgent = settles.urgent || shared.closing || shared.order.stalled || s.isLeaving()
+	if len(settles.waiting) > 0 {
+		if due = s.lingerUntil(now); now < due {
+			return due
+		}
+		if space := s.line.free() - framesKeptFree; space > 0 {
+			s.sendAll(settles.frames(space), now)
+			s.settledAt = now
+		}
+	}
+	if len(settles.waiting) > 0 {
+		return never // the rest waits for space in the stream's queue
+	}
+	s.settleAt = never
+	if settles.urgent && (!settles.hasUnflushed() || s.send(&pb.ConsumeFrame{Frame: &pb.ConsumeFrame_Flush{Flush: &pb.Flush{}}}, now)) {
+		settles.urgent, settles.unflushed = false, 0
+	}
+	return never
+}
+
+// lingerUntil is the earliest time for waiting settles: now if nothing is in flight. An unawaited frame is not answered soon, so it
+// delays others only by the linger time from when it was sent.
+func (s *consuming) lingerUntil(now instant) instant {
+	if now < s.holdUntil {
 		return s.holdUntil
 	}
-	if s.settleAt = min(s.settleAt, now.add(settleLinger)); now < s.settleAt && settles.anyInFlight() {
+	s.settleAt = min(s.settleAt, now.add(settleLinger))
+	switch settles := &s.source.settles; {
+	case settles.flights[settles.lastAwaited] != nil:
 		return s.settleAt
+	case settles.hasUnflushed() && !settles.urgent:
+		return s.settledAt.add(settleLinger)
 	}
-	if space := s.line.free() - framesKeptFree; space > 0 {
-		s.sendAll(settles.frames(space), now)
-	}
-	if len(settles.waiting) == 0 {
-		s.settleAt = never
-	}
-	return never // the rest waits for space in the stream's queue
+	return now
 }
 
 func (s *consuming) keepLeases(now instant) (due instant) {
@@ -218,6 +238,7 @@ func (s *consuming) grant(now instant) {
 		if halfTaken {
 			s.window, s.grantedAt = size, now
 		}
+		shared.grantAt = credit{total.messages - s.window.messages/2, total.bytes - s.window.bytes/2}
 	}
 }
 

@@ -25,6 +25,8 @@ type feed struct {
 
 	// mayGrow: it has all segments of a topic that can gain more.
 	mayGrow bool
+	// hasLongJobs: its processing time is longer than isolationMax.
+	hasLongJobs bool
 
 	life    *life
 	streams sync.WaitGroup
@@ -36,6 +38,8 @@ type feed struct {
 	// mu is held while a message is taken and decoded, never while one is waited for.
 	mu   sync.Mutex
 	turn int
+	// retry wakes a receiver whose message was not admitted.
+	retry *time.Timer
 	// sources only ever get more.
 	sources []*source
 }
@@ -104,7 +108,7 @@ func (f *feed) drain() error {
 }
 
 // take returns a message or an error of the segments that are not skipped, a batch of each in turn; neither if none waits. Its lease
-// is kept for so long.
+// is kept for so long. A caller that skips segments admits the message itself, when a handler is free for it.
 func (f *feed) take(keep time.Duration, skip func(*source) bool) (*Received, *Error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -113,11 +117,17 @@ func (f *feed) take(keep time.Duration, skip func(*source) bool) (*Received, *Er
 		s := f.sources[f.turn]
 		if skip != nil && skip(s) {
 			over = false
-		} else if m, err := s.next(keep); m != nil || err != nil {
+		} else if m, err := s.next(keep, skip == nil && !f.isReader); m != nil || err != nil {
 			if s.current == nil || s.current.next == len(s.current.holds) {
 				f.turn = (f.turn + 1) % len(f.sources)
 			}
 			return m, err
+		} else if s.awaitsAdmission { // no other segment overtakes a message that the server may believe to be started
+			if f.retry == nil {
+				f.retry = time.AfterFunc(admitEvery, f.ready.notify)
+			}
+			f.retry.Reset(admitEvery)
+			return nil, nil
 		} else if over {
 			s.mu.Lock()
 			over = s.ended && s.failure == nil && s.firstQueued() == nil

@@ -2,7 +2,6 @@ package geminga
 
 import (
 	"cmp"
-	"maps"
 	"math"
 	"slices"
 	"time"
@@ -39,6 +38,8 @@ type hold struct {
 	offset uint64
 	handle string
 	state  holdState
+	// inWork: it is counted in isolation.inWork.
+	inWork bool
 	// era is that of the holds when it was delivered, or granted.
 	era uint32
 	// lease is 0 where it is held while connected. It is extended at renewAt, but not from keepUntil on.
@@ -48,13 +49,17 @@ type hold struct {
 	extending int32
 	// end is the request that ends it, once there is one.
 	end *request
+	// suspect is nil for most messages.
+	suspect *suspect
+	// requests is shared by the holds of a delivery.
+	requests *slab[request]
 }
 
 func (h *hold) isHeld() bool { return h.state < holdAccepted }
 
 // holds is what a consumer holds of one segment: delivered or granted, and not settled.
 type holds struct {
-	byOffset map[uint64]*hold
+	byOffset index
 	// Nothing is held below lowest.
 	lowest uint64
 	// era rises when something is lost that will come again: what was known before may not be true any more.
@@ -65,16 +70,14 @@ type holds struct {
 
 // put replaces what was held at the offset, and returns that.
 func (s *holds) put(h *hold, now instant) (before *hold) {
-	if s.byOffset == nil {
-		s.byOffset = map[uint64]*hold{}
-	}
-	if len(s.byOffset) == 0 {
+	if s.byOffset.count == 0 {
 		s.lowest, s.shortestLease = h.offset, 0
 	}
-	if before = s.byOffset[h.offset]; before != nil {
+	if before = s.byOffset.put(h); before != nil {
 		before.state = holdLost
+		before.endIsolation()
 	}
-	s.byOffset[h.offset], s.lowest = h, min(s.lowest, h.offset)
+	s.lowest = min(s.lowest, h.offset)
 	h.era, h.renewAt, h.keepUntil = s.era, now.add(h.lease/2), never
 	if h.lease > 0 {
 		s.shortestLease = min(cmp.Or(s.shortestLease, h.lease), h.lease)
@@ -85,27 +88,14 @@ func (s *holds) put(h *hold, now instant) (before *hold) {
 func (s *holds) drop(h *hold, state holdState) {
 	if h.isHeld() {
 		h.state = state
-		delete(s.byOffset, h.offset)
+		h.endIsolation()
+		s.byOffset.remove(h.offset)
 	}
 }
 
 // each visits what is held from first to last, in no order; visit may drop it.
 func (s *holds) each(first, last uint64, visit func(*hold)) {
-	switch first = max(first, s.lowest); {
-	case first > last:
-	case last-first < uint64(len(s.byOffset)):
-		for n := range last - first + 1 {
-			if h := s.byOffset[first+n]; h != nil {
-				visit(h)
-			}
-		}
-	default:
-		for offset, h := range s.byOffset {
-			if first <= offset && offset <= last {
-				visit(h)
-			}
-		}
-	}
+	s.byOffset.each(max(first, s.lowest), last, visit)
 }
 
 // settledBelow drops what the server's mark has passed.
@@ -132,7 +122,9 @@ func byOffset(a, b *hold) int { return cmp.Compare(a.offset, b.offset) }
 
 // claims presents what is held, as far as it fits: what the application has seen first, and the lowest first. The rest comes again.
 func (s *holds) claims(bytesMax int) (claims []*pb.Claim) {
-	held := slices.SortedFunc(maps.Values(s.byOffset), func(a, b *hold) int {
+	held := make([]*hold, 0, s.byOffset.count)
+	s.each(0, math.MaxUint64, func(h *hold) { held = append(held, h) })
+	slices.SortFunc(held, func(a, b *hold) int {
 		return cmp.Or(cmp.Compare(a.state, b.state), byOffset(a, b))
 	})
 	open := map[string]*pb.Claim{}
@@ -173,7 +165,7 @@ func (s *holds) regrant(granted []*pb.Claim, mark uint64, lease time.Duration, n
 	s.settledBelow(mark)
 	lease = cmp.Or(lease, longest)
 	s.shortestLease = min(s.shortestLease, lease)
-	kept := make(map[uint64]*hold, len(s.byOffset))
+	kept := make(map[uint64]*hold, s.byOffset.count)
 	for _, claim := range granted {
 		handle := string(claim.Handle)
 		for _, r := range claim.Ranges {
@@ -202,7 +194,7 @@ func (s *holds) regrant(granted []*pb.Claim, mark uint64, lease time.Duration, n
 
 // tick is how often leases are looked at; 0 while there is none.
 func (s *holds) tick() time.Duration {
-	if len(s.byOffset) == 0 || s.shortestLease == 0 {
+	if s.byOffset.count == 0 || s.shortestLease == 0 {
 		return 0
 	}
 	return min(max(s.shortestLease/8, 10*time.Millisecond), 5*time.Second)
@@ -211,12 +203,12 @@ func (s *holds) tick() time.Duration {
 // renewable is what should be extended now; what comes due before the next tick goes along.
 func (s *holds) renewable(now instant) (due []*hold) {
 	soon := now.add(s.tick())
-	for _, h := range s.byOffset {
+	s.each(0, math.MaxUint64, func(h *hold) {
 		ending := h.end != nil && h.end.sent
 		if h.lease > 0 && h.renewAt <= soon && now < h.keepUntil && h.extending == 0 && !ending {
 			due = append(due, h)
 		}
-	}
+	})
 	slices.SortFunc(due, byOffset)
 	return due
 }

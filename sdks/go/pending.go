@@ -33,6 +33,7 @@ func (p Pending) Wait(ctx context.Context) (Receipt, error) {
 }
 
 // Settling is the confirmation of a settle, to come: with it the settle is durable. To drop it abandons the answer, not the settle.
+// The server may take up to a second longer to make an accept durable, until Wait or Done is called or the consumer is closed.
 type Settling struct {
 	source  *source
 	request *request
@@ -54,6 +55,8 @@ func (s Settling) Done() <-chan struct{} {
 	}
 	if s.request.done == nil {
 		s.request.done = make(chan struct{})
+		s.source.settles.urgent = true
+		s.source.wake.notify()
 	}
 	return s.request.done
 }

@@ -14,6 +14,7 @@ import (
 	grpcbackoff "google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/experimental"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/metadata"
 )
@@ -119,6 +120,7 @@ func (p *pool) connect(to target) (c *conn, err error) {
 		grpc.WithStaticConnWindowSize(16<<20),
 		grpc.WithReadBufferSize(128<<10),
 		grpc.WithWriteBufferSize(128<<10),
+		experimental.WithBufferPool(&buffers),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(frameBytesMax), grpc.ForceCodecV2(codec{})),
 	)
 	return c, err

@@ -152,8 +152,11 @@ func (s *publishing) pump(now instant) {
 					"every broker and bookie of the cluster is upgraded"), b)
 				continue
 			}
-			b.plainBytes = len(b.payload)
-			b.codec, b.payload = compress(b.payload, s.producer.options.Compression)
+			plain := b.payload
+			b.plainBytes = len(plain)
+			if b.codec, b.payload = compress(plain, s.producer.options.Compression); b.codec != pb.Codec_CODEC_UNSPECIFIED {
+				recycle(plain)
+			}
 			s.chain.push(b)
 		}
 		b, prev := s.chain.send()

@@ -73,6 +73,9 @@ func (s *publishing) onAnswer(reply *pb.PublishReply, now instant) {
 		s.backoff.reset()
 		if b := s.chain.stored(r.Receipt.HiSequence); b != nil {
 			s.trouble = nil
+			if !b.uncertain { // else the connection of a broken stream may still be reading it
+				recycle(b.payload)
+			}
 			s.answer(b, receiptOf(r.Receipt, s.segment), nil)
 		}
 	case *pb.PublishReply_Refused:

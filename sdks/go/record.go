@@ -144,8 +144,26 @@ func nextField(b []byte) (f field, rest []byte, err error) {
 	return f, b[n:], nil
 }
 
+// shortField is a quick way for the usual case: b begins with this field, which has less than 16 KiB. Otherwise it returns nil.
+func shortField(b []byte, number byte) (content, rest []byte) {
+	if len(b) < 3 || b[0] != number<<3|byte(protowire.BytesType) {
+		return nil, nil
+	}
+	from, length := 2, int(b[1])
+	if length >= 0x80 {
+		from, length = 3, length&0x7f|int(b[2])<<7
+	}
+	if end := from + length; length < 1<<14 && end <= len(b) {
+		return b[from:end:end], b[end:]
+	}
+	return nil, nil
+}
+
 // nextRecord returns the next encoded record of a batch; nil at its end.
 func nextRecord(batch []byte) (record, rest []byte, err error) {
+	if record, rest = shortField(batch, fieldRecord); record != nil {
+		return record, rest, nil
+	}
 	for len(batch) > 0 {
 		var f field
 		if f, batch, err = nextField(batch); err != nil {
@@ -162,6 +180,12 @@ var errWireType = errors.New("a field has the wrong wire type")
 
 // readRecord fills m with slices of b.
 func readRecord(b []byte, m *Message) (err error) {
+	if key, rest := shortField(b, fieldKey); key != nil {
+		m.Key, b = key, rest
+	}
+	if value, rest := shortField(b, fieldValue); value != nil {
+		m.Value, b = value, rest
+	}
 	for len(b) > 0 {
 		var f field
 		if f, b, err = nextField(b); err != nil {

@@ -186,8 +186,12 @@ func (r *runner) follower(t turn) *Received {
 
 func (r *runner) handle(m *Received) {
 	s, h := m.source, m.hold
-	if !s.begin(h, r.consumer.processingTimeMax) {
-		return // taken back while it waited for its key: it comes again
+	held, admitted := s.begin(h, r.consumer.processingTimeMax)
+	for held && !admitted && sleep(r.ctx, admitEvery) {
+		held, admitted = s.begin(h, r.consumer.processingTimeMax)
+	}
+	if !held {
+		return // taken back while it waited: it comes again
 	}
 	if r.ctx.Err() != nil {
 		r.settle(s, h, askGiveBack(0))
@@ -254,12 +258,12 @@ func (s *source) endOf(h *hold) *request {
 	return h.end
 }
 
-// begin starts the processing time of a message, and reports whether that is still held.
-func (s *source) begin(h *hold, keep time.Duration) bool {
+// begin starts the processing time of a message, and reports whether that is still held, and whether a handler may get it now.
+func (s *source) begin(h *hold, keep time.Duration) (held, admitted bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if h.lease > 0 {
 		h.keepUntil = monotonic().add(keep)
 	}
-	return h.isHeld()
+	return h.isHeld(), h.isHeld() && s.admit(h)
 }

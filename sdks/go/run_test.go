@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"log"
+	"os"
+	"os/exec"
 	"runtime"
 	"slices"
 	"strconv"
@@ -16,6 +18,46 @@ import (
 
 	geminga "geminga.io/sdks/go"
 )
+
+// The test starts itself as the worker.
+func TestAMessageThatCrashesRunTakesNoneOfItsOtherJobsAlong(t *testing.T) {
+	if address := os.Getenv("GEMINGA_TEST_WORKER"); address != "" {
+		ctx, client := connect(t, address, nil)
+		consumer := must(client.Consumer(ctx, "t", "s", &geminga.ConsumerOptions{Name: "worker"}))
+		go func() {
+			for backlog(ctx, client) > 0 {
+				time.Sleep(20 * time.Millisecond)
+			}
+			os.Exit(0)
+		}()
+		check(consumer.Run(ctx, func(_ context.Context, m *geminga.Received) error {
+			if time.Sleep(50 * time.Millisecond); string(m.Value) == "5" {
+				os.Exit(137)
+			}
+			time.Sleep(50 * time.Millisecond)
+			return nil
+		}, &geminga.RunOptions{Concurrency: 8}))
+		t.Fatal("the backlog is not worked off")
+	}
+	t.Parallel()
+	address := startServer(t).address
+	ctx, client := connect(t, address, nil)
+	must(client.Admin().CreateTopic(ctx, "t", 3))
+	must(client.Admin().CreateSubscription(ctx, "t", "s", geminga.StartEarliest, geminga.Settings{Type: geminga.KeyShared, AttemptsMax: 1}))
+	publish(ctx, client, 40, 10)
+	for crashes := 0; ; crashes++ {
+		worker := exec.Command(os.Args[0], "-test.run", t.Name())
+		worker.Env = append(os.Environ(), "GEMINGA_TEST_WORKER="+address)
+		if output, err := worker.CombinedOutput(); err == nil {
+			break
+		} else if worker.ProcessState.ExitCode() != 137 || crashes == 6 {
+			t.Fatalf("after %d crashes: %v: %s", crashes, err, output)
+		}
+	}
+	letters := must(client.Consumer(ctx, "t~s~dlq", "count", &geminga.ConsumerOptions{Start: geminga.StartEarliest}))
+	want(t, string(must(letters.Receive(ctx)).Value), "5")
+	want(t, must(client.Admin().Subscription(ctx, "t~s~dlq", "count")).Cursors[0].BacklogMessages, 1)
+}
 
 func TestRunKeepsTheOrderOfEachKeyThoughHandlersFailAndPanic(t *testing.T) {
 	for _, kind := range []geminga.SubscriptionType{geminga.Exclusive, geminga.Failover, geminga.KeyShared} {

@@ -12,6 +12,9 @@ import (
 // settleTimeout ends the wait for a confirmation, not the settle.
 const settleTimeout = time.Minute
 
+// unawaitedSince is the feature level since which servers know unawaited accepts and flushes.
+const unawaitedSince = 11
+
 // settles are the requests of one segment that have no answer, and what is held there.
 //
 //	ask -> waiting -> in a frame -> settled
@@ -29,6 +32,12 @@ type settles struct {
 	mark uint64
 	// awaited counts requests that somebody may wait for; differing the releases and rejects.
 	awaited, differing int
+	// mayHold: the server can hold the record of an accept that nobody waits for. urgent: somebody has begun to wait for a request
+	// that the server has not been asked to write at once.
+	mayHold, urgent bool
+	// unflushed is the token of the last frame if that was unawaited, and no flush has followed it. lastAwaited is that of the last
+	// frame of requests that is answered at once.
+	unflushed, lastAwaited uint64
 }
 
 // ask takes a request; it may be answered at once.
@@ -39,7 +48,9 @@ func (s *settles) ask(h *hold, a ask, now instant) *request {
 	case !h.isHeld():
 		return s.answerWithout(h, a)
 	case a.verb == verbExtend || h.end == nil:
-		return s.enter(&request{ask: a, hold: h, deadline: now.add(settleTimeout)})
+		r := h.requests.next()
+		r.ask, r.hold, r.deadline = a, h, now.add(settleTimeout)
+		return s.enter(r)
 	case h.end.ask == a:
 		h.end.deadline = min(h.end.deadline, now.add(settleTimeout))
 		return h.end
@@ -97,6 +108,7 @@ func (s *settles) enter(r *request) *request {
 		r.hold.end = r
 	}
 	s.count(r, 1)
+	s.urgent = s.urgent || !r.accepts() || r.hold.suspect != nil // an isolation lasts until the answer
 	s.waiting = append(s.waiting, r)
 	return r
 }
@@ -166,6 +178,7 @@ func (s *settles) broken() {
 
 // opened reports whether only what was claimed is granted.
 func (s *settles) opened(opened *pb.ConsumeOpened, now instant) bool {
+	s.mayHold, s.urgent = opened.FeatureLevel >= unawaitedSince, true // a caller may have waited since before the break
 	s.marked(opened.MarkDeleteNext)
 	if !s.regrant(opened.Granted, s.mark, fromMillis(opened.Settings.GetLeaseMs()), now) {
 		return false
@@ -201,9 +214,13 @@ func (s *settles) prune() {
 		}
 		return r.answered
 	})
-	slices.SortStableFunc(s.waiting, func(a, b *request) int {
-		return cmp.Or(cmp.Compare(min(a.verb, verbAccept), min(b.verb, verbAccept)), byOffset(a.hold, b.hold))
-	})
+	if !slices.IsSortedFunc(s.waiting, bySending) {
+		slices.SortStableFunc(s.waiting, bySending)
+	}
+}
+
+func bySending(a, b *request) int {
+	return cmp.Or(cmp.Compare(min(a.verb, verbAccept), min(b.verb, verbAccept)), byOffset(a.hold, b.hold))
 }
 
 // eachRequest puts what visit returns in the place of each.

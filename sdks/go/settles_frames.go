@@ -102,7 +102,14 @@ func (s *settles) launch(flights []*flight) (frames []*pb.Settle) {
 		}
 		s.token++
 		s.flights[s.token] = f
-		frames = append(frames, f.ask.frame(s.token, f.handle, f.ranges))
+		frame := f.ask.frame(s.token, f.handle, f.ranges)
+		frame.Unawaited, s.unflushed = s.mayHold && !s.urgent && f.ask.accepts(), 0 // any other settle is a flush too
+		if frame.Unawaited {
+			s.unflushed = s.token
+		} else if len(f.requests) > 0 {
+			s.lastAwaited = s.token
+		}
+		frames = append(frames, frame)
 	}
 	return frames
 }
@@ -116,6 +123,9 @@ func (s *settles) anyInFlight() bool {
 	}
 	return false
 }
+
+// hasUnflushed reports whether the server may be holding the record of an accept.
+func (s *settles) hasUnflushed() bool { return s.flights[s.unflushed] != nil }
 
 // settled: the frame with this token is durable.
 func (s *settles) settled(token, mark uint64, now instant) {
@@ -136,7 +146,7 @@ func (s *settles) settled(token, mark uint64, now instant) {
 			s.drop(h, holdLost)
 		case verbAccept, verbReject:
 			if !h.isHeld() { // the server tells deliveries apart by nothing but their handles
-				if again := s.byOffset[h.offset]; again != nil && again.handle == f.handle {
+				if again := s.byOffset.get(h.offset); again != nil && again.handle == f.handle {
 					h = again
 				}
 			}
@@ -161,6 +171,7 @@ func (s *settles) refused(token uint64, err *Error, now instant) {
 	for _, h := range f.renewed {
 		h.renewAt = now.add(h.lease / 8)
 	}
+	s.urgent = true // for the requests that are sent again
 	forNow, gone := err.Retry != RetryNever, err.Reason == ReasonInvalidHandle
 	for _, r := range f.requests {
 		r.sent = false

@@ -112,7 +112,7 @@ func TestEverySettleIsAnsweredAndTruly(t *testing.T) {
 						}
 					}
 				}
-				if !s.opened(&pb.ConsumeOpened{MarkDeleteNext: c.mark(), Granted: []*pb.Claim{granted}}, 0) || len(s.byOffset) != len(c.out) {
+				if !s.opened(&pb.ConsumeOpened{MarkDeleteNext: c.mark(), Granted: []*pb.Claim{granted}}, 0) || s.byOffset.count != len(c.out) {
 					return errors.New("what is held is not what was granted")
 				}
 			}
@@ -123,7 +123,7 @@ func TestEverySettleIsAnsweredAndTruly(t *testing.T) {
 				return fmt.Errorf("message %d: the answer is %v, and that it happened %v", q.hold.offset, q.err, done)
 			}
 		}
-		if len(s.byOffset) > 0 || s.differing != 0 {
+		if s.byOffset.count > 0 || s.differing != 0 {
 			return errors.New("something is left behind")
 		}
 		return nil
@@ -196,7 +196,7 @@ func TestAnAcceptUpToDoesNotCoverWhatComesWhileItIsOnItsWay(t *testing.T) {
 	frame := s.frames(9)[0]
 	again := seen(&s, 0, 1)[0]
 	s.settled(frame.Token, 1, 0)
-	if s.ask(again, ask{verb: verbAccept}, 0).answered || len(s.byOffset) != 1 {
+	if s.ask(again, ask{verb: verbAccept}, 0).answered || s.byOffset.count != 1 {
 		t.Error("its accept is confirmed without the server")
 	}
 }

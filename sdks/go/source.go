@@ -1,6 +1,7 @@
 package geminga
 
 import (
+	"math"
 	"sync"
 	"time"
 
@@ -13,6 +14,8 @@ type delivery struct {
 	holds []hold
 	// next is the first of them that was not handed out.
 	next int
+	// messages belongs to the application's side.
+	messages slab[Received]
 }
 
 // source is what the application's side shares with the goroutine of one segment.
@@ -25,6 +28,8 @@ type source struct {
 	// The application's side, under the feed's lock: the delivery that is being handed out.
 	current  *delivery
 	unpacked unpacked
+	// awaitsAdmission: the next message was not admitted.
+	awaitsAdmission bool
 
 	mu      sync.Mutex
 	settles settles
@@ -32,6 +37,8 @@ type source struct {
 	queue   []*delivery
 	// takenMessages and takenBytes were handed out of the present stream.
 	takenMessages, takenBytes uint64
+	// grantAt is the totals from which the goroutine has credit to grant.
+	grantAt credit
 	// readTo is where a reader goes on; 0: nothing was handed out.
 	readTo                 uint64
 	opened                 *pb.ConsumeOpened
@@ -43,10 +50,21 @@ type source struct {
 // deliver takes a delivery of so many messages.
 func (s *source) deliver(frame *pb.Delivery, count uint64, now instant) {
 	d := &delivery{frame: frame, holds: make([]hold, 0, count)}
+	d.messages.expected = int(count)
+	requests := &slab[request]{expected: int(count)} // apart from the delivery, whose payload a hold must not keep alive
 	handle, lease := string(frame.Handle), fromMillis(frame.LeaseMs)
 	for _, r := range frame.Deliver {
 		for offset := r.First; offset <= r.Last; offset++ {
-			d.holds = append(d.holds, hold{offset: offset, handle: handle, lease: lease, state: holdQueued})
+			d.holds = append(d.holds, hold{offset: offset, handle: handle, lease: lease, state: holdQueued, requests: requests})
+		}
+	}
+	if frame.Suspect {
+		isolation := fromMillis(uint64(frame.IsolationMs))
+		if isolation > isolationMax && !s.feed.hasLongJobs {
+			isolation = 0
+		}
+		for i := range d.holds {
+			d.holds[i].suspect = &suspect{isolation: isolation}
 		}
 	}
 	s.mu.Lock()
@@ -78,6 +96,7 @@ func (s *source) cut() {
 		}
 	}
 	s.queue, s.takenMessages, s.takenBytes, s.active = nil, 0, 0, false
+	s.grantAt = credit{}
 	s.order.newStream()
 	s.settles.broken()
 }
@@ -94,18 +113,21 @@ func (s *source) firstQueued() *hold {
 	return nil
 }
 
-// next hands out a message, or an error; neither if none waits. The caller has the feed's lock.
-func (s *source) next(keep time.Duration) (*Received, *Error) {
+// next hands out a message, or an error; neither if none waits. With begins, the application gets it at once. The caller has the feed's lock.
+func (s *source) next(keep time.Duration, begins bool) (*Received, *Error) {
 	for {
-		d, h, err := s.advance(keep)
+		d, h, err := s.advance(keep, begins)
 		if d == nil {
-			s.current, s.unpacked = nil, unpacked{}
+			if !s.awaitsAdmission {
+				s.current, s.unpacked = nil, unpacked{}
+			}
 			return nil, err
 		}
 		if d != s.current {
 			s.current, s.unpacked = d, unpack(d.frame, s.segment)
 		}
-		m := &Received{Attempt: int(max(d.frame.Attempt, 1)), source: s, hold: h}
+		m := d.messages.next()
+		m.Attempt, m.source, m.hold = int(max(d.frame.Attempt, 1)), s, h
 		why := s.unpacked.read(h.offset, &m.Stored)
 		if why == nil {
 			return m, nil
@@ -119,13 +141,17 @@ func (s *source) next(keep time.Duration) (*Received, *Error) {
 }
 
 // advance marks the next message as seen.
-func (s *source) advance(keep time.Duration) (*delivery, *hold, *Error) {
+func (s *source) advance(keep time.Duration, begins bool) (*delivery, *hold, *Error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.awaitsAdmission = false
 	for len(s.queue) > 0 && !s.order.stalled && !s.closing {
 		if d := s.queue[0]; d.holds[d.next].isHeld() && !s.order.admits(d.holds[d.next].offset) {
 			s.wake.notify()
 			break
+		} else if h := &d.holds[d.next]; begins && h.isHeld() && !s.admit(h) {
+			s.awaitsAdmission = true
+			return nil, nil, nil
 		}
 		if d, h := s.step(); h.isHeld() { // else it was revoked while it waited
 			h.state = holdSeen
@@ -149,7 +175,9 @@ func (s *source) step() (*delivery, *hold) {
 	if d.next == len(d.holds) {
 		popFront(&s.queue)
 		s.takenMessages, s.takenBytes = s.takenMessages+uint64(len(d.holds)), s.takenBytes+uint64(len(d.frame.Payload))
-		s.wake.notify()
+		if s.takenMessages >= s.grantAt.messages || s.takenBytes >= s.grantAt.bytes {
+			s.wake.notify()
+		}
 	}
 	return d, h
 }
@@ -162,6 +190,7 @@ func (s *source) passBy(d *delivery, h *hold, why string) Damage {
 	damage, reject := Damage{Segment: s.segment, First: h.offset, Why: why}, rejection(why)
 	for {
 		damage.Last = h.offset
+		h.endWork()
 		if h.isHeld() && h.end == nil && !s.feed.isReader && !s.ended {
 			h.state, h.keepUntil = holdSeen, never
 			s.settles.enter(&request{ask: reject, hold: h, deadline: never, own: true})
@@ -182,13 +211,17 @@ func (s *source) ask(h *hold, a ask) Settling {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	returns := s.order.promised && a.verb == verbRelease
+	if a.verb != verbExtend {
+		h.endWork()
+	}
 	if s.ended {
+		h.endIsolation()
 		if returns {
 			s.queue = nil
 		}
 		return settlingFailed(closedError("consumer"))
 	}
-	if len(s.settles.waiting) == 0 { // otherwise it was notified already, and has its timer
+	if len(s.settles.waiting) == 0 || !a.accepts() { // otherwise it was notified already, and has its timer
 		s.wake.notify()
 	}
 	r := s.settles.ask(h, a, now)
@@ -213,5 +246,6 @@ func (s *source) end(failure *Error) {
 		s.queue = nil
 	}
 	s.settles.fail(failure)
+	s.settles.each(0, math.MaxUint64, (*hold).endIsolation)
 	s.feed.ready.notify()
 }

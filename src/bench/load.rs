@@ -1,13 +1,20 @@
 //! The load: producers and consumers through the SDK, over real connections.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    future::poll_fn,
+    pin::pin,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
 
 use futures::{FutureExt, Stream, StreamExt, future::try_join_all};
 use geminga_client::{
     Batching, Client, Consumer, Error, Pending, Producer, Received, Routing, Start,
 };
 use tokio::{
-    sync::mpsc,
+    task::coop,
     time::{Instant, sleep_until, timeout},
 };
 
@@ -26,7 +33,7 @@ const ACCEPT_EVERY: u64 = 1_000;
 /// Messages of one producer that wait for their receipts at a time; bounds the bench's own memory.
 pub(super) const IN_FLIGHT_MAX: usize = 50_000;
 /// The timeout for the next message; after it the benchmark fails.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The end-to-end bench's rate when none is given, messages a second.
 const END_TO_END_RATE: u64 = 10_000;
 
@@ -63,7 +70,7 @@ pub(super) async fn consumers(client: &Client, topics: &[String]) -> Result<Vec<
     all(topics.iter().map(open)).await
 }
 
-pub(super) async fn next_message(
+async fn next_message(
     messages: &mut (impl Stream<Item = Result<Received, Error>> + Unpin),
     received: u64,
     expected: u64,
@@ -73,12 +80,61 @@ pub(super) async fn next_message(
         Some(next) => Ok(next),
         None => timeout(SILENCE_MAX, messages.next()).await,
     };
-    let why = match next {
-        Ok(Some(message)) => return Ok(message?),
-        Ok(None) => "the consumers ended".to_owned(),
-        Err(_) => format!("no message arrived for {} s", SILENCE_MAX.as_secs()),
+    match next {
+        Ok(Some(message)) => Ok(message?),
+        ended => Err(incomplete(ended.is_ok(), received, expected)),
+    }
+}
+
+/// The failure of a benchmark whose consumers have ended, or else have received nothing for too long.
+pub(super) fn incomplete(ended: bool, received: u64, expected: u64) -> Failure {
+    let why = match ended {
+        true => "the consumers ended".to_owned(),
+        false => format!("no message arrived for {} s", SILENCE_MAX.as_secs()),
     };
-    Err(Failure::failed(format!("{why}; {received} of {expected} received")))
+    Failure::failed(format!("{why}; {received} of {expected} received"))
+}
+
+/// One producer's messages without a receipt, each with the time of its send.
+struct Unanswered {
+    queue: VecDeque<(Instant, Pending)>,
+    answered: u64,
+    latencies: Latencies,
+}
+
+impl Unanswered {
+    /// Records the receipts that have come. The next one wakes the task.
+    fn take_receipts(&mut self, context: &mut Context<'_>) -> Result<(), Error> {
+        let mut now = None;
+        while let Some((at, pending)) = self.queue.front_mut()
+            && let Poll::Ready(receipt) = coop::unconstrained(pending).poll_unpin(context)
+        {
+            receipt?;
+            self.latencies.record(*now.get_or_insert_with(Instant::now) - *at);
+            self.answered += 1;
+            self.queue.pop_front();
+        }
+        Ok(())
+    }
+
+    /// Takes receipts until `work` is done.
+    async fn during<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Error> {
+        let mut work = pin!(work);
+        poll_fn(|context| {
+            self.take_receipts(context)?;
+            work.as_mut().poll(context).map(Ok)
+        })
+        .await
+    }
+
+    /// Takes receipts until at most this many are missing.
+    async fn down_to(&mut self, messages: usize) -> Result<(), Error> {
+        poll_fn(|context| {
+            self.take_receipts(context)?;
+            if self.queue.len() <= messages { Poll::Ready(Ok(())) } else { Poll::Pending }
+        })
+        .await
+    }
 }
 
 /// One producer's share of the load.
@@ -90,39 +146,27 @@ async fn publish_share(
     epoch: Instant,
 ) -> Result<(u64, Latencies), Failure> {
     let values = Values::new(args.common.size);
-    let (sent, mut receipts) = mpsc::channel::<(Instant, Pending)>(IN_FLIGHT_MAX);
+    let mut sent = Unanswered { queue: VecDeque::new(), answered: 0, latencies: Latencies::new() };
     let begun = Instant::now();
-    let send = async {
-        let sent = sent;
-        for number in 0..share {
-            if let Some(rate) = rate {
-                sleep_until(begun + Duration::from_secs_f64(number as f64 / rate)).await;
-            }
-            let at = Instant::now();
-            if at - begun >= args.time_limit() {
-                break;
-            }
-            let message = values.message(Stamp { at: at - epoch, number });
-            let receipt = producer.send(message).await?;
-            if sent.send((at, receipt)).await.is_err() {
-                break; // the task that awaits the receipts failed, and says why
-            }
+    for number in 0..share {
+        coop::consume_budget().await; // other producers and signals get their turns
+        if let Some(rate) = rate {
+            sent.during(sleep_until(begun + Duration::from_secs_f64(number as f64 / rate))).await?;
         }
-        Ok::<_, Failure>(())
-    };
-    let settle = async {
-        let mut latencies = Latencies::new();
-        let mut messages = 0u64;
-        while let Some((at, receipt)) = receipts.recv().await {
-            receipt.await?;
-            latencies.record(at.elapsed());
-            messages += 1;
+        let at = Instant::now();
+        if at - begun >= args.time_limit() {
+            break;
         }
-        Ok::<_, Failure>((messages, latencies))
-    };
-    let ((), measured) = tokio::try_join!(send, settle)?;
+        let message = values.message(Stamp { at: at - epoch, number });
+        let pending = sent.during(producer.send(message)).await??;
+        sent.queue.push_back((at, pending));
+        if sent.queue.len() >= IN_FLIGHT_MAX {
+            sent.down_to(IN_FLIGHT_MAX - 1).await?;
+        }
+    }
+    sent.down_to(0).await?;
     producer.close().await?;
-    Ok(measured)
+    Ok((sent.answered, sent.latencies))
 }
 
 async fn publish(
@@ -177,7 +221,7 @@ pub(super) fn settings(args: &impl serde::Serialize) -> serde_json::Value {
 pub(super) async fn produce(args: &LoadArgs, global: &Global) -> Result<Report, Failure> {
     args.check()?;
     on_topics(args.topics, args.segments, &args.common, global, async |client, topics| {
-        let meter = Meter::start(&args.common.metrics, global).await;
+        let meter = Meter::start(&args.common.metrics, client, global).await;
         let published = publish(client, topics, args, args.rate, Instant::now()).await?;
         let bytes = published.messages * args.common.size as u64;
         let mut report =
@@ -193,7 +237,7 @@ pub(super) async fn consume(args: &LoadArgs, global: &Global) -> Result<Report, 
     args.check()?;
     on_topics(args.topics, args.segments, &args.common, global, async |client, topics| {
         let published = publish(client, topics, args, args.rate, Instant::now()).await?;
-        let meter = Meter::start(&args.common.metrics, global).await;
+        let meter = Meter::start(&args.common.metrics, client, global).await;
         let begun = Instant::now();
         let (received, _) = consume_all(client, topics, published.messages, begun).await?;
         let bytes = received * args.common.size as u64;
@@ -213,7 +257,7 @@ pub(super) async fn end_to_end(args: &LoadArgs, global: &Global) -> Result<Repor
         args.count = args.count.min(rate.saturating_mul(seconds)).max(1);
     }
     on_topics(args.topics, args.segments, &args.common, global, async |client, topics| {
-        let meter = Meter::start(&args.common.metrics, global).await;
+        let meter = Meter::start(&args.common.metrics, client, global).await;
         let epoch = Instant::now();
         // The consumers wait for the whole count, so it is sent also when that takes longer.
         let whole = LoadArgs { duration: None, ..args.clone() };
@@ -251,7 +295,7 @@ pub(super) async fn catch_up(args: &CatchUpArgs, global: &Global) -> Result<Repo
         subscribe(client, &topics[0], SUBSCRIPTION).await?; // first: it holds the backlog
         publish(client, topics, &fill, None, Instant::now()).await?;
         tokio::time::sleep(Duration::from_secs(args.rest)).await;
-        let meter = Meter::start(&common.metrics, global).await;
+        let meter = Meter::start(&common.metrics, client, global).await;
         let begun = Instant::now();
         let mut consumer = client.consumer(&topics[0], SUBSCRIPTION).build().await?;
         let mut unaccepted = BTreeMap::new();

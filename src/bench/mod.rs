@@ -127,9 +127,9 @@ struct CommonArgs {
     #[arg(long)]
     #[serde(skip)]
     keep: bool,
-    /// Address of the server's metrics, for its CPU time and memory; empty: do not read them. Credentials are sent only if it
-    /// starts with http:// or https://.
-    #[arg(long, default_value = "127.0.0.1:8651", env = "GEMINGA_METRICS")]
+    /// Address of the server's metrics, for its CPU time and memory; empty: do not read them. Those of another cluster are
+    /// ignored. Credentials are sent only if it starts with http:// or https://.
+    #[arg(long, default_value = server::DEFAULT_ADDRESS, env = "GEMINGA_METRICS")]
     metrics: String,
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use geminga_client::Client;
 use geminga_runtime::tls::Stream;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -12,6 +13,9 @@ use tokio::{
 use super::report::Report;
 use crate::cli::{Global, credentials::Credentials, output::note};
 
+/// The address of the metrics if `--metrics` names none.
+pub(super) const DEFAULT_ADDRESS: &str = "127.0.0.1:8651";
+
 /// The server's use of CPU from one moment on.
 pub(super) struct Meter<'a> {
     address: &'a str,
@@ -20,23 +24,30 @@ pub(super) struct Meter<'a> {
 }
 
 impl<'a> Meter<'a> {
-    /// An empty `address` is not asked.
-    pub(super) async fn start(address: &'a str, global: &Global) -> Self {
+    /// An empty `address` is not asked, and the metrics of a process that is not part of the client's cluster are not used.
+    pub(super) async fn start(address: &'a str, client: &Client, global: &Global) -> Self {
         let credentials =
             global.server().and_then(|server| global.credentials_for(&server)).unwrap_or_default();
-        let before = if address.is_empty() { None } else { usage(address, &credentials).await };
-        if before.is_none() && !address.is_empty() {
-            note(&format!(
-                "hint: no metrics at {address}; name the server's health port with --metrics, as a URL if it asks for a token"
-            ));
+        let mut meter = Self { address, credentials, before: None };
+        if address.is_empty() {
+            return meter;
         }
-        Self { address, credentials, before }
+        let cluster = client.admin().cluster().await.ok().map(|cluster| cluster.id);
+        let usage = usage(address, &meter.credentials).await;
+        match of_cluster(usage, cluster.as_deref(), address) {
+            Ok(usage) => meter.before = Some(usage),
+            Err(why) => note(&format!(
+                "hint: {why}; name the server's health port with --metrics, as a URL if it asks for a token"
+            )),
+        }
+        meter
     }
 
     /// Adds the CPU time that so many messages took, and the memory that the server has now.
     pub(super) async fn stop(self, messages: u64, report: &mut Report) {
         if let Some(before) = self.before
             && let Some(after) = usage(self.address, &self.credentials).await
+            && after.cluster == before.cluster
         {
             let seconds = after.cpu_seconds - before.cpu_seconds;
             report.server_cpu_seconds_per_million =
@@ -47,10 +58,27 @@ impl<'a> Meter<'a> {
 }
 
 /// CPU and memory of the server process at one moment.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 struct Usage {
+    /// The id of its cluster; servers before 0.3.0 report none.
+    cluster: Option<String>,
     cpu_seconds: f64,
     rss_bytes: f64,
+}
+
+/// The usage, if it is that of the cluster under test. Where either id is unknown, only an address that the user has chosen is
+/// believed.
+fn of_cluster(usage: Option<Usage>, cluster: Option<&str>, address: &str) -> Result<Usage, String> {
+    let usage = usage.ok_or_else(|| format!("no metrics at {address}"))?;
+    match usage.cluster.as_deref().zip(cluster) {
+        Some((its, ours)) if its != ours => {
+            Err(format!("the metrics at {address} are those of another server"))
+        }
+        None if address == DEFAULT_ADDRESS => {
+            Err(format!("the metrics at {address} may be those of another server"))
+        }
+        _ => Ok(usage),
+    }
 }
 
 /// Largest metrics page that is read.
@@ -88,7 +116,9 @@ fn parse(page: &str) -> Option<Usage> {
             line.strip_prefix(name)?.strip_prefix(' ')?.split(' ').next()?.parse::<f64>().ok()
         })
     };
+    let cluster = page.lines().find_map(|line| line.strip_prefix("geminga_cluster_info{id=\""));
     Some(Usage {
+        cluster: cluster.and_then(|rest| rest.split('"').next()).map(str::to_owned),
         cpu_seconds: value("process_cpu_seconds_total")?,
         rss_bytes: value("process_resident_memory_bytes")?,
     })
@@ -101,7 +131,21 @@ mod tests {
     #[test]
     fn usage_is_read_from_the_metrics_page() {
         let page = "HTTP/1.1 200 OK\r\n\r\n# TYPE process_cpu_seconds counter\nprocess_cpu_seconds_total 1.5\nprocess_resident_memory_bytes 2048\n# EOF\n";
-        assert_eq!(parse(page), Some(Usage { cpu_seconds: 1.5, rss_bytes: 2048.0 }));
+        assert_eq!(parse(page), Some(Usage { cluster: None, cpu_seconds: 1.5, rss_bytes: 2048.0 }));
         assert_eq!(parse("nothing"), None);
+    }
+
+    #[test]
+    fn the_default_address_is_believed_only_if_it_names_the_cluster_under_test() {
+        let used = |its: Option<&str>, ours, address| {
+            let cluster = its.map(str::to_owned);
+            of_cluster(Some(Usage { cluster, cpu_seconds: 1.0, rss_bytes: 1.0 }), ours, address)
+                .is_ok()
+        };
+        for (address, if_unknown) in [(DEFAULT_ADDRESS, false), ("localhost:8651", true)] {
+            assert!(used(Some("a"), Some("a"), address) && !used(Some("a"), Some("b"), address));
+            assert_eq!(used(None, Some("a"), address), if_unknown);
+            assert_eq!(used(Some("a"), None, address), if_unknown);
+        }
     }
 }

@@ -3,25 +3,31 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
     },
+    task::{Context, Wake, Waker},
     thread,
     time::Duration,
 };
 
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{
+    FutureExt, StreamExt, TryStreamExt,
+    future::{MaybeDone, maybe_done},
+    stream::FuturesUnordered,
+};
 use geminga_client::{Client, Consumer, Error, Pending, Producer};
 use geminga_runtime::tasks::Tasks;
+use parking_lot::Mutex;
 use tokio::{
     runtime::Handle,
     sync::mpsc,
-    time::{Instant, sleep_until},
+    time::{Instant, sleep, sleep_until},
 };
 
 use super::{
     TopicsArgs,
-    load::{IN_FLIGHT_MAX, consumers, next_message, producer, settings},
+    load::{IN_FLIGHT_MAX, SILENCE_MAX, consumers, incomplete, producer, settings},
     report::{Latencies, Report},
     server::Meter,
     topics::{all, on_topics},
@@ -32,6 +38,9 @@ use crate::cli::{
     exit::{Code, Failure},
     output::note,
 };
+
+/// The interval at which receipts are collected. Their times are taken when they come.
+const RECEIPTS_EVERY: Duration = Duration::from_millis(10);
 
 pub(super) async fn run(args: &TopicsArgs, global: &Global) -> Result<Report, Failure> {
     args.common.check()?;
@@ -62,9 +71,9 @@ impl Schedule {
         self.epoch + Duration::from_secs_f64(number as f64 / self.per_second as f64)
     }
 
-    fn record(&self, number: u64, latencies: &mut Latencies) {
+    fn record(&self, number: u64, at: Instant, latencies: &mut Latencies) {
         if number >= self.counted_from {
-            latencies.record(self.due(number).elapsed());
+            latencies.record(at - self.due(number));
         }
     }
 }
@@ -85,7 +94,7 @@ async fn measure(
     let warm = async {
         sleep_until(begun).await;
         note(&format!("measuring for {} s", args.duration));
-        Ok((Meter::start(&common.metrics, global).await, delivered.load(Ordering::Relaxed)))
+        Ok((Meter::start(&common.metrics, client, global).await, delivered.load(Ordering::Relaxed)))
     };
     let (publish, (consumers, end_to_end), (meter, delivered_before)) = tokio::try_join!(
         on_worker(await_receipts(sent, schedule)),
@@ -123,8 +132,38 @@ async fn on_worker<T: Send + 'static>(
         .map_err(|error| Failure::failed(error.to_string()))?
 }
 
+/// A waker that only notes the time. A task that waited for each receipt would cost more than the SDK does.
+#[derive(Default)]
+struct Stopwatch(OnceLock<Instant>);
+
+impl Wake for Stopwatch {
+    fn wake(self: Arc<Self>) {
+        self.0.get_or_init(Instant::now);
+    }
+}
+
+/// A receipt to come, and the time at which it came.
+struct Timed(MaybeDone<Pending>, Arc<Stopwatch>);
+
+impl Timed {
+    fn start(pending: Pending) -> Self {
+        let (mut receipt, stopwatch) = (maybe_done(pending), Arc::<Stopwatch>::default());
+        let waker = Waker::from(Arc::clone(&stopwatch));
+        if receipt.poll_unpin(&mut Context::from_waker(&waker)).is_ready() {
+            waker.wake();
+        }
+        Self(receipt, stopwatch)
+    }
+
+    async fn stop(mut self) -> Result<Instant, Error> {
+        (&mut self.0).await;
+        std::pin::Pin::new(&mut self.0).take_output().transpose()?;
+        Ok(*self.1.0.get_or_init(Instant::now))
+    }
+}
+
 /// The messages that were handed to the SDK, each with its number.
-type Sent = mpsc::Receiver<(u64, Result<Pending, Error>)>;
+type Sent = mpsc::Receiver<(u64, Result<Timed, Error>)>;
 
 /// Sends until the schedule ends or the receiver is dropped. On a thread: the runtime's timers count in milliseconds, which is
 /// more than the latency that is measured.
@@ -136,14 +175,15 @@ fn send(producers: Vec<Producer>, values: Values, schedule: Schedule) -> Result<
             let due = schedule.due(number);
             thread::sleep(due.saturating_duration_since(Instant::now()));
             let message = values.message(Stamp { at: due - schedule.epoch, number });
-            let handed = runtime.block_on(async {
+            let pending = runtime.block_on(async {
                 tokio::select! {
                     biased;
-                    () = sender.closed() => false,
-                    pending = producer.send(message) => sender.send((number, pending)).await.is_ok(),
+                    pending = producer.send(message) => Some(pending),
+                    () = sender.closed() => None,
                 }
             });
-            if !handed {
+            let timed = pending.map(|pending| (number, pending.map(Timed::start)));
+            if timed.is_none_or(|timed| sender.blocking_send(timed).is_err()) {
                 break;
             }
         }
@@ -152,47 +192,71 @@ fn send(producers: Vec<Producer>, values: Values, schedule: Schedule) -> Result<
 }
 
 async fn await_receipts(mut sent: Sent, schedule: Schedule) -> Result<Latencies, Failure> {
-    // In any order: a slow topic must not add to the latency of the others.
-    let mut receipts = stream::poll_fn(move |context| sent.poll_recv(context))
-        .map(|(number, pending)| async move { pending?.await.map(|_| number) })
-        .buffer_unordered(IN_FLIGHT_MAX);
-    let mut latencies = Latencies::new();
-    while let Some(number) = receipts.try_next().await? {
-        schedule.record(number, &mut latencies);
+    let (mut latencies, mut some) = (Latencies::new(), Vec::new());
+    while sent.recv_many(&mut some, IN_FLIGHT_MAX).await > 0 {
+        sleep(RECEIPTS_EVERY).await;
+        for (number, timed) in some.drain(..) {
+            schedule.record(number, timed?.stop().await?, &mut latencies);
+        }
     }
     Ok(latencies)
 }
 
 /// Accepts every message by itself, and gives the consumers back: closing them waits until the accepts are durable.
 async fn receive(
-    consumers: Vec<Consumer>,
+    mut consumers: Vec<Consumer>,
     schedule: Schedule,
     delivered: Arc<AtomicU64>,
 ) -> Result<(Vec<Consumer>, Latencies), Failure> {
-    let topics = consumers.len() as u64;
-    let mut next_of_topic: Vec<u64> = (0..topics).collect();
-    let mut messages = stream::select_all(consumers);
-    let (mut latencies, mut received) = (Latencies::new(), 0);
-    while received < schedule.end {
-        let message = next_message(&mut messages, received, schedule.end).await?;
+    let (topics, latencies) = (consumers.len() as u64, Mutex::new(Latencies::new()));
+    let each = FuturesUnordered::new();
+    for (first, consumer) in (0..).zip(&mut consumers) {
+        each.push(receive_topic(consumer, (first, topics), schedule, &latencies, &delivered));
+    }
+    let silence = async {
+        loop {
+            let before = delivered.load(Ordering::Relaxed);
+            sleep(SILENCE_MAX).await;
+            if delivered.load(Ordering::Relaxed) == before {
+                return incomplete(false, before, schedule.end);
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        received = each.try_collect::<()>() => received?,
+        failure = silence => return Err(failure),
+    }
+    Ok((consumers, latencies.into_inner()))
+}
+
+/// Receives the messages of one topic: the one numbered `next`, and every `topics`-th after it.
+async fn receive_topic(
+    consumer: &mut Consumer,
+    (mut next, topics): (u64, u64),
+    schedule: Schedule,
+    latencies: &Mutex<Latencies>,
+    delivered: &AtomicU64,
+) -> Result<(), Failure> {
+    while next < schedule.end {
+        let ended = || incomplete(true, delivered.load(Ordering::Relaxed), schedule.end);
+        let message = consumer.next().await.ok_or_else(ended)??;
         let number = Stamp::of(&message.value).number;
-        let next = &mut next_of_topic[(number % topics) as usize];
-        if number > *next {
+        if number > next {
             let words = format!(
                 "message {number} arrived, but message {next} of the same topic is missing"
             );
             return Err(Failure::new(Code::CheckFailed, words, "geminga policy get"));
         }
         // A redelivery after a broken stream is counted only once.
-        if number == *next {
-            schedule.record(number, &mut latencies);
-            *next += topics;
-            received += 1;
-            delivered.store(received, Ordering::Relaxed);
+        if number == next {
+            schedule.record(number, Instant::now(), &mut latencies.lock());
+            next += topics;
+            delivered.fetch_add(1, Ordering::Relaxed);
         }
         drop(message.accept());
     }
-    Ok((messages.into_iter().collect(), latencies))
+    Ok(())
 }
 
 #[cfg(test)]
@@ -205,9 +269,9 @@ mod tests {
             Schedule { epoch: Instant::now(), per_second: 10, counted_from: 10, end: 20 };
         tokio::time::advance(Duration::from_secs(3)).await;
         let mut latencies = Latencies::new();
-        schedule.record(9, &mut latencies);
+        schedule.record(9, Instant::now(), &mut latencies);
         assert_eq!(latencies.percentiles(), None);
-        schedule.record(10, &mut latencies);
+        schedule.record(10, Instant::now(), &mut latencies);
         assert!((latencies.percentiles().expect("recorded").p50 - 2_000.0).abs() < 2.0);
     }
 }

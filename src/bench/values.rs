@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, BytesMut};
+use bytes::{Buf, BufMut};
 use geminga_client::Message;
 
 /// The smallest value.
@@ -34,10 +34,10 @@ impl Values {
     }
 
     pub(super) fn message(&self, stamp: Stamp) -> Message {
-        let mut value = BytesMut::with_capacity(STAMP_BYTES + self.tail.len());
+        let mut value = Vec::with_capacity(STAMP_BYTES + self.tail.len());
         value.put_u64_le(stamp.at.as_nanos() as u64);
         value.put_u64_le(stamp.number);
         value.put_slice(&self.tail);
-        Message::new(value.freeze())
+        Message::new(value)
     }
 }

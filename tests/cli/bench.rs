@@ -96,6 +96,16 @@ fn many_topics_have_every_message_accepted_and_the_warm_up_is_not_counted() {
 }
 
 #[test]
+fn the_metrics_of_another_server_are_not_reported() {
+    let (server, other) = (Server::start(), Server::start());
+    let line = format!("bench produce --count 10 -o json --metrics {}", other.standalone.health);
+    let output = server.standalone.run(&line.split(' ').collect::<Vec<_>>());
+    let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    assert!(report["server_rss_mb"].is_null(), "{report}");
+    assert!(text(&output.stderr).contains("another server"), "{}", text(&output.stderr));
+}
+
+#[test]
 fn idle_subscriptions_keep_all_that_is_published_beside_them() {
     let server = Server::start();
     server.bench("produce --count 7 --idle-subscriptions 40 --keep");

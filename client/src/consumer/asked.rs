@@ -32,6 +32,16 @@ pub(crate) enum Ask {
     Reject(Arc<str>),
     /// Measured from when the server receives it; 0: the subscription's lease.
     Extend(u64),
+    /// The application is about to get this suspect.
+    Start {
+        isolated: bool,
+    },
+}
+
+impl Ask {
+    pub(crate) fn accepts(&self) -> bool {
+        matches!(self, Self::Accept | Self::AcceptUpTo)
+    }
 }
 
 /// One request of the application for a message: a settle, or more time.
@@ -67,27 +77,45 @@ pub(super) struct Entry {
     /// The maximum number of messages in a frame with this one, because a frame is refused as a whole.
     pub(super) together_max: usize,
     pub(super) deadline: Instant,
-    pub(super) waiters: Vec<Waiter>,
+    pub(super) waiters: Waiters,
+}
+
+/// The callers of one request. There is seldom more than one, which needs no allocation.
+#[derive(Debug, Default)]
+pub(super) struct Waiters {
+    first: Option<Waiter>,
+    more: Vec<Waiter>,
+}
+
+impl Waiters {
+    pub(super) fn is_empty(&self) -> bool {
+        self.first.is_none()
+    }
+
+    pub(super) fn answer(self, result: &Result<(), Error>) {
+        for waiter in self.first.into_iter().chain(self.more) {
+            let _ = waiter.send(result.clone()); // the caller may have stopped waiting
+        }
+    }
 }
 
 impl Entry {
-    pub(super) fn new(ask: Ask, handle: Bytes, deadline: Instant, waiters: Vec<Waiter>) -> Self {
-        let together_max = usize::MAX;
+    pub(super) fn new(ask: Ask, handle: Bytes, deadline: Instant, first: Option<Waiter>) -> Self {
+        let (together_max, waiters) = (usize::MAX, Waiters { first, more: Vec::new() });
         Self { ask, handle, sent: None, uncertain: false, together_max, deadline, waiters }
     }
 
     /// Adds another waiting caller. The first caller's deadline applies.
     pub(super) fn join(&mut self, waiter: Waiter, deadline: Instant) {
         if self.waiters.is_empty() {
-            self.deadline = deadline;
+            (self.deadline, self.waiters.first) = (deadline, Some(waiter));
+        } else {
+            self.waiters.more.push(waiter);
         }
-        self.waiters.push(waiter);
     }
 
     pub(super) fn answer(self, result: &Result<(), Error>) {
-        for waiter in self.waiters {
-            let _ = waiter.send(result.clone()); // the caller may have stopped waiting
-        }
+        self.waiters.answer(result);
     }
 
     /// Answers that the message is not held any more.
@@ -115,11 +143,6 @@ impl Table {
         }
     }
 
-    pub(super) fn remove(&mut self, at: At) -> Option<Entry> {
-        self.waiting.remove(&at);
-        self.entries.remove(&at)
-    }
-
     /// Removes and returns the matching requests.
     pub(super) fn extract(&mut self, matches: impl Fn(At, &Entry) -> bool) -> Vec<(At, Entry)> {
         self.extract_within(0, u64::MAX, matches)
@@ -132,9 +155,9 @@ impl Table {
         last: u64,
         matches: impl Fn(At, &Entry) -> bool,
     ) -> Vec<(At, Entry)> {
-        let found = self.within(first, last).filter(|(at, entry)| matches(**at, entry));
-        let found: Vec<At> = found.map(|(at, _)| *at).collect();
-        found.into_iter().filter_map(|at| Some((at, self.remove(at)?))).collect()
+        let within = (first, 0)..=(last.max(first), u64::MAX);
+        let found = self.entries.extract_if(within, |at, entry| matches(*at, entry));
+        found.inspect(|(at, _)| _ = self.waiting.remove(at)).collect()
     }
 
     /// The requests for these messages, whichever delivery is meant.
@@ -146,6 +169,20 @@ impl Table {
     pub(super) fn in_frame(&self, token: u64, ranges: &[OffsetRange]) -> Vec<At> {
         let inside = ranges.iter().flat_map(|range| self.within(range.first, range.last));
         inside.filter(|(_, entry)| entry.sent == Some(token)).map(|(at, _)| *at).collect()
+    }
+
+    /// Removes the requests in the frame with this token, which are within `ranges`.
+    pub(super) fn take_frame(
+        &mut self,
+        token: u64,
+        ranges: &[OffsetRange],
+        mut each: impl FnMut(At, Entry),
+    ) {
+        for range in ranges {
+            let within = (range.first, 0)..=(range.last, u64::MAX);
+            let sent = self.entries.extract_if(within, |_, entry| entry.sent == Some(token));
+            sent.for_each(|(at, entry)| each(at, entry));
+        }
     }
 
     /// The ranges of the next frame: the first waiting request, and those that may be sent with it.

@@ -4,7 +4,10 @@ use std::{
     collections::VecDeque,
     future::Future,
     pin::Pin,
-    sync::atomic::{AtomicBool, AtomicU64, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
     task::{Context, Poll, Waker},
     time::Duration,
 };
@@ -17,10 +20,11 @@ use tokio::{
 };
 
 use super::{
-    asked::{Ask, Request},
+    asked::{Ask, At, Request},
     segment_stream::Inbound,
+    suspects::{self, Turn},
 };
-use crate::error::Error;
+use crate::{bell::Bell, error::Error};
 
 /// Time from a request to its confirmation, after which it fails as indeterminate.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -39,7 +43,7 @@ pub(super) struct Handover {
     any_revoked: AtomicBool,
     /// This consumer gets the segment's messages.
     active: AtomicBool,
-    wake: Notify,
+    wake: Bell,
     over: Notify,
 }
 
@@ -53,8 +57,14 @@ struct State {
     failure: Option<Error>,
     taken_messages: u64,
     taken_bytes: u64,
+    /// The totals of messages and bytes from which the task has credit to grant.
+    grant_at: (u64, u64),
     /// Bounded by what was handed out: the server stops at its limit of unsettled messages.
     requests: Vec<Request>,
+    /// A caller has begun to wait for a request.
+    awaits: bool,
+    /// The task has set its timer for earlier requests, so an accept need not wake it.
+    lingers: bool,
     /// Revoked before they were handed out; bounded by the credit.
     revoked: Vec<Revoked>,
     /// The server's answer to the last open.
@@ -62,8 +72,16 @@ struct State {
     /// The application wants to know how far the server has read.
     asks_reached: bool,
     reported_reached: Option<Reported>,
+    /// The isolated suspect, if it is of this segment.
+    turn: Option<(At, Turn)>,
     closing: bool,
     ended: bool,
+}
+
+impl State {
+    fn is_grant_due(&self) -> bool {
+        self.taken_messages >= self.grant_at.0 || self.taken_bytes >= self.grant_at.1
+    }
 }
 
 #[derive(Debug)]
@@ -99,7 +117,8 @@ pub(super) struct Seen {
     /// Handed out on the present stream, in total.
     pub(super) taken_messages: u64,
     pub(super) taken_bytes: u64,
-    pub(super) requests: Vec<Request>,
+    /// A caller has begun to wait for a request.
+    pub(super) awaits: bool,
     pub(super) closing: bool,
     /// The server is to be asked how far it has read.
     pub(super) asks_reached: bool,
@@ -107,18 +126,41 @@ pub(super) struct Seen {
 
 impl Handover {
     /// For the task: resolves when something has changed since the last call. Cancel-safe.
-    pub(super) async fn changed(&self) {
-        self.wake.notified().await;
+    pub(super) fn changed(&self) -> impl Future<Output = ()> {
+        self.wake.rung()
     }
 
-    pub(super) fn look(&self) -> Seen {
+    /// Exchanges the empty `requests` for the new ones.
+    pub(super) fn look(&self, requests: &mut Vec<Request>) -> Seen {
         let mut state = self.state.lock();
+        if !state.requests.is_empty() {
+            std::mem::swap(&mut state.requests, requests);
+        }
         Seen {
             taken_messages: state.taken_messages,
             taken_bytes: state.taken_bytes,
-            requests: std::mem::take(&mut state.requests),
+            // An isolation lasts until its message's settle is answered.
+            awaits: std::mem::take(&mut state.awaits) || state.turn.is_some(),
             closing: state.closing,
             asks_reached: std::mem::take(&mut state.asks_reached),
+        }
+    }
+
+    /// From now on, deliveries that are handed out wake the task only once they amount to these totals.
+    pub(super) fn set_grant_at(&self, totals: (u64, u64)) {
+        let mut state = self.state.lock();
+        state.grant_at = totals;
+        if state.is_grant_due() {
+            self.wake.ring();
+        }
+    }
+
+    /// Says whether the task will look for accepts by itself within the linger time.
+    pub(super) fn set_lingers(&self, lingers: bool) {
+        let mut state = self.state.lock();
+        state.lingers = lingers;
+        if !lingers && !state.requests.is_empty() {
+            self.wake.ring();
         }
     }
 
@@ -131,6 +173,7 @@ impl Handover {
         state.revoked.clear();
         state.taken_messages = 0;
         state.taken_bytes = 0;
+        state.grant_at = (0, 0);
         state.reported_reached = None;
         self.any_revoked.store(false, Ordering::Release);
         self.active.store(false, Ordering::Release);
@@ -146,7 +189,9 @@ impl Handover {
     pub(super) fn deliver(&self, inbound: Inbound) {
         let mut state = self.state.lock();
         state.queue.push_back(inbound);
-        wake(state.waker.take());
+        let waker = state.waker.take();
+        drop(state);
+        wake(waker);
     }
 
     /// Marks these messages, as far as they were delivered, so that they are not handed out. `delivered` is the number of messages
@@ -201,7 +246,7 @@ impl Handover {
     /// Asks the server for its read position, which [`Self::reached`] then returns. The request is repeated after a reconnect.
     pub(super) fn ask_reached(&self) {
         self.state.lock().asks_reached = true;
-        self.wake.notify_one();
+        self.wake.ring();
     }
 
     /// Records the server's read position after it had delivered this many messages.
@@ -240,6 +285,7 @@ impl Handover {
     pub(super) fn end(&self) -> Vec<Request> {
         let mut state = self.state.lock();
         state.ended = true;
+        state.turn = None;
         self.active.store(false, Ordering::Release);
         self.over.notify_waiters();
         wake(state.waker.take());
@@ -298,6 +344,26 @@ impl Handover {
         false
     }
 
+    /// Whether this stream was not left yet.
+    pub(super) fn is_current(&self, stream: u64) -> bool {
+        self.seen.load(Ordering::Acquire) >> COUNT_BITS == stream
+    }
+
+    /// Keeps the turn of an isolated suspect for as long as the message is held.
+    pub(super) fn keep_turn(&self, at: At, turn: Turn) {
+        let mut state = self.state.lock();
+        state.turn = (!state.ended).then_some((at, turn));
+        drop(state);
+        self.wake.ring(); // the message may be lost already
+    }
+
+    /// Ends an isolation once its message is held no more. Only then does the server know that a later crash is not its fault.
+    pub(super) fn end_turn_unless(&self, is_held: impl FnOnce(At) -> bool) {
+        if suspects::is_any_isolated() {
+            self.state.lock().turn.take_if(|(at, _)| !is_held(*at));
+        }
+    }
+
     /// Whether this message, about to be handed out, was revoked meanwhile.
     pub(super) fn is_revoked(&self, offset: u64, key: u64) -> bool {
         if !self.any_revoked.load(Ordering::Acquire) {
@@ -313,32 +379,42 @@ impl Handover {
     /// A delivery was handed out: its credit can be granted again.
     pub(super) fn taken(&self, stream: u64, messages: u64, bytes: u64) {
         let mut state = self.state.lock();
-        if self.seen.load(Ordering::Acquire) >> COUNT_BITS == stream {
+        if self.is_current(stream) {
             state.taken_messages += messages;
             state.taken_bytes += bytes;
-            drop(state);
-            self.wake.notify_one();
+            if state.is_grant_due() {
+                drop(state);
+                self.wake.ring();
+            }
         }
     }
 
     /// Queues a request at once for a message that was handed out under `key`.
-    pub(super) fn ask(&self, offset: u64, key: u64, ask: Ask) -> Settling {
+    pub(super) fn ask(self: &Arc<Self>, offset: u64, key: u64, ask: Ask) -> Settling {
         self.ask_within(SETTLE_TIMEOUT, offset, key, ask)
     }
 
     /// As [`Self::ask`], with this timeout.
-    pub(super) fn ask_within(&self, time: Duration, offset: u64, key: u64, ask: Ask) -> Settling {
+    pub(super) fn ask_within(
+        self: &Arc<Self>,
+        time: Duration,
+        offset: u64,
+        key: u64,
+        ask: Ask,
+    ) -> Settling {
         let (waiter, answer) = oneshot::channel();
         let deadline = Instant::now() + time;
         let mut state = self.state.lock();
         if state.ended {
-            let _ = waiter.send(Err(Error::Closed)); // the answer is held below
-            return Settling(answer);
+            return Settling::failed(Error::Closed);
         }
+        let wakes = !(state.lingers && ask.accepts());
         state.requests.push(Request { offset, key, ask, deadline, waiter });
         drop(state);
-        self.wake.notify_one();
-        Settling(answer)
+        if wakes {
+            self.wake.ring();
+        }
+        Settling { answer, unawaited: Some(Arc::clone(self)) }
     }
 
     /// No more messages are wanted; pending settles are answered first.
@@ -347,7 +423,7 @@ impl Handover {
         state.closing = true;
         state.queue.clear();
         drop(state);
-        self.wake.notify_one();
+        self.wake.ring();
     }
 }
 
@@ -358,15 +434,26 @@ fn wake(waker: Option<Waker>) {
 }
 
 /// A future for the confirmation that a settle is durable. Dropping it discards the confirmation, but does not cancel the settle.
-#[derive(Debug)]
+///
+/// The server may take up to a second longer to make an accept durable, until this is polled or the consumer is closed.
 #[must_use = "a settle is durable only once it is confirmed; drop this to skip the wait"]
-pub struct Settling(oneshot::Receiver<Result<(), Error>>);
+pub struct Settling {
+    answer: oneshot::Receiver<Result<(), Error>>,
+    /// The segment whose task does not know yet that a caller waits.
+    unawaited: Option<Arc<Handover>>,
+}
+
+impl std::fmt::Debug for Settling {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Settling").field(&self.answer).finish()
+    }
+}
 
 impl Settling {
     pub(super) fn failed(error: Error) -> Self {
         let (waiter, answer) = oneshot::channel();
         let _ = waiter.send(Err(error)); // the answer is held below
-        Self(answer)
+        Self { answer, unawaited: None }
     }
 }
 
@@ -374,7 +461,14 @@ impl Future for Settling {
     type Output = Result<(), Error>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        Pin::new(&mut self.0).poll(context).map(|answer| {
+        let answer = Pin::new(&mut self.answer).poll(context);
+        if answer.is_pending()
+            && let Some(handover) = self.unawaited.take()
+        {
+            handover.state.lock().awaits = true;
+            handover.wake.ring();
+        }
+        answer.map(|answer| {
             answer.unwrap_or_else(|_| Err(Error::Indeterminate("the consumer was dropped".into())))
         })
     }

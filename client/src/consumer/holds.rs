@@ -64,7 +64,7 @@ impl Holds {
         lease: Duration,
         now: Instant,
     ) {
-        self.take(first, last, |_| true);
+        self.remove(first, last, |_| true);
         let lease = (!lease.is_zero()).then(|| Lease {
             length: lease,
             renew_at: now + lease / 2,
@@ -106,32 +106,40 @@ impl Holds {
             .collect()
     }
 
+    /// Removes the matching held messages in `[first, last]`.
+    pub(crate) fn remove(&mut self, first: u64, last: u64, matches: impl Fn(&Run) -> bool) {
+        self.extract_each(first, last, matches, drop);
+    }
+
     fn extract(
         &mut self,
         first: u64,
         last: u64,
         matches: impl Fn(&Run) -> bool,
     ) -> Vec<(u64, Run)> {
-        if last < first || self.runs.is_empty() {
-            return Vec::new();
+        let mut taken = Vec::new();
+        self.extract_each(first, last, matches, |run| taken.push(run));
+        taken
+    }
+
+    fn extract_each(
+        &mut self,
+        first: u64,
+        last: u64,
+        matches: impl Fn(&Run) -> bool,
+        mut each: impl FnMut((u64, Run)),
+    ) {
+        if last < first || self.runs.last_key_value().is_none_or(|(_, run)| run.last < first) {
+            return;
         }
         self.split(first);
         if let Some(after) = last.checked_add(1) {
             self.split(after);
         }
-        let keys: Vec<u64> = self
-            .runs
-            .range(first..=last)
-            .filter(|(_, run)| matches(run))
-            .map(|(first, _)| *first)
-            .collect();
-        let mut taken = Vec::with_capacity(keys.len());
-        for first in keys {
-            let Some(run) = self.runs.remove(&first) else { continue };
+        for (first, run) in self.runs.extract_if(first..=last, |_, run| matches(run)) {
             self.leased -= usize::from(run.lease.is_some());
-            taken.push((first, run));
+            each((first, run));
         }
-        taken
     }
 
     /// The run that holds this message.

@@ -14,12 +14,12 @@ use tokio::{
     sync::mpsc,
     time::{Instant, sleep_until, timeout_at},
 };
-use tonic::Streaming;
 
 use super::Window;
 use crate::{
     connection::Connections,
     error::Error,
+    framing::Replies,
     heartbeat::{Due, Heartbeat, Interval},
 };
 
@@ -57,19 +57,19 @@ pub(super) struct Closing {
     frames: Option<mpsc::Sender<ConsumeFrame>>,
     /// The consumer has messages to give back.
     leaves: bool,
-    replies: Box<Streaming<ConsumeReply>>,
+    replies: Box<Replies<ConsumeReply>>,
     until: Instant,
 }
 
 pub(super) struct Opened {
     frames: mpsc::Sender<ConsumeFrame>,
-    replies: Streaming<ConsumeReply>,
+    replies: Replies<ConsumeReply>,
     pub(super) answer: ConsumeOpened,
 }
 
 pub(super) struct OpenLine {
     frames: mpsc::Sender<ConsumeFrame>,
-    replies: Streaming<ConsumeReply>,
+    replies: Replies<ConsumeReply>,
     window: Window,
     granted_messages: u64,
     granted_bytes: u64,
@@ -192,26 +192,34 @@ impl OpenLine {
         self.granted_messages > 0
     }
 
-    /// Grants new credit for the messages that were handed out, once they amount to half the window.
-    pub(super) fn grant(&mut self, taken_messages: u64, taken_bytes: u64, now: Instant) {
+    /// Grants new credit for the messages that were handed out, once they amount to half the window. Returns whether it did.
+    pub(super) fn grant(&mut self, taken_messages: u64, taken_bytes: u64, now: Instant) -> bool {
         let mut window = self.window;
-        let half_taken = taken_messages + window.messages / 2 >= self.granted_messages;
-        let enough = half_taken || taken_bytes + window.bytes / 2 >= self.granted_bytes;
-        if !enough || self.leave_by.is_some() {
-            return;
+        let (messages_at, bytes_at) = self.grant_at();
+        let half_taken = taken_messages >= messages_at;
+        if !(half_taken || taken_bytes >= bytes_at) || self.leave_by.is_some() {
+            return false;
         }
         if half_taken && self.has_granted() {
             window = window.after_half(now - self.granted_at);
         }
         let messages = (taken_messages + window.messages).max(self.granted_messages);
         let bytes = taken_bytes + window.bytes;
-        if self.send(Frame::Credit(Credit { messages, bytes }), now) {
+        let sent = self.send(Frame::Credit(Credit { messages, bytes }), now);
+        if sent {
             if half_taken {
                 (self.window, self.granted_at) = (window, now);
             }
             self.granted_messages = messages;
             self.granted_bytes = bytes;
         }
+        sent
+    }
+
+    /// The totals of handed-out messages and bytes at which half the window is used.
+    pub(super) fn grant_at(&self) -> (u64, u64) {
+        let messages = self.granted_messages.saturating_sub(self.window.messages / 2);
+        (messages, self.granted_bytes.saturating_sub(self.window.bytes / 2))
     }
 
     /// The time of the next call to [`Self::look_alive`].

@@ -4,6 +4,7 @@
 //! server -> line.rs (stream, credit, heartbeat) -> segment_stream.rs (one task a segment) -> handover.rs -> source.rs: hand out
 //! accept, release, reject, extend -> handover.rs -> settles.rs: presented under the handle held now, confirmed once durable
 //!                                               holds.rs: held messages, claims after a reconnect (L4), lease extensions
+//!                                               urgency.rs: the linger time, unawaited accepts and flushes
 //! ```
 //! Work crosses tasks once per delivery, not per message. A batch is decompressed only when it is handed out, so the credit bounds
 //! buffered memory. After a broken stream, messages that the application has not seen are claimed, released without counting an
@@ -20,7 +21,9 @@ mod received;
 mod segment_stream;
 mod settles;
 mod source;
+mod suspects;
 mod unseen;
+mod urgency;
 pub(crate) mod window;
 
 use std::{
@@ -51,6 +54,7 @@ use self::{
     handover::Handover,
     segment_stream::{SegmentStream, Settings, Target},
     source::{Handed, Source},
+    suspects::Admission,
     window::Window,
 };
 pub use self::{
@@ -301,12 +305,9 @@ impl Stream for Consumer {
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let sources = &mut self.get_mut().0;
-        sources.poll(context).map(|item| {
-            item.map(|(handover, handed)| {
-                let Handed { stored, attempt, key } = handed?;
-                Ok(Received::new(stored, attempt, key, handover))
-            })
-        })
+        sources
+            .poll(context)
+            .map(|item| item.map(|(handover, handed)| Ok(Received::new(handed?, handover))))
     }
 }
 
@@ -419,8 +420,13 @@ impl Sources {
             ready,
         );
         self.parts.tasks.spawn("consumer segment", stream.run());
-        let settles = matches!(settings.target, Target::Subscription { .. });
-        self.sources.insert(segment, Source::new(handover, settles));
+        let admission = match settings.target {
+            Target::Subscription { processing_time_max, .. } => {
+                Some(Admission::new(processing_time_max))
+            }
+            Target::Reader { .. } => None,
+        };
+        self.sources.insert(segment, Source::new(handover, admission));
     }
 
     /// The next message. Segments are served round robin.
@@ -434,6 +440,10 @@ impl Sources {
                     let amid = source.is_amid_a_batch();
                     self.turn = if amid { *segment } else { segment.wrapping_add(1) };
                     return Poll::Ready(Some((Arc::clone(&source.handover), item)));
+                }
+                if source.is_admitting() {
+                    self.turn = *segment;
+                    return Poll::Pending;
                 }
             }
         }

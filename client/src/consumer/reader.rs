@@ -189,6 +189,6 @@ impl Stream for Reader {
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let next = self.get_mut().poll_record(context);
-        next.map(|item| item.map(|stored| Ok(stored?.to_stored())))
+        next.map(|item| item.map(|stored| Ok(stored?.into_stored())))
     }
 }

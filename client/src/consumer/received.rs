@@ -8,7 +8,8 @@ use geminga_runtime::telemetry::{MessageSpan, SpanKind, TraceContext};
 use super::{
     asked::Ask,
     handover::{Handover, Settling},
-    source::{REASON_BYTES_MAX, shortened},
+    source::{Handed, REASON_BYTES_MAX, shortened},
+    suspects::InWork,
 };
 use crate::{
     error::Error,
@@ -44,29 +45,26 @@ pub struct Received {
     record: Record,
     delivery: u64,
     handover: Arc<Handover>,
+    work: Option<InWork>,
 }
 
 impl Received {
-    pub(super) fn new(
-        stored: StoredRecord,
-        attempt: u32,
-        delivery: u64,
-        handover: Arc<Handover>,
-    ) -> Self {
-        let Stored { id, key, value, headers, event_time_ms, publish_time_ms, producer } =
-            stored.to_stored();
+    pub(super) fn new(handed: Handed, handover: Arc<Handover>) -> Self {
+        let Handed { stored, attempt, key: delivery, work } = handed;
+        let StoredRecord { id, record, publish_time_ms, producer } = stored;
         Self {
             id,
-            key,
-            value,
-            headers,
-            event_time_ms,
+            key: record.key.clone(),
+            value: record.value.clone().unwrap_or_default(),
+            headers: record.texts(),
+            event_time_ms: record.event_time_ms,
             publish_time_ms,
             producer,
             attempt,
-            record: stored.record,
+            record,
             delivery,
             handover,
+            work,
         }
     }
 
@@ -126,7 +124,8 @@ impl Received {
         }
     }
 
-    /// Acknowledges the message. The settle is sent at once, and the future resolves when it is durable.
+    /// Acknowledges the message. The settle is sent at once, and the future resolves when it is durable. If the future is not
+    /// polled, the server may take up to a second longer for that.
     pub fn accept(&self) -> Settling {
         self.ask(Ask::Accept)
     }
@@ -181,7 +180,10 @@ impl Received {
     }
 
     fn ask(&self, ask: Ask) -> Settling {
-        self.handover.ask(self.id.offset, self.delivery, ask)
+        let work = self.work.as_ref().filter(|_| !matches!(ask, Ask::Extend(_)));
+        let settling = self.handover.ask(self.id.offset, self.delivery, ask);
+        work.inspect(|work| work.end());
+        settling
     }
 }
 

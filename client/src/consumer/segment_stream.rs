@@ -7,8 +7,8 @@ use geminga_proto::{
     names::{ConsumerName, SubscriptionName, TopicName},
     reason::{Reason, Retry},
     v1::{
-        Assigned, ConsumeOpened, ConsumeReply, Delivery, GoAway, OpenConsume, ReadFrom, Revoked,
-        SubscriptionSettings, SubscriptionStart, SubscriptionType, consume_frame::Frame,
+        Assigned, ConsumeOpened, ConsumeReply, Delivery, Flush, GoAway, OpenConsume, ReadFrom,
+        Revoked, SubscriptionSettings, SubscriptionStart, SubscriptionType, consume_frame::Frame,
         consume_reply::Reply, read_from,
     },
 };
@@ -20,12 +20,14 @@ use tokio::{
 
 use super::{
     Window,
+    asked::Request,
     crowd::{Directive, Role},
     handover::Handover,
     line::{self, Line, OpenLine, Opened, open_stream},
     settles::{Settles, millis},
     source::ranges_of,
     unseen::Unseen,
+    urgency::{SETTLE_LINGER, Urgency},
 };
 use crate::{
     backoff::Backoff, connection::Connections, error::Error, heartbeat::Interval,
@@ -36,12 +38,13 @@ use crate::{
 const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
 /// The time that a consumer's first open waits for the subscription's existing consumer to leave.
 const EXISTING_CONSUMER_WAIT: Duration = Duration::from_secs(2);
-/// The time that accepts may wait to be batched while a settle is in flight.
-const SETTLE_LINGER: Duration = Duration::from_millis(3);
 /// A stream that stayed open this long was healthy, so the backoff is reset.
 const GOOD_AFTER: Duration = Duration::from_secs(10);
 /// The interval between checks for accepts that have timed out.
 const SWEEP: Duration = Duration::from_secs(5);
+
+/// The capacity for requests that a stream keeps between its turns.
+const REQUESTS_KEPT: usize = 64;
 
 /// Masks stream numbers to 24 bits; a number is only ever compared with its neighbours.
 const STREAM_MASK: u64 = (1 << 24) - 1;
@@ -107,6 +110,11 @@ pub(super) struct SegmentStream {
     way: Way,
     stream: u64,
     settles: Settles,
+    urgency: Urgency,
+    /// Empty between turns; its memory is reused.
+    requests: Vec<Request>,
+    /// The handover knows that `settle_at` is set.
+    lingers: bool,
     claims_bytes_max: usize,
     unseen: Unseen,
     /// The messages handed out since the last lease check.
@@ -158,6 +166,9 @@ impl SegmentStream {
             way: Way::default(),
             stream: 0,
             settles: Settles::default(),
+            urgency: Urgency::default(),
+            requests: Vec::new(),
+            lingers: false,
             claims_bytes_max: CLAIMS_BYTES_MAX,
             unseen: Unseen::default(),
             news: Vec::new(),
@@ -194,8 +205,16 @@ impl SegmentStream {
                 Event::Layout => self.on_layout(now),
                 Event::Timer => self.on_timer(now),
             }
+            if self.lingers {
+                self.look(now);
+            }
             self.keep_leases(now);
             self.send_settles(now);
+            if self.lingers != self.settle_at.is_some() {
+                self.lingers = !self.lingers;
+                handover.set_lingers(self.lingers);
+            }
+            handover.end_turn_unless(|at| self.settles.is_held(at));
             if self.closing && self.settles.is_empty() {
                 self.close(now);
             }
@@ -348,6 +367,7 @@ impl SegmentStream {
                 open.claims =
                     self.settles.claims(self.claims_bytes_max, !self.handover.hears_resumes());
                 open.resumes = self.attached;
+                open.reports_starts = true;
                 open.home = self.role.on_the_wire().into();
             }
             Target::Reader { from, compacted } => {
@@ -388,6 +408,7 @@ impl SegmentStream {
         let kind = answer.settings.as_ref().map(SubscriptionSettings::r#type);
         self.handover.set_active(kind != Some(SubscriptionType::Failover));
         self.handover.set_opened(ConsumeOpened { granted: Vec::new(), ..answer.clone() });
+        self.urgency = Urgency::at_open(answer.feature_level);
         let Settings { window, heartbeat, .. } = self.settings;
         let shares_work =
             matches!(kind, Some(SubscriptionType::Shared | SubscriptionType::KeyShared));
@@ -403,8 +424,9 @@ impl SegmentStream {
     fn grant(&mut self, taken_messages: u64, taken_bytes: u64, now: Instant) {
         if let Line::Open(line) = &mut self.line
             && self.role.takes()
+            && line.grant(taken_messages, taken_bytes, now)
         {
-            line.grant(taken_messages, taken_bytes, now);
+            self.handover.set_grant_at(line.grant_at());
         }
     }
 
@@ -422,6 +444,7 @@ impl SegmentStream {
                 let error = Error::in_stream(&refused.reason, refused.message, refused.retry_safe);
                 let again = error.retry() != Retry::Never;
                 self.settles.on_refused(refused.token, &error, now);
+                self.urgency.on_awaited(); // for the requests that are sent again
                 if again && self.hold_until.is_none_or(|until| until <= now) {
                     self.hold_until = Some(now + self.backoff.pause(None));
                 }
@@ -511,9 +534,9 @@ impl SegmentStream {
 
     /// Updates the record of the messages that the application has seen.
     fn see(&mut self) {
-        let news = self.unseen.on_seen(self.handover.seen());
-        if self.lease_at.is_some() {
-            self.news.extend(news);
+        match self.lease_at {
+            Some(_) => self.news.extend(self.unseen.on_seen(self.handover.seen())),
+            None => self.unseen.skip_seen(self.handover.seen()),
         }
     }
 
@@ -539,13 +562,17 @@ impl SegmentStream {
     }
 
     fn look(&mut self, now: Instant) {
-        let seen = self.handover.look();
-        if !seen.requests.is_empty() {
+        let seen = self.handover.look(&mut self.requests);
+        if !self.requests.is_empty() {
             self.settle_at.get_or_insert(now + SETTLE_LINGER);
         }
-        for request in seen.requests {
+        if seen.awaits || self.requests.iter().any(|request| !request.ask.accepts()) {
+            self.urgency.on_awaited();
+        }
+        for request in self.requests.drain(..) {
             self.settles.request(request);
         }
+        self.requests.shrink_to(REQUESTS_KEPT);
         self.closing |= seen.closing;
         self.grant(seen.taken_messages, seen.taken_bytes, now);
         if let Line::Open(line) = &mut self.line
@@ -565,12 +592,27 @@ impl SegmentStream {
             return;
         }
         self.hold_until = None;
-        if self.settles.in_flight() > 0 && self.settle_at.is_none_or(|at| now < at) {
+        // In these states the SDK itself waits for the answers.
+        if self.closing || line.leave_by.is_some() || !self.role.takes() {
+            self.urgency.on_awaited();
+        }
+        let is_unanswered = |token| self.settles.is_unanswered(token);
+        if self.urgency.awaits_answer(is_unanswered) && self.settle_at.is_none_or(|at| now < at) {
+            return;
+        }
+        if let Some(next_at) = self.urgency.next_at(is_unanswered).filter(|at| now < *at) {
+            self.settle_at = self.settle_at.map(|_| next_at);
             return;
         }
         self.settle_at = None;
         while line.has_capacity() {
-            let Some(settle) = self.settles.frame() else { return };
+            let Some(mut settle) = self.settles.frame() else {
+                if self.urgency.on_all_sent(|token| self.settles.is_unanswered(token)) {
+                    line.send(Frame::Flush(Flush {}), now);
+                }
+                return;
+            };
+            self.urgency.mark(&mut settle, now);
             line.send(Frame::Settle(settle), now);
         }
         self.settle_at = Some(now + SETTLE_LINGER); // the connection takes no more now

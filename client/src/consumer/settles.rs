@@ -25,7 +25,10 @@ use std::{collections::BTreeMap, time::Duration};
 use bytes::Bytes;
 use geminga_proto::{
     reason::{Reason, Retry},
-    v1::{Accept, AcceptUpTo, Claim, Extend, OffsetRange, Reject, Release, Settle, settle::Verb},
+    v1::{
+        Accept, AcceptUpTo, Claim, Extend, OffsetRange, Reject, Release, Settle, Started,
+        settle::Verb,
+    },
 };
 use tokio::time::Instant;
 
@@ -78,7 +81,8 @@ impl Settles {
         if ask == Ask::AcceptUpTo {
             return self.request_up_to((offset, key), deadline, waiter);
         }
-        let table = if matches!(ask, Ask::Extend(_)) { &mut self.extends } else { &mut self.ends };
+        let keeps = matches!(ask, Ask::Extend(_) | Ask::Start { .. });
+        let table = if keeps { &mut self.extends } else { &mut self.ends };
         if let Some(entry) = table.entries.get_mut(&(offset, key)) {
             if entry.ask == ask {
                 entry.join(waiter, deadline);
@@ -92,7 +96,7 @@ impl Settles {
             let answer = if settled { Ok(()) } else { Err(Error::not_held()) };
             return drop(waiter.send(answer)); // the caller may have stopped waiting
         };
-        let entry = Entry::new(ask, run.handle.clone(), deadline, vec![waiter]);
+        let entry = Entry::new(ask, run.handle.clone(), deadline, Some(waiter));
         table.entries.insert((offset, key), entry);
         table.waiting.insert((offset, key));
     }
@@ -121,7 +125,7 @@ impl Settles {
             return self.accept_each((offset, run.key), deadline, waiter);
         }
         let at = (offset, run.key);
-        let new = || Entry::new(Ask::AcceptUpTo, run.handle.clone(), deadline, Vec::new());
+        let new = || Entry::new(Ask::AcceptUpTo, run.handle.clone(), deadline, None);
         let entry = self.ups.entries.entry(at).or_insert_with(new);
         entry.join(waiter, deadline);
         if entry.sent.is_none() {
@@ -139,7 +143,7 @@ impl Settles {
     fn accept_each(&mut self, (last, key): At, deadline: Instant, waiter: Waiter) {
         let held = self.holds.messages(self.each_up_to, last);
         for (offset, key, handle) in held {
-            let entry = || Entry::new(Ask::Accept, handle, deadline, Vec::new());
+            let entry = || Entry::new(Ask::Accept, handle, deadline, None);
             if let std::collections::btree_map::Entry::Vacant(free) =
                 self.ends.entries.entry((offset, key))
             {
@@ -186,6 +190,11 @@ impl Settles {
         self.holds.claims(bytes_max, with_unseen)
     }
 
+    /// Whether this delivery of a message is held.
+    pub(super) fn is_held(&self, (offset, key): At) -> bool {
+        self.holds.get(offset).is_some_and(|run| run.key == key)
+    }
+
     /// Whether anything is held.
     pub(crate) fn holds_any(&self) -> bool {
         !self.holds.is_empty()
@@ -216,7 +225,6 @@ impl Settles {
         }
         let holds = &self.holds;
         for table in [&mut self.ends, &mut self.ups, &mut self.extends] {
-            let accepts = |entry: &Entry| matches!(entry.ask, Ask::Accept | Ask::AcceptUpTo);
             for ((offset, key), entry) in &mut table.entries {
                 if let Some(run) = holds.get(*offset).filter(|run| run.key == *key) {
                     entry.handle = run.handle.clone();
@@ -224,7 +232,7 @@ impl Settles {
                 }
             }
             let gone = table.extract(|(offset, key), entry| {
-                !accepts(entry) && holds.get(offset).is_none_or(|run| run.key != key)
+                !entry.ask.accepts() && holds.get(offset).is_none_or(|run| run.key != key)
             });
             for (_, entry) in gone {
                 entry.not_held();
@@ -242,7 +250,7 @@ impl Settles {
                 earlier.not_held();
             }
             let ask = Ask::Release { delay_ms: None, counts: false, reason: None };
-            let entry = Entry::new(ask, run.handle.clone(), now + NEVER, Vec::new());
+            let entry = Entry::new(ask, run.handle.clone(), now + NEVER, None);
             self.ends.entries.insert((offset, run.key), entry);
             self.ends.waiting.insert((offset, run.key));
         }
@@ -353,7 +361,7 @@ impl Settles {
         self.next_token += 1;
         self.tokens.insert(self.next_token, (Kind::Renewal, ranges.clone()));
         let verb = Verb::Extend(Extend { ranges, handle, lease_ms: 0 });
-        Some(Settle { token: self.next_token, verb: Some(verb) })
+        Some(Settle { token: self.next_token, unawaited: false, verb: Some(verb) })
     }
 
     /// The next frame to send, if anything waits.
@@ -371,7 +379,7 @@ impl Settles {
             })?;
         self.next_token = token;
         self.tokens.insert(token, (kind, ranges));
-        Some(Settle { token, verb: Some(verb) })
+        Some(Settle { token, unawaited: false, verb: Some(verb) })
     }
 
     /// Only the highest is sent: it covers the others.
@@ -390,17 +398,17 @@ impl Settles {
     /// The frame with this token is durable (C3).
     pub(crate) fn on_settled(&mut self, token: u64, mark_delete_next: u64, now: Instant) {
         let Some((kind, ranges)) = self.tokens.remove(&token) else { return };
-        for ((offset, key), entry) in self.take(kind, token, &ranges) {
+        self.take(kind, token, &ranges, |holds, (offset, key), entry| {
             match &entry.ask {
-                Ask::Extend(ms) => {
-                    self.holds.on_extended(offset, key, millis(*ms), now);
-                }
-                Ask::AcceptUpTo => drop(self.holds.take(0, offset, |_| true)),
+                Ask::Extend(ms) => holds.on_extended(offset, key, millis(*ms), now),
+                Ask::Start { .. } => {}
+                _ if offset < mark_delete_next => {} // removed below, all at once
+                Ask::AcceptUpTo => holds.remove(0, offset, |_| true),
                 // Matched by handle, since the server distinguishes deliveries by nothing else.
-                _ => drop(self.holds.take(offset, offset, |run| run.handle == entry.handle)),
+                _ => holds.remove(offset, offset, |run| run.handle == entry.handle),
             }
             entry.answer(&Ok(()));
-        }
+        });
         self.settled_below(mark_delete_next);
     }
 
@@ -428,14 +436,14 @@ impl Settles {
             }
             return;
         }
-        for ((offset, key), entry) in self.take(kind, token, &ranges) {
+        self.take(kind, token, &ranges, |holds, (offset, key), entry| {
             if not_held {
-                self.holds.take(offset, offset, |run| run.key == key);
+                holds.remove(offset, offset, |run| run.key == key);
                 entry.not_held();
             } else {
                 entry.answer(&Err(error.clone()));
             }
-        }
+        });
     }
 
     fn table(&mut self, kind: Kind) -> &mut Table {
@@ -446,14 +454,21 @@ impl Settles {
         }
     }
 
-    /// Removes and returns the requests of the frame with this token.
-    fn take(&mut self, kind: Kind, token: u64, ranges: &[OffsetRange]) -> Vec<(At, Entry)> {
-        if kind == Kind::Renewal {
-            return Vec::new();
-        }
-        let table = self.table(kind);
-        let wishes = table.in_frame(token, ranges);
-        wishes.into_iter().filter_map(|at| Some((at, table.remove(at)?))).collect()
+    /// Removes the requests of the frame with this token, and passes each to `each`.
+    fn take(
+        &mut self,
+        kind: Kind,
+        token: u64,
+        ranges: &[OffsetRange],
+        mut each: impl FnMut(&mut Holds, At, Entry),
+    ) {
+        let table = match kind {
+            Kind::Renewal => return,
+            Kind::End => &mut self.ends,
+            Kind::Up => &mut self.ups,
+            Kind::Extend => &mut self.extends,
+        };
+        table.take_frame(token, ranges, |at, entry| each(&mut self.holds, at, entry));
     }
 
     fn settled_below(&mut self, mark_delete_next: u64) {
@@ -462,10 +477,9 @@ impl Settles {
         }
         self.mark_delete_next = mark_delete_next;
         let Some(last) = mark_delete_next.checked_sub(1) else { return };
-        self.holds.take(0, last, |_| true);
+        self.holds.remove(0, last, |_| true);
         for table in [&mut self.ends, &mut self.ups, &mut self.extends] {
-            let kept = table.entries.split_off(&(mark_delete_next, 0));
-            for (at, entry) in std::mem::replace(&mut table.entries, kept) {
+            for (at, entry) in table.entries.extract_if(..(mark_delete_next, 0), |_, _| true) {
                 table.waiting.remove(&at);
                 match entry.ask {
                     Ask::Accept | Ask::AcceptUpTo => entry.answer(&Ok(())),
@@ -480,9 +494,9 @@ impl Settles {
     pub(crate) fn expire(&mut self, now: Instant) {
         for table in [&mut self.ends, &mut self.ups, &mut self.extends] {
             let late = table.entries.values_mut().filter(|entry| entry.deadline <= now);
-            for waiter in late.flat_map(|entry| entry.waiters.drain(..)) {
+            for entry in late.filter(|entry| !entry.waiters.is_empty()) {
                 let error = Error::Indeterminate("the settle was not confirmed in time".into());
-                let _ = waiter.send(Err(error)); // the caller may have stopped waiting
+                std::mem::take(&mut entry.waiters).answer(&Err(error));
             }
         }
         self.extends.extract(|_, entry| entry.deadline <= now);
@@ -504,9 +518,9 @@ impl Settles {
         tables.iter().flat_map(|table| table.entries.values()).all(|entry| entry.waiters.is_empty())
     }
 
-    /// Frames of the application's requests sent and not answered.
-    pub(crate) fn in_flight(&self) -> usize {
-        self.tokens.values().filter(|(kind, _)| *kind != Kind::Renewal).count()
+    /// Whether the frame with this token is in flight.
+    pub(crate) fn is_unanswered(&self, token: u64) -> bool {
+        self.tokens.contains_key(&token)
     }
 }
 
@@ -518,6 +532,7 @@ fn verb(ask: Ask, handle: Bytes, ranges: Vec<OffsetRange>) -> Verb {
             Verb::Release(Release { ranges, handle, delay_ms, counts, reason })
         }
         Ask::Reject(reason) => Verb::Reject(Reject { ranges, handle, reason: reason.to_string() }),
+        Ask::Start { isolated } => Verb::Started(Started { ranges, handle, isolated }),
         Ask::Extend(lease_ms) => Verb::Extend(Extend { ranges, handle, lease_ms }),
     }
 }

@@ -336,7 +336,7 @@ proptest! {
             world.apply(&Step::Send);
             world.apply(&Step::Apply { answered: true });
         }
-        prop_assert!(world.settles.is_empty() && world.settles.in_flight() == 0);
+        prop_assert!(world.settles.is_empty() && world.settles.tokens.values().all(|(kind, _)| *kind == Kind::Renewal));
         prop_assert!(world.held.iter().all(|held| held.asked.is_none()), "every wish was answered");
         for (offset, at) in (0u64..).zip(&world.messages) {
             let run = world.settles.holds.get(offset).map(|run| run.handle.clone());
@@ -487,6 +487,7 @@ fn each_verb_and_each_delay_has_frames_of_its_own() {
             Verb::Reject(it) => format!("reject {}", it.reason),
             Verb::Extend(it) => format!("extend {}", it.lease_ms),
             Verb::AcceptUpTo(_) => "up to".into(),
+            Verb::Started(it) => format!("started {}", it.isolated),
         });
     }
     assert_eq!(
@@ -644,7 +645,6 @@ fn leases_are_kept_by_frames_that_no_application_waits_for() {
     let frame = settles.renewal(half, Duration::ZERO).expect("half of it is over");
     let Some(Verb::Extend(extend)) = &frame.verb else { panic!("an extension") };
     assert_eq!((extend.ranges[0].last, extend.lease_ms), (9, 0));
-    assert_eq!(settles.in_flight(), 0, "settles do not wait for it");
     settles.on_refused(frame.token, &Error::refused(Reason::Busy, "later"), half);
     assert!(settles.renewal(half + Duration::from_secs(1), Duration::ZERO).is_some(), "again");
     let _asked = ask(&mut settles, 4, key, Ask::Extend(u64::MAX));

@@ -2,7 +2,8 @@
 
 use std::{
     sync::Arc,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
+    time::Duration,
 };
 
 use geminga_proto::{
@@ -10,7 +11,13 @@ use geminga_proto::{
     v1::{Codec, Delivery, PayloadFormat},
 };
 
-use super::{asked::Ask, handover::Handover, segment_stream::Inbound, settles::NEVER};
+use super::{
+    asked::Ask,
+    handover::Handover,
+    segment_stream::Inbound,
+    settles::NEVER,
+    suspects::{Admission, InWork},
+};
 use crate::{
     codec::read_record,
     damage::Damage,
@@ -25,8 +32,8 @@ pub(crate) const REASON_BYTES_MAX: usize = 256;
 #[derive(Debug)]
 pub(super) struct Source {
     pub(super) handover: Arc<Handover>,
-    /// A subscription rejects messages that cannot be decoded; a reader reports them.
-    settles: bool,
+    /// None for a reader. A subscription rejects messages that cannot be decoded; a reader reports them.
+    admission: Option<Admission>,
     current: Option<Current>,
     /// Since all held messages were last lost, every offset below this was handed out, or precedes one that was.
     pub(super) handed_out: u64,
@@ -42,6 +49,7 @@ pub(super) struct Handed {
     pub(super) stored: StoredRecord,
     pub(super) attempt: u32,
     pub(super) key: u64,
+    pub(super) work: Option<InWork>,
 }
 
 /// The reason why no message is returned.
@@ -69,17 +77,24 @@ struct Current {
     key: u64,
     messages: u64,
     bytes: u64,
+    /// The length of the isolation, if its messages are suspects.
+    suspect: Option<Duration>,
 }
 
 impl Source {
-    pub(super) fn new(handover: Arc<Handover>, settles: bool) -> Self {
+    pub(super) fn new(handover: Arc<Handover>, admission: Option<Admission>) -> Self {
         let (handed_out, key, life) = (0, 0, 0);
-        Self { handover, settles, current: None, handed_out, key, life, ended: false }
+        Self { handover, admission, current: None, handed_out, key, life, ended: false }
     }
 
     /// Whether messages of a delivery are left. The next segment is served after them.
     pub(super) fn is_amid_a_batch(&self) -> bool {
         self.current.is_some()
+    }
+
+    /// Whether a suspect of this segment must be the consumer's next message.
+    pub(super) fn is_admitting(&self) -> bool {
+        self.admission.as_ref().is_some_and(Admission::has_begun)
     }
 
     pub(super) fn poll(
@@ -88,7 +103,7 @@ impl Source {
         context: &Context<'_>,
     ) -> Poll<Option<Result<Handed, Trouble>>> {
         loop {
-            if let Some(next) = self.hand_out(segment) {
+            if let Some(next) = ready!(self.hand_out(segment, context)) {
                 return Poll::Ready(Some(next.map_err(Trouble::Damage)));
             }
             if self.ended {
@@ -110,17 +125,45 @@ impl Source {
             if life != self.life {
                 (self.life, self.handed_out) = (life, 0);
             }
+            let suspect =
+                delivery.suspect.then(|| Duration::from_millis(delivery.isolation_ms.into()));
             let batch = Batch::open(delivery, offsets);
-            self.current = Some(Current { batch, stream, key, messages, bytes });
+            self.current = Some(Current { batch, stream, key, messages, bytes, suspect });
         }
     }
 
+    /// Waits until the application may get the next message of the present delivery.
+    fn admit(&mut self, context: &Context<'_>) -> Poll<Option<InWork>> {
+        let (Some(admission), Some(current)) = (&mut self.admission, &self.current) else {
+            return Poll::Ready(None);
+        };
+        let (handover, key) = (&self.handover, current.key);
+        let offset = current.batch.next_offset().unwrap_or_default();
+        if current.suspect.is_some()
+            && (!handover.is_current(current.stream) || handover.is_revoked(offset, key))
+        {
+            admission.cancel();
+            return Poll::Ready(None);
+        }
+        let report = |isolated| handover.ask(offset, key, Ask::Start { isolated });
+        let (work, turn) = ready!(admission.poll(current.suspect, report, context));
+        if let Some(turn) = turn {
+            handover.keep_turn((offset, key), turn);
+        }
+        Poll::Ready(Some(work))
+    }
+
     /// The next message of the present delivery; none when it is over.
-    fn hand_out(&mut self, segment: u32) -> Option<Result<Handed, Damage>> {
+    fn hand_out(
+        &mut self,
+        segment: u32,
+        context: &Context<'_>,
+    ) -> Poll<Option<Result<Handed, Damage>>> {
         loop {
-            let current = self.current.as_mut()?;
+            let work = ready!(self.admit(context));
+            let Some(current) = self.current.as_mut() else { return Poll::Ready(None) };
             let (stream, key, attempt) = (current.stream, current.key, current.batch.attempt);
-            let next = current.batch.next(segment)?;
+            let Some(next) = current.batch.next(segment) else { return Poll::Ready(None) };
             let (first, last) = match &next {
                 Ok(stored) => (stored.id.offset, stored.id.offset),
                 Err(damage) => (damage.first, damage.last),
@@ -128,7 +171,7 @@ impl Source {
             // The remaining messages of a broken stream are redelivered on the new one.
             if !(first..=last).all(|_| self.handover.see(stream)) {
                 self.current = None;
-                return None;
+                return Poll::Ready(None);
             }
             if current.batch.is_over() {
                 self.handover.taken(stream, current.messages, current.bytes);
@@ -138,9 +181,9 @@ impl Source {
             self.key = key;
             match next {
                 Ok(_) if self.handover.is_revoked(first, key) => {}
-                Ok(stored) => return Some(Ok(Handed { stored, attempt, key })),
-                Err(damage) if self.settles => self.reject(&damage, key),
-                Err(damage) => return Some(Err(damage)),
+                Ok(stored) => return Poll::Ready(Some(Ok(Handed { stored, attempt, key, work }))),
+                Err(damage) if self.admission.is_some() => self.reject(&damage, key),
+                Err(damage) => return Poll::Ready(Some(Err(damage))),
             }
         }
     }
@@ -199,6 +242,10 @@ impl Batch {
             attempt: delivery.attempt.max(1),
             records: open_records(delivery),
         }
+    }
+
+    fn next_offset(&self) -> Option<u64> {
+        self.offsets.last().map(|(first, _)| self.at.max(*first))
     }
 
     fn is_over(&self) -> bool {

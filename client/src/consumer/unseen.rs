@@ -27,21 +27,32 @@ impl Unseen {
     /// Records that the application has seen this many messages of the stream in total. Returns those it saw since the last call.
     pub(super) fn on_seen(&mut self, total: u64) -> Vec<(u64, u64)> {
         let mut news: Vec<(u64, u64)> = Vec::new();
-        while self.seen < total {
-            let Some((first, last)) = self.queue.front_mut() else { break };
-            let upto = (*last).min(*first + (total - self.seen - 1));
-            self.seen += upto - *first + 1;
+        while let Some((first, last)) = self.next_seen(total) {
             match news.last_mut() {
-                Some(range) if range.1.checked_add(1) == Some(*first) => range.1 = upto,
-                _ => news.push((*first, upto)),
-            }
-            if upto == *last {
-                self.queue.pop_front();
-            } else {
-                *first = upto + 1;
+                Some(range) if range.1.checked_add(1) == Some(first) => range.1 = last,
+                _ => news.push((first, last)),
             }
         }
         news
+    }
+
+    /// Like [`Self::on_seen`], where the messages are of no interest.
+    pub(super) fn skip_seen(&mut self, total: u64) {
+        while self.next_seen(total).is_some() {}
+    }
+
+    /// Removes the first range of messages that were seen.
+    fn next_seen(&mut self, total: u64) -> Option<(u64, u64)> {
+        let more = total.checked_sub(self.seen + 1)?;
+        let (first, last) = self.queue.front_mut()?;
+        let seen = (*first, (*last).min(first.saturating_add(more)));
+        self.seen += seen.1 - seen.0 + 1;
+        if seen.1 == *last {
+            self.queue.pop_front();
+        } else {
+            *first = seen.1 + 1;
+        }
+        Some(seen)
     }
 
     /// Ends the stream, and returns the unseen messages in order.

@@ -8,14 +8,19 @@ use std::{collections::VecDeque, time::Duration};
 use bytes::{Bytes, BytesMut};
 use geminga_proto::payload::MORE_HEADERS_SINCE;
 use geminga_runtime::{budget::Permit, telemetry::TraceContext};
-use tokio::{sync::oneshot, time::Instant};
+use tokio::time::Instant;
 
+use super::answer::{Answer, Ticket, result_at};
 use crate::{
     codec::{feature_level, put_record},
     error::Error,
     message::Receipt,
     record::Record,
 };
+
+/// Senders wait while this many batches are full and [`QUEUED_MESSAGES_MAX`] messages are queued after them.
+const FULL_BATCHES_MAX: usize = 16;
+const QUEUED_MESSAGES_MAX: usize = 1024;
 
 /// A producer's batching limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,29 +50,30 @@ impl Batching {
     }
 }
 
-/// The channel on which a caller waits for one message's receipt.
-pub(crate) type Answer = oneshot::Sender<Result<Receipt, Error>>;
-
 /// The callers waiting for a batch's receipts, and the batch's share of the producer's memory budget. The share is released in one
 /// step, not per message.
 #[derive(Debug)]
 pub(crate) struct Waiters {
-    answers: Vec<Answer>,
+    messages: usize,
+    answer: Answer,
+    /// The messages that had an answer of their own before they joined the batch, each with its index.
+    early: Vec<(u32, Answer)>,
     permit: Permit,
 }
 
 impl Waiters {
     /// Messages of the batch.
     pub(crate) fn len(&self) -> usize {
-        self.answers.len()
+        self.messages
     }
 
-    /// Answers every message by its index in the batch. Their bytes are released before any caller is notified.
-    pub(crate) fn answer(self, mut result: impl FnMut(u64) -> Result<Receipt, Error>) {
+    /// Answers every message, given the result of the first. Their bytes are released before any caller is notified.
+    pub(crate) fn answer(self, first: Result<Receipt, Error>) {
         drop(self.permit);
-        for (place, answer) in (0..).zip(self.answers) {
-            let _ = answer.send(result(place)); // the caller may have stopped waiting
+        for (index, answer) in self.early {
+            answer.give(result_at(&first, index));
         }
+        self.answer.give(first);
     }
 }
 
@@ -89,7 +95,6 @@ pub(crate) struct Queued {
     pub(crate) size: usize,
     pub(crate) hash: u32,
     pub(crate) deadline: Instant,
-    pub(crate) answer: Answer,
     pub(crate) permit: Permit,
 }
 
@@ -130,9 +135,11 @@ pub(crate) struct Batcher {
     settings: Batching,
     open: Option<Open>,
     full: VecDeque<Cut>,
+    /// Messages that wait for the first open reply, which decides whether they may share a batch. They follow all batches.
+    early: VecDeque<(Queued, Answer)>,
     /// The buffer into which records are encoded. A finished batch takes its part, and the next batch continues after it.
     buffer: BytesMut,
-    /// The number of messages ever queued.
+    /// The number of messages ever put into a batch.
     count: u64,
     /// The highest sequence that a message asked for.
     last_sequence: u64,
@@ -150,8 +157,8 @@ pub(crate) struct Batcher {
 struct Open {
     since: Instant,
     hashes: Vec<u32>,
+    /// Empty until a message has a key; then parallel to `hashes`.
     has_key: Vec<bool>,
-    any_key: bool,
     /// Empty until a message names a time; then parallel to `hashes`.
     deliver_at_ms: Vec<u64>,
     asks: Asks,
@@ -163,13 +170,11 @@ struct Open {
     feature_level: u32,
 }
 
-impl Open {
-    /// Records the earliest delivery time of the last message; 0 on the wire means at once.
-    fn put_time(&mut self, time: Option<u64>) {
-        if time.is_some_and(|time| time > 0) || !self.deliver_at_ms.is_empty() {
-            self.deliver_at_ms.resize(self.hashes.len() - 1, 0);
-            self.deliver_at_ms.push(time.unwrap_or_default());
-        }
+/// Appends the last message's value to an array that has one for each message, but stays empty while all its values are zero.
+fn put_sparse<T: Copy + Default + PartialEq>(array: &mut Vec<T>, messages: usize, value: T) {
+    if value != T::default() || !array.is_empty() {
+        array.resize(messages - 1, T::default());
+        array.push(value);
     }
 }
 
@@ -179,6 +184,7 @@ impl Batcher {
             settings: settings.bounded(),
             open: None,
             full: VecDeque::new(),
+            early: VecDeque::new(),
             buffer: BytesMut::new(),
             count: 0,
             last_sequence: 0,
@@ -189,8 +195,11 @@ impl Batcher {
     }
 
     /// A stream is open: the server has everything up to `persisted`, and this feature level.
-    pub(crate) fn on_opened(&mut self, persisted: u64, feature_level: u32) {
+    pub(crate) fn on_opened(&mut self, persisted: u64, feature_level: u32, now: Instant) {
         (self.joins_above, self.feature_level) = (Some(persisted), feature_level);
+        for (queued, answer) in std::mem::take(&mut self.early) {
+            self.put(queued, Some(answer), now);
+        }
     }
 
     /// Whether the message is a batch of its own.
@@ -202,8 +211,20 @@ impl Batcher {
     }
 
     /// Takes a message, in order.
-    pub(crate) fn push(&mut self, queued: Queued, now: Instant) {
-        let Queued { asks, record, size, hash, deadline, answer, permit } = queued;
+    pub(crate) fn push(&mut self, queued: Queued, now: Instant) -> Ticket {
+        let undecided = || queued.asks.sequence.is_some() || feature_level(&queued.record) > 1;
+        if self.joins_above.is_none() && (!self.early.is_empty() || undecided()) {
+            let answer = Answer::default();
+            let ticket = answer.ticket(0);
+            self.early.push_back((queued, answer));
+            return ticket;
+        }
+        self.put(queued, None, now)
+    }
+
+    /// Encodes a message into the open batch. `early` is the answer that its sender already waits for.
+    fn put(&mut self, queued: Queued, early: Option<Answer>, now: Instant) -> Ticket {
+        let Queued { asks, record, size, hash, deadline, permit } = queued;
         let needs =
             if self.feature_level < MORE_HEADERS_SINCE { feature_level(&record) } else { 1 };
         let alone = self.is_alone(asks) || needs > self.feature_level.max(1);
@@ -214,53 +235,48 @@ impl Batcher {
         {
             self.close();
         }
-        let has_key = record.key.is_some();
-        let trace = recorded_trace(&record);
-        match &mut self.open {
+        let open = match &mut self.open {
             Some(open) => {
-                open.hashes.push(hash);
-                open.has_key.push(has_key);
-                open.any_key |= has_key;
-                open.trace = open.trace.or(trace);
-                open.deadline = open.deadline.min(deadline);
-                open.last_sequence = asks.sequence;
-                open.waiters.answers.push(answer);
                 open.waiters.permit.merge(permit);
+                open
             }
-            None => {
+            none => {
                 let (bytes, messages) = self.expected;
                 self.buffer.reserve(bytes.max(size));
-                let mut open = Open {
+                let (answer, early) = (Answer::default(), Vec::new());
+                none.insert(Open {
                     since: now,
                     deliver_at_ms: Vec::new(),
                     asks,
-                    last_sequence: asks.sequence,
+                    last_sequence: None,
                     hashes: Vec::with_capacity(messages),
-                    has_key: Vec::with_capacity(messages),
-                    any_key: has_key,
+                    has_key: Vec::new(),
                     number: self.count,
                     deadline,
-                    waiters: Waiters { answers: Vec::with_capacity(messages), permit },
-                    trace,
+                    waiters: Waiters { messages: 0, answer, early, permit },
+                    trace: None,
                     feature_level: needs,
-                };
-                open.hashes.push(hash);
-                open.has_key.push(has_key);
-                open.waiters.answers.push(answer);
-                self.open = Some(open);
+                })
             }
-        }
+        };
+        let index = open.waiters.messages;
+        let ticket = open.waiters.answer.ticket(index);
+        open.waiters.messages += 1;
+        open.waiters.early.extend(early.map(|answer| (index as u32, answer)));
+        open.hashes.push(hash);
+        put_sparse(&mut open.has_key, index + 1, record.key.is_some());
+        put_sparse(&mut open.deliver_at_ms, index + 1, record.deliver_at_ms.unwrap_or(0));
+        open.trace = open.trace.or_else(|| recorded_trace(&record));
+        open.deadline = open.deadline.min(deadline);
+        open.last_sequence = asks.sequence;
         self.count += 1;
         put_record(&mut self.buffer, &record);
-        let messages = self.open.as_mut().map_or(0, |open| {
-            open.put_time(record.deliver_at_ms);
-            open.waiters.len()
-        });
         let full =
-            messages >= self.settings.messages_max || self.buffer.len() >= self.settings.bytes_max;
+            index + 1 >= self.settings.messages_max || self.buffer.len() >= self.settings.bytes_max;
         if full || alone {
             self.close();
         }
+        ticket
     }
 
     fn close(&mut self) {
@@ -269,7 +285,7 @@ impl Batcher {
         self.full.push_back(Cut {
             records: self.buffer.split().freeze(),
             hashes: open.hashes,
-            has_key: if open.any_key { open.has_key } else { Vec::new() },
+            has_key: open.has_key,
             deliver_at_ms: open.deliver_at_ms,
             asks: open.asks,
             last_sequence: open.last_sequence,
@@ -306,57 +322,93 @@ impl Batcher {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.open.is_none() && self.full.is_empty()
+        self.stage() == (0, false, false)
     }
 
-    /// Full batches that were not taken yet.
-    pub(crate) fn full(&self) -> usize {
-        self.full.len()
+    /// Changes with a message only if there may be something new to send, or a new time to wait for.
+    pub(crate) fn stage(&self) -> (usize, bool, bool) {
+        (self.full.len(), self.open.is_some(), !self.early.is_empty())
     }
 
-    /// The deadline of the first batch. Deadlines rise from batch to batch, except for the time that concurrent senders waited.
+    /// The messages that are queued after the first [`FULL_BATCHES_MAX`] batches.
+    fn excess(&self) -> usize {
+        let batched = self.full.get(FULL_BATCHES_MAX).map_or(0, |cut| self.count - cut.number);
+        batched as usize + self.early.len().saturating_sub(FULL_BATCHES_MAX)
+    }
+
+    /// Whether senders have to wait.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.excess() >= QUEUED_MESSAGES_MAX
+    }
+
+    /// Whether waiting senders are woken: not for each batch that leaves, but once they can queue many messages.
+    pub(crate) fn has_drained(&self) -> bool {
+        self.excess() <= QUEUED_MESSAGES_MAX / 2
+    }
+
+    /// The deadline of the first message. Deadlines rise from batch to batch, except for the time that concurrent senders waited.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.full.front().map(|cut| cut.deadline).or(self.open.as_ref().map(|open| open.deadline))
+        let open = self.open.as_ref().map(|open| open.deadline);
+        let early = self.early.front().map(|(queued, _)| queued.deadline);
+        self.full.front().map(|cut| cut.deadline).or(open).or(early)
     }
 
     /// The number of messages ever queued.
     pub(crate) fn count(&self) -> u64 {
-        self.count
+        self.count + self.early.len() as u64
     }
 
     /// The index of the oldest message that is still queued.
     pub(crate) fn oldest(&self) -> Option<u64> {
-        self.full.front().map(|cut| cut.number).or(self.open.as_ref().map(|open| open.number))
+        let open = self.open.as_ref().map(|open| open.number);
+        let early = (!self.early.is_empty()).then_some(self.count);
+        self.full.front().map(|cut| cut.number).or(open).or(early)
     }
 
-    /// Removes the batches whose deadline has passed at `now`.
+    /// Removes the oldest batch, or else the oldest early message.
+    fn pop(&mut self) -> Option<Waiters> {
+        if self.full.is_empty() {
+            self.close();
+        }
+        self.full.pop_front().map(|cut| cut.waiters).or_else(|| {
+            let (queued, answer) = self.early.pop_front()?;
+            self.count += 1;
+            Some(Waiters { messages: 1, answer, early: Vec::new(), permit: queued.permit })
+        })
+    }
+
+    /// Removes the messages whose deadline has passed at `now`.
     pub(crate) fn expire(&mut self, now: Instant) -> Vec<Waiters> {
         let mut expired = Vec::new();
         while self.deadline().is_some_and(|deadline| deadline <= now) {
-            if self.full.is_empty() {
-                self.close();
-            }
-            expired.extend(self.full.pop_front().map(|cut| cut.waiters));
+            expired.extend(self.pop());
         }
         expired
     }
 
-    /// Removes all batches, when the producer ends with an error.
+    /// Removes all messages, when the producer ends with an error.
     pub(crate) fn drain(&mut self) -> Vec<Waiters> {
-        self.close();
-        self.full.drain(..).map(|cut| cut.waiters).collect()
+        std::iter::from_fn(|| self.pop()).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::{
+        sync::Arc,
+        task::{Context, Poll, Wake, Waker},
+    };
+
     use geminga_proto::v1::RecordBatch;
     use geminga_runtime::budget::ByteBudget;
     use proptest::prelude::*;
     use prost::Message as _;
 
     use super::*;
-    use crate::codec::record_len;
+    use crate::{
+        codec::record_len,
+        message::{Level, MessageId},
+    };
 
     fn queued(value: Vec<u8>, key: bool, now: Instant) -> Queued {
         queued_of(&ByteBudget::new(1 << 20), value, key, now)
@@ -371,8 +423,7 @@ mod tests {
         let size = record_len(&record);
         let permit = budget.try_acquire(10).expect("free");
         let deadline = now + Duration::from_secs(60);
-        let (asks, answer) = (Asks::default(), oneshot::channel().0);
-        Queued { asks, record, size, hash: 7, deadline, answer, permit }
+        Queued { asks: Asks::default(), record, size, hash: 7, deadline, permit }
     }
 
     fn settings(bytes_max: usize, messages_max: usize) -> Batching {
@@ -474,18 +525,43 @@ mod tests {
 
     #[test]
     fn the_bytes_of_a_batch_are_free_before_its_first_answer() {
+        struct Check(ByteBudget);
+        impl Wake for Check {
+            fn wake(self: Arc<Self>) {
+                assert_eq!(self.0.in_use(), 0);
+            }
+        }
         let now = Instant::now();
         let budget = ByteBudget::new(1_000);
         let mut batcher = Batcher::new(settings(1_000, 100));
+        let waker = Waker::from(Arc::new(Check(budget.clone())));
         for value in 0..5 {
-            batcher.push(queued_of(&budget, vec![value], false, now), now);
+            let mut ticket = batcher.push(queued_of(&budget, vec![value], false, now), now);
+            assert!(ticket.poll(&Context::from_waker(&waker)).is_pending());
         }
         assert_eq!(budget.in_use(), 50);
-        let cut = batcher.cut(now, true, false).expect("one batch");
-        cut.waiters.answer(|_| {
-            assert_eq!(budget.in_use(), 0);
-            Err(Error::Closed)
+        batcher.cut(now, true, false).expect("one batch").waiters.answer(Err(Error::Closed));
+    }
+
+    #[test]
+    fn numbered_messages_from_before_the_first_open_share_a_batch_and_get_their_own_offsets() {
+        let now = Instant::now();
+        let mut batcher = Batcher::new(settings(1_000, 100));
+        let mut tickets = [1, 2, 3].map(|sequence| {
+            let mut queued = queued(vec![1], false, now);
+            queued.asks.sequence = Some(sequence);
+            batcher.push(queued, now)
         });
+        batcher.on_opened(0, 1, now);
+        let id = Some(MessageId { segment: 0, offset: 40 });
+        let first = Receipt { segment: 0, id, level: Level::OneCopy, epoch: 1, duplicate: false };
+        batcher.cut(now, true, false).expect("one batch").waiters.answer(Ok(first));
+        for (ticket, offset) in tickets.iter_mut().zip(40..) {
+            let Poll::Ready(Ok(receipt)) = ticket.poll(&Context::from_waker(Waker::noop())) else {
+                panic!("it is stored")
+            };
+            assert_eq!(receipt.id, Some(MessageId { segment: 0, offset }));
+        }
     }
 
     #[test]

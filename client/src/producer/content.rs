@@ -62,19 +62,16 @@ impl Content {
     /// Reports success for every message. `receipt` is none if it was lost.
     pub(super) fn stored(self, segment: u32, receipt: Option<&v1::Receipt>) {
         let base = receipt.map(|receipt| receipt.base_offset).filter(|base| *base != u64::MAX);
-        let answer = Receipt {
+        let first = Receipt {
             segment,
-            id: None,
+            id: base.map(|offset| MessageId { segment, offset }),
             level: receipt.map_or(Level::Unknown, |receipt| {
                 Level::of(DurabilityLevel::try_from(receipt.level).unwrap_or_default())
             }),
             epoch: receipt.map_or(0, |receipt| receipt.epoch),
             duplicate: receipt.is_none_or(|receipt| receipt.duplicate),
         };
-        self.waiters.answer(|place| {
-            let id = base.map(|base| MessageId { segment, offset: base.saturating_add(place) });
-            Ok(Receipt { id, ..answer })
-        });
+        self.waiters.answer(Ok(first));
     }
 
     /// Reports the error for every message.
@@ -104,10 +101,7 @@ fn place(
 ) {
     match chain.push_at(sequences, deadline, content) {
         Placed::Waits => {}
-        Placed::Stored(content) => content.waiters.answer(|_| {
-            let level = Level::Unknown;
-            Ok(Receipt { segment, id: None, level, epoch: 0, duplicate: true })
-        }),
+        Placed::Stored(content) => content.stored(segment, None),
         Placed::Behind(content) => {
             let words = format!("sequence {} is not above those before it", sequences.0);
             content.fail(&Error::refused(Reason::SequenceConflict, words));
@@ -138,7 +132,7 @@ pub(super) fn frame(prev: u64, link: &Link<Content>) -> PublishFrame {
 /// Reports the error to these waiters.
 pub(super) fn fail(waiters: impl IntoIterator<Item = Waiters>, error: &Error) {
     for waiters in waiters {
-        waiters.answer(|_| Err(error.clone()));
+        waiters.answer(Err(error.clone()));
     }
 }
 

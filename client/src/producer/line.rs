@@ -14,11 +14,12 @@ use tokio::{
     sync::mpsc,
     time::{Instant, sleep_until, timeout},
 };
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use crate::{
     connection::Connections,
     error::{self, Error},
+    framing::Replies,
     heartbeat::{Due, Heartbeat, Interval},
 };
 
@@ -52,7 +53,7 @@ pub(super) enum Event {
 
 pub(super) struct Opened {
     frames: mpsc::Sender<PublishFrame>,
-    replies: Streaming<PublishReply>,
+    replies: Replies<PublishReply>,
     pub(super) answer: PublishOpened,
 }
 
@@ -77,7 +78,7 @@ impl From<Status> for NotOpened {
 
 pub(super) struct OpenLine {
     frames: mpsc::Sender<PublishFrame>,
-    replies: Streaming<PublishReply>,
+    replies: Replies<PublishReply>,
     granted_batches: u64,
     granted_bytes: u64,
     sent_batches: u64,

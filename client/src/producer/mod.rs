@@ -1,15 +1,17 @@
 //! The producer: a handle that routes messages to one task per segment.
 //!
 //! ```text
-//! send: size? -> bytes of the budget -> segment by the watched layout -> queue of the segment's task
+//! send: size? -> bytes of the budget -> segment by the watched layout -> the open batch of its lane.rs
 //! segment_stream.rs: the task; batcher.rs cuts batches; chain.rs keeps their sequences over refusals and breaks;
-//! content.rs: a sealed batch; line.rs: the stream, its credit and heartbeat; numbers.rs: of one stream after the other;
+//! content.rs: a sealed batch; answer.rs: its receipt; line.rs: the stream, its credit and heartbeat; numbers.rs: of one stream after the other;
 //! numbered.rs: the layout of messages with sequences of their own
 //! ```
 
+mod answer;
 mod batcher;
 mod chain;
 mod content;
+mod lane;
 mod line;
 mod numbered;
 mod numbers;
@@ -20,7 +22,7 @@ use std::{
     future::Future,
     pin::Pin,
     sync::Arc,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
     time::Duration,
 };
 
@@ -37,19 +39,18 @@ use geminga_runtime::{
 };
 use parking_lot::Mutex;
 use tokio::{
-    sync::{
-        mpsc::{self, error::TrySendError},
-        oneshot,
-    },
+    task::coop,
     time::{Instant, timeout_at},
 };
 
 pub use self::batcher::Batching;
 use self::{
+    answer::Ticket,
     batcher::{Asks, Queued},
+    lane::Lane,
     numbered::Numbered,
     numbers::Numbers,
-    segment_stream::{Command, SegmentStream, Settings},
+    segment_stream::{SegmentStream, Settings},
 };
 use crate::{
     builder::Parts,
@@ -67,8 +68,6 @@ const MESSAGE_BYTES_MAX: usize = 5 * 1024 * 1024;
 const NUMBERED_RUN: u64 = 1_024;
 /// The overhead that each message adds to the memory budget, beyond its own bytes.
 const MESSAGE_OVERHEAD_BYTES: usize = 256;
-/// Messages that wait for a segment's task; a sender past that waits.
-const QUEUED_MESSAGES_MAX: usize = 1024;
 
 /// Settings of a [`Producer`].
 #[derive(Clone, Debug)]
@@ -263,7 +262,7 @@ struct Inner {
 struct Lanes {
     router: Router,
     numbered: Numbered,
-    streams: BTreeMap<u32, mpsc::Sender<Command>>,
+    streams: BTreeMap<u32, Arc<Lane>>,
     closed: bool,
 }
 
@@ -302,18 +301,20 @@ impl Drop for Inner {
 #[derive(Debug)]
 #[must_use = "a message is known to be stored only once its receipt has arrived"]
 pub struct Pending {
-    answer: oneshot::Receiver<Result<Receipt, Error>>,
+    ticket: Ticket,
     /// Ends when the receipt is taken, or given up.
-    _span: Option<MessageSpan>,
+    _span: Option<Box<MessageSpan>>,
 }
 
 impl Future for Pending {
     type Output = Result<Receipt, Error>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        Pin::new(&mut self.answer).poll(context).map(|answer| {
-            answer.unwrap_or_else(|_| Err(Error::Indeterminate("the producer was dropped".into())))
-        })
+        // A loop over receipts that are already there must let other tasks run.
+        let budget = ready!(coop::poll_proceed(context));
+        let result = ready!(self.ticket.poll(context));
+        budget.made_progress();
+        Poll::Ready(result)
     }
 }
 
@@ -411,7 +412,7 @@ impl Producer {
         let inner = &*self.0;
         let mut now = Instant::now();
         let deadline = now + inner.settings.message_timeout;
-        let span = self.trace(&mut record);
+        let span = self.trace(&mut record).map(Box::new);
         let size = record_len(&record);
         if size > MESSAGE_BYTES_MAX {
             let words = format!(
@@ -424,20 +425,20 @@ impl Producer {
         let permit = match inner.budget.try_acquire(bytes) {
             Some(permit) => permit,
             None => {
-                let permit =
-                    timeout_at(deadline, inner.budget.acquire(bytes)).await.map_err(late)?;
+                // Boxed, as is the wait below, so that the future of every send stays small.
+                let wait = Box::pin(timeout_at(deadline, inner.budget.acquire(bytes)));
+                let permit = wait.await.map_err(late)?;
                 now = Instant::now();
                 permit
             }
         };
-        let (answer, pending) = oneshot::channel();
-        let queued = Queued { asks, record, size, hash: 0, deadline, answer, permit };
-        if let Some((lane, queued)) = self.queue(queued, hash, now)? {
-            let sent =
-                timeout_at(deadline, lane.send(Command::Send(queued))).await.map_err(late)?;
-            sent.map_err(|_| Error::Closed)?;
+        let mut queued = Queued { asks, record, size, hash: 0, deadline, permit };
+        let lane = self.lane_of(&mut queued, hash, now)?;
+        if let Some(state) = lane.try_enter() {
+            return Ok(Pending { ticket: lane.push(state, queued, now)?, _span: span });
         }
-        Ok(Pending { answer: pending, _span: span })
+        let wait = Box::pin(timeout_at(deadline, lane.push_later(queued)));
+        Ok(Pending { ticket: wait.await.map_err(late)??, _span: span })
     }
 
     /// Waits until every message queued so far has succeeded or failed. Each message's receipt gives its result.
@@ -445,8 +446,7 @@ impl Producer {
     /// # Errors
     /// The producer was closed meanwhile.
     pub async fn flush(&self) -> Result<(), Error> {
-        let lanes: Vec<_> = self.0.lanes.lock().streams.values().cloned().collect();
-        self.ask_all(lanes, Command::Flush).await
+        self.flush_all(false).await
     }
 
     /// Stops accepting messages, waits until all are answered, and ends the streams. A message whose `send` was still waiting for
@@ -458,12 +458,7 @@ impl Producer {
     /// # Errors
     /// None today.
     pub async fn close(&self) -> Result<(), Error> {
-        let lanes = {
-            let mut lanes = self.0.lanes.lock();
-            lanes.closed = true;
-            lanes.streams.values().cloned().collect()
-        };
-        self.ask_all(lanes, Command::Close).await
+        self.flush_all(true).await
     }
 
     /// The topic it publishes to.
@@ -472,39 +467,32 @@ impl Producer {
         &self.0.topic
     }
 
-    async fn ask_all(
-        &self,
-        lanes: Vec<mpsc::Sender<Command>>,
-        command: fn(oneshot::Sender<()>) -> Command,
-    ) -> Result<(), Error> {
-        let mut answers = Vec::with_capacity(lanes.len());
-        for lane in lanes {
-            let (done, answer) = oneshot::channel();
-            if lane.send(command(done)).await.is_ok() {
-                answers.push(answer);
-            }
-        }
-        for answer in answers {
-            answer.await.map_err(|_| Error::Closed)?;
+    async fn flush_all(&self, closes: bool) -> Result<(), Error> {
+        let flushes: Vec<_> = {
+            let mut lanes = self.0.lanes.lock();
+            lanes.closed |= closes;
+            lanes.streams.values().filter_map(|lane| lane.flush(closes)).collect()
+        };
+        for flushed in flushes {
+            flushed.await.map_err(|_| Error::Closed)?;
         }
         Ok(())
     }
 
-    /// Puts a message into the queue of its segment's task, which is started for its first message. Gives both back when
-    /// the queue is full.
-    fn queue(
+    /// Routes a message, and sets its hash. A segment's task is started for its first message.
+    fn lane_of(
         &self,
-        mut queued: Queued,
+        queued: &mut Queued,
         hash: Option<u32>,
         now: Instant,
-    ) -> Result<Option<(mpsc::Sender<Command>, Queued)>, Error> {
+    ) -> Result<Arc<Lane>, Error> {
         let inner = &*self.0;
         let mut lanes = inner.lanes.lock();
         let lanes = &mut *lanes;
         if lanes.closed {
             return Err(Error::Closed);
         }
-        let route = inner.layout.with(|known| lanes.route(known, &queued, hash, now))?;
+        let route = inner.layout.with(|known| lanes.route(known, queued, hash, now))?;
         queued.hash = route.hash;
         let lane = match lanes.streams.entry(route.segment) {
             Entry::Occupied(lane) => lane.into_mut(),
@@ -516,17 +504,13 @@ impl Producer {
                 place.insert(self.start(route.segment, settings))
             }
         };
-        match lane.try_send(Command::Send(queued)) {
-            Ok(()) => Ok(None),
-            Err(TrySendError::Full(Command::Send(queued))) => Ok(Some((lane.clone(), queued))),
-            Err(_) => Err(Error::Closed),
-        }
+        Ok(Arc::clone(lane))
     }
 
     /// Starts the task of a segment.
-    fn start(&self, segment: u32, settings: Settings) -> mpsc::Sender<Command> {
+    fn start(&self, segment: u32, settings: Settings) -> Arc<Lane> {
         let inner = &*self.0;
-        let (lane, inbox) = mpsc::channel(QUEUED_MESSAGES_MAX);
+        let lane = Arc::new(Lane::new(settings.batching));
         let stream = SegmentStream::new(
             inner.parts.connections.clone(),
             inner.parts.random.clone(),
@@ -534,7 +518,7 @@ impl Producer {
             segment,
             inner.layout.clone(),
             settings,
-            inbox,
+            Arc::clone(&lane),
         );
         self.tasks().spawn("producer segment", stream.run());
         lane

@@ -11,15 +11,13 @@ use geminga_proto::{
     v1::{AccessMode, BatchRefused, GoAway, OpenPublish, PublishReply, publish_reply::Reply},
 };
 use geminga_runtime::{random::Random, waits::Alarm};
-use tokio::{
-    sync::{mpsc, oneshot},
-    time::Instant,
-};
+use tokio::time::Instant;
 
 use super::{
-    batcher::{Batcher, Batching, Queued},
+    batcher::Batching,
     chain::{Chain, Refusal},
     content::{self, Content, fail, fail_link, frame},
+    lane::{Lane, Unsent},
     line::{self, Line, NotOpened, OpenLine, Opened, open_stream},
     numbers::Numbers,
 };
@@ -33,10 +31,6 @@ use crate::{
     way::Way,
 };
 
-/// Full batches that wait in the batcher; past that the queue of messages is not read.
-const FULL_BATCHES_MAX: usize = 16;
-/// Commands taken in one turn of the loop.
-const COMMANDS_MAX: usize = 256;
 /// A stream that stayed open this long was healthy, so the backoff is reset.
 const GOOD_AFTER: Duration = Duration::from_secs(10);
 
@@ -53,24 +47,14 @@ pub(super) struct Settings {
     pub(super) create_topic: bool,
 }
 
-/// A command from the producer's handles. Commands are processed in order.
-#[derive(Debug)]
-pub(super) enum Command {
-    Send(Queued),
-    /// Answered once every earlier message is answered.
-    Flush(oneshot::Sender<()>),
-    /// As flush; then the task ends.
-    Close(oneshot::Sender<()>),
-}
-
 pub(super) struct SegmentStream {
     connections: Connections,
     topic: TopicName,
     segment: u32,
     layout: LayoutWatch,
     settings: Settings,
-    inbox: mpsc::Receiver<Command>,
-    batcher: Batcher,
+    lane: Arc<Lane>,
+    unsent: Unsent,
     chain: Chain<Content>,
     line: Line,
     backoff: Backoff,
@@ -87,19 +71,17 @@ pub(super) struct SegmentStream {
     hold_until: Option<Instant>,
     /// The last refusal or stream failure since the last receipt, which explains why messages time out.
     trouble: Option<String>,
-    /// Each flush: a message number, and the caller that waits until all earlier messages are answered.
-    flushes: Vec<(u64, oneshot::Sender<()>)>,
-    closing: bool,
-    /// The reason why nothing can be sent any more: a newer producer of this name exists, or a number would be skipped.
-    ended: Option<Error>,
-    /// Messages have sequences of their own.
-    numbered: bool,
+}
+
+impl Drop for SegmentStream {
+    fn drop(&mut self) {
+        self.lane.abandon();
+    }
 }
 
 enum Event {
     Line(line::Event),
-    Commands,
-    HandlesGone,
+    Lane,
     Layout,
     Timer,
 }
@@ -112,15 +94,15 @@ impl SegmentStream {
         segment: u32,
         layout: LayoutWatch,
         settings: Settings,
-        inbox: mpsc::Receiver<Command>,
+        lane: Arc<Lane>,
     ) -> Self {
         Self {
             connections,
             topic,
             segment,
             layout,
-            inbox,
-            batcher: Batcher::new(settings.batching),
+            lane,
+            unsent: Unsent::default(),
             chain: Chain::default(),
             line: Line::Idle,
             backoff: Backoff::new(random),
@@ -131,64 +113,35 @@ impl SegmentStream {
             way: Way::default(),
             hold_until: None,
             trouble: None,
-            flushes: Vec::new(),
-            closing: false,
-            ended: None,
-            numbered: false,
             settings,
         }
     }
 
-    /// Runs until it is closed and everything is answered, or every handle is gone.
+    /// Runs until it is closed and everything is answered.
     pub(super) async fn run(mut self) {
-        let mut commands = Vec::new();
         let mut wants_capacity = false;
         let (mut layout, mut alarm) = (self.layout.changed(), Alarm::default());
-        loop {
+        while !self.unsent.finished {
             let timer = self.timer();
-            let listens = !self.closing && self.batcher.full() < FULL_BATCHES_MAX;
             let event = tokio::select! {
                 biased;
                 event = self.line.next(wants_capacity) => Event::Line(event),
-                taken = self.inbox.recv_many(&mut commands, COMMANDS_MAX), if listens => {
-                    if taken == 0 { Event::HandlesGone } else { Event::Commands }
-                }
+                () = self.lane.bell.rung() => Event::Lane,
                 () = layout.next() => Event::Layout,
                 () = alarm.until(timer) => Event::Timer,
             };
             let now = Instant::now();
-            self.apply(event, &mut commands, now);
+            match event {
+                Event::Line(event) => self.on_line(event, now),
+                Event::Lane => {}
+                Event::Layout => self.on_layout(now),
+                Event::Timer => self.end_doubt(now),
+            }
             self.expire(now);
             wants_capacity = self.pump(now);
+            self.unsent = self.lane.end_turn(self.chain.front().map(|content| content.number));
             self.connect();
             self.watch_silence(now);
-            self.answer_flushes();
-            if self.closing && self.is_settled() {
-                break;
-            }
-        }
-        drop(self.line); // ends the stream
-        // Commands after the close are answered too, so that no caller waits for ever.
-        self.inbox.close();
-        while let Some(command) = self.inbox.recv().await {
-            match command {
-                Command::Send(queued) => drop(queued.answer.send(Err(Error::Closed))),
-                Command::Flush(done) | Command::Close(done) => drop(done.send(())),
-            }
-        }
-    }
-
-    fn apply(&mut self, event: Event, commands: &mut Vec<Command>, now: Instant) {
-        match event {
-            Event::Line(event) => self.on_line(event, now),
-            Event::Commands => {
-                for command in commands.drain(..) {
-                    self.on_command(command, now);
-                }
-            }
-            Event::HandlesGone => self.closing = true,
-            Event::Layout => self.on_layout(now),
-            Event::Timer => self.end_doubt(now),
         }
     }
 
@@ -248,23 +201,6 @@ impl SegmentStream {
         self.settings.numbers.above(last_stream.filter(|_| refused)?)
     }
 
-    fn on_command(&mut self, command: Command, now: Instant) {
-        match command {
-            Command::Send(queued) => match &self.ended {
-                Some(error) => drop(queued.answer.send(Err(error.clone()))),
-                None => {
-                    self.numbered |= queued.asks.sequence.is_some();
-                    self.batcher.push(queued, now);
-                }
-            },
-            Command::Flush(done) => self.flushes.push((self.batcher.count(), done)),
-            Command::Close(done) => {
-                self.flushes.push((self.batcher.count(), done));
-                self.closing = true;
-            }
-        }
-    }
-
     fn on_opened(&mut self, opened: Opened, now: Instant) {
         let answer = &opened.answer;
         tracing::debug!(
@@ -276,10 +212,13 @@ impl SegmentStream {
             self.trouble = None;
             stored.content.stored(self.segment, None);
         }
-        if let Some(error) = &self.ended {
-            self.chain.drain().into_iter().for_each(|link| fail_link(link, error));
+        let mut lane = self.lane.lock();
+        lane.batcher.on_opened(answer.last_persisted_sequence, answer.feature_level, now);
+        let ended = lane.ended.clone();
+        drop(lane);
+        if let Some(error) = ended {
+            self.chain.drain().into_iter().for_each(|link| fail_link(link, &error));
         }
-        self.batcher.on_opened(answer.last_persisted_sequence, answer.feature_level);
         self.has_opened = true;
         self.settings.numbers.on_opened();
         self.resume_token = answer.resume_token.clone();
@@ -321,7 +260,7 @@ impl SegmentStream {
             Some(Reason::ProducerExpired) => return self.on_broken(error, now),
             _ => {}
         }
-        let hopeless = error.retry() == Retry::Never || self.ended.is_some();
+        let hopeless = error.retry() == Retry::Never || self.lane.lock().ended.is_some();
         let refusal = if hopeless { Refusal::Drop } else { Refusal::Again };
         tracing::debug!(topic = %self.topic, segment = self.segment, %error, "batch refused");
         if let Some(dropped) = self.chain.on_refused(hi_sequence, pushed_sequence, refusal) {
@@ -376,28 +315,32 @@ impl SegmentStream {
     /// No retry helps: everything that waits fails. The next message tries again from the start, unless we are fenced.
     fn give_up(&mut self, error: &Error) {
         self.line = Line::Idle;
+        // The lane comes first: a caller that hears of the error may send again at once.
+        let unsent = match error.reason() {
+            Some(Reason::ProducerFenced) => self.lane.lock().end(error),
+            _ => self.lane.lock().batcher.drain(),
+        };
         for link in self.chain.drain() {
             fail_link(link, error);
         }
-        fail(self.batcher.drain(), error);
+        fail(unsent, error);
         (self.resume_token, self.held_epoch) = (Bytes::new(), None);
-        if error.reason() == Some(Reason::ProducerFenced) {
-            self.ended = Some(error.clone());
-        }
         self.on_left_out(error);
     }
 
     /// Handles a message that was not stored. With numbered messages, no later one may be stored either: a repeated load would
     /// treat this one as stored, because its number is below the last.
     fn on_left_out(&mut self, why: &Error) {
-        if !self.numbered || self.ended.is_some() {
+        let mut lane = self.lane.lock();
+        if !lane.numbered || lane.ended.is_some() {
             return;
         }
         let trouble = Some(format!("one before it was not stored: {why}"));
         let error = Error::NotSent { within: self.settings.message_timeout, trouble };
+        let unsent = lane.end(&error);
+        drop(lane);
         self.chain.take_unsent().into_iter().for_each(|link| fail_link(link, &error));
-        fail(self.batcher.drain(), &error);
-        self.ended = Some(error);
+        fail(unsent, &error);
     }
 
     fn not_sent(&self) -> Error {
@@ -418,7 +361,7 @@ impl SegmentStream {
             link.content.fail(&error);
             left_out.get_or_insert(error);
         }
-        let unsent = self.batcher.expire(now);
+        let unsent = self.lane.lock().batcher.expire(now);
         if !unsent.is_empty() {
             left_out.get_or_insert(self.not_sent());
             fail(unsent, &self.not_sent());
@@ -449,16 +392,18 @@ impl SegmentStream {
             return false;
         }
         self.hold_until = None;
-        let flush = !self.flushes.is_empty();
         loop {
             let Line::Open(line) = &mut self.line else { return false };
             if self.chain.unsent() == 0 {
                 // Cut only what can be sent: a longer wait makes larger batches.
                 if !line.takes() || !line.has_capacity() {
-                    return !line.has_capacity() && !self.batcher.is_empty();
+                    return !line.has_capacity() && !self.lane.lock().batcher.is_empty();
                 }
                 let idle = self.chain.nothing_in_flight();
-                let Some(cut) = self.batcher.cut(now, idle, flush) else { return false };
+                let mut lane = self.lane.lock();
+                let flush = lane.is_flushed();
+                let Some(cut) = lane.batcher.cut(now, idle, flush) else { return false };
+                drop(lane);
                 if cut.feature_level > 1 && !line.judges() {
                     let error = Error::refused(Reason::InvalidRequest, payload::NEEDS_UPGRADE);
                     fail([cut.waiters], &error);
@@ -508,36 +453,17 @@ impl SegmentStream {
     }
 
     fn is_settled(&self) -> bool {
-        self.chain.is_empty() && self.batcher.is_empty()
-    }
-
-    fn answer_flushes(&mut self) {
-        if self.flushes.is_empty() {
-            return;
-        }
-        let oldest = self.chain.front().map(|content| content.number).or(self.batcher.oldest());
-        let waiting = std::mem::take(&mut self.flushes);
-        for (before, done) in waiting {
-            if oldest.is_some_and(|oldest| oldest < before) {
-                self.flushes.push((before, done));
-            } else {
-                let _ = done.send(()); // the caller may have stopped waiting
-            }
-        }
+        self.chain.is_empty() && self.unsent.deadline.is_none()
     }
 
     /// When the next timer is due.
     fn timer(&self) -> Option<Instant> {
-        let times = [
-            self.chain.deadline(),
-            self.batcher.deadline(),
-            self.hold_until,
-            self.way.doubt_ends(),
-        ];
+        let times =
+            [self.chain.deadline(), self.unsent.deadline, self.hold_until, self.way.doubt_ends()];
         let mut due = times.into_iter().flatten().min();
         if let Line::Open(line) = &self.line {
             let can_cut = self.hold_until.is_none() && self.chain.unsent() == 0 && line.takes();
-            let linger = self.batcher.due().filter(|_| can_cut && line.has_capacity());
+            let linger = self.unsent.due.filter(|_| can_cut && line.has_capacity());
             due = [due, linger, Some(line.next_due())].into_iter().flatten().min();
         }
         due

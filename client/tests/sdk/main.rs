@@ -1,9 +1,11 @@
 //! The SDK against a scripted server: over real connections, and the test decides what is answered, and when.
 
+mod accepts;
 mod calls;
 mod chaos;
 mod client;
 mod consumer;
+mod counts;
 mod crowd;
 mod growth;
 mod life;

@@ -239,7 +239,10 @@ type OpenConsume struct {
 	FeatureLevel uint32 `protobuf:"varint,14,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
 	// Set on one segment by a consumer with segment affinity. It opens the other segments only while it is a floating consumer
 	// (docs/clients/grpc.md).
-	Home          Home `protobuf:"varint,15,opt,name=home,proto3,enum=geminga.v1.Home" json:"home,omitempty"`
+	Home Home `protobuf:"varint,15,opt,name=home,proto3,enum=geminga.v1.Home" json:"home,omitempty"`
+	// The client sends `Started` for each message of a delivery that has `suspect`, and extends the leases of the messages that it has
+	// prefetched. A loss then counts only for started messages (docs/clients/grpc.md).
+	ReportsStarts bool `protobuf:"varint,16,opt,name=reports_starts,json=reportsStarts,proto3" json:"reports_starts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -377,6 +380,13 @@ func (x *OpenConsume) GetHome() Home {
 		return x.Home
 	}
 	return Home_HOME_UNSPECIFIED
+}
+
+func (x *OpenConsume) GetReportsStarts() bool {
+	if x != nil {
+		return x.ReportsStarts
+	}
+	return false
 }
 
 // Makes a consumer that reads only its home segment a floating consumer: from now on it consumes all segments.
@@ -633,7 +643,12 @@ type Settle struct {
 	//	*Settle_Release
 	//	*Settle_Reject
 	//	*Settle_Extend
-	Verb          isSettle_Verb `protobuf_oneof:"verb"`
+	//	*Settle_Started
+	Verb isSettle_Verb `protobuf_oneof:"verb"`
+	// With `accept` or `accept_up_to` on a stream: no caller waits for the answer, so the server may hold the record for up to a
+	// second and share it with later accepts. `Flush`, a settle without this flag and the end of the stream write it at once. Since
+	// feature level 11.
+	Unawaited     bool `protobuf:"varint,7,opt,name=unawaited,proto3" json:"unawaited,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -727,6 +742,22 @@ func (x *Settle) GetExtend() *Extend {
 	return nil
 }
 
+func (x *Settle) GetStarted() *Started {
+	if x != nil {
+		if x, ok := x.Verb.(*Settle_Started); ok {
+			return x.Started
+		}
+	}
+	return nil
+}
+
+func (x *Settle) GetUnawaited() bool {
+	if x != nil {
+		return x.Unawaited
+	}
+	return false
+}
+
 type isSettle_Verb interface {
 	isSettle_Verb()
 }
@@ -756,6 +787,11 @@ type Settle_Extend struct {
 	Extend *Extend `protobuf:"bytes,6,opt,name=extend,proto3,oneof"`
 }
 
+type Settle_Started struct {
+	// The application gets these suspects once this is answered. Their lease begins again.
+	Started *Started `protobuf:"bytes,8,opt,name=started,proto3,oneof"`
+}
+
 func (*Settle_Accept) isSettle_Verb() {}
 
 func (*Settle_AcceptUpTo) isSettle_Verb() {}
@@ -765,6 +801,8 @@ func (*Settle_Release) isSettle_Verb() {}
 func (*Settle_Reject) isSettle_Verb() {}
 
 func (*Settle_Extend) isSettle_Verb() {}
+
+func (*Settle_Started) isSettle_Verb() {}
 
 type Accept struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1069,6 +1107,67 @@ func (x *Extend) GetLeaseMs() uint64 {
 	return 0
 }
 
+type Started struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Ranges []*OffsetRange         `protobuf:"bytes,1,rep,name=ranges,proto3" json:"ranges,omitempty"`
+	Handle []byte                 `protobuf:"bytes,2,opt,name=handle,proto3" json:"handle,omitempty"`
+	// The process works on no other message, and starts none until this one's settle is answered or `Delivery.isolation_ms` have passed.
+	Isolated      bool `protobuf:"varint,3,opt,name=isolated,proto3" json:"isolated,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Started) Reset() {
+	*x = Started{}
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Started) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Started) ProtoMessage() {}
+
+func (x *Started) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Started.ProtoReflect.Descriptor instead.
+func (*Started) Descriptor() ([]byte, []int) {
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *Started) GetRanges() []*OffsetRange {
+	if x != nil {
+		return x.Ranges
+	}
+	return nil
+}
+
+func (x *Started) GetHandle() []byte {
+	if x != nil {
+		return x.Handle
+	}
+	return nil
+}
+
+func (x *Started) GetIsolated() bool {
+	if x != nil {
+		return x.Isolated
+	}
+	return false
+}
+
 type OffsetRange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	First         uint64                 `protobuf:"varint,1,opt,name=first,proto3" json:"first,omitempty"`
@@ -1079,7 +1178,7 @@ type OffsetRange struct {
 
 func (x *OffsetRange) Reset() {
 	*x = OffsetRange{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[11]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1091,7 +1190,7 @@ func (x *OffsetRange) String() string {
 func (*OffsetRange) ProtoMessage() {}
 
 func (x *OffsetRange) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[11]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1104,7 +1203,7 @@ func (x *OffsetRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OffsetRange.ProtoReflect.Descriptor instead.
 func (*OffsetRange) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{11}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *OffsetRange) GetFirst() uint64 {
@@ -1130,6 +1229,7 @@ type ConsumeFrame struct {
 	//	*ConsumeFrame_Settle
 	//	*ConsumeFrame_Ping
 	//	*ConsumeFrame_Leave
+	//	*ConsumeFrame_Flush
 	Frame         isConsumeFrame_Frame `protobuf_oneof:"frame"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1137,7 +1237,7 @@ type ConsumeFrame struct {
 
 func (x *ConsumeFrame) Reset() {
 	*x = ConsumeFrame{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[12]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1149,7 +1249,7 @@ func (x *ConsumeFrame) String() string {
 func (*ConsumeFrame) ProtoMessage() {}
 
 func (x *ConsumeFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[12]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1162,7 +1262,7 @@ func (x *ConsumeFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumeFrame.ProtoReflect.Descriptor instead.
 func (*ConsumeFrame) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{12}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ConsumeFrame) GetFrame() isConsumeFrame_Frame {
@@ -1217,6 +1317,15 @@ func (x *ConsumeFrame) GetLeave() *Leave {
 	return nil
 }
 
+func (x *ConsumeFrame) GetFlush() *Flush {
+	if x != nil {
+		if x, ok := x.Frame.(*ConsumeFrame_Flush); ok {
+			return x.Flush
+		}
+	}
+	return nil
+}
+
 type isConsumeFrame_Frame interface {
 	isConsumeFrame_Frame()
 }
@@ -1241,6 +1350,10 @@ type ConsumeFrame_Leave struct {
 	Leave *Leave `protobuf:"bytes,5,opt,name=leave,proto3,oneof"`
 }
 
+type ConsumeFrame_Flush struct {
+	Flush *Flush `protobuf:"bytes,6,opt,name=flush,proto3,oneof"`
+}
+
 func (*ConsumeFrame_Open) isConsumeFrame_Frame() {}
 
 func (*ConsumeFrame_Credit) isConsumeFrame_Frame() {}
@@ -1250,6 +1363,45 @@ func (*ConsumeFrame_Settle) isConsumeFrame_Frame() {}
 func (*ConsumeFrame_Ping) isConsumeFrame_Frame() {}
 
 func (*ConsumeFrame_Leave) isConsumeFrame_Frame() {}
+
+func (*ConsumeFrame_Flush) isConsumeFrame_Frame() {}
+
+// Asks the server to write the records of this stream's unawaited accepts now. It has no answer of its own. Since feature level 11.
+type Flush struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Flush) Reset() {
+	*x = Flush{}
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Flush) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Flush) ProtoMessage() {}
+
+func (x *Flush) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Flush.ProtoReflect.Descriptor instead.
+func (*Flush) Descriptor() ([]byte, []int) {
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{14}
+}
 
 // The consumer leaves permanently. The messages that it holds are redelivered to other consumers at once, without counting as an
 // attempt. A stream that ends without this frame may be resumed within the grace period.
@@ -1261,7 +1413,7 @@ type Leave struct {
 
 func (x *Leave) Reset() {
 	*x = Leave{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[13]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1273,7 +1425,7 @@ func (x *Leave) String() string {
 func (*Leave) ProtoMessage() {}
 
 func (x *Leave) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[13]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1286,7 +1438,7 @@ func (x *Leave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leave.ProtoReflect.Descriptor instead.
 func (*Leave) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{13}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{15}
 }
 
 type ConsumeOpened struct {
@@ -1311,7 +1463,7 @@ type ConsumeOpened struct {
 
 func (x *ConsumeOpened) Reset() {
 	*x = ConsumeOpened{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[14]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1323,7 +1475,7 @@ func (x *ConsumeOpened) String() string {
 func (*ConsumeOpened) ProtoMessage() {}
 
 func (x *ConsumeOpened) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[14]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1336,7 +1488,7 @@ func (x *ConsumeOpened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumeOpened.ProtoReflect.Descriptor instead.
 func (*ConsumeOpened) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{14}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ConsumeOpened) GetMarkDeleteNext() uint64 {
@@ -1413,7 +1565,7 @@ type Assigned struct {
 
 func (x *Assigned) Reset() {
 	*x = Assigned{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[15]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1425,7 +1577,7 @@ func (x *Assigned) String() string {
 func (*Assigned) ProtoMessage() {}
 
 func (x *Assigned) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[15]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1438,7 +1590,7 @@ func (x *Assigned) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assigned.ProtoReflect.Descriptor instead.
 func (*Assigned) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{15}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Assigned) GetActive() bool {
@@ -1467,7 +1619,7 @@ type Revoked struct {
 
 func (x *Revoked) Reset() {
 	*x = Revoked{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[16]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1479,7 +1631,7 @@ func (x *Revoked) String() string {
 func (*Revoked) ProtoMessage() {}
 
 func (x *Revoked) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[16]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1492,7 +1644,7 @@ func (x *Revoked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revoked.ProtoReflect.Descriptor instead.
 func (*Revoked) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{16}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Revoked) GetRanges() []*OffsetRange {
@@ -1530,14 +1682,18 @@ type Delivery struct {
 	// As published with the batch.
 	Traceparent string `protobuf:"bytes,14,opt,name=traceparent,proto3" json:"traceparent,omitempty"`
 	// The time for which this consumer holds the messages; 0: as long as it is connected.
-	LeaseMs       uint64 `protobuf:"varint,15,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`
+	LeaseMs uint64 `protobuf:"varint,15,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`
+	// Only with `OpenConsume.reports_starts`: a consumer was lost while it held these messages, so each needs `Started`.
+	Suspect bool `protobuf:"varint,16,opt,name=suspect,proto3" json:"suspect,omitempty"`
+	// With `suspect`: the time for which each message should be the only one that its process works on; 0: it needs no isolation.
+	IsolationMs   uint32 `protobuf:"varint,17,opt,name=isolation_ms,json=isolationMs,proto3" json:"isolation_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Delivery) Reset() {
 	*x = Delivery{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[17]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1549,7 +1705,7 @@ func (x *Delivery) String() string {
 func (*Delivery) ProtoMessage() {}
 
 func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[17]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1562,7 +1718,7 @@ func (x *Delivery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delivery.ProtoReflect.Descriptor instead.
 func (*Delivery) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{17}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Delivery) GetBaseOffset() uint64 {
@@ -1670,6 +1826,20 @@ func (x *Delivery) GetLeaseMs() uint64 {
 	return 0
 }
 
+func (x *Delivery) GetSuspect() bool {
+	if x != nil {
+		return x.Suspect
+	}
+	return false
+}
+
+func (x *Delivery) GetIsolationMs() uint32 {
+	if x != nil {
+		return x.IsolationMs
+	}
+	return 0
+}
+
 type Settled struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Token          uint64                 `protobuf:"varint,1,opt,name=token,proto3" json:"token,omitempty"`
@@ -1680,7 +1850,7 @@ type Settled struct {
 
 func (x *Settled) Reset() {
 	*x = Settled{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[18]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1692,7 +1862,7 @@ func (x *Settled) String() string {
 func (*Settled) ProtoMessage() {}
 
 func (x *Settled) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[18]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1705,7 +1875,7 @@ func (x *Settled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settled.ProtoReflect.Descriptor instead.
 func (*Settled) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{18}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Settled) GetToken() uint64 {
@@ -1734,7 +1904,7 @@ type SettleRefused struct {
 
 func (x *SettleRefused) Reset() {
 	*x = SettleRefused{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[19]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1746,7 +1916,7 @@ func (x *SettleRefused) String() string {
 func (*SettleRefused) ProtoMessage() {}
 
 func (x *SettleRefused) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[19]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1759,7 +1929,7 @@ func (x *SettleRefused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleRefused.ProtoReflect.Descriptor instead.
 func (*SettleRefused) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{19}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SettleRefused) GetToken() uint64 {
@@ -1801,7 +1971,7 @@ type ReaderAt struct {
 
 func (x *ReaderAt) Reset() {
 	*x = ReaderAt{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[20]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1813,7 +1983,7 @@ func (x *ReaderAt) String() string {
 func (*ReaderAt) ProtoMessage() {}
 
 func (x *ReaderAt) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[20]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1826,7 +1996,7 @@ func (x *ReaderAt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReaderAt.ProtoReflect.Descriptor instead.
 func (*ReaderAt) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{20}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ReaderAt) GetNextOffset() uint64 {
@@ -1857,7 +2027,7 @@ type ConsumeReply struct {
 
 func (x *ConsumeReply) Reset() {
 	*x = ConsumeReply{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[21]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1869,7 +2039,7 @@ func (x *ConsumeReply) String() string {
 func (*ConsumeReply) ProtoMessage() {}
 
 func (x *ConsumeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[21]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1882,7 +2052,7 @@ func (x *ConsumeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumeReply.ProtoReflect.Descriptor instead.
 func (*ConsumeReply) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{21}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ConsumeReply) GetReply() isConsumeReply_Reply {
@@ -2058,7 +2228,7 @@ type SettleRequest struct {
 
 func (x *SettleRequest) Reset() {
 	*x = SettleRequest{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[22]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2070,7 +2240,7 @@ func (x *SettleRequest) String() string {
 func (*SettleRequest) ProtoMessage() {}
 
 func (x *SettleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[22]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2083,7 +2253,7 @@ func (x *SettleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleRequest.ProtoReflect.Descriptor instead.
 func (*SettleRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{22}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *SettleRequest) GetTopic() string {
@@ -2123,7 +2293,7 @@ type SettleResponse struct {
 
 func (x *SettleResponse) Reset() {
 	*x = SettleResponse{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[23]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2135,7 +2305,7 @@ func (x *SettleResponse) String() string {
 func (*SettleResponse) ProtoMessage() {}
 
 func (x *SettleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[23]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2148,7 +2318,7 @@ func (x *SettleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleResponse.ProtoReflect.Descriptor instead.
 func (*SettleResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{23}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SettleResponse) GetSettled() *Settled {
@@ -2176,7 +2346,7 @@ type PullRequest struct {
 
 func (x *PullRequest) Reset() {
 	*x = PullRequest{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[24]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2188,7 +2358,7 @@ func (x *PullRequest) String() string {
 func (*PullRequest) ProtoMessage() {}
 
 func (x *PullRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[24]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2201,7 +2371,7 @@ func (x *PullRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullRequest.ProtoReflect.Descriptor instead.
 func (*PullRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{24}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *PullRequest) GetTopic() string {
@@ -2270,7 +2440,7 @@ type PullResponse struct {
 
 func (x *PullResponse) Reset() {
 	*x = PullResponse{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[25]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2282,7 +2452,7 @@ func (x *PullResponse) String() string {
 func (*PullResponse) ProtoMessage() {}
 
 func (x *PullResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[25]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2295,7 +2465,7 @@ func (x *PullResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullResponse.ProtoReflect.Descriptor instead.
 func (*PullResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{25}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *PullResponse) GetSegment() uint32 {
@@ -2324,7 +2494,7 @@ type SeekRequest struct {
 
 func (x *SeekRequest) Reset() {
 	*x = SeekRequest{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[26]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2336,7 +2506,7 @@ func (x *SeekRequest) String() string {
 func (*SeekRequest) ProtoMessage() {}
 
 func (x *SeekRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[26]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2349,7 +2519,7 @@ func (x *SeekRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeekRequest.ProtoReflect.Descriptor instead.
 func (*SeekRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{26}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *SeekRequest) GetTopic() string {
@@ -2389,7 +2559,7 @@ type SeekResponse struct {
 
 func (x *SeekResponse) Reset() {
 	*x = SeekResponse{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[27]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2401,7 +2571,7 @@ func (x *SeekResponse) String() string {
 func (*SeekResponse) ProtoMessage() {}
 
 func (x *SeekResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[27]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2414,7 +2584,7 @@ func (x *SeekResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeekResponse.ProtoReflect.Descriptor instead.
 func (*SeekResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{27}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *SeekResponse) GetSegments() []*SeekResponse_Place {
@@ -2436,7 +2606,7 @@ type PeekRequest struct {
 
 func (x *PeekRequest) Reset() {
 	*x = PeekRequest{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[28]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2448,7 +2618,7 @@ func (x *PeekRequest) String() string {
 func (*PeekRequest) ProtoMessage() {}
 
 func (x *PeekRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[28]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2461,7 +2631,7 @@ func (x *PeekRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeekRequest.ProtoReflect.Descriptor instead.
 func (*PeekRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{28}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *PeekRequest) GetTopic() string {
@@ -2506,7 +2676,7 @@ type PeekResponse struct {
 
 func (x *PeekResponse) Reset() {
 	*x = PeekResponse{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[29]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2518,7 +2688,7 @@ func (x *PeekResponse) String() string {
 func (*PeekResponse) ProtoMessage() {}
 
 func (x *PeekResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[29]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2531,7 +2701,7 @@ func (x *PeekResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeekResponse.ProtoReflect.Descriptor instead.
 func (*PeekResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{29}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *PeekResponse) GetDeliveries() []*Delivery {
@@ -2566,7 +2736,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[30]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2578,7 +2748,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[30]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2591,7 +2761,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{30}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ExplainRequest) GetTopic() string {
@@ -2624,7 +2794,7 @@ type ExplainResponse struct {
 
 func (x *ExplainResponse) Reset() {
 	*x = ExplainResponse{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[31]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2636,7 +2806,7 @@ func (x *ExplainResponse) String() string {
 func (*ExplainResponse) ProtoMessage() {}
 
 func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[31]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2649,7 +2819,7 @@ func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainResponse.ProtoReflect.Descriptor instead.
 func (*ExplainResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{31}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ExplainResponse) GetSegments() []*SegmentExplained {
@@ -2684,7 +2854,7 @@ type SegmentExplained struct {
 
 func (x *SegmentExplained) Reset() {
 	*x = SegmentExplained{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[32]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2696,7 +2866,7 @@ func (x *SegmentExplained) String() string {
 func (*SegmentExplained) ProtoMessage() {}
 
 func (x *SegmentExplained) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[32]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2709,7 +2879,7 @@ func (x *SegmentExplained) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentExplained.ProtoReflect.Descriptor instead.
 func (*SegmentExplained) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{32}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *SegmentExplained) GetSegment() uint32 {
@@ -2804,7 +2974,7 @@ type Held struct {
 
 func (x *Held) Reset() {
 	*x = Held{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[33]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2816,7 +2986,7 @@ func (x *Held) String() string {
 func (*Held) ProtoMessage() {}
 
 func (x *Held) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[33]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2829,7 +2999,7 @@ func (x *Held) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Held.ProtoReflect.Descriptor instead.
 func (*Held) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{33}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Held) GetBy() HeldBy {
@@ -2881,7 +3051,7 @@ type ConsumerState struct {
 
 func (x *ConsumerState) Reset() {
 	*x = ConsumerState{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[34]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2893,7 +3063,7 @@ func (x *ConsumerState) String() string {
 func (*ConsumerState) ProtoMessage() {}
 
 func (x *ConsumerState) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[34]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2906,7 +3076,7 @@ func (x *ConsumerState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerState.ProtoReflect.Descriptor instead.
 func (*ConsumerState) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{34}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ConsumerState) GetName() string {
@@ -2961,7 +3131,7 @@ type SeekResponse_Place struct {
 
 func (x *SeekResponse_Place) Reset() {
 	*x = SeekResponse_Place{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[35]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2973,7 +3143,7 @@ func (x *SeekResponse_Place) String() string {
 func (*SeekResponse_Place) ProtoMessage() {}
 
 func (x *SeekResponse_Place) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[35]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2986,7 +3156,7 @@ func (x *SeekResponse_Place) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeekResponse_Place.ProtoReflect.Descriptor instead.
 func (*SeekResponse_Place) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{27, 0}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{29, 0}
 }
 
 func (x *SeekResponse_Place) GetSegment() uint32 {
@@ -3008,7 +3178,7 @@ var File_geminga_v1_subscriber_proto protoreflect.FileDescriptor
 const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\n" +
 	"\x1bgeminga/v1/subscriber.proto\x12\n" +
-	"geminga.v1\x1a\x17geminga/v1/common.proto\x1a\x1ageminga/v1/publisher.proto\"\xde\x04\n" +
+	"geminga.v1\x1a\x17geminga/v1/common.proto\x1a\x1ageminga/v1/publisher.proto\"\x85\x05\n" +
 	"\vOpenConsume\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x18\n" +
 	"\asegment\x18\x02 \x01(\rR\asegment\x12!\n" +
@@ -3025,7 +3195,8 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\fheartbeat_ms\x18\f \x01(\rR\vheartbeatMs\x12\x18\n" +
 	"\aresumes\x18\r \x01(\bR\aresumes\x12#\n" +
 	"\rfeature_level\x18\x0e \x01(\rR\ffeatureLevel\x12$\n" +
-	"\x04home\x18\x0f \x01(\x0e2\x10.geminga.v1.HomeR\x04homeB\f\n" +
+	"\x04home\x18\x0f \x01(\x0e2\x10.geminga.v1.HomeR\x04home\x12%\n" +
+	"\x0ereports_starts\x18\x10 \x01(\bR\rreportsStartsB\f\n" +
 	"\n" +
 	"_create_at\"\x06\n" +
 	"\x04Roam\"P\n" +
@@ -3039,7 +3210,7 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\x04from\":\n" +
 	"\x06Credit\x12\x1a\n" +
 	"\bmessages\x18\x01 \x01(\x04R\bmessages\x12\x14\n" +
-	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\"\x9d\x02\n" +
+	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\"\xec\x02\n" +
 	"\x06Settle\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x04R\x05token\x12,\n" +
 	"\x06accept\x18\x02 \x01(\v2\x12.geminga.v1.AcceptH\x00R\x06accept\x12:\n" +
@@ -3047,7 +3218,9 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"acceptUpTo\x12/\n" +
 	"\arelease\x18\x04 \x01(\v2\x13.geminga.v1.ReleaseH\x00R\arelease\x12,\n" +
 	"\x06reject\x18\x05 \x01(\v2\x12.geminga.v1.RejectH\x00R\x06reject\x12,\n" +
-	"\x06extend\x18\x06 \x01(\v2\x12.geminga.v1.ExtendH\x00R\x06extendB\x06\n" +
+	"\x06extend\x18\x06 \x01(\v2\x12.geminga.v1.ExtendH\x00R\x06extend\x12/\n" +
+	"\astarted\x18\b \x01(\v2\x13.geminga.v1.StartedH\x00R\astarted\x12\x1c\n" +
+	"\tunawaited\x18\a \x01(\bR\tunawaitedB\x06\n" +
 	"\x04verb\"Q\n" +
 	"\x06Accept\x12/\n" +
 	"\x06ranges\x18\x01 \x03(\v2\x17.geminga.v1.OffsetRangeR\x06ranges\x12\x16\n" +
@@ -3070,17 +3243,23 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\x06Extend\x12/\n" +
 	"\x06ranges\x18\x01 \x03(\v2\x17.geminga.v1.OffsetRangeR\x06ranges\x12\x16\n" +
 	"\x06handle\x18\x02 \x01(\fR\x06handle\x12\x19\n" +
-	"\blease_ms\x18\x03 \x01(\x04R\aleaseMs\"7\n" +
+	"\blease_ms\x18\x03 \x01(\x04R\aleaseMs\"n\n" +
+	"\aStarted\x12/\n" +
+	"\x06ranges\x18\x01 \x03(\v2\x17.geminga.v1.OffsetRangeR\x06ranges\x12\x16\n" +
+	"\x06handle\x18\x02 \x01(\fR\x06handle\x12\x1a\n" +
+	"\bisolated\x18\x03 \x01(\bR\bisolated\"7\n" +
 	"\vOffsetRange\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\x04R\x05first\x12\x12\n" +
-	"\x04last\x18\x02 \x01(\x04R\x04last\"\xf5\x01\n" +
+	"\x04last\x18\x02 \x01(\x04R\x04last\"\xa0\x02\n" +
 	"\fConsumeFrame\x12-\n" +
 	"\x04open\x18\x01 \x01(\v2\x17.geminga.v1.OpenConsumeH\x00R\x04open\x12,\n" +
 	"\x06credit\x18\x02 \x01(\v2\x12.geminga.v1.CreditH\x00R\x06credit\x12,\n" +
 	"\x06settle\x18\x03 \x01(\v2\x12.geminga.v1.SettleH\x00R\x06settle\x12&\n" +
 	"\x04ping\x18\x04 \x01(\v2\x10.geminga.v1.PingH\x00R\x04ping\x12)\n" +
-	"\x05leave\x18\x05 \x01(\v2\x11.geminga.v1.LeaveH\x00R\x05leaveB\a\n" +
+	"\x05leave\x18\x05 \x01(\v2\x11.geminga.v1.LeaveH\x00R\x05leave\x12)\n" +
+	"\x05flush\x18\x06 \x01(\v2\x11.geminga.v1.FlushH\x00R\x05flushB\a\n" +
 	"\x05frame\"\a\n" +
+	"\x05Flush\"\a\n" +
 	"\x05Leave\"\xfe\x02\n" +
 	"\rConsumeOpened\x12(\n" +
 	"\x10mark_delete_next\x18\x01 \x01(\x04R\x0emarkDeleteNext\x12!\n" +
@@ -3098,7 +3277,7 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"R\n" +
 	"\aRevoked\x12/\n" +
 	"\x06ranges\x18\x01 \x03(\v2\x17.geminga.v1.OffsetRangeR\x06ranges\x12\x16\n" +
-	"\x06handle\x18\x02 \x01(\fR\x06handle\"\x95\x04\n" +
+	"\x06handle\x18\x02 \x01(\fR\x06handle\"\xd2\x04\n" +
 	"\bDelivery\x12\x1f\n" +
 	"\vbase_offset\x18\x01 \x01(\x04R\n" +
 	"baseOffset\x12\x14\n" +
@@ -3118,7 +3297,9 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\x06handle\x18\f \x01(\fR\x06handle\x12\x18\n" +
 	"\apayload\x18\r \x01(\fR\apayload\x12 \n" +
 	"\vtraceparent\x18\x0e \x01(\tR\vtraceparent\x12\x19\n" +
-	"\blease_ms\x18\x0f \x01(\x04R\aleaseMs\"I\n" +
+	"\blease_ms\x18\x0f \x01(\x04R\aleaseMs\x12\x18\n" +
+	"\asuspect\x18\x10 \x01(\bR\asuspect\x12!\n" +
+	"\fisolation_ms\x18\x11 \x01(\rR\visolationMs\"I\n" +
 	"\aSettled\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x04R\x05token\x12(\n" +
 	"\x10mark_delete_next\x18\x02 \x01(\x04R\x0emarkDeleteNext\"v\n" +
@@ -3273,7 +3454,7 @@ func file_geminga_v1_subscriber_proto_rawDescGZIP() []byte {
 }
 
 var file_geminga_v1_subscriber_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_geminga_v1_subscriber_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
+var file_geminga_v1_subscriber_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
 var file_geminga_v1_subscriber_proto_goTypes = []any{
 	(Home)(0),                    // 0: geminga.v1.Home
 	(SubscriptionStart)(0),       // 1: geminga.v1.SubscriptionStart
@@ -3289,106 +3470,111 @@ var file_geminga_v1_subscriber_proto_goTypes = []any{
 	(*Release)(nil),              // 11: geminga.v1.Release
 	(*Reject)(nil),               // 12: geminga.v1.Reject
 	(*Extend)(nil),               // 13: geminga.v1.Extend
-	(*OffsetRange)(nil),          // 14: geminga.v1.OffsetRange
-	(*ConsumeFrame)(nil),         // 15: geminga.v1.ConsumeFrame
-	(*Leave)(nil),                // 16: geminga.v1.Leave
-	(*ConsumeOpened)(nil),        // 17: geminga.v1.ConsumeOpened
-	(*Assigned)(nil),             // 18: geminga.v1.Assigned
-	(*Revoked)(nil),              // 19: geminga.v1.Revoked
-	(*Delivery)(nil),             // 20: geminga.v1.Delivery
-	(*Settled)(nil),              // 21: geminga.v1.Settled
-	(*SettleRefused)(nil),        // 22: geminga.v1.SettleRefused
-	(*ReaderAt)(nil),             // 23: geminga.v1.ReaderAt
-	(*ConsumeReply)(nil),         // 24: geminga.v1.ConsumeReply
-	(*SettleRequest)(nil),        // 25: geminga.v1.SettleRequest
-	(*SettleResponse)(nil),       // 26: geminga.v1.SettleResponse
-	(*PullRequest)(nil),          // 27: geminga.v1.PullRequest
-	(*PullResponse)(nil),         // 28: geminga.v1.PullResponse
-	(*SeekRequest)(nil),          // 29: geminga.v1.SeekRequest
-	(*SeekResponse)(nil),         // 30: geminga.v1.SeekResponse
-	(*PeekRequest)(nil),          // 31: geminga.v1.PeekRequest
-	(*PeekResponse)(nil),         // 32: geminga.v1.PeekResponse
-	(*ExplainRequest)(nil),       // 33: geminga.v1.ExplainRequest
-	(*ExplainResponse)(nil),      // 34: geminga.v1.ExplainResponse
-	(*SegmentExplained)(nil),     // 35: geminga.v1.SegmentExplained
-	(*Held)(nil),                 // 36: geminga.v1.Held
-	(*ConsumerState)(nil),        // 37: geminga.v1.ConsumerState
-	(*SeekResponse_Place)(nil),   // 38: geminga.v1.SeekResponse.Place
-	(Route)(0),                   // 39: geminga.v1.Route
-	(*SubscriptionSettings)(nil), // 40: geminga.v1.SubscriptionSettings
-	(*Ping)(nil),                 // 41: geminga.v1.Ping
-	(PayloadFormat)(0),           // 42: geminga.v1.PayloadFormat
-	(Codec)(0),                   // 43: geminga.v1.Codec
-	(*GoAway)(nil),               // 44: geminga.v1.GoAway
+	(*Started)(nil),              // 14: geminga.v1.Started
+	(*OffsetRange)(nil),          // 15: geminga.v1.OffsetRange
+	(*ConsumeFrame)(nil),         // 16: geminga.v1.ConsumeFrame
+	(*Flush)(nil),                // 17: geminga.v1.Flush
+	(*Leave)(nil),                // 18: geminga.v1.Leave
+	(*ConsumeOpened)(nil),        // 19: geminga.v1.ConsumeOpened
+	(*Assigned)(nil),             // 20: geminga.v1.Assigned
+	(*Revoked)(nil),              // 21: geminga.v1.Revoked
+	(*Delivery)(nil),             // 22: geminga.v1.Delivery
+	(*Settled)(nil),              // 23: geminga.v1.Settled
+	(*SettleRefused)(nil),        // 24: geminga.v1.SettleRefused
+	(*ReaderAt)(nil),             // 25: geminga.v1.ReaderAt
+	(*ConsumeReply)(nil),         // 26: geminga.v1.ConsumeReply
+	(*SettleRequest)(nil),        // 27: geminga.v1.SettleRequest
+	(*SettleResponse)(nil),       // 28: geminga.v1.SettleResponse
+	(*PullRequest)(nil),          // 29: geminga.v1.PullRequest
+	(*PullResponse)(nil),         // 30: geminga.v1.PullResponse
+	(*SeekRequest)(nil),          // 31: geminga.v1.SeekRequest
+	(*SeekResponse)(nil),         // 32: geminga.v1.SeekResponse
+	(*PeekRequest)(nil),          // 33: geminga.v1.PeekRequest
+	(*PeekResponse)(nil),         // 34: geminga.v1.PeekResponse
+	(*ExplainRequest)(nil),       // 35: geminga.v1.ExplainRequest
+	(*ExplainResponse)(nil),      // 36: geminga.v1.ExplainResponse
+	(*SegmentExplained)(nil),     // 37: geminga.v1.SegmentExplained
+	(*Held)(nil),                 // 38: geminga.v1.Held
+	(*ConsumerState)(nil),        // 39: geminga.v1.ConsumerState
+	(*SeekResponse_Place)(nil),   // 40: geminga.v1.SeekResponse.Place
+	(Route)(0),                   // 41: geminga.v1.Route
+	(*SubscriptionSettings)(nil), // 42: geminga.v1.SubscriptionSettings
+	(*Ping)(nil),                 // 43: geminga.v1.Ping
+	(PayloadFormat)(0),           // 44: geminga.v1.PayloadFormat
+	(Codec)(0),                   // 45: geminga.v1.Codec
+	(*GoAway)(nil),               // 46: geminga.v1.GoAway
 }
 var file_geminga_v1_subscriber_proto_depIdxs = []int32{
-	39, // 0: geminga.v1.OpenConsume.route:type_name -> geminga.v1.Route
+	41, // 0: geminga.v1.OpenConsume.route:type_name -> geminga.v1.Route
 	1,  // 1: geminga.v1.OpenConsume.create_at:type_name -> geminga.v1.SubscriptionStart
-	40, // 2: geminga.v1.OpenConsume.settings:type_name -> geminga.v1.SubscriptionSettings
+	42, // 2: geminga.v1.OpenConsume.settings:type_name -> geminga.v1.SubscriptionSettings
 	5,  // 3: geminga.v1.OpenConsume.claims:type_name -> geminga.v1.Claim
 	6,  // 4: geminga.v1.OpenConsume.reader:type_name -> geminga.v1.ReadFrom
 	0,  // 5: geminga.v1.OpenConsume.home:type_name -> geminga.v1.Home
-	14, // 6: geminga.v1.Claim.ranges:type_name -> geminga.v1.OffsetRange
+	15, // 6: geminga.v1.Claim.ranges:type_name -> geminga.v1.OffsetRange
 	1,  // 7: geminga.v1.ReadFrom.at:type_name -> geminga.v1.SubscriptionStart
 	9,  // 8: geminga.v1.Settle.accept:type_name -> geminga.v1.Accept
 	10, // 9: geminga.v1.Settle.accept_up_to:type_name -> geminga.v1.AcceptUpTo
 	11, // 10: geminga.v1.Settle.release:type_name -> geminga.v1.Release
 	12, // 11: geminga.v1.Settle.reject:type_name -> geminga.v1.Reject
 	13, // 12: geminga.v1.Settle.extend:type_name -> geminga.v1.Extend
-	14, // 13: geminga.v1.Accept.ranges:type_name -> geminga.v1.OffsetRange
-	14, // 14: geminga.v1.Release.ranges:type_name -> geminga.v1.OffsetRange
-	14, // 15: geminga.v1.Reject.ranges:type_name -> geminga.v1.OffsetRange
-	14, // 16: geminga.v1.Extend.ranges:type_name -> geminga.v1.OffsetRange
-	3,  // 17: geminga.v1.ConsumeFrame.open:type_name -> geminga.v1.OpenConsume
-	7,  // 18: geminga.v1.ConsumeFrame.credit:type_name -> geminga.v1.Credit
-	8,  // 19: geminga.v1.ConsumeFrame.settle:type_name -> geminga.v1.Settle
-	41, // 20: geminga.v1.ConsumeFrame.ping:type_name -> geminga.v1.Ping
-	16, // 21: geminga.v1.ConsumeFrame.leave:type_name -> geminga.v1.Leave
-	40, // 22: geminga.v1.ConsumeOpened.settings:type_name -> geminga.v1.SubscriptionSettings
-	5,  // 23: geminga.v1.ConsumeOpened.granted:type_name -> geminga.v1.Claim
-	14, // 24: geminga.v1.Revoked.ranges:type_name -> geminga.v1.OffsetRange
-	42, // 25: geminga.v1.Delivery.format:type_name -> geminga.v1.PayloadFormat
-	43, // 26: geminga.v1.Delivery.codec:type_name -> geminga.v1.Codec
-	14, // 27: geminga.v1.Delivery.deliver:type_name -> geminga.v1.OffsetRange
-	17, // 28: geminga.v1.ConsumeReply.opened:type_name -> geminga.v1.ConsumeOpened
-	20, // 29: geminga.v1.ConsumeReply.delivery:type_name -> geminga.v1.Delivery
-	21, // 30: geminga.v1.ConsumeReply.settled:type_name -> geminga.v1.Settled
-	22, // 31: geminga.v1.ConsumeReply.settle_refused:type_name -> geminga.v1.SettleRefused
-	44, // 32: geminga.v1.ConsumeReply.go_away:type_name -> geminga.v1.GoAway
-	41, // 33: geminga.v1.ConsumeReply.pong:type_name -> geminga.v1.Ping
-	18, // 34: geminga.v1.ConsumeReply.assigned:type_name -> geminga.v1.Assigned
-	19, // 35: geminga.v1.ConsumeReply.revoked:type_name -> geminga.v1.Revoked
-	23, // 36: geminga.v1.ConsumeReply.reader_at:type_name -> geminga.v1.ReaderAt
-	4,  // 37: geminga.v1.ConsumeReply.roam:type_name -> geminga.v1.Roam
-	8,  // 38: geminga.v1.SettleRequest.settle:type_name -> geminga.v1.Settle
-	21, // 39: geminga.v1.SettleResponse.settled:type_name -> geminga.v1.Settled
-	20, // 40: geminga.v1.PullResponse.deliveries:type_name -> geminga.v1.Delivery
-	6,  // 41: geminga.v1.SeekRequest.to:type_name -> geminga.v1.ReadFrom
-	38, // 42: geminga.v1.SeekResponse.segments:type_name -> geminga.v1.SeekResponse.Place
-	6,  // 43: geminga.v1.PeekRequest.from:type_name -> geminga.v1.ReadFrom
-	20, // 44: geminga.v1.PeekResponse.deliveries:type_name -> geminga.v1.Delivery
-	35, // 45: geminga.v1.ExplainResponse.segments:type_name -> geminga.v1.SegmentExplained
-	36, // 46: geminga.v1.SegmentExplained.held:type_name -> geminga.v1.Held
-	37, // 47: geminga.v1.SegmentExplained.consumers:type_name -> geminga.v1.ConsumerState
-	40, // 48: geminga.v1.SegmentExplained.settings:type_name -> geminga.v1.SubscriptionSettings
-	2,  // 49: geminga.v1.Held.by:type_name -> geminga.v1.HeldBy
-	15, // 50: geminga.v1.Subscriber.Consume:input_type -> geminga.v1.ConsumeFrame
-	25, // 51: geminga.v1.Subscriber.Settle:input_type -> geminga.v1.SettleRequest
-	27, // 52: geminga.v1.Subscriber.Pull:input_type -> geminga.v1.PullRequest
-	29, // 53: geminga.v1.Subscriber.Seek:input_type -> geminga.v1.SeekRequest
-	33, // 54: geminga.v1.Subscriber.Explain:input_type -> geminga.v1.ExplainRequest
-	31, // 55: geminga.v1.Subscriber.Peek:input_type -> geminga.v1.PeekRequest
-	24, // 56: geminga.v1.Subscriber.Consume:output_type -> geminga.v1.ConsumeReply
-	26, // 57: geminga.v1.Subscriber.Settle:output_type -> geminga.v1.SettleResponse
-	28, // 58: geminga.v1.Subscriber.Pull:output_type -> geminga.v1.PullResponse
-	30, // 59: geminga.v1.Subscriber.Seek:output_type -> geminga.v1.SeekResponse
-	34, // 60: geminga.v1.Subscriber.Explain:output_type -> geminga.v1.ExplainResponse
-	32, // 61: geminga.v1.Subscriber.Peek:output_type -> geminga.v1.PeekResponse
-	56, // [56:62] is the sub-list for method output_type
-	50, // [50:56] is the sub-list for method input_type
-	50, // [50:50] is the sub-list for extension type_name
-	50, // [50:50] is the sub-list for extension extendee
-	0,  // [0:50] is the sub-list for field type_name
+	14, // 13: geminga.v1.Settle.started:type_name -> geminga.v1.Started
+	15, // 14: geminga.v1.Accept.ranges:type_name -> geminga.v1.OffsetRange
+	15, // 15: geminga.v1.Release.ranges:type_name -> geminga.v1.OffsetRange
+	15, // 16: geminga.v1.Reject.ranges:type_name -> geminga.v1.OffsetRange
+	15, // 17: geminga.v1.Extend.ranges:type_name -> geminga.v1.OffsetRange
+	15, // 18: geminga.v1.Started.ranges:type_name -> geminga.v1.OffsetRange
+	3,  // 19: geminga.v1.ConsumeFrame.open:type_name -> geminga.v1.OpenConsume
+	7,  // 20: geminga.v1.ConsumeFrame.credit:type_name -> geminga.v1.Credit
+	8,  // 21: geminga.v1.ConsumeFrame.settle:type_name -> geminga.v1.Settle
+	43, // 22: geminga.v1.ConsumeFrame.ping:type_name -> geminga.v1.Ping
+	18, // 23: geminga.v1.ConsumeFrame.leave:type_name -> geminga.v1.Leave
+	17, // 24: geminga.v1.ConsumeFrame.flush:type_name -> geminga.v1.Flush
+	42, // 25: geminga.v1.ConsumeOpened.settings:type_name -> geminga.v1.SubscriptionSettings
+	5,  // 26: geminga.v1.ConsumeOpened.granted:type_name -> geminga.v1.Claim
+	15, // 27: geminga.v1.Revoked.ranges:type_name -> geminga.v1.OffsetRange
+	44, // 28: geminga.v1.Delivery.format:type_name -> geminga.v1.PayloadFormat
+	45, // 29: geminga.v1.Delivery.codec:type_name -> geminga.v1.Codec
+	15, // 30: geminga.v1.Delivery.deliver:type_name -> geminga.v1.OffsetRange
+	19, // 31: geminga.v1.ConsumeReply.opened:type_name -> geminga.v1.ConsumeOpened
+	22, // 32: geminga.v1.ConsumeReply.delivery:type_name -> geminga.v1.Delivery
+	23, // 33: geminga.v1.ConsumeReply.settled:type_name -> geminga.v1.Settled
+	24, // 34: geminga.v1.ConsumeReply.settle_refused:type_name -> geminga.v1.SettleRefused
+	46, // 35: geminga.v1.ConsumeReply.go_away:type_name -> geminga.v1.GoAway
+	43, // 36: geminga.v1.ConsumeReply.pong:type_name -> geminga.v1.Ping
+	20, // 37: geminga.v1.ConsumeReply.assigned:type_name -> geminga.v1.Assigned
+	21, // 38: geminga.v1.ConsumeReply.revoked:type_name -> geminga.v1.Revoked
+	25, // 39: geminga.v1.ConsumeReply.reader_at:type_name -> geminga.v1.ReaderAt
+	4,  // 40: geminga.v1.ConsumeReply.roam:type_name -> geminga.v1.Roam
+	8,  // 41: geminga.v1.SettleRequest.settle:type_name -> geminga.v1.Settle
+	23, // 42: geminga.v1.SettleResponse.settled:type_name -> geminga.v1.Settled
+	22, // 43: geminga.v1.PullResponse.deliveries:type_name -> geminga.v1.Delivery
+	6,  // 44: geminga.v1.SeekRequest.to:type_name -> geminga.v1.ReadFrom
+	40, // 45: geminga.v1.SeekResponse.segments:type_name -> geminga.v1.SeekResponse.Place
+	6,  // 46: geminga.v1.PeekRequest.from:type_name -> geminga.v1.ReadFrom
+	22, // 47: geminga.v1.PeekResponse.deliveries:type_name -> geminga.v1.Delivery
+	37, // 48: geminga.v1.ExplainResponse.segments:type_name -> geminga.v1.SegmentExplained
+	38, // 49: geminga.v1.SegmentExplained.held:type_name -> geminga.v1.Held
+	39, // 50: geminga.v1.SegmentExplained.consumers:type_name -> geminga.v1.ConsumerState
+	42, // 51: geminga.v1.SegmentExplained.settings:type_name -> geminga.v1.SubscriptionSettings
+	2,  // 52: geminga.v1.Held.by:type_name -> geminga.v1.HeldBy
+	16, // 53: geminga.v1.Subscriber.Consume:input_type -> geminga.v1.ConsumeFrame
+	27, // 54: geminga.v1.Subscriber.Settle:input_type -> geminga.v1.SettleRequest
+	29, // 55: geminga.v1.Subscriber.Pull:input_type -> geminga.v1.PullRequest
+	31, // 56: geminga.v1.Subscriber.Seek:input_type -> geminga.v1.SeekRequest
+	35, // 57: geminga.v1.Subscriber.Explain:input_type -> geminga.v1.ExplainRequest
+	33, // 58: geminga.v1.Subscriber.Peek:input_type -> geminga.v1.PeekRequest
+	26, // 59: geminga.v1.Subscriber.Consume:output_type -> geminga.v1.ConsumeReply
+	28, // 60: geminga.v1.Subscriber.Settle:output_type -> geminga.v1.SettleResponse
+	30, // 61: geminga.v1.Subscriber.Pull:output_type -> geminga.v1.PullResponse
+	32, // 62: geminga.v1.Subscriber.Seek:output_type -> geminga.v1.SeekResponse
+	36, // 63: geminga.v1.Subscriber.Explain:output_type -> geminga.v1.ExplainResponse
+	34, // 64: geminga.v1.Subscriber.Peek:output_type -> geminga.v1.PeekResponse
+	59, // [59:65] is the sub-list for method output_type
+	53, // [53:59] is the sub-list for method input_type
+	53, // [53:53] is the sub-list for extension type_name
+	53, // [53:53] is the sub-list for extension extendee
+	0,  // [0:53] is the sub-list for field type_name
 }
 
 func init() { file_geminga_v1_subscriber_proto_init() }
@@ -3410,16 +3596,18 @@ func file_geminga_v1_subscriber_proto_init() {
 		(*Settle_Release)(nil),
 		(*Settle_Reject)(nil),
 		(*Settle_Extend)(nil),
+		(*Settle_Started)(nil),
 	}
 	file_geminga_v1_subscriber_proto_msgTypes[8].OneofWrappers = []any{}
-	file_geminga_v1_subscriber_proto_msgTypes[12].OneofWrappers = []any{
+	file_geminga_v1_subscriber_proto_msgTypes[13].OneofWrappers = []any{
 		(*ConsumeFrame_Open)(nil),
 		(*ConsumeFrame_Credit)(nil),
 		(*ConsumeFrame_Settle)(nil),
 		(*ConsumeFrame_Ping)(nil),
 		(*ConsumeFrame_Leave)(nil),
+		(*ConsumeFrame_Flush)(nil),
 	}
-	file_geminga_v1_subscriber_proto_msgTypes[21].OneofWrappers = []any{
+	file_geminga_v1_subscriber_proto_msgTypes[23].OneofWrappers = []any{
 		(*ConsumeReply_Opened)(nil),
 		(*ConsumeReply_Delivery)(nil),
 		(*ConsumeReply_Settled)(nil),
@@ -3431,16 +3619,16 @@ func file_geminga_v1_subscriber_proto_init() {
 		(*ConsumeReply_ReaderAt)(nil),
 		(*ConsumeReply_Roam)(nil),
 	}
-	file_geminga_v1_subscriber_proto_msgTypes[24].OneofWrappers = []any{}
 	file_geminga_v1_subscriber_proto_msgTypes[26].OneofWrappers = []any{}
-	file_geminga_v1_subscriber_proto_msgTypes[30].OneofWrappers = []any{}
+	file_geminga_v1_subscriber_proto_msgTypes[28].OneofWrappers = []any{}
+	file_geminga_v1_subscriber_proto_msgTypes[32].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_geminga_v1_subscriber_proto_rawDesc), len(file_geminga_v1_subscriber_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   36,
+			NumMessages:   38,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

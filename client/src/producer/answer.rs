@@ -1,0 +1,91 @@
+//! The answer that the messages of a batch share, so that a message needs no allocation of its own.
+
+use std::{
+    sync::{Arc, OnceLock},
+    task::{Context, Poll, Waker},
+};
+
+use parking_lot::Mutex;
+
+use crate::{
+    error::Error,
+    message::{MessageId, Receipt},
+};
+
+#[derive(Debug, Default)]
+struct Shared {
+    /// The receipt is that of the first message.
+    result: OnceLock<Result<Receipt, Error>>,
+    /// At most one for each ticket.
+    wakers: Mutex<Vec<Waker>>,
+}
+
+/// The side that answers. If it is dropped without an answer, the outcome is unknown.
+#[derive(Debug, Default)]
+pub(crate) struct Answer(Arc<Shared>);
+
+impl Answer {
+    /// The ticket of the message at this index of the batch.
+    pub(crate) fn ticket(&self, index: usize) -> Ticket {
+        Ticket { shared: Arc::clone(&self.0), index: index as u32, waker_at: None }
+    }
+
+    /// Only the first answer counts.
+    pub(crate) fn give(&self, result: Result<Receipt, Error>) {
+        if self.0.result.set(result).is_ok() {
+            let wakers = std::mem::take(&mut *self.0.wakers.lock());
+            wakers.into_iter().for_each(Waker::wake);
+        }
+    }
+}
+
+impl Drop for Answer {
+    fn drop(&mut self) {
+        if self.0.result.get().is_none() {
+            self.give(Err(Error::Indeterminate("the producer was dropped".into())));
+        }
+    }
+}
+
+/// The result of the message at this index, given that of the batch's first message.
+pub(crate) fn result_at(first: &Result<Receipt, Error>, index: u32) -> Result<Receipt, Error> {
+    let first = first.clone()?;
+    let later = |id: MessageId| MessageId { offset: id.offset.saturating_add(index.into()), ..id };
+    Ok(Receipt { id: first.id.map(later), ..first })
+}
+
+/// One message's share of an [`Answer`].
+#[derive(Debug)]
+pub(crate) struct Ticket {
+    shared: Arc<Shared>,
+    index: u32,
+    waker_at: Option<u32>,
+}
+
+impl Ticket {
+    pub(crate) fn failed(error: Error) -> Self {
+        let answer = Answer::default();
+        answer.give(Err(error));
+        answer.ticket(0)
+    }
+
+    pub(crate) fn poll(&mut self, context: &Context<'_>) -> Poll<Result<Receipt, Error>> {
+        let Shared { result, wakers } = &*self.shared;
+        if let Some(first) = result.get() {
+            return Poll::Ready(result_at(first, self.index));
+        }
+        let mut wakers = wakers.lock();
+        // The answer is set before its wakers are taken, so it is either seen here or wakes this one.
+        if let Some(first) = result.get() {
+            return Poll::Ready(result_at(first, self.index));
+        }
+        match self.waker_at {
+            Some(at) => wakers[at as usize].clone_from(context.waker()),
+            None => {
+                self.waker_at = Some(wakers.len() as u32);
+                wakers.push(context.waker().clone());
+            }
+        }
+        Poll::Pending
+    }
+}
