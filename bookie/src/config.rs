@@ -29,8 +29,9 @@ pub struct BookieConfig {
     pub lookups_max: usize,
     /// The maximum number of verdicts in one READ answer.
     pub read_entries_max: u64,
-    /// Payload bytes of recent entries kept for tail readers.
-    pub write_cache_bytes: usize,
+    /// The size of the pool that entries are read into. They stay there until their reader drops them. Reads beyond it use new
+    /// memory.
+    pub read_buffer_bytes: usize,
     /// The longest interval between checkpoints while there are changes (D5).
     pub checkpoint_interval: Duration,
     /// A checkpoint is written when this many rows are in memory.
@@ -77,14 +78,6 @@ pub struct BookieConfig {
     pub take_new_incarnation: bool,
 }
 
-/// The write cache size, in bytes, for each of `bookies` bookies in one process. Tail readers need this cache, because journal
-/// writes do not stay in the page cache.
-#[must_use]
-pub fn write_cache_bytes(memory: u64, bookies: u64) -> usize {
-    let share = (memory / 16 / bookies.max(1)).clamp(64 << 20, 256 << 20);
-    usize::try_from(share).unwrap_or(64 << 20)
-}
-
 /// The journal file size when `bookies` bookies share a disk of `disk` bytes. Each bookie may waste a few files, so files are small
 /// on small disks.
 #[must_use]
@@ -125,13 +118,13 @@ impl Default for BookieConfig {
             zone: String::new(),
             draining: false,
             journal_file_bytes: 64 << 20,
-            group_bytes_max: 1 << 20,
+            group_bytes_max: 2 << 20,
             idle_group_after: Duration::from_millis(100),
             queue_bytes_max: 64 << 20,
             queue_requests_max: 65_536,
             lookups_max: 4_096,
             read_entries_max: 1_024,
-            write_cache_bytes: 64 << 20,
+            read_buffer_bytes: 64 << 20,
             checkpoint_interval: Duration::from_secs(60),
             checkpoint_rows_max: 1_000_000,
             file_rows_max: 500_000,

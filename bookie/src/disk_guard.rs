@@ -11,6 +11,7 @@ use crate::{
     config::DiskLimits,
     fencing::DiskLevel,
     journal::queue::Item,
+    rpc::answer_add,
     state::{BookieState, Core},
 };
 
@@ -115,7 +116,7 @@ pub(crate) async fn check(shared: &Arc<BookieState>, guard: &mut DiskGuard) -> i
         let ran_full = std::mem::take(&mut core.ran_full);
         let disk_level = guard.measure(space, own_free, ran_full);
         let changed = disk_level != core.disk_level;
-        set_disk_level(&mut core, disk_level);
+        set_disk_level(shared, &mut core, disk_level);
         core.space = (space.free, space.total);
         core.unseen_bytes = 0;
         core.written_per_second = (guard.written / SPARE_FOR.as_secs_f64()) as u64;
@@ -134,7 +135,7 @@ pub(crate) async fn check(shared: &Arc<BookieState>, guard: &mut DiskGuard) -> i
 
 /// Plain adds that are queued when the threshold is reached are refused like later ones, because the queue may hold more than the
 /// last tenth of a small disk.
-fn set_disk_level(core: &mut Core, disk_level: DiskLevel) {
+fn set_disk_level(shared: &BookieState, core: &mut Core, disk_level: DiskLevel) {
     let before = std::mem::replace(&mut core.disk_level, disk_level);
     if before != DiskLevel::Writable || disk_level == DiskLevel::Writable {
         return;
@@ -144,7 +145,7 @@ fn set_disk_level(core: &mut Core, disk_level: DiskLevel) {
         match item {
             Item::Add { entry, urgent: false, ticket, answer, .. } => {
                 core.ledgers.withdraw(entry.ledger, entry.id, ticket);
-                let _gone = answer.send(AddAnswer::ReadOnly);
+                answer_add(shared, answer, AddAnswer::ReadOnly);
             }
             item => core.queue.push(item),
         }
@@ -177,12 +178,12 @@ fn tell(shared: &BookieState, disk_level: DiskLevel, Space { free, total }: Spac
 
 /// Counts the bytes that the journal wrote. Other writers, such as other bookies, may fill the same disk. So the disk is measured
 /// again as soon as an eighth of the remaining space may be used, since a fast disk fills before the next regular measurement
-/// (D10).
-pub(crate) async fn note_written(shared: &Arc<BookieState>, bytes: u64) {
+/// (D10). Blocking.
+pub(crate) fn note_written(shared: &BookieState, bytes: u64) {
     if !is_to_be_looked_at(shared, bytes) {
         return;
     }
-    let space = shared.run(&shared.journal_io, |shared| shared.disk.space()).await;
+    let space = shared.run_here(|shared| shared.disk.space());
     let Ok(space) = space else { return }; // the next measurement will catch up
     let (used, limits) = (used(space, shared.files.free_bytes()), shared.config.disk);
     let mut core = shared.core();
@@ -195,7 +196,7 @@ pub(crate) async fn note_written(shared: &Arc<BookieState>, bytes: u64) {
         DiskLevel::Writable if used >= limits.read_only_at => DiskLevel::RecoveryOnly,
         _ => return,
     };
-    set_disk_level(&mut core, disk_level);
+    set_disk_level(shared, &mut core, disk_level);
     drop(core);
     tell(shared, disk_level, space);
 }

@@ -6,10 +6,10 @@
 //!
 //! Main path of an add:
 //! ```text
-//! rpc.rs            checks the incarnation, the deadline and the digest
+//! rpc.rs            checks the incarnation and the deadline
 //! fencing.rs        one step: fence checked, entry pending, place in the journal's order taken (D2)
 //! journal/writer.rs group, one write, one sync, and only then OK (D1, D4)
-//! ledger_storage/   write cache for tail readers; memory tables, then tables on disk at a checkpoint (D5)
+//! ledger_storage/   the entry's row: in memory tables, then in tables on disk at a checkpoint (D5)
 //! `maintenance/`         moves entries that outlive their journal file to runs, sorted by ledger; verifies checksums
 //! ```
 //! Startup is in `start.rs`, and the replay plan in `journal/replay.rs` (D3, D4).

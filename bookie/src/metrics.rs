@@ -17,7 +17,9 @@ pub const ADDS_FAILED: &str = "bookie.adds.failed"; // 1
 pub const BUSY: &str = "bookie.busy"; // 1
 /// Entries that were read and found.
 pub const READS: &str = "bookie.reads"; // 1
-/// Entries read from the write cache.
+/// Bytes read from journal files and runs to answer READ requests.
+pub const READ_BYTES: &str = "bookie.read.bytes"; // B
+/// Always 0. It stays for dashboards from the time when bookies had a write cache.
 pub const READS_CACHED: &str = "bookie.reads.cached"; // 1
 /// Times that stored bytes failed their check or could not be read (D9).
 pub const DAMAGE_FOUND: &str = "bookie.damage.found"; // 1
@@ -43,7 +45,7 @@ pub const LEDGERS_DROPPED: &str = "bookie.ledgers.dropped"; // 1
 pub const LEDGERS_MOVED: &str = "bookie.ledgers.moved"; // 1
 /// GC passes that stopped because they would have dropped too much (G2). Alert on this.
 pub const GC_REFUSED: &str = "bookie.gc.refused"; // 1
-/// Bytes of the write cache.
+/// Always 0, like [`READS_CACHED`].
 pub const WRITE_CACHE_BYTES: &str = "bookie.write.cache.bytes"; // B
 
 /// The bookie's metrics. `default()` is not registered anywhere.
@@ -55,7 +57,7 @@ pub struct BookieMetrics {
     pub adds_failed: Counter,
     pub busy: Counter,
     pub reads: Counter,
-    pub reads_cached: Counter,
+    pub read_bytes: Counter,
     pub damage_found: Counter,
     pub digest_conflicts: Counter,
     pub limbo_ledgers: Gauge,
@@ -65,7 +67,6 @@ pub struct BookieMetrics {
     pub ledgers_dropped: Counter,
     pub ledgers_moved: Counter,
     pub gc_refused: Counter,
-    pub write_cache_bytes: Gauge,
     pub live_bytes: Gauge,
     pub moved_bytes: Counter,
     pub checked_bytes: Counter,
@@ -90,7 +91,7 @@ impl Default for BookieMetrics {
             adds_failed: Counter::default(),
             busy: Counter::default(),
             reads: Counter::default(),
-            reads_cached: Counter::default(),
+            read_bytes: Counter::default(),
             damage_found: Counter::default(),
             digest_conflicts: Counter::default(),
             limbo_ledgers: Gauge::default(),
@@ -100,7 +101,6 @@ impl Default for BookieMetrics {
             ledgers_dropped: Counter::default(),
             ledgers_moved: Counter::default(),
             gc_refused: Counter::default(),
-            write_cache_bytes: Gauge::default(),
             live_bytes: Gauge::default(),
             moved_bytes: Counter::default(),
             checked_bytes: Counter::default(),
@@ -131,7 +131,8 @@ impl BookieMetrics {
             (ADDS_FAILED, "Adds refused or of unknown outcome", &metrics.adds_failed),
             (BUSY, "Requests refused as busy", &metrics.busy),
             (READS, "Entries read", &metrics.reads),
-            (READS_CACHED, "Entries read from the write cache", &metrics.reads_cached),
+            (READ_BYTES, "Bytes read from files to answer reads", &metrics.read_bytes),
+            (READS_CACHED, "Always 0: bookies have no write cache", &Counter::default()),
             (
                 DAMAGE_FOUND,
                 "Reads of stored data that failed or did not match their checksum",
@@ -164,7 +165,7 @@ impl BookieMetrics {
             (LIMBO_LEDGERS, "Ledgers in limbo", &metrics.limbo_ledgers),
             (DISK_USED, "File system usage, in thousandths", &metrics.disk_used),
             (LIVE_BYTES, "Bytes of live entries", &metrics.live_bytes),
-            (WRITE_CACHE_BYTES, "Bytes of the write cache", &metrics.write_cache_bytes),
+            (WRITE_CACHE_BYTES, "Always 0: bookies have no write cache", &Gauge::default()),
         ] {
             registry.register(name(dotted, ""), help, gauge.clone());
         }

@@ -4,9 +4,9 @@ use std::{sync::Arc, time::Duration};
 
 use futures::FutureExt;
 use geminga_ledger::bookie_rpc::{
-    AddAnswer, AddRequest, Answer, BookieRpc, EntryAnswer, EntryRange, EntrySet, FenceAnswer,
-    FenceRequest, LacAnswer, LedgersAnswer, ListAnswer, ReadAnswer, ReadRequest, Unknown,
-    of_generation,
+    AddAnswer, AddReply, AddRequest, Answer, BookieRpc, EntryAnswer, EntryRange, EntrySet,
+    FenceAnswer, FenceRequest, LacAnswer, LedgersAnswer, ListAnswer, ReadAnswer, ReadRequest,
+    Unknown, of_generation,
 };
 use geminga_proto::ids::{EntryId, Incarnation, LedgerId};
 use geminga_runtime::telemetry::{MessageSpan, SpanKind};
@@ -31,53 +31,57 @@ use crate::{
 /// Payload bytes after which any READ answer ends, whatever was asked for: with one more entry it still fits a frame.
 const READ_BYTES_MAX: usize = 4 << 20;
 
-/// The next step of an add.
+/// The look-up that an add needs before it can be decided.
 enum Step {
-    Answered(AddAnswer),
-    /// In the journal's queue.
-    Queued(oneshot::Receiver<AddAnswer>),
-    LookUp {
-        version: u64,
-    },
-    Inspect {
-        version: u64,
-        row: Row,
-    },
+    LookUp { version: u64 },
+    Inspect { version: u64, row: Row },
     Judge,
 }
 
+/// An add that is neither answered nor queued.
+struct Undecided {
+    request: AddRequest,
+    reply: AddReply,
+    step: Step,
+}
+
 impl Bookie {
-    /// ADD, see [`BookieRpc::add`].
-    fn add_entry(&self, request: AddRequest) -> Answer<AddAnswer> {
+    /// ADD, see [`BookieRpc::submit`].
+    fn submit_entry(&self, request: AddRequest, reply: AddReply) {
         let shared = self.shared();
         if let Err(why) = meant_for(shared, request.to, request.deadline) {
-            return failed(shared, AddAnswer::Unknown(why));
-        }
-        if let Err(damage) = request.entry.verify() {
-            return failed(shared, AddAnswer::Unknown(Unknown::Refused(damage.to_string())));
+            return answer_add(shared, reply, AddAnswer::Unknown(why));
         }
         if request.entry.id == EntryId(0) {
             shared.store_wake.notify_one();
         }
-        let deadline = request.deadline;
-        match try_add(shared, &request, None) {
-            Step::Answered(answer) => failed(shared, answer),
-            Step::Queued(answer) => add_answer(Arc::clone(shared), deadline, answer).boxed(),
-            step => {
-                let Some(permit) = lookup(shared) else {
-                    return failed(shared, AddAnswer::Unknown(Unknown::Busy));
-                };
-                let (sender, answer) = oneshot::channel();
-                let resolving = Arc::clone(shared);
-                shared.tasks.spawn("add look-up", async move {
-                    let _permit = permit;
-                    if let Some(result) = resolve_add(&resolving, request, step).await {
-                        let _gone = sender.send(result);
-                    }
-                });
-                add_answer(Arc::clone(shared), deadline, answer).boxed()
+        let Some(add) = try_add(shared, request, reply, None) else { return };
+        let Ok(permit) = Arc::clone(&shared.lookups).try_acquire_owned() else {
+            return answer_add(shared, add.reply, AddAnswer::Unknown(Unknown::Busy));
+        };
+        let resolving = Arc::clone(shared);
+        shared.tasks.spawn("add look-up", async move {
+            let _permit = permit;
+            resolve_add(&resolving, add).await;
+        });
+    }
+
+    /// ADD, see [`BookieRpc::add`].
+    fn add_entry(&self, request: AddRequest) -> Answer<AddAnswer> {
+        let (deadline, (reply, answer)) = (request.deadline, oneshot::channel());
+        match request.entry.verify() {
+            Ok(()) => self.submit_entry(request, reply.into()),
+            Err(damage) => {
+                let refused = AddAnswer::Unknown(Unknown::Refused(damage.to_string()));
+                answer_add(self.shared(), reply.into(), refused);
             }
         }
+        let answer = timeout_at(deadline, answer).map(|answer| match answer {
+            Ok(Ok(answer)) => answer,
+            Ok(Err(_)) => AddAnswer::Unknown(Unknown::Disconnected),
+            Err(_) => AddAnswer::Unknown(Unknown::Timeout),
+        });
+        answer.boxed()
     }
 }
 
@@ -101,6 +105,14 @@ impl BookieRpc for Bookie {
         .boxed()
     }
 
+    fn submit(&self, request: AddRequest, reply: AddReply) -> Option<Answer<()>> {
+        if request.entry.payload.trace.is_some() {
+            return Some(self.add(request).map(|answer| reply.send(answer)).boxed()); // its span ends with the answer
+        }
+        self.submit_entry(request, reply);
+        None
+    }
+
     fn write_lac(&self, to: Incarnation, ledger: LedgerId, lac: EntryId) -> Answer<()> {
         let shared = self.shared();
         if to == shared.identity.incarnation {
@@ -109,7 +121,7 @@ impl BookieRpc for Bookie {
                 core.ledgers.write_lac(ledger, lac);
             }
         }
-        futures::future::ready(()).boxed()
+        std::future::poll_fn(|_| std::task::Poll::Ready(())).boxed() // it has no size, so nothing is allocated
     }
 
     fn fence(&self, request: FenceRequest) -> Answer<FenceAnswer> {
@@ -282,13 +294,8 @@ fn lookup(shared: &BookieState) -> Option<OwnedSemaphorePermit> {
     permit
 }
 
-/// An answer that is known at once.
-fn failed(shared: &BookieState, answer: AddAnswer) -> Answer<AddAnswer> {
-    count(shared, &answer);
-    futures::future::ready(answer).boxed()
-}
-
-fn count(shared: &BookieState, answer: &AddAnswer) {
+/// Answers an add, and counts the answer unless it is OK.
+pub(crate) fn answer_add(shared: &BookieState, reply: AddReply, answer: AddAnswer) {
     match answer {
         AddAnswer::Ok => {}
         AddAnswer::Unknown(Unknown::Busy) => {
@@ -298,32 +305,24 @@ fn count(shared: &BookieState, answer: &AddAnswer) {
             shared.metrics.adds_failed.inc();
         }
     }
+    reply.send(answer);
 }
 
-async fn add_answer(
-    shared: Arc<BookieState>,
-    deadline: Instant,
-    answer: oneshot::Receiver<AddAnswer>,
-) -> AddAnswer {
-    let answer = match timeout_at(deadline, answer).await {
-        Ok(Ok(answer)) => answer,
-        Ok(Err(_)) => AddAnswer::Unknown(Unknown::Disconnected),
-        Err(_) => AddAnswer::Unknown(Unknown::Timeout),
-    };
-    count(&shared, &answer);
-    answer
-}
-
-/// Decides an add, makes it visible and assigns its position in the journal's order, in one step under one lock (D2).
-fn try_add(shared: &BookieState, request: &AddRequest, known: Option<Known>) -> Step {
+/// Decides an add, makes it visible and assigns its position in the journal's order, in one step under one lock (D2). Returns the
+/// add if it needs a look-up first.
+fn try_add(
+    shared: &BookieState,
+    request: AddRequest,
+    reply: AddReply,
+    known: Option<Known>,
+) -> Option<Undecided> {
     let mut core = shared.core();
     let core = &mut *core;
-    if core.closed {
-        return Step::Answered(AddAnswer::Unknown(Unknown::Disconnected));
-    }
     let entry = &request.entry;
-    if !core.queue.has_capacity(entry.encoded_len()) {
-        return Step::Answered(AddAnswer::Unknown(Unknown::Busy));
+    if core.closed || !core.queue.has_capacity(entry.encoded_len()) {
+        let why = if core.closed { Unknown::Disconnected } else { Unknown::Busy };
+        answer_add(shared, reply, AddAnswer::Unknown(why));
+        return None;
     }
     let facts = AddFacts {
         ledger: entry.ledger,
@@ -335,31 +334,35 @@ fn try_add(shared: &BookieState, request: &AddRequest, known: Option<Known>) -> 
     };
     let ticket = core.next_ticket;
     let version = core.ledgers.version();
-    match core.ledgers.accept_add(facts, ticket, core.disk_level, known) {
+    let answer = match core.ledgers.accept_add(facts, ticket, core.disk_level, known) {
         AddVerdict::Accept => {
             core.next_ticket += 1;
-            let (answer, waiting) = oneshot::channel();
-            let AddRequest { recovery, urgent, deadline, .. } = *request;
-            let (entry, urgent) = (entry.clone(), recovery || urgent);
+            let AddRequest { entry, recovery, urgent, deadline, .. } = request;
+            let (urgent, answer) = (recovery || urgent, reply);
             shared.push(core, Item::Add { entry, recovery, urgent, deadline, ticket, answer });
-            Step::Queued(waiting)
+            return None;
         }
         AddVerdict::Wait => {
-            let (answer, waiting) = oneshot::channel();
             let (ledger, id, digest) = (entry.ledger, entry.id, entry.digest);
-            shared.push(core, Item::Repeat { ledger, entry: id, digest, answer });
-            Step::Queued(waiting)
+            shared.push(core, Item::Repeat { ledger, entry: id, digest, answer: reply });
+            return None;
         }
-        AddVerdict::Held => Step::Answered(AddAnswer::Ok),
-        AddVerdict::Fenced => Step::Answered(AddAnswer::Fenced),
-        AddVerdict::ReadOnly => Step::Answered(AddAnswer::ReadOnly),
-        AddVerdict::NoSpace => Step::Answered(AddAnswer::NoSpace),
-        AddVerdict::Dropped => Step::Answered(AddAnswer::Unknown(Unknown::Dropped)),
-        AddVerdict::Refused => Step::Answered(refused(shared, request)),
-        AddVerdict::LookUp => Step::LookUp { version },
-        AddVerdict::Inspect(row) => Step::Inspect { version, row },
-        AddVerdict::Judge => Step::Judge,
-    }
+        AddVerdict::Held => AddAnswer::Ok,
+        AddVerdict::Fenced => AddAnswer::Fenced,
+        AddVerdict::ReadOnly => AddAnswer::ReadOnly,
+        AddVerdict::NoSpace => AddAnswer::NoSpace,
+        AddVerdict::Dropped => AddAnswer::Unknown(Unknown::Dropped),
+        AddVerdict::Refused => refused(shared, &request),
+        AddVerdict::LookUp => {
+            return Some(Undecided { request, reply, step: Step::LookUp { version } });
+        }
+        AddVerdict::Inspect(row) => {
+            return Some(Undecided { request, reply, step: Step::Inspect { version, row } });
+        }
+        AddVerdict::Judge => return Some(Undecided { request, reply, step: Step::Judge }),
+    };
+    answer_add(shared, reply, answer);
+    None
 }
 
 /// An alarm: two writers use one entry id, or a writer changed an entry's bytes ("Frozen bytes").
@@ -374,61 +377,58 @@ fn refused(shared: &BookieState, request: &AddRequest) -> AddAnswer {
     AddAnswer::Unknown(Unknown::Refused("the entry is held with other bytes".to_owned()))
 }
 
-/// Does the look-ups an add needs, then tries again, until it is answered or its deadline has passed. None once the bookie
-/// has ended.
-async fn resolve_add(
-    shared: &Arc<BookieState>,
-    request: AddRequest,
-    mut step: Step,
-) -> Option<AddAnswer> {
-    let (ledger, id) = (request.entry.ledger, request.entry.id);
-    loop {
-        if request.deadline <= Instant::now() {
-            return Some(AddAnswer::Unknown(Unknown::Timeout));
-        }
-        let known = match step {
-            Step::Answered(answer) => return Some(answer),
-            Step::Queued(answer) => return answer.await.ok(),
-            Step::Judge => match judge(shared, ledger, request.deadline).await {
-                Judged::Known => None,
-                Judged::Absent => return Some(AddAnswer::ReadOnly),
-                Judged::Unreadable => return Some(AddAnswer::Unknown(Unknown::Busy)),
-            },
-            Step::LookUp { version } => {
-                let view = View::of(&shared.core());
-                let look = move |s: &BookieState| {
-                    let row = look_up(s, view, ledger, id, id)?.get(&id).copied();
-                    Ok((row, row.is_some_and(|row| !s.files.has(row.file))))
-                };
-                let found = shared.run(&shared.read_io, look).await;
-                match found {
-                    Ok((row, damaged)) => Some(Known { version, row, damaged }),
-                    Err(error) => {
-                        let unknown = read::look_up_error(shared, ledger, &error);
-                        return Some(AddAnswer::Unknown(unknown));
-                    }
-                }
-            }
-            Step::Inspect { version, row } => {
-                let got = shared
-                    .run(&shared.read_io, move |s| Ok(read::read_entry(s, ledger, id, row)))
-                    .await;
-                match got {
-                    Ok(Got::Unknown(Unknown::Damaged)) => {
-                        Some(Known { version, row: Some(row), damaged: true })
-                    }
-                    Ok(Got::Held(_)) => Some(Known { version, row: Some(row), damaged: false }),
-                    Ok(Got::Unknown(why)) => return Some(AddAnswer::Unknown(why)),
-                    Ok(Got::Missing) | Err(_) => {
-                        return Some(AddAnswer::Unknown(Unknown::Io(
-                            "held copy unreadable".to_owned(),
-                        )));
-                    }
-                }
-            }
+/// Does the look-ups that an add needs, and tries again, until it is answered or queued.
+async fn resolve_add(shared: &Arc<BookieState>, add: Undecided) {
+    let mut next = Some(add);
+    while let Some(Undecided { request, reply, step }) = next {
+        next = match look_up_for(shared, &request, step).await {
+            Ok(known) => try_add(shared, request, reply, known),
+            Err(answer) => return answer_add(shared, reply, answer),
         };
-        step = try_add(shared, &request, known);
     }
+}
+
+/// Does one look-up. An error is the answer to the add.
+async fn look_up_for(
+    shared: &Arc<BookieState>,
+    request: &AddRequest,
+    step: Step,
+) -> Result<Option<Known>, AddAnswer> {
+    let (ledger, id) = (request.entry.ledger, request.entry.id);
+    if request.deadline <= Instant::now() {
+        return Err(AddAnswer::Unknown(Unknown::Timeout));
+    }
+    let (version, row, damaged) = match step {
+        Step::Judge => {
+            return match judge(shared, ledger, request.deadline).await {
+                Judged::Known => Ok(None),
+                Judged::Absent => Err(AddAnswer::ReadOnly),
+                Judged::Unreadable => Err(AddAnswer::Unknown(Unknown::Busy)),
+            };
+        }
+        Step::LookUp { version } => {
+            let view = View::of(&shared.core());
+            let look = move |s: &BookieState| {
+                let row = look_up(s, view, ledger, id, id)?.get(&id).copied();
+                Ok((version, row, row.is_some_and(|row| !s.files.has(row.file))))
+            };
+            let found = shared.run(&shared.read_io, look).await;
+            found
+                .map_err(|error| AddAnswer::Unknown(read::look_up_error(shared, ledger, &error)))?
+        }
+        Step::Inspect { version, row } => {
+            let read = move |s: &BookieState| Ok(read::read_entry(s, ledger, id, row));
+            match shared.run(&shared.read_io, read).await {
+                Ok(Got::Unknown(Unknown::Damaged)) => (version, Some(row), true),
+                Ok(Got::Held(_)) => (version, Some(row), false),
+                Ok(Got::Unknown(why)) => return Err(AddAnswer::Unknown(why)),
+                Ok(Got::Missing) | Err(_) => {
+                    return Err(AddAnswer::Unknown(Unknown::Io("held copy unreadable".to_owned())));
+                }
+            }
+        }
+    };
+    Ok(Some(Known { version, row, damaged }))
 }
 
 /// Accepts a fence now; the receiver tells when its group, and so every add accepted before, is synced (D2).
@@ -483,18 +483,14 @@ async fn read_range(
         waited = true;
     };
     let (wanted, pending_at) = wanted;
-    let cached = wanted.iter().filter(|wanted| matches!(wanted, Wanted::Recent(_))).count() as u64;
     let got = if read::needs_disk(&wanted) {
         let _permit = lookup(shared).ok_or(Unknown::Busy)?;
-        let bytes_max = request.bytes_max;
-        let work = shared
-            .run(&shared.read_io, move |s| Ok(read::fetch(s, view, ledger, wanted, bytes_max)));
+        let request = request.clone();
+        let work =
+            shared.run(&shared.read_io, move |s| Ok(read::fetch(s, view, &request, &wanted)));
         work.await.map_err(|error| Unknown::Io(error.to_string()))?
     } else {
-        wanted
-            .into_iter()
-            .map(|w| if let Wanted::Recent(entry) = w { Got::Held(entry) } else { Got::Missing })
-            .collect()
+        wanted.iter().map(|_| Got::Missing).collect()
     };
     let missing = if got.iter().any(|got| matches!(got, Got::Missing)) {
         missing(shared, ledger, request.deadline).await
@@ -507,7 +503,6 @@ async fn read_range(
     }
     let held = entries.iter().filter(|entry| matches!(entry, EntryAnswer::Held(_))).count() as u64;
     shared.metrics.reads.inc_by(held);
-    shared.metrics.reads_cached.inc_by(cached.min(held));
     Ok(ReadAnswer { entries })
 }
 
@@ -517,8 +512,7 @@ fn collect_synced(core: &Core, request: &ReadRequest, entries_max: u64) -> (Vec<
     let mut wanted = read::collect(core, ledger, range, request.bytes_max, entries_max);
     let pending = (0..wanted.len()).find(|at| {
         let id = EntryId(range.first.0 + *at as u64);
-        !matches!(wanted[*at], Wanted::Recent(_) | Wanted::At(..))
-            && core.ledgers.has_pending(ledger, id, id)
+        !matches!(wanted[*at], Wanted::At(..)) && core.ledgers.has_pending(ledger, id, id)
     });
     wanted.truncate(pending.unwrap_or(usize::MAX));
     (wanted, pending.is_some())

@@ -35,7 +35,6 @@ use crate::{
     fencing::DiskLevel,
     journal::{format::Bound, queue::Queue, writer::Current},
     journal_mark,
-    ledger_storage::write_cache::WriteCache,
     maintenance::Counted,
     state::{BookieState, Core, Kept, LockGuard, Parts, ROWS_BY_FILE_SINCE},
     store_changes, unconfirmed,
@@ -221,7 +220,6 @@ fn assemble(
     let ends_file = checkpoint_first && by_file; // its mark must be at the end of a file
     let core = Core {
         ledgers: taken.ledgers,
-        cache: WriteCache::new(config.write_cache_bytes),
         queue: Queue::new(config.queue_bytes_max, config.queue_requests_max),
         next_ticket: 0,
         disk_level: DiskLevel::Writable,
@@ -241,11 +239,13 @@ fn assemble(
         kept: (Kept::new(&loaded.checkpoint, 0), loaded.older),
         sequence_max: loaded.sequence_max,
         closed: false,
+        journal_stops: false,
         ended: false,
         space: (0, 0),
     };
     let tasks: Tasks = Tasks::new(format!("bookie {}", config.id));
     let parts = Parts {
+        buffers: geminga_runtime::disk::Buffers::new(config.read_buffer_bytes),
         config,
         disk: parts.disk,
         files: loaded.files,

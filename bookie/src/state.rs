@@ -17,11 +17,11 @@ use geminga_ledger::bookie_rpc::Unknown;
 use geminga_metadata::{ChangeCounter, SharedStore};
 use geminga_runtime::{
     clock::SharedClock,
-    disk::{DiskLock, SharedDisk},
+    disk::{Buffers, DiskLock, SharedDisk},
     io::Io,
     tasks::Tasks,
 };
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::{
     sync::{Notify, Semaphore, oneshot, watch},
     time::Instant,
@@ -41,7 +41,6 @@ use crate::{
         checkpoint::{Checkpoint, FileInfo, Mark},
         rows::{Extent, IndexRow},
         table::Table,
-        write_cache::WriteCache,
     },
     maintenance::{Counted, Move},
     metrics::BookieMetrics,
@@ -87,7 +86,6 @@ impl Kept {
 #[derive(Debug)]
 pub(crate) struct Core {
     pub(crate) ledgers: Ledgers,
-    pub(crate) cache: WriteCache,
     pub(crate) queue: Queue,
     pub(crate) next_ticket: u64,
     pub(crate) disk_level: DiskLevel,
@@ -115,6 +113,8 @@ pub(crate) struct Core {
     pub(crate) written_per_second: u64,
     /// No new request is taken.
     pub(crate) closed: bool,
+    /// The journal's task is gone, so its thread must leave the loop.
+    pub(crate) journal_stops: bool,
     /// Nothing is answered any more.
     pub(crate) ended: bool,
     /// Free and total bytes of the file system, as last measured.
@@ -131,6 +131,7 @@ pub(crate) struct Parts {
     pub(crate) config: BookieConfig,
     pub(crate) disk: SharedDisk,
     pub(crate) files: Files,
+    pub(crate) buffers: Buffers,
     pub(crate) crash: CrashPoints,
     pub(crate) journal_io: Io,
     pub(crate) read_io: Io,
@@ -147,7 +148,9 @@ pub(crate) struct Parts {
 #[derive(Debug)]
 pub(crate) struct BookieState {
     parts: Parts,
-    /// Wakes the journal's task.
+    /// Wakes the journal's thread.
+    pub(crate) journal_thread_wake: Condvar,
+    /// Wakes the journal's task, if the journal has no thread.
     pub(crate) journal_wake: Notify,
     /// Wakes the checkpointer.
     pub(crate) checkpoint_wake: Notify,
@@ -207,6 +210,7 @@ impl BookieState {
         feature_level: u32,
     ) -> Arc<Self> {
         Arc::new(Self {
+            journal_thread_wake: Condvar::new(),
             journal_wake: Notify::new(),
             checkpoint_wake: Notify::new(),
             status_wake: Notify::new(),
@@ -241,13 +245,15 @@ impl BookieState {
         work: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let shared = Arc::clone(self);
-        io.run(move || {
-            let Some(_guard) = shared.lock.lock().clone() else {
-                return Err(io::Error::other("the bookie has ended"));
-            };
-            work(&shared)
-        })
-        .await
+        io.run(move || shared.run_here(work)).await
+    }
+
+    /// As [`Self::run`], for a caller that may block.
+    pub(crate) fn run_here<T>(&self, work: impl FnOnce(&Self) -> io::Result<T>) -> io::Result<T> {
+        let Some(_guard) = self.lock.lock().clone() else {
+            return Err(io::Error::other("the bookie has ended"));
+        };
+        work(self)
     }
 
     /// Stops the bookie at once (D3): nothing more is written or answered. Only the first cause is recorded, because an error after
@@ -284,10 +290,14 @@ impl BookieState {
         self.decommissioned.load(Ordering::Acquire)
     }
 
-    /// Queues an item for the journal and wakes its task.
+    /// Queues an item for the journal and wakes it.
     pub(crate) fn push(&self, core: &mut Core, item: Item) {
         core.queue.push(item);
-        self.journal_wake.notify_one();
+        if self.journal_io.has_thread() {
+            self.journal_thread_wake.notify_one();
+        } else {
+            self.journal_wake.notify_one();
+        }
     }
 
     /// Whether each file has its own row table and entries move to runs. True once every node of the cluster can read that format

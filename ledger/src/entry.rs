@@ -8,6 +8,8 @@
 //! ```
 //! `lac` is -1 for none. `digest` is CRC32C over bytes 0..36 and the payload.
 
+use std::cell::Cell;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use geminga_proto::ids::{EntryId, LedgerId};
 use geminga_runtime::telemetry::TraceContext;
@@ -186,12 +188,24 @@ impl Entry {
     }
 
     fn compute_digest(&self) -> u32 {
+        CHECKSUMMED.set(CHECKSUMMED.get() + self.payload.len() as u64);
+        geminga_runtime::counts::CHECKSUMMED_BYTES.add(self.payload.len() as u64);
         let mut crc = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
         crc.update(&self.header()[..ENTRY_HEADER_BYTES - 4]);
         crc.update(&self.payload.head);
         crc.update(&self.payload.body);
         crc.finalize() as u32
     }
+}
+
+thread_local! {
+    static CHECKSUMMED: Cell<u64> = const { Cell::new(0) };
+}
+
+/// The payload bytes whose digest this thread has computed. Tests count checksum passes with it.
+#[must_use]
+pub fn checksummed_bytes() -> u64 {
+    CHECKSUMMED.get()
 }
 
 /// Encodes a LAC, with -1 for none.

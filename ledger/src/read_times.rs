@@ -12,6 +12,22 @@ const NEEDED: usize = 20;
 /// Bookies remembered; past that it starts afresh.
 const BOOKIES_MAX: usize = 1_024;
 
+/// Large reads are timed apart, because the p95 of mostly small reads would have each large one sent twice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ReadSize {
+    Small,
+    Large,
+}
+
+impl ReadSize {
+    pub(crate) fn of(bytes_max: usize) -> Self {
+        if bytes_max < 256 << 10 { Self::Small } else { Self::Large }
+    }
+}
+
+/// Reads whose times are comparable.
+pub(crate) type ReadKind = (Incarnation, ReadSize);
+
 /// The last read times of one bookie. Pure.
 #[derive(Debug, Default)]
 struct Window {
@@ -42,33 +58,28 @@ impl Window {
 
 /// Read times of all bookies, shared by the readers of a client.
 #[derive(Debug, Default)]
-pub(crate) struct ReadTimes(Mutex<BTreeMap<Incarnation, Window>>);
+pub(crate) struct ReadTimes(Mutex<BTreeMap<ReadKind, Window>>);
 
 impl ReadTimes {
     /// Records a read that was still unanswered after `time`, when another bookie's answer was used. It counts as twice that time.
     /// Omitting it, or treating it as an answer, would make the bookie seem faster with each speculative read, until all reads are
     /// sent twice.
-    pub(crate) fn note_unanswered(&self, bookie: Incarnation, time: Duration) {
-        self.note(bookie, time * 2);
+    pub(crate) fn note_unanswered(&self, kind: ReadKind, time: Duration) {
+        self.note(kind, time * 2);
     }
 
     /// A read was answered after so long.
-    pub(crate) fn note(&self, bookie: Incarnation, time: Duration) {
+    pub(crate) fn note(&self, kind: ReadKind, time: Duration) {
         let mut windows = self.0.lock();
-        if windows.len() >= BOOKIES_MAX && !windows.contains_key(&bookie) {
+        if windows.len() >= BOOKIES_MAX && !windows.contains_key(&kind) {
             windows.clear();
         }
-        windows.entry(bookie).or_default().note(time);
+        windows.entry(kind).or_default().note(time);
     }
 
     /// The delay before a second bookie is asked: this bookie's p95, at least `floor`, or `unknown` while it has none (RD5).
-    pub(crate) fn timeout(
-        &self,
-        bookie: Incarnation,
-        floor: Duration,
-        unknown: Duration,
-    ) -> Duration {
-        let p95 = self.0.lock().get(&bookie).and_then(Window::p95);
+    pub(crate) fn timeout(&self, kind: ReadKind, floor: Duration, unknown: Duration) -> Duration {
+        let p95 = self.0.lock().get(&kind).and_then(Window::p95);
         p95.map_or(unknown, |p95| p95.max(floor))
     }
 }
@@ -80,7 +91,7 @@ mod tests {
 
     use super::*;
 
-    const BOOKIE: Incarnation = Incarnation(1);
+    const BOOKIE: ReadKind = (Incarnation(1), ReadSize::Small);
     const FLOOR: Duration = Duration::from_millis(5);
     const UNKNOWN: Duration = Duration::from_millis(200);
 

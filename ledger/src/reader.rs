@@ -8,10 +8,11 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 use crate::{
-    bookie_rpc::{EntryAnswer, EntryRange, ReadAnswer, ReadRequest, Unknown},
+    bookie_rpc::{EntryAnswer, EntryRange, ReadAnswer, ReadRequest, Unknown, read_verified},
     client::LedgerClient,
     entry::Entry,
     metadata::{LedgerMetadata, LedgerState},
+    read_times::{ReadKind, ReadSize},
 };
 
 /// Reads one ledger. Opening it writes nothing (RD6).
@@ -89,14 +90,14 @@ impl LedgerReader {
         let is_final =
             |entry: EntryId| metadata.is_closed() || entry < metadata.last_fragment().first_entry;
         let mut asked: Vec<(Incarnation, Instant)> = Vec::new();
-        let mut next_ask = Instant::now();
+        let (mut next_ask, size) = (Instant::now(), ReadSize::of(bytes_max));
         loop {
             // The next bookie is asked when no answer is awaited, or the last one takes longer than it usually does (RD5).
             if wait.is_empty() || (Instant::now() >= next_ask && !rest.is_empty()) {
                 let Some((slot, to)) = rest.pop() else { break };
                 let now = Instant::now();
                 asked.push((to, now));
-                next_ask = now + self.timeout(to);
+                next_ask = now + self.timeout((to, size));
                 wait.push(self.ask(metadata, range, bytes_max, slot, to));
             }
             let (from, answer) = tokio::select! {
@@ -104,12 +105,12 @@ impl LedgerReader {
                 Some(answered) = wait.next() => answered,
                 () = sleep_until(next_ask), if !rest.is_empty() => continue,
             };
-            self.note_time(&mut asked, from, &answer);
-            let (entries, trouble) = self.good_part(range.first, answer);
+            self.note_time(&mut asked, (from, size), &answer);
+            let (entries, trouble) = good_part(answer);
             let at = EntryId(range.first.0 + entries.len() as u64);
             match trouble {
                 Some(Trouble::Absent) if !is_final(at) => {}
-                Some(Trouble::Absent | Trouble::BadBytes | Trouble::Unknown(Unknown::Damaged)) => {
+                Some(Trouble::Absent | Trouble::Unknown(Unknown::Damaged)) => {
                     if entries.is_empty() {
                         damaged.push(from);
                     } else {
@@ -126,7 +127,7 @@ impl LedgerReader {
             }
             if !entries.is_empty() {
                 for (slower, since) in asked {
-                    self.client.read_times.note_unanswered(slower, since.elapsed());
+                    self.client.read_times.note_unanswered((slower, size), since.elapsed());
                     if since.elapsed() >= self.client.parts.config.speculative_after {
                         self.client.silent.note(slower);
                     }
@@ -143,23 +144,23 @@ impl LedgerReader {
         }
     }
 
-    fn timeout(&self, bookie: Incarnation) -> Duration {
+    fn timeout(&self, kind: ReadKind) -> Duration {
         let config = &self.client.parts.config;
         let (floor, unknown) = (config.speculative_min, config.speculative_after);
-        self.client.read_times.timeout(bookie, floor, unknown)
+        self.client.read_times.timeout(kind, floor, unknown)
     }
 
     /// Takes a bookie that answered out of `asked`, and notes its time. A refusal says nothing of how long reads take.
     fn note_time(
         &self,
         asked: &mut Vec<(Incarnation, Instant)>,
-        from: Incarnation,
+        kind @ (from, _): ReadKind,
         answer: &ReadAnswer,
     ) {
         let Some(at) = asked.iter().position(|(to, _)| *to == from) else { return };
         let (_, since) = asked.remove(at);
         if !matches!(answer.entries.first(), None | Some(EntryAnswer::Unknown(_))) {
-            self.client.read_times.note(from, since.elapsed());
+            self.client.read_times.note(kind, since.elapsed());
         }
     }
 
@@ -213,34 +214,11 @@ impl LedgerReader {
             ledger: self.id,
             range: EntryRange { first: range.first, last: EntryId(last) },
             fence: false,
+            verify: false,
             bytes_max: bytes_max.max(1),
             deadline: Instant::now() + parts.config.read_timeout,
         };
-        parts.bookies.bookie(to).read(request).map(move |answer| (to, answer)).boxed()
-    }
-
-    /// The verified entries at the start of an answer, and the problem with the next entry, if any.
-    fn good_part(&self, first: EntryId, answer: ReadAnswer) -> (Vec<Entry>, Option<Trouble>) {
-        let mut good = Vec::new();
-        for answer in answer.entries {
-            let id = EntryId(first.0 + good.len() as u64);
-            let trouble = match answer {
-                EntryAnswer::Held(entry)
-                    if entry.id == id && entry.ledger == self.id && entry.verify().is_ok() =>
-                {
-                    good.push(entry);
-                    continue;
-                }
-                EntryAnswer::Held(_) => Trouble::BadBytes,
-                // Limbo only means that it is unknown whether the bookie ever had the entry. That matters to a recovery (R3), but
-                // not below a known end.
-                EntryAnswer::Absent | EntryAnswer::Unknown(Unknown::Limbo) => Trouble::Absent,
-                EntryAnswer::Unknown(why) => Trouble::Unknown(why),
-            };
-            return (good, Some(trouble));
-        }
-        let none = good.is_empty();
-        (good, none.then_some(Trouble::Unknown(Unknown::Disconnected)))
+        read_verified(parts.bookies.bookie(to), request).map(move |answer| (to, answer)).boxed()
     }
 
     /// Reports copies for repair that are bad, or missing where they should be (RD4).
@@ -261,11 +239,27 @@ impl LedgerReader {
     }
 }
 
+/// The entries at the start of a verified answer, and the problem with the next entry, if any.
+fn good_part(answer: ReadAnswer) -> (Vec<Entry>, Option<Trouble>) {
+    let mut good = Vec::with_capacity(answer.entries.len());
+    for answer in answer.entries {
+        match answer {
+            EntryAnswer::Held(entry) => good.push(entry),
+            // Limbo only means that it is unknown whether the bookie ever had the entry. That matters to a recovery (R3), but not
+            // below a known end.
+            EntryAnswer::Absent | EntryAnswer::Unknown(Unknown::Limbo) => {
+                return (good, Some(Trouble::Absent));
+            }
+            EntryAnswer::Unknown(why) => return (good, Some(Trouble::Unknown(why))),
+        }
+    }
+    let none = good.is_empty();
+    (good, none.then_some(Trouble::Unknown(Unknown::Disconnected)))
+}
+
 enum Trouble {
     /// The bookie does not hold the entry.
     Absent,
-    /// Bytes that are not the entry.
-    BadBytes,
     Unknown(Unknown),
 }
 

@@ -110,10 +110,6 @@ impl Io {
     /// When `work` panicked, or earlier work on this `Io` did: what the panic left half done is not built upon.
     pub async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         let outcome = match &self.form {
-            Form::Thread(jobs) if HOST.try_with(|host| host.same_channel(jobs)) == Ok(true) => {
-                tokio::task::yield_now().await; // where the host may see that its caller is gone
-                return work();
-            }
             Form::Thread(jobs) => on_thread(jobs, work).await,
             Form::Inline(inline) => inline.run(work).await,
         };
@@ -124,35 +120,11 @@ impl Io {
         }
     }
 
-    /// Runs a whole loop on the thread, which takes no other work meanwhile. What the loop gives to [`Self::run`] is done in place, so
-    /// it never waits behind the other tasks of the process. If the call is dropped, the loop ends at its next await.
-    ///
-    /// # Panics
-    /// As [`Self::run`].
-    pub async fn host<T: Send + 'static>(
-        &self,
-        work: impl Future<Output = T> + Send + 'static,
-    ) -> T {
-        let Form::Thread(jobs) = &self.form else { return work.await };
-        let (_waits, gone) = oneshot::channel::<()>();
-        let work = HOST.scope(jobs.clone(), async {
-            tokio::select! {
-                biased;
-                _ = gone => None,
-                done = work => Some(done),
-            }
-        });
-        let hosted = self.run(|| {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
-            runtime.expect("one without sockets needs nothing of the system").block_on(work)
-        });
-        hosted.await.expect("the caller is still there")
+    /// Whether work runs on a thread of its own, where it may block for as long as it likes.
+    #[must_use]
+    pub fn has_thread(&self) -> bool {
+        matches!(self.form, Form::Thread(_))
     }
-}
-
-tokio::task_local! {
-    /// The queue of the thread that hosts the present loop.
-    static HOST: mpsc::Sender<Job>;
 }
 
 /// The result of a piece of work; none if it never ran.
@@ -200,24 +172,6 @@ impl Inline {
 mod tests {
     use super::*;
     use crate::tasks::Tasks;
-
-    #[tokio::test]
-    async fn a_hosted_loop_stays_on_the_thread_and_ends_with_its_caller() {
-        let (io, (turned, mut turns)) = (Io::thread("host"), mpsc::channel(1));
-        let inner = io.clone();
-        let endless = io.host(async move {
-            loop {
-                let worked_on = inner.run(std::thread::current).await;
-                let _ = turned.try_send((worked_on, std::thread::current()));
-            }
-        });
-        let (work, rest) = tokio::select! {
-            () = endless => unreachable!("it has no end"),
-            turn = turns.recv() => turn.expect("it runs"),
-        };
-        assert_eq!((work.name(), rest.name()), (Some("host"), Some("host")));
-        assert_eq!(io.run(|| 7).await, 7, "the thread is free again");
-    }
 
     #[tokio::test]
     async fn a_thread_runs_jobs_in_order_even_when_callers_leave() {

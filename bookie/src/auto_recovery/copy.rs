@@ -2,11 +2,13 @@
 
 use futures::future::join_all;
 use geminga_ledger::{
-    bookie_rpc::{AddAnswer, AddRequest, EntryAnswer, EntryRange, EntrySet, ReadRequest},
+    bookie_rpc::{
+        AddAnswer, AddRequest, EntryAnswer, EntryRange, EntrySet, ReadRequest, read_verified,
+    },
     entry::Entry,
     metadata::LedgerMetadata,
 };
-use geminga_proto::ids::{EntryId, Incarnation, LedgerId, Slot};
+use geminga_proto::ids::{EntryId, Incarnation, Slot};
 use tokio::time::Instant;
 
 use super::{
@@ -92,31 +94,19 @@ async fn fetch(parts: &AutoRecoveryParts, copy: &Copy<'_>, range: EntryRange) ->
             ledger: metadata.id,
             range,
             fence: false,
+            verify: false,
             bytes_max: parts.config.chunk_bytes,
             deadline: Instant::now() + parts.config.rpc_timeout,
         };
-        let answer = parts.bookies.bookie(peer).read(request).await;
-        let good = good_part(metadata.id, range, answer.entries);
+        let answer = read_verified(parts.bookies.bookie(peer), request).await;
+        let held =
+            |verdict| if let EntryAnswer::Held(entry) = verdict { Some(entry) } else { None };
+        let good: Vec<Entry> = answer.entries.into_iter().map_while(held).collect();
         if !good.is_empty() {
             return good;
         }
     }
     Vec::new()
-}
-
-/// The answers before the first one that is not a verified entry. Misplaced bytes are treated like corrupt ones ("Frozen bytes").
-fn good_part(ledger: LedgerId, range: EntryRange, verdicts: Vec<EntryAnswer>) -> Vec<Entry> {
-    let expected = (range.first.0..=range.last.0).map(EntryId);
-    expected
-        .zip(verdicts)
-        .map_while(|(id, verdict)| match verdict {
-            EntryAnswer::Held(entry) => {
-                (entry.ledger == ledger && entry.id == id && entry.verify().is_ok())
-                    .then_some(entry)
-            }
-            EntryAnswer::Absent | EntryAnswer::Unknown(_) => None,
-        })
-        .collect()
 }
 
 async fn send(
@@ -131,29 +121,4 @@ async fn send(
         .map(|entry| bookie.add(AddRequest { to, entry, recovery: true, urgent: false, deadline }));
     let answers = join_all(adds).await;
     answers.into_iter().find(|answer| *answer != AddAnswer::Ok).map_or(Ok(()), Err)
-}
-
-#[cfg(test)]
-mod tests {
-    use geminga_ledger::{bookie_rpc::Unknown, entry::Payload};
-
-    use super::*;
-
-    #[test]
-    fn only_verified_entries_in_their_own_place_are_passed_on() {
-        let entry = |ledger, id| {
-            let payload = Payload::from(bytes::Bytes::from_static(b"x"));
-            Entry::seal(LedgerId(ledger), EntryId(id), None, 1, payload)
-        };
-        let range = EntryRange { first: EntryId(3), last: EntryId(6) };
-        let good = |verdicts| good_part(LedgerId(1), range, verdicts).len();
-        let held = |ledger, id| EntryAnswer::Held(entry(ledger, id));
-        assert_eq!(good(vec![held(1, 3), held(1, 4), EntryAnswer::Absent, held(1, 6)]), 2);
-        assert_eq!(good(vec![held(1, 3), held(1, 5)]), 1, "another entry");
-        assert_eq!(good(vec![held(2, 3)]), 0, "another ledger");
-        assert_eq!(good(vec![EntryAnswer::Unknown(Unknown::Limbo)]), 0);
-        let mut flipped = entry(1, 3);
-        flipped.digest ^= 1;
-        assert_eq!(good(vec![EntryAnswer::Held(flipped)]), 0);
-    }
 }

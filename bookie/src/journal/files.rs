@@ -238,7 +238,7 @@ impl Files {
             }
             *state.files.get(&number).ok_or(io::ErrorKind::NotFound)?
         };
-        let file = self.open_file(&file_name(kind, number), OpenMode::Read)?;
+        let file = self.open_file(&file_name(kind, number), OpenMode::ReadJournal)?;
         let mut state = self.state.lock();
         if !state.files.contains_key(&number) {
             return Err(io::ErrorKind::NotFound.into()); // released meanwhile

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use geminga_ledger::{
-    bookie_rpc::{AddAnswer, Unknown},
+    bookie_rpc::{AddReply, Unknown},
     entry::Entry,
 };
 use geminga_proto::ids::{EntryId, LedgerId};
@@ -23,10 +23,10 @@ pub(crate) enum Item {
         urgent: bool,
         deadline: Instant,
         ticket: u64,
-        answer: oneshot::Sender<AddAnswer>,
+        answer: AddReply,
     },
     /// A repeated add whose first copy is pending. It succeeds only if the entry is stored by the time this item is processed.
-    Repeat { ledger: LedgerId, entry: EntryId, digest: u32, answer: oneshot::Sender<AddAnswer> },
+    Repeat { ledger: LedgerId, entry: EntryId, digest: u32, answer: AddReply },
     /// A fence flag.
     Fence { ledger: LedgerId, answer: Synced },
     /// The ledger was Deleted (D13).

@@ -1,15 +1,17 @@
-//! The task that writes the journal by group commit (D1, D4). One group is outstanding at a time, and the requests that queue up
-//! meanwhile form the next group.
+//! Writes the journal by group commit (D1, D4). One group is outstanding at a time, and the requests that queue up meanwhile form
+//! the next group.
 //!
 //! ```text
 //! queue --take--> [ group: one buffer, one write, one sync ] --complete--> rows, flags, answers
 //! ```
+//! All steps block. On a real disk the journal's own thread runs them in a loop, and wakes the senders itself. Without a thread, as
+//! in the simulation, a task runs the same steps.
 
-use std::{io, sync::Arc};
+use std::{io, sync::Arc, task::Waker};
 
 use geminga_ledger::bookie_rpc::{AddAnswer, Unknown};
 use geminga_runtime::disk::{BlockBuffer, DiskFile, is_refusal};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::{
     files::Purpose,
@@ -21,7 +23,8 @@ use crate::{
     disk_guard,
     fencing::{DiskLevel, Row},
     ledger_storage::checkpoint::{INDEXED, Mark},
-    state::BookieState,
+    rpc::answer_add,
+    state::{BookieState, Core},
 };
 
 /// The file that groups are written to.
@@ -35,7 +38,7 @@ pub(crate) struct Current {
     pub(crate) reserve: bool,
 }
 
-/// State of the writer's task.
+/// The journal's writer.
 #[derive(Debug)]
 pub(crate) struct JournalWriter {
     shared: Arc<BookieState>,
@@ -44,6 +47,10 @@ pub(crate) struct JournalWriter {
     /// Number of the next group.
     next: u64,
     buffer: BlockBuffer,
+    /// The items of the next group.
+    batch: Batch,
+    /// The senders of a completed group, each once.
+    wakers: Vec<Waker>,
     /// Whether the newest group has records or is the first. If no further request arrives, an empty group follows it (D4).
     owes_empty: bool,
 }
@@ -51,51 +58,90 @@ pub(crate) struct JournalWriter {
 /// One group's items with the places of their entries in it.
 type Batch = Vec<(Item, u32)>;
 
+/// Ends the loop of the journal's thread when it is dropped.
+struct StopsThread(Arc<BookieState>);
+
+impl Drop for StopsThread {
+    fn drop(&mut self) {
+        self.0.core().journal_stops = true;
+        self.0.journal_thread_wake.notify_one();
+    }
+}
+
 impl JournalWriter {
     pub(crate) fn new(shared: Arc<BookieState>, current: Option<Current>, next: u64) -> Self {
-        let disk_level = shared.config.group_bytes_max + (64 << 10);
-        Self {
-            shared,
-            current,
-            next,
-            buffer: BlockBuffer::with_capacity(disk_level),
-            owes_empty: true,
-        }
+        let buffer = BlockBuffer::with_capacity(shared.config.group_bytes_max);
+        let (batch, wakers) = (Vec::new(), Vec::new());
+        Self { shared, current, next, buffer, batch, wakers, owes_empty: true }
     }
 
     /// Runs until cancelled or until a write or sync fails (D3).
-    pub(crate) async fn run(self) -> Result<(), io::Error> {
-        self.shared.journal_io.clone().host(self.write_groups()).await
+    pub(crate) async fn run(self) -> io::Result<()> {
+        let shared = Arc::clone(&self.shared);
+        let _stops = StopsThread(Arc::clone(&shared));
+        let work = async {
+            if shared.journal_io.has_thread() {
+                shared.journal_io.run(move || self.run_on_thread()).await
+            } else {
+                self.run_in_task().await
+            }
+        };
+        shared.tasks.token().run_until_cancelled(work).await.unwrap_or(Ok(()))
     }
 
-    async fn write_groups(mut self) -> Result<(), io::Error> {
-        let cancelled = self.shared.tasks.token();
+    fn run_on_thread(mut self) -> io::Result<()> {
+        let shared = Arc::clone(&self.shared);
+        let (wake, idle_after) = (&shared.journal_thread_wake, shared.config.idle_group_after);
         loop {
-            let batch = self.take();
-            if !batch.is_empty() {
-                self.commit(batch).await?;
-                continue;
+            let (mut core, mut is_idle) = (shared.core(), false);
+            loop {
+                if core.journal_stops {
+                    return Ok(());
+                }
+                self.take(&mut core);
+                if is_idle || !self.batch.is_empty() {
+                    break;
+                }
+                if self.owes_empty {
+                    is_idle = wake.wait_for(&mut core, idle_after).timed_out();
+                } else {
+                    wake.wait(&mut core);
+                }
             }
-            let shared = Arc::clone(&self.shared);
-            let idle_at = Instant::now() + self.shared.config.idle_group_after;
-            tokio::select! {
-                biased;
-                () = cancelled.cancelled() => return Ok(()),
-                () = shared.journal_wake.notified() => {}
-                () = tokio::time::sleep_until(idle_at), if self.owes_empty => self.commit_empty().await?,
+            drop(core);
+            self.commit()?;
+        }
+    }
+
+    async fn run_in_task(mut self) -> io::Result<()> {
+        let shared = Arc::clone(&self.shared);
+        loop {
+            self.take(&mut shared.core());
+            if self.batch.is_empty() {
+                let woken = shared.journal_wake.notified();
+                if !self.owes_empty {
+                    woken.await;
+                    continue;
+                }
+                if timeout(shared.config.idle_group_after, woken).await.is_ok() {
+                    continue;
+                }
             }
+            self = shared.journal_io.run(move || self.commit().map(|()| self)).await?;
         }
     }
 
     /// Takes queued items, up to the size of a group. Adds whose deadline has passed are dropped, not written (D12). Plain adds
     /// that were accepted before the disk filled up do not use up the reserve (D10).
-    fn take(&self) -> Batch {
+    fn take(&mut self, core: &mut Core) {
+        if core.queue.next_bytes().is_none() {
+            return;
+        }
         let now = Instant::now();
         let bytes_max = self.shared.config.group_bytes_max.min(GROUP_BYTES_MAX);
-        let mut core = self.shared.core();
         let on_reserve = self.current.as_ref().is_some_and(|current| current.reserve);
         let urgent_only = on_reserve && core.disk_level != DiskLevel::Writable;
-        let mut batch = Vec::new();
+        let batch = &mut self.batch;
         let mut bytes = GROUP_HEADER_BYTES;
         while let Some(next) = core.queue.next_bytes() {
             let with_next = bytes + RECORD_HEADER_BYTES + next;
@@ -117,7 +163,7 @@ impl JournalWriter {
             match (item, refusal) {
                 (Item::Add { entry, ticket, answer, .. }, Some(refusal)) => {
                     core.ledgers.withdraw(entry.ledger, entry.id, ticket);
-                    let _gone = answer.send(refusal);
+                    answer_add(&self.shared, answer, refusal);
                 }
                 (item, _) => {
                     bytes = with_next;
@@ -125,13 +171,12 @@ impl JournalWriter {
                 }
             }
         }
-        batch
     }
 
     /// Encodes the batch, and records each entry's position in the group.
-    fn encode(&mut self, batch: &mut Batch) -> GroupBuilder {
+    fn encode(&mut self) -> GroupBuilder {
         let mut group = GroupBuilder::new(std::mem::take(&mut self.buffer));
-        for (item, place) in batch {
+        for (item, place) in &mut self.batch {
             match item {
                 Item::Add { entry, recovery, .. } => *place = group.add(entry, *recovery),
                 Item::Fence { ledger, .. } => group.fence(*ledger),
@@ -143,84 +188,80 @@ impl JournalWriter {
         group
     }
 
-    async fn commit(&mut self, mut batch: Batch) -> io::Result<()> {
-        let group = self.encode(&mut batch);
-        let seals = matches!(batch.last(), Some((Item::Seal { .. }, _)));
-        if group.is_empty() {
+    /// Writes the batch and answers it. Without a batch, writes an empty group (D4).
+    fn commit(&mut self) -> io::Result<()> {
+        if self.batch.is_empty() {
+            return self.commit_empty();
+        }
+        match self.commit_to(Purpose::Normal) {
+            Err(error) if error.kind() == io::ErrorKind::StorageFull => self.commit_urgent(),
+            committed => committed,
+        }
+    }
+
+    /// After `StorageFull` the batch is still unanswered.
+    fn commit_to(&mut self, purpose: Purpose) -> io::Result<()> {
+        let group = self.encode();
+        let place = if group.is_empty() {
             self.buffer = group.finish(&[0; 16], 0, 0, 0); // nothing to write: all before is synced
-            self.current = self.current.take().filter(|_| !seals);
-            complete(&self.shared, batch, None);
-            return Ok(());
-        }
-        match self.write(group, Purpose::Normal).await {
-            Ok(place) => {
-                self.current = self.current.take().filter(|_| !seals);
-                complete(&self.shared, batch, Some(place));
+            None
+        } else {
+            self.owes_empty = true;
+            match self.write(group, purpose) {
+                Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
+                    self.refuse_busy(&error);
+                    return Ok(());
+                }
+                written => Some(written?),
             }
-            Err(error) if error.kind() == io::ErrorKind::StorageFull => {
-                self.commit_urgent(batch).await?
-            }
-            Err(error) if is_refusal(&error) => self.refuse_busy(batch, &error),
-            Err(error) => return Err(error),
+        };
+        if matches!(self.batch.last(), Some((Item::Seal { .. }, _))) {
+            self.current = None;
         }
-        self.owes_empty = true;
+        self.complete(place);
         Ok(())
     }
 
     /// Answers BUSY, because no descriptor is left for another journal file.
-    fn refuse_busy(&self, batch: Batch, error: &io::Error) {
+    fn refuse_busy(&mut self, error: &io::Error) {
         tracing::warn!(bookie_id = self.shared.config.id, %error, "no journal file can be opened");
-        self.shared.metrics.busy.inc_by(batch.len() as u64);
+        let batch = std::mem::take(&mut self.batch);
+        let others = batch
+            .iter()
+            .filter(|(item, _)| !matches!(item, Item::Add { .. } | Item::Repeat { .. }));
+        self.shared.metrics.busy.inc_by(others.count() as u64); // an add is counted with its answer
         refuse(&self.shared, batch, &AddAnswer::Unknown(Unknown::Busy), &Unknown::Busy);
     }
 
     /// The disk is full (D10): plain adds are refused; fences and recovery adds go to a reserve file.
-    async fn commit_urgent(&mut self, batch: Batch) -> io::Result<()> {
+    fn commit_urgent(&mut self) -> io::Result<()> {
         tracing::warn!(bookie_id = self.shared.config.id, "journal ran out of space: read-only");
-        let mut urgent = Vec::new();
         {
             let mut core = self.shared.core();
             core.ran_full = true;
             core.disk_level = core.disk_level.max(DiskLevel::RecoveryOnly);
-            for (item, place) in batch {
-                match item {
-                    Item::Add { entry, urgent: false, ticket, answer, .. } => {
-                        core.ledgers.withdraw(entry.ledger, entry.id, ticket);
-                        let _gone = answer.send(AddAnswer::NoSpace);
-                    }
-                    item => urgent.push((item, place)),
-                }
-            }
         }
         self.shared.status_wake.notify_one();
-        let group = self.encode(&mut urgent);
-        let seals = matches!(urgent.last(), Some((Item::Seal { .. }, _)));
-        if group.is_empty() {
-            self.buffer = group.finish(&[0; 16], 0, 0, 0);
-            complete(&self.shared, urgent, None);
-            return Ok(());
-        }
-        match self.write(group, Purpose::Reserve).await {
-            Ok(place) => {
-                self.current = self.current.take().filter(|_| !seals);
-                complete(&self.shared, urgent, Some(place));
-            }
+        let full = Unknown::Io("no space".to_owned());
+        let is_plain =
+            |(item, _): &mut (Item, u32)| matches!(item, Item::Add { urgent: false, .. });
+        let plain = self.batch.extract_if(.., is_plain).collect();
+        refuse(&self.shared, plain, &AddAnswer::NoSpace, &full);
+        match self.commit_to(Purpose::Reserve) {
             Err(error) if error.kind() == io::ErrorKind::StorageFull => {
                 self.shared.core().disk_level = DiskLevel::Full; // even the reserve has no space
-                let full = Unknown::Io("no space".to_owned());
-                refuse(&self.shared, urgent, &AddAnswer::NoSpace, &full);
+                refuse(&self.shared, std::mem::take(&mut self.batch), &AddAnswer::NoSpace, &full);
+                Ok(())
             }
-            Err(error) if is_refusal(&error) => self.refuse_busy(urgent, &error),
-            Err(error) => return Err(error),
+            committed => committed,
         }
-        Ok(())
     }
 
-    async fn commit_empty(&mut self) -> io::Result<()> {
+    fn commit_empty(&mut self) -> io::Result<()> {
         let group = GroupBuilder::new(std::mem::take(&mut self.buffer));
         self.owes_empty = false;
-        match self.write(group, Purpose::Normal).await {
-            Ok(place) => complete(&self.shared, Vec::new(), Some(place)),
+        match self.write(group, Purpose::Normal) {
+            Ok(place) => self.complete(Some(place)),
             Err(error) if error.kind() == io::ErrorKind::StorageFull => {
                 self.shared.core().ran_full = true;
             }
@@ -230,9 +271,25 @@ impl JournalWriter {
         Ok(())
     }
 
+    /// Applies and answers the synced batch. Senders are woken after the lock is released, and payloads are freed last.
+    fn complete(&mut self, place: Option<Mark>) {
+        let is_applied = apply(&self.shared, &mut self.batch, place, &mut self.wakers);
+        self.wakers.drain(..).for_each(Waker::wake);
+        for (item, _) in self.batch.drain(..).filter(|_| is_applied) {
+            match item {
+                Item::Add { .. } | Item::Repeat { .. } => {}
+                Item::Fence { answer, .. }
+                | Item::Tombstone { answer, .. }
+                | Item::MovedAway { answer, .. }
+                | Item::Barrier { answer }
+                | Item::Seal { answer } => drop(answer.send(Ok(()))),
+            }
+        }
+    }
+
     /// Writes and syncs one group, and rolls to another file when this one is full. After `StorageFull` the group's number can be
     /// reused, because the next file ends this one just before that group.
-    async fn write(&mut self, group: GroupBuilder, purpose: Purpose) -> io::Result<Mark> {
+    fn write(&mut self, group: GroupBuilder, purpose: Purpose) -> io::Result<Mark> {
         let bytes = group.len() as u64;
         let limit = self.shared.config.journal_file_bytes;
         let is_full = |current: &Current| {
@@ -242,8 +299,7 @@ impl JournalWriter {
         };
         if self.current.as_ref().is_none_or(is_full) {
             self.current = None;
-            let (number, file) =
-                self.shared.run(&self.shared.journal_io, move |s| s.files.take(purpose)).await?;
+            let (number, file) = self.shared.run_here(|shared| shared.files.take(purpose))?;
             let reserve = purpose == Purpose::Reserve;
             self.current =
                 Some(Current { number, file, position: 0, first_live: self.next, reserve });
@@ -259,26 +315,25 @@ impl JournalWriter {
         );
         let started = Instant::now();
         let length = bytes.len();
-        let (file, number, position) =
-            (Arc::clone(&current.file), current.number, current.position);
-        let written = self.shared.run(&self.shared.journal_io, move |shared| {
+        let (file, number, position) = (&current.file, current.number, current.position);
+        let written = self.shared.run_here(|shared| {
             file.write_all_at(&bytes, position)?;
             shared.crash.pass(CrashPoint::GroupWritten)?;
             file.sync()?;
-            shared.crash.pass(CrashPoint::GroupSynced)?;
-            Ok(bytes)
+            shared.crash.pass(CrashPoint::GroupSynced)
         });
-        self.buffer = match written.await {
+        self.buffer = bytes;
+        match written {
             Err(error) if error.kind() == io::ErrorKind::StorageFull && position == 0 => {
                 // The new file holds no group. If it stayed, each refusal would cost the full disk another file.
-                self.shared.run(&self.shared.journal_io, move |s| s.files.discard(number)).await?;
+                self.shared.run_here(|shared| shared.files.discard(number))?;
                 return Err(error);
             }
             written => written?,
-        };
+        }
         self.shared.metrics.journal_sync_duration.observe(started.elapsed().as_secs_f64());
         self.shared.metrics.journal_group_bytes.observe(length as f64);
-        disk_guard::note_written(&self.shared, length as u64).await;
+        disk_guard::note_written(&self.shared, length as u64);
         let mark = Mark { number: self.next, file: current.number, position };
         self.current = Some(Current { position: position + length as u64, ..current });
         self.next += 1;
@@ -286,15 +341,20 @@ impl JournalWriter {
     }
 }
 
-/// Applies a synced group: its entries become held, its flags take effect, and its callers are answered. `place` is none for a
-/// batch without records.
-fn complete(shared: &BookieState, batch: Batch, place: Option<Mark>) {
+/// Applies a synced group: its entries become held, its flags take effect, and its adds are answered. `place` is none for a
+/// batch without records. Returns false if the bookie has ended.
+fn apply(
+    shared: &BookieState,
+    batch: &mut Batch,
+    place: Option<Mark>,
+    wakers: &mut Vec<Waker>,
+) -> bool {
     let by_file = shared.keeps_rows_by_file();
     let now = shared.clock.now().0;
     let mut core = shared.core();
     let core = &mut *core;
     if core.ended {
-        return;
+        return false;
     }
     let is_indexed = core.kept.0.format == INDEXED; // its rows may go to an index file
     let mut info = place.map(|place| {
@@ -317,12 +377,13 @@ fn complete(shared: &BookieState, batch: Batch, place: Option<Mark>) {
         match item {
             // A tombstone that preceded the add dropped its ledger, so the entry is not kept (D13).
             Item::Add { entry, answer, .. } if core.ledgers.is_dropped(entry.ledger) => {
-                let _gone = answer.send(AddAnswer::Unknown(Unknown::Dropped));
+                shared.metrics.adds_failed.inc();
+                wakers.extend(answer.leave(AddAnswer::Unknown(Unknown::Dropped)));
             }
             Item::Add { entry, answer, .. } => {
                 let row = Row {
                     file: place.file,
-                    position: place.position + u64::from(at),
+                    position: place.position + u64::from(*at),
                     length: entry.encoded_len() as u32,
                     digest: entry.digest,
                 };
@@ -330,45 +391,34 @@ fn complete(shared: &BookieState, batch: Batch, place: Option<Mark>) {
                 if let Some(info) = info.as_mut().filter(|_| is_indexed) {
                     info.ledgers.insert(entry.ledger);
                 }
-                core.cache.insert(entry);
                 adds += 1;
-                let _gone = answer.send(AddAnswer::Ok);
+                wakers.extend(answer.leave(AddAnswer::Ok));
             }
             Item::Repeat { ledger, entry, digest, answer } => {
-                let held = core.ledgers.is_held(ledger, entry, digest);
+                let held = core.ledgers.is_held(*ledger, *entry, *digest);
+                shared.metrics.adds_failed.inc_by(u64::from(!held));
                 let verdict =
                     if held { AddAnswer::Ok } else { AddAnswer::Unknown(Unknown::Timeout) };
-                let _gone = answer.send(verdict);
+                wakers.extend(answer.leave(verdict));
             }
-            Item::Fence { ledger, answer } => {
-                core.ledgers.on_fence_synced(ledger);
-                let _gone = answer.send(Ok(()));
-            }
-            Item::Tombstone { ledger, answer } => {
-                core.ledgers.drop_deleted(ledger);
+            Item::Fence { ledger, .. } => core.ledgers.on_fence_synced(*ledger),
+            Item::Tombstone { ledger, .. } => {
+                core.ledgers.drop_deleted(*ledger);
                 shared.metrics.ledgers_dropped.inc();
-                let _gone = answer.send(Ok(()));
             }
-            Item::MovedAway { ledger, answer } => {
-                core.ledgers.drop_moved_away(ledger);
-                core.cache.forget(ledger);
+            Item::MovedAway { ledger, .. } => {
+                core.ledgers.drop_moved_away(*ledger);
                 shared.metrics.ledgers_moved.inc();
-                let _gone = answer.send(Ok(()));
             }
-            Item::Seal { answer } => {
-                core.sealed = core.last;
-                let _gone = answer.send(Ok(()));
-            }
-            Item::Barrier { answer } => {
-                let _gone = answer.send(Ok(()));
-            }
+            Item::Seal { .. } => core.sealed = core.last,
+            Item::Barrier { .. } => {}
         }
     }
     shared.metrics.adds.inc_by(adds);
-    shared.metrics.write_cache_bytes.set(core.cache.bytes() as i64);
     if !by_file && core.ledgers.memory_rows() >= shared.config.checkpoint_rows_max {
         shared.checkpoint_wake.notify_one();
     }
+    true
 }
 
 /// Answers a batch of which nothing was written.
@@ -378,10 +428,10 @@ fn refuse(shared: &BookieState, batch: Batch, adds: &AddAnswer, others: &Unknown
         match item {
             Item::Add { entry, ticket, answer, .. } => {
                 core.ledgers.withdraw(entry.ledger, entry.id, ticket);
-                let _gone = answer.send(adds.clone());
+                answer_add(shared, answer, adds.clone());
             }
             Item::Repeat { answer, .. } => {
-                let _gone = answer.send(AddAnswer::Unknown(others.clone()));
+                answer_add(shared, answer, AddAnswer::Unknown(others.clone()));
             }
             Item::MovedAway { ledger, answer } => {
                 core.ledgers.unmark_leaving(ledger);

@@ -6,5 +6,5 @@ mod index;
 pub(crate) mod look_up;
 pub(crate) mod read;
 pub(crate) mod rows;
+pub(crate) mod spans;
 pub(crate) mod table;
-pub(crate) mod write_cache;

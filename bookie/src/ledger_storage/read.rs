@@ -2,25 +2,28 @@
 
 use std::{collections::BTreeMap, io};
 
-use bytes::Bytes;
 use geminga_ledger::{
-    bookie_rpc::{EntryAnswer, EntryRange, Unknown},
-    entry::Entry,
+    bookie_rpc::{EntryAnswer, EntryRange, ReadRequest, Unknown},
+    entry::{ENTRY_HEADER_BYTES, Entry, EntryDamage},
 };
 use geminga_proto::ids::{EntryId, LedgerId};
 use geminga_runtime::disk::is_refusal;
 
-use super::look_up::{View, look_up};
+use super::{
+    look_up::{View, look_up},
+    spans,
+};
 use crate::{
     fencing::Row,
     state::{BookieState, Core},
 };
 
+/// A read looks up at least this many entries of its range, in case they are smaller than the average of their ledger.
+const LOOK_UP_ENTRIES_MIN: u64 = 64;
+
 /// One entry of a read, as far as the state in memory shows.
 #[derive(Debug)]
 pub(crate) enum Wanted {
-    /// From the write cache.
-    Recent(Entry),
     /// In a file.
     At(EntryId, Row),
     /// Perhaps on disk.
@@ -45,31 +48,34 @@ pub(crate) fn collect(
     bytes_max: usize,
     entries_max: u64,
 ) -> Vec<Wanted> {
-    let last = EntryId(
-        range.last.0.min(range.first.0.saturating_add(entries_max.max(1) - 1)).max(range.first.0),
-    );
-    let rows = core.ledgers.rows(ledger, range.first, last);
     let highest = core.ledgers.highest(ledger);
+    // Rows beyond the budget would be looked up for nothing, so the ledger's average entry bounds their number.
+    let average = core.ledgers.bytes(ledger) / highest.map_or(1, |id| id.0.saturating_add(1));
+    let likely = (bytes_max as u64 / average.max(1) * 5 / 4).max(LOOK_UP_ENTRIES_MIN);
+    let entries = likely.min(entries_max.max(1));
+    let last =
+        EntryId(range.last.0.min(range.first.0.saturating_add(entries - 1)).max(range.first.0));
+    let rows = core.ledgers.rows(ledger, range.first, last);
     let mut wanted = Vec::new();
     let mut bytes = 0;
     for id in (range.first.0..=last.0).map(EntryId) {
         if bytes >= bytes_max && !wanted.is_empty() {
             break;
         }
-        wanted.push(match (core.cache.get(ledger, id), rows.get(&id)) {
-            (Some(entry), _) => {
-                bytes += entry.payload.len();
-                Wanted::Recent(entry)
-            }
-            (None, Some(row)) => {
-                bytes += row.length as usize;
+        wanted.push(match rows.get(&id) {
+            Some(row) => {
+                bytes += payload_bytes(row);
                 Wanted::At(id, *row)
             }
-            (None, None) if highest >= Some(id) => Wanted::Unknown(id),
-            (None, None) => Wanted::Missing,
+            None if highest >= Some(id) => Wanted::Unknown(id),
+            None => Wanted::Missing,
         });
     }
     wanted
+}
+
+fn payload_bytes(row: &Row) -> usize {
+    (row.length as usize).saturating_sub(ENTRY_HEADER_BYTES)
 }
 
 /// Whether the disk must be read.
@@ -77,23 +83,19 @@ pub(crate) fn needs_disk(wanted: &[Wanted]) -> bool {
     wanted.iter().any(|wanted| matches!(wanted, Wanted::At(..) | Wanted::Unknown(_)))
 }
 
-/// The most bytes in one read from a file, and the largest gap between two entries of one read.
-const READ_BYTES_MAX: u64 = 1 << 20;
-const GAP_BYTES_MAX: u64 = 128 << 10;
-
-/// Fetches the rest from the disk. Blocking.
+/// Looks up the other rows, and reads entries until the request's budget is reached. Blocking.
 pub(crate) fn fetch(
     shared: &BookieState,
     view: View,
-    ledger: LedgerId,
-    wanted: Vec<Wanted>,
-    bytes_max: usize,
+    request: &ReadRequest,
+    wanted: &[Wanted],
 ) -> Vec<Got> {
+    let ReadRequest { ledger, range, bytes_max, .. } = *request;
     let mut unknown = wanted.iter().filter_map(|wanted| match wanted {
         Wanted::Unknown(id) => Some(*id),
         _ => None,
     });
-    let found = match (unknown.next(), unknown.last()) {
+    let found = match (unknown.next(), unknown.next_back()) {
         (None, _) => Ok(BTreeMap::new()),
         (Some(first), last) => look_up(shared, view, ledger, first, last.unwrap_or(first)),
     };
@@ -102,35 +104,34 @@ pub(crate) fn fetch(
         (Wanted::Unknown(id), Ok(found)) => found.get(id).map(|row| (*id, *row)),
         _ => None,
     };
-    let rows: Vec<_> = wanted.iter().map(row).collect();
-    let mut together = Together::default();
-    let mut bytes = 0;
-    let mut got = Vec::with_capacity(wanted.len());
-    for (at, wanted) in wanted.into_iter().enumerate() {
-        if bytes >= bytes_max && !got.is_empty() {
-            break;
+    let (mut rows, mut bytes, mut count) = (Vec::new(), 0, 0);
+    while count < wanted.len() && (count == 0 || bytes < bytes_max) {
+        if let Some((_, row)) = row(&wanted[count]) {
+            bytes += payload_bytes(&row);
+            rows.push(row);
         }
-        got.push(match (wanted, &found, rows[at]) {
-            (Wanted::Recent(entry), ..) => Got::Held(entry),
-            (_, _, Some((id, row))) => {
-                let left = bytes_max.saturating_sub(bytes) as u64;
-                match together.read(shared, &rows[at..], left) {
-                    Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                        read_moved(shared, ledger, id, row, error)
-                    }
-                    read => check_entry(shared, ledger, id, row, read),
-                }
+        count += 1;
+    }
+    let (reads, read_bytes) = spans::read(shared, &rows);
+    shared.metrics.read_bytes.inc_by(read_bytes);
+    let damaged = shared.core().ledgers.damaged(ledger, range.first, range.last);
+    let mut reads = reads.into_iter();
+    let got =
+        |wanted: &Wanted| match (row(wanted).and_then(|row| Some((row, reads.next()?))), &found) {
+            (Some(((id, row), Err(error))), _) if error.kind() == io::ErrorKind::NotFound => {
+                read_moved(shared, ledger, id, row, error)
             }
-            (Wanted::Unknown(_), Err(error), None) => {
+            (Some(((id, row), read)), _) => {
+                let verify = request.verify || damaged.contains_key(&id);
+                let parse = if verify { Entry::decode } else { Entry::parse };
+                check_entry(shared, ledger, id, row, read.map(parse))
+            }
+            (None, Err(error)) if matches!(wanted, Wanted::Unknown(_)) => {
                 Got::Unknown(look_up_error(shared, ledger, error))
             }
-            _ => Got::Missing,
-        });
-        if let Some(Got::Held(entry)) = got.last() {
-            bytes += entry.payload.len();
-        }
-    }
-    got
+            (None, _) => Got::Missing,
+        };
+    wanted[..count].iter().map(got).collect()
 }
 
 /// Reads an entry whose file was released after its row was looked up. The entry is now in a run.
@@ -157,53 +158,9 @@ fn read_moved(
     }
 }
 
-/// Reads adjacent entries of one file together.
-#[derive(Debug, Default)]
-struct Together {
-    file: u64,
-    start: u64,
-    bytes: Bytes,
-}
-
-impl Together {
-    /// Returns the bytes of the first row. Nearby later rows are read along with it, up to about `bytes_max`.
-    fn read(
-        &mut self,
-        shared: &BookieState,
-        rows: &[Option<(EntryId, Row)>],
-        bytes_max: u64,
-    ) -> io::Result<Bytes> {
-        let Some(Some((_, first))) = rows.first() else { return Ok(Bytes::new()) };
-        let within = first.file == self.file
-            && first.position >= self.start
-            && first.position + u64::from(first.length) <= self.start + self.bytes.len() as u64;
-        if !within {
-            let mut end = first.position + u64::from(first.length);
-            for (_, next) in rows.iter().skip(1).flatten() {
-                let next_end = next.position + u64::from(next.length);
-                let near = next.file == first.file
-                    && (end..=end + GAP_BYTES_MAX).contains(&next.position)
-                    && next_end - first.position <= READ_BYTES_MAX.min(bytes_max);
-                if !near {
-                    break;
-                }
-                end = next_end;
-            }
-            let mut bytes = vec![0u8; (end - first.position) as usize];
-            let got = shared.files.get(first.file)?.read_at(&mut bytes, first.position)?;
-            bytes.truncate(got);
-            *self = Self { file: first.file, start: first.position, bytes: Bytes::from(bytes) };
-        }
-        let from = ((first.position - self.start) as usize).min(self.bytes.len());
-        let to = (from + first.length as usize).min(self.bytes.len());
-        Ok(self.bytes.slice(from..to))
-    }
-}
-
 /// Reads one entry and checks that it matches the row.
 pub(crate) fn read_entry(shared: &BookieState, ledger: LedgerId, id: EntryId, row: Row) -> Got {
-    let read = Together::default().read(shared, &[Some((id, row))], 0);
-    check_entry(shared, ledger, id, row, read)
+    check_entry(shared, ledger, id, row, spans::read_one(shared, &row).map(Entry::decode))
 }
 
 fn check_entry(
@@ -211,9 +168,9 @@ fn check_entry(
     ledger: LedgerId,
     id: EntryId,
     row: Row,
-    read: io::Result<Bytes>,
+    read: io::Result<Result<Entry, EntryDamage>>,
 ) -> Got {
-    match read.map(Entry::decode) {
+    match read {
         Ok(Ok(entry)) if (entry.ledger, entry.id, entry.digest) == (ledger, id, row.digest) => {
             Got::Held(entry)
         }

@@ -27,6 +27,7 @@ use crate::{
         checkpointer::{self, write_entry_rows},
         look_up::{rows_of, scan_rows},
         rows::{EntryRow, Extent, Extents},
+        spans,
         table::{RowKey, Table, TableRow},
     },
     state::BookieState,
@@ -46,9 +47,6 @@ pub(crate) struct Move {
 const JOB_BYTES: u64 = 4 << 20;
 /// Bytes of a group of a run: large ones waste little.
 const GROUP_BYTES: u64 = 1 << 20;
-/// The most bytes in one read, and the largest gap between two of its entries.
-const READ_BYTES_MAX: u64 = 1 << 20;
-const GAP_BYTES_MAX: u64 = 64 << 10;
 
 /// Moves the live entries of these files, in parts that fit into memory. Returns the number of runs, or none if the disk has no
 /// space for them or for the checkpoint.
@@ -313,74 +311,22 @@ pub(super) struct Read {
 ///
 /// # Errors
 /// A refusal. Entries that were not read are then not recorded as damaged.
-fn read(shared: &BookieState, mut rows: &[(RowKey, Row)]) -> io::Result<Read> {
+fn read(shared: &BookieState, rows: &[(RowKey, Row)]) -> io::Result<Read> {
     let mut read = Read::default();
-    while let Some(((_, first), _)) = rows.split_first() {
-        let mut end = first.position + u64::from(first.length);
-        let near = rows[1..].iter().take_while(|(_, next)| {
-            let next_end = next.position + u64::from(next.length);
-            let near =
-                next.position <= end + GAP_BYTES_MAX && next_end - first.position <= READ_BYTES_MAX;
-            end = end.max(if near { next_end } else { 0 });
-            near
-        });
-        let (together, rest) = rows.split_at(1 + near.count());
-        match read_span(shared, first.file, first.position, end) {
-            Ok(bytes) => take(shared, together, first.position, &bytes, &mut read)?,
-            Err(error) if is_refusal(&error) => return Err(error),
-            Err(_) => {
-                // One bad block must not make its neighbours unreadable.
-                for one in together {
-                    let (from, to) = (one.1.position, one.1.position + u64::from(one.1.length));
-                    let bytes = unless_refused(read_span(shared, one.1.file, from, to))?;
-                    take(shared, std::slice::from_ref(one), from, &bytes, &mut read)?;
-                }
-            }
-        }
-        rows = rest;
-    }
-    Ok(read)
-}
-
-fn read_span(shared: &BookieState, file: u64, from: u64, to: u64) -> io::Result<Bytes> {
-    let mut bytes = vec![0u8; (to - from) as usize];
-    let got = shared.files.get(file)?.read_at(&mut bytes, from)?;
-    bytes.truncate(got);
-    Ok(Bytes::from(bytes))
-}
-
-/// The bytes that were read, or nothing if the read failed. Running out of file descriptors stays an error, because it says nothing
-/// about the bytes.
-fn unless_refused(read: io::Result<Bytes>) -> io::Result<Bytes> {
-    match read {
-        Err(error) if is_refusal(&error) => Err(error),
-        read => Ok(read.unwrap_or_default()),
-    }
-}
-
-fn take(
-    shared: &BookieState,
-    rows: &[(RowKey, Row)],
-    start: u64,
-    bytes: &Bytes,
-    read: &mut Read,
-) -> io::Result<()> {
-    let live: usize = rows.iter().map(|(_, row)| row.length as usize).sum();
-    for (key, row) in rows {
-        let is_sound = |bytes: &Bytes| {
-            let entry = Entry::decode(bytes.clone());
-            entry.is_ok_and(|e| (e.ledger, e.id, e.digest) == (key.0, key.1, row.digest))
+    let (found, _) = spans::read(shared, &rows.iter().map(|(_, row)| *row).collect::<Vec<_>>());
+    for ((key, row), found) in rows.iter().zip(found) {
+        let if_sound = |found: io::Result<Bytes>| {
+            let is_sound = |bytes: &Bytes| {
+                let entry = Entry::decode(bytes.clone());
+                entry.is_ok_and(|e| (e.ledger, e.id, e.digest) == (key.0, key.1, row.digest))
+            };
+            unless_refused(found).map(|bytes| Some(bytes).filter(is_sound))
         };
-        let from = ((row.position - start) as usize).min(bytes.len());
-        let mut slice = bytes.slice(from..(from + row.length as usize).min(bytes.len()));
-        if !is_sound(&slice) {
-            // A read may fail transiently.
-            let end = row.position + u64::from(row.length);
-            slice = unless_refused(read_span(shared, row.file, row.position, end))?;
-        }
-        if is_sound(&slice) {
-            // A retained slice must not pin much more memory than its own size.
-            let bytes = if 2 * live < bytes.len() { Bytes::copy_from_slice(&slice) } else { slice };
+        let sound = match if_sound(found)? {
+            None => if_sound(spans::read_one(shared, row))?, // a read may fail transiently
+            sound => sound,
+        };
+        if let Some(bytes) = sound {
             read.sound.push(Moving { key: *key, file: row.file, digest: row.digest, bytes });
             continue;
         }
@@ -412,7 +358,16 @@ fn take(
             read.damaged.push(ledger);
         }
     }
-    Ok(())
+    Ok(read)
+}
+
+/// The bytes that were read, or nothing if the read failed. Running out of file descriptors stays an error, because it says nothing
+/// about the bytes.
+fn unless_refused(read: io::Result<Bytes>) -> io::Result<Bytes> {
+    match read {
+        Err(error) if is_refusal(&error) => Err(error),
+        read => Ok(read.unwrap_or_default()),
+    }
 }
 
 /// Writes entries to runs: all of them, or, while more are to come, as many as fill whole runs. If the write is refused, nothing of

@@ -11,8 +11,7 @@ use crate::StartError;
 
 #[tokio::test(start_paused = true)]
 async fn a_flipped_bit_in_a_stored_entry_is_unknown_counted_and_healed_by_a_repeated_add() {
-    let mut world = World::new(1);
-    world.config.write_cache_bytes = 0;
+    let world = World::new(1);
     let bookie = world.started().await;
     for id in 0..10 {
         add(&bookie, 1, id).await;

@@ -11,7 +11,6 @@ use crate::StartError;
 /// A bookie whose disk has a plan of faults.
 fn world(seed: u64) -> (World, Faults) {
     let mut world = World::new(seed);
-    world.config.write_cache_bytes = 0;
     let faults = Faults::none(world.random.fork());
     world.seen_disk = Some(Arc::new(FaultyDisk::over_memory(world.disk.clone(), faults.clone())));
     (world, faults)

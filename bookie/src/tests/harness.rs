@@ -53,14 +53,14 @@ pub(super) struct World {
     pub(super) config: BookieConfig,
     pub(super) crash_points: CrashPoints,
     pub(super) metrics: BookieMetrics,
+    pub(super) journal_io: Io,
     pub(super) read_io: Io,
 }
 
 impl World {
-    /// Files of 64 KiB, no cache of entries; nothing moves, is checked or dropped unless the test asks for it.
+    /// Files of 64 KiB; nothing moves, is checked or dropped unless the test asks for it.
     pub(super) fn quiet(seed: u64) -> Self {
         let mut world = Self::new(seed);
-        world.config.write_cache_bytes = 0;
         world.config.move_bytes = 128 << 10;
         world.config.free_files_max = 2;
         world.config.gc_interval = Duration::from_secs(1 << 30);
@@ -81,7 +81,6 @@ impl World {
             id: "b1".to_owned(),
             journal_file_bytes: 64 << 10,
             group_bytes_max: 16 << 10,
-            write_cache_bytes: 8 << 10,
             start_timeout: Duration::from_secs(5),
             ..BookieConfig::default()
         };
@@ -94,6 +93,7 @@ impl World {
             config,
             crash_points: CrashPoints::default(),
             metrics: BookieMetrics::default(),
+            journal_io: Io::inline(),
             read_io: Io::inline(),
             clock: Arc::new(ManualClock::new(Timestamp(1_000))),
         }
@@ -110,7 +110,7 @@ impl World {
         let disk = self.seen_disk.clone().unwrap_or_else(|| Arc::new(self.disk.clone()));
         Bookie::start(BookieParts {
             disk,
-            journal_io: Io::inline(),
+            journal_io: self.journal_io.clone(),
             read_io: self.read_io.clone(),
             maintenance_io: Io::inline(),
             store: self.seen_store.clone().unwrap_or_else(|| Arc::new(self.store.clone())),
@@ -270,6 +270,7 @@ pub(super) async fn read_with(
         ledger: LedgerId(ledger),
         range,
         fence,
+        verify: true,
         bytes_max: 1 << 20,
         deadline: deadline(),
     };

@@ -13,7 +13,6 @@ use crate::Bookie;
 /// Files of 64 KiB, whose entries move after a minute.
 fn world(seed: u64) -> World {
     let mut world = World::new(seed);
-    world.config.write_cache_bytes = 0;
     world.config.move_after = Duration::from_secs(60);
     world.config.move_bytes = 128 << 10;
     world.config.free_files_max = 2;

@@ -6,6 +6,7 @@ mod cluster;
 mod cookies;
 mod costs;
 mod counted_store;
+mod counts;
 mod crashes;
 mod damage;
 mod damaged_files;

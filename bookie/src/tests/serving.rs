@@ -340,6 +340,7 @@ async fn an_answer_to_read_is_bounded_however_much_was_asked_for() {
         ledger: LedgerId(1),
         range,
         fence: false,
+        verify: true,
         bytes_max: usize::MAX,
         deadline: deadline(),
     };

@@ -80,7 +80,6 @@ fn begun(hour: u64) -> Vec<(u64, u64)> {
 async fn after_a_year_disk_and_memory_stand_where_they_stood_after_its_first_weeks() {
     let days = std::env::var("YEAR_DAYS").ok().and_then(|days| days.parse().ok()).unwrap_or(50);
     let mut world = World::new(366);
-    world.config.write_cache_bytes = 0;
     world.config.free_files_max = 4;
     world.config.gc_interval = Duration::from_secs(600);
     world.config.maintenance_interval = Duration::from_secs(120);

@@ -85,7 +85,8 @@ impl Candidate {
         bytes_max: usize,
     ) -> Vec<EntryAnswer> {
         let (to, deadline) = (self.me, deadline());
-        let request = ReadRequest { to, ledger: LEDGER, range, fence, bytes_max, deadline };
+        let request =
+            ReadRequest { to, ledger: LEDGER, range, fence, verify: true, bytes_max, deadline };
         self.rpc.read(request).await.entries
     }
 
@@ -189,8 +190,15 @@ async fn another_incarnation_is_unknown(bookie: Candidate) {
     let request = FenceRequest { to: wrong, ledger: LEDGER, list: None, deadline: deadline() };
     assert_eq!(rpc.fence(request).await, FenceAnswer::Unknown(unknown.clone()));
     let (range, deadline) = (ids(0, 0), deadline());
-    let request =
-        ReadRequest { to: wrong, ledger: LEDGER, range, fence: true, bytes_max: 1, deadline };
+    let request = ReadRequest {
+        to: wrong,
+        ledger: LEDGER,
+        range,
+        fence: true,
+        verify: true,
+        bytes_max: 1,
+        deadline,
+    };
     assert_eq!(
         rpc.read(request).await,
         ReadAnswer::unknown(unknown.clone()),

@@ -8,10 +8,15 @@
 //! `length` covers the header and the payload. The header is prost, and the payload is raw entry bytes with their own digests.
 //! `crc` is CRC32C over bytes 0..12 and the header, so that an answer corrupted in transit is never accepted.
 
-use std::{collections::VecDeque, io::IoSlice};
+use std::{
+    collections::VecDeque,
+    io::{self, IoSlice},
+};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use geminga_runtime::disk::{Buffer, Buffers};
 use prost::Message;
+use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// Bytes in front of the header.
 pub const PRELUDE_BYTES: usize = 16;
@@ -26,9 +31,11 @@ pub const FRAME_VERSION: u8 = 1;
 const COPIED_BELOW: usize = 512;
 /// A read from the socket asks for this much, bytes.
 const READ_CHUNK: usize = 64 * 1024;
-/// The buffer for a large frame grows by at most this many bytes, or by as much as has arrived of the frame. A peer that announces
-/// a large frame but sends little thus uses little memory.
-const GROWTH: usize = 1024 * 1024;
+/// After a large frame a read asks for only this much, because the start of another large frame has to be copied.
+const READ_CHUNK_AFTER_LARGE: usize = 1024;
+/// A frame of at least this many bytes is read straight into a pooled buffer of its size. Pages that no byte has reached cost no
+/// memory, so a peer that announces a large frame but sends little uses little.
+const LARGE_FRAME_BYTES: usize = 32 * 1024;
 
 /// The kind of a frame. The numbers are part of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,23 +114,58 @@ pub struct Frame {
 #[derive(Debug, Default)]
 pub struct Inbox {
     buffer: BytesMut,
-    /// Bytes of the frame that is arriving, with its prelude; 0 if that is not known yet.
-    awaited: usize,
+    buffers: Buffers,
+    /// The large frame that is arriving.
+    large: Option<Large>,
+    was_large: bool,
+}
+
+#[derive(Debug)]
+struct Large {
+    kind: Kind,
+    header: usize,
+    bytes: Buffer,
+    filled: usize,
 }
 
 impl Inbox {
+    /// An empty inbox that takes the memory for large frames from this pool.
+    #[must_use]
+    pub fn new(buffers: Buffers) -> Self {
+        Self { buffers, ..Self::default() }
+    }
+
     /// The next whole frame; none if more bytes have to come.
     ///
     /// # Errors
     /// [`FrameError`]: the rest of the stream cannot be understood.
     pub fn next_frame(&mut self) -> Result<Option<Frame>, FrameError> {
+        if self.large.is_none() {
+            let Some((kind, header, length)) = self.prelude()? else { return Ok(None) };
+            self.was_large = length >= LARGE_FRAME_BYTES;
+            if self.buffer.len() >= length {
+                return frame(kind, header, self.buffer.split_to(length).freeze()).map(Some);
+            }
+            let large = || Large { kind, header, bytes: self.buffers.take(length), filled: 0 };
+            self.large = self.was_large.then(large);
+        }
+        if let Some(Large { bytes, filled, .. }) = &mut self.large {
+            let arrived = self.buffer.len().min(bytes.len() - *filled);
+            self.buffer.copy_to_slice(&mut bytes[*filled..*filled + arrived]);
+            *filled += arrived;
+        }
+        let whole = self.large.take_if(|large| large.filled == large.bytes.len());
+        whole.map(|large| frame(large.kind, large.header, large.bytes.freeze())).transpose()
+    }
+
+    /// The kind of the next frame, and the bytes of its header and of the whole frame.
+    fn prelude(&self) -> Result<Option<(Kind, usize, usize)>, FrameError> {
         if self.buffer.len() < PRELUDE_BYTES {
             return Ok(None);
         }
         let mut prelude = &self.buffer[..PRELUDE_BYTES];
         let (length, header) = (prelude.get_u32_le() as usize, prelude.get_u32_le() as usize);
         let (version, kind, zero) = (prelude.get_u8(), prelude.get_u8(), prelude.get_u16_le());
-        let crc = prelude.get_u32_le();
         if version != FRAME_VERSION {
             return Err(FrameError::Version(version));
         }
@@ -132,37 +174,46 @@ impl Inbox {
         if zero != 0 {
             return Err(FrameError::Malformed("reserved bytes are set"));
         }
-        self.awaited = PRELUDE_BYTES + length;
-        if self.buffer.len() < self.awaited {
-            return Ok(None);
+        Ok(Some((kind, header, PRELUDE_BYTES + length)))
+    }
+
+    /// Reads once, after [`Self::next_frame`] returned none. Returns the number of bytes; 0 at the end of the stream. Cancel-safe.
+    ///
+    /// # Errors
+    /// Those of the reader.
+    pub async fn read_from(&mut self, reader: &mut (impl AsyncRead + Unpin)) -> io::Result<usize> {
+        if let Some(Large { bytes, filled, .. }) = &mut self.large {
+            let count = reader.read(&mut bytes[*filled..]).await?;
+            *filled += count;
+            return Ok(count);
         }
-        let head = &self.buffer[..PRELUDE_BYTES + header];
-        if checksum(&head[..12], &head[PRELUDE_BYTES..]) != crc {
-            return Err(FrameError::Checksum);
-        }
-        self.awaited = 0;
-        self.buffer.advance(PRELUDE_BYTES);
-        let header_bytes = self.buffer.split_to(header).freeze();
-        let payload = self.buffer.split_to(length - header).freeze();
-        Ok(Some(Frame { kind, header: header_bytes, payload }))
+        let limit = if self.was_large { READ_CHUNK_AFTER_LARGE } else { usize::MAX };
+        reader.read_buf(&mut self.spare_mut().limit(limit)).await
     }
 
     /// The buffer for the next bytes, with spare capacity.
     pub fn spare_mut(&mut self) -> &mut BytesMut {
-        let missing = self.awaited.saturating_sub(self.buffer.len());
-        let wanted = missing.clamp(READ_CHUNK, self.buffer.len().max(GROWTH));
-        let spare = self.buffer.capacity() - self.buffer.len();
-        if spare < wanted && spare < READ_CHUNK / 4 {
-            self.buffer.reserve(wanted);
+        if self.buffer.capacity() - self.buffer.len() < READ_CHUNK / 4 {
+            self.buffer.reserve(READ_CHUNK);
         }
         &mut self.buffer
     }
 
-    /// The size of the allocated buffer, in bytes.
+    /// The memory in use, in bytes.
     #[must_use]
     pub fn capacity(&self) -> usize {
-        self.buffer.capacity()
+        self.buffer.capacity() + self.large.as_ref().map_or(0, |large| large.filled)
     }
+}
+
+/// Checks a whole frame with its prelude, and splits it.
+fn frame(kind: Kind, header: usize, mut bytes: Bytes) -> Result<Frame, FrameError> {
+    let head = &bytes[..PRELUDE_BYTES + header];
+    if checksum(&head[..12], &head[PRELUDE_BYTES..]) != (&head[12..]).get_u32_le() {
+        return Err(FrameError::Checksum);
+    }
+    bytes.advance(PRELUDE_BYTES);
+    Ok(Frame { kind, header: bytes.split_to(header), payload: bytes })
 }
 
 /// Outgoing data: a queue of byte slices, written with as few vectored writes as the socket allows.

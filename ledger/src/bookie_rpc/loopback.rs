@@ -9,8 +9,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    AddAnswer, AddRequest, Answer, BookieRpc, Bookies, EntryRange, FenceAnswer, FenceRequest,
-    LacAnswer, LedgersAnswer, ListAnswer, ReadAnswer, ReadRequest, Unknown,
+    AddAnswer, AddReply, AddRequest, Answer, BookieRpc, Bookies, EntryRange, FenceAnswer,
+    FenceRequest, LacAnswer, LedgersAnswer, ListAnswer, ReadAnswer, ReadRequest, Unknown,
 };
 
 /// The bookies of one process. Clones share them.
@@ -52,6 +52,10 @@ impl Loopback {
         if let Some(attached) = self.attached.lock().remove(&incarnation) {
             attached.gone.cancel();
         }
+    }
+
+    fn bookie_of(&self, incarnation: Incarnation) -> Option<Arc<dyn BookieRpc>> {
+        self.attached.lock().get(&incarnation).map(|attached| Arc::clone(&attached.bookie))
     }
 
     fn find(&self, incarnation: Incarnation) -> Option<Attached> {
@@ -96,8 +100,17 @@ impl BookieRpc for Handle {
         self.call(AddAnswer::Unknown, |bookie| bookie.add(request))
     }
 
+    /// An add that the bookie has queued by itself is answered by the bookie, even if it is detached meanwhile.
+    fn submit(&self, request: AddRequest, reply: AddReply) -> Option<Answer<()>> {
+        let driven = self.loopback.bookie_of(self.to)?.submit(request, reply)?;
+        Some(self.call(|_| (), |_| driven))
+    }
+
     fn write_lac(&self, to: Incarnation, ledger: LedgerId, lac: EntryId) -> Answer<()> {
-        self.call(|_| (), |bookie| bookie.write_lac(to, ledger, lac))
+        match self.loopback.bookie_of(self.to) {
+            Some(bookie) => bookie.write_lac(to, ledger, lac),
+            None => std::future::ready(()).boxed(),
+        }
     }
 
     fn fence(&self, request: FenceRequest) -> Answer<FenceAnswer> {

@@ -45,6 +45,7 @@ struct State {
     /// Tombstones (D13).
     deleted: BTreeSet<LedgerId>,
     mode: AddMode,
+    bytes_read: u64,
     /// Ledgers of earlier generations take no plain add (G4).
     generation: u8,
 }
@@ -69,6 +70,12 @@ impl MemoryBookie {
     #[must_use]
     pub fn incarnation(&self) -> Incarnation {
         self.incarnation
+    }
+
+    /// The payload bytes of all entries that it has returned.
+    #[must_use]
+    pub fn bytes_read(&self) -> u64 {
+        self.state.lock().bytes_read
     }
 
     /// Sets how plain adds are handled from now on. Recovery adds are always accepted.
@@ -207,6 +214,7 @@ impl State {
                 break;
             }
         }
+        self.bytes_read += bytes as u64;
         ReadAnswer { entries }
     }
 

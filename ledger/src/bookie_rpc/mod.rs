@@ -8,6 +8,7 @@
 //! - Every future ends by the request's deadline, with `Unknown` at the latest. Nothing waits for ever.
 //! - Only `Absent` and `Fenced` are definite answers; `Unknown` is never turned into either.
 
+mod adds;
 pub mod conformance;
 pub mod directory;
 pub mod faulty;
@@ -19,6 +20,7 @@ pub mod remote;
 pub mod scripted;
 pub mod serve;
 mod transfer;
+mod verified;
 mod wire;
 mod wire_values;
 
@@ -28,6 +30,10 @@ use futures::future::BoxFuture;
 use geminga_proto::ids::{EntryId, Incarnation, LedgerId, generation_base_64};
 use tokio::time::Instant;
 
+pub use self::{
+    adds::{AddReply, Adds},
+    verified::read_verified,
+};
 use crate::entry::Entry;
 
 /// A pending answer.
@@ -138,6 +144,8 @@ pub struct ReadRequest {
     pub range: EntryRange,
     /// Fence first (R3); the verdicts are evaluated after the flag is synced.
     pub fence: bool,
+    /// The bookie checks each entry's digest before it answers. If false, it may leave that to the receiver ([`read_verified`]).
+    pub verify: bool,
     /// Payload bytes after which the answer ends early.
     pub bytes_max: usize,
     pub deadline: Instant,
@@ -146,7 +154,7 @@ pub struct ReadRequest {
 /// A bookie's answer for one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EntryAnswer {
-    /// The bookie has the entry (a positive). The receiver checks the digest again.
+    /// The bookie has the entry (a positive). The receiver checks the digest.
     Held(Entry),
     /// Explicit no: the bookie is certain that it never acknowledged this entry.
     Absent,
@@ -274,6 +282,13 @@ impl FromIterator<EntryId> for EntrySet {
 pub trait BookieRpc: Send + Sync + fmt::Debug + 'static {
     /// ADD: store one entry, durably, before `Ok`.
     fn add(&self, request: AddRequest) -> Answer<AddAnswer>;
+    /// ADD of an entry that the caller sealed or verified, for [`Adds`], which also enforces the deadline. The answer goes to
+    /// `reply`. If that takes a future, it is returned, and the caller polls it.
+    #[must_use]
+    fn submit(&self, request: AddRequest, reply: AddReply) -> Option<Answer<()>> {
+        let answer = self.add(request);
+        Some(Box::pin(async move { reply.send(answer.await) }))
+    }
     /// WRITE_LAC: remember in memory that entries up to `lac` are acknowledged. Best effort; refused after a fence.
     fn write_lac(&self, to: Incarnation, ledger: LedgerId, lac: EntryId) -> Answer<()>;
     /// FENCE: no plain add to this ledger is accepted any more.

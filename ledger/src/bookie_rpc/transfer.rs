@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Buf;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
 use super::frame::{FrameError, Inbox, Kind, Outbox};
 
@@ -39,7 +39,7 @@ pub(super) async fn transfer(
     });
     let mut read = pin!(async {
         match inbox {
-            Some(inbox) => reader.read_buf(inbox.spare_mut()).await,
+            Some(inbox) => inbox.read_from(reader).await,
             None => std::future::pending().await,
         }
     });

@@ -75,6 +75,9 @@ struct AskHeader {
     bytes_max: u64,
     #[prost(uint32, tag = "9")]
     generation: u32,
+    /// The receiver of a READ answer checks the digests, and asks again if one fails. Older bookies ignore this, and verify.
+    #[prost(bool, tag = "10")]
+    unverified: bool,
 }
 
 /// Every answer.
@@ -174,9 +177,10 @@ impl Request {
                 let header = ask(id, *to, *ledger, *deadline, now, *list);
                 out.begin(Kind::Fence, &header, 0)
             }
-            Self::Read(ReadRequest { to, ledger, range, fence, bytes_max, deadline }) => {
+            Self::Read(ReadRequest { to, ledger, range, fence, verify, bytes_max, deadline }) => {
                 let header = AskHeader {
                     fence: *fence,
+                    unverified: !verify,
                     bytes_max: *bytes_max as u64,
                     ..ask(id, *to, *ledger, *deadline, now, Some(*range))
                 };
@@ -231,9 +235,9 @@ impl Request {
         let request = match kind {
             Kind::Fence => Self::Fence(FenceRequest { to, ledger, list, deadline }),
             Kind::Read => {
-                let (range, fence) = (needed?, header.fence);
+                let (range, fence, verify) = (needed?, header.fence, !header.unverified);
                 let bytes_max = usize::try_from(header.bytes_max).unwrap_or(usize::MAX);
-                Self::Read(ReadRequest { to, ledger, range, fence, bytes_max, deadline })
+                Self::Read(ReadRequest { to, ledger, range, fence, verify, bytes_max, deadline })
             }
             Kind::ReadLac => Self::ReadLac { to, ledger, deadline },
             Kind::List => Self::List { to, ledger, range: needed?, deadline },

@@ -101,9 +101,9 @@ fn any_request(now: Instant) -> impl Strategy<Value = Request> {
                 Request::Fence(FenceRequest { to, ledger, list, deadline })
             }
         ),
-        (to(), ledger(), any_range(), any::<bool>(), any::<usize>(), deadline()).prop_map(
-            |(to, ledger, range, fence, bytes_max, deadline)| {
-                Request::Read(ReadRequest { to, ledger, range, fence, bytes_max, deadline })
+        (to(), ledger(), any_range(), any::<(bool, bool)>(), any::<usize>(), deadline()).prop_map(
+            |(to, ledger, range, (fence, verify), bytes_max, deadline)| {
+                Request::Read(ReadRequest { to, ledger, range, fence, verify, bytes_max, deadline })
             }
         ),
         (to(), ledger(), deadline()).prop_map(|(to, ledger, deadline)| Request::ReadLac {
@@ -298,6 +298,30 @@ fn a_promise_of_much_costs_little_until_it_arrives() {
         inbox.spare_mut().extend_from_slice(&[0]);
     }
     assert!(inbox.capacity() < 3 << 20, "{}", inbox.capacity());
+}
+
+#[tokio::test]
+async fn large_frames_are_read_into_one_reused_buffer_and_never_copied_again() {
+    let mut outbox = Outbox::default();
+    let sent = [(1, 100_000), (2, 10), (3, 3 << 20), (4, 40_000), (5, 2 << 20)];
+    for (byte, length) in sent {
+        outbox.begin(Kind::Add, &(), length).expect("within the limits");
+        outbox.put(&Bytes::from(vec![byte; length]));
+    }
+    let stream = outbox.copy_to_bytes(outbox.remaining());
+    let pool = geminga_runtime::disk::Buffers::new(16 << 20);
+    let start = pool.take(1 << 20).as_ptr().wrapping_add(crate::bookie_rpc::frame::PRELUDE_BYTES);
+    let (mut inbox, mut stream) = (Inbox::new(pool), &stream[..]);
+    for (byte, length) in sent {
+        let frame = loop {
+            match inbox.next_frame().expect("valid") {
+                Some(frame) => break frame,
+                None => assert_ne!(inbox.read_from(&mut stream).await.expect("in memory"), 0),
+            }
+        };
+        assert!(frame.payload == vec![byte; length]);
+        assert!(length < 100_000 || frame.payload.as_ptr() == start, "frame {byte}");
+    }
 }
 
 #[test]

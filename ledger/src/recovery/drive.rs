@@ -192,7 +192,8 @@ fn carry_out(
         }
         Action::Read { slot, to, range } => {
             let bytes_max = READ_BYTES_MAX;
-            let request = ReadRequest { to, ledger, range, fence: true, bytes_max, deadline };
+            let request =
+                ReadRequest { to, ledger, range, fence: true, verify: true, bytes_max, deadline };
             let answer = bookie(to).read(request);
             answer.map(move |answer| Event::Read(slot, range, answer.entries)).boxed()
         }

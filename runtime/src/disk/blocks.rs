@@ -6,6 +6,8 @@ use memmap2::{Advice, MmapMut};
 
 /// The unit of direct writes, bytes: position, length and place in memory are multiples of it.
 pub const BLOCK_BYTES: usize = 4096;
+/// Shorter reads go through the page cache, whose read-ahead serves them better.
+pub const DIRECT_READ_BYTES_MIN: usize = 256 << 10;
 /// Large buffers lie in pages of this size: a device gets few long pieces then, which measured half as fast again.
 const LARGE_PAGE_BYTES: usize = 2 << 20;
 /// From this capacity on a buffer is large.
@@ -131,7 +133,7 @@ impl DerefMut for BlockBuffer {
     }
 }
 
-/// Whether these bytes can be written to this position directly.
+/// Whether these bytes can be written to, or read from, this position directly.
 pub(super) fn are_blocks(bytes: &[u8], position: u64) -> bool {
     bytes.as_ptr().align_offset(BLOCK_BYTES) == 0
         && bytes.len().is_multiple_of(BLOCK_BYTES)

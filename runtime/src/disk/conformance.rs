@@ -97,7 +97,7 @@ fn journal_files_take_blocks_and_all_else(disk: &SharedDisk) {
         assert_eq!(&all[4..9], b"\x01odd\x01", "both kinds of writes are seen");
         assert!(all[BLOCK_BYTES..3 * BLOCK_BYTES].iter().all(|byte| *byte == 2));
     }
-    // Used again, which alone goes past the page cache.
+    // In a used file, short writes go past the page cache too.
     let used = disk.open("journal", OpenMode::Journal { new: false }).expect("it opens");
     blocks.fill(3);
     used.write_all_at(&blocks, BLOCK_BYTES as u64).expect("blocks are written over");
@@ -111,6 +111,29 @@ fn journal_files_take_blocks_and_all_else(disk: &SharedDisk) {
         assert!(all[BLOCK_BYTES..5 * BLOCK_BYTES].iter().all(|byte| *byte == 3));
     }
     disk.remove("journal").expect("a removal succeeds");
+    long_reads_see_short_and_long_writes(disk);
+}
+
+fn long_reads_see_short_and_long_writes(disk: &SharedDisk) {
+    let file = disk.open("long", OpenMode::Journal { new: true }).expect("a new file opens");
+    let (mut blocks, mut written) = (BlockBuffer::default(), Vec::new());
+    for (byte, length) in [(1, BLOCK_BYTES), (2, 20 * BLOCK_BYTES), (3, BLOCK_BYTES), (4, 100)] {
+        blocks.resize(length);
+        blocks.fill(byte);
+        file.write_all_at(&blocks, written.len() as u64).expect("the file grows");
+        written.extend_from_slice(&blocks);
+    }
+    let length = file.len().expect("the length is known");
+    assert_eq!(length, written.len() as u64, "blocks that are allocated ahead do not count");
+    let reader = disk.open("long", OpenMode::ReadJournal).expect("it opens again");
+    reader.write_all_at(&blocks, 0).expect_err("it only reads");
+    for file in [&file, &reader] {
+        file.prefetch(0..1 << 20);
+        let mut all = super::Buffers::default().take(super::DIRECT_READ_BYTES_MIN);
+        let filled = file.read_at(&mut all, 0).expect("a read succeeds");
+        assert!(all[..filled] == written, "every write is seen, also before a sync");
+    }
+    disk.remove("long").expect("a removal succeeds");
 }
 
 fn names_change(disk: &SharedDisk) {

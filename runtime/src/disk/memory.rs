@@ -148,16 +148,15 @@ impl MemoryDisk {
                 return Err(io::ErrorKind::AlreadyExists.into());
             }
             (OpenMode::CreateNew | OpenMode::Journal { new: true }, Err(_)) => state.create(name),
-            (OpenMode::ReadWrite | OpenMode::Journal { new: false } | OpenMode::Read, found) => {
-                found?
-            }
+            (_, found) => found?,
         };
         if let Some(file) = state.files.get_mut(&id) {
             file.handles += 1;
         }
         let boot = state.boot;
         drop(state);
-        Ok(MemoryFile { disk: self.clone(), id, boot, writable: mode != OpenMode::Read })
+        let writable = !matches!(mode, OpenMode::Read | OpenMode::ReadJournal);
+        Ok(MemoryFile { disk: self.clone(), id, boot, writable })
     }
 }
 

@@ -9,14 +9,16 @@
 //! - a call that is *refused* says nothing of the files, and may be made again later ([`is_refusal`]).
 
 mod blocks;
+mod buffers;
 pub mod conformance;
 mod faulty;
 mod memory;
 mod real;
 
-use std::{fmt, io, sync::Arc};
+use std::{fmt, io, ops::Range, sync::Arc};
 
-pub use blocks::{BLOCK_BYTES, BlockBuffer};
+pub use blocks::{BLOCK_BYTES, BlockBuffer, DIRECT_READ_BYTES_MIN};
+pub use buffers::{Buffer, Buffers};
 pub use faulty::{Fault, Faults, FaultyDisk};
 pub use memory::{MemoryDisk, MemoryFile};
 pub use real::RealDisk;
@@ -43,6 +45,9 @@ pub enum OpenMode {
     },
     /// Must exist; reads only.
     Read,
+    /// As [`Self::Read`]. In this mode and in [`Self::Journal`], a read of whole blocks of at least [`DIRECT_READ_BYTES_MIN`] into a
+    /// [`Buffer`] goes past the page cache, where the file system can do that.
+    ReadJournal,
 }
 
 /// The size and free space of a directory's file system, in bytes.
@@ -127,6 +132,8 @@ pub trait DiskFile: Send + Sync + fmt::Debug + 'static {
     /// # Errors
     /// Any I/O error.
     fn evict(&self) -> io::Result<()>;
+    /// A hint that parts of this range are about to be read.
+    fn prefetch(&self, _positions: Range<u64>) {}
 }
 
 /// Shared handle to a directory.

@@ -52,20 +52,14 @@ impl RealDisk {
         options
     }
 
-    fn open_journal(&self, name: &str, new: bool) -> io::Result<Arc<dyn DiskFile>> {
-        let path = self.file(name)?;
-        let cached = RealFile(
-            Self::options().write(true).create_new(new).open(&path).map_err(with_context)?,
-        );
-        if new {
-            // Whatever way new blocks are written, the file system has to note them; through the page cache that measured faster.
-            return Ok(Arc::new(JournalFile::new(cached, None)));
-        }
-        let direct = OFlags::NOFOLLOW | OFlags::DIRECT;
-        let opened =
-            OpenOptions::new().write(true).custom_flags(direct.bits().cast_signed()).open(&path);
-        // Without it, for whatever reason, the file is written as any other.
-        Ok(Arc::new(JournalFile::new(cached, opened.ok())))
+    fn open_journal(&self, name: &str, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+        let (path, is_new) = (self.file(name)?, mode == OpenMode::Journal { new: true });
+        let mut options = Self::options();
+        options.write(mode != OpenMode::ReadJournal);
+        let cached = options.clone().create_new(is_new).open(&path).map_err(with_context)?;
+        options.custom_flags((OFlags::NOFOLLOW | OFlags::DIRECT).bits().cast_signed());
+        // Without direct access, for whatever reason, the file is used like any other.
+        Ok(Arc::new(JournalFile::new(RealFile(cached), options.open(&path).ok(), is_new)))
     }
 
     fn file(&self, name: &str) -> io::Result<PathBuf> {
@@ -80,7 +74,9 @@ impl Disk for RealDisk {
         match mode {
             OpenMode::CreateNew => options.write(true).create_new(true),
             OpenMode::ReadWrite => options.write(true),
-            OpenMode::Journal { new } => return self.open_journal(name, new),
+            OpenMode::Journal { .. } | OpenMode::ReadJournal => {
+                return self.open_journal(name, mode);
+            }
             OpenMode::Read => &mut options,
         };
         Ok(Arc::new(RealFile(options.open(self.file(name)?).map_err(with_context)?)))
@@ -166,7 +162,7 @@ impl DiskFile for RealFile {
     }
 }
 
-/// Whether the file system, or the kernel, does not know this way to write: nothing was done then.
+/// Whether the file system, or the kernel, does not know this way to read or write: nothing was done then.
 fn is_not_offered(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::INVAL | Errno::OPNOTSUPP | Errno::NOSYS))
 }

@@ -187,6 +187,7 @@ impl Copies {
                     ledger,
                     range,
                     fence: false,
+                    verify: true,
                     bytes_max: READ_BYTES,
                     deadline,
                 };
@@ -341,8 +342,15 @@ async fn read(salvage: &Salvage, to: Incarnation, ledger: LedgerId, id: EntryId)
     let mut last = EntryAnswer::Unknown(Unknown::Timeout);
     for _ in 0..TRIES {
         let deadline = Salvage::deadline();
-        let request =
-            ReadRequest { to, ledger, range, fence: false, bytes_max: READ_BYTES, deadline };
+        let request = ReadRequest {
+            to,
+            ledger,
+            range,
+            fence: false,
+            verify: true,
+            bytes_max: READ_BYTES,
+            deadline,
+        };
         let answer = salvage.handles[&to].read(request).await;
         last = answer.entries.into_iter().next().unwrap_or(last);
         match &last {

@@ -15,7 +15,7 @@ use geminga_proto::ids::Incarnation;
 use tokio::{sync::oneshot, time::Instant};
 
 use crate::bookie_rpc::{
-    AddAnswer, FenceAnswer, LacAnswer, LedgersAnswer, ListAnswer, ReadAnswer, Unknown,
+    AddAnswer, AddReply, FenceAnswer, LacAnswer, LedgersAnswer, ListAnswer, ReadAnswer, Unknown,
     wire::{Reply, Request},
 };
 
@@ -27,7 +27,7 @@ const WRITE_LAC_FOR: Duration = Duration::from_secs(5);
 /// The caller that waits for an answer.
 #[derive(Debug)]
 pub(super) enum Waiter {
-    Add(oneshot::Sender<AddAnswer>),
+    Add(AddReply),
     Fence(oneshot::Sender<FenceAnswer>),
     Read(oneshot::Sender<ReadAnswer>),
     ReadLac(oneshot::Sender<LacAnswer>),
@@ -42,7 +42,7 @@ impl Waiter {
     fn sender(self, reply: Reply) -> bool {
         // Sending fails if the caller has dropped the future: it wants no answer.
         match (self, reply) {
-            (Self::Add(waiter), Reply::Add(answer)) => drop(waiter.send(answer)),
+            (Self::Add(waiter), Reply::Add(answer)) => waiter.send(answer),
             (Self::Fence(waiter), Reply::Fence(answer)) => drop(waiter.send(answer)),
             (Self::Read(waiter), Reply::Read(answer)) => drop(waiter.send(answer)),
             (Self::ReadLac(waiter), Reply::ReadLac(answer)) => drop(waiter.send(answer)),
@@ -56,9 +56,9 @@ impl Waiter {
         true
     }
 
-    fn tell_unknown(self, why: Unknown) {
+    pub(super) fn tell_unknown(self, why: Unknown) {
         match self {
-            Self::Add(waiter) => drop(waiter.send(AddAnswer::Unknown(why))),
+            Self::Add(waiter) => waiter.send(AddAnswer::Unknown(why)),
             Self::Fence(waiter) => drop(waiter.send(FenceAnswer::Unknown(why))),
             Self::Read(waiter) => drop(waiter.send(ReadAnswer::unknown(why))),
             Self::ReadLac(waiter) => drop(waiter.send(LacAnswer::Unknown(why))),
@@ -133,6 +133,7 @@ impl Calls {
         let limit = self.bytes_max - if is_add { self.bytes_max / 16 } else { 0 };
         let bytes = payload + CALL_BYTES;
         if self.bytes + bytes > limit && self.bytes > 0 {
+            waiter.tell_unknown(Unknown::Busy);
             return Pushed::Full;
         }
         self.bytes += bytes;
@@ -256,7 +257,7 @@ mod tests {
                         let deadline = now + Duration::from_millis(n);
                         let (sender, receiver) = oneshot::channel();
                         let request = add(pushed, n as usize * 10, deadline);
-                        match calls.push(request, Waiter::Add(sender), now) {
+                        match calls.push(request, Waiter::Add(sender.into()), now) {
                             Pushed::Taken { .. } => waiting.push((deadline, receiver)),
                             Pushed::Full => prop_assert!(calls.bytes + n as usize * 10 > 3_000),
                         }
@@ -302,7 +303,7 @@ mod tests {
         let now = Instant::now();
         let mut calls = Calls::new(4_000);
         let (sender, receiver) = oneshot::channel();
-        calls.push(add(0, 1, now), Waiter::Add(sender), now);
+        calls.push(add(0, 1, now), Waiter::Add(sender.into()), now);
         let (id, _) = calls.next().expect("queued");
         assert!(!calls.answer(id, Reply::ReadLac(LacAnswer::Known(None))));
         let receiver = receiver.now_or_never().expect("reported").expect("reported");

@@ -153,7 +153,7 @@ async fn converse(
     writer: &mut (impl AsyncWrite + Unpin),
 ) -> Result<std::convert::Infallible, End> {
     let metrics = &peer.shared.metrics;
-    let (mut inbox, mut outbox) = (Inbox::default(), Outbox::default());
+    let (mut inbox, mut outbox) = (Inbox::new(peer.shared.buffers.clone()), Outbox::default());
     let mut life = Life::new(Instant::now());
     let mut timer = pin!(sleep_until(Instant::now()));
     loop {

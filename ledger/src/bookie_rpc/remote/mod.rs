@@ -14,7 +14,7 @@ use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::ready};
 use geminga_proto::ids::{EntryId, Incarnation, LedgerId};
-use geminga_runtime::{random::Random, tasks::Tasks, tls::Links};
+use geminga_runtime::{disk::Buffers, random::Random, tasks::Tasks, tls::Links};
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, oneshot},
@@ -23,9 +23,9 @@ use tokio::{
 
 use self::calls::{Calls, Pushed, Waiter};
 use super::{
-    AddAnswer, AddRequest, Answer, BookieRpc, Bookies, EntryRange, FenceAnswer, FenceRequest,
-    LacAnswer, LedgersAnswer, ListAnswer, ReadAnswer, ReadRequest, Unknown, directory::Resolve,
-    wire::Request,
+    AddAnswer, AddReply, AddRequest, Answer, BookieRpc, Bookies, EntryRange, FenceAnswer,
+    FenceRequest, LacAnswer, LedgersAnswer, ListAnswer, ReadAnswer, ReadRequest, Unknown,
+    directory::Resolve, wire::Request,
 };
 use crate::metrics::RpcMetrics;
 
@@ -37,6 +37,8 @@ pub struct RemoteConfig {
     pub links: Links,
     /// Bytes queued for one bookie and on their way to it; beyond that a request is answered `Unknown(Busy)` at once.
     pub bytes_max: usize,
+    /// The size of the pool for large answers of all bookies. Answers beyond it use new memory.
+    pub buffer_bytes: usize,
     /// The timeout for resolving the address and connecting, and again for the handshake.
     pub connect_timeout: Duration,
     /// The connection is closed if the peer is silent for this long while a request is waiting.
@@ -56,6 +58,7 @@ impl RemoteConfig {
             cluster_id: cluster_id.into(),
             links: Links::default(),
             bytes_max: 64 * 1024 * 1024,
+            buffer_bytes: 64 * 1024 * 1024,
             connect_timeout: Duration::from_secs(2),
             silence_max: Duration::from_secs(10),
             idle_ping: Duration::from_secs(30),
@@ -79,6 +82,7 @@ struct RemoteParts {
     random: Random,
     tasks: Tasks,
     metrics: RpcMetrics,
+    buffers: Buffers,
 }
 
 /// One incarnation, as the requests see it.
@@ -112,7 +116,8 @@ impl RemoteBookies {
         tasks: Tasks,
         metrics: RpcMetrics,
     ) -> Self {
-        let shared = Arc::new(RemoteParts { config, resolver, random, tasks, metrics });
+        let buffers = Buffers::new(config.buffer_bytes);
+        let shared = Arc::new(RemoteParts { config, resolver, random, tasks, metrics, buffers });
         Self { shared, peers: Arc::default() }
     }
 }
@@ -141,16 +146,16 @@ impl Peer {
         Self { incarnation, shared, state: Mutex::new(state), wake: Notify::new() }
     }
 
-    /// Enqueues a request, or returns the reason for refusing it.
-    fn send(self: &Arc<Self>, request: Request, waiter: Waiter) -> Result<(), Unknown> {
+    /// Enqueues a request, or answers it with the reason for refusing it.
+    fn send(self: &Arc<Self>, request: Request, waiter: Waiter) {
         let now = Instant::now();
         let mut state = self.state.lock();
         if !state.connected && state.retry_at.is_some_and(|at| now < at) {
-            return Err(Unknown::Disconnected);
+            return waiter.tell_unknown(Unknown::Disconnected);
         }
         let Pushed::Taken { wake } = state.calls.push(request, waiter, now) else {
             self.shared.metrics.busy.inc();
-            return Err(Unknown::Busy);
+            return;
         };
         let start = !std::mem::replace(&mut state.connected, true);
         drop(state);
@@ -160,7 +165,6 @@ impl Peer {
         } else if wake {
             self.wake.notify_one();
         }
-        Ok(())
     }
 }
 
@@ -173,23 +177,26 @@ impl Handle {
         unknown: fn(Unknown) -> T,
     ) -> Answer<T> {
         let (sender, receiver) = oneshot::channel();
-        match self.0.send(request, waiter(sender)) {
-            Ok(()) => receiver
-                .map(move |answer| answer.unwrap_or_else(|_| unknown(Unknown::Disconnected)))
-                .boxed(),
-            Err(why) => ready(unknown(why)).boxed(),
-        }
+        self.0.send(request, waiter(sender));
+        receiver
+            .map(move |answer| answer.unwrap_or_else(|_| unknown(Unknown::Disconnected)))
+            .boxed()
     }
 }
 
 impl BookieRpc for Handle {
     fn add(&self, request: AddRequest) -> Answer<AddAnswer> {
-        self.call(Request::Add(request), Waiter::Add, AddAnswer::Unknown)
+        self.call(Request::Add(request), |sender| Waiter::Add(sender.into()), AddAnswer::Unknown)
+    }
+
+    fn submit(&self, request: AddRequest, reply: AddReply) -> Option<Answer<()>> {
+        self.0.send(Request::Add(request), Waiter::Add(reply));
+        None
     }
 
     /// Completes once it is queued. Its arrival is never confirmed.
     fn write_lac(&self, to: Incarnation, ledger: LedgerId, lac: EntryId) -> Answer<()> {
-        let _ = self.0.send(Request::WriteLac { to, ledger, lac }, Waiter::Nobody);
+        self.0.send(Request::WriteLac { to, ledger, lac }, Waiter::Nobody);
         ready(()).boxed()
     }
 

@@ -1,6 +1,13 @@
 //! One connection on the bookie's side, served by one loop. The bookie's answers may complete in any order.
 
-use std::{collections::VecDeque, convert::Infallible, io, pin::pin};
+use std::{
+    collections::VecDeque,
+    convert::Infallible,
+    future::poll_fn,
+    io,
+    pin::pin,
+    task::{Context, Poll},
+};
 
 use bytes::Buf;
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
@@ -11,7 +18,7 @@ use tokio::{
 
 use super::{Held, Server};
 use crate::bookie_rpc::{
-    ReadRequest,
+    Adds, ReadRequest,
     frame::{Frame, FrameError, Inbox, Kind, Outbox, PRELUDE_BYTES},
     transfer::{ping, transfer},
     wire::{Reply, Request},
@@ -56,6 +63,8 @@ struct Answered {
 pub(super) struct Connection<'a> {
     shared: &'a Server,
     answers: FuturesUnordered<BoxFuture<'static, Answered>>,
+    /// Adds in flight, by their id and charge.
+    adds: Adds<(u64, usize)>,
     outbox: Outbox,
     /// Requests that are not answered.
     held: Held,
@@ -69,6 +78,7 @@ impl<'a> Connection<'a> {
         Self {
             shared,
             answers: FuturesUnordered::new(),
+            adds: Adds::default(),
             outbox: Outbox::default(),
             held: Held::new(&shared.memory),
             reads_waiting: VecDeque::new(),
@@ -91,7 +101,7 @@ impl<'a> Connection<'a> {
         writer: &mut (impl AsyncWrite + Unpin),
     ) -> Result<Infallible, End> {
         let Server { config, metrics, closing, memory, .. } = self.shared;
-        let mut inbox = Inbox::default();
+        let mut inbox = Inbox::new(self.shared.buffers.clone());
         let mut heard = Instant::now();
         // The time since which answers have been waiting and the socket has accepted none.
         let mut stalled: Option<Instant> = None;
@@ -120,7 +130,7 @@ impl<'a> Connection<'a> {
             let moved = tokio::select! {
                 biased;
                 () = closing.cancelled() => return Err(End::Closing),
-                Some(answered) = self.answers.next() => {
+                answered = poll_fn(|context| poll_answer(&mut self.adds, &mut self.answers, context)) => {
                     self.take_answers(answered)?;
                     continue;
                 }
@@ -167,7 +177,14 @@ impl<'a> Connection<'a> {
                 return Ok(());
             }
             Request::Read(read) => return self.read(id, read),
-            Request::Add(add) => bookie.add(add).map(Reply::Add).boxed(),
+            Request::Add(add) => match add.entry.verify() {
+                Ok(()) => {
+                    self.held.take(bytes);
+                    self.adds.send(&**bookie, add, (id, bytes));
+                    return Ok(());
+                }
+                Err(_) => bookie.add(add).map(Reply::Add).boxed(), // the bookie refuses it, and counts that
+            },
             Request::Fence(fence) => {
                 bytes += fence.list.map_or(0, |_| LIST_BYTES);
                 bookie.fence(fence).map(Reply::Fence).boxed()
@@ -220,7 +237,8 @@ impl<'a> Connection<'a> {
     fn take_answers(&mut self, first: Answered) -> Result<(), End> {
         self.answer(first)?;
         for _ in 1..ANSWERS_PER_TURN {
-            let Some(Some(answered)) = self.answers.next().now_or_never() else { break };
+            let next = poll_fn(|context| poll_answer(&mut self.adds, &mut self.answers, context));
+            let Some(answered) = next.now_or_never() else { break };
             self.answer(answered)?;
         }
         while let Some((_, next)) = self.reads_waiting.front() {
@@ -243,6 +261,20 @@ impl<'a> Connection<'a> {
         self.shared.metrics.frames_out.inc();
         Ok(reply.encode(id, &mut self.outbox)?)
     }
+}
+
+/// The next answer to a request of any kind.
+fn poll_answer(
+    adds: &mut Adds<(u64, usize)>,
+    others: &mut FuturesUnordered<BoxFuture<'static, Answered>>,
+    context: &mut Context<'_>,
+) -> Poll<Answered> {
+    if let Poll::Ready(Some(answered)) = others.poll_next_unpin(context) {
+        return Poll::Ready(answered);
+    }
+    let answered =
+        |((id, charge), answer)| Answered { id, reply: Reply::Add(answer), charge, read: false };
+    adds.poll_next(context).map(answered)
 }
 
 /// The maximum size of the read's answer, in bytes.

@@ -19,6 +19,7 @@ use std::{
 };
 
 use geminga_runtime::{
+    disk::Buffers,
     tasks::Tasks,
     tls::{Links, Peer, Stream},
 };
@@ -48,6 +49,8 @@ pub struct ServeConfig {
     pub connection_bytes_max: usize,
     /// The same for all connections together; exceeded by one frame per connection at most.
     pub total_bytes_max: usize,
+    /// The size of the pool for large requests of all connections. Requests beyond it use new memory.
+    pub buffer_bytes: usize,
     /// The time that a peer may take to identify itself.
     pub handshake_timeout: Duration,
     /// A peer that reads none of its answers for this long is disconnected.
@@ -66,6 +69,7 @@ impl ServeConfig {
             connections_max: 1_024,
             connection_bytes_max: 64 * 1024 * 1024,
             total_bytes_max: 512 * 1024 * 1024,
+            buffer_bytes: 64 * 1024 * 1024,
             handshake_timeout: Duration::from_secs(10),
             write_stall: Duration::from_secs(10),
             silence_max: Duration::from_secs(90),
@@ -83,6 +87,7 @@ struct Server {
     memory: Arc<InFlight>,
     connections: Arc<AtomicUsize>,
     closing: CancellationToken,
+    buffers: Buffers,
 }
 
 /// Pause after the operating system refused to accept, as when file descriptors run out.
@@ -101,7 +106,9 @@ pub async fn serve(
 ) {
     let memory = InFlight::new(config.total_bytes_max, metrics.in_flight_bytes.clone());
     let (memory, connections) = (Arc::new(memory), Arc::default());
-    let shared = Arc::new(Server { bookie, config, metrics, memory, connections, closing });
+    let buffers = Buffers::new(config.buffer_bytes);
+    let shared =
+        Arc::new(Server { bookie, config, metrics, memory, connections, closing, buffers });
     let mut refused = false;
     loop {
         let accepted = tokio::select! {

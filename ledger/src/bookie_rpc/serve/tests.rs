@@ -30,7 +30,8 @@ fn shared(bookie: Arc<dyn BookieRpc>, change: impl FnOnce(&mut ServeConfig)) -> 
     let memory = InFlight::new(config.total_bytes_max, metrics.in_flight_bytes.clone());
     let (memory, connections) = (Arc::new(memory), Arc::default());
     let closing = CancellationToken::new();
-    Arc::new(Server { bookie, config, metrics, memory, connections, closing })
+    let buffers = geminga_runtime::disk::Buffers::new(config.buffer_bytes);
+    Arc::new(Server { bookie, config, metrics, memory, connections, closing, buffers })
 }
 
 /// A connection past its handshake over a pipe; its task tells why it ended.
@@ -54,7 +55,7 @@ fn add(id: u64, bytes: usize) -> Request {
 fn read(first: u64, last: u64, fence: bool, bytes_max: usize) -> Request {
     let range = EntryRange { first: EntryId(first), last: EntryId(last) };
     let (ledger, deadline) = (LedgerId(1), Instant::now() + Duration::from_secs(60));
-    Request::Read(ReadRequest { to: ME, ledger, range, fence, bytes_max, deadline })
+    Request::Read(ReadRequest { to: ME, ledger, range, fence, verify: true, bytes_max, deadline })
 }
 
 fn bytes(requests: impl IntoIterator<Item = Request>) -> Bytes {

@@ -1,35 +1,69 @@
-//! A file for direct, block-aligned writes. Each write bypasses the page cache and is durable when it returns.
+//! A file for direct, block-aligned writes and reads. Such a write bypasses the page cache and is durable when it returns.
 //!
 //! For blocks that were written before, that takes one device command, whereas a buffered write and its sync take two commands and
-//! a copy. Reads go through the page cache, which the kernel keeps consistent.
+//! a copy. For new blocks it saves the pages, which cost most of the CPU of a large write. The kernel keeps direct and buffered
+//! access consistent.
 
 use std::{
     fs::File,
     io::{self, IoSlice},
-    sync::atomic::{AtomicBool, Ordering},
+    num::NonZeroU64,
+    ops::Range,
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
-use rustix::io::{Errno, ReadWriteFlags, pwritev2};
+use rustix::{
+    fs::{Advice, FallocateFlags, fadvise, fallocate},
+    io::{Errno, ReadWriteFlags, pread, pwritev2, retry_on_intr},
+};
 
 use super::{
-    super::{DiskFile, blocks::are_blocks},
+    super::{DIRECT_READ_BYTES_MIN, DiskFile, blocks::are_blocks},
     RealFile, is_not_offered, with_context,
 };
+
+/// Shorter writes to a new file go through the page cache. The file system has to record the new blocks either way, and the direct
+/// way is not faster for so few.
+const DIRECT_APPEND_BYTES_MIN: usize = 64 << 10;
+/// The largest step in which blocks of a new file are allocated ahead of its writes.
+const ALLOCATE_BYTES_MAX: u64 = 8 << 20;
+/// The kernel cuts longer read-ahead hints short.
+const PREFETCH_BYTES: usize = 1 << 20;
 
 #[derive(Debug)]
 pub(super) struct JournalFile {
     cached: RealFile,
     direct: Option<File>,
-    /// A direct write was not taken: no other one is tried.
+    /// The end of the allocated blocks, if the file is new.
+    allocated: Option<AtomicU64>,
+    /// A direct call was not taken: no other one is tried.
     refused: AtomicBool,
     /// Something was written through the page cache since the last sync.
     owes_sync: AtomicBool,
 }
 
 impl JournalFile {
-    pub(super) fn new(cached: RealFile, direct: Option<File>) -> Self {
+    pub(super) fn new(cached: RealFile, direct: Option<File>, is_new: bool) -> Self {
         let (refused, owes_sync) = (AtomicBool::new(false), AtomicBool::new(false));
-        Self { cached, direct, refused, owes_sync }
+        Self { cached, direct, allocated: is_new.then(AtomicU64::default), refused, owes_sync }
+    }
+
+    /// The handle for a direct call, if these bytes allow one.
+    fn direct_for(&self, bytes: &[u8], position: u64, bytes_min: usize) -> Option<&File> {
+        let fits = bytes.len() >= bytes_min && are_blocks(bytes, position);
+        self.direct.as_ref().filter(|_| fits && !self.refused.load(Ordering::Relaxed))
+    }
+
+    /// Allocates a new file's blocks up to a round position at or after `end`, without changing its length. The step grows with
+    /// the file, so a short file wastes little.
+    fn allocate(&self, Range { start, end }: Range<u64>) {
+        let Some(allocated) = &self.allocated else { return };
+        let to = end.next_multiple_of(end.next_power_of_two().min(ALLOCATE_BYTES_MAX));
+        let from = allocated.fetch_max(to, Ordering::Relaxed).max(start);
+        if from < end {
+            let _the_write_allocates =
+                fallocate(&self.cached.0, FallocateFlags::KEEP_SIZE, from, to - from);
+        }
     }
 }
 
@@ -52,14 +86,20 @@ fn write_durably(file: &File, mut bytes: &[u8], mut position: u64) -> io::Result
 
 impl DiskFile for JournalFile {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        self.cached.read_at(buffer, position)
+        let mut filled = 0;
+        if let Some(direct) = self.direct_for(buffer, position, DIRECT_READ_BYTES_MIN) {
+            match retry_on_intr(|| pread(direct, &mut *buffer, position)).map_err(io::Error::from) {
+                Err(error) if is_not_offered(&error) => self.refused.store(true, Ordering::Relaxed),
+                read => filled = read?,
+            }
+        }
+        Ok(filled + self.cached.read_at(&mut buffer[filled..], position + filled as u64)?)
     }
 
     fn write_all_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
-        if let Some(direct) = &self.direct
-            && are_blocks(bytes, position)
-            && !self.refused.load(Ordering::Relaxed)
-        {
+        let bytes_min = if self.allocated.is_some() { DIRECT_APPEND_BYTES_MIN } else { 0 };
+        if let Some(direct) = self.direct_for(bytes, position, bytes_min) {
+            self.allocate(position..position + bytes.len() as u64);
             match write_durably(direct, bytes, position) {
                 Err(error) if is_not_offered(&error) => self.refused.store(true, Ordering::Relaxed),
                 written => return written.map_err(with_context),
@@ -79,5 +119,12 @@ impl DiskFile for JournalFile {
 
     fn evict(&self) -> io::Result<()> {
         self.cached.evict()
+    }
+
+    fn prefetch(&self, positions: Range<u64>) {
+        for start in positions.clone().step_by(PREFETCH_BYTES) {
+            let length = NonZeroU64::new((positions.end - start).min(PREFETCH_BYTES as u64));
+            let _only_slower = fadvise(&self.cached.0, start, length, Advice::WillNeed);
+        }
     }
 }

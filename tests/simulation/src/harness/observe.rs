@@ -127,12 +127,16 @@ impl BookieRpc for ObservedBookie {
         let (at, ledger, fence) = (self.at.0, request.ledger.0, request.fence);
         let (first, last) = (request.range.first.0, request.range.last.0);
         let asked = self.history.record(Event::ReadAsked { at, ledger, first, last, fence });
-        let history = self.history.clone();
+        let (history, verify) = (self.history.clone(), request.verify);
         let answer = self.inner.read(request);
         async move {
             let answer = answer.await;
             for (entry, verdict) in (first..).zip(&answer.entries) {
                 let verdict = match verdict {
+                    // The receiver finds this damage, and asks again (RD4).
+                    EntryAnswer::Held(entry) if !verify && entry.verify().is_err() => {
+                        ReadVerdict::Unknown
+                    }
                     EntryAnswer::Held(entry) => {
                         ReadVerdict::Held { bytes: entry_bytes(entry), lac: encode_lac(entry.lac) }
                     }

@@ -429,6 +429,7 @@ async fn holds(world: &World, at: u32, ledger: u64, entry: u64) -> bool {
         ledger: LedgerId(ledger),
         range: EntryRange { first: EntryId(entry), last: EntryId(entry) },
         fence: false,
+        verify: true,
         bytes_max: 1,
         deadline: Instant::now() + Duration::from_secs(5),
     };
