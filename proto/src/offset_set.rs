@@ -47,13 +47,18 @@ impl OffsetSet {
     /// The first offset at or after `from` that is not in the set.
     #[must_use]
     pub fn next_outside(&self, from: u64) -> u64 {
-        self.within(from, u64::MAX).next().filter(|run| run.0 == from).map_or(from, |run| run.1)
+        self.first_from(from).filter(|run| run.0 == from).map_or(from, |run| run.1)
     }
 
     /// The first offset at or after `from` that is in the set.
     #[must_use]
     pub fn next_inside(&self, from: u64) -> Option<u64> {
-        self.within(from, u64::MAX).next().map(|run| run.0)
+        self.first_from(from).map(|run| run.0)
+    }
+
+    /// The first run that ends after `from`, clipped to begin there. Most sets are empty most of the time.
+    fn first_from(&self, from: u64) -> Option<(u64, u64)> {
+        if self.is_empty() { None } else { self.within(from, u64::MAX).next() }
     }
 
     /// The last run.
@@ -94,7 +99,7 @@ impl OffsetSet {
 
     /// Removes `[start, end)`.
     pub fn remove(&mut self, start: u64, end: u64) {
-        if self.within(start, end).next().is_some() {
+        if self.next_inside(start).is_some_and(|first| first < end) {
             self.replace(start, end, None);
         }
     }

@@ -45,6 +45,9 @@ impl RangeSet {
     /// The first offset at or after `from` that is in it.
     #[must_use]
     pub fn next_inside(&self, from: u64) -> Option<u64> {
+        if self.is_empty() {
+            return None;
+        }
         if self.contains(from) {
             return Some(from);
         }
@@ -77,6 +80,11 @@ impl RangeSet {
         if start >= end {
             return;
         }
+        if let Some(mut last) = self.runs.last_entry().filter(|last| *last.get() == start) {
+            *last.get_mut() = end;
+            self.len += end - start;
+            return;
+        }
         let (mut start, mut end) = (start, end);
         if let Some((before, until)) = self.runs.range(..=start).next_back().map(|(s, e)| (*s, *e))
             && until >= start
@@ -96,7 +104,7 @@ impl RangeSet {
 
     /// Takes `[start, end)` out.
     pub fn remove(&mut self, start: u64, end: u64) {
-        if start >= end {
+        if start >= end || self.is_empty() {
             return;
         }
         if let Some((before, until)) = self.runs.range(..start).next_back().map(|(s, e)| (*s, *e))
@@ -128,7 +136,8 @@ impl RangeSet {
 
     fn run_at(&self, offset: u64) -> Option<(u64, u64)> {
         look();
-        let (start, end) = self.runs.range(..=offset).next_back()?;
+        let last = Some(self.runs.last_key_value()?).filter(|last| *last.0 <= offset);
+        let (start, end) = last.or_else(|| self.runs.range(..=offset).next_back())?;
         (*end > offset).then_some((*start, *end))
     }
 }

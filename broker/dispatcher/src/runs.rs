@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use smallvec::SmallVec;
+
 use super::looked::look;
 
 /// Values of offsets, kept as half-open runs that do not overlap. Neighbours with the same value are one run.
@@ -12,6 +14,9 @@ pub struct RunMap<T> {
 
 /// A run `[start, end)` with its value.
 pub type Run<T> = (u64, u64, T);
+
+/// The runs that one change touches. They are seldom more than three.
+pub(crate) type Runs<T> = SmallVec<[Run<T>; 3]>;
 
 impl<T> Default for RunMap<T> {
     fn default() -> Self {
@@ -36,7 +41,9 @@ impl<T: Copy + PartialEq> RunMap<T> {
     #[must_use]
     pub fn get(&self, offset: u64) -> Option<Run<T>> {
         look();
-        let (start, (end, value)) = self.runs.range(..=offset).next_back()?;
+        // Most look-ups are at the tail of the log, and a range search costs several times as much.
+        let last = Some(self.runs.last_key_value()?).filter(|last| *last.0 <= offset);
+        let (start, (end, value)) = last.or_else(|| self.runs.range(..=offset).next_back())?;
         (*end > offset).then_some((*start, *end, *value))
     }
 
@@ -70,9 +77,9 @@ impl<T: Copy + PartialEq> RunMap<T> {
     }
 
     /// Sets the value of `[start, end)`, or clears it. Returns the whole runs that were removed and those that were added.
-    pub fn put(&mut self, start: u64, end: u64, value: Option<T>) -> (Vec<Run<T>>, Vec<Run<T>>) {
-        let (mut gone, mut came) = (Vec::new(), Vec::new());
-        if start >= end {
+    pub fn put(&mut self, start: u64, end: u64, value: Option<T>) -> (Runs<T>, Runs<T>) {
+        let (mut gone, mut came) = (Runs::new(), Runs::new());
+        if start >= end || (value.is_none() && start >= self.end()) {
             return (gone, came);
         }
         // Include the neighbours that are merged. The other runs stay unchanged, as does everything derived from them.
@@ -83,7 +90,6 @@ impl<T: Copy + PartialEq> RunMap<T> {
         let (mut left, mut right) = (start, end);
         for (s, e, old) in &gone {
             look();
-            self.runs.remove(s);
             if *s < start {
                 match value {
                     Some(value) if value == *old => left = *s,
@@ -99,6 +105,10 @@ impl<T: Copy + PartialEq> RunMap<T> {
         }
         if let Some(value) = value {
             came.push((left, right, value));
+        }
+        // A run that begins where a removed one began takes over its entry.
+        for (s, ..) in gone.iter().filter(|run| came.iter().all(|new| new.0 != run.0)) {
+            self.runs.remove(s);
         }
         for (s, e, value) in &came {
             self.runs.insert(*s, (*e, *value));

@@ -63,6 +63,10 @@ impl SettleWanted {
                 let runs = runs(&verb.ranges, ranges_max)?;
                 (verb.handle, Verb::Reject { runs, reason: verb.reason })
             }
+            Some(Asked::Started(verb)) => {
+                let runs = runs(&verb.ranges, ranges_max)?;
+                (verb.handle, Verb::Start { runs, is_isolated: verb.isolated })
+            }
             Some(Asked::Extend(verb)) => {
                 lease(verb.lease_ms)?;
                 let runs = runs(&verb.ranges, ranges_max)?;

@@ -138,10 +138,9 @@ impl<B: Batch> Core<B> {
     fn deliver_fresh(&mut self) -> Option<Delivery<B>> {
         let in_order = !self.terms.is_shared();
         loop {
-            let limit = self.fresh_until();
-            let (consumer, capacity) = self.taker()?;
             let batch = self.reading.front()?;
-            let end = batch.end().min(limit);
+            let (consumer, capacity) = self.taker()?;
+            let end = batch.end().min(self.fresh_until());
             let from = self.offsets.frontier().max(batch.base());
             if from >= end {
                 return None;

@@ -1,6 +1,6 @@
 //! Logs leases for the next owner: those of first deliveries without waiting (L2), and the exact table at a clean shutdown (L4).
 
-use super::{Batch, Core, Lease, State};
+use super::{Action, Batch, Core, Lease, State};
 
 /// A lease is merged into one of this many latest leases, if it has the same consumer, attempt and length.
 const LEASES_COMPARED: usize = 64;
@@ -16,10 +16,18 @@ impl<B: Batch> Core<B> {
     ) {
         let name = self.members.name_of(consumer);
         self.out.log_lease((consumer, name), runs, attempt, left_ms);
+        self.unawaited.count_leased(runs.iter().map(|run| run.1 - run.0).sum());
     }
 
-    /// Stops for a move to another owner. Returns the exact leases; nothing is delivered from now on.
+    /// The leases to log now. While accepts are unawaited they wait for the next flush, and share its write.
+    pub(super) fn next_leases(&mut self) -> Option<Action<B>> {
+        if self.is_holding() { None } else { self.out.next_leases() }
+    }
+
+    /// Stops for a move to another owner. Returns the exact leases; nothing is delivered from now on. Records that were held back
+    /// are among the next actions, which must be carried out before the leases are written.
     pub fn stop(&mut self) -> Vec<Lease> {
+        self.flush();
         self.terms.stop();
         let mut leases: Vec<Lease> = Vec::new();
         let now = self.terms.now();

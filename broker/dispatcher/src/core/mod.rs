@@ -18,7 +18,9 @@
 //!   with another;
 //! - `delays`: messages with a delivery time, and the reads for them;
 //! - `settles`: the settles that a consumer may make; `attempts`: attempts that end otherwise, and dead letters;
-//! - `losses`: which attempts fail when a consumer is lost, and how poison messages are isolated (L7);
+//! - `unawaited`: accepts that share a record, and the reasons to write it;
+//! - `losses`: which attempts fail when a consumer is lost, and how poison messages are isolated (L7); `starts`: the same for
+//!   consumers that report starts;
 //! - `recorded`: the effects of a record that became durable (L1, L3) or failed; `reset`: a seek of the subscription;
 //! - `time`: leases, delays and grace periods end; `around`: settings, the cursor and the log change;
 //! - `handover`: the leases that are logged for the next owner (L2, L4);
@@ -57,11 +59,13 @@ mod recorded;
 mod reset;
 mod settings;
 mod settles;
+mod starts;
 mod status;
 #[cfg(test)]
 mod tests;
 mod time;
 mod types;
+mod unawaited;
 
 pub use coming::AttachRefused;
 pub use explain::{ConsumerSeen, Explained, HeldBy, HeldUp};
@@ -73,7 +77,7 @@ pub use types::{
 
 use parts::{
     Assignment, DeadLetters, Keys, Members, Offsets, Outgoing, Reading, Records, State, Terms,
-    Throttled,
+    Throttled, Unawaited,
 };
 
 /// The state of one subscription on one segment.
@@ -87,6 +91,7 @@ pub struct Core<B> {
     rate: Throttled,
     reading: Reading<B>,
     records: Records,
+    unawaited: Unawaited,
     dead_letters: DeadLetters,
     out: Outgoing<B>,
 }
@@ -116,6 +121,7 @@ impl<B: Batch> Core<B> {
             rate: Throttled::default(),
             reading: Reading::new(restored.mark_delete),
             records: Records::new(),
+            unawaited: Unawaited::default(),
             dead_letters: DeadLetters::new(restored.dead_letters),
             out: Outgoing::new(),
         };
@@ -161,6 +167,9 @@ impl<B: Batch> Core<B> {
         {
             return Some(action);
         }
-        self.out.next().or_else(|| self.out.next_leases()).or_else(|| self.publish_dead())
+        if self.out.is_empty() && self.must_flush() {
+            self.flush();
+        }
+        self.out.next().or_else(|| self.next_leases()).or_else(|| self.publish_dead())
     }
 }

@@ -1,9 +1,14 @@
 //! Validates a consumer's settles, and applies each verb.
 
+use smallvec::SmallVec;
+
 use super::{
     Batch, Change, Core, Decision, Presented, Redelivery, SettleRefused, State, Verb,
     parts::{Consumer, StateRun, What},
 };
+
+/// The runs that one settle applies to, in order.
+pub(super) type Found = SmallVec<[StateRun; 2]>;
 
 impl<B: Batch> Core<B> {
     /// Settles messages under a handle whose signature was good: all of them, or none.
@@ -11,21 +16,38 @@ impl<B: Batch> Core<B> {
     /// # Errors
     /// [`SettleRefused`].
     pub fn settle(&mut self, who: Presented, verb: Verb) -> Result<Decision, SettleRefused> {
+        self.flush();
+        self.unawaited.hold_leases(false);
+        self.apply_verb(who, verb, false)
+    }
+
+    /// `holds`: the record of an accept is held back.
+    pub(super) fn apply_verb(
+        &mut self,
+        who: Presented,
+        verb: Verb,
+        holds: bool,
+    ) -> Result<Decision, SettleRefused> {
         if self.records.resetting() {
             // A record written after that of the seek would take effect after it, on messages that are about to be revoked.
             return Err(SettleRefused::Seeking);
         }
-        if !matches!(verb, Verb::Extend { .. }) {
+        let is_stuck = self.members.get(who.consumer).is_some_and(Consumer::has_expired_messages);
+        if is_stuck && !matches!(verb, Verb::Extend { .. }) {
             self.change_consumer(who.consumer, Consumer::is_responsive);
         }
         match verb {
-            Verb::Accept { runs } => self.accept(who, &runs),
-            Verb::UpTo { end } => self.accept_up_to(who, end),
+            Verb::Accept { runs } => {
+                let found = self.found(who, &runs, true)?;
+                Ok(self.accept_found(who, &found, holds))
+            }
+            Verb::UpTo { end } => self.accept_up_to(who, end, holds),
             Verb::Release { runs, delay_ms, counts, reason } => {
                 self.release(who, &runs, (delay_ms, counts), reason)
             }
             Verb::Reject { runs, reason } => self.reject(who, &runs, reason),
             Verb::Extend { runs, lease_ms } => self.extend(who, &runs, lease_ms),
+            Verb::Start { runs, is_isolated } => self.start(who, &runs, is_isolated),
         }
     }
 
@@ -36,12 +58,12 @@ impl<B: Batch> Core<B> {
         who: Presented,
         runs: &[(u64, u64)],
         accepting: bool,
-    ) -> Result<Vec<StateRun>, SettleRefused> {
-        let mut found = Vec::new();
+    ) -> Result<Found, SettleRefused> {
+        let mut found = Found::new();
         for (start, end) in runs {
             let mut at = *start;
             while at < *end {
-                let accepted = self.accepted_until(who, at).filter(|_| accepting);
+                let accepted = move || self.accepted_until(who, at).filter(|_| accepting);
                 match self.offsets.at(at) {
                     Some((_, e, state @ State::Held { by, attempt, .. }))
                         if by == who.consumer && attempt == who.attempt =>
@@ -55,7 +77,7 @@ impl<B: Batch> Core<B> {
                         found.push((at, e.min(*end), state)); // the record of the earlier accept may still fail
                         at = e;
                     }
-                    _ if accepted.is_some() => at = accepted.unwrap_or(*end),
+                    _ if accepted().is_some() => at = accepted().unwrap_or(*end),
                     _ if who.earlier => {
                         let runs = self.claimable(who.consumer, (at, *end), who.attempt);
                         let Some((s, e)) = runs.first().copied().filter(|run| run.0 == at) else {
@@ -82,7 +104,7 @@ impl<B: Batch> Core<B> {
     }
 
     /// The settle of these messages is being recorded.
-    fn begin_settling(&mut self, found: &[StateRun], accept: bool) {
+    pub(super) fn begin_settling(&mut self, found: &[StateRun], accept: bool) {
         self.count_settled(found);
         for (start, end, state) in found {
             let (by, attempt, until) = match *state {
@@ -98,14 +120,12 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    fn accept(&mut self, who: Presented, runs: &[(u64, u64)]) -> Result<Decision, SettleRefused> {
-        let found = self.found(who, runs, true)?;
-        Ok(self.accept_found(who, &found))
-    }
-
-    fn accept_found(&mut self, who: Presented, found: &[StateRun]) -> Decision {
+    fn accept_found(&mut self, who: Presented, found: &[StateRun], holds: bool) -> Decision {
         if found.is_empty() {
             return Decision::Now; // all of it was accepted before
+        }
+        if holds {
+            return Decision::Recorded(self.gather_runs(who.consumer, found));
         }
         self.begin_settling(found, true);
         let runs: Vec<(u64, u64)> = found.iter().map(|run| (run.0, run.1)).collect();
@@ -115,7 +135,12 @@ impl<B: Batch> Core<B> {
 
     /// Accepts everything below `end` that this consumer holds, also if the last of it was accepted before. Messages that it gave
     /// back, or that others have, stay as they are.
-    fn accept_up_to(&mut self, who: Presented, end: u64) -> Result<Decision, SettleRefused> {
+    fn accept_up_to(
+        &mut self,
+        who: Presented,
+        end: u64,
+        holds: bool,
+    ) -> Result<Decision, SettleRefused> {
         if self.terms.is_shared() {
             return Err(SettleRefused::NotInOrder);
         }
@@ -138,7 +163,7 @@ impl<B: Batch> Core<B> {
         if !given && !self.offsets.is_settled(last) {
             return Err(SettleRefused::NotHeld(last));
         }
-        let (mut found, mut all) = (Vec::new(), true);
+        let (mut found, mut all) = (Found::new(), true);
         for (start, until, state) in self.offsets.within(from, end) {
             match state {
                 State::Held { by, .. } if by == who.consumer => found.push((start, until, state)),
@@ -157,11 +182,14 @@ impl<B: Batch> Core<B> {
             all = false;
         }
         if all && !who.earlier {
+            if holds {
+                return Ok(Decision::Recorded(self.gather_up_to(who.consumer, &found, end)));
+            }
             self.begin_settling(&found, true);
             let what = What::UpTo { by: who.consumer, end };
             return Ok(Decision::Recorded(self.record(what, Change::UpTo(end))));
         }
-        Ok(self.accept_found(who, &found))
+        Ok(self.accept_found(who, &found, holds))
     }
 
     fn release(
@@ -236,7 +264,7 @@ impl<B: Batch> Core<B> {
         Decision::Recorded(self.decide(letters.collect(), reason, true))
     }
 
-    fn extend(
+    pub(super) fn extend(
         &mut self,
         who: Presented,
         runs: &[(u64, u64)],
@@ -253,7 +281,7 @@ impl<B: Batch> Core<B> {
             asked => asked,
         };
         let until = self.terms.lease_end(lease_ms);
-        for (start, end, state) in found {
+        for &(start, end, state) in &found {
             if let State::Held { by, attempt, .. } = state {
                 self.put(start, end, Some(State::Held { by, attempt, until }));
                 self.log_lease(by, &[(start, end)], attempt, lease_ms);

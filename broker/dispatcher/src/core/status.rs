@@ -84,6 +84,7 @@ impl<B: Batch> Core<B> {
     pub fn is_idle(&self) -> bool {
         self.members.len() == 0
             && self.records.is_empty()
+            && !self.is_holding()
             && self.dead_letters.is_empty()
             && self.out.is_empty()
             && !self.members.in_grace(self.terms.now())
@@ -102,8 +103,9 @@ impl<B: Batch> Core<B> {
     #[must_use]
     pub fn has_next(&self) -> bool {
         let (frontier, end) = (self.offsets.frontier(), self.offsets.end());
-        self.offsets.next_ready(0).is_some()
-            || self.offsets.deferred().unread(0, end).next().is_some()
+        let deferred = self.offsets.deferred();
+        self.offsets.ready() > 0
+            || (!deferred.offsets().is_empty() && deferred.unread(0, end).next().is_some())
             || self.offsets.next_fresh(frontier, end).is_some()
     }
 

@@ -1,8 +1,8 @@
 //! Backoff for failed operations: each pause is longer than the one before, until an operation succeeds.
 
-use std::{pin::Pin, time::Duration};
+use std::time::Duration;
 
-use tokio::time::{Sleep, sleep};
+use tokio::time::Instant;
 
 /// The first pause, and the longest: a recovery is noticed soon, and a lasting failure costs next to nothing.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
@@ -11,16 +11,16 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The pause for operations of one kind.
 #[derive(Default)]
 pub(super) struct Again {
-    timer: Option<Pin<Box<Sleep>>>,
+    due_at: Option<Instant>,
     failures: u32,
 }
 
 impl Again {
     /// An operation failed.
     pub(super) fn failed(&mut self) {
-        if self.timer.is_none() {
+        if self.due_at.is_none() {
             let pause = PAUSE_MIN * 2u32.saturating_pow(self.failures.min(8));
-            self.timer = Some(Box::pin(sleep(pause.min(PAUSE_MAX))));
+            self.due_at = Some(Instant::now() + pause.min(PAUSE_MAX));
             self.failures += 1;
         }
     }
@@ -30,38 +30,35 @@ impl Again {
         self.failures = 0;
     }
 
-    /// Resolves when it is time to try again, if an operation failed. Cancel-safe.
-    pub(super) async fn due(&mut self) {
-        match &mut self.timer {
-            Some(timer) => timer.as_mut().await,
-            None => std::future::pending().await,
-        }
-        self.timer = None;
+    /// The time to try again, if an operation failed.
+    pub(super) fn due_at(&self) -> Option<Instant> {
+        self.due_at
+    }
+
+    /// Whether that time has come. It is true once for each pause.
+    pub(super) fn take_due(&mut self, now: Instant) -> bool {
+        self.due_at.take_if(|at| *at <= now).is_some()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use tokio::time::Instant;
-
     use super::*;
 
     #[tokio::test(start_paused = true)]
     async fn pauses_grow_until_something_works() {
-        let mut again = Again::default();
+        let (mut again, now) = (Again::default(), Instant::now());
         let mut pauses = Vec::new();
         for _ in 0..7 {
-            let began = Instant::now();
             again.failed();
             again.failed(); // at the same time: one pause for all
-            again.due().await;
-            pauses.push(began.elapsed().as_millis());
+            let due_at = again.due_at().expect("it failed");
+            assert!(!again.take_due(now) && again.take_due(due_at) && !again.take_due(due_at));
+            pauses.push((due_at - now).as_millis());
         }
         assert_eq!(pauses, [250, 500, 1_000, 2_000, 4_000, 5_000, 5_000]);
         again.worked();
-        let began = Instant::now();
         again.failed();
-        again.due().await;
-        assert_eq!(began.elapsed(), PAUSE_MIN);
+        assert_eq!(again.due_at(), Some(now + PAUSE_MIN));
     }
 }

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::{super::durable, Dispatcher, Done, members::ranges, reads::Queued};
 use crate::{dispatchers::Answer, errors::Refusal, spans};
-use geminga_dispatcher::{Action, Change, Delivery, HeldBy, Kind};
+use geminga_dispatcher::{Action, Change, Delivery, HeldBy, Kind, Tally};
 
 /// The interval between checks for the cause that blocks the next message.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -21,6 +21,8 @@ pub(super) enum AnswerTo {
     Stream {
         consumer: u64,
         token: u64,
+        /// The tokens of later accepts that share the record.
+        later: Vec<u64>,
         began: Instant,
     },
     Call(Answer<u64>, Instant),
@@ -30,7 +32,13 @@ pub(super) enum AnswerTo {
 }
 
 impl Dispatcher {
-    pub(super) fn carry_out(&mut self, action: Action<Queued>) {
+    pub(super) fn carry_out_all(&mut self) {
+        while let Some(action) = self.core.step() {
+            self.carry_out(action);
+        }
+    }
+
+    fn carry_out(&mut self, action: Action<Queued>) {
         match action {
             Action::Deliver(delivery) => self.deliver(delivery),
             Action::Read { of, generation, from, bytes_max, messages_max } => {
@@ -39,7 +47,7 @@ impl Dispatcher {
             Action::Record { id, change } => self.record(id, change),
             Action::Revoke { consumer, attempt, seeks, runs } => {
                 let handle = self.encoded_handle(consumer, attempt, seeks);
-                let ranges = ranges(&runs);
+                let ranges = ranges(runs);
                 if let Some(member) = self.members.get(&consumer) {
                     member.push(Reply::Revoked(Revoked { ranges, handle }));
                 }
@@ -58,7 +66,7 @@ impl Dispatcher {
             }
             Action::PublishDead(letters) => {
                 let copies = self.dead_letters.publish(&self.shared, &self.segment, letters);
-                self.publishing = Some(copies);
+                self.copies.push(copies);
             }
         }
     }
@@ -69,13 +77,16 @@ impl Dispatcher {
         {
             let here = geminga_proto::ids::Offset(self.core.mark_delete());
             let done = Done::Record { id, result: Ok(here) };
-            self.records.push_back(Box::pin(async move { done }));
+            self.records.push(Box::pin(async move { done }));
             return;
+        }
+        if let Some(AnswerTo::Stream { began, .. }) = self.answers.get_mut(&id) {
+            *began = self.now; // the time for which a record was held back is no latency
         }
         let settlement =
             self.commits.settlement_of(id).unwrap_or_else(|| durable::settlement(change));
         let settled = self.segment.ledger().settle(self.id, settlement);
-        self.records.push_back(Box::pin(async move { Done::Record { id, result: settled.await } }));
+        self.records.push(Box::pin(async move { Done::Record { id, result: settled.await } }));
     }
 
     fn deliver(&mut self, delivery: Delivery<Queued>) {
@@ -87,37 +98,43 @@ impl Dispatcher {
         self.shared.metrics.dispatch_messages.inc_by(delivery.messages);
         self.shared.metrics.dispatch_bytes.inc_by(bytes as u64);
         let span = spans::deliver(&header.traceparent, &self.segment, header.count);
+        let isolation_ms = self.core.isolation_ms(&delivery);
         let message = DeliveryReply {
-            deliver: ranges(&delivery.runs),
+            suspect: isolation_ms.is_some(),
+            isolation_ms: isolation_ms.unwrap_or(0),
             attempt: delivery.attempt,
             handle,
             lease_ms: delivery.lease_ms,
-            ..super::super::reader::as_stored(stored)
+            ..super::super::reader::delivery_of(stored, ranges(delivery.runs))
         };
         if let Some(pull) = self.pulls.get_mut(&consumer) {
             pull.push(message);
         } else if let Some(member) = self.members.get(&consumer) {
             let reply = ConsumeReply { reply: Some(Reply::Delivery(message)) };
             member.outbox.push_holding(reply, bytes, delivery.batch.held);
-            self.core.on_outbox(consumer, member.outbox.is_open());
+            if !member.outbox.is_open() {
+                self.core.on_outbox(consumer, false);
+            }
         }
         drop(span);
     }
 
     pub(super) fn answer(&mut self, to: AnswerTo, result: Result<u64, Refusal>) {
         match to {
-            AnswerTo::Stream { consumer, token, began } => {
-                self.shared.metrics.settle_duration.observe(began.elapsed().as_secs_f64());
+            AnswerTo::Stream { consumer, token, later, began } => {
+                self.shared.metrics.settle_duration.observe((self.now - began).as_secs_f64());
                 if let Err(refusal) = &result {
                     self.shared.metrics.refuse(refusal.reason);
                 }
                 let Some(member) = self.members.get_mut(&consumer) else { return };
-                member.settles = member.settles.saturating_sub(1);
-                member.push(match result {
-                    Ok(mark_delete_next) => Reply::Settled(Settled { token, mark_delete_next }),
-                    Err(refusal) => Reply::SettleRefused(refusal.settle_refused(token)),
-                });
-                member.set_valve(self.shared.config.limits.settles_in_flight_max);
+                member.settles = member.settles.saturating_sub(1 + later.len());
+                for token in std::iter::once(token).chain(later) {
+                    member.push(match &result {
+                        Ok(next) => Reply::Settled(Settled { token, mark_delete_next: *next }),
+                        Err(refusal) => Reply::SettleRefused(refusal.clone().settle_refused(token)),
+                    });
+                }
+                member.resume();
             }
             AnswerTo::Call(answer, began) => {
                 self.shared.metrics.settle_duration.observe(began.elapsed().as_secs_f64());
@@ -128,9 +145,7 @@ impl Dispatcher {
         }
     }
 
-    /// Updates the metrics and the dispatcher's visible state.
-    pub(super) fn count(&mut self) {
-        let tally = self.core.take_tally();
+    fn count_events(&mut self, tally: Tally) {
         self.count_ignored_delays(tally.delays_ignored);
         let metrics = &self.shared.metrics;
         metrics.redeliveries.inc_by(tally.redelivered);
@@ -140,10 +155,18 @@ impl Dispatcher {
         metrics.key_range_moves.inc_by(tally.key_ranges_moved);
         metrics.dispatch_throttled.inc_by(Duration::from_millis(tally.throttled_ms).as_secs_f64());
         metrics.dispatch_throttled_bytes.inc_by(tally.throttled_bytes);
+    }
+
+    /// Updates the metrics and the dispatcher's visible state.
+    pub(super) fn count(&mut self) {
+        let tally = self.core.take_tally();
+        if tally != Tally::default() {
+            self.count_events(tally);
+        }
         let (delayed, consumers) = self.core.gauges();
-        let look = self.looked.is_none_or(|looked| looked.elapsed() >= LOOK_EVERY);
+        let look = self.looked.is_none_or(|looked| looked + LOOK_EVERY <= self.now);
         if look {
-            self.looked = Some(Instant::now());
+            self.looked = Some(self.now);
         }
         let has_external_consumer = look && self.external_consumer().is_some();
         let mut seen = self.seen.lock();

@@ -78,8 +78,7 @@ impl Dispatcher {
             }
         }
         let settled = ledger.settle(self.id, Settlement::Commit { commit, back: false });
-        self.records
-            .push_back(Box::pin(async move { Done::Committed { to, result: settled.await } }));
+        self.records.push(Box::pin(async move { Done::Committed { to, result: settled.await } }));
     }
 
     pub(super) fn committed(&mut self, to: AnswerTo, result: Result<Offset, SettleError>) {

@@ -4,14 +4,16 @@ use geminga_proto::{
     reason::Reason,
     v1::{ConsumeFrame, Credit, Settle, consume_frame::Frame, consume_reply::Reply},
 };
-use tokio::time::Instant;
 
 use super::{super::handle::invalid, Dispatcher, Done, carry_out::AnswerTo, lives::Ending};
 use crate::{
     dispatchers::{Command, DelayedFound, SettleWanted},
     errors::Refusal,
 };
-use geminga_dispatcher::{Decision, Redelivery, SettleRefused};
+use geminga_dispatcher::{Core, Decision, Presented, Redelivery, SettleRefused};
+
+/// The most unanswered settles of a stream whose accepts are held back.
+const HELD_FRAMES_MAX: usize = 256;
 
 impl Dispatcher {
     pub(super) fn frame(&mut self, consumer: u64, frame: Option<Result<ConsumeFrame, Refusal>>) {
@@ -34,13 +36,17 @@ impl Dispatcher {
             Some(Frame::Ping(ping)) => member.push(Reply::Pong(ping)),
             Some(Frame::Settle(settle)) => {
                 member.settles += 1;
-                let to = AnswerTo::Stream { consumer, token: settle.token, began: Instant::now() };
+                // Held accepts must not pause the stream, or delay its end.
+                let held_max =
+                    HELD_FRAMES_MAX.min(self.shared.config.limits.settles_in_flight_max / 2);
+                let may_wait =
+                    settle.unawaited && member.settles < held_max && member.ending.is_none();
+                let (token, later) = (settle.token, Vec::new());
+                let to = AnswerTo::Stream { consumer, token, later, began: self.now };
                 let wanted = self.parse(settle);
-                self.settle(Some(consumer), wanted, to);
-                if let Some(member) = self.members.get(&consumer) {
-                    member.set_valve(self.shared.config.limits.settles_in_flight_max);
-                }
+                self.settle(wanted, may_wait, to);
             }
+            Some(Frame::Flush(_)) => self.flush(),
             Some(Frame::Leave(_)) => self.ends(consumer, Ending::Left),
             Some(Frame::Open(_)) => self.out_of_turn(consumer, "the stream is already open"),
             None => self.out_of_turn(consumer, "a frame of an unknown kind"),
@@ -56,37 +62,56 @@ impl Dispatcher {
         self.finish(consumer, Err(Refusal::new(Reason::UnexpectedFrame, message)));
     }
 
-    /// Carries out a settle in order. A settle on a stream settles only what that stream was given.
-    fn settle(&mut self, of: Option<u64>, wanted: Result<SettleWanted, Refusal>, to: AnswerTo) {
+    /// Carries out a settle in order. `may_wait`: the core may hold back the record of an accept.
+    fn settle(&mut self, wanted: Result<SettleWanted, Refusal>, may_wait: bool, to: AnswerTo) {
         let decided = wanted.and_then(|wanted| {
-            let (epoch, seeks) = (self.segment.epoch(), self.core.seeks());
-            let who = self.signer.check(&wanted.handle, self.id, epoch, seeks)?;
-            let who = who.ok_or_else(|| {
-                invalid("the subscription was moved by a seek since this delivery")
-            })?;
-            if of.is_some_and(|consumer| consumer != who.consumer) {
-                return Err(invalid("the handle belongs to another consumer"));
-            }
-            self.core.settle(who, wanted.verb).map_err(|refused| refusal(&refused))
+            let who = self.presented(&wanted.handle, &to)?;
+            let settle = if may_wait { Core::settle_unawaited } else { Core::settle };
+            settle(&mut self.core, who, wanted.verb).map_err(|refused| refusal(&refused))
         });
         match decided {
-            Ok(Decision::Recorded(id)) => {
-                self.answers.insert(id, to);
-            }
+            Ok(Decision::Recorded(id)) => match (self.answers.get_mut(&id), to) {
+                (Some(AnswerTo::Stream { later, .. }), AnswerTo::Stream { token, .. }) => {
+                    later.push(token);
+                }
+                (_, to) => drop(self.answers.insert(id, to)),
+            },
             Ok(Decision::Now) => self.answer_in_turn(to, Ok(self.core.mark_delete())),
             Err(refusal) => self.answer_in_turn(to, Err(refusal)),
         }
     }
 
+    /// Checks a settle's handle. A settle on a stream settles only what that stream was given.
+    fn presented(&self, handle: &[u8], to: &AnswerTo) -> Result<Presented, Refusal> {
+        let seeks = self.core.seeks();
+        let of = if let AnswerTo::Stream { consumer, .. } = to { Some(*consumer) } else { None };
+        if let Some(consumer) = of
+            && let Some(member) = self.members.get(&consumer)
+            && let Some(attempt) = member.attempt_of(handle, seeks)
+        {
+            return Ok(Presented { consumer, attempt, earlier: false });
+        }
+        let who = self.signer.check(handle, self.id, self.segment.epoch(), seeks)?;
+        let who =
+            who.ok_or_else(|| invalid("the subscription was moved by a seek since this delivery"))?;
+        if of.is_some_and(|consumer| consumer != who.consumer) {
+            return Err(invalid("the handle belongs to another consumer"));
+        }
+        Ok(who)
+    }
+
+    /// Answers after all earlier settles, including those whose records were held back.
     fn answer_in_turn(&mut self, to: AnswerTo, result: Result<u64, Refusal>) {
-        self.records.push_back(Box::pin(async move { Done::Answer { to, result } }));
+        self.core.flush();
+        self.carry_out_all();
+        self.records.push(Box::pin(async move { Done::Answer { to, result } }));
     }
 
     pub(super) fn command(&mut self, command: Command) {
         match command {
             Command::Attach(attach) => self.attach(*attach),
             Command::Settle(wanted, answer) => {
-                self.settle(None, Ok(wanted), AnswerTo::Call(answer, Instant::now()));
+                self.settle(Ok(wanted), false, AnswerTo::Call(answer, self.now));
             }
             Command::Pull(asked, answer) => self.pull(asked, answer),
             Command::Await(named, answer) => self.watchers.add(named, answer),
@@ -96,7 +121,7 @@ impl Dispatcher {
                     return drop(answer.send(Err(refusal)));
                 }
                 let id = self.core.reset(to);
-                self.answers.insert(id, AnswerTo::Call(answer, Instant::now()));
+                self.answers.insert(id, AnswerTo::Call(answer, self.now));
             }
             Command::Explain(answer) => drop(answer.send(Ok(self.explained()))),
             Command::Delayed(asked, answer) => {

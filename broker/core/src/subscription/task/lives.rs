@@ -35,7 +35,7 @@ impl Member {
 impl Dispatcher {
     /// Sends heartbeats that are due, and asks old streams to reconnect.
     pub(super) fn look_at_lives(&mut self) {
-        let now = Instant::now();
+        let now = self.now;
         while let Some((_, consumer)) = self.lives.first().copied().filter(|(at, _)| *at <= now) {
             self.lives.pop_first();
             self.look_at_life(consumer, now);
@@ -53,7 +53,7 @@ impl Dispatcher {
             if let Some(at) = life.next() {
                 self.lives.remove(&(at, consumer));
             }
-            life.go_early(Instant::now());
+            life.go_early(self.now);
             self.lives.extend(life.next().map(|at| (at, consumer)));
         }
     }
@@ -87,8 +87,8 @@ impl Dispatcher {
             }
             (Some(_), _) => {}
         }
-        member.set_valve(self.shared.config.limits.settles_in_flight_max);
         self.leavers.insert(consumer);
+        self.core.flush();
         self.core.set_credit(consumer, 0, 0);
         if ending == Ending::Left {
             // The consumer's messages are free at once, with their attempts unchanged.
@@ -98,6 +98,9 @@ impl Dispatcher {
 
     /// Ends the streams that are marked to end and have received every answer.
     pub(super) fn let_leavers_go(&mut self) {
+        if self.leavers.is_empty() {
+            return;
+        }
         let done = |member: &Member| member.ending.filter(|_| member.settles == 0);
         let leavers: Vec<(u64, Ending)> = self
             .leavers

@@ -1,29 +1,25 @@
 //! The streams of consumers.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, task::Poll};
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::{StreamExt, future::BoxFuture};
 use geminga_proto::{
     reason::Reason,
     v1::{
-        Claim, ConsumeOpened, ConsumeReply, GoAway, Home, OffsetRange, Roam, consume_reply::Reply,
+        Claim, ConsumeFrame, ConsumeOpened, ConsumeReply, GoAway, Home, OffsetRange, Roam,
+        consume_reply::Reply,
     },
 };
 
 use super::{
-    super::{
-        handle::{Handle, Signer},
-        valve::{Valve, Valved},
-    },
+    super::handle::{Handle, Signer},
     Dispatcher,
+    inbox::{Bell, Source},
     lives::Ending,
 };
 use crate::{
-    dispatchers::{self, Answer, Attach},
+    dispatchers::{self, Answer, Attach, Frames},
     errors::Refusal,
     listener::{Life, Outbox},
 };
@@ -33,7 +29,14 @@ use geminga_dispatcher::{AttachRefused, Claimed, Kind};
 pub(super) struct Member {
     pub(super) outbox: Outbox<ConsumeReply>,
     ended: Answer<()>,
-    valve: Valve,
+    pub(super) outbox_bell: Bell,
+    /// None after the last frame.
+    frames: Option<Frames>,
+    frames_bell: Bell,
+    /// The frames are not read until [`Self::resume`].
+    is_paused: bool,
+    /// The frames that were read since the outbox last had free space.
+    read_while_full: usize,
     /// Settles that were not answered yet.
     pub(super) settles: usize,
     pub(super) ending: Option<Ending>,
@@ -66,10 +69,37 @@ impl Member {
         Box::pin(self.outbox.drained())
     }
 
-    /// Reads the consumer's frames only while it reads its answers and does not have too many settles in flight.
-    pub(super) fn set_valve(&self, settles_max: usize) {
-        let hears = !matches!(self.ending, Some(Ending::TimeOver | Ending::Moved));
-        self.valve.set(hears && self.outbox.is_open() && self.settles < settles_max);
+    /// The attempt of a handle that this stream got since the last seek, if it is still kept. This saves computing its signature.
+    pub(super) fn attempt_of(&self, handle: &[u8], seeks: u8) -> Option<u32> {
+        let found = self.handles.iter().find(|(of, made)| of.0 == seeks && made[..] == *handle);
+        found.map(|(of, _)| of.1)
+    }
+
+    /// The next frame, or the end of the frames, if either has come. A consumer is paused while it has too many settles in flight,
+    /// or has sent as many frames without reading its replies. So it blocks only itself, and its replies take bounded memory.
+    pub(super) fn poll_frame(
+        &mut self,
+        settles_max: usize,
+    ) -> Option<Option<Result<ConsumeFrame, Refusal>>> {
+        self.is_paused = self.settles.max(self.read_while_full) >= settles_max;
+        let listens =
+            !self.is_paused && !matches!(self.ending, Some(Ending::TimeOver | Ending::Moved));
+        let frames = self.frames.as_mut().filter(|_| listens);
+        let frame = self.frames_bell.poll(|context| {
+            frames.map_or(Poll::Pending, |frames| frames.poll_next_unpin(context))
+        })?;
+        if !matches!(frame, Some(Ok(_))) {
+            self.frames = None;
+        }
+        self.read_while_full = if self.outbox.is_open() { 0 } else { self.read_while_full + 1 };
+        Some(frame)
+    }
+
+    /// Checks again whether a paused consumer's frames may be read.
+    pub(super) fn resume(&self) {
+        if self.is_paused {
+            self.frames_bell.ring();
+        }
     }
 }
 
@@ -94,11 +124,6 @@ impl Dispatcher {
                 if let Some(earlier) = self.core.named(&name) {
                     self.take_back_unsent(earlier);
                     self.affinity.leave(earlier);
-                    if self.members.contains_key(&earlier) {
-                        // Its stream has not been seen to break yet, so neither may the worker's others.
-                        self.record_loss();
-                        self.core.on_isolated_loss(false);
-                    }
                 }
                 let attached = if open.resumes {
                     self.core.resume(consumer, &name, &claims)
@@ -121,24 +146,30 @@ impl Dispatcher {
                 return;
             }
         };
+        if open.reports_starts {
+            self.core.on_reports_starts(consumer);
+        }
         self.adopt();
         let stays_home = open.home() != Home::Unspecified
             && matches!(self.core.kind(), Kind::Shared | Kind::KeyShared)
             && !self.affinity.join(consumer, segments, open.home() == Home::Stayed);
-        let valve = Valve::default();
         let member = Member {
             outbox,
             ended,
-            valve: valve.clone(),
+            frames: Some(frames),
+            frames_bell: self.inbox.bell(Source::Frames(consumer)),
+            outbox_bell: self.inbox.bell(Source::Outbox(consumer)),
+            is_paused: false,
+            read_while_full: 0,
             settles: 0,
             ending: None,
             life,
             handles: BTreeMap::new(),
         };
-        member.outbox.tell(Arc::clone(&self.woken), consumer);
+        member.outbox.register(member.outbox_bell.waker());
         let granted = attached.granted.into_iter().map(|(attempt, runs)| Claim {
             handle: self.signer.encode(self.handle(consumer, attempt, self.core.seeks())),
-            ranges: ranges(&runs),
+            ranges: ranges(runs),
         });
         let unacked_max = self.shared.config.limits.unacked_messages_max;
         member.push(Reply::Opened(ConsumeOpened {
@@ -154,7 +185,6 @@ impl Dispatcher {
         }));
         self.lives.extend(member.life.next().map(|at| (at, consumer)));
         self.members.insert(consumer, member);
-        self.inbound.push(Valved::new(consumer, valve, frames));
     }
 
     /// Consumers that stayed on their home segment replace floating consumers that are gone.
@@ -212,43 +242,26 @@ impl Dispatcher {
         }
     }
 
-    pub(super) fn look_at_outboxes(&mut self, changed: &BTreeSet<u64>) {
-        let settles_max = self.shared.config.limits.settles_in_flight_max;
-        let mut gone = Vec::new();
-        for (consumer, member) in changed.iter().filter_map(|one| self.members.get_key_value(one)) {
-            if member.outbox.is_gone() {
-                gone.push(*consumer);
-                continue;
-            }
-            member.set_valve(settles_max);
-            self.core.on_outbox(*consumer, member.outbox.is_open());
+    /// The consumer's outbox has opened, or its client has left.
+    pub(super) fn look_at_outbox(&mut self, consumer: u64) {
+        let Some(member) = self.members.get_mut(&consumer) else { return };
+        if !member.outbox.is_gone() {
+            member.read_while_full = 0;
+            member.resume();
+            return self.core.on_outbox(consumer, member.outbox.is_open());
         }
-        for consumer in gone {
-            let member = self.members.get(&consumer);
-            let heard_all = member.is_some_and(|member| {
-                member.ending == Some(Ending::HalfClosed) && member.outbox.has_ended()
-            });
-            if heard_all {
-                self.core.detach(consumer, true);
-            } else {
-                self.lose(consumer);
-            }
-            self.finish(consumer, Ok(()));
+        if member.ending == Some(Ending::HalfClosed) && member.outbox.has_ended() {
+            self.core.detach(consumer, true);
+        } else {
+            self.lose(consumer);
         }
+        self.finish(consumer, Ok(()));
     }
 
     /// A consumer's stream broke; the consumer may come back.
     pub(super) fn lose(&mut self, consumer: u64) {
         self.take_back_unsent(consumer);
-        self.record_loss();
         self.core.detach(consumer, false);
-    }
-
-    fn record_loss(&mut self) {
-        let lost = self.shared.attached::<Arc<crate::subscription::LostStreams>>();
-        let series = lost.record((self.segment.id(), self.id), tokio::time::Instant::now());
-        let is_only_broker = self.shared.ownership.members().with(|view| view.brokers.len() == 1);
-        self.last_loss = is_only_broker.then_some(series);
     }
 
     /// Takes back deliveries that the consumer's connection never took: nobody saw them, so no attempt has failed.
@@ -270,7 +283,6 @@ impl Dispatcher {
             }
             self.leavers.remove(&consumer);
             self.affinity.leave(consumer);
-            member.valve.end();
             member.outbox.finish(result.clone());
             let _gone = member.ended.send(result);
         }
@@ -291,8 +303,8 @@ impl Dispatcher {
 }
 
 /// Half-open runs as ranges of the wire.
-pub(super) fn ranges(runs: &[(u64, u64)]) -> Vec<OffsetRange> {
-    runs.iter().map(|(start, end)| OffsetRange { first: *start, last: end - 1 }).collect()
+pub(super) fn ranges(runs: Vec<(u64, u64)>) -> Vec<OffsetRange> {
+    runs.into_iter().map(|(start, end)| OffsetRange { first: start, last: end - 1 }).collect()
 }
 
 /// Ranges of the wire as half-open runs.

@@ -1,6 +1,7 @@
 //! The task of one subscription on one segment. It owns the dispatcher's pure core and the consumers, carries out the core's
 //! actions, and reports their results to it.
 //!
+//! - `inbox`, `events`: the event for the next turn; `unawaited`: the time limit for held accepts;
 //! - `members`: the consumers' streams; `frames`: their frames; `lives`: their heartbeats and endings; `pulls`: calls that wait for
 //!   messages; `watchers`: callers that wait on all segments at once;
 //! - `carry_out`: the core's actions; `reads`: batches into memory, within the broker's budget; `again`: pauses after failures;
@@ -10,25 +11,24 @@
 mod again;
 mod carry_out;
 mod delays;
+mod events;
 mod external;
 mod frames;
+mod inbox;
 mod lives;
 mod members;
 mod pulls;
 mod reads;
+mod unawaited;
 mod watchers;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    future::poll_fn,
     sync::Arc,
     time::Duration,
 };
 
-use futures::{
-    StreamExt,
-    future::BoxFuture,
-    stream::{FuturesOrdered, FuturesUnordered, SelectAll},
-};
 use geminga_managed_ledger::{ManagedLedger, SettleError, Settlement};
 use geminga_proto::{
     ids::{Offset, SubscriptionId},
@@ -36,27 +36,21 @@ use geminga_proto::{
     reason::Reason,
     v1::SubscriptionSettings,
 };
-use geminga_runtime::waits::{Alarm, Changed, Seldom};
 use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, oneshot, watch},
+    task::coop::consume_budget,
     time::{Instant, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    dead_letters::DeadLetters,
-    durable,
-    handle::Signer,
-    valve::{Framed, Valved},
-};
+use super::{dead_letters::DeadLetters, durable, handle::Signer};
 use crate::{
     catalog::{Limit, Subscription},
     context::{SharedContext, shutting_down},
     dispatchers::{Command, Seen, SettingsRead, deleted, policy},
     errors::Refusal,
     limits::SegmentLimits,
-    listener::OutboxNews,
     ownership::Segment,
     storage_errors,
 };
@@ -64,6 +58,8 @@ use geminga_dispatcher::{Affinity, Core, CoreLimits, Owner, RecordFailed};
 
 use again::Again;
 use carry_out::AnswerTo;
+use events::{Event, Over};
+use inbox::{InFlight, Inbox, Source};
 use lives::Ending;
 use members::Member;
 use pulls::Pull;
@@ -115,8 +111,9 @@ pub(super) struct Dispatcher {
     consumers_max: Limit,
     /// The start of the clock for delivery rates and segment affinity.
     began: Instant,
-    /// The wall-clock time that was last passed to the core, and the moment of that call.
-    reported_time: (u64, Instant),
+    /// The start of this turn, on both clocks. A turn reads them once.
+    now: Instant,
+    now_ms: u64,
     members: BTreeMap<u64, Member>,
     affinity: Affinity,
     /// Consumers whose streams must end.
@@ -128,11 +125,15 @@ pub(super) struct Dispatcher {
     /// The recipients of answers, by the record that they wait for.
     answers: BTreeMap<u64, AnswerTo>,
     commits: external::Commits,
-    inbound: SelectAll<Valved>,
-    records: FuturesOrdered<BoxFuture<'static, Done>>,
-    reads: FuturesUnordered<BoxFuture<'static, ReadDone>>,
+    inbox: Inbox,
+    /// Their outcomes are handled in order.
+    records: InFlight<Done>,
+    /// The time at which the records that the core holds back are written.
+    flush_at: Option<Instant>,
+    reads: InFlight<ReadDone>,
     dead_letters: DeadLetters,
-    publishing: Option<BoxFuture<'static, u64>>,
+    /// The copies of dead letters that are being stored.
+    copies: InFlight<u64>,
     reads_again: Again,
     records_again: Again,
     cursor_seen: Instant,
@@ -141,27 +142,10 @@ pub(super) struct Dispatcher {
     reported_failure: Option<Reason>,
     /// The dispatcher has logged that this subscription ignores delays.
     reported_ignored_delays: bool,
-    /// The series of the stream that broke last. None if other brokers may have lost streams of the same worker.
-    last_loss: Option<super::lost_streams::Series>,
     /// The time of the last check for the cause that blocks the next message.
     looked: Option<Instant>,
-    /// Notified when an outbox opened, or its client left.
-    woken: Arc<OutboxNews>,
     /// Answered once everything in flight is durable.
     stopping: Option<oneshot::Sender<()>>,
-}
-
-enum Event {
-    Woken,
-    Command(Command),
-    Done(Done),
-    Read(ReadDone),
-    Frame(Framed),
-    Settings,
-    Limits,
-    Published(u64),
-    ReadAgain,
-    RecordAgain,
 }
 
 impl Dispatcher {
@@ -196,6 +180,7 @@ impl Dispatcher {
         let mut core = Core::new(policy, core_limits, owner, restored, (end, now));
         core.on_window(true);
         look_at_runs(&mut core, ledger, subscription.id);
+        let inbox = Inbox::default();
         Ok(Self {
             signer: Signer::new(&ledger.handle_key()),
             id: subscription.id,
@@ -208,7 +193,8 @@ impl Dispatcher {
             settings_updates,
             consumers_max: Limit::of_server(limits.consumers_max),
             began: Instant::now(),
-            reported_time: (now, Instant::now()),
+            now: Instant::now(),
+            now_ms: now,
             lives: BTreeSet::new(),
             members: BTreeMap::new(),
             affinity: Affinity::default(),
@@ -217,19 +203,18 @@ impl Dispatcher {
             watchers: Watchers::default(),
             answers: BTreeMap::new(),
             commits: external::Commits::new(subscription),
-            inbound: SelectAll::new(),
-            records: FuturesOrdered::new(),
-            reads: FuturesUnordered::new(),
-            publishing: None,
+            records: InFlight::new(inbox.bell(Source::Records)),
+            flush_at: None,
+            reads: InFlight::new(inbox.bell(Source::Reads)),
+            copies: InFlight::new(inbox.bell(Source::Copies)),
+            inbox,
             reads_again: Again::default(),
             records_again: Again::default(),
             cursor_seen: Instant::now(),
             idle_since: None,
             reported_failure: None,
             reported_ignored_delays: false,
-            last_loss: None,
             looked: None,
-            woken: Arc::default(),
             stopping: None,
             shared,
             segment,
@@ -260,121 +245,100 @@ impl Dispatcher {
         commands: &mut mpsc::Receiver<Command>,
         leave: impl Fn(&mut mpsc::Receiver<Command>) -> bool,
     ) -> Option<Refusal> {
-        let (shared, segment) = (Arc::clone(&self.shared), Arc::clone(&self.segment));
-        let outboxes = Arc::clone(&self.woken);
-        let mut woken = Seldom::new(outboxes.next());
-        let mut is_deleted = Seldom::new(self.deleted.clone().cancelled_owned());
-        let mut end = segment.ledger().end();
-        let mut ended = Seldom::new(segment.ended());
-        let mut asked_to_leave = Seldom::new(shared.stop_notice(&segment));
-        let mut settings = Changed::new(self.settings_updates.clone());
-        let (mut limits, mut alarm) = (Changed::new(segment.limits()), Alarm::default());
+        let mut sources = self.sources(commands);
         self.take_limits();
         loop {
             self.look_at_lives();
-            let log_start = segment.ledger().log_start();
-            self.core.on_end(end.borrow_and_update().0);
+            self.retry_if_due();
+            self.core.on_end(sources.end.borrow().0);
             // Deleted messages that were read ahead are not delivered.
-            self.core.on_cursor(log_start.0);
+            self.core.on_cursor(self.segment.ledger().log_start().0);
             self.look_at_cursor();
             self.step();
             if self.has_been_idle() {
-                self.forget_consumers().await;
-                if leave(commands) {
+                Box::pin(self.forget_consumers()).await;
+                if leave(sources.commands) {
                     return None;
                 }
             }
-            let next_time = self.next_time();
-            let event = tokio::select! {
-                biased;
-                why = &mut ended => return Some(why),
-                () = &mut is_deleted => return Some(deleted()),
-                // As in a move, consumers get no time to finish: they come back with their claims, and all other clients would wait.
-                go_away = &mut asked_to_leave => {
-                    self.tell_time();
-                    self.send_all_away(&go_away);
-                    self.write_leases().await;
-                    self.step();
-                    return Some(shutting_down());
-                }
-                changed = &mut woken => {
-                    woken = Seldom::new(outboxes.next());
-                    self.look_at_outboxes(&changed);
-                    Event::Woken
-                }
-                Some(done) = self.records.next(), if !self.records.is_empty() => Event::Done(done),
-                Some(done) = self.reads.next(), if !self.reads.is_empty() => Event::Read(done),
-                number = wait_for(&mut self.publishing) => Event::Published(number),
-                () = self.reads_again.due() => Event::ReadAgain,
-                () = self.records_again.due() => Event::RecordAgain,
-                () = settings.next() => Event::Settings,
-                () = limits.next() => Event::Limits,
-                command = commands.recv() => match command {
-                    Some(command) => Event::Command(command),
-                    None => return Some(deleted()), // the registry has dropped this dispatcher
-                },
-                Some(frame) = self.inbound.next() => Event::Frame(frame),
-                changed = end.changed() => match changed {
-                    Ok(()) => Event::Woken,
-                    Err(_) => return Some(segment.ended().await),
-                },
-                () = alarm.until(Some(next_time)) => Event::Woken,
-            };
+            consume_budget().await; // a consumer that always has a frame must not keep the thread
+            let event = poll_fn(|context| self.poll_event(&mut sources, context)).await;
             // Time may have passed while waiting for the event, so the core gets the current time first.
             self.tell_time();
-            self.core.on_rate_time(self.passed_ms());
-            if let Err(why) = self.apply(event) {
-                return Some(why);
+            if let Some(over) = self.apply(event) {
+                return Some(Box::pin(self.wind_up(over)).await);
+            }
+        }
+    }
+
+    /// Does the last work, and returns the reason that ends the remaining streams.
+    async fn wind_up(&mut self, over: Over) -> Refusal {
+        match over {
+            Over::Ended(why) => why,
+            Over::LogClosed => self.segment.ended().await,
+            // As in a move, consumers get no time to finish: they come back with their claims, and all other clients would wait.
+            Over::AskedToLeave(go_away) => {
+                self.send_all_away(&go_away);
+                self.write_leases().await;
+                self.step();
+                shutting_down()
             }
         }
     }
 
     /// Passes the time to the core. If the wall clock differs from the elapsed time, the clock was changed.
     fn tell_time(&mut self) {
-        self.core.on_isolated_loss(self.last_loss.as_ref().is_some_and(|loss| loss.is_isolated()));
         let (now_ms, now) = (self.shared.catalog.now_ms(), Instant::now());
-        let (then_ms, then) = std::mem::replace(&mut self.reported_time, (now_ms, now));
+        let (then_ms, then) = (self.now_ms, self.now);
+        (self.now_ms, self.now) = (now_ms, now);
         let passed = u64::try_from((now - then).as_millis()).unwrap_or(u64::MAX);
         let by_ms = now_ms.cast_signed().saturating_sub_unsigned(then_ms.saturating_add(passed));
         if by_ms.unsigned_abs() > CLOCK_SET_MS {
             self.core.on_clock_set(by_ms);
         }
         self.core.on_time(now_ms);
+        self.core.on_rate_time(self.passed_ms());
     }
 
     /// The time from the dispatcher's start until the core's clock was last updated.
     fn passed_ms(&self) -> u64 {
-        u64::try_from((self.reported_time.1 - self.began).as_millis()).unwrap_or(u64::MAX)
+        u64::try_from((self.now - self.began).as_millis()).unwrap_or(u64::MAX)
     }
 
     /// Policies may settle messages without the dispatcher, so the cursor is checked from time to time.
     fn look_at_cursor(&mut self) {
-        if !self.records.is_empty() || self.cursor_seen.elapsed() < CURSOR_EVERY {
+        if !self.records.is_empty() || self.now < self.cursor_seen + CURSOR_EVERY {
             return;
         }
-        self.cursor_seen = Instant::now();
+        self.cursor_seen = self.now;
         if let Some(next) = self.segment.ledger().mark_delete_next(self.id) {
             self.core.on_cursor(next.0);
         }
     }
 
-    fn apply(&mut self, event: Event) -> Result<(), Refusal> {
+    fn apply(&mut self, event: Event) -> Option<Over> {
         match event {
             Event::Woken => {}
             Event::Command(command) => self.command(command),
-            Event::Done(done) => self.done(done)?,
-            Event::Read(done) => self.read_done(done)?,
-            Event::Frame((consumer, frame)) => self.frame(consumer, frame),
+            Event::Done(done) => return self.done(done).err().map(Over::Ended),
+            Event::Read(done) => return self.read_done(done).err().map(Over::Ended),
+            Event::Frame(consumer, frame) => self.frame(consumer, frame),
+            Event::Outbox(consumer) => self.look_at_outbox(consumer),
             Event::Settings => self.take_settings(),
             Event::Limits => self.take_limits(),
-            Event::Published(number) => {
-                self.publishing = None;
-                self.core.on_published(number);
-            }
-            Event::ReadAgain => self.core.on_retry_reads(),
-            Event::RecordAgain => self.core.on_retry_records(),
+            Event::Published(number) => self.core.on_published(number),
+            Event::Over(over) => return Some(over),
         }
-        Ok(())
+        None
+    }
+
+    fn retry_if_due(&mut self) {
+        if self.reads_again.take_due(self.now) {
+            self.core.on_retry_reads();
+        }
+        if self.records_again.take_due(self.now) {
+            self.core.on_retry_records();
+        }
     }
 
     fn take_settings(&mut self) {
@@ -399,11 +363,17 @@ impl Dispatcher {
     /// Carries out all actions of the core, and answers pulls.
     fn step(&mut self) {
         self.limit_timer_bytes();
-        while let Some(action) = self.core.step() {
-            self.carry_out(action);
+        loop {
+            self.carry_out_all();
+            self.flush_if_due();
+            let served = self.members.len() + self.pulls.len();
+            self.answer_pulls();
+            self.let_leavers_go();
+            // A consumer that has just left may have freed messages for the others.
+            if self.members.len() + self.pulls.len() == served {
+                break;
+            }
         }
-        self.answer_pulls();
-        self.let_leavers_go();
         self.send_floating();
         self.ask_hoarders_to_resume();
         self.count();
@@ -462,28 +432,29 @@ impl Dispatcher {
         }
     }
 
+    /// The time of the next turn, unless an event comes first.
     fn next_time(&self) -> Instant {
-        let instant = Instant::now();
-        let pulls = self.pulls.values().map(|pull| pull.next(instant));
-        let pull = pulls.chain(self.watchers.next_time()).min();
-        let now = self.shared.catalog.now_ms();
-        let time = self.core.next_time().map(|at| Duration::from_millis(at.saturating_sub(now)));
-        let rate = self.core.next_rate_ms().map(Duration::from_millis);
-        let waits = [time, rate, Some(SLEEP_MAX)].into_iter().flatten().min();
-        let by_time = Instant::now() + waits.unwrap_or(SLEEP_MAX);
-        let life = self.lives.first().map(|(at, _)| *at);
-        let affinity = self.affinity.next_time().map(|at| self.began + Duration::from_millis(at));
-        let next = [pull, life, affinity, Some(by_time)].into_iter().flatten().min();
-        next.unwrap_or(by_time)
+        let time_ms = self.core.next_time().map(|at| at.saturating_sub(self.now_ms));
+        let wait_ms = time_ms.into_iter().chain(self.core.next_rate_ms()).min();
+        let mut next = self.now + wait_ms.map_or(SLEEP_MAX, Duration::from_millis).min(SLEEP_MAX);
+        let mut at_latest = |at: Option<Instant>| next = at.map_or(next, |at| at.min(next));
+        at_latest(self.pulls.values().map(|pull| pull.next(self.now)).min());
+        at_latest(self.watchers.next_time());
+        at_latest(self.lives.first().map(|(at, _)| *at));
+        at_latest(self.affinity.next_time().map(|at| self.began + Duration::from_millis(at)));
+        at_latest(self.flush_at);
+        at_latest(self.reads_again.due_at());
+        at_latest(self.records_again.due_at());
+        next
     }
 
     /// Whether the dispatcher has been idle for some time. Until then it keeps running, to serve consecutive calls.
     fn has_been_idle(&mut self) -> bool {
-        if !self.core.is_idle() || !self.is_deserted() {
+        if !self.is_deserted() || !self.core.is_idle() {
             self.idle_since = None;
             return false;
         }
-        self.idle_since.get_or_insert_with(Instant::now).elapsed() >= IDLE_MAX
+        *self.idle_since.get_or_insert(self.now) + IDLE_MAX <= self.now
     }
 
     fn is_deserted(&self) -> bool {
@@ -491,7 +462,7 @@ impl Dispatcher {
             && self.pulls.is_empty()
             && self.answers.is_empty()
             && self.records.is_empty()
-            && self.publishing.is_none()
+            && self.copies.is_empty()
             && self.stopping.is_none()
     }
 
@@ -514,7 +485,7 @@ impl Dispatcher {
         self.stop(done);
         let write = async {
             while written.try_recv().is_err() {
-                let Some(done) = self.records.next().await else { break };
+                let Some(done) = self.records.oldest().await else { break };
                 if self.done(done).is_err() {
                     break;
                 }
@@ -533,9 +504,10 @@ impl Dispatcher {
             }
         }
         let leases = self.core.stop();
+        self.carry_out_all();
         if let Some(settlement) = durable::exact_leases(leases, self.core.kind()) {
             let settled = self.segment.ledger().settle(self.id, settlement);
-            self.records.push_back(Box::pin(async move {
+            self.records.push(Box::pin(async move {
                 let written = timeout(STOP_MAX, settled).await;
                 let result = match written {
                     Ok(written) => written.map(|_| 0).map_err(|e| storage_errors::of_settle(&e)),
@@ -575,12 +547,5 @@ fn look_at_runs(core: &mut Core<Queued>, ledger: &ManagedLedger, id: Subscriptio
     if let Some((pending, most)) = ledger.cursor_runs(id) {
         core.on_pending_runs(pending);
         core.on_holes_max(most);
-    }
-}
-
-async fn wait_for<T>(future: &mut Option<BoxFuture<'static, T>>) -> T {
-    match future {
-        Some(future) => future.as_mut().await,
-        None => std::future::pending().await,
     }
 }

@@ -7,6 +7,7 @@
 //! - `keys`: which messages of a key-shared subscription may go to which consumer;
 //! - `reading`: batches in memory, and reads in flight;
 //! - `records`: records in flight to the cursor log;
+//! - `unawaited`: accepts whose records are held back;
 //! - `dead_letters`: the decisions to dead-letter messages and their copies, each in order;
 //! - `outgoing`: actions and notifications for the core's caller;
 //! - `rate`: the delivery rate limit.
@@ -25,11 +26,12 @@ mod reading;
 mod records;
 mod state;
 mod terms;
+mod unawaited;
 
 pub(crate) use assignment::Assignment;
 pub(crate) use dead_letters::DeadLetters;
 pub(crate) use keys::Keys;
-pub(crate) use members::{Consumer, Link, Members, NAMELESS};
+pub(crate) use members::{Consumer, Link, Members, NAMELESS, Start};
 pub(crate) use offsets::{Offsets, StateRun};
 pub(crate) use outgoing::Outgoing;
 pub(crate) use rate::Throttled;
@@ -39,3 +41,4 @@ pub(crate) use records::RECORD_RUNS_MAX;
 pub(crate) use records::{Recording, Records, What};
 pub(crate) use state::State;
 pub(crate) use terms::Terms;
+pub(crate) use unawaited::{Gathered, Unawaited};

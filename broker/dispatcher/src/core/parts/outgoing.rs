@@ -64,8 +64,8 @@ impl<B> Outgoing<B> {
     }
 
     pub(crate) fn next_leases(&mut self) -> Option<Action<B>> {
-        let leases = std::mem::take(&mut self.leases);
-        (!leases.is_empty()).then(|| Action::LogLeases(leases.into_values().collect()))
+        let take = |leases| Action::LogLeases(BTreeMap::into_values(leases).collect());
+        (!self.leases.is_empty()).then(|| take(std::mem::take(&mut self.leases)))
     }
 
     pub(crate) fn forget_leases(&mut self) {

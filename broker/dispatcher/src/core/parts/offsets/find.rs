@@ -61,6 +61,10 @@ impl Offsets {
 
     /// The first run of fresh offsets in `[at, end)`.
     pub(crate) fn next_fresh(&self, mut at: u64, end: u64) -> Option<(u64, u64)> {
+        if at >= self.states.end() && self.settled.is_empty() && self.deferred.offsets().is_empty()
+        {
+            return (at < end).then_some((at, end));
+        }
         while at < end {
             at = self.settled.next_outside(at);
             let deferred = self.deferred.offsets().within(at, end).next();
@@ -142,6 +146,11 @@ impl Offsets {
     /// Whether the cursor has reached its limit of runs.
     fn cursor_is_full(&self) -> bool {
         self.settled.runs().max(self.cursor_pending_runs) >= self.cursor_runs_max
+    }
+
+    /// Whether the cursor can take this many further runs of settled messages.
+    pub(crate) fn cursor_has_space_for(&self, runs: u64) -> bool {
+        (self.settled.runs() as u64).saturating_add(runs) < self.cursor_runs_max as u64
     }
 
     /// The offset from which no fresh message is delivered. With ordered delivery, waiting messages come first. At the limit on

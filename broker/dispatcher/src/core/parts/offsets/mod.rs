@@ -13,7 +13,7 @@ use geminga_proto::offset_set::OffsetSet;
 pub(crate) use self::due_order::DUE_STEP_MS;
 use self::{deferred::Deferred, due_order::DueOrder};
 use super::State;
-use crate::{Kind, RangeSet, Run, RunMap};
+use crate::{Kind, RangeSet, Run, RunMap, runs::Runs};
 
 /// Half-open offsets with their state.
 pub(crate) type StateRun = Run<State>;
@@ -80,7 +80,7 @@ pub(crate) struct Changed {
     start: u64,
     end: u64,
     /// Their states before, where they had one.
-    before: Vec<StateRun>,
+    before: Runs<State>,
     state: Option<State>,
     orphaned: bool,
 }
@@ -172,8 +172,8 @@ impl Offsets {
             self.repeats.put(start, end, None);
         }
         self.deferred.remove(start, end);
-        let (gone, came) = self.states.put(start, end, state);
-        for (s, e, run) in &gone {
+        let (mut before, came) = self.states.put(start, end, state);
+        for (s, e, run) in &before {
             if let Some(due) = run.timer() {
                 self.timers.remove(&(due, *s, *e));
             }
@@ -181,7 +181,7 @@ impl Offsets {
                 self.leases.remove(&(until, *s, *e));
             }
         }
-        for (s, e, run) in came {
+        for &(s, e, run) in &came {
             if let Some(due) = run.timer() {
                 self.timers.insert((due, s, e));
             }
@@ -189,8 +189,10 @@ impl Offsets {
                 self.leases.insert((until, s, e));
             }
         }
-        let cut = gone.into_iter().map(|(s, e, old)| (s.max(start), e.min(end), old));
-        let before: Vec<StateRun> = cut.filter(|run| run.0 < run.1).collect();
+        before.retain(|run| {
+            (run.0, run.1) = (run.0.max(start), run.1.min(end));
+            run.0 < run.1
+        });
         before.iter().for_each(|run| self.leave(*run));
         if let Some(state) = state {
             self.enter((start, end, state), orphaned);

@@ -198,6 +198,7 @@ impl Model {
         self.apply(Event::Rate(None))?;
         for round in 0..400u64 {
             self.core.on_retry();
+            self.core.flush();
             if self.peers.iter().all(|peer| !peer.here) {
                 self.attach("c9".to_owned(), false);
             }

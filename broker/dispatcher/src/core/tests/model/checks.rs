@@ -59,6 +59,19 @@ impl Model {
         Ok(())
     }
 
+    /// Writes the records that the core holds back. Unless other records were in flight, this lets no message be delivered.
+    pub(super) fn check_that_nothing_waited_for_a_flush(&mut self) -> Result<(), TestCaseError> {
+        self.drain()?;
+        let delivered = |model: &Self| model.peers.iter().map(|peer| peer.used).sum::<u64>();
+        let (before, was_quiet) = (delivered(self), self.records.is_empty());
+        self.core.flush();
+        self.drain()?;
+        self.records(usize::MAX, false);
+        self.drain()?;
+        prop_assert!(!was_quiet || delivered(self) <= before, "a delivery waited for a flush");
+        Ok(())
+    }
+
     fn deliver_at(&self, offset: u64) -> u64 {
         let batch = self.log.iter().find(|batch| offset < batch.end());
         batch.map_or(0, |batch| batch.deliver_at((offset - batch.base) as u32))

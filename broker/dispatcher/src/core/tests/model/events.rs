@@ -11,7 +11,9 @@ pub(super) enum Event {
     Credit { who: usize, messages: u64 },
     Outbox { who: usize, open: bool },
     Accept { who: usize, pick: usize, len: usize },
-    UpTo { who: usize, pick: usize },
+    Unawaited { who: usize, pick: usize, len: usize },
+    Flush,
+    UpTo { who: usize, pick: usize, awaited: bool },
     Release { who: usize, pick: usize, len: usize, delay: Option<u64>, counts: bool },
     Reject { who: usize, pick: usize },
     Extend { who: usize, pick: usize },
@@ -36,7 +38,9 @@ pub(super) fn event() -> impl Strategy<Value = Event> {
         6 => (who.clone(), 1u64..30).prop_map(|(who, messages)| Event::Credit { who, messages }),
         1 => (who.clone(), any::<bool>()).prop_map(|(who, open)| Event::Outbox { who, open }),
         4 => (who.clone(), pick.clone(), len.clone()).prop_map(|(who, pick, len)| Event::Accept { who, pick, len }),
-        2 => (who.clone(), pick.clone()).prop_map(|(who, pick)| Event::UpTo { who, pick }),
+        5 => (who.clone(), pick.clone(), len.clone()).prop_map(|(who, pick, len)| Event::Unawaited { who, pick, len }),
+        2 => Just(Event::Flush),
+        3 => (who.clone(), pick.clone(), any::<bool>()).prop_map(|(who, pick, awaited)| Event::UpTo { who, pick, awaited }),
         4 => (who.clone(), pick.clone(), len, prop::option::of(0u64..80), any::<bool>())
             .prop_map(|(who, pick, len, delay, counts)| Event::Release { who, pick, len, delay, counts }),
         1 => (who.clone(), pick.clone()).prop_map(|(who, pick)| Event::Reject { who, pick }),
@@ -112,11 +116,28 @@ impl Model {
                     );
                 }
             }
-            Event::UpTo { who, pick } => {
+            Event::Unawaited { who, pick, len } => {
+                let Some(id) = self.peer(who).map(|peer| peer.id) else { return Ok(()) };
+                let Some((run, presented)) = self.pick_run(id, pick, len) else { return Ok(()) };
+                let last = run[run.len() - 1];
+                let verb = Verb::Accept { runs: vec![(run[0], last + 1)] };
+                for _repeated in 0..=usize::from(pick % 4 == 0) {
+                    let done = self.core.settle_unawaited(presented, verb.clone());
+                    prop_assert_eq!(done.is_ok(), !self.core.records.resetting());
+                }
+                if !self.core.records.resetting() {
+                    let highest = self.settled_by.entry(id).or_default();
+                    *highest = (*highest).max(last);
+                    self.settling.extend(run);
+                }
+            }
+            Event::Flush => self.check_that_nothing_waited_for_a_flush()?,
+            Event::UpTo { who, pick, awaited } => {
                 let Some(id) = self.peer(who).map(|peer| peer.id) else { return Ok(()) };
                 let Some((offset, attempt)) = self.pick(id, pick) else { return Ok(()) };
                 let who = Presented { consumer: id, attempt, earlier: false };
-                let done = self.core.settle(who, Verb::UpTo { end: offset + 1 });
+                let settle = if awaited { Core::settle } else { Core::settle_unawaited };
+                let done = settle(&mut self.core, who, Verb::UpTo { end: offset + 1 });
                 let can = !self.policy.kind.is_shared() && !self.core.records.resetting();
                 prop_assert_eq!(done.is_ok(), can);
                 if done.is_ok() {

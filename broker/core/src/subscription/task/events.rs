@@ -1,0 +1,146 @@
+//! Finds the event for the task's next turn.
+
+use std::{
+    pin::pin,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use futures::{StreamExt, future::BoxFuture, stream::BoxStream};
+use geminga_proto::{
+    ids::Offset,
+    v1::{ConsumeFrame, GoAway},
+};
+use geminga_runtime::waits::{Alarm, Changed};
+use tokio::sync::{mpsc, watch};
+
+use super::{
+    Dispatcher, Done,
+    inbox::{Bell, Source},
+    reads::ReadDone,
+};
+use crate::{
+    dispatchers::{Command, SettingsRead, deleted},
+    errors::Refusal,
+    limits::SegmentLimits,
+};
+
+pub(super) enum Event {
+    /// Time has passed, or the log has grown.
+    Woken,
+    Command(Command),
+    Done(Done),
+    Read(ReadDone),
+    /// A consumer's frame; none at the end of its frames.
+    Frame(u64, Option<Result<ConsumeFrame, Refusal>>),
+    Outbox(u64),
+    Settings,
+    Limits,
+    Published(u64),
+    Over(Over),
+}
+
+/// The reason why the dispatcher ends.
+pub(super) enum Over {
+    Ended(Refusal),
+    /// The broker stops.
+    AskedToLeave(GoAway),
+    /// The segment's log is gone. The segment's end gives the reason.
+    LogClosed,
+}
+
+/// The sources that are not part of the dispatcher's state.
+pub(super) struct Sources<'a> {
+    pub(super) commands: &'a mut mpsc::Receiver<Command>,
+    pub(super) end: watch::Receiver<Offset>,
+    ends: BoxStream<'static, ()>,
+    over: BoxFuture<'static, Over>,
+    settings: Changed<SettingsRead>,
+    limits: Changed<SegmentLimits>,
+    alarm: Alarm,
+    commands_bell: Bell,
+    end_bell: Bell,
+    rare_bell: Bell,
+}
+
+impl Dispatcher {
+    pub(super) fn sources<'a>(&self, commands: &'a mut mpsc::Receiver<Command>) -> Sources<'a> {
+        let (shared, segment) = (Arc::clone(&self.shared), Arc::clone(&self.segment));
+        let (end, is_deleted) = (segment.ledger().end(), self.deleted.clone());
+        let ends = futures::stream::unfold(end.clone(), |mut end| async move {
+            end.changed().await.ok().map(|()| ((), end))
+        });
+        let over = async move {
+            tokio::select! {
+                biased;
+                why = segment.ended() => Over::Ended(why),
+                () = is_deleted.cancelled() => Over::Ended(deleted()),
+                go_away = shared.stop_notice(&segment) => Over::AskedToLeave(go_away),
+            }
+        };
+        Sources {
+            commands,
+            end,
+            ends: ends.boxed(),
+            over: Box::pin(over),
+            settings: Changed::new(self.settings_updates.clone()),
+            limits: Changed::new(self.segment.limits()),
+            alarm: Alarm::default(),
+            commands_bell: self.inbox.bell(Source::Commands),
+            end_bell: self.inbox.bell(Source::End),
+            rare_bell: self.inbox.bell(Source::Rare),
+        }
+    }
+
+    /// The next event. The timer matters only when no source has one, because every turn does the work that is due.
+    pub(super) fn poll_event(
+        &mut self,
+        sources: &mut Sources<'_>,
+        context: &mut Context<'_>,
+    ) -> Poll<Event> {
+        while let Some(source) = self.inbox.next(context.waker()) {
+            if let Some(event) = self.poll_source(source, sources) {
+                return Poll::Ready(event);
+            }
+        }
+        pin!(sources.alarm.until(Some(self.next_time()))).poll(context).map(|()| Event::Woken)
+    }
+
+    fn poll_source(&mut self, source: Source, sources: &mut Sources<'_>) -> Option<Event> {
+        match source {
+            Source::Rare => sources.rare_bell.poll(|context| {
+                if let Poll::Ready(why) = sources.over.as_mut().poll(context) {
+                    Poll::Ready(Event::Over(why))
+                } else if pin!(sources.settings.next()).poll(context).is_ready() {
+                    Poll::Ready(Event::Settings)
+                } else {
+                    pin!(sources.limits.next()).poll(context).map(|()| Event::Limits)
+                }
+            }),
+            Source::Outbox(consumer) => {
+                self.members.get(&consumer)?.outbox_bell.reset();
+                Some(Event::Outbox(consumer))
+            }
+            Source::Commands => {
+                match sources.commands_bell.poll(|context| sources.commands.poll_recv(context))? {
+                    Some(command) => Some(Event::Command(command)),
+                    None => Some(Event::Over(Over::Ended(deleted()))), // the registry has dropped this dispatcher
+                }
+            }
+            Source::End => {
+                match sources.end_bell.poll(|context| sources.ends.poll_next_unpin(context))? {
+                    Some(()) => Some(Event::Woken),
+                    None => Some(Event::Over(Over::LogClosed)),
+                }
+            }
+            Source::Records => self.records.poll_oldest().map(Event::Done),
+            Source::Reads => self.reads.poll_any().map(Event::Read),
+            Source::Copies => self.copies.poll_any().map(Event::Published),
+            Source::Frames(consumer) => {
+                let settles_max = self.shared.config.limits.settles_in_flight_max;
+                let frame = self.members.get_mut(&consumer)?.poll_frame(settles_max)?;
+                Some(Event::Frame(consumer, frame))
+            }
+        }
+    }
+}
