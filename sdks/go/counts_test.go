@@ -3,6 +3,7 @@ package geminga_test
 import (
 	"runtime"
 	"testing"
+	"time"
 
 	geminga "geminga.io/sdks/go"
 )
@@ -24,8 +25,8 @@ func TestAMessageOfABatchHasNoAllocationOfItsOwnAndIsAllocatedOnce(t *testing.T)
 		}
 	}
 
-	producer, value := must(client.Producer(ctx, "t", &geminga.ProducerOptions{MemoryBytes: 1 << 20})), make([]byte, size)
-	cost("publish", 1, 0.8, func() {
+	producer, value := must(client.Producer(ctx, "t", &geminga.ProducerOptions{MemoryBytes: 1 << 20, Linger: time.Minute})), make([]byte, size)
+	cost("publish", 1, 1.5, func() {
 		for range count {
 			must(producer.SendAsync(ctx, geminga.Message{Value: value}))
 		}

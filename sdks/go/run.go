@@ -197,6 +197,8 @@ func (r *runner) handle(m *Received) {
 		r.settle(s, h, askGiveBack(0))
 		return
 	}
+	isolation.inWork.Add(1) // the handler can crash the process even after its message is settled or revoked
+	defer isolation.inWork.Add(-1)
 	err := errors.New("the handler has ended its goroutine")
 	defer func() {
 		var reason string

@@ -76,12 +76,13 @@ impl ConsumeCall {
         }
     }
 
-    /// The next settle, past any credit.
+    /// The next settle, past any credit and flush.
     pub async fn settle(&mut self) -> Settle {
         loop {
             match soon(self.next()).await {
                 Some(consume_frame::Frame::Settle(settle)) => return settle,
                 Some(consume_frame::Frame::Credit(_) | consume_frame::Frame::Ping(_)) => {}
+                Some(consume_frame::Frame::Flush(_)) => {}
                 other => panic!("a settle, not {other:?}"),
             }
         }

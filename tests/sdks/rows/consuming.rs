@@ -326,7 +326,7 @@ pub(super) async fn close_waits_for_settles_and_leaves(language: Language) {
     loop {
         match soon(call.next()).await {
             Some(Frame::Leave(_)) => break,
-            Some(Frame::Credit(_) | Frame::Ping(_)) => {}
+            Some(Frame::Credit(_) | Frame::Ping(_) | Frame::Flush(_)) => {}
             other => panic!("a leave, not {other:?}"),
         }
     }

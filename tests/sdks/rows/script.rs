@@ -103,7 +103,7 @@ pub(super) async fn credit(call: &mut ConsumeCall) -> u64 {
     loop {
         match soon(call.next()).await {
             Some(Frame::Credit(credit)) => return credit.messages,
-            Some(Frame::Ping(_)) => {}
+            Some(Frame::Ping(_) | Frame::Flush(_)) => {}
             other => panic!("credit, not {other:?}"),
         }
     }
