@@ -56,7 +56,7 @@ func (g *processIsolation) holderAt(now instant) *suspect {
 // admit reports whether the application may get the message now, and then counts it as in work. If not, call it again after admitEvery.
 // The caller has the source's lock.
 func (s *source) admit(h *hold) bool {
-	if h.suspect != nil && !s.reported(h) {
+	if h.suspect != nil && !s.ended && !s.reported(h) {
 		return false
 	}
 	isolation.inWork.Add(1) // first, so that a suspect that takes the turn now sees it
@@ -64,7 +64,9 @@ func (s *source) admit(h *hold) bool {
 		isolation.inWork.Add(-1)
 		return false
 	}
-	h.inWork = true
+	if h.inWork = true; s.ended { // nothing else would end its work
+		h.endIsolation()
+	}
 	return true
 }
 
@@ -90,7 +92,7 @@ func (s *source) reported(h *hold) bool {
 		p.report, p.reportBy = s.settles.ask(h, ask{verb: verbExtend, starts: true, isolated: isolated}, now), now.add(reportTimeout)
 		s.wake.notify()
 	}
-	return p.report.answered || s.ended || now >= p.reportBy
+	return p.report.answered || now >= p.reportBy
 }
 
 // isolate takes the turn for a suspect, which then waits for the other messages in work.

@@ -16,6 +16,7 @@ from ._inbox import Ended, Inbox
 from ._message import Held
 from ._names import LONGEST, seconds
 from ._pending import Outcome
+from ._suspects import isolation
 from .reasons import InvalidRequest
 
 H = TypeVar("H", bound=Held)
@@ -78,7 +79,11 @@ class Pool(Generic[H]):
                     if self._inbox.stopped.finished:
                         return
                 if begun:  # else it was revoked while it was parked, and comes again
-                    yield message
+                    isolation.handled.add(hold)
+                    try:
+                        yield message
+                    finally:
+                        isolation.handled.discard(hold)
                     # The server revokes the later messages of the key before it answers a release.
                     while lane is not None and (request := hold.request) is not None and not request.finished:
                         if request.ask.verb not in ("release", "give_back"):

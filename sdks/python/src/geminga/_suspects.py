@@ -54,6 +54,8 @@ class Isolation:
         self._lines: weakref.WeakSet[Holder] = weakref.WeakSet()
         self.turn: tuple[Holder, Hold, Suspect] | None = None
         """The isolated suspect."""
+        self.handled: set[Hold] = set()
+        """The messages whose handlers run, even if they are settled or revoked by now."""
         self._until = 0.0
         # An isolation of this length has timed out. For as long again, no shorter or equal one waits for other work.
         self._waived = self._waived_until = 0.0
@@ -111,7 +113,7 @@ class Isolation:
         return None
 
     def _has_work(self) -> bool:
-        return any(line.has_work() for line in self._lines)
+        return bool(self.handled) or any(line.has_work() for line in self._lines)
 
 
 isolation = Isolation()
