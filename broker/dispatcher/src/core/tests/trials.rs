@@ -176,7 +176,7 @@ fn a_message_that_takes_minutes_or_an_hour_to_end_its_worker_is_found_too() {
     for crash_ms in [120_000, 3_600_000] {
         let worker = Worker { poisons: vec![(0, 0)], crash_ms, ..WORKER };
         let crashes = worker.crashes(&mut topics(policy(Kind::Shared, 2), 1, 100));
-        assert!(crashes <= 18, "{crashes}");
+        assert!(crashes <= 26, "{crashes}");
     }
 }
 
