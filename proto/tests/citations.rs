@@ -1,13 +1,11 @@
 //! Comments cite the rules of the replication protocol by their codes, as in "EC5". Each code is defined in
 //! `docs/internals/protocol.md`, and once.
 
-use std::{
-    collections::BTreeMap,
-    fs,
-    path::{Path, PathBuf},
-};
+mod repository;
 
-const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+use std::{collections::BTreeMap, path::Path};
+
+use repository::{files, read};
 
 /// The prefixes of rule codes; one or two digits follow.
 const PREFIXES: [&str; 21] = [
@@ -49,26 +47,9 @@ fn comment<'a>(line: &'a str, mark: &str) -> &'a str {
     &line[at.unwrap_or(line.len())..]
 }
 
-/// The repository's own files: neither what is built nor what is hidden.
-fn files(directory: &Path) -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    for entry in fs::read_dir(directory).expect("a directory") {
-        let entry = entry.expect("an entry of it");
-        let name = entry.file_name();
-        if name == "target" || name == "node_modules" || name.as_encoded_bytes().starts_with(b".") {
-            continue;
-        }
-        match entry.file_type().expect("its type").is_dir() {
-            true => found.extend(files(&entry.path())),
-            false => found.push(entry.path()),
-        }
-    }
-    found
-}
-
 #[test]
 fn every_rule_that_is_cited_is_defined_once() {
-    let page = fs::read_to_string(format!("{ROOT}/docs/internals/protocol.md")).expect("the page");
+    let page = read(Path::new("docs/internals/protocol.md"));
     let mut defined: BTreeMap<&str, usize> = BTreeMap::new();
     for code in page.split("**").filter(|bold| is_code(bold)) {
         *defined.entry(code).or_default() += 1;
@@ -77,10 +58,9 @@ fn every_rule_that_is_cited_is_defined_once() {
     let mut wrong: Vec<String> =
         repeated.map(|(code, times)| format!("{code} is defined {times} times")).collect();
     let mut cited = 0;
-    for path in files(Path::new(ROOT)) {
+    for path in files() {
         let Some(mark) = mark(&path) else { continue };
-        let text = fs::read_to_string(&path).expect("a text");
-        let file = path.strip_prefix(ROOT).expect("below the root").display();
+        let (text, file) = (read(&path), path.display());
         for (line, number) in text.lines().zip(1..) {
             for code in codes(comment(line, mark)) {
                 cited += 1;

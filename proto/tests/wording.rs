@@ -1,11 +1,13 @@
 //! Keeps the manual, comments, messages and names in the field's usual terms, and the manual's links valid.
 
+mod repository;
+
 use std::{
     fs,
     path::{Path, PathBuf},
 };
 
-const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+use repository::{ROOT, read};
 
 /// Words that no text and no name may have, each with its replacement.
 const REPLACED: &[(&str, &str)] = &[
@@ -65,10 +67,8 @@ const SEARCHED: &[(&str, &str)] = &[
     ("partition", "concepts.md"),
 ];
 
-/// Build output, stored samples, generated stubs, other people's definitions, and this file.
+/// Stored samples, generated stubs, other people's definitions, and this file.
 const SKIPPED: &[&str] = &[
-    "target",
-    "node_modules",
     "tests/data",
     "broker/gateway/console",
     "metadata/proto",
@@ -79,22 +79,12 @@ const SKIPPED: &[&str] = &[
 
 /// The files with one of these extensions, each with its path from the root and its text.
 fn files(extensions: &[&str]) -> Vec<(PathBuf, String)> {
-    let (mut found, mut pending) = (Vec::new(), vec![PathBuf::new()]);
-    while let Some(directory) = pending.pop() {
-        for entry in fs::read_dir(Path::new(ROOT).join(&directory)).expect("a directory") {
-            let entry = entry.expect("an entry");
-            let path = directory.join(entry.file_name());
-            let is_hidden = entry.file_name().to_string_lossy().starts_with('.');
-            if is_hidden || SKIPPED.iter().any(|skipped| path.ends_with(skipped)) {
-                continue;
-            }
-            if entry.path().is_dir() {
-                pending.push(path);
-            } else if extensions.iter().any(|wanted| path.extension() == Some(wanted.as_ref())) {
-                found.push((path, fs::read_to_string(entry.path()).expect("text")));
-            }
-        }
-    }
+    let is_wanted = |path: &PathBuf| {
+        extensions.iter().any(|wanted| path.extension() == Some(wanted.as_ref()))
+            && !path.ancestors().any(|part| SKIPPED.iter().any(|skipped| part.ends_with(skipped)))
+    };
+    let paths = repository::files().into_iter().filter(is_wanted);
+    let found: Vec<_> = paths.map(|path| (path.clone(), read(&path))).collect();
     assert!(!found.is_empty());
     found
 }

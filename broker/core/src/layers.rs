@@ -1,4 +1,7 @@
-//! Tests of the broker's architecture: the order of this crate's modules, and the dependencies between the broker's crates.
+//! Tests of the broker's architecture: the order of the modules in this crate and in the managed ledger, and the dependencies
+//! between the broker's crates.
+
+mod neutral_words;
 
 use std::{
     collections::BTreeSet,
@@ -88,24 +91,38 @@ fn first_name(path: &str) -> &str {
     &path[..end.unwrap_or(path.len())]
 }
 
-#[test]
-fn no_module_uses_a_higher_one() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+/// Asserts that each module of a crate names only modules of lower layers. `layer_of` is none for a name that is no module.
+fn check_layers(folder: &str, layer_of: impl Fn(&str) -> Option<usize>) {
+    let root = broker().join(folder).join("src");
     for path in sources(&root) {
         let relative = path.strip_prefix(&root).expect("below it");
         let first = relative.iter().next().expect("a name").to_string_lossy();
         let module = first.trim_end_matches(".rs");
-        let Some(layer) = ORDER.iter().position(|name| *name == module) else {
-            assert!(matches!(module, "lib" | "layers"), "{module} has no place in ORDER");
+        let Some(layer) = layer_of(module) else {
+            assert!(matches!(module, "lib" | "layers"), "{module} has no layer");
             continue;
         };
         let source = fs::read_to_string(&path).expect("text");
-        for other in named(&source) {
-            if let Some(used) = ORDER.iter().position(|name| *name == other) {
-                assert!(used <= layer, "{} uses {other}", relative.display());
-            }
+        for other in named(&source).into_iter().filter(|other| other != module) {
+            let is_lower = layer_of(&other).is_none_or(|used| used < layer);
+            assert!(is_lower, "{} uses {other}", relative.display());
         }
     }
+}
+
+#[test]
+fn no_module_uses_a_higher_one() {
+    check_layers("core", |module| ORDER.iter().position(|name| *name == module));
+}
+
+/// Its `lib.rs` lists the modules from the lowest layer up, with an empty line between two layers.
+#[test]
+fn a_module_of_the_managed_ledger_uses_only_lower_layers() {
+    let lib = fs::read_to_string(broker().join("managed-ledger/src/lib.rs")).expect("text");
+    check_layers("managed-ledger", |module| {
+        let declaration = format!("mod {module};");
+        lib.split("\n\n").position(|layer| layer.contains(&declaration))
+    });
 }
 
 /// The folder of the broker's crates.

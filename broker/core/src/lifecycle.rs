@@ -11,6 +11,7 @@ use geminga_proto::{
     internal::v1::segment_request::{Delete, EnsureCursor, RemoveCursor, SettingsChanged, Verb},
     names::{NamespaceName, SubscriptionName, TopicName},
     reason::Reason,
+    storage::v1::kafka_topic::KeyPlacement,
     v1::{Partitioner, PublishRequest, SubscriptionSettings},
 };
 use tokio::time::timeout;
@@ -85,9 +86,12 @@ fn far_below(seen: usize, limit: Limit) -> bool {
 pub(crate) async fn create_topic_unlimited(
     context: &SharedContext,
     name: &TopicName,
-    new: NewTopic,
+    mut new: NewTopic,
 ) -> Result<Topic, Refusal> {
     check_segments(context, new.segments)?;
+    if new.segments > 1 && context.feature_level.get() >= geminga_proto::KAFKA_APPLICATIONS_SINCE {
+        new.kafka.set_key_placement(KeyPlacement::Open);
+    }
     if new.partitioner == Partitioner::Kafka {
         context.knows_kafka().await?;
     }
@@ -158,11 +162,10 @@ pub(crate) async fn use_kafka_partitioner(
     let level = geminga_proto::KAFKA_APPLICATIONS_SINCE;
     context.feature_level.check(level, words, context.catalog.store()).await?;
     let switch = |topic: &mut Topic| {
-        use geminga_proto::storage::v1::kafka_topic::KeyPlacement;
         switch_partitioner(topic);
         // The caller says that every producer follows the partitioner from now on.
-        if topic.kafka.key_placement() == KeyPlacement::Custom {
-            std::sync::Arc::make_mut(&mut topic.kafka).set_key_placement(KeyPlacement::Unspecified);
+        if topic.kafka.key_placement() != KeyPlacement::Native {
+            std::sync::Arc::make_mut(&mut topic.kafka).set_key_placement(KeyPlacement::Open);
         }
         Ok(())
     };

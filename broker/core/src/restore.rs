@@ -273,6 +273,7 @@ pub async fn finish(parts: SalvageParts) -> Result<Report, RestoreError> {
     let mut report = Report { nameless, lost_earlier: salvage.lost_earlier(), ..Report::default() };
     report.topics_made =
         make_topics(&store, |topic| salvage.is_new_topic(topic), &unlisted).await?;
+    unmark_open_topics(&store).await?;
     report.moved = salvage.follow_moved().await?;
     let lists = read_all(&store, &keys::segment_lists()).await?.1;
     let segments = lists.iter().filter_map(|item| match keys::parse(&item.key) {
@@ -430,6 +431,19 @@ async fn grow_topic(
     put_lists(store, gained.collect()).await?;
     store.txn(Txn::new().then(Op::put(keys::topic(topic), value.encode_to_vec()))).await?;
     Ok(())
+}
+
+/// A topic may have got its first keys after the backup. Without a mark, its next keyed write searches for them.
+async fn unmark_open_topics(store: &SharedStore) -> Result<(), StoreError> {
+    let unmarked = |item: geminga_metadata::KeyValue| {
+        let mut topic = storage::TopicValue::decode(item.value).ok()?;
+        let kafka = topic.kafka.as_mut()?;
+        (kafka.key_placement() == storage::kafka_topic::KeyPlacement::Open)
+            .then(|| kafka.key_placement = 0)?;
+        Some((item.key, topic.encode_to_vec().into()))
+    };
+    let topics = read_all(store, &keys::topics()).await?.1;
+    put_all(store, &topics.into_iter().filter_map(unmarked).collect::<Vec<_>>()).await
 }
 
 /// Gives segments their empty lists, before a layout names them.
@@ -654,6 +668,21 @@ mod tests {
         let value = storage::TopicValue::decode(&stored.value[..]).expect("whole");
         assert_eq!((value.layout_epoch, value.partitioner()), (2, Partitioner::Kafka));
         assert!(value.kafka.is_some_and(|kafka| kafka.was_native), "it keeps its native retention");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_topic_that_had_no_keys_at_the_backup_is_searched_for_them_afterwards() {
+        use storage::kafka_topic::KeyPlacement::{Native, Open, Unspecified};
+        let (store, key) = (made().await, keys::topic(TopicId(1)));
+        for (before, after) in [(Open, Unspecified), (Native, Native)] {
+            let mut topic = storage::TopicValue::default();
+            topic.kafka.get_or_insert_default().set_key_placement(before);
+            put_all(&store, &[(key.clone(), topic.encode_to_vec().into())]).await.expect("put");
+            unmark_open_topics(&store).await.expect("changed");
+            let stored = store.get(&key).await.expect("read").1.expect("a topic");
+            let topic = storage::TopicValue::decode(stored.value).expect("whole");
+            assert_eq!(topic.kafka.unwrap_or_default().key_placement(), after);
+        }
     }
 
     #[tokio::test(start_paused = true)]

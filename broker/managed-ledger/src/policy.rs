@@ -58,6 +58,8 @@ pub struct CompactionPolicy {
     pub tombstones_kept_ms: Option<u64>,
     /// Retention by age and size applies to the view too.
     pub expires: bool,
+    /// The view's keys below [`crate::ManagedLedger::first_offset_at_upgrade`] have expired, whatever the clock says.
+    pub expired_with_log: bool,
 }
 
 /// The action when the slowest subscription's backlog exceeds a quota.

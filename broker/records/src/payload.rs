@@ -37,17 +37,19 @@ impl<'a> Payload<'a> {
         }))
     }
 
-    /// The payload with only the records whose place is set in `kept`. Format, codec and offsets stay.
+    /// The payload with only the records whose place is set in `kept`. Format, codec and offsets stay. `inflated` is
+    /// the result of its [`Self::records`], read or not.
     ///
     /// # Errors
     /// [`Damaged`].
-    pub fn retain(self, kept: &[bool]) -> Result<Retained, Damaged> {
-        match self {
-            Self::Native(batch) => batch.retain(kept),
-            Self::Kafka(batch) => {
-                let payload = batch.retain(kept)?;
+    pub fn retain(self, inflated: &Records, kept: &[bool]) -> Result<Retained, Damaged> {
+        match (self, &inflated.0) {
+            (Self::Native(batch), Reader::Native(reader)) => batch.retain(reader.all(), kept),
+            (Self::Kafka(batch), Reader::Kafka(records, _)) => {
+                let payload = batch.retain_inflated(records, kept)?;
                 Ok(Retained { uncompressed_size: payload.len() as u32, payload })
             }
+            _ => Err(damaged("its records are of another format")),
         }
     }
 

@@ -45,6 +45,19 @@ impl StoredBatch {
         }
     }
 
+    /// The half-open runs of offsets that a compacted view has left out of this batch.
+    #[must_use]
+    pub fn left_out(&self) -> Vec<(u64, u64)> {
+        let kept = if self.header.kept_runs.is_empty() { Vec::new() } else { self.kept() };
+        if kept.is_empty() {
+            return Vec::new();
+        }
+        let starts =
+            [self.base_offset.0].into_iter().chain(kept.iter().map(|(_, last)| last.0 + 1));
+        let ends = kept.iter().map(|(first, _)| first.0).chain([self.end().0]);
+        starts.zip(ends).filter(|(start, end)| start < end).collect()
+    }
+
     /// For a batch of a compacted view, whether each of its messages is kept. `None`: all are.
     pub(crate) fn kept_flags(&self) -> Option<Vec<bool>> {
         let runs = &self.header.kept_runs;
@@ -58,8 +71,14 @@ impl StoredBatch {
         let place = |offset: u64| (offset.saturating_sub(base) as usize).min(count);
         let mut flags = vec![false; count];
         runs.for_each(|(start, end)| flags[place(start)..place(end)].fill(true));
+        for (flag, is_kept) in flags.iter_mut().zip(self.kept_flags().into_iter().flatten()) {
+            *flag &= is_kept;
+        }
         let mut leased = self.clone();
-        (leased.header.addressee, leased.header.kept_runs) = (0, kept_runs::encode(&flags));
+        let runs = kept_runs::encode(&flags);
+        // Without runs a batch has all of its messages.
+        let runs = if runs.is_empty() { vec![self.header.count] } else { runs };
+        (leased.header.addressee, leased.header.kept_runs) = (0, runs);
         leased
     }
 

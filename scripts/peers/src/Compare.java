@@ -1,20 +1,27 @@
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.List;
+import java.util.Locale;
 
 /** The rows. A peer and its client, which is this JVM, stay up through the rounds of a row, so that their code stays compiled. */
 final class Compare {
     private static final int TOPIC_RATE = 10;
     /** Seconds of load before the counted ones, in every run at a steady rate. */
-    private static final int LEAD = 3;
+    private static final int LEAD = 2;
     /** Seconds between writing a backlog and reading it. */
     static final int REST = 2;
 
     private final Options options;
     private final Geminga geminga;
     private final Rounds rounds;
+    /** Pulsar on the disk, which stays up for the next row if that needs it too. */
+    private Server forPulsar;
+    private Pulsar pulsar;
 
     private Compare(Options options) {
         this.options = options;
-        geminga = new Geminga(options.executable());
+        geminga = new Geminga(options.executable(), options.bookies());
         rounds = new Rounds(options.rounds(), geminga);
     }
 
@@ -44,83 +51,161 @@ final class Compare {
         Compare compare = new Compare(options);
         int status = 0;
         for (String row : options.rows()) {
+            long begun = System.nanoTime();
             try {
-                switch (row) {
-                    case "publish" -> compare.publish();
-                    case "latency" -> compare.latency();
-                    case "topics" -> compare.topics();
-                    case "python", "go" -> compare.clients(row);
-                    case "kafka" -> new KafkaRow(options, compare.geminga, compare.rounds).run();
-                    default -> compare.catchUp();
-                }
+                List<Report.Ratio> ratios = compare.measure(row);
+                if (!ratios.isEmpty()) new Report(options.output()).save(row, ratios);
+                System.err.printf("the row %s took %.0f s%n", row, Machine.secondsSince(begun));
             } catch (Exception failure) {
                 if (Machine.ending) return 1;
                 System.err.println("error: the row " + row + " failed: " + failure);
+                compare.stopPulsar();
                 status = 1;
             }
         }
         return status;
     }
 
-    private void publish() throws Exception {
-        try (Server server = new Server()) {
-            Pulsar pulsar = new Pulsar(server);
-            pulsar.flood(options.warmup());
-            String bench = "produce --count 1000000000000 --duration " + options.seconds();
-            rounds.run("durable publish of 1 KiB, one producer",
-                new Rounds.Entrant(pulsar.name + ", one synced copy", () -> pulsar.flood(options.seconds())),
-                ours(1, bench), ours(3, bench));
+    private List<Report.Ratio> measure(String row) throws Exception {
+        if (!List.of("cpu", "publish").contains(row)) stopPulsar();
+        return switch (row) {
+            case "catch-up" -> catchUp();
+            case "publish" -> publish();
+            case "publish-tmpfs" -> publishOnTmpfs();
+            case "latency" -> latency(Machine.WORK, true);
+            case "latency-tmpfs" -> latency(Machine.MEMORY, false);
+            case "topics" -> topics();
+            case "cpu" -> cpu();
+            default -> {
+                if (row.equals("kafka")) new KafkaRow(options, geminga, rounds).run();
+                else clients(row);
+                yield List.of();
+            }
+        };
+    }
+
+    private void startPulsar() throws Exception {
+        if (forPulsar != null) return;
+        forPulsar = new Server();
+        pulsar = new Pulsar(forPulsar);
+    }
+
+    private void stopPulsar() {
+        if (forPulsar != null) forPulsar.close();
+        forPulsar = null;
+    }
+
+    private List<Report.Ratio> publish() throws Exception {
+        startPulsar();
+        pulsar.flood(options.warmup(), Long.MAX_VALUE);
+        Rounds.Entrant peer = new Rounds.Entrant(pulsar.name + ", one synced copy", () -> pulsar.flood(options.seconds(), Long.MAX_VALUE));
+        Rounds.Entrant disk = new Rounds.Entrant("the raw disk, preallocated direct writes", () -> RawDisk.measure(options.seconds()));
+        Rounds.Entrant ours = ours(Machine.WORK, "produce --count 1000000000000 --duration " + options.seconds());
+        String work = "durable publish";
+        rounds.run(work, peer, disk, ours);
+        return List.of(Report.Ratio.of(work, Figure.RATE, ours, disk), Report.Ratio.of(work, Figure.RATE, ours, peer),
+            Report.Ratio.of(work, Figure.CPU, ours, peer));
+    }
+
+    /** Runs have a fixed size, because Pulsar keeps the data of all of them. */
+    private List<Report.Ratio> publishOnTmpfs() throws Exception {
+        int warmups = 3;
+        long messages = Options.messagesIn(options.tmpfsMib());
+        long neededMib = (warmups + options.rounds() + 4L) * options.tmpfsMib();
+        if (Files.getFileStore(Machine.MEMORY).getUsableSpace() >> 20 < neededMib) {
+            throw new IOException(Machine.MEMORY + " needs " + neededMib + " MiB of free space; lower --tmpfs-mib");
+        }
+        try (Server server = new Server(Machine.MEMORY)) {
+            Pulsar inMemory = new Pulsar(server);
+            inMemory.flood(options.warmup(), warmups * messages);
+            Rounds.Entrant peer = new Rounds.Entrant(inMemory.name + " on tmpfs", () -> inMemory.flood(Machine.TIMEOUT, messages));
+            Rounds.Entrant ours = ours(Machine.MEMORY, "produce --count " + messages);
+            rounds.run("publish on tmpfs", peer, ours);
+            return List.of(Report.Ratio.of("publish on tmpfs", Figure.RATE, ours, peer));
         }
     }
 
-    private void latency() throws Exception {
-        try (Server server = new Server()) {
-            Nats nats = new Nats(server);
-            nats.steady(new Steady(1, options.rate(), 0, options.warmup()));
+    private List<Report.Ratio> latency(Path parent, boolean syncs) throws Exception {
+        try (Server server = new Server(parent)) {
+            Nats nats = new Nats(server, syncs);
             Steady load = new Steady(1, options.rate(), LEAD, options.seconds());
-            rounds.run(options.rate() + " msg/s of 1 KiB, end to end",
-                new Rounds.Entrant(nats.name + ", JetStream, not synced", () -> nats.steady(load)), ours(1, load.asBench()));
+            // NATS syncs each message by itself and falls behind, so one second of load takes it many. A longer run would only add queueing.
+            Steady theirs = syncs ? new Steady(1, options.rate(), 0, 1) : load;
+            nats.steady(syncs ? new Steady(1, (options.rate() + 9) / 10, 0, 1) : new Steady(1, options.rate(), 0, options.warmup()));
+            Rounds.Entrant peer = new Rounds.Entrant(nats.name + (syncs ? ", sync_interval: always" : " as it ships, on tmpfs"), () -> nats.steady(theirs));
+            Rounds.Entrant ours = ours(parent, load.asBench());
+            String work = Rounds.text(options.rate()) + " msg/s on " + (syncs ? "the disk" : "tmpfs");
+            rounds.run(work, peer, ours);
+            return List.of(Report.Ratio.of(work, Figure.RATE, ours, peer), Report.Ratio.of(work, Figure.P50, ours, peer),
+                Report.Ratio.of(work, Figure.P99, ours, peer));
         }
     }
 
-    private void topics() throws Exception {
-        try (Server server = new Server()) {
-            Pulsar pulsar = new Pulsar(server);
-            pulsar.steady(new Steady(options.topics(), TOPIC_RATE, 0, options.warmup()));
-            Steady load = new Steady(options.topics(), TOPIC_RATE, LEAD, options.seconds());
-            rounds.run(options.topics() + " topics of " + TOPIC_RATE + " msg/s of 1 KiB, end to end",
-                new Rounds.Entrant(pulsar.name + ", one synced copy", () -> pulsar.steady(load)), ours(1, load.asBench()));
-        }
+    private List<Report.Ratio> topics() throws Exception {
+        Rounds.Entrant ours = ours(Machine.WORK, new Steady(options.topics(), TOPIC_RATE, LEAD, options.seconds()).asBench());
+        String work = manyTopics(options.topics());
+        rounds.run(work, ours);
+        return List.of(new Report.Ratio(work, Figure.RATE, "the offered rate", ours.middle(Figure.RATE), options.topics() * TOPIC_RATE),
+            new Report.Ratio(work, Figure.P99, "", ours.middle(Figure.P99), 0));
     }
 
-    private void catchUp() throws Exception {
-        try (Server server = new Server()) {
-            Kafka kafka = new Kafka(server);
-            long messages = ((long) options.backlogMib() << 20) / Steady.VALUE_BYTES;
+    private List<Report.Ratio> cpu() throws Exception {
+        startPulsar();
+        // At this low rate the JVM needs longer to compile Pulsar's code.
+        pulsar.steady(new Steady(options.cpuTopics(), TOPIC_RATE, 0, 2 * options.warmup()));
+        Steady load = new Steady(options.cpuTopics(), TOPIC_RATE, LEAD, options.seconds());
+        Rounds.Entrant peer = new Rounds.Entrant(pulsar.name + ", one synced copy", () -> pulsar.steady(load));
+        Rounds.Entrant ours = ours(Machine.WORK, load.asBench());
+        String work = manyTopics(options.cpuTopics());
+        rounds.run(work, peer, ours);
+        return List.of(Report.Ratio.of(work, Figure.CPU, ours, peer));
+    }
+
+    private static String manyTopics(int topics) {
+        return String.format(Locale.ROOT, "%,d topics of %d msg/s", topics, TOPIC_RATE);
+    }
+
+    /** Each client reads what a client of its own kind wrote. The Go clients' backlogs are written once. */
+    private List<Report.Ratio> catchUp() throws Exception {
+        try (Server forKafka = new Server(); Server forGo = new Server()) {
+            Kafka kafka = new Kafka(forKafka);
+            Geminga.Listeners at = geminga.listen(forGo);
+            long messages = Options.messagesIn(options.backlogMib());
+            GoSteps onKafka = new GoSteps(forKafka, messages, "none");
+            GoSteps onGeminga = new GoSteps(forGo, messages, "none");
             kafka.fill(messages);
-            long begun = System.nanoTime();
-            while (Machine.secondsSince(begun) < options.warmup()) kafka.read(messages);
-            rounds.run("catch-up of " + options.backlogMib() + " MiB in messages of 1 KiB",
-                new Rounds.Entrant(kafka.name, () -> kafka.read(messages)),
-                ours(1, "catch-up --rest " + REST + " --backlog " + options.backlogMib() + "MiB"));
+            onKafka.run("produce", kafka.address, "kafka", 0);
+            onGeminga.run("produce", at.kafka(), "kafka", 0);
+            onGeminga.run("publish", at.url(), "native", 0);
+            for (long begun = System.nanoTime(); Machine.secondsSince(begun) < options.warmup(); ) kafka.read(messages);
+            Rounds.Entrant byJava = new Rounds.Entrant(kafka.name + ", Java client", () -> kafka.read(messages));
+            Rounds.Entrant byFranz = new Rounds.Entrant(kafka.name + ", franz-go", () -> onKafka.run("fetch", kafka.address, "kafka", 0));
+            Rounds.Entrant rust = new Rounds.Entrant("geminga, Rust SDK",
+                () -> geminga.bench(Machine.WORK, "catch-up --rest " + REST + " --backlog " + options.backlogMib() + "MiB"));
+            Rounds.Entrant franz = new Rounds.Entrant("geminga, franz-go", () -> onGeminga.run("fetch", at.kafka(), "kafka", 0));
+            Rounds.Entrant go = new Rounds.Entrant("geminga, Go SDK", () -> onGeminga.run("read", at.url(), "native", 0));
+            String work = String.format(Locale.ROOT, "catch-up of %,d MiB", options.backlogMib());
+            rounds.run(work, byJava, byFranz, rust, franz, go);
+            return List.of(Report.Ratio.of(work + ", Rust SDK", Figure.RATE, rust, byJava),
+                Report.Ratio.of(work + ", franz-go", Figure.RATE, franz, byFranz), Report.Ratio.of(work + ", Go SDK", Figure.RATE, go, byFranz));
         }
     }
 
     private void clients(String language) throws Exception {
         try (Server forKafka = new Server(); Server forNats = new Server()) {
             Kafka kafka = new Kafka(forKafka);
-            Nats nats = new Nats(forNats);
+            Nats nats = new Nats(forNats, false);
             Clients clients = new Clients(language, options.messages());
             long begun = System.nanoTime();
             do clients.run("kafka", kafka.address); while (Machine.secondsSince(begun) < options.warmup());
             rounds.run(options.messages() + " messages of 1 KiB by clients in " + language,
                 new Rounds.Entrant(kafka.name + ", not synced", () -> clients.run("kafka", kafka.address)),
                 new Rounds.Entrant(nats.name + ", JetStream, not synced", () -> clients.run("nats", "127.0.0.1:" + nats.port)),
-                new Rounds.Entrant("geminga, 1 bookie", () -> geminga.serve(clients)));
+                new Rounds.Entrant(geminga.name(), () -> geminga.serve(clients)));
         }
     }
 
-    private Rounds.Entrant ours(int bookies, String bench) {
-        return new Rounds.Entrant("geminga, " + bookies + (bookies == 1 ? " bookie" : " bookies"), () -> geminga.bench(bookies, bench));
+    private Rounds.Entrant ours(Path parent, String bench) {
+        return new Rounds.Entrant(geminga.name(), () -> geminga.bench(parent, bench));
     }
 }

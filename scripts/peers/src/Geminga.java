@@ -8,16 +8,21 @@ import java.util.Map;
 import java.util.Optional;
 
 /** A new standalone for each run, so that its work in the background never falls into a peer's turn. */
-record Geminga(Path executable) {
+record Geminga(Path executable, int bookies) {
     /** Milliseconds. */
     record Sync(double p50, double p99) {}
 
     record Listeners(String url, String kafka) {}
 
-    Map<Figure, Double> bench(int bookies, String workload) throws Exception {
-        try (Server server = new Server()) {
+    String name() {
+        return "geminga, " + bookies + (bookies == 1 ? " bookie" : " bookies");
+    }
+
+    /** The server's data goes below `parent`. */
+    Map<Figure, Double> bench(Path parent, String workload) throws Exception {
+        try (Server server = new Server(parent)) {
             int health = Machine.freePort();
-            String address = start(server, bookies, health, "off");
+            String address = start(server, health, "off");
             JsonElement report = json("bench %s --keep --server http://%s --metrics 127.0.0.1:%d".formatted(workload, address, health));
             Map<Figure, Double> result = new EnumMap<>(Figure.class);
             for (Figure figure : Figure.values()) {
@@ -30,18 +35,18 @@ record Geminga(Path executable) {
 
     Map<Figure, Double> serve(Clients clients) throws Exception {
         try (Server server = new Server()) {
-            return clients.run("geminga", "http://" + start(server, 1, Machine.freePort(), "off"));
+            return clients.run("geminga", "http://" + start(server, Machine.freePort(), "off"));
         }
     }
 
-    /** With one bookie, for both families of clients. */
+    /** For the clients of both protocols. */
     Listeners listen(Server server) throws Exception {
         String kafka = "127.0.0.1:" + Machine.freePort();
-        return new Listeners("http://" + start(server, 1, Machine.freePort(), kafka), kafka);
+        return new Listeners("http://" + start(server, Machine.freePort(), kafka), kafka);
     }
 
     /** Returns its address. */
-    private String start(Server server, int bookies, int health, String kafka) throws Exception {
+    private String start(Server server, int health, String kafka) throws Exception {
         String address = "127.0.0.1:" + Machine.freePort();
         String listeners = "--listen %s --health-listen 127.0.0.1:%d --kafka-listen %s".formatted(address, health, kafka);
         server.start(command("standalone --data-dir data --bookies " + bookies + " " + listeners), () -> Server.answers(health, "/readyz"));

@@ -1,10 +1,8 @@
-import com.google.gson.JsonParser;
-import java.nio.file.Path;
 import java.util.List;
 import java.util.Map;
 import java.util.UUID;
 
-/** One Kafka client against both servers; then what it costs Geminga when a reader is of the other family than the writer. */
+/** One Kafka client against both servers; then what it costs Geminga when a reader is of the other protocol than the writer. */
 record KafkaRow(Options options, Geminga geminga, Rounds rounds) {
     void run() throws Exception {
         besideKafka();
@@ -18,7 +16,7 @@ record KafkaRow(Options options, Geminga geminga, Rounds rounds) {
             do produceAndFetch(server, kafka.address); while (Machine.secondsSince(begun) < options.warmup());
             rounds.run(options.kafkaMib() + " MiB in messages of 1 KiB by franz-go",
                 new Rounds.Entrant(kafka.name + ", synced", () -> produceAndFetch(server, kafka.address)),
-                new Rounds.Entrant("geminga, 1 bookie", () -> {
+                new Rounds.Entrant(geminga.name(), () -> {
                     try (Server ours = new Server()) {
                         return produceAndFetch(ours, geminga.listen(ours).kafka());
                     }
@@ -48,15 +46,7 @@ record KafkaRow(Options options, Geminga geminga, Rounds rounds) {
         }
     }
 
-    /** The rate is by the client's clock. The CPU includes what the server does in the seconds of rest behind the step. */
     private Map<Figure, Double> step(Server server, String step, String address, String topic, String codec, int rest) throws Exception {
-        Path script = Path.of(System.getProperty("peers.install")).resolveSibling("../sdks/go");
-        long messages = ((long) options.kafkaMib() << 20) / Steady.VALUE_BYTES;
-        double cpu = server.cpuMicros();
-        String line = Machine.output(Machine.command(script, "bench", step, address, topic,
-            "--count", messages, "--size", Steady.VALUE_BYTES, "--lz4=" + codec.equals("lz4")));
-        Thread.sleep(rest * 1000L);
-        double seconds = JsonParser.parseString(line).getAsJsonObject().get("seconds").getAsDouble();
-        return Map.of(Figure.RATE, messages / seconds, Figure.CPU, (server.cpuMicros() - cpu) / messages);
+        return new GoSteps(server, Options.messagesIn(options.kafkaMib()), codec).run(step, address, topic, rest);
     }
 }

@@ -14,6 +14,8 @@ import java.util.stream.Stream;
 /** Processes, files and ports. Nothing of them outlives this JVM. */
 final class Machine {
     static final Path WORK = Path.of(System.getProperty("peers.work")).toAbsolutePath();
+    /** A directory on tmpfs, which stands for a fast disk. */
+    static final Path MEMORY = Path.of(System.getProperty("peers.memory"));
     /** Seconds that anything may take which should happen at once. */
     static final int TIMEOUT = 300;
     static volatile boolean ending;
@@ -92,5 +94,6 @@ final class Machine {
         ending = true;
         ProcessHandle.current().children().forEach(Machine::kill);
         remove(WORK.toFile());
+        remove(MEMORY.toFile());
     }
 }

@@ -4,10 +4,12 @@ import io.nats.client.PushSubscribeOptions;
 import io.nats.client.api.ConsumerConfiguration;
 import io.nats.client.api.StorageType;
 import io.nats.client.api.StreamConfiguration;
+import java.nio.file.Files;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.Map;
 
-/** JetStream on files as it ships: it answers before it syncs. */
+/** JetStream on files. As it ships, it answers before it syncs. */
 final class Nats {
     private static final String STREAM = "steady";
 
@@ -15,12 +17,13 @@ final class Nats {
     private final Server server;
     final int port = Machine.freePort();
 
-    Nats(Server server) throws Exception {
+    Nats(Server server, boolean syncs) throws Exception {
         this.server = server;
         Path home = Machine.install("nats");
         name = home.getFileName().toString();
-        server.start(Machine.command(home.resolve("nats-server"), "--addr", "127.0.0.1", "--port", port, "--jetstream", "--store_dir", server.directory),
-            () -> server.wrote("Server is ready"));
+        Path settings = Files.writeString(server.directory.resolve("settings"), syncs ? "jetstream { sync_interval: always }" : "jetstream {}");
+        server.start(Machine.command(home.resolve("nats-server"), "--config", settings, "--addr", "127.0.0.1", "--port", port,
+            "--store_dir", server.directory), () -> server.wrote("Server is ready"));
     }
 
     /** One stream, and a durable consumer that acknowledges each message. */
@@ -40,6 +43,8 @@ final class Nats {
     }
 
     private Connection connect() throws Exception {
-        return io.nats.client.Nats.connect("nats://127.0.0.1:" + port);
+        // A server that syncs each message falls behind, and the client would give up on a receipt after 5 s.
+        return io.nats.client.Nats.connect(io.nats.client.Options.builder().server("nats://127.0.0.1:" + port)
+            .requestCleanupInterval(Duration.ofSeconds(Machine.TIMEOUT)).build());
     }
 }

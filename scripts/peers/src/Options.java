@@ -6,20 +6,32 @@ import java.util.List;
 import java.util.Map;
 
 /** The command line. */
-record Options(Path executable, List<String> rows, int rounds, int seconds, int warmup, int rate, int topics, int backlogMib, int messages,
-    int kafkaMib) {
-    static final List<String> ROWS = List.of("publish", "latency", "topics", "catch-up", "python", "go", "kafka");
+record Options(Path executable, List<String> rows, Path output, int rounds, int seconds, int warmup, int bookies, int rate, int topics,
+    int cpuTopics, int backlogMib, int tmpfsMib, int messages, int kafkaMib) {
+    /** The rows of the table of ratios, in its order. */
+    static final List<String> ROWS = List.of("catch-up", "publish", "publish-tmpfs", "latency", "latency-tmpfs", "topics", "cpu");
+    private static final List<String> OTHER_ROWS = List.of("python", "go", "kafka");
     static final String USAGE = """
-        usage: scripts/peers/compare EXECUTABLE [publish] [latency] [topics] [catch-up] [python] [go] [kafka] [OPTION NUMBER]...
-          EXECUTABLE          a release build of geminga; without a row all run
-          --rounds 3          runs of each system
-          --seconds 6         the counted time of a run
-          --warmup 20         seconds of the row's load that a peer gets before the rounds
-          --rate 10000        messages a second in the row latency
+        usage: scripts/peers/compare EXECUTABLE [ROW]... [OPTION VALUE]...
+          EXECUTABLE          a release build of geminga
+          ROW                 catch-up, publish, publish-tmpfs, latency, latency-tmpfs, topics, cpu: the table of ratios, and the default;
+                              python, go, kafka
+          --output target/peers  the directory for ratios.md and ratios.svg
+          --rounds 5          runs of each system
+          --seconds 4         the counted time of a run
+          --warmup 12         seconds of the row's load that a peer gets before the rounds
+          --bookies 1         bookies of the standalone
+          --rate 10000        messages a second in the latency rows
           --topics 1000       topics of 10 messages a second in the row topics
+          --cpu-topics 200    the same in the row cpu
           --backlog-mib 2048  the backlog in the row catch-up
+          --tmpfs-mib 1024    the size of a run in the row publish-tmpfs
           --messages 200000   messages of a run in the rows python and go
-          --kafka-mib 1024    what a run writes or reads in the row kafka""";
+          --kafka-mib 1024    the size of a run in the row kafka""";
+
+    static long messagesIn(int mib) {
+        return ((long) mib << 20) / Steady.VALUE_BYTES;
+    }
 
     /** Throws IllegalArgumentException with what is wrong. */
     static Options parse(String[] args) {
@@ -27,13 +39,17 @@ record Options(Path executable, List<String> rows, int rounds, int seconds, int 
             throw new IllegalArgumentException("the first argument is the path of an executable, such as target/release/geminga");
         }
         Map<String, Integer> numbers = new HashMap<>(
-            Map.of("--rounds", 3, "--seconds", 6, "--warmup", 20, "--rate", 10_000, "--topics", 1_000, "--backlog-mib", 2_048, "--messages", 200_000,
-                "--kafka-mib", 1_024));
+            Map.of("--rounds", 5, "--seconds", 4, "--warmup", 12, "--bookies", 1, "--rate", 10_000, "--topics", 1_000, "--cpu-topics", 200));
+        numbers.putAll(Map.of("--backlog-mib", 2_048, "--tmpfs-mib", 1_024, "--messages", 200_000, "--kafka-mib", 1_024));
         List<String> rows = new ArrayList<>();
+        Path output = Path.of("target/peers");
         for (int i = 1; i < args.length; i++) {
             String word = args[i];
-            if (ROWS.contains(word)) {
+            if (ROWS.contains(word) || OTHER_ROWS.contains(word)) {
                 rows.add(word);
+            } else if (word.equals("--output")) {
+                if (++i == args.length) throw new IllegalArgumentException("--output takes a directory");
+                output = Path.of(args[i]);
             } else if (!numbers.containsKey(word)) {
                 throw new IllegalArgumentException(word + " is neither a row nor an option");
             } else if (++i < args.length && args[i].matches("[1-9][0-9]{0,5}")) {
@@ -42,8 +58,10 @@ record Options(Path executable, List<String> rows, int rounds, int seconds, int 
                 throw new IllegalArgumentException(word + " takes a number from 1 to 999999");
             }
         }
-        return new Options(Path.of(args[0]).toAbsolutePath(), rows.isEmpty() ? ROWS : rows, numbers.get("--rounds"),
-            numbers.get("--seconds"), numbers.get("--warmup"), numbers.get("--rate"), numbers.get("--topics"), numbers.get("--backlog-mib"),
-            numbers.get("--messages"), numbers.get("--kafka-mib"));
+        // The row cpu comes just before publish: they share a Pulsar, and its CPU is counted before it has a flood to clean up.
+        if (rows.isEmpty()) rows = List.of("catch-up", "cpu", "publish", "publish-tmpfs", "latency", "latency-tmpfs", "topics");
+        return new Options(Path.of(args[0]).toAbsolutePath(), rows, output, numbers.get("--rounds"), numbers.get("--seconds"),
+            numbers.get("--warmup"), numbers.get("--bookies"), numbers.get("--rate"), numbers.get("--topics"), numbers.get("--cpu-topics"),
+            numbers.get("--backlog-mib"), numbers.get("--tmpfs-mib"), numbers.get("--messages"), numbers.get("--kafka-mib"));
     }
 }

@@ -1,6 +1,7 @@
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
@@ -12,6 +13,7 @@ import org.apache.pulsar.client.api.PulsarClient;
 /** Pulsar's standalone by its own script and settings, except that the journal is synced before a receipt. */
 final class Pulsar {
     private static final int CALLS_MAX = 64;
+    private static final int JAVA = 25;
 
     final String name;
     private final Server server;
@@ -22,9 +24,12 @@ final class Pulsar {
         Path home = Machine.install("pulsar");
         name = home.getFileName().toString();
         int http = Machine.freePort();
-        Map<String, Object> changes = Map.of("journalSyncData", true, "brokerServicePort", port, "webServicePort", http,
+        Map<String, Object> changes = new HashMap<>(Map.of("journalSyncData", true, "brokerServicePort", port, "webServicePort", http,
             "bindAddress", "127.0.0.1", "advertisedAddress", "127.0.0.1", "listeningInterface", "lo", "allowLoopback", true,
-            "brokerDeleteInactiveTopicsEnabled", false); // they are inactive in Geminga's turns
+            "brokerDeleteInactiveTopicsEnabled", false)); // they are inactive in Geminga's turns
+        if (server.directory.startsWith(Machine.MEMORY)) { // by default it keeps 12 GiB of old journals
+            changes.putAll(Map.of("journalMaxSizeMB", 256, "journalMaxBackups", 0, "flushInterval", 10_000));
+        }
         List<String> settings = new ArrayList<>(Files.readAllLines(home.resolve("conf/standalone.conf")));
         settings.removeIf(line -> changes.containsKey(line.split("=", 2)[0]));
         changes.forEach((key, value) -> settings.add(key + "=" + value));
@@ -33,18 +38,21 @@ final class Pulsar {
             "--metadata-dir", directory.resolve("metadata"), "--bookkeeper-dir", directory.resolve("bookie"), "--bookkeeper-port", Machine.freePort());
         command.environment().putAll(Map.of("PULSAR_STANDALONE_CONF", Files.write(directory.resolve("settings"), settings).toString(),
             "PULSAR_LOG_DIR", directory.toString(), "JAVA_TOOL_OPTIONS", "-XX:-UsePerfData -Djava.io.tmpdir=" + directory));
+        if (Runtime.version().feature() < JAVA) command.environment().put("JAVA_HOME", Machine.install("jdk").resolve("env/lib/jvm").toString());
         server.start(command, () -> Server.answers(http, "/admin/v2/namespaces/public/default"));
     }
 
-    /** One producer as fast as it goes, with the large batches of pulsar-perf. */
-    Map<Figure, Double> flood(int seconds) throws Exception {
+    /** One producer as fast as it goes, with the large batches of pulsar-perf, until either limit is reached. */
+    Map<Figure, Double> flood(int seconds, long messages) throws Exception {
         try (PulsarClient client = connect()) {
             Producer<byte[]> producer = client.newProducer().topic("flood").blockIfQueueFull(true).batchingMaxBytes(4 << 20).create();
             byte[] value = new byte[Steady.VALUE_BYTES];
             return server.measure(() -> {
                 Receipts receipts = new Receipts();
                 long sent = 0;
-                for (long begun = System.nanoTime(); Machine.secondsSince(begun) < seconds; sent++) receipts.expect(producer.sendAsync(value));
+                for (long begun = System.nanoTime(); sent < messages && Machine.secondsSince(begun) < seconds; sent++) {
+                    receipts.expect(producer.sendAsync(value));
+                }
                 receipts.await();
                 return sent;
             });

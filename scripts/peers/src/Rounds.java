@@ -24,10 +24,10 @@ record Rounds(int count, Geminga geminga) {
         List<Geminga.Sync> syncs = new ArrayList<>();
         int disturbed = 0;
         for (int round = 0; round < count; round++) {
+            syncs.add(geminga.sync());
             for (int turn = 0; turn < entrants.length; turn++) {
                 Entrant entrant = entrants[(round + turn) % entrants.length]; // another one begins each round
                 if (!Machine.settle()) disturbed++;
-                syncs.add(geminga.sync());
                 Map<Figure, Double> result = entrant.run().call();
                 entrant.results().add(result);
                 List<String> figures = result.keySet().stream().sorted().map(f -> f.heading + " " + text(result.get(f))).toList();
@@ -36,7 +36,7 @@ record Rounds(int count, Geminga geminga) {
         }
         print(title, entrants);
         System.out.printf("%nAppend and sync of 4 KiB: p50 %s ms, p99 %s ms. Runs that began on a busy machine: %d of %d.%n",
-            text(median(syncs.stream().map(Geminga.Sync::p50))), text(median(syncs.stream().map(Geminga.Sync::p99))), disturbed, syncs.size());
+            text(median(syncs.stream().map(Geminga.Sync::p50))), text(median(syncs.stream().map(Geminga.Sync::p99))), disturbed, count * entrants.length);
     }
 
     private static void print(String title, Entrant[] entrants) {
@@ -48,6 +48,10 @@ record Rounds(int count, Geminga geminga) {
         for (Entrant entrant : entrants) {
             table.append("\n| " + entrant.name() + " |");
             for (Figure figure : figures) {
+                if (!entrant.results().get(0).containsKey(figure)) {
+                    table.append(" |");
+                    continue;
+                }
                 String ratio = entrant == peer ? "" : " (" + text(entrant.middle(figure) / peer.middle(figure)) + "x)";
                 table.append(" " + text(entrant.middle(figure)) + ratio + " |");
             }
@@ -60,7 +64,7 @@ record Rounds(int count, Geminga geminga) {
         return (sorted.get((sorted.size() - 1) / 2) + sorted.get(sorted.size() / 2)) / 2;
     }
 
-    private static String text(double value) {
+    static String text(double value) {
         return String.format(Locale.ROOT, value < 100 ? "%.2f" : "%,.0f", value);
     }
 }

@@ -15,7 +15,11 @@ final class Server implements AutoCloseable {
     private Process process;
 
     Server() throws IOException {
-        directory = Files.createTempDirectory(Machine.WORK, "server");
+        this(Machine.WORK);
+    }
+
+    Server(Path parent) throws IOException {
+        directory = Files.createTempDirectory(parent, "server");
     }
 
     void start(ProcessBuilder command, Callable<Boolean> ready) throws Exception {

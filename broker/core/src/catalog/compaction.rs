@@ -7,7 +7,7 @@ const DAY_MS: u64 = 86_400_000;
 
 /// Kafka's defaults stand in for absent names. A topic whose `cleanup.policy` does not compact has the core's defaults, but the view of
 /// an earlier policy expires like the log.
-pub(super) fn compaction_policy(topic: &KafkaTopic) -> CompactionPolicy {
+pub(crate) fn compaction_policy(topic: &KafkaTopic) -> CompactionPolicy {
     let configs = &topic.configs;
     let cleanup = configs.get("cleanup.policy").map_or("delete", String::as_str);
     let has = |word: &str| cleanup.split(',').any(|item| item.trim() == word);
@@ -24,6 +24,7 @@ pub(super) fn compaction_policy(topic: &KafkaTopic) -> CompactionPolicy {
         dirty_ppm: (ratio.unwrap_or(0.5f64) * 1e6).round() as u32,
         tombstones_kept_ms: millis("delete.retention.ms"),
         expires: has("delete"),
+        expired_with_log: has("delete") && !topic.was_compacted,
     }
 }
 
@@ -68,6 +69,7 @@ mod tests {
             dirty_ppm: 10_000,
             tombstones_kept_ms: Some(0),
             expires: true,
+            expired_with_log: true,
         };
         assert_eq!(all, expected);
     }

@@ -15,7 +15,7 @@ use crate::{
     errors::Refusal,
     ownership::Segment,
     relay,
-    subscription::{offset_of, subscription_of},
+    subscription::{offset_of, subscription_of, view},
 };
 
 /// Segments that are asked at once.
@@ -51,10 +51,17 @@ pub(crate) async fn preview(
 
 /// Previews the seek on a local segment.
 pub(crate) async fn preview_here(
+    shared: &SharedContext,
     segment: &Segment,
     asked: PreviewSeek,
 ) -> Result<SeekEffect, Refusal> {
-    let to = offset_of(segment, asked.to).await?;
+    let mut to = offset_of(segment, asked.to).await?;
+    let name = segment.subscription_name(SubscriptionId(asked.subscription));
+    let cached =
+        name.and_then(|name| shared.metadata_cache.subscription(segment.id().topic, &name));
+    if cached.is_some_and(|subscription| subscription.is_of_share_group()) {
+        to = view::position(segment.ledger(), asked.to, to).await?;
+    }
     let cursor = segment.ledger().settled(SubscriptionId(asked.subscription));
     let (next, settled) = cursor.ok_or_else(|| {
         Refusal::new(Reason::SubscriptionNotFound, "the subscription was deleted")

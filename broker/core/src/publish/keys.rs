@@ -5,46 +5,44 @@
 //!
 //! | mark | native key | other key, at the partitioner's place | other key, elsewhere |
 //! |---|---|---|---|
-//! | none | sets `Native` | stored | sets `Custom`, or switches from ranges to Kafka's partitioner |
+//! | none, `Open` | sets `Native` | stored | sets `Custom`, or switches from ranges to Kafka's partitioner |
 //! | `Native` | stored | stored | refused |
 //! | `Custom` | refused | stored | stored |
+//!
+//! Keys that were stored without a mark count as the first writer's: `key_search.rs` finds them. A write that needs a mark is never
+//! stored without it, so it gets a retriable error while the metadata store is unavailable.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
-use geminga_managed_ledger::{CompactedRead, CompactedReadError, ReadError, StoredBatch};
 use geminga_proto::{
     KAFKA_APPLICATIONS_SINCE,
-    ids::Offset,
-    internal::v1::segment_request::{FindNativeKeys, Verb},
+    ids::SegmentId,
+    internal::v1::FoundKeys,
     key_hash::{kafka_segment, key_hash},
-    reason::{Reason, Retry},
+    reason::Reason,
     storage::v1::kafka_topic::KeyPlacement,
-    v1::{Batch, PayloadFormat},
+    v1::Batch,
 };
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-use super::unary::segments_of_keys;
+use super::{key_search, unary::segments_of_keys};
 use crate::{
     catalog::Topic,
     context::{Context, SharedContext},
     errors::Refusal,
     lifecycle,
     ownership::Segment,
-    relay, storage_errors,
 };
 
-/// The search reads 4 MiB at each end of the log, in small steps: the first step usually decides.
-const STEP_BYTES: usize = 256 << 10;
-const STEPS_MAX: usize = 16;
-/// The search of the newest messages begins this many offsets before the end.
-const NEWEST_MESSAGES: u64 = 1_000;
 /// Producers may use an earlier number of segments for this long after a growth. Sarama refreshes its metadata every 10 minutes.
 const OLD_LAYOUT_MS: u64 = 11 * 60_000;
-/// A native batch waits this long for the mark. Then it is stored, and the mark is tried again at this interval.
-const MARK_WAIT_MAX: Duration = Duration::from_millis(500);
+/// A batch waits this long for a read or a change of the mark.
+const STORE_WAIT_MAX: Duration = Duration::from_secs(3);
+/// A decision is repeated if another writer has changed the layout or the mark meanwhile.
+const TRIES_MAX: usize = 8;
 
 /// Compares the keys of a batch for one segment with the topic's partitioner. The default accepts every key.
 #[derive(Clone, Copy, Debug, Default)]
@@ -106,44 +104,96 @@ fn has_rule(shared: &Context, topic: &Topic) -> bool {
 /// Decides about a batch with a key that the topic's partitioner places elsewhere. Returns the topic as the store has it afterwards.
 ///
 /// # Errors
-/// INVALID_REQUEST with the fact [`KeyCheck::MISPLACED`]; an error of the metadata store.
+/// INVALID_REQUEST with the fact [`KeyCheck::MISPLACED`]; BUSY or METADATA_UNAVAILABLE if that cannot be decided now.
 pub(crate) async fn admit_misplaced(
     shared: &SharedContext,
-    topic: &Topic,
+    cached: &Topic,
     keys: KeyCheck,
 ) -> Result<Option<Topic>, Refusal> {
-    let is_marked = |topic: &Topic| topic.kafka.key_placement() == KeyPlacement::Native;
-    let mut holds_native = is_marked(topic);
-    if !holds_native && topic.is_placed_by_ranges() {
-        // Keys from before the cluster served other protocols have left no mark.
-        for id in topic.segment_ids() {
-            if relay::ask(shared, id, Verb::FindNativeKeys(FindNativeKeys {})).await?.stands {
-                holds_native = true;
-                break;
-            }
-        }
-    }
-    if !topic.is_placed_by_ranges() && !shared.lease_status.confirmed() {
-        // Messages keep flowing while the store is unavailable. A later batch sets the mark.
-        return if holds_native { Err(would_split(topic)) } else { Ok(None) };
-    }
-    let mark = |stored: &mut Topic| {
-        let has_grown = stored.segments.len() > topic.segments.len();
-        if has_grown || !stored.is_placed_by_ranges() && !keys.is_custom {
-            return Ok(()); // the cache was stale
-        }
-        if holds_native || is_marked(stored) {
-            return Err(would_split(stored));
-        }
-        lifecycle::switch_partitioner(stored);
-        if keys.is_custom {
-            Arc::make_mut(&mut stored.kafka).set_key_placement(KeyPlacement::Custom);
-        }
-        Ok(())
+    let is_native = |topic: &Topic| topic.kafka.key_placement() == KeyPlacement::Native;
+    let mut topic = match change(shared, cached, |_| Ok(())).await {
+        Err(_) if is_native(cached) => return Err(would_split(cached)),
+        read => read?,
     };
-    let changed = shared.catalog.change_topic(topic, mark).await?;
-    tracing::info!(topic = %changed.name, is_custom = keys.is_custom, "topic now accepts the key placement of its Kafka producers");
-    Ok(Some(changed))
+    for _ in 0..TRIES_MAX {
+        let (placement, by_ranges) = (topic.kafka.key_placement(), topic.is_placed_by_ranges());
+        let has_grown = topic.segments.len() > cached.segments.len();
+        if has_grown || placement == KeyPlacement::Custom || !by_ranges && !keys.is_custom {
+            return Ok(Some(topic));
+        }
+        if is_native(&topic) {
+            return Err(would_split(&topic));
+        }
+        // In a cluster without other protocols, native keys that are placed by ranges set no mark.
+        let found = match placement == KeyPlacement::Open && !by_ranges {
+            true => FoundKeys::default(),
+            false => key_search::in_topic(shared, &topic, topic.segment(keys.segment)?).await?,
+        };
+        let mark = |stored: &mut Topic| {
+            match found.native {
+                true => set_mark(stored, KeyPlacement::Native),
+                false => {
+                    adopt(stored, FoundKeys { custom: found.custom || keys.is_custom, ..found })
+                }
+            }
+            Ok(())
+        };
+        topic = change_if_same(shared, &topic, mark).await?;
+    }
+    Err(contended(&topic))
+}
+
+fn set_mark(topic: &mut Topic, placement: KeyPlacement) {
+    Arc::make_mut(&mut topic.kafka).set_key_placement(placement);
+}
+
+/// Makes a topic without native keys follow the placement of its other producers.
+fn adopt(topic: &mut Topic, found: FoundKeys) {
+    lifecycle::switch_partitioner(topic);
+    let placement = match found {
+        FoundKeys { custom: true, .. } => KeyPlacement::Custom,
+        FoundKeys { unfinished: true, .. } => KeyPlacement::Unspecified,
+        _ => KeyPlacement::Open,
+    };
+    set_mark(topic, placement);
+}
+
+/// Changes the stored topic, unless its layout or its mark differs from those of `seen`. Returns it as the store has it afterwards.
+async fn change_if_same(
+    shared: &Context,
+    seen: &Topic,
+    edit: impl Fn(&mut Topic) -> Result<(), Refusal>,
+) -> Result<Topic, Refusal> {
+    let state = |topic: &Topic| (topic.layout_epoch, topic.kafka.key_placement());
+    let edit =
+        |stored: &mut Topic| if state(stored) == state(seen) { edit(stored) } else { Ok(()) };
+    let changed = change(shared, seen, edit).await?;
+    if changed.kafka.key_placement() != KeyPlacement::Native && state(&changed) != state(seen) {
+        let placement = changed.kafka.key_placement().as_str_name();
+        tracing::info!(topic = %changed.name, placement, "topic now accepts the key placement of its Kafka producers");
+    }
+    Ok(changed)
+}
+
+async fn change(
+    shared: &Context,
+    topic: &Topic,
+    edit: impl Fn(&mut Topic) -> Result<(), Refusal>,
+) -> Result<Topic, Refusal> {
+    if shared.lease_status.confirmed()
+        && let Ok(changed) = timeout(STORE_WAIT_MAX, shared.catalog.change_topic(topic, edit)).await
+    {
+        return changed;
+    }
+    let message = format!(
+        "the first keyed write to {} must be recorded in the metadata store, which is unavailable; send the batch again",
+        topic.name
+    );
+    Err(Refusal::new(Reason::MetadataUnavailable, message))
+}
+
+fn contended(topic: &Topic) -> Refusal {
+    Refusal::new(Reason::Busy, format!("topic {} keeps changing; send the batch again", topic.name))
 }
 
 fn would_split(topic: &Topic) -> Refusal {
@@ -161,18 +211,24 @@ fn would_split(topic: &Topic) -> Refusal {
     Refusal::request(message).with(KeyCheck::MISPLACED, true)
 }
 
-/// Whether a client's native batch must pass [`admit_native`] first. This reads only the metadata cache.
+/// Whether a client's native batch must pass [`admit_native`] first. This reads only the metadata cache, and nothing once the topic
+/// is known to be marked.
 pub(super) fn needs_admission(shared: &Context, segment: &Segment, batch: &Batch) -> bool {
-    if !batch.index.as_ref().is_some_and(|index| index.has_key.contains(&true)) {
+    let is_native = &segment.keys().is_native;
+    if is_native.load(Relaxed)
+        || !batch.index.as_ref().is_some_and(|index| index.has_key.contains(&true))
+    {
         return false;
     }
     let cached = shared.metadata_cache.with_topic(segment.id().topic, |topic| {
         (has_rule(shared, topic), topic.kafka.key_placement(), topic.is_placed_by_ranges())
     });
     match cached {
-        Some((false, ..) | (_, KeyPlacement::Native, _)) => false,
-        Some((_, KeyPlacement::Custom, _)) => true,
-        _ if segment.defers_key_mark().load(Relaxed) => false,
+        Some((false, ..)) => false,
+        Some((_, KeyPlacement::Native, _)) => {
+            is_native.store(true, Relaxed);
+            false
+        }
         Some((.., false)) => true,
         // Only other protocols misplace keys: a cluster without them writes no mark.
         Some(_) | None => has_other_protocols(shared),
@@ -184,70 +240,67 @@ fn has_other_protocols(shared: &Context) -> bool {
     members.with(|view| view.brokers.values().any(|member| !member.addresses.is_empty()))
 }
 
-/// Marks the topic as one with native keys. If the store does not answer at once, the batch passes and the mark is set later.
+/// Marks the topic as one with native keys.
 ///
 /// # Errors
-/// INVALID_REQUEST if a key would get a second segment.
+/// INVALID_REQUEST if a key would get a second segment; BUSY or METADATA_UNAVAILABLE if that cannot be decided now.
 pub(super) async fn admit_native(
     shared: &SharedContext,
     segment: &Arc<Segment>,
     batch: &Batch,
 ) -> Result<(), Refusal> {
-    let is_refused = |refusal: &Refusal| refusal.reason == Reason::InvalidRequest;
-    if shared.lease_status.confirmed() {
-        match timeout(MARK_WAIT_MAX, mark_native(shared, segment, Some(batch))).await {
-            Ok(Ok(())) => return Ok(()),
-            Ok(Err(refusal)) if is_refused(&refusal) => return Err(refusal),
-            Ok(Err(_)) | Err(_) => {}
-        }
-    }
-    shared.metadata_cache.with_topic(segment.id().topic, check_not_custom).transpose()?;
-    if !segment.defers_key_mark().swap(true, Relaxed) {
-        let (context, segment) = (Arc::clone(shared), Arc::downgrade(segment));
-        let mark_later = async move {
-            while let Some(segment) = segment.upgrade() {
-                match mark_native(&context, &segment, None).await {
-                    Err(refusal) if refusal.reason.retry() != Retry::Never => {}
-                    _ => return segment.defers_key_mark().store(false, Relaxed),
-                }
-                sleep(MARK_WAIT_MAX).await;
-            }
-        };
-        shared.tasks.spawn("key mark", mark_later);
-    }
-    Ok(())
-}
-
-async fn mark_native(
-    shared: &Context,
-    segment: &Segment,
-    batch: Option<&Batch>,
-) -> Result<(), Refusal> {
     let id = segment.id();
-    let topic = match shared.metadata_cache.topic(id.topic) {
+    let cached = match shared.metadata_cache.topic(id.topic) {
         Some(cached) => cached,
         None => shared.catalog.topic(segment.topic()).await?,
     };
-    let mark = |stored: &mut Topic| {
-        check_not_custom(stored)?;
-        if !has_rule(shared, stored) || stored.kafka.key_placement() == KeyPlacement::Native {
-            return Ok(());
-        }
-        // A Kafka producer may have switched the topic after the client had placed these keys by ranges. Without other protocols an
-        // operator has, and the batches in flight are stored, as on a topic that is marked.
-        if let Some(batch) =
-            batch.filter(|_| stored.kafka.was_native && has_other_protocols(shared))
-            && segments_of_keys(stored, batch)?.iter().any(|place| *place != id.segment)
-        {
-            return Err(Refusal::request(format!(
-                "topic {} has switched to Kafka's partitioner, which places a key of this batch in another segment; send it again",
-                stored.name
-            )));
-        }
-        Arc::make_mut(&mut stored.kafka).set_key_placement(KeyPlacement::Native);
-        Ok(())
+    let mut topic = match change(shared, &cached, |_| Ok(())).await {
+        Err(refusal) => return check_not_custom(&cached).and(Err(refusal)),
+        Ok(stored) => stored,
     };
-    shared.catalog.change_topic(&topic, mark).await.map(drop)
+    for _ in 0..TRIES_MAX {
+        check_not_custom(&topic)?;
+        let found = match topic.kafka.key_placement() {
+            _ if !has_rule(shared, &topic) => return Ok(()),
+            KeyPlacement::Native => {
+                segment.keys().is_native.store(true, Relaxed);
+                return Ok(());
+            }
+            KeyPlacement::Unspecified => key_search::in_topic(shared, &topic, id).await?,
+            KeyPlacement::Open | KeyPlacement::Custom => FoundKeys::default(),
+        };
+        let mark = |stored: &mut Topic| {
+            if found.misplaced && !found.native {
+                adopt(stored, found);
+            } else {
+                check_not_switched(shared, stored, id, batch)?;
+                set_mark(stored, KeyPlacement::Native);
+            }
+            Ok(())
+        };
+        topic = change_if_same(shared, &topic, mark).await?;
+    }
+    Err(contended(&topic))
+}
+
+/// Kafka keys may have switched the topic after the client had placed these keys by ranges. Without other protocols an operator
+/// has, and the batches in flight are stored, as on a topic that is marked.
+fn check_not_switched(
+    shared: &Context,
+    topic: &Topic,
+    id: SegmentId,
+    batch: &Batch,
+) -> Result<(), Refusal> {
+    if topic.kafka.was_native
+        && has_other_protocols(shared)
+        && segments_of_keys(topic, batch)?.iter().any(|place| *place != id.segment)
+    {
+        return Err(Refusal::request(format!(
+            "topic {} has switched to Kafka's partitioner, which places a key of this batch in another segment; send it again",
+            topic.name
+        )));
+    }
+    Ok(())
 }
 
 fn check_not_custom(topic: &Topic) -> Result<(), Refusal> {
@@ -261,41 +314,4 @@ fn check_not_custom(topic: &Topic) -> Result<(), Refusal> {
         topic.name
     );
     Err(Refusal::request(message).with(KeyCheck::MISPLACED, true))
-}
-
-/// Searches the oldest and the newest messages, and the compacted view where there is one.
-///
-/// # Errors
-/// The segment cannot be read now.
-pub(crate) async fn holds_native_keys(segment: &Segment) -> Result<bool, Refusal> {
-    let ledger = segment.ledger();
-    let (end, mut from) = (*ledger.end().borrow(), Offset(0));
-    for start in [0, end.0.saturating_sub(NEWEST_MESSAGES), end.0.saturating_sub(1)] {
-        from = from.max(Offset(start));
-        for _ in 0..STEPS_MAX {
-            if from >= end {
-                return Ok(false);
-            }
-            from = match ledger.read_compacted_as_stored(from, None, STEP_BYTES, usize::MAX).await {
-                Ok(read) if read.batches.iter().any(has_native_key) => return Ok(true),
-                Ok(CompactedRead { next, .. }) => next,
-                Err(CompactedReadError::Read(
-                    ReadError::Trimmed { first: next } | ReadError::Lost { next },
-                )) => next,
-                Err(
-                    CompactedReadError::Read(ReadError::Damaged(_))
-                    | CompactedReadError::Superseded,
-                ) => break,
-                Err(CompactedReadError::Read(error)) => {
-                    return Err(storage_errors::of_read(&error));
-                }
-            };
-        }
-    }
-    Ok(false)
-}
-
-fn has_native_key(batch: &StoredBatch) -> bool {
-    batch.header.format() == PayloadFormat::Native
-        && batch.header.index.as_ref().is_some_and(|index| index.has_key.contains(&true))
 }

@@ -127,8 +127,7 @@ impl Session {
         name: &SubscriptionName,
     ) -> Result<Option<Subscription>, Refusal> {
         self.check_subscription(Action::Describe, &topic.name, name)?;
-        let _turn = self.connection.tenant().take(Pool::Lookups, 1).await;
-        Box::pin(self.shared.catalog.subscription_of(topic.id, name)).await
+        self.in_lookup_turn(Box::pin(self.shared.catalog.subscription_of(topic.id, name))).await
     }
 
     /// Waits briefly for the metadata cache to show a change of subscriptions, so that the caller's next request sees it.

@@ -9,14 +9,9 @@ use geminga_proto::{
     access::Action,
     admin::v1::CursorState,
     ids::SegmentId,
-    internal::v1::segment_request::{
-        AwaitMessages, DescribeCursor, PreviewSeek, PullForKafka, Verb,
-    },
+    internal::v1::segment_request::{AwaitMessages, DescribeCursor, PullForKafka, Verb},
     names::SubscriptionName,
-    v1::{
-        Delivery, Extend, OffsetRange, ReadFrom, Release, Settle, SettleRequest, read_from::From,
-        settle,
-    },
+    v1::{Delivery, Extend, OffsetRange, Release, Settle, SettleRequest, settle},
 };
 use geminga_runtime::budget::Permit;
 
@@ -123,7 +118,7 @@ impl Session {
             topic: of.0.name.to_string(),
             segment,
             subscription: of.1.name.to_string(),
-            settle: Some(Settle { token: 0, verb: Some(verb) }),
+            settle: Some(Settle { token: 0, unawaited: false, verb: Some(verb) }),
         };
         subscription::settle_admitted(&self.shared, &self.connection, of, request).await.map(drop)
     }
@@ -157,22 +152,5 @@ impl Session {
         let replies: Vec<_> = stream::iter(asked).buffered(SEGMENTS_AT_ONCE).collect().await;
         let mut cursors = replies.into_iter().flatten().filter_map(|reply| reply.cursor);
         Ok(cursors.any(|cursor| cursor.consumers > 0))
-    }
-
-    /// The first offset of the log, if a subscription that began at `from` would miss records that only the compacted view has.
-    ///
-    /// # Errors
-    /// PERMISSION_DENIED; an error of the segment's owner.
-    pub async fn compacted_only_below(
-        &self,
-        (topic, name): (&Topic, &SubscriptionName),
-        segment: u32,
-        from: From,
-    ) -> Result<Option<u64>, Refusal> {
-        self.check_subscription(Action::Consume, &topic.name, name)?;
-        let to = Some(ReadFrom { from: Some(from) });
-        let verb = Verb::PreviewSeek(PreviewSeek { subscription: 0, to });
-        let reply = Box::pin(relay::ask(&self.shared, topic.segment(segment)?, verb)).await?;
-        Ok(reply.stands.then_some(reply.mark_delete_next))
     }
 }

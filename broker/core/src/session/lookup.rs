@@ -19,7 +19,6 @@ use crate::{
     context::{Context, SharedContext},
     errors::{Refusal, not_owner},
     lifecycle,
-    limits::Pool,
     ownership::{Found, Member, Segment, View},
 };
 
@@ -201,10 +200,7 @@ impl Session {
     /// METADATA_UNAVAILABLE.
     pub async fn lookup_by_id(&self, id: TopicId) -> Result<Option<Topic>, Refusal> {
         let found = match self.shared.metadata_cache.topic(id) {
-            None => {
-                let _turn = self.connection.tenant().take(Pool::Lookups, 1).await;
-                self.shared.catalog.topic_by_id(id).await?
-            }
+            None => self.in_lookup_turn(Box::pin(self.shared.catalog.topic_by_id(id))).await?,
             cached => cached,
         };
         Ok(found.filter(|topic| !topic.deleting && self.is_visible(topic)))
@@ -215,7 +211,7 @@ impl Session {
         cached_topics(&self.shared, namespace).filter(|topic| self.is_visible(topic))
     }
 
-    fn is_visible(&self, topic: &Topic) -> bool {
+    pub(super) fn is_visible(&self, topic: &Topic) -> bool {
         self.may(Action::Lookup, &Scope::Topic(topic.name.clone()))
     }
 

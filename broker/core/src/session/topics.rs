@@ -36,11 +36,7 @@ impl Session {
     /// A topic from the metadata cache. None if the caller may not look it up.
     #[must_use]
     pub fn cached_topic(&self, name: &TopicName) -> Option<Topic> {
-        let (pass, scope) = (self.connection.pass(), Scope::Topic(name.clone()));
-        self.shared
-            .metadata_cache
-            .topic_named(name)
-            .filter(|_| self.shared.authorizer.may(pass, Action::Lookup, &scope))
+        self.shared.metadata_cache.topic_named(name).filter(|topic| self.is_visible(topic))
     }
 
     /// A topic from the metadata store.

@@ -5,16 +5,13 @@ use std::{collections::VecDeque, sync::Arc};
 
 use bytes::Bytes;
 use geminga_dispatcher::Verb;
-use geminga_managed_ledger::{CompactedReadError, TimestampSought};
+use geminga_managed_ledger::{ReadError, StoredBatch};
 use geminga_proto::{
-    ids::Offset,
-    internal::v1::segment_request::PullForKafka,
-    reason::Reason,
-    v1::{Delivery, ReadFrom, read_from::From},
+    ids::Offset, internal::v1::segment_request::PullForKafka, reason::Reason, v1::Delivery,
 };
 use geminga_records::kafka::as_kafka;
 
-use super::{calls::ask, commits::find};
+use super::{calls::ask, commits::find, view};
 use crate::{
     catalog::Subscription,
     context::SharedContext,
@@ -31,6 +28,8 @@ struct Pulled {
     batches: Vec<Bytes>,
     /// Deliveries of batches that Kafka's format cannot hold, because they are damaged.
     damaged: Vec<Delivery>,
+    /// Deliveries whose messages a compaction has removed since the dispatcher read them.
+    gone: Vec<Delivery>,
 }
 
 /// The deliveries without their payloads, and the Kafka batches that hold exactly their messages.
@@ -59,7 +58,8 @@ pub(crate) async fn pull_leased_here(
     deliveries.sort_unstable_by_key(first);
     let to = (shared, segment, &subscription);
     match read(segment, deliveries.clone().into(), limits.outbox_bytes_max).await {
-        Ok(Pulled { leased, batches, damaged }) => {
+        Ok(Pulled { leased, batches, damaged, gone }) => {
+            settle(to, gone, |runs| Verb::Accept { runs }).await;
             let reason = || "the message cannot be decoded".to_owned();
             settle(to, damaged, |runs| Verb::Reject { runs, reason: reason() }).await;
             Ok((leased, batches))
@@ -71,38 +71,6 @@ pub(crate) async fn pull_leased_here(
             Err(refusal)
         }
     }
-}
-
-/// Whether the compacted view has a record at or after this offset or time that is no longer in the log. No subscription can get
-/// it.
-///
-/// # Errors
-/// Any reason why the view cannot be read.
-pub(crate) async fn misses_view(
-    segment: &Segment,
-    from: Option<ReadFrom>,
-) -> Result<bool, Refusal> {
-    let ledger = segment.ledger();
-    let (start, first) = (ledger.log_start(), ledger.first_offset());
-    let found = match from.and_then(|from| from.from) {
-        Some(From::Offset(offset)) if start.max(Offset(offset)) < first => {
-            let from = start.max(Offset(offset));
-            match ledger.read_compacted_as_stored(from, None, 1, 1).await {
-                Ok(read) => read.batches.first().and_then(|one| Some(one.kept().first()?.0)),
-                Err(CompactedReadError::Read(error)) => {
-                    return Err(storage_errors::of_read(&error));
-                }
-                Err(error) => return Err(Refusal::new(Reason::Busy, error.to_string())),
-            }
-        }
-        Some(From::TimeMs(ms)) if start < first => {
-            let found =
-                ledger.offset_of_timestamp(TimestampSought::AtLeast(ms.cast_signed()), true);
-            found.await.map_err(|error| storage_errors::of_read(&error))?.map(|found| found.0)
-        }
-        _ => None,
-    };
-    Ok(found.is_some_and(|found| found < first))
 }
 
 fn first(delivery: &Delivery) -> u64 {
@@ -123,14 +91,14 @@ async fn read(
     let mut pulled = Pulled::default();
     while let Some(from) = unread.front().map(first) {
         let messages: u64 = unread.iter().flat_map(runs).map(|(start, end)| end - start).sum();
-        let batches = segment.ledger().read_as_stored(Offset(from), bytes_max, messages as usize);
-        let batches = batches.await.map_err(|error| storage_errors::of_read(&error))?;
-        if batches.last().is_none_or(|last| last.end().0 <= from) {
+        let read = stored(segment, Offset(from), bytes_max, messages as usize).await;
+        let (batches, next) = read.map_err(|error| storage_errors::of_read(&error))?;
+        if next.0 <= from {
             return Err(Refusal::new(Reason::Busy, format!("message {from} cannot be read now")));
         }
         for stored in batches {
-            let count = unread.partition_point(|delivery| first(delivery) < stored.end().0);
-            let own: Vec<Delivery> = unread.drain(..count).collect();
+            pulled.gone.extend(below(&mut unread, stored.base_offset));
+            let own = below(&mut unread, stored.end());
             if own.is_empty() {
                 continue;
             }
@@ -142,8 +110,35 @@ async fn read(
                 Err(_) => pulled.damaged.extend(own),
             }
         }
+        pulled.gone.extend(below(&mut unread, next));
     }
     Ok(pulled)
+}
+
+/// Takes the deliveries that begin below an offset.
+fn below(unread: &mut VecDeque<Delivery>, end: Offset) -> Vec<Delivery> {
+    let count = unread.partition_point(|delivery| first(delivery) < end.0);
+    unread.drain(..count).collect()
+}
+
+/// Batches of the log, or of the compacted view below it; and the offset after them.
+async fn stored(
+    segment: &Segment,
+    from: Offset,
+    bytes_max: usize,
+    messages_max: usize,
+) -> Result<(Vec<StoredBatch>, Offset), ReadError> {
+    let ledger = segment.ledger();
+    match ledger.read_as_stored(from, bytes_max, messages_max).await {
+        Err(ReadError::Trimmed { .. }) => {
+            let read = ledger.read_compacted_as_stored(from, None, bytes_max, messages_max);
+            Box::pin(read).await.map(|read| (read.batches, read.next)).map_err(view::of_log)
+        }
+        read => read.map(|batches| {
+            let next = batches.last().map_or(from, StoredBatch::end);
+            (batches, next)
+        }),
+    }
 }
 
 /// If a settle fails, its messages come again when their leases end.

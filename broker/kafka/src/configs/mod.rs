@@ -275,9 +275,12 @@ async fn altered(
             ..surroundings(client, &name, made(&topic)).await?
         };
         let edit = |kafka: &mut KafkaTopic, own: &mut Policies| {
-            let did_compact = Kept::by(&kafka.configs).compacts();
+            let before = Kept::by(&kafka.configs);
+            let (did_compact, did_delete) = (before.compacts(), before.deletes());
             apply(&changes, (&mut kafka.configs, own), &around)?;
-            kafka.was_compacted |= did_compact && !Kept::by(&kafka.configs).compacts();
+            let after = Kept::by(&kafka.configs);
+            kafka.was_compacted |=
+                did_compact && (!after.compacts() || after.deletes() && !did_delete);
             Ok::<_, Failure>(())
         };
         let mut tried = KafkaTopic::clone(&topic.kafka);

@@ -92,7 +92,7 @@ impl Group<'_> {
             let Some(topic) = client.session.cached_topic(&client.name_of(name)?) else {
                 continue;
             };
-            Box::pin(self.subscribe(&topic, true)).await?;
+            Box::pin(self.subscribe(&topic)).await?;
             topics.push(group::Topic {
                 id: client.uuid_of(topic.id),
                 name: client.shown(&topic.name),

@@ -186,7 +186,7 @@ impl Group<'_> {
             let name = client.name_of(&asked.topic_name)?;
             self.check_consumer(&name)?;
             let topic = client.session.stored_topic(&name).await?;
-            let subscription = self.subscribe(&topic, false).await?;
+            let subscription = self.subscribe(&topic).await?;
             let queue = (topic, subscription);
             check_not_native(&queue, "seek").map(|()| queue.0)
         };
@@ -209,7 +209,6 @@ impl Group<'_> {
         let id = partition(topic, start.partition_index)?;
         let negative = |_| Failure::new(Code::INVALID_REQUEST, "a start offset must be 0 or more");
         let to = From::Offset(u64::try_from(start.start_offset).map_err(negative)?);
-        self.check_in_log(topic, id, to).await?;
         let request = SeekRequest {
             topic: topic.name.to_string(),
             segment: Some(id.segment),

@@ -7,13 +7,12 @@ use geminga_kafka_protocol::{
 };
 use geminga_proto::{
     access::Action,
-    ids::SegmentId,
-    v1::{RetryPolicy, SubscriptionSettings, SubscriptionType, read_from::From},
+    v1::{RetryPolicy, SubscriptionSettings, SubscriptionType},
 };
 
 use super::Group;
-use crate::{configs::Kept, failure::Failure, groups, in_turns};
-use geminga_core::{GroupStart, Refusal, State, Subscription, Topic};
+use crate::{failure::Failure, groups};
+use geminga_core::{GroupStart, State, Subscription, Topic};
 
 pub(super) type Queue = (Topic, Subscription);
 
@@ -23,7 +22,7 @@ pub(super) fn is_shared(subscription: &Subscription) -> bool {
 
 /// Whether a share group created the subscription, and no native worker has used it.
 pub(super) fn is_of_share_group(subscription: &Subscription) -> bool {
-    is_shared(subscription) && subscription.group_seen_at_ms.is_some()
+    is_shared(subscription) && subscription.is_of_share_group()
 }
 
 /// Refuses a change of a native queue. `command` is the one of `geminga sub` that makes the change.
@@ -62,26 +61,21 @@ impl Group<'_> {
         Ok(())
     }
 
-    /// The group's subscription of a topic. A missing one is created from the group's configuration. `for_member`: it is read from
-    /// that start, without a reset.
-    pub(super) async fn subscribe(
-        &self,
-        topic: &Topic,
-        for_member: bool,
-    ) -> Result<Subscription, Failure> {
+    /// The group's subscription of a topic. A missing one is created from the group's configuration.
+    pub(super) async fn subscribe(&self, topic: &Topic) -> Result<Subscription, Failure> {
         if let Some(seen) = self.seen(topic) {
             return Ok(seen);
         }
         let (client, name) = (self.client, &self.subscription);
         self.check_upgraded().await?;
         let Settings { start, attempts_max, lease_ms, .. } = self.settings().await?;
-        let (start, from, _alone) = match start {
-            Start::Latest => (GroupStart::Latest, None, None),
-            Start::Earliest => (GroupStart::Earliest, Some(From::Offset(0)), None),
+        let (start, _alone) = match start {
+            Start::Latest => (GroupStart::Latest, None),
+            Start::Earliest => (GroupStart::Earliest, None),
             Start::Ago(ms) => {
                 let at = client.kafka.core.now_ms().saturating_sub(ms);
                 let alone = client.kafka.share_groups.seeking.lock().await;
-                (GroupStart::TimeMs(at), Some(From::TimeMs(at)), Some(alone))
+                (GroupStart::TimeMs(at), Some(alone))
             }
         };
         let found = client.session.stored_subscription(topic, name).await?;
@@ -92,10 +86,6 @@ impl Group<'_> {
             );
             return Err(Failure::new(Code::GROUP_ID_NOT_FOUND, words));
         }
-        if let Some(from) = from.filter(|_| for_member && found.is_none()) {
-            let checks = topic.segment_ids().map(|id| self.check_in_log(topic, id, from)).collect();
-            in_turns(checks).await.into_iter().collect::<Result<(), _>>()?;
-        }
         let settings = SubscriptionSettings {
             r#type: SubscriptionType::Shared.into(),
             retry: Some(RetryPolicy { attempts_max, ..RetryPolicy::default() }),
@@ -103,24 +93,5 @@ impl Group<'_> {
         };
         let settings = found.is_none().then_some(&settings);
         Ok(Box::pin(client.session.create_group_subscription(topic, name, start, settings)).await?)
-    }
-
-    /// Refuses a start from which a Kafka consumer would get records that the group cannot get.
-    pub(super) async fn check_in_log(
-        &self,
-        topic: &Topic,
-        id: SegmentId,
-        from: From,
-    ) -> Result<(), Refusal> {
-        if !Kept::of(topic).reads_view() {
-            return Ok(());
-        }
-        let missed =
-            self.client.session.compacted_only_below((topic, &self.subscription), id.segment, from);
-        let Some(log_start) = missed.await? else { return Ok(()) };
-        Err(Refusal::request(format!(
-            "the share group would miss keys of {}: partition {} has the records below offset {} only in compacted form, which share groups cannot read. Use a consumer group, or begin later with share.auto.offset.reset or kafka-share-groups.sh --reset-offsets",
-            topic.name, id.segment, log_start
-        )))
     }
 }

@@ -1,7 +1,7 @@
 //! Rewrites one batch for a compacted view: decides which records to keep, and encodes the batch without the others. Pure.
 
 use geminga_proto::{ids::Offset, storage::v1::EntryHeader};
-use geminga_records::{Payload, Retained, kept_runs};
+use geminga_records::{Payload, Records, Retained, kept_runs};
 use prost::Message;
 
 use super::keys::{KeyHash, KeyTable};
@@ -17,9 +17,9 @@ struct Seen {
     is_tombstone: bool,
 }
 
-/// One item for each offset of a batch, or none if the batch cannot be decoded. Such a batch is kept unchanged, because it may
+/// The inflated batch and one item for each of its offsets, or none if the batch cannot be decoded. Such a batch is kept unchanged, because it may
 /// contain anything.
-fn records(batch: &StoredBatch) -> Option<Vec<Seen>> {
+fn records(batch: &StoredBatch) -> Option<(Records, Vec<Seen>)> {
     let mut records = batch.records().ok()?;
     let mut all = vec![Seen::default(); batch.header.count as usize];
     while let Some(record) = records.read() {
@@ -27,7 +27,7 @@ fn records(batch: &StoredBatch) -> Option<Vec<Seen>> {
         let (key, is_tombstone) = (record.key.map(KeyHash::of), record.is_tombstone());
         *all.get_mut(record.place as usize)? = Seen { key, is_tombstone };
     }
-    Some(all)
+    Some((records, all))
 }
 
 /// Notes the keys of a batch of the log in the table: the first pass.
@@ -35,7 +35,7 @@ pub(crate) fn observe(table: &mut KeyTable, batch: &StoredBatch) {
     if !batch.is_for(None) {
         return; // a replayed old value must not replace a newer one
     }
-    for (n, seen) in records(batch).into_iter().flatten().enumerate() {
+    for (n, seen) in records(batch).into_iter().flat_map(|(_, all)| all).enumerate() {
         if let Some(key) = seen.key {
             table.observe(key, batch.base_offset.advance(n as u64));
         }
@@ -74,7 +74,7 @@ pub(crate) fn rewrite(
     if !batch.is_for(None) || batch.end() <= from.messages {
         return None;
     }
-    let Some(seen) = records(&batch) else {
+    let Some((inflated, seen)) = records(&batch) else {
         let kept_runs = vec![0, count];
         let header = EntryHeader { kept_runs, ..batch.header };
         let batch = fitting(StoredBatch { header, ..batch });
@@ -103,16 +103,17 @@ pub(crate) fn rewrite(
     let header =
         EntryHeader { kept_runs, tombstone_runs: kept_runs::encode(&tombstones), ..batch.header };
     let batch = StoredBatch { header, ..batch };
-    let batch = if changed { retained(batch, &kept) } else { batch };
+    let batch = if changed { retained(batch, &inflated, &kept) } else { batch };
     Some(Rewritten { batch: fitting(batch), messages: all - deleted })
 }
 
 /// The batch with only the kept records in its payload. The new payload may be larger, since the producer may have compressed
 /// harder. It is taken anyway, so that deleted values leave the view, unless it would not fit into an entry: then `kept_runs` alone
 /// hides them.
-fn retained(batch: StoredBatch, kept: &[bool]) -> StoredBatch {
+fn retained(batch: StoredBatch, inflated: &Records, kept: &[bool]) -> StoredBatch {
     let bytes_max = batch.payload.len().max(BYTES_MAX_BEFORE - PREFIX_BYTES - HEADER_BYTES_MAX);
-    match Payload::of(&batch.header, &batch.payload).and_then(|whole| whole.retain(kept)) {
+    match Payload::of(&batch.header, &batch.payload).and_then(|whole| whole.retain(inflated, kept))
+    {
         Ok(Retained { payload, uncompressed_size }) if payload.len() <= bytes_max => {
             let header = EntryHeader { uncompressed_size, ..batch.header };
             StoredBatch { header, payload, ..batch }

@@ -73,6 +73,10 @@ pub(super) async fn salvage(
         if change.done.lost_messages + change.done.uncounted_losses > 0 {
             change.txn.changes.push(salvage.parts.note(LOSS_NOTE));
         }
+        if change.list.first_offset != list.first_offset {
+            // The rules of the trims after the backup are unknown, so they expire no key of the view.
+            change.list.first_offset_at_upgrade.get_or_insert(list.first_offset);
+        }
         let value = change.list.encode().map_err(damaged)?;
         let txn = change.txn.then(Op::put(key.clone(), value.clone()));
         match commit(store, &txn, &CancellationToken::new()).await {

@@ -229,7 +229,14 @@ impl Owner {
         if self.expiry.search.is_none() && !self.life.is_closing() {
             let (shared, first) = (Arc::clone(&self.shared), Offset(first));
             let end = Offset(end).min(*shared.end.borrow());
-            let search = async move { Found::Later(first, shared.view.dues(first, end).await) };
+            let search = async move {
+                // A cursor may be in the compacted view, below the log. Those messages count as due.
+                let in_log = shared.view.first_offset();
+                match first < in_log {
+                    true => Found::Later(first, Ok((in_log.min(end), Vec::new()))),
+                    false => Found::Later(first, shared.view.dues(first, end).await),
+                }
+            };
             self.expiry.search = Some(search.boxed());
         }
     }

@@ -25,6 +25,7 @@ use crate::{
     config::LOG_START_SINCE,
     error::ReadError,
     limits::{self, StartRule},
+    list::List,
     policy::TierPolicy,
     types::Settlement,
 };
@@ -63,6 +64,13 @@ impl Owner {
         }
     }
 
+    /// Before the log start was stored, a view under retention expired with the log. Those keys stay hidden.
+    fn expired_with_log(&self) -> Offset {
+        let policy = self.shared.policy.borrow();
+        let applies = policy.as_ref().is_some_and(|policy| policy.compaction.expired_with_log);
+        if applies { first_offset_at_upgrade(self.changes.list()) } else { Offset(0) }
+    }
+
     /// Begins a search if the list tells that messages may have expired. A result of an earlier policy is dropped.
     pub(super) fn look_for_log_start(&mut self, policy_changed: bool) {
         if policy_changed {
@@ -72,6 +80,7 @@ impl Owner {
         if self.log_start.search.is_some() || self.life.is_closing() {
             return;
         }
+        self.shared.view.raise_log_start(self.expired_with_log());
         let (rule, with_view) = (self.start_rule(&policy), policy.compaction.expires);
         let (list, start) = (self.changes.list(), self.shared.view.log_start());
         let (open, end) = (*self.shared.open_counts.lock(), *self.shared.end.borrow());
@@ -139,7 +148,11 @@ impl Owner {
             native.map(|(_, cursor)| cursor.mark_delete_next()).fold(found, Offset::min)
         };
         let bounds = self.shared.view.found_bounds(self.changes.list());
-        let moves = start > self.shared.view.log_start();
+        // Stored, so that a later policy restores nothing.
+        let level = self.shared.resources.feature_level.load(Ordering::Relaxed);
+        let expired = if level >= LOG_START_SINCE { self.expired_with_log() } else { Offset(0) };
+        let moves = start > self.shared.view.log_start() || expired > self.changes.list().log_start;
+        let start = start.max(expired);
         if !moves && bounds.is_empty() {
             return None;
         }
@@ -194,7 +207,32 @@ impl Owner {
     }
 }
 
+fn first_offset_at_upgrade(list: &List) -> Offset {
+    list.first_offset_at_upgrade.unwrap_or(list.first_offset)
+}
+
 impl ManagedLedger {
+    /// The first offset of the log as trims left it before the cluster stored a log start.
+    #[must_use]
+    pub fn first_offset_at_upgrade(&self) -> Offset {
+        first_offset_at_upgrade(&self.shared.view.list())
+    }
+
+    /// As [`Self::first_offset`], or the start of the compacted view if that reaches further back. A cursor may lie from here on.
+    #[must_use]
+    pub fn first_offset_with_view(&self) -> Offset {
+        self.shared.view.first_offset_with_view()
+    }
+
+    /// As [`Self::offset_at_time`], also where only the compacted view has messages.
+    ///
+    /// # Errors
+    /// [`ReadError`].
+    pub async fn offset_at_time_with_view(&self, time_ms: u64) -> Result<Offset, ReadError> {
+        let (open, end) = (*self.shared.open_counts.lock(), *self.shared.end.borrow());
+        self.shared.view.compacted_offset_at_time(time_ms, open, end).await
+    }
+
     /// Messages below this offset have expired or were deleted, also in the compacted view. Trims do not move it.
     #[must_use]
     pub fn log_start(&self) -> Offset {

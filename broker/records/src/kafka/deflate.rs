@@ -7,7 +7,7 @@ use geminga_proto::records::Damaged;
 use lz4_flex::frame::{BlockSize, FrameEncoder, FrameInfo};
 
 use super::{
-    ATTRIBUTES_AT, Batch, CODEC, COUNT_AT, MAX_TIME_AT, RECORDS_AT, damaged,
+    ATTRIBUTES_AT, Batch, CODEC, COUNT_AT, MAX_TIME_AT, RECORDS_AT, Records, damaged,
     inflate::{self, XERIAL},
     sealed, set,
 };
@@ -28,8 +28,16 @@ impl Batch<'_> {
     /// The batch with only the records whose place has a flag, as Kafka's own compaction leaves it. The codec stays, since it may be
     /// the only one that the topic's consumers have; so do the producer, the timestamps and their type.
     pub(crate) fn retain(self, kept: &[bool]) -> Result<Bytes, Damaged> {
+        self.retain_inflated(&self.inflate()?, kept)
+    }
+
+    pub(crate) fn retain_inflated(
+        self,
+        records: &Records,
+        kept: &[bool],
+    ) -> Result<Bytes, Damaged> {
         let (mut plain, mut count, mut max_time_ms) = (Vec::new(), 0u32, -1);
-        for record in self.inflate()?.iter() {
+        for record in records.iter() {
             let record = record?;
             if kept.get(record.place as usize) == Some(&true) {
                 plain.extend_from_slice(record.whole);

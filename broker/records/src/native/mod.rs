@@ -90,8 +90,12 @@ impl<'a> Batch<'a> {
     }
 
     /// An empty record takes the place of each that is not kept, since a record's offset follows from its position.
-    pub(crate) fn retain(self, kept: &[bool]) -> Result<Retained, Damaged> {
-        let (mut records, mut kept, mut plain) = (self.encoded_records()?, kept.iter(), Vec::new());
+    pub(crate) fn retain(
+        self,
+        mut records: records::Records,
+        kept: &[bool],
+    ) -> Result<Retained, Damaged> {
+        let (mut kept, mut plain) = (kept.iter(), Vec::new());
         while let Some(record) = records.read_bytes()? {
             let bytes: &[u8] = if kept.next() == Some(&true) { &record } else { &[] };
             writer::put_field(&mut plain, writer::RECORD, bytes);

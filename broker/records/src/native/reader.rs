@@ -20,7 +20,8 @@ const OTHER_HEADER_FIELD: u32 = 5;
 /// Decodes the records that the SDK's reader finds in a payload.
 #[derive(Debug)]
 pub(crate) struct Reader {
-    records: records::Records,
+    all: records::Records,
+    unread: records::Records,
     /// The record that was read last.
     current: Bytes,
     next_place: u32,
@@ -30,7 +31,13 @@ pub(crate) struct Reader {
 
 impl Reader {
     pub(super) fn new(records: records::Records, bytes: usize, publish_time_ms: u64) -> Self {
-        Self { records, current: Bytes::new(), next_place: 0, bytes, publish_time_ms }
+        let (all, unread) = (records.clone(), records);
+        Self { all, unread, current: Bytes::new(), next_place: 0, bytes, publish_time_ms }
+    }
+
+    /// The encoded records from the first on.
+    pub(crate) fn all(&self) -> records::Records {
+        self.all.clone()
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -39,7 +46,7 @@ impl Reader {
 
     pub(crate) fn read(&mut self) -> Option<Result<Record<'_>, Damaged>> {
         // The bounds of all records were checked when the payload was opened.
-        self.current = self.records.read_bytes().ok()??;
+        self.current = self.unread.read_bytes().ok()??;
         let place = self.next_place;
         self.next_place += 1;
         let record = record(&self.current, place, self.publish_time_ms);

@@ -1,8 +1,10 @@
 //! A topic's configuration drives its compaction.
 
-use geminga_proto::admin::v1::CompactTopicRequest;
+use geminga_metadata::{MetadataStore, Op, Txn};
+use geminga_proto::{admin::v1::CompactTopicRequest, ids::SegmentId, storage::v1 as storage};
+use prost::Message;
 
-use super::*;
+use super::{keys::upgrade, share::only_in_view, *};
 use crate::harness::{Cluster, eventually};
 
 /// A batch that sets one key twice.
@@ -25,7 +27,7 @@ async fn set(wire: &mut Wire, name: &str, value: &str) {
     assert_eq!(altered.responses[0].error_code, Code::NONE);
 }
 
-async fn compact(cluster: &Cluster) {
+pub(super) async fn compact(cluster: &Cluster) {
     let request = CompactTopicRequest { topic: "public/default/t".into() };
     let begun = cluster.client().await.admin().compact_topic(request).await;
     let mut steps = begun.expect("begun").into_inner();
@@ -81,4 +83,33 @@ async fn the_maximum_lag_compacts_a_small_topic_and_each_batch_keeps_its_codec_a
     let batches = RecordBatchDecoder::decode_all(&mut fetched).expect("batches");
     let found = batches.iter().map(|batch| (batch.compression, batch.records[0].timestamp));
     assert_eq!(Vec::from_iter(found), codecs.map(|codec| (codec, 1_001)));
+}
+
+#[tokio::test]
+async fn keys_that_an_earlier_version_had_expired_are_hidden_from_the_first_fetch_on() {
+    let (mut cluster, _) = only_in_view().await;
+    let topic = cluster.topic_id("public/default/t").await;
+    let expiring = |topic: &mut storage::TopicValue| {
+        let configs = &mut topic.kafka.get_or_insert_default().configs;
+        configs.insert("cleanup.policy".into(), "compact,delete".into());
+        topic.policies.get_or_insert_default().retention_ms = Some(86_400_000);
+    };
+    let first_fetch = async |cluster: &Cluster| loop {
+        let code = Wire::to(cluster.broker()).await.fetch("t", 0, 0).await.error_code;
+        if code != Code::NOT_LEADER_OR_FOLLOWER {
+            break code;
+        }
+    };
+    upgrade(&mut cluster, expiring).await;
+    assert_eq!(first_fetch(&cluster).await, Code::NONE, "this version has trimmed the log");
+
+    cluster.kill().await;
+    let key = geminga_metadata::keys::segment_list(SegmentId { topic, segment: 0 });
+    let stored = cluster.own_store().get(&key).await.expect("read").1.expect("there");
+    let mut list = storage::ListValue::decode(stored.value).expect("a list");
+    assert_eq!(list.first_offset_at_upgrade.take(), Some(0));
+    let put = Txn::new().then(Op::put(key, list.encode_to_vec()));
+    cluster.own_store().txn(put).await.expect("stored");
+    cluster.start_broker(|settings| listens(&mut settings.broker)).await;
+    assert_eq!(first_fetch(&cluster).await, Code::OFFSET_OUT_OF_RANGE);
 }

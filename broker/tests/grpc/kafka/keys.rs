@@ -1,10 +1,10 @@
 //! A key has one partition, whichever protocol writes it.
 
-use geminga_metadata::MetadataStore;
+use geminga_metadata::{MetadataStore, Op, Txn};
 use geminga_proto::{
     admin::v1::{CreateTopicRequest, UpdateTopicRequest},
     key_hash::{equal_ranges, kafka_segment, key_hash},
-    reason::Reason,
+    reason::{Reason, Retry},
     storage::v1 as storage,
     v1::{
         self, OpenPublish, PublishRequest, SendRequest, messages_client::MessagesClient,
@@ -297,25 +297,136 @@ async fn a_key_placed_by_ranges_is_refused_after_a_kafka_producer_has_switched_t
 }
 
 #[tokio::test]
-async fn a_first_native_key_is_stored_while_the_store_is_away_and_protected_afterwards() {
+async fn while_the_store_is_away_only_the_first_keyed_write_of_a_topic_has_to_wait() {
     let cluster = Cluster::start_with(listens).await;
     let (client, mut wire) = (cluster.client().await, Wire::to(cluster.broker()).await);
     wire.create("t", 16, &[]).await;
-    let segment = Some(kafka_segment(b"a", 16));
-    let batch = Some(harness::batch(0, 1, "opens the ledger"));
-    let request = PublishRequest { topic: TOPIC.into(), segment, batch, ..Default::default() };
-    client.publisher().publish(request).await.expect("stored");
-    cluster.store.set_partitioned(true);
-    publish_keyed(&client, "a").await.expect("stored");
-    cluster.store.set_partitioned(false);
-    let record = geminga_metadata::keys::topic(cluster.topic_id(TOPIC).await);
-    eventually("the topic is marked", async || {
-        let stored = cluster.store.get(&record).await.expect("read").1.expect("there");
-        let topic = storage::TopicValue::decode(stored.value).expect("a topic");
-        topic.kafka.unwrap_or_default().key_placement()
-            == storage::kafka_topic::KeyPlacement::Native
-    })
-    .await;
     let (key, elsewhere) = misplaced_key();
+    let by_kafka = kafka_segment(key.as_bytes(), 16).cast_signed();
+    for index in [by_kafka, elsewhere] {
+        assert_eq!(wire.produce("t", index, plain(&["opens the ledger"])).await.0, Code::NONE);
+    }
+    cluster.store.set_partitioned(true);
+    assert_eq!(refused(publish_keyed(&client, key).await), Reason::MetadataUnavailable);
+    let misplaced = wire.produce("t", elsewhere, kafka_keyed(key)).await.0;
+    assert_eq!(misplaced, Code::NOT_ENOUGH_REPLICAS, "clients retry this");
+    assert_eq!(wire.produce("t", by_kafka, kafka_keyed(key)).await.0, Code::NONE);
+    cluster.store.set_partitioned(false);
+    eventually("the key is stored", async || publish_keyed(&client, key).await.is_ok()).await;
+    cluster.store.set_partitioned(true);
+    publish_keyed(&client, key).await.expect("the topic is marked");
+    cluster.store.set_partitioned(false);
     assert_eq!(wire.produce("t", elsewhere, kafka_keyed(key)).await.0, Code::INVALID_RECORD);
+}
+
+/// Restarts the broker with the topic as 0.2.0 would have stored it: without a mark, and changed in this way.
+pub(super) async fn upgrade(cluster: &mut Cluster, change: impl FnOnce(&mut storage::TopicValue)) {
+    let record = geminga_metadata::keys::topic(cluster.topic_id(TOPIC).await);
+    cluster.kill().await;
+    let store = cluster.own_store();
+    let stored = store.get(&record).await.expect("read").1.expect("there");
+    let mut topic = storage::TopicValue::decode(stored.value).expect("a topic");
+    let kafka = topic.kafka.get_or_insert_default();
+    (kafka.key_placement, kafka.segments_before, kafka.grown_at_ms) = (0, 0, 0);
+    change(&mut topic);
+    store.txn(Txn::new().then(Op::put(record, topic.encode_to_vec()))).await.expect("stored");
+    cluster.start_broker(|settings| listens(&mut settings.broker)).await;
+}
+
+/// Produces as a client does, which retries while a partition loads or its keys are searched.
+async fn produce_with_retries(cluster: &Cluster, index: i32, key: &str) -> Code {
+    let retried = [Code::NOT_LEADER_OR_FOLLOWER, Code::NOT_ENOUGH_REPLICAS];
+    let mut wire = Wire::to(cluster.broker()).await;
+    let until_decided = async {
+        loop {
+            let code = wire.produce("t", index, kafka_keyed(key)).await.0;
+            if !retried.contains(&code) {
+                return code;
+            }
+        }
+    };
+    timeout(TIMEOUT, until_decided).await.expect("in time")
+}
+
+/// The same for a native key.
+async fn publish_with_retries(cluster: &Cluster, key: &str) -> Result<(), Reason> {
+    let client = cluster.client().await;
+    let until_decided = async {
+        loop {
+            match publish_keyed(&client, key).await.map_err(|status| harness::reason(&status)) {
+                Err(reason) if reason.retry() != Retry::Never => {}
+                decided => return decided,
+            }
+        }
+    };
+    timeout(TIMEOUT, until_decided).await.expect("in time")
+}
+
+/// Stores 5 MiB without keys, and then 2,000 small records.
+async fn fill(wire: &mut Wire, index: i32) {
+    let large = plain(&[&"x".repeat(300_000)]);
+    for batch in std::iter::repeat_n(large, 17).chain([plain(&["x"; 2_000])]) {
+        assert_eq!(wire.produce("t", index, batch).await.0, Code::NONE);
+    }
+}
+
+#[tokio::test]
+async fn one_native_key_from_before_the_mark_counts_wherever_it_is_in_the_log() {
+    let mut cluster = Cluster::start_with(listens).await;
+    let (client, mut wire) = (cluster.client().await, Wire::to(cluster.broker()).await);
+    client.topic(TOPIC, 16).await;
+    let (key, by_ranges, by_kafka) = contested_key();
+    fill(&mut wire, by_ranges).await;
+    assert_eq!(send_natively(&client, Some(&key)).await, by_ranges);
+    fill(&mut wire, by_ranges).await;
+    upgrade(&mut cluster, |_| ()).await;
+    assert_eq!(produce_with_retries(&cluster, by_kafka, &key).await, Code::INVALID_RECORD);
+}
+
+#[tokio::test]
+async fn with_kafkas_partitioner_the_writer_from_before_the_mark_stays_and_the_other_is_refused() {
+    let (key, elsewhere) = misplaced_key();
+    for was_native in [true, false] {
+        let mut cluster = Cluster::start_with(listens).await;
+        Wire::to(cluster.broker()).await.create("t", 16, &[]).await;
+        let write = async |cluster: &Cluster, natively: bool| match natively {
+            true => publish_with_retries(cluster, key).await.is_ok(),
+            false => produce_with_retries(cluster, elsewhere, key).await == Code::NONE,
+        };
+        assert!(write(&cluster, was_native).await);
+        upgrade(&mut cluster, |_| ()).await;
+        assert!(!write(&cluster, !was_native).await, "{was_native}");
+        assert!(write(&cluster, was_native).await, "{was_native}");
+    }
+}
+
+#[tokio::test]
+async fn old_keys_that_kafkas_partitioner_placed_before_a_growth_keep_no_native_key_out() {
+    let mut cluster = Cluster::start_with(listens).await;
+    let mut wire = Wire::to(cluster.broker()).await;
+    wire.create("t", 2, &[]).await;
+    for key in (0..8).map(|n| n.to_string()) {
+        let index = kafka_segment(key.as_bytes(), 2).cast_signed();
+        assert_eq!(wire.produce("t", index, kafka_keyed(&key)).await.0, Code::NONE);
+    }
+    let topics = vec![MorePartitions { name: "t".into(), count: 5, assignments: None }];
+    wire.ask(CreatePartitionsRequest { topics, ..Default::default() }).await;
+    upgrade(&mut cluster, |topic| assert_eq!(topic.segments.len(), 5)).await;
+    assert_eq!(publish_with_retries(&cluster, "a").await, Ok(()));
+}
+
+#[tokio::test]
+async fn old_kafka_keys_outside_their_ranges_switch_the_topic_before_a_native_key_is_stored() {
+    let mut cluster = Cluster::start_with(listens).await;
+    cluster.client().await.topic(TOPIC, 16).await;
+    let (key, _, by_kafka) = contested_key();
+    assert_eq!(produce_with_retries(&cluster, by_kafka, &key).await, Code::NONE);
+    let by_ranges = |topic: &mut storage::TopicValue| {
+        (topic.partitioner, topic.layout_epoch, topic.kafka) = (0, 1, None);
+    };
+    upgrade(&mut cluster, by_ranges).await;
+    let client = cluster.client().await;
+    assert_eq!(publish_with_retries(&cluster, &key).await, Err(Reason::InvalidRequest));
+    eventually("the key is stored", async || publish_keyed(&client, &key).await.is_ok()).await;
+    assert_eq!(send_natively(&client, Some(&key)).await, by_kafka);
 }

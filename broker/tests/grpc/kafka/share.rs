@@ -6,7 +6,7 @@ use geminga_kafka_protocol::wire::Uuid;
 use geminga_managed_ledger::ColdStorage;
 use geminga_metadata::{MetadataStore, Op, Txn, keys};
 use geminga_proto::{
-    admin::v1::{CompactTopicRequest, SegmentTier, SetPoliciesRequest, TierStatusRequest},
+    admin::v1::{SegmentTier, SetPoliciesRequest, TierStatusRequest},
     names::SubscriptionName,
     storage::{self, v1::subscription_value},
     v1::{DoneRequest, Policies, SubscriptionSettings, SubscriptionType},
@@ -14,12 +14,13 @@ use geminga_proto::{
 use prost::Message;
 use tokio::time::Instant;
 
-use super::{access::logged_in, across::edited, front::front, *};
+use super::{access::logged_in, across::edited, compaction::compact, front::front, *};
 use crate::{
     access::on,
     harness::{Cluster, Pair, Settings, eventually},
     messages::{done, ids, message, receive_all, send, sending, subscribed},
     newer::{kill_and_hold_level, remove_older_broker},
+    read_counts::{Backlog, cases},
     replay::{replay, replaying},
     types::TOPIC,
 };
@@ -245,6 +246,31 @@ async fn letters(broker: &Broker) -> Vec<String> {
 }
 
 #[tokio::test]
+async fn a_backlog_is_read_once_for_fetches_and_for_a_share_group() {
+    for (shape, window) in cases() {
+        let backlog = Backlog::new(shape, listens).await;
+        let (mut wire, mut next) = (Wire::to(backlog.cluster.broker()).await, 0);
+        while next < backlog.messages as i64 {
+            let mut request = fetch("t", &[(0, next)], 0);
+            request.topics[0].partitions[0].partition_max_bytes = window as i32 * 300;
+            next += values(&wire.ask(request).await.responses[0].partitions[0]).len() as i64;
+        }
+        backlog.check("Kafka fetch", window);
+
+        let backlog = Backlog::new(shape, listens).await;
+        let mut wire = Wire::to(backlog.cluster.broker()).await;
+        assert_eq!(wire.configure_share_group(&[EARLIEST]).await, Code::NONE);
+        let (mut member, mut got) = (Member::join(backlog.cluster.broker(), "m").await, 0);
+        while got < backlog.messages {
+            let records = member.some(window as i32).await;
+            assert_eq!(member.acknowledge(&records, &[ACCEPT]).await, Code::NONE);
+            got += records.len() as u64;
+        }
+        backlog.check("share group", window);
+    }
+}
+
+#[tokio::test]
 async fn a_group_begins_at_the_end_and_its_members_get_different_records_as_they_were_stored() {
     let cluster = Cluster::start_with(listens).await;
     let mut wire = Wire::to(cluster.broker()).await;
@@ -375,30 +401,64 @@ async fn a_member_gets_records_that_only_object_storage_has() {
     assert_eq!(letters(cluster.broker()).await, ["0"]);
 }
 
-#[tokio::test]
-async fn a_start_that_would_miss_keys_of_a_compacted_topic_is_refused() {
+/// The twelve records of [`in_ledgers`], then batches whose records mostly replace each other. All are compacted, and the log has
+/// lost the offsets below 19.
+pub(super) async fn only_in_view() -> (Cluster, Wire) {
     let (cluster, mut wire) = in_ledgers(&[("cleanup.policy", "compact")], |_| ()).await;
-    let request = CompactTopicRequest { topic: TOPIC.into() };
-    let begun = cluster.client().await.admin().compact_topic(request).await;
-    let mut steps = begun.expect("begun").into_inner();
-    while timeout(TIMEOUT, steps.message()).await.expect("in time").expect("good").is_some() {}
-    assert_eq!(wire.start_share_group_at(0).await, Code::NONE, "the log has all keys");
-    assert_eq!(wire.delete_share_group().await, Code::NONE);
-
-    let brief = Policies { retention_ms: Some(1), ..Policies::default() };
-    until_tier(&cluster, brief, |tier| tier.first_offset > 0).await;
-    assert_eq!(values(&wire.fetch("t", 0, 0).await)[0], (0, "0".to_owned()));
-    for start in ["by_duration:P36500D", "earliest"] {
-        assert_eq!(wire.configure_share_group(&[(EARLIEST.0, start)]).await, Code::NONE);
-        let answer = wire.ask(beat("m", 0)).await;
-        assert_eq!(answer.error_code, Code::INVALID_REQUEST, "{start}");
-        assert!(answer.error_message.is_some_and(|words| words.contains("would miss keys")));
+    let batches = [&["a1", "b1", "c1"][..], &["b2"], &["b3", "d1", "b4"], &["e1"; 300], &["f1"]];
+    for batch in batches {
+        let keyed = edited(plain(batch), |_, record| {
+            record.key = record.value.as_ref().map(|value| value.slice(..1));
+        });
+        assert_eq!(wire.produce("t", 0, keyed).await.0, Code::NONE);
     }
-    assert_eq!(wire.start_share_group_at(0).await, Code::INVALID_REQUEST);
-    assert_eq!(wire.start_share_group_at(12).await, Code::NONE);
-    let keyed = edited(plain(&["new"]), |_, record| record.key = Some("k".into()));
-    assert_eq!(wire.produce("t", 0, keyed).await.0, Code::NONE);
-    assert_eq!(counts(&Member::join(cluster.broker(), "m").await.take(1).await), [("new", 1)]);
+    compact(&cluster).await;
+    let brief = Policies { retention_ms: Some(1), ..Policies::default() };
+    until_tier(&cluster, brief, |tier| tier.first_offset >= 19).await;
+    (cluster, wire)
+}
+
+#[tokio::test]
+async fn a_group_gets_each_key_that_only_the_compacted_view_has_also_across_a_restart() {
+    let (mut cluster, mut wire) = only_in_view().await;
+    let kept = values(&wire.fetch("t", 0, 0).await);
+    let latest = ["a1", "c1", "d1", "b4", "e1", "f1"];
+    assert!(kept[12..].iter().map(|(_, value)| value).eq(latest), "{kept:?}");
+    let pairs = |all: &[Got]| Vec::from_iter(all.iter().map(|got| (got.offset, got.value.clone())));
+    let mut member = Member::join(cluster.broker(), "m").await;
+    let all = member.take(18).await;
+    assert_eq!(pairs(&all), kept);
+    assert_eq!(member.acknowledge(&all[..13], &[ACCEPT]).await, Code::NONE);
+    assert_eq!(member.acknowledge(&all[13..14], &[REJECT]).await, Code::NONE);
+    assert_eq!(member.acknowledge(&all[15..16], &[RELEASE]).await, Code::NONE);
+    assert_eq!(counts(&member.take(1).await), [("b4", 2)]);
+
+    cluster.broker.take().expect("it runs").shutdown(Duration::from_secs(5)).await;
+    cluster.start_broker(|settings| listens(&mut settings.broker)).await;
+    let mut member = Member::join(cluster.broker(), "n").await;
+    let mut rest = member.take(4).await;
+    rest.sort();
+    assert_eq!(pairs(&rest), kept[14..]);
+    assert_eq!(member.acknowledge(&rest, &[ACCEPT]).await, Code::NONE);
+    assert_eq!(letters(cluster.broker()).await, ["c1"]);
+    let mut wire = Wire::to(cluster.broker()).await;
+    assert_eq!(
+        wire.share_offsets().await,
+        [(320, 0)],
+        "the offsets between the keys are settled too"
+    );
+}
+
+#[tokio::test]
+async fn a_group_can_begin_at_an_offset_or_a_time_that_only_the_compacted_view_has() {
+    let (cluster, mut wire) = only_in_view().await;
+    assert_eq!(wire.start_share_group_at(13).await, Code::NONE);
+    assert_eq!(wire.share_offsets().await[0].0, 13);
+    assert_eq!(wire.delete_share_group().await, Code::NONE);
+    let start = [(EARLIEST.0, "by_duration:P3650D")];
+    assert_eq!(wire.configure_share_group(&start).await, Code::NONE);
+    let all = Member::join(cluster.broker(), "m").await.take(18).await;
+    assert_eq!((all[0].offset, &*all[17].value), (0, "f1"));
 }
 
 /// Stores the group's subscription as a coordinator leaves it that fails before its seek.

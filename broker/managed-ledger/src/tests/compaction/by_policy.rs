@@ -393,3 +393,27 @@ async fn under_any_policy_a_reader_gets_the_young_messages_and_the_table_of_the_
         world.check_metadata().await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn keys_that_expired_with_the_log_before_the_upgrade_stay_hidden_under_a_later_policy() {
+    let world = World::new().await;
+    let node = world.node_with(small);
+    node.ledgers.feature_level().store(KAFKA_APPLICATIONS_SINCE - 1, Ordering::Relaxed);
+    let log = node.load().await;
+    let mut policy = expiring(MINUTE_MS, 1 << 40);
+    policy.compaction.expired_with_log = true;
+    log.set_policy(policy.clone());
+    store_keys(&log, &mut Producer::named(&log, "p", 1).await, 0..40).await;
+    compact(&log).await;
+    pass(120.0).await;
+    let first = log.first_offset();
+    assert!(first > Offset(0));
+    assert_eq!(log.log_start(), first, "as in the earlier version");
+    node.kill();
+    let longer = TierPolicy { retention_ms: Some(1 << 40), ttl_ms: Some(1 << 40), ..policy };
+    let (node, _log) = load(&world, longer).await;
+    pass(30.0).await;
+    node.kill();
+    let (_node, log) = load(&world, by_time(CompactionPolicy::default())).await;
+    assert_eq!(offsets(&log).await, Vec::from_iter(first.0..40));
+}

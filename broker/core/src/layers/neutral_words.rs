@@ -1,8 +1,8 @@
 //! Keeps the names of client protocols out of the managed ledger and the dispatcher, which serve all of them alike.
 
-use std::{fs, path::Path};
+use std::fs;
 
-use super::floors::sources;
+use super::{broker, sources};
 
 const PROTOCOLS: [&str; 6] = ["kafka", "grpc", "amqp", "rabbitmq", "rocketmq", "mqtt"];
 /// A constant of `geminga-proto`, which `config.rs` gives a neutral name.
@@ -10,12 +10,13 @@ const ALLOWED: &str = "geminga_proto::KAFKA_APPLICATIONS_SINCE";
 
 #[test]
 fn the_managed_ledger_and_the_dispatcher_name_no_protocol_outside_their_tests() {
-    let broker = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("a folder");
-    let files = ["managed-ledger/src", "dispatcher/src"].map(|folder| sources(broker.join(folder)));
+    let broker = &broker();
+    let files =
+        ["managed-ledger/src", "dispatcher/src"].map(|folder| sources(&broker.join(folder)));
     let mut found = Vec::new();
     for path in files.into_iter().flatten() {
         let name = path.strip_prefix(broker).expect("below it").to_string_lossy();
-        if name.contains("/tests") || name.ends_with("neutral_words.rs") {
+        if name.contains("/tests") {
             continue;
         }
         let text = fs::read_to_string(&path).expect("text");

@@ -1,0 +1,24 @@
+//! A loaded segment's knowledge about the placement of its keys. The rule itself is in `publish/keys.rs`.
+
+use std::{ops::Range, sync::atomic::AtomicBool};
+
+use geminga_proto::internal::v1::FoundKeys;
+use tokio::sync::Mutex;
+
+#[derive(Debug, Default)]
+pub(crate) struct KeyState {
+    /// The topic has the mark of native keys, which it never loses.
+    pub(crate) is_native: AtomicBool,
+    pub(crate) search: Mutex<KeySearch>,
+}
+
+/// The progress of a search through the stored keys. Each request continues it.
+#[derive(Debug, Default)]
+pub(crate) struct KeySearch {
+    /// The layout that the keys are compared with; 0 before the first request.
+    pub(crate) layout_epoch: u64,
+    /// These offsets have been searched, except for `unread`.
+    pub(crate) covered: Range<u64>,
+    pub(crate) unread: Range<u64>,
+    pub(crate) found: FoundKeys,
+}

@@ -1,0 +1,188 @@
+//! Finds out which kinds of keys a topic holds, if they were stored before the topic had a mark (see `keys.rs`).
+//!
+//! The search goes from the newest messages to the oldest, and ends at the first native or misplaced key. So a producer that has
+//! written keys before waits for a few reads. Only a new kind of producer waits for the whole log.
+
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use geminga_managed_ledger::{CompactedReadError, ReadError, StoredBatch};
+use geminga_proto::{
+    ids::{Offset, SegmentId},
+    internal::v1::{
+        FoundKeys,
+        segment_request::{FindNativeKeys, Verb},
+    },
+    key_hash::kafka_segment,
+    reason::Reason,
+    v1::PayloadFormat,
+};
+use geminga_records::kafka;
+use tokio::time::Instant;
+
+use super::inflate_elsewhere;
+use crate::{
+    catalog::Topic,
+    context::SharedContext,
+    errors::Refusal,
+    ownership::{KeySearch, Segment},
+    relay, storage_errors,
+};
+
+/// A write waits this long for the search. Then it is refused, and its retry continues the search.
+const WAIT_MAX: Duration = Duration::from_secs(3);
+const SEGMENTS_AT_ONCE: usize = 16;
+/// The size of one read, and of a segment's first step.
+const READ_BYTES: usize = 256 << 10;
+const STEP_BYTES: usize = 8 << 20;
+/// The number of newest offsets with which the search begins. Each further range doubles the covered part.
+const FIRST_OFFSETS: u64 = 256;
+
+/// The kinds of keys in a topic, beginning with the segment `own`. `unfinished` if a key decided before all were read.
+///
+/// # Errors
+/// BUSY if the search needs more time; an error of a segment's owner.
+pub(crate) async fn in_topic(
+    shared: &SharedContext,
+    topic: &Topic,
+    own: SegmentId,
+) -> Result<FoundKeys, Refusal> {
+    let verb = Verb::FindNativeKeys(FindNativeKeys { layout_epoch: topic.layout_epoch });
+    let others = topic.segment_ids().filter(|id| *id != own);
+    let mut left: Vec<SegmentId> = [own].into_iter().chain(others).collect();
+    let (deadline, mut all) = (Instant::now() + WAIT_MAX, FoundKeys::default());
+    loop {
+        let round = std::mem::take(&mut left);
+        let (first, rest) = round.split_at(1);
+        let groups: Vec<&[SegmentId]> =
+            [first].into_iter().chain(rest.chunks(SEGMENTS_AT_ONCE)).collect();
+        for group in groups {
+            let ask = |id: &SegmentId| Box::pin(relay::ask(shared, *id, verb.clone()));
+            let asked: Vec<_> = group.iter().map(ask).collect();
+            for (id, reply) in group.iter().zip(try_join_all(asked).await?) {
+                let found = reply.found_keys.unwrap_or_default();
+                add(&mut all, found);
+                left.extend(found.unfinished.then_some(*id));
+            }
+            if all.native {
+                return Ok(FoundKeys { unfinished: true, ..all });
+            }
+        }
+        if all.misplaced || left.is_empty() {
+            return Ok(FoundKeys { unfinished: !left.is_empty(), ..all });
+        }
+        if Instant::now() >= deadline {
+            let message = format!(
+                "the broker is comparing the stored keys of {0} with those of this producer; send the batch again. If every producer \
+                 uses Kafka's partitioner, this command ends the wait: geminga topic update {0} --partitioner kafka",
+                topic.name
+            );
+            return Err(Refusal::new(Reason::Busy, message));
+        }
+    }
+}
+
+fn add(all: &mut FoundKeys, found: FoundKeys) {
+    all.native |= found.native;
+    all.misplaced |= found.misplaced;
+    all.custom |= found.custom;
+}
+
+/// Continues the search of a local segment by one step.
+///
+/// # Errors
+/// The topic or the segment cannot be read now.
+pub(crate) async fn step(
+    shared: &SharedContext,
+    segment: &Segment,
+    layout_epoch: u64,
+) -> Result<FoundKeys, Refusal> {
+    let topic = match shared.metadata_cache.topic(segment.id().topic) {
+        Some(cached) if cached.layout_epoch >= layout_epoch => cached,
+        _ => shared.catalog.topic(segment.topic()).await?,
+    };
+    let mut search = segment.keys().search.lock().await;
+    let (ledger, mut budget) = (segment.ledger(), STEP_BYTES);
+    let end = ledger.end().borrow().0;
+    if search.layout_epoch != topic.layout_epoch {
+        let layout_epoch = topic.layout_epoch;
+        *search = KeySearch { layout_epoch, covered: end..end, ..KeySearch::default() };
+        budget = READ_BYTES;
+    }
+    while !search.found.native && has_unread(&mut search, end) {
+        if budget == 0 {
+            return Ok(FoundKeys { unfinished: true, ..search.found });
+        }
+        let (from, offsets) = (search.unread.start, search.unread.end - search.unread.start);
+        let read =
+            ledger.read_compacted_as_stored(Offset(from), None, READ_BYTES, offsets as usize);
+        let (next, bytes) = match read.await {
+            Ok(read) => {
+                let bytes = read.batches.iter().map(|batch| batch.payload.len()).sum();
+                add(&mut search.found, examine(&topic, segment.id().segment, read.batches).await);
+                (read.next.0, bytes)
+            }
+            // No consumer gets these keys either.
+            Err(
+                CompactedReadError::Read(ReadError::Damaged(_)) | CompactedReadError::Superseded,
+            ) => (from, READ_BYTES),
+            Err(CompactedReadError::Read(error)) => return Err(storage_errors::of_read(&error)),
+        };
+        search.unread.start = next.max(from + 1);
+        budget = budget.saturating_sub(bytes);
+    }
+    Ok(search.found)
+}
+
+/// Chooses the next offsets to read, if the last ones are done: older messages first, then those stored since the search began.
+fn has_unread(search: &mut KeySearch, end: u64) -> bool {
+    let KeySearch { covered, unread, .. } = search;
+    if unread.start < unread.end {
+        return true;
+    }
+    *unread = match covered.start {
+        0 => covered.end..end.max(covered.end),
+        start => start.saturating_sub((covered.end - start).max(FIRST_OFFSETS))..start,
+    };
+    *covered = covered.start.min(unread.start)..covered.end.max(unread.end);
+    unread.start < unread.end
+}
+
+async fn examine(topic: &Topic, segment: u32, batches: Vec<StoredBatch>) -> FoundKeys {
+    let is_compressed = |batch: &StoredBatch| {
+        batch.header.format() == PayloadFormat::KafkaV2
+            && kafka::Batch::of(&batch.payload).is_ok_and(|batch| batch.codec() != 0)
+    };
+    let (topic, inflates) = (topic.clone(), batches.iter().any(is_compressed));
+    let examine_all = move || {
+        let mut all = FoundKeys::default();
+        batches.iter().for_each(|batch| add(&mut all, keys_of(&topic, segment, batch)));
+        all
+    };
+    if inflates { inflate_elsewhere(examine_all).await } else { examine_all() }
+}
+
+fn keys_of(topic: &Topic, segment: u32, batch: &StoredBatch) -> FoundKeys {
+    let mut found = FoundKeys::default();
+    if batch.header.format() == PayloadFormat::Native {
+        let has_key =
+            batch.header.index.as_ref().is_some_and(|index| index.has_key.contains(&true));
+        // A replayed dead letter is the broker's copy, whoever wrote the message.
+        found.native = has_key && batch.is_for(None);
+        return found;
+    }
+    let Ok(mut records) = batch.records() else { return found };
+    // If the topic has grown, the batch may have been placed by any earlier number of segments.
+    let (segments, by_ranges) = (topic.segments.len() as u32, topic.is_placed_by_ranges());
+    let has_grown = topic.layout_epoch > 1 + u64::from(topic.kafka.was_native);
+    let mut counts: Vec<u32> =
+        (if has_grown { segment + 1 } else { segments }..=segments).collect();
+    while let Some(Ok(record)) = records.read() {
+        let Some(key) = record.key else { continue };
+        counts.retain(|count| kafka_segment(key, *count) == segment);
+        found.custom = counts.is_empty();
+        found.misplaced |=
+            if by_ranges { topic.segment_of_key(key) != segment } else { found.custom };
+    }
+    found
+}
