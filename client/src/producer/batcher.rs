@@ -136,6 +136,7 @@ pub(crate) struct Batcher {
     open: Option<Open>,
     full: VecDeque<Cut>,
     /// Messages that wait for the first open reply, which decides whether they may share a batch. They follow all batches.
+    /// The first [`FULL_BATCHES_MAX`] such messages do not wait, and are batches of their own.
     early: VecDeque<(Queued, Answer)>,
     /// The buffer into which records are encoded. A finished batch takes its part, and the next batch continues after it.
     buffer: BytesMut,
@@ -213,7 +214,8 @@ impl Batcher {
     /// Takes a message, in order.
     pub(crate) fn push(&mut self, queued: Queued, now: Instant) -> Ticket {
         let undecided = || queued.asks.sequence.is_some() || feature_level(&queued.record) > 1;
-        if self.joins_above.is_none() && (!self.early.is_empty() || undecided()) {
+        let waits = || self.full.len() >= FULL_BATCHES_MAX && undecided();
+        if self.joins_above.is_none() && (!self.early.is_empty() || waits()) {
             let answer = Answer::default();
             let ticket = answer.ticket(0);
             self.early.push_back((queued, answer));
@@ -333,7 +335,7 @@ impl Batcher {
     /// The messages that are queued after the first [`FULL_BATCHES_MAX`] batches.
     fn excess(&self) -> usize {
         let batched = self.full.get(FULL_BATCHES_MAX).map_or(0, |cut| self.count - cut.number);
-        batched as usize + self.early.len().saturating_sub(FULL_BATCHES_MAX)
+        batched as usize + self.early.len()
     }
 
     /// Whether senders have to wait.
@@ -544,15 +546,20 @@ mod tests {
     }
 
     #[test]
-    fn numbered_messages_from_before_the_first_open_share_a_batch_and_get_their_own_offsets() {
+    fn many_numbered_messages_from_before_the_first_open_share_a_batch_and_get_their_own_offsets() {
         let now = Instant::now();
         let mut batcher = Batcher::new(settings(1_000, 100));
-        let mut tickets = [1, 2, 3].map(|sequence| {
-            let mut queued = queued(vec![1], false, now);
+        let budget = ByteBudget::new(1_000);
+        let push = |sequence| {
+            let mut queued = queued_of(&budget, vec![1], false, now);
             queued.asks.sequence = Some(sequence);
             batcher.push(queued, now)
-        });
+        };
+        let mut tickets: Vec<_> = (1..).take(FULL_BATCHES_MAX + 3).map(push).collect();
         batcher.on_opened(0, 1, now);
+        for _ in tickets.drain(..FULL_BATCHES_MAX) {
+            batcher.cut(now, true, false);
+        }
         let id = Some(MessageId { segment: 0, offset: 40 });
         let first = Receipt { segment: 0, id, level: Level::OneCopy, epoch: 1, duplicate: false };
         batcher.cut(now, true, false).expect("one batch").waiters.answer(Ok(first));
