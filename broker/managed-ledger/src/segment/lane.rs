@@ -36,7 +36,7 @@ pub(super) struct Lane<T> {
     blocked: Option<Seldom<'static, ()>>,
     /// The writer can never take the next entry.
     is_stuck: bool,
-    has_told_poison: bool,
+    has_reported_poison: bool,
     /// The time since which entries have been waiting without an open ledger.
     waiting_since: Option<Instant>,
     /// The time since which no entry in flight was answered; none while no entry is in flight.
@@ -100,7 +100,7 @@ impl<T> Lane<T> {
             birth: Birth::Done,
             blocked: None,
             is_stuck: false,
-            has_told_poison: false,
+            has_reported_poison: false,
             waiting_since: None,
             silent_since: None,
             now: Instant::now(),
@@ -130,7 +130,7 @@ impl<T> Lane<T> {
 
     /// A ledger is open from now on. Its writer works in [`Self::poll`].
     pub(super) fn open(&mut self, writer: LedgerWriter) {
-        (self.phase, self.has_told_poison) = (Phase::Open(writer.appender()), false);
+        (self.phase, self.has_reported_poison) = (Phase::Open(writer.appender()), false);
         (self.blocked, self.roll, self.birth) = (None, false, Birth::Due);
     }
 
@@ -291,10 +291,10 @@ impl<T> Lane<T> {
             return Poll::Pending;
         };
         appender.poll(context, self.now);
-        if !self.has_told_poison
+        if !self.has_reported_poison
             && let Some(poison) = appender.poison()
         {
-            self.has_told_poison = true;
+            self.has_reported_poison = true;
             return Poll::Ready(LaneEvent::Poisoned(poison));
         }
         if let Some(appended) = self.appended() {
