@@ -12,6 +12,11 @@ mod standalone;
 
 use std::process::ExitCode;
 
+use geminga_runtime::counts::CountingAllocator;
+
+#[global_allocator]
+static ALLOCATOR: CountingAllocator = CountingAllocator;
+
 fn main() -> ExitCode {
     cli::main()
 }

@@ -23,7 +23,7 @@ pub struct Damaged(pub String);
 
 /// The records of a delivered payload, decoded one by one as they are asked for: a batch of many small records does not
 /// become as many large values at once.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Records(Bytes);
 
 impl Records {

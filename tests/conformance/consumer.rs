@@ -351,7 +351,7 @@ impl Consumer {
     pub(crate) async fn ask(&mut self, verb: Verb) -> u64 {
         self.token += 1;
         let token = self.token;
-        self.send(Frame::Settle(Settle { token, verb: Some(verb) })).await;
+        self.send(Frame::Settle(Settle { token, unawaited: false, verb: Some(verb) })).await;
         token
     }
 

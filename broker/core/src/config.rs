@@ -103,6 +103,10 @@ pub struct Limits {
     pub streams_per_connection_max: usize,
     /// Bytes of batches, payload and index, that one connection may have in flight.
     pub connection_bytes_max: u64,
+    /// Bytes that an HTTP/2 connection buffers before its streams read them: its flow-control window.
+    pub receive_window_bytes: u32,
+    /// Bytes that an HTTP/2 stream buffers before its connection writes them.
+    pub send_buffer_bytes: usize,
     /// Bytes of batches that all connections together may have in flight.
     pub broker_bytes_max: u64,
     /// Payload bytes read ahead for consumers and not yet taken by their connections, all streams together. A stream may
@@ -139,6 +143,8 @@ pub struct Limits {
     pub settle_ranges_max: usize,
     /// Settles of one stream that wait for their record to become durable.
     pub settles_in_flight_max: usize,
+    /// The time for which the record of an accept that no caller waits for is held back, so that later accepts share it.
+    pub accept_hold_max: Duration,
     /// Batches, and payload bytes, that one publish stream may have in flight: its credit.
     pub publish_window_batches: u64,
     /// See `publish_window_batches`.
@@ -235,6 +241,8 @@ impl Default for Limits {
             http_bodies_bytes_max: 256 * MIB,
             batch_bytes_max: 6 * MIB,
             batch_records_max: 65_536,
+            receive_window_bytes: 4 * MIB as u32,
+            send_buffer_bytes: MIB as usize / 4,
             connections_max: 10_000,
             connections_per_address_max: None,
             streams_max: 50_000,
@@ -256,6 +264,7 @@ impl Default for Limits {
             claims_bytes_max: 3 * MIB as usize,
             settle_ranges_max: 10_000,
             settles_in_flight_max: 1_024,
+            accept_hold_max: Duration::from_secs(1),
             publish_window_batches: 1_024,
             publish_window_bytes: 32 * MIB,
             segments_max: 1_000,

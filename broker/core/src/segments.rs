@@ -62,8 +62,10 @@ async fn performed(
             ownership.managed().prepare(Instant::now() + PREPARE_MAX).await;
         }
         Verb::Take(_) => ownership.take(id),
-        Verb::FindNativeKeys(_) => {
-            reply.stands = publish::holds_native_keys(&*ownership.segment(id).await?).await?;
+        Verb::FindNativeKeys(asked) => {
+            let segment = ownership.segment(id).await?;
+            let found = Box::pin(publish::search_keys(context, &segment, asked.layout_epoch));
+            reply.found_keys = Some(found.await?);
         }
         Verb::Describe(_) => {
             reply.state = Some(match ownership.loaded(id) {
@@ -108,15 +110,9 @@ async fn performed(
                 segment.ledger().attend_external(asked.subscription.into(), time);
             }
         }
-        // Without a subscription it asks whether one that begins there would miss messages of the compacted view.
-        Verb::PreviewSeek(asked) if asked.subscription == 0 => {
-            let segment = ownership.segment(id).await?;
-            reply.stands = Box::pin(subscription::misses_view(&segment, asked.to)).await?;
-            reply.mark_delete_next = segment.ledger().first_offset().0;
-        }
         Verb::PreviewSeek(asked) => {
             let segment = ownership.segment(id).await?;
-            reply.seek_effect = Some(preview_here(&segment, *asked).await?);
+            reply.seek_effect = Some(Box::pin(preview_here(context, &segment, *asked)).await?);
         }
         Verb::Explain(asked) => {
             let segment = ownership.segment(id).await?;

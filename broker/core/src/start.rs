@@ -46,7 +46,7 @@ const LEASE_DEADLINE: Duration = Duration::from_secs(10);
 const STOP_GRACE: Duration = Duration::from_secs(2);
 
 /// The connections of the gRPC port, for its HTTP server.
-pub type Connections = BoxStream<'static, io::Result<Socket>>;
+pub type Connections = BoxStream<'static, Socket>;
 
 /// The dependencies of a broker.
 #[derive(Clone)]
@@ -208,7 +208,6 @@ impl Core {
         let limits = config.limits.clone();
         let (tracker, mut attachments) = (Tracker::default(), Extensions::new());
         attachments.insert(Arc::new(Snapshots::new(tracker.clone())));
-        attachments.insert(Arc::<subscription::LostStreams>::default());
         let shared = Arc::new(Context {
             catalog,
             ownership,
@@ -320,7 +319,7 @@ impl Core {
     ) {
         let Some(listener) = self.main.take() else { return };
         let sockets = sockets(Arc::clone(&self.handle.shared), listener, self.listeners.clone());
-        let serve = server(sockets.map(Ok).boxed(), self.listeners.closing.clone());
+        let serve = server(sockets.boxed(), self.listeners.closing.clone());
         self.server.spawn_critical("grpc server", serve);
         tracing::info!(address = %self.address, "broker serves");
     }

@@ -8,7 +8,7 @@
 mod chapters;
 mod commit;
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use geminga_ledger::{LedgerMetadata, LedgerOwner, LedgerWriter, NewLedger, Sealed};
 use geminga_metadata::{Compare, Key, Op, Revision, Txn, keys};
@@ -17,6 +17,7 @@ use geminga_runtime::clock::Timestamp;
 
 pub(crate) use self::chapters::Bound;
 use crate::{
+    config::LOG_START_SINCE,
     error::LoadError,
     list::{Counts, LEDGERS_PER_CHANGE, List, ListError, Log, Object, Tombstones},
     removal,
@@ -223,6 +224,9 @@ impl Changer {
             current.list.data[..count].iter().map(|listed| listed.id).collect();
         let deletes = self.deletes(&ledgers).await?;
         let mut list = current.list;
+        if self.resources.feature_level.load(Ordering::Relaxed) >= LOG_START_SINCE {
+            list.first_offset_at_upgrade.get_or_insert(list.first_offset);
+        }
         list.drop_ledgers(&ledgers);
         let revision =
             self.commit_list(current.revision, &list, deletes, |stored| *stored == list).await?;

@@ -45,7 +45,7 @@ pub(crate) async fn load(
         view = view_of(&taken.list);
     }
     // A cursor that damage reset to the beginning (C4) starts at the first retained offset.
-    let first = view.kept_from();
+    let first = view.first_offset_with_view();
     state.cursors.values_mut().for_each(|cursor| cursor.settle_trimmed(first));
     let Replayed { window, dues, bytes } = replay(&view, &taken.list, &state).await?;
     tracing::info!(

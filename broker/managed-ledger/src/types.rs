@@ -145,6 +145,8 @@ pub struct Stored {
 pub enum Start {
     /// The oldest message kept.
     Earliest,
+    /// The oldest message kept, also if only the compacted view has it.
+    EarliestWithView,
     /// After the newest message.
     Latest,
     /// The oldest message kept, for an external consumer that has committed no offset yet.

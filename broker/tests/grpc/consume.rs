@@ -15,6 +15,7 @@ const TOPIC: &str = "public/default/t";
 fn up_to(consumer: &Consumer, token: u64, offset: u64) -> Settle {
     Settle {
         token,
+        unawaited: false,
         verb: Some(Verb::AcceptUpTo(AcceptUpTo { offset, handle: consumer.handle.clone() })),
     }
 }
@@ -22,7 +23,11 @@ fn up_to(consumer: &Consumer, token: u64, offset: u64) -> Settle {
 fn accept(consumer: &Consumer, token: u64, ranges: &[(u64, u64)]) -> Settle {
     let ranges =
         ranges.iter().map(|(first, last)| OffsetRange { first: *first, last: *last }).collect();
-    Settle { token, verb: Some(Verb::Accept(Accept { ranges, handle: consumer.handle.clone() })) }
+    Settle {
+        token,
+        unawaited: false,
+        verb: Some(Verb::Accept(Accept { ranges, handle: consumer.handle.clone() })),
+    }
 }
 
 async fn settled(consumer: &mut Consumer) -> (u64, u64) {
@@ -131,7 +136,7 @@ async fn a_handle_settles_only_what_it_was_given_for() {
     assert_eq!(settle_refused(&mut consumer).await, "INVALID_HANDLE", "a handle of nobody");
     consumer.send(Frame::Settle(accept(&consumer, 3, &[(3, 1)]))).await;
     assert_eq!(settle_refused(&mut consumer).await, "INVALID_REQUEST", "an empty range");
-    consumer.send(Frame::Settle(Settle { token: 4, verb: None })).await;
+    consumer.send(Frame::Settle(Settle { token: 4, unawaited: false, verb: None })).await;
     assert_eq!(settle_refused(&mut consumer).await, "INVALID_REQUEST", "no verb");
 }
 

@@ -77,6 +77,7 @@ pub(crate) struct Cluster {
     pub(crate) network: Network,
     pub(crate) broker: Option<Broker>,
     pub(crate) registry: MetricsRegistry,
+    pub(crate) managed_metrics: ManagedLedgerMetrics,
     /// Number of values that were read from the store.
     pub(crate) read: Arc<AtomicU64>,
     /// The store in memory below every faulty one.
@@ -120,6 +121,7 @@ impl Cluster {
             network: Network::default(),
             broker: None,
             registry: MetricsRegistry::new(),
+            managed_metrics: ManagedLedgerMetrics::default(),
             read,
             memory,
             loopback,
@@ -223,7 +225,7 @@ impl Cluster {
             random: self.random.fork(),
             tasks: tasks.child("segments"),
             config,
-            metrics: ManagedLedgerMetrics::default(),
+            metrics: self.managed_metrics.clone(),
             cold,
         })
     }

@@ -23,6 +23,7 @@ mod outage;
 mod positions;
 mod protocols;
 mod publish;
+mod read_counts;
 mod reasons;
 mod relay;
 mod replay;

@@ -461,7 +461,7 @@ async fn too_many_consumers() -> Status {
 }
 
 fn settle(verb: Verb) -> SettleRequest {
-    let settle = Some(Settle { token: 1, verb: Some(verb) });
+    let settle = Some(Settle { token: 1, unawaited: false, verb: Some(verb) });
     SettleRequest { topic: TOPIC.into(), segment: 0, subscription: "s".into(), settle }
 }
 

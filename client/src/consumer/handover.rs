@@ -435,7 +435,7 @@ fn wake(waker: Option<Waker>) {
 
 /// A future for the confirmation that a settle is durable. Dropping it discards the confirmation, but does not cancel the settle.
 ///
-/// The server may take up to a second longer to make an accept durable, until this is polled or the consumer is closed.
+/// The server may need up to a second longer to make an accept durable, until this is polled or the consumer is closed.
 #[must_use = "a settle is durable only once it is confirmed; drop this to skip the wait"]
 pub struct Settling {
     answer: oneshot::Receiver<Result<(), Error>>,

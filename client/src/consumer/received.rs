@@ -125,7 +125,7 @@ impl Received {
     }
 
     /// Acknowledges the message. The settle is sent at once, and the future resolves when it is durable. If the future is not
-    /// polled, the server may take up to a second longer for that.
+    /// polled, the server may need up to a second longer for that.
     pub fn accept(&self) -> Settling {
         self.ask(Ask::Accept)
     }

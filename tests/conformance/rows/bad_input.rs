@@ -40,6 +40,7 @@ async fn with_topic(client: &Client, topic: &str) -> Vec<(&'static str, String)>
         subscription: "work".into(),
         settle: Some(Settle {
             token: 1,
+            unawaited: false,
             verb: Some(Verb::Accept(Accept { ranges: range(0), handle: vec![0; 60].into() })),
         }),
         ..SettleRequest::default()
@@ -316,7 +317,7 @@ async fn unary_fields(client: &Client, topic: &str, expect: &mut impl FnMut(&str
         topic: topic.to_owned(),
         segment,
         subscription: "work".into(),
-        settle: Some(Settle { token: 1, verb }),
+        settle: Some(Settle { token: 1, unawaited: false, verb }),
     };
     let good = Verb::Accept(Accept { ranges: range(0), handle: vec![0; 60].into() });
     let none = SettleRequest { settle: None, ..settle(None, 0) };

@@ -132,7 +132,7 @@ pub(crate) async fn pull(world: Arc<World>) {
             topic: topic.clone(),
             segment: 0,
             subscription: "work".into(),
-            settle: Some(Settle { token: 1, verb: Some(accept(got)) }),
+            settle: Some(Settle { token: 1, unawaited: false, verb: Some(accept(got)) }),
         };
         client.subscriber().settle(settle).await.expect("settled");
     }

@@ -71,6 +71,11 @@ impl Subscription {
             )
     }
 
+    /// Whether a Kafka share group created it, and no native worker has used it.
+    pub fn is_of_share_group(&self) -> bool {
+        self.group_seen_at_ms.is_some() && self.settings.r#type() == SubscriptionType::Shared
+    }
+
     /// Whether a Kafka share group is creating it, and may still have to move its cursors from the earliest message to a time.
     pub fn awaits_share_start(&self) -> bool {
         (self.state, self.start) == (State::Creating, Start::Earliest)

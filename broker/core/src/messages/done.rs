@@ -120,7 +120,7 @@ impl Settler<'_> {
             topic: self.of.0.name.to_string(),
             segment: group.0.segment,
             subscription: self.of.1.name.to_string(),
-            settle: Some(Settle { token: 0, verb: Some(on_the_wire(&group)) }),
+            settle: Some(Settle { token: 0, unawaited: false, verb: Some(on_the_wire(&group)) }),
         };
         let settled = Box::pin(settle_admitted(self.shared, self.connection, &self.of, request));
         let late = |_| Err(Refusal::new(Reason::DeadlineExceeded, "the request timed out"));

@@ -18,6 +18,7 @@ mod anonymous;
 mod balance;
 mod claims;
 mod cursors;
+mod key_state;
 mod lease_status;
 mod members;
 mod moves;
@@ -65,6 +66,7 @@ use registry::{Registry, Turn};
 use turns::Turns;
 
 pub(crate) use cursors::{make as make_cursor, open as open_cursor};
+pub(crate) use key_state::KeySearch;
 pub(crate) use placement::{Member, View};
 pub(crate) use segment::Segment;
 
@@ -543,6 +545,9 @@ impl Ownership {
             let loaded = parts.managed.load(id, claim, topic.origin_of(id.segment)).await;
             let ledger = loaded.map_err(|error| self.load_refused(id, &error))?;
             ledger.delete_below(topic.deleted_below(id.segment));
+            if crate::catalog::compaction_policy(&topic.kafka).expired_with_log {
+                ledger.delete_below(ledger.first_offset_at_upgrade());
+            }
             let segment = Arc::new(Segment::new(id, topic.name, ledger));
             // Missing cursors are created before the segment is served (C6).
             cursors::restore(&parts.catalog, &segment).await?;

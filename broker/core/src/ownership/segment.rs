@@ -1,10 +1,6 @@
 //! A loaded segment: its log, its topic, its producers and its consumers.
 
-use std::{
-    collections::BTreeMap,
-    fmt,
-    sync::{Arc, atomic::AtomicBool},
-};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use bytes::Bytes;
 use geminga_managed_ledger::{Backlog, ManagedLedger, Status};
@@ -17,7 +13,7 @@ use geminga_proto::{
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::Instant};
 
-use super::anonymous::Anonymous;
+use super::{anonymous::Anonymous, key_state::KeyState};
 use crate::{
     catalog::Subscription,
     dispatchers::Dispatchers,
@@ -38,7 +34,7 @@ pub(crate) struct Segment {
     publish_rate: PublishRate,
     reader_rates: ReaderRates,
     producers: Producers,
-    defers_key_mark: AtomicBool,
+    keys: KeyState,
     ended: watch::Sender<Option<Refusal>>,
     /// Number of publish streams on the segment.
     streams: watch::Sender<usize>,
@@ -82,7 +78,7 @@ impl Segment {
             publish_rate: PublishRate::default(),
             reader_rates: ReaderRates::default(),
             producers: Producers::default(),
-            defers_key_mark: AtomicBool::new(false),
+            keys: KeyState::default(),
             ended: watch::Sender::new(None),
             streams: watch::Sender::new(0),
             moving: watch::Sender::new(None),
@@ -148,9 +144,8 @@ impl Segment {
         &self.reader_rates
     }
 
-    /// Set while a background task waits for the metadata store, to mark the topic as one with native keys.
-    pub(crate) fn defers_key_mark(&self) -> &AtomicBool {
-        &self.defers_key_mark
+    pub(crate) fn keys(&self) -> &KeyState {
+        &self.keys
     }
 
     /// Takes a producer slot; see [`Producers::slot`].

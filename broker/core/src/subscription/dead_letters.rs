@@ -294,9 +294,19 @@ impl DeadLetters {
 
 /// The batch that has a message; none when the message was trimmed, and there is nothing to copy.
 async fn read(segment: &Segment, offset: u64) -> Result<Option<StoredBatch>, Refusal> {
-    match segment.ledger().read(Offset(offset), 1, 1).await {
-        Ok(stored) => Ok(stored.into_iter().next().filter(|found| found.base_offset.0 <= offset)),
-        Err(_) if offset < segment.ledger().first_offset().0 => Ok(None),
+    let (ledger, offset) = (segment.ledger(), Offset(offset));
+    let read = match ledger.read(offset, 1, 1).await {
+        Err(geminga_managed_ledger::ReadError::Trimmed { first }) => {
+            let found = Box::pin(super::view::read(ledger, (offset, first), 1, 1)).await;
+            found.map(|all| {
+                all.into_iter().filter(|batch| super::view::has(batch, offset)).collect()
+            })
+        }
+        read => read,
+    };
+    match read {
+        Ok(stored) => Ok(stored.into_iter().next().filter(|found| found.base_offset <= offset)),
+        Err(_) if offset < ledger.first_offset_with_view() => Ok(None),
         Err(error) => Err(storage_errors::of_read(&error)),
     }
 }

@@ -18,14 +18,18 @@ pub trait Batch: Clone {
     fn deliver_at(&self, at: u32) -> u64;
     /// Whether any of its messages has such a time.
     fn has_delays(&self) -> bool;
-    /// Whether it is addressed to another subscription: this one settles it unseen.
-    fn is_for_others(&self) -> bool {
-        false
+    /// The half-open runs of its offsets that the subscription settles unseen: they are addressed to another one, or compacted away.
+    fn absent(&self) -> Vec<(u64, u64)> {
+        Vec::new()
     }
     /// The part of the batch that a delivery of these runs needs: a smaller batch with the same messages in these runs, under the
     /// same offsets, or the batch itself.
     fn cut(&self, runs: &[(u64, u64)]) -> Self {
         let _all_of_it = runs;
+        self.clone()
+    }
+    /// The batch as it is kept for a redelivery or a timer: it holds no memory of the batches that were read with it.
+    fn detached(&self) -> Self {
         self.clone()
     }
     /// The offset after its last message.
@@ -52,7 +56,7 @@ pub struct Redelivery {
 pub struct Suspect {
     /// The number of times that this happened.
     pub losses: u32,
-    /// The number of these losses in which the consumer held no other message.
+    /// The number of these losses in which the consumer held no other message, or had reported its start.
     pub losses_alone: u32,
     /// The maximum number of messages that a consumer with this message may hold.
     pub lot: u32,
@@ -142,6 +146,11 @@ pub enum Verb {
     Extend {
         runs: Vec<(u64, u64)>,
         lease_ms: u64,
+    },
+    /// The application is about to get these suspects (L7).
+    Start {
+        runs: Vec<(u64, u64)>,
+        is_isolated: bool,
     },
 }
 

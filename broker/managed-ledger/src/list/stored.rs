@@ -48,6 +48,7 @@ impl List {
             inline_snapshot: self.inline_snapshot.clone(),
             first_offset: self.first_offset.0,
             log_start: self.log_start.0,
+            first_offset_at_upgrade: self.first_offset_at_upgrade.map(|offset| offset.0),
             next_offset: self.next_offset.0,
             handle_key: match self.has_handle_key() {
                 true => Bytes::copy_from_slice(&self.handle_key.0),
@@ -97,6 +98,7 @@ impl List {
             inline_snapshot: Bytes::copy_from_slice(&value.inline_snapshot),
             first_offset: Offset(value.first_offset),
             log_start: Offset(value.log_start),
+            first_offset_at_upgrade: value.first_offset_at_upgrade.map(Offset),
             next_offset: Offset(value.next_offset),
             handle_key,
             compacted: ledgers(value.compacted)?,

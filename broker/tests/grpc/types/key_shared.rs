@@ -58,7 +58,12 @@ async fn a_released_message_of_a_key_takes_the_later_ones_of_its_key_with_it() {
     let first = delivery(&mut one).await;
     assert_eq!(offsets(&first), [0, 1, 2, 3]);
     let of_0 = Delivery { deliver: crate::types::one(0), ..first.clone() };
-    one.send(Frame::Settle(Settle { token: 1, verb: Some(release(&of_0, true, Some(200))) })).await;
+    one.send(Frame::Settle(Settle {
+        token: 1,
+        unawaited: false,
+        verb: Some(release(&of_0, true, Some(200))),
+    }))
+    .await;
     let (mut revoked, mut settled) = (Vec::new(), false);
     while revoked.is_empty() || !settled {
         match one.reply().await.expect("no refusal") {

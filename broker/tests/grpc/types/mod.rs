@@ -8,6 +8,7 @@ mod failing;
 mod in_order;
 mod key_shared;
 mod shared;
+mod unawaited;
 
 use std::time::Duration;
 
@@ -103,7 +104,7 @@ pub(crate) fn one(offset: u64) -> Vec<OffsetRange> {
 
 /// Settles on the stream and returns the answer: the mark-delete offset, or the reason.
 pub(crate) async fn settle(consumer: &mut Consumer, verb: Verb) -> Result<u64, String> {
-    consumer.send(Frame::Settle(Settle { token: 77, verb: Some(verb) })).await;
+    consumer.send(Frame::Settle(Settle { token: 77, unawaited: false, verb: Some(verb) })).await;
     loop {
         match consumer.reply().await.expect("no refusal") {
             Some(Reply::Settled(settled)) if settled.token == 77 => {
