@@ -96,14 +96,14 @@ pub(crate) fn runs(ranges: &[OffsetRange], ranges_max: usize) -> Result<Vec<(u64
         runs.push((range.first, range.last + 1));
     }
     runs.sort_unstable();
-    let mut joined: Vec<(u64, u64)> = Vec::with_capacity(runs.len());
-    for (start, end) in runs {
-        match joined.last_mut() {
-            Some((_, last)) if *last >= start => *last = (*last).max(end),
-            _ => joined.push((start, end)),
+    runs.dedup_by(|run, before| {
+        let touches = before.1 >= run.0;
+        if touches {
+            before.1 = before.1.max(run.1);
         }
-    }
-    Ok(joined)
+        touches
+    });
+    Ok(runs)
 }
 
 /// The dispatcher's policy for stored settings.

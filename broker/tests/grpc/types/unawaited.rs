@@ -55,9 +55,7 @@ async fn confirmed(consumer: &mut Consumer, count: usize) -> Vec<u64> {
 }
 
 fn cursor_entries(cluster: &Cluster) -> u64 {
-    let text = cluster.registry.encode();
-    let line = text.lines().find(|line| !line.starts_with('#') && line.contains("settle_entries"));
-    line.and_then(|line| line.rsplit(' ').next()?.parse().ok()).expect("a counter")
+    cluster.managed_metrics.settle_entries.get()
 }
 
 #[tokio::test]
@@ -165,4 +163,27 @@ async fn no_accept_is_held_while_the_backlog_is_near_its_quota() {
     let set = SetPoliciesRequest { scope: TOPIC.into(), policies, unset: Vec::new() };
     client.admin().set_policies(set).await.expect("set");
     eventually("they are settled", async || explain(&client).await.mark_delete_next == 2).await;
+}
+
+#[tokio::test]
+async fn accepts_are_taken_while_the_consumer_reads_nothing() {
+    let (cluster, client) = holding_for(Duration::from_millis(20)).await;
+    let exclusive = settings(SubscriptionType::Exclusive);
+    let mut consumer = consumer(&cluster.client().await, "one", &exclusive).await;
+    let mut producer = client.producer(TOPIC).await;
+    let mut accepts = Vec::new();
+    for token in 0..3 {
+        producer.publish(1, "x").await;
+        let verb = Some(accept(&delivery(&mut consumer).await));
+        accepts.push(Settle { token, unawaited: token > 0, verb });
+    }
+    for _ in 0..16 {
+        producer.publish(1, vec![0; 1 << 20]).await;
+    }
+    let is_stalled = async || held(&explain(&client).await, HeldBy::SlowConnection) > 0;
+    eventually("its window is closed", is_stalled).await;
+    for settle in accepts {
+        consumer.send(Frame::Settle(settle)).await;
+    }
+    eventually("they are settled", async || explain(&client).await.mark_delete_next == 3).await;
 }

@@ -11,6 +11,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
+use geminga_runtime::waits::waker_of;
 use parking_lot::Mutex;
 
 /// A source of events.
@@ -44,7 +45,7 @@ impl Inbox {
     pub(super) fn bell(&self, source: Source) -> Bell {
         let ringer = Arc::new(Ringer { source, is_queued: false.into(), inbox: self.clone() });
         ringer.wake_by_ref();
-        Bell { waker: Arc::clone(&ringer).into(), ringer }
+        Bell { waker: waker_of(Arc::clone(&ringer)), ringer }
     }
 
     /// The next source to poll. If there is none, the next bell wakes `task`.

@@ -98,9 +98,12 @@ fn a_key_or_a_segment_passes_to_another_consumer_without_waiting_for_the_time_li
 
     let mut core = holding(Kind::Failover, 1);
     unawaited(&mut core, 0);
-    core.attach(2, "a name that comes first", &[]).expect("free");
+    let mut names = (0..100).map(|number| format!("two-{number}"));
+    let wins = |name: &String| crate::active_on(&["one", name], 0, 1) != Some("one");
+    let winner = names.find(wins).expect("half of all names do");
+    core.attach(2, &winner, &[]).expect("free");
     deliveries(&mut core);
-    assert_eq!(core.active_name(), Some("a name that comes first"));
+    assert_eq!(core.active_name(), Some(winner.as_str()));
 }
 
 #[test]

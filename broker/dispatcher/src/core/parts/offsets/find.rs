@@ -61,19 +61,18 @@ impl Offsets {
 
     /// The first run of fresh offsets in `[at, end)`.
     pub(crate) fn next_fresh(&self, mut at: u64, end: u64) -> Option<(u64, u64)> {
-        if at >= self.states.end() && self.settled.is_empty() && self.deferred.offsets().is_empty()
-        {
-            return (at < end).then_some((at, end));
-        }
         while at < end {
             at = self.settled.next_outside(at);
-            let deferred = self.deferred.offsets().within(at, end).next();
-            match (self.states.get(at), deferred) {
+            let deferred = Some(self.deferred.offsets()).filter(|offsets| !offsets.is_empty());
+            let deferred = deferred.and_then(|offsets| offsets.within(at, end).next());
+            // At the tail of the log no offset has a state.
+            let states = Some(&self.states).filter(|states| at < states.end());
+            match (states.and_then(|states| states.get(at)), deferred) {
                 (Some(run), _) => at = run.1,
                 (None, Some(run)) if run.0 == at => at = run.1,
                 (None, _) => {
                     let settled = self.settled.next_inside(at).unwrap_or(end);
-                    let state = self.states.next(at).map_or(end, |run| run.0);
+                    let state = states.and_then(|states| states.next(at)).map_or(end, |run| run.0);
                     let until = settled.min(state).min(deferred.map_or(end, |run| run.0)).min(end);
                     return (at < until).then_some((at, until));
                 }
