@@ -13,6 +13,8 @@
 //! Runs, which hold entries that outlived their journal file, have the same groups under another magic word. They are numbered from
 //! 1 in each run.
 
+use std::ops::Range;
+
 use bytes::{Buf, BufMut, Bytes};
 use geminga_ledger::entry::{ENTRY_HEADER_BYTES, ENTRY_PAYLOAD_BYTES_MAX, Entry};
 use geminga_proto::ids::{EntryId, LedgerId};
@@ -24,6 +26,8 @@ use crate::newer::{Newer, number_of};
 pub const BLOCK_BYTES: usize = 4096;
 /// Bytes of a group's header.
 pub const GROUP_HEADER_BYTES: usize = 64;
+/// The position of `length` in a group's header.
+const LENGTH_AT: usize = 48;
 /// Bytes in front of a record's body.
 pub const RECORD_HEADER_BYTES: usize = 8;
 /// The largest group, in bytes. A greater length means damage, and is checked before anything is allocated (S4).
@@ -119,15 +123,19 @@ pub struct Bound {
 pub struct GroupBuilder {
     bytes: BlockBuffer,
     count: u32,
+    /// The padding of the previous group in this buffer, which need not be zeroed again.
+    zeroes: Range<usize>,
 }
 
 impl GroupBuilder {
-    /// Starts an empty group in `buffer`, keeping its capacity.
+    /// Starts an empty group in `buffer`, keeping its capacity. The buffer is empty, or holds a finished group.
     #[must_use]
     pub fn new(mut buffer: BlockBuffer) -> Self {
+        let length = buffer.get(LENGTH_AT..).map_or(0, |mut field| field.get_u32_le() as usize);
+        let zeroes = GROUP_HEADER_BYTES + length..buffer.len();
         buffer.clear();
         buffer.resize(GROUP_HEADER_BYTES);
-        Self { bytes: buffer, count: 0 }
+        Self { bytes: buffer, count: 0, zeroes }
     }
 
     /// Bytes so far, header included.
@@ -209,7 +217,10 @@ impl GroupBuilder {
         let length = (self.bytes.len() - GROUP_HEADER_BYTES) as u32;
         let header = GroupHeader { file, number, first_live, length, count: self.count };
         write_header(kind, &mut self.bytes, nonce, &header);
-        self.bytes.resize(self.bytes.len().next_multiple_of(BLOCK_BYTES));
+        let end = self.bytes.len().next_multiple_of(BLOCK_BYTES);
+        let zero_from = if self.zeroes.end == end { self.zeroes.start } else { end };
+        self.bytes.resize(zero_from.max(self.bytes.len()));
+        self.bytes.append(end - self.bytes.len(), |unchanged| *unchanged = &mut []);
         self.bytes
     }
 }
@@ -420,6 +431,18 @@ mod tests {
             let bit = bit % ((GROUP_HEADER_BYTES + header.length as usize) * 8);
             bytes[bit / 8] ^= 1 << (bit % 8);
             prop_assert!(peek(Kind::Journal, &bytes, &NONCE, 4).is_none_or(|header| !crc_fits(&bytes, &header)));
+        }
+
+        #[test]
+        fn a_group_in_a_used_buffer_is_the_same_as_in_a_new_one(lengths in prop::collection::vec(0..9_000usize, 1..20)) {
+            let mut buffer = BlockBuffer::default();
+            for length in lengths {
+                let body = vec![9; length];
+                let mut builder = GroupBuilder::new(buffer);
+                builder.add(&entry(5, 0, &body), false);
+                buffer = builder.finish(&NONCE, 4, 11, 10);
+                prop_assert!(buffer[..] == group(&[body], &[])[..]);
+            }
         }
 
         #[test]

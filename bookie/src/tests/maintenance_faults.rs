@@ -54,11 +54,11 @@ impl Barrier {
     }
 }
 
-/// A bookie with its own threads, on a disk with a barrier.
+/// A bookie with threads for reads and maintenance, on a disk with a barrier.
 async fn with_threads(world: &World) -> Bookie {
     let parts = BookieParts {
         disk: world.seen_disk.clone().expect("set"),
-        journal_io: Io::thread("journal"),
+        journal_io: Io::inline(), // a thread would split groups at random, and their padding counts as dead
         read_io: Io::thread("read"),
         maintenance_io: Io::threads("maintenance", crate::MAINTENANCE_THREADS),
         store: Arc::new(world.store.clone()),

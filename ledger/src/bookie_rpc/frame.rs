@@ -33,8 +33,8 @@ const COPIED_BELOW: usize = 512;
 const READ_CHUNK: usize = 64 * 1024;
 /// After a large frame a read asks for only this much, because the start of another large frame has to be copied.
 const READ_CHUNK_AFTER_LARGE: usize = 1024;
-/// A frame of at least this many bytes is read straight into a pooled buffer of its size. Pages that no byte has reached cost no
-/// memory, so a peer that announces a large frame but sends little uses little.
+/// A frame of at least this many bytes is read straight into a pooled buffer of its size. Beyond the pool, only pages that bytes have
+/// reached cost memory, so a peer that announces a large frame but sends little uses little.
 const LARGE_FRAME_BYTES: usize = 32 * 1024;
 
 /// The kind of a frame. The numbers are part of the wire format.

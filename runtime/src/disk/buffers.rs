@@ -28,11 +28,13 @@ impl Buffers {
     /// A pool of this many bytes. Only the part that was used costs memory, and at most a quarter while no buffer is in use.
     #[must_use]
     pub fn new(bytes: usize) -> Self {
-        Self(Arena::new(bytes))
+        let arena = Arena::new(bytes);
+        let _only_slower = arena.as_ref().map(|arena| arena.map.advise(Advice::HugePage));
+        Self(arena)
     }
 
     /// A buffer of this length, which holds the bytes of its earlier uses. From 16 KiB on, it begins on a block boundary. If the
-    /// pool has no room, the buffer is new memory that returns to the system after use.
+    /// pool is full, the buffer is new memory in small pages, which returns to the system after use.
     #[must_use]
     pub fn take(&self, length: usize) -> Buffer {
         let lease = || {
@@ -106,7 +108,6 @@ impl Arena {
     fn new(bytes: usize) -> Option<Arc<Self>> {
         let bytes = bytes.checked_next_multiple_of(BLOCK_BYTES).filter(|bytes| *bytes > 0)?;
         let map = MmapRaw::from(MmapMut::map_anon(bytes).ok()?);
-        let _only_slower = map.advise(Advice::HugePage);
         let state = State { free: BTreeMap::from([(0, bytes)]), touched: 0 };
         Some(Arc::new(Self { map, state: Mutex::new(state) }))
     }

@@ -123,8 +123,6 @@ fn long_reads_see_short_and_long_writes(disk: &SharedDisk) {
         file.write_all_at(&blocks, written.len() as u64).expect("the file grows");
         written.extend_from_slice(&blocks);
     }
-    let length = file.len().expect("the length is known");
-    assert_eq!(length, written.len() as u64, "blocks that are allocated ahead do not count");
     let reader = disk.open("long", OpenMode::ReadJournal).expect("it opens again");
     reader.write_all_at(&blocks, 0).expect_err("it only reads");
     for file in [&file, &reader] {

@@ -219,6 +219,20 @@ mod tests {
     }
 
     #[test]
+    fn blocks_that_are_allocated_ahead_do_not_lengthen_a_journal_file() {
+        let temporary = tempfile::tempdir().unwrap();
+        let disk = RealDisk::open(temporary.path()).unwrap();
+        let file = disk.open("journal", OpenMode::Journal { new: true }).unwrap();
+        let mut blocks = super::super::BlockBuffer::default();
+        blocks.resize(64 << 10);
+        file.write_all_at(&blocks, 0).unwrap();
+        let metadata = fs::metadata(temporary.path().join("journal")).unwrap();
+        assert!(std::os::unix::fs::MetadataExt::blocks(&metadata) * 512 < 1 << 20, "a short file");
+        file.write_all_at(&blocks, 8 << 20).unwrap();
+        assert_eq!(file.len().unwrap(), (8 << 20) + (64 << 10));
+    }
+
+    #[test]
     fn a_second_opening_sees_the_files_and_is_refused_the_lock() {
         let temporary = tempfile::tempdir().unwrap();
         let first = RealDisk::open(temporary.path()).unwrap();

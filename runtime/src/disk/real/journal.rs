@@ -25,8 +25,8 @@ use super::{
 /// Shorter writes to a new file go through the page cache. The file system has to record the new blocks either way, and the direct
 /// way is not faster for so few.
 const DIRECT_APPEND_BYTES_MIN: usize = 64 << 10;
-/// The largest step in which blocks of a new file are allocated ahead of its writes.
-const ALLOCATE_BYTES_MAX: u64 = 8 << 20;
+/// The step in which blocks of a new file are allocated ahead of its writes.
+const ALLOCATE_BYTES: u64 = 8 << 20;
 /// The kernel cuts longer read-ahead hints short.
 const PREFETCH_BYTES: usize = 1 << 20;
 
@@ -54,11 +54,13 @@ impl JournalFile {
         self.direct.as_ref().filter(|_| fits && !self.refused.load(Ordering::Relaxed))
     }
 
-    /// Allocates a new file's blocks up to a round position at or after `end`, without changing its length. The step grows with
-    /// the file, so a short file wastes little.
+    /// Allocates a new file's blocks up to a round position at or after `end`, without changing its length. The first step is
+    /// left out, because a small disk has short files and no space to spare.
     fn allocate(&self, Range { start, end }: Range<u64>) {
-        let Some(allocated) = &self.allocated else { return };
-        let to = end.next_multiple_of(end.next_power_of_two().min(ALLOCATE_BYTES_MAX));
+        let Some(allocated) = self.allocated.as_ref().filter(|_| start >= ALLOCATE_BYTES) else {
+            return;
+        };
+        let to = end.next_multiple_of(ALLOCATE_BYTES);
         let from = allocated.fetch_max(to, Ordering::Relaxed).max(start);
         if from < end {
             let _the_write_allocates =
