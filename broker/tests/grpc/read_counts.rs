@@ -184,7 +184,11 @@ async fn dozens_of_consumers_that_read_nothing_leave_a_part_of_the_budget_to_the
     // They share a connection, so that little of what they do not read fits into the client.
     let mut stalled = Vec::new();
     for n in 0..36 {
-        stalled.push(client.consumer(TOPIC, &format!("stalled-{n}")).await);
+        let open = open_consume(TOPIC, &format!("stalled-{n}"));
+        stalled.push(client.open_consumer(open).await.expect("opened"));
+    }
+    for consumer in &stalled {
+        consumer.credit(1 << 40, 1 << 40).await;
     }
     let held = || cluster.broker().held().dispatch_bytes;
     eventually("the budget is scarce", async || held() > BUDGET / 2).await;

@@ -136,7 +136,7 @@ async fn compact(log: &ManagedLedger) -> Vec<TierProgress> {
 fn small(config: &mut crate::ManagedLedgerConfig) {
     config.roll_bytes = 700;
     config.dedup_snapshot_bytes = 500;
-    config.segment_cache_bytes = 2_000;
+    (config.segment_cache_bytes, config.catch_up_cache_bytes) = (2_000, 2_000);
 }
 
 #[tokio::test(start_paused = true)]

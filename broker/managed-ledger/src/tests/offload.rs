@@ -53,7 +53,7 @@ impl World {
         self.node_with(|config| {
             config.roll_bytes = 900;
             config.dedup_snapshot_bytes = 500;
-            config.segment_cache_bytes = 3_000;
+            (config.segment_cache_bytes, config.catch_up_cache_bytes) = (3_000, 3_000);
             config.offload_retry = Duration::from_secs(1);
         })
     }

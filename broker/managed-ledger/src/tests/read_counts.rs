@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::{compaction::keyed, harness::*, offload::eager};
 use crate::{
     ColdStorage, ColdStorageConfig, ManagedLedger, ManagedLedgerConfig, PublishBatch, StoredBatch,
-    entry_header, list::Stage,
+    entry_header, list::Stage, read::View,
 };
 
 const RATIO_MAX: f64 = 1.1;
@@ -153,17 +153,16 @@ async fn a_read_of_one_old_batch_reads_no_other() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_load_reads_the_entries_that_it_replays_once() {
+async fn the_replay_of_a_load_reads_little_before_its_first_entry() {
     let world = World::new().await;
     let node = world.node_with(small_caches);
     fill(&node.load().await, (20, 20)).await;
-    pass(5.0).await; // the bookies learn the LAC, so the recovery has little to read
-    node.kill();
-    let next = world.node_with(small_caches);
-    let before = bytes_read(&world, &next);
-    next.load().await;
-    let stored = world.list().await.data.iter().map(|listed| listed.counts.bytes).sum();
-    check("load", bytes_read(&world, &next) - before, stored);
+    let list = world.list().await;
+    let (closed, view) = (list.data[0].clone(), View::new(node.ledgers.0.clone(), SEGMENT, list));
+    let (before, from) = (bytes_read(&world, &node), Offset(closed.end().0 - 20 * 100));
+    let mut replayed = 0;
+    view.replay(&closed, from, |batch| replayed += stored_bytes(&batch)).await.expect("readable");
+    check("replay", bytes_read(&world, &node) - before, replayed);
 }
 
 #[tokio::test(start_paused = true)]

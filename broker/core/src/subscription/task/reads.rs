@@ -4,6 +4,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use futures::{FutureExt, StreamExt, future::select_all, stream};
 use geminga_managed_ledger::{ManagedLedger, ReadError, StoredBatch};
 use geminga_proto::{
@@ -24,6 +25,8 @@ use geminga_dispatcher::{Batch, ReadOf};
 const DRAINED_MAX: usize = 16;
 /// After this time a postponed read looks for other consumers, and at the budget again.
 const POSTPONED_MAX: Duration = Duration::from_millis(250);
+/// A smaller batch is copied if it is kept for long, because its payload is a slice of an answer of up to 4 MiB.
+const COPIED_BELOW_BYTES: usize = 1 << 20;
 /// The reads in flight for scattered redeliveries.
 const READS_AT_ONCE: usize = 16;
 
@@ -68,6 +71,15 @@ impl Batch for Queued {
             true => vec![(self.base(), self.end())],
             false => self.stored.left_out(),
         }
+    }
+
+    fn detached(&self) -> Self {
+        if self.stored.payload.len() >= COPIED_BELOW_BYTES {
+            return self.clone();
+        }
+        let mut stored = StoredBatch::clone(&self.stored);
+        (stored.payload, stored.header.checkpoint) = (stored.payload.to_vec().into(), Bytes::new());
+        Self { stored: Arc::new(stored), ..self.clone() }
     }
 
     fn cut(&self, runs: &[(u64, u64)]) -> Self {
@@ -277,7 +289,7 @@ mod tests {
     fn batch(codec: Codec) -> Queued {
         let record = |n: u8| Record { value: Some(vec![n; 200].into()), ..Record::default() };
         let records = (0..100).map(record).collect();
-        let payload: bytes::Bytes = RecordBatch { records }.encode_to_vec().into();
+        let payload: Bytes = RecordBatch { records }.encode_to_vec().into();
         let header = EntryHeader {
             base_offset: 1_000,
             count: 100,
@@ -307,6 +319,15 @@ mod tests {
         }
         let none = [None; 8];
         assert_eq!(values, [&[Some(10), Some(11)][..], &none, &[Some(20)]].concat());
+    }
+
+    #[test]
+    fn a_batch_that_is_kept_frees_the_answer_that_it_was_read_with() {
+        let read = batch(Codec::Unspecified);
+        let (kept, answer) = (read.detached(), read.stored.payload.clone());
+        assert_eq!(kept.stored, read.stored);
+        drop(read);
+        assert!(answer.is_unique());
     }
 
     #[test]

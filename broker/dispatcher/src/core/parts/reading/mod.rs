@@ -106,7 +106,7 @@ impl<B: Batch> Reading<B> {
     pub(crate) fn keep(&mut self, batch: B, offsets: &Offsets, bytes_max: u64) {
         let capacity = bytes_max.saturating_sub(self.replay.bytes());
         if has_ready(&batch, offsets) && batch.bytes() <= capacity {
-            self.replay.put(batch);
+            self.replay.put(batch.detached());
         }
     }
 

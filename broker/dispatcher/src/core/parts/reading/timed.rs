@@ -67,7 +67,7 @@ impl<B: Batch> Timed<B> {
         if !self.full {
             self.bytes += size(batch);
             self.checks.insert((until, batch.base()));
-            self.batches.insert(batch.base(), batch.clone());
+            self.batches.insert(batch.base(), batch.detached());
         }
     }
 
