@@ -41,6 +41,14 @@ pub fn container_memory() -> Option<u64> {
     control_group_memory(Path::new("/"))
 }
 
+/// The machine's memory in bytes, where the system reports it.
+#[must_use]
+pub fn machine_memory() -> Option<u64> {
+    let report = std::fs::read_to_string("/proc/meminfo").ok()?;
+    let total = report.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    Some(total.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()? * 1024)
+}
+
 /// The lowest memory limit of the process's control group and its ancestors, for cgroup v2 and v1.
 fn control_group_memory(root: &Path) -> Option<u64> {
     /// Version 1 writes "no limit" as a number above this.

@@ -27,10 +27,15 @@ const ROLE_DEFAULT: u64 = 2048 * MIB;
 pub(crate) struct Memory(u64);
 
 impl Memory {
-    /// For a broker or bookie: the setting, else the container's limit, else 2 GiB.
+    /// For a broker or bookie: the setting, else the container's limit, else 2 GiB or half of a smaller machine.
     pub(crate) fn of_role(settings: &Effective) -> Result<Self, SettingsError> {
-        let default = || limits::container_memory().unwrap_or(ROLE_DEFAULT).max(LIMIT_MIN);
-        Ok(Self::configured(settings)?.unwrap_or_else(|| Self(default())))
+        let default = Self::role_default(limits::container_memory(), limits::machine_memory());
+        Ok(Self::configured(settings)?.unwrap_or(default))
+    }
+
+    fn role_default(container: Option<u64>, machine: Option<u64>) -> Self {
+        let machine = machine.unwrap_or(u64::MAX);
+        Self(container.unwrap_or(ROLE_DEFAULT.min(machine / 2)).min(machine).max(LIMIT_MIN))
     }
 
     /// For a standalone: the setting, else [`Self::standalone_default`].
@@ -153,6 +158,16 @@ mod tests {
         assert_eq!(standalone("1GiB"), Ok(Memory(1 << 30)));
         assert!(standalone("").unwrap().0 <= 256 * MIB);
         assert!(standalone("much").is_err());
+    }
+
+    #[test]
+    fn the_default_fits_the_container_and_the_machine() {
+        let gib = |count: u64| Some(count << 30);
+        assert_eq!(Memory::role_default(gib(8), gib(64)), Memory(8 << 30));
+        assert_eq!(Memory::role_default(gib(8), gib(4)), Memory(4 << 30));
+        assert_eq!(Memory::role_default(None, gib(64)), Memory(2 << 30));
+        assert_eq!(Memory::role_default(None, gib(1)), Memory(512 * MIB));
+        assert_eq!(Memory::role_default(Some(MIB), None), Memory(LIMIT_MIN));
     }
 
     #[test]
