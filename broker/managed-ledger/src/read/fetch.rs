@@ -12,6 +12,7 @@ use geminga_proto::{
 
 use super::{Place, SCAN_BYTES, View, batch, damaged, index::Around};
 use crate::{
+    cache::scaled,
     entry_header::{self, HeaderError},
     error::ReadError,
     list::Listed,
@@ -120,8 +121,11 @@ impl View {
                 Some(entry) => Ok(vec![entry]),
                 None => {
                     let until = Offset(plan.until.0.saturating_sub(1));
-                    let estimate = self.around(listed.id, whole, until).interpolate(until);
-                    let count = count.min(estimate.next().0.saturating_sub(next.0));
+                    let around = self.around(listed.id, whole, until);
+                    let by_ledger = around.interpolate(until).next().0.saturating_sub(next.0);
+                    let at_most = around.high.entry.0.saturating_sub(next.0);
+                    let by_fetch = fetched.batches_until(plan.until).min(at_most);
+                    let count = count.min(by_ledger.max(by_fetch));
                     // A long row of control entries is passed in growing steps.
                     let count = count.max(1 + fetched.skipped / 4);
                     self.some_entries(&place, next, count, fetched.bytes_left(&plan), average).await
@@ -215,6 +219,14 @@ impl Fetched {
         let count = (self.bytes_left(plan) / average).min(BATCHES_MAX.saturating_sub(batches));
         let goes_on = batches == 0 || (count > 0 && self.next < plan.until && self.lost.is_none());
         goes_on.then_some(count.max(1))
+    }
+
+    /// The number of batches up to the offset if they are like those so far, which may be far smaller than the ledger's average. A
+    /// few batches say little, so the estimate grows in steps.
+    fn batches_until(&self, until: Offset) -> u64 {
+        let Some(first) = self.batches.first() else { return 0 };
+        let (batches, offsets) = (self.batches.len() as u64, self.next.0 - first.base_offset.0);
+        scaled(batches, until.0.saturating_sub(self.next.0), offsets).min(3 * batches)
     }
 
     fn push(&mut self, batch: StoredBatch, bytes: usize) {

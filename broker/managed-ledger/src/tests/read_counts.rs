@@ -166,6 +166,28 @@ async fn the_replay_of_a_load_reads_little_before_its_first_entry() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn small_batches_before_large_ones_are_read_in_a_few_round_trips_without_an_index() {
+    const TRIP: Duration = Duration::from_millis(10);
+    let world = World::new().await;
+    let node = world.node_with(small_caches);
+    let log = node.load().await;
+    fill(&log, (1, 1)).await;
+    let mut producer = Producer::named(&log, "bulk", 2).await;
+    for _ in 0..100 {
+        producer.send(&log, 1_000).await.expect("stored");
+    }
+    node.kill();
+    let next = world.node_with(small_caches);
+    let end = *next.load().await.end().borrow();
+    let view = Arc::new(View::new(next.ledgers.0.clone(), SEGMENT, world.list().await));
+    world.slow_reads(TRIP);
+    let began = Instant::now();
+    let read = view.read(Offset(0), end, 1 << 20, 1_000).await.expect("readable");
+    assert_eq!(read.len(), 1_000);
+    assert!(began.elapsed() <= 12 * TRIP, "{:?}", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_compaction_reads_the_log_twice_and_a_reader_of_its_view_reads_that_once() {
     let world = World::new().await;
     let node = world.node_with(|config| {
