@@ -45,10 +45,10 @@ impl SmallTopics {
     /// Publishes, receives and accepts messages, each by itself. Returns the number that was due in the time that this took: on a
     /// machine that falls behind, the server's timers do the work of that many.
     pub(crate) async fn carry(&mut self, messages: usize) -> f64 {
-        let (began, mut pace) = (Instant::now(), interval(PAUSE));
-        pace.set_missed_tick_behavior(MissedTickBehavior::Burst);
+        let (began, mut ticks) = (Instant::now(), interval(PAUSE));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Burst);
         for number in 0..messages {
-            pace.tick().await;
+            ticks.tick().await;
             let (producer, consumer) = &mut self.0[number % TOPICS];
             let receipt = producer.send(Message::new(vec![7; VALUE_BYTES])).await.expect("queued");
             timeout(TIMEOUT, receipt).await.expect("in time").expect("stored");
