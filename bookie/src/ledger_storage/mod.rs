@@ -1,4 +1,4 @@
-//! Ledger storage, which locates entries: memory tables, tables on disk, checkpoints and the write cache.
+//! Ledger storage, which locates entries: memory tables, tables on disk and checkpoints.
 
 pub(crate) mod checkpoint;
 pub(crate) mod checkpointer;
