@@ -233,9 +233,15 @@ impl<B: Batch> Core<B> {
                 let until =
                     end.min(same_until).min(started_until).min(start.saturating_add(ranks_left));
                 let lot = if losses_alone > 0 { 1 } else { lot };
+                let failed = self.failed(evidence, state, losses_alone);
+                // A message that is never settled would stop its process for the whole of each longer isolation.
+                let losses_alone = match evidence {
+                    Evidence::Lease { is_started: true } => before.losses_alone.max(1),
+                    _ => losses_alone,
+                };
                 ended.push(Ended {
                     run: (start, until, state),
-                    failed: self.failed(evidence, state, losses_alone),
+                    failed,
                     suspect: Some(Suspect { losses, losses_alone, lot }),
                 });
                 (rank, start) = (rank + until - start, until);

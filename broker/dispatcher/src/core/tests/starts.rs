@@ -256,3 +256,17 @@ fn an_expired_lease_counts_for_a_started_message_and_not_for_the_one_behind_it()
     }
     assert_eq!((segment.dead(), given[0].0, given[0].1.attempt), (vec![0], 1, 1));
 }
+
+#[test]
+fn a_message_that_is_never_settled_gets_only_the_shortest_isolation() {
+    let mut segment = Segment::new(Kind::Shared, 10, 1);
+    let mut given = segment.attach_reporting(1);
+    for _ in 0..5 {
+        if segment.marks[&0].is_some() {
+            start(&mut segment, given[0], false);
+        }
+        given = segment.pass(2 * segment.core.policy().lease_ms);
+    }
+    assert_eq!(segment.marks[&0], Some(3_000));
+    assert!(given[0].1.attempt >= 5, "the expired leases count all the same");
+}
