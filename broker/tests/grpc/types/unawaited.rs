@@ -2,7 +2,7 @@
 
 use geminga_proto::{
     admin::v1::{DrainBrokerRequest, SetPoliciesRequest},
-    v1::{Flush, Leave, Ping, Policies},
+    v1::{ConsumeFrame, Credit, Flush, Leave, Ping, Policies, subscriber_client::SubscriberClient},
 };
 
 use super::*;
@@ -186,4 +186,23 @@ async fn accepts_are_taken_while_the_consumer_reads_nothing() {
         consumer.send(Frame::Settle(settle)).await;
     }
     eventually("they are settled", async || explain(&client).await.mark_delete_next == 3).await;
+}
+
+#[tokio::test]
+async fn an_accept_that_arrives_together_with_the_end_of_its_connection_counts() {
+    let (cluster, client) = holding_for(HOUR).await;
+    let (frames, outbound) = futures::channel::mpsc::unbounded();
+    let send = |frame| frames.unbounded_send(ConsumeFrame { frame: Some(frame) }).expect("open");
+    send(Frame::Open(open("one", &settings(SubscriptionType::Shared))));
+    send(Frame::Credit(Credit { messages: 1, bytes: 1 << 20 }));
+    // Without a socket, the broker learns of the accept and of the end in the same moment.
+    let mut subscriber = SubscriberClient::new(cluster.broker().services());
+    let mut replies = subscriber.consume(outbound).await.expect("begun").into_inner();
+    replies.message().await.expect("opened");
+    publish(&client, 1, 1).await;
+    let reply = replies.message().await.expect("no refusal").and_then(|reply| reply.reply);
+    let Some(Reply::Delivery(delivery)) = reply else { panic!("not a delivery: {reply:?}") };
+    send(Frame::Settle(Settle { token: 0, unawaited: true, verb: Some(accept(&delivery)) }));
+    drop(replies);
+    eventually("it is settled", async || explain(&client).await.mark_delete_next == 1).await;
 }

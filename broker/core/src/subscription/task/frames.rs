@@ -2,7 +2,7 @@
 
 use geminga_proto::{
     reason::Reason,
-    v1::{ConsumeFrame, Credit, Settle, consume_frame::Frame, consume_reply::Reply},
+    v1::{ConsumeFrame, Credit, Settle, consume_frame::Frame, consume_reply::Reply, settle::Verb},
 };
 
 use super::{super::handle::invalid, Dispatcher, Done, carry_out::AnswerTo, lives::Ending};
@@ -50,6 +50,24 @@ impl Dispatcher {
             Some(Frame::Leave(_)) => self.ends(consumer, Ending::Left),
             Some(Frame::Open(_)) => self.out_of_turn(consumer, "the stream is already open"),
             None => self.out_of_turn(consumer, "a frame of an unknown kind"),
+        }
+    }
+
+    /// Applies the settles and the `Leave` that arrived just before a client left. Frames that ask for something are pointless now.
+    pub(super) fn take_last_frames(&mut self, consumer: u64) {
+        let settles_max = self.shared.config.limits.settles_in_flight_max;
+        for _ in 0..settles_max {
+            let next = self.members.get_mut(&consumer).and_then(|one| one.poll_frame(settles_max));
+            let Some(Some(Ok(frame))) = next else { return };
+            let counts = match &frame.frame {
+                Some(Frame::Settle(settle)) => {
+                    !matches!(settle.verb, Some(Verb::Extend(_) | Verb::Started(_)))
+                }
+                other => matches!(other, Some(Frame::Leave(_))),
+            };
+            if counts {
+                self.frame(consumer, Some(Ok(frame)));
+            }
         }
     }
 

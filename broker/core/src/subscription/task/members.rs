@@ -253,6 +253,9 @@ impl Dispatcher {
         if member.ending == Some(Ending::HalfClosed) && member.outbox.has_ended() {
             self.core.detach(consumer, true);
         } else {
+            if !member.outbox.is_cut() {
+                self.take_last_frames(consumer);
+            }
             self.lose(consumer);
         }
         self.finish(consumer, Ok(()));
