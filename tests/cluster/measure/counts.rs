@@ -108,10 +108,16 @@ async fn client(server: &Standalone) -> Client {
     Client::builder().server(&server.server).build().await.expect("it connects")
 }
 
-/// The bytes that `memcpy` and its relatives moved, from DHAT's list of program points.
+/// The bytes that `memcpy` and its relatives moved, from DHAT's list of call sites. A site that copies less than a message at a time
+/// moves structs and not payloads, and is left out.
 fn copied_bytes(output: &Path) -> f64 {
     let results: serde_json::Value =
         serde_json::from_slice(&fs::read(output).expect("DHAT's results")).expect("JSON");
     let points = results["pps"].as_array().expect("program points");
-    points.iter().map(|point| point["tb"].as_f64().expect("total bytes")).sum()
+    let totals =
+        points.iter().map(|point| ["tb", "tbk"].map(|key| point[key].as_f64().expect(key)));
+    totals
+        .filter(|[bytes, calls]| bytes / calls >= VALUE_BYTES as f64)
+        .map(|[bytes, _]| bytes)
+        .sum()
 }
