@@ -90,10 +90,12 @@ pub fn encode_reusing(spare: &mut BytesMut, header: &EntryHeader, payload: Bytes
     const REUSED_BYTES_MAX: usize = 512;
     let (length, mut own) = (header.encoded_len(), BytesMut::new());
     let head = if length <= REUSED_BYTES_MAX { spare } else { &mut own };
-    head.reserve(PREFIX_BYTES + length);
-    head.put_u8(VERSION);
-    head.put_u32_le(length as u32);
-    header.encode_raw(head);
+    head.resize(PREFIX_BYTES + length, 0);
+    // A slice takes single bytes without a call for each.
+    let mut rest = &mut head[..];
+    rest.put_u8(VERSION);
+    rest.put_u32_le(length as u32);
+    header.encode_raw(&mut rest);
     Payload { head: head.split().freeze(), body: payload, trace: None }
 }
 

@@ -52,6 +52,7 @@ struct State<T> {
     /// Woken whenever `changed` is notified.
     updates: Option<Waker>,
     gone: bool,
+    is_cut: bool,
     waker: Option<Waker>,
 }
 
@@ -81,6 +82,7 @@ pub(crate) fn outbox<T>(bytes_max: usize) -> (Outbox<T>, OutboxStream<T>) {
         ended: false,
         updates: None,
         gone: false,
+        is_cut: false,
         waker: None,
     };
     let state = Mutex::new(state);
@@ -121,6 +123,12 @@ impl<T> Outbox<T> {
     #[must_use]
     pub(crate) fn is_gone(&self) -> bool {
         self.0.state.lock().gone
+    }
+
+    /// Whether a [`Cutter`] ended the stream. No further frame of the client may take effect then.
+    #[must_use]
+    pub(crate) fn is_cut(&self) -> bool {
+        self.0.state.lock().is_cut
     }
 
     /// Whether the client stayed to the end: the transport took the end of the stream before the client left.
@@ -277,6 +285,7 @@ pub(crate) struct Cutter<T>(Arc<Buffer<T>>);
 
 impl<T> Cutter<T> {
     pub(crate) fn cut(&self, why: Refusal) {
+        self.0.state.lock().is_cut = true;
         self.0.set_end(Err(why.into()));
         self.0.leave();
     }
