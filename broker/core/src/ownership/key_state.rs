@@ -20,5 +20,7 @@ pub(crate) struct KeySearch {
     /// These offsets have been searched, except for `unread`.
     pub(crate) covered: Range<u64>,
     pub(crate) unread: Range<u64>,
+    /// The number of bytes read so far.
+    pub(crate) bytes: usize,
     pub(crate) found: FoundKeys,
 }

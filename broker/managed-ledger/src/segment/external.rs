@@ -47,7 +47,46 @@ impl Shared {
     }
 }
 
+/// The first offset of these half-open runs, or `end` without runs, and the number of their offsets.
+fn first_and_count(runs: impl Iterator<Item = (u64, u64)>, end: Offset) -> (Offset, u64) {
+    runs.fold((end, 0), |(first, count), run| (first.min(Offset(run.0)), count + run.1 - run.0))
+}
+
 impl ManagedLedger {
+    /// The first offset and the size of a subscription's backlog. An external consumer never gets the messages that are addressed to
+    /// another subscription, so they are no part of its lag.
+    pub(super) fn lag_of(&self, id: SubscriptionId) -> Option<(Offset, u64)> {
+        let end = *self.shared.end.borrow();
+        let (dues, cursors) = (self.shared.dues.lock(), self.shared.cursors.lock());
+        let cursor = cursors.get(&id)?;
+        let (from, messages) = self.shared.backlog_of(id, cursor, end);
+        let addressed = &dues.addressed;
+        Some(if messages == 0 || addressed.is_empty() || !cursor.is_at_commit() {
+            (from, messages)
+        } else if from == cursor.mark_delete_next() {
+            first_and_count(addressed.without_others(id, cursor.open_below(end)), end)
+        } else {
+            first_and_count(addressed.without_others(id, [(from.0, end.0)].into_iter()), end)
+        })
+    }
+
+    /// The first offset and the number of the unsettled messages, without those that are addressed to another subscription.
+    #[must_use]
+    pub fn own_unsettled(&self, id: SubscriptionId) -> Option<(Offset, u64)> {
+        let end = *self.shared.end.borrow();
+        let (dues, cursors) = (self.shared.dues.lock(), self.shared.cursors.lock());
+        let open = cursors.get(&id)?.open_below(end);
+        Some(first_and_count(dues.addressed.without_others(id, open), end))
+    }
+
+    /// The first offset at or after `from` that is not known to be addressed to another subscription.
+    #[must_use]
+    pub fn next_own_offset(&self, id: SubscriptionId, from: Offset) -> Offset {
+        let dues = self.shared.dues.lock();
+        let next = dues.addressed.without_others(id, [(from.0, u64::MAX)].into_iter()).next();
+        next.map_or(from, |(first, _)| Offset(first))
+    }
+
     /// Marks a subscription that an external consumer created and no native consumer has used. The mark is not stored: the caller
     /// repeats the call after each load.
     pub fn set_external(&self, subscription: SubscriptionId, is_external: bool) {

@@ -1,6 +1,10 @@
 //! Replayed dead letters beside Kafka clients.
 
-use geminga_proto::{admin::v1::ReplayDeadLettersRequest, reason::Reason, v1::SubscriptionType};
+use geminga_proto::{
+    admin::v1::{DescribeSubscriptionRequest, ReplayDeadLettersRequest},
+    reason::Reason,
+    v1::{ExplainRequest, SubscriptionType},
+};
 
 use super::{
     keys::{kafka_keyed, misplaced_key},
@@ -8,9 +12,10 @@ use super::{
 };
 use crate::{
     console::{console, lag},
-    harness::{Cluster, eventually, refused},
+    harness::{Client, Cluster, eventually, refused},
     messages::subscribed,
     replay::{picked, reject, rejected, replay, replaying, subscribe},
+    types::TOPIC,
 };
 
 #[tokio::test]
@@ -61,4 +66,34 @@ async fn a_replayed_key_returns_to_the_partition_that_its_producers_own_partitio
     let for_all = ReplayDeadLettersRequest { all_subscriptions: true, ..replaying() };
     assert_eq!(replay(&client, for_all).await, (1, 0));
     assert_eq!(values(&wire.fetch("t", chosen, 1).await), [(1, "x".to_owned())]);
+}
+
+/// The lag of the group `g`, as its description and its explanation show it.
+async fn lags_of_group(client: &Client) -> (u64, u64) {
+    let request = DescribeSubscriptionRequest { topic: TOPIC.into(), name: "g".into() };
+    let described = client.admin().describe_subscription(request).await.expect("described");
+    let request =
+        ExplainRequest { topic: TOPIC.into(), subscription: "g".into(), segment: Some(0) };
+    let explained = client.subscriber().explain(request).await.expect("explained").into_inner();
+    let held = explained.segments[0].held.iter().map(|held| held.messages).sum();
+    (described.into_inner().cursors[0].backlog_messages, held)
+}
+
+#[tokio::test]
+async fn a_replay_for_another_subscription_is_no_part_of_a_groups_lag() {
+    for (committed, lag) in [(1, 1), (2, 0)] {
+        let cluster = Cluster::start_with(listens).await;
+        let client = subscribed(&cluster, 1, SubscriptionType::Shared).await;
+        rejected(&client, 2).await;
+        let mut wire = Wire::to(cluster.broker()).await;
+        assert_eq!(wire.commit("g", "t", 0, committed).await, Code::NONE);
+        assert_eq!(replay(&client, replaying()).await, (2, 0)); // 2 and 3
+        assert_eq!(lags_of_group(&client).await, (lag, lag));
+        // The group catches up, repeats its commit, and goes back to the start.
+        for (offset, stored, lag) in [(2, 4, 0), (2, 4, 0), (0, 0, 2)] {
+            assert_eq!(wire.commit("g", "t", 0, offset).await, Code::NONE);
+            assert_eq!(lags_of_group(&client).await, (lag, lag), "after a commit of {offset}");
+            assert_eq!(wire.committed("g", "t", 0).await, (Code::NONE, stored));
+        }
+    }
 }
