@@ -1,7 +1,7 @@
 //! Finds out which kinds of keys a topic holds, if they were stored before the topic had a mark (see `keys.rs`).
 //!
 //! The search goes from the newest messages to the oldest, and ends at the first native or misplaced key. So a producer that has
-//! written keys before waits for a few reads. Only a new kind of producer waits for the whole log.
+//! written keys before waits for a few reads. For a new kind of producer it is bounded in bytes and time, and older keys do not count.
 
 use std::time::Duration;
 
@@ -14,7 +14,6 @@ use geminga_proto::{
         segment_request::{FindNativeKeys, Verb},
     },
     key_hash::kafka_segment,
-    reason::Reason,
     v1::PayloadFormat,
 };
 use geminga_records::kafka;
@@ -29,19 +28,21 @@ use crate::{
     relay, storage_errors,
 };
 
-/// A write waits this long for the search. Then it is refused, and its retry continues the search.
+/// The search reads this much of a topic, in equal parts of its segments.
+const TOPIC_BYTES: usize = 64 << 20;
+/// The search ends this long after every segment has answered once.
 const WAIT_MAX: Duration = Duration::from_secs(3);
 const SEGMENTS_AT_ONCE: usize = 16;
 /// The size of one read, and of a segment's first step.
 const READ_BYTES: usize = 256 << 10;
-const STEP_BYTES: usize = 8 << 20;
+const STEP_BYTES: usize = 1 << 20;
 /// The number of newest offsets with which the search begins. Each further range doubles the covered part.
 const FIRST_OFFSETS: u64 = 256;
 
 /// The kinds of keys in a topic, beginning with the segment `own`. `unfinished` if a key decided before all were read.
 ///
 /// # Errors
-/// BUSY if the search needs more time; an error of a segment's owner.
+/// An error of a segment's owner.
 pub(crate) async fn in_topic(
     shared: &SharedContext,
     topic: &Topic,
@@ -50,7 +51,7 @@ pub(crate) async fn in_topic(
     let verb = Verb::FindNativeKeys(FindNativeKeys { layout_epoch: topic.layout_epoch });
     let others = topic.segment_ids().filter(|id| *id != own);
     let mut left: Vec<SegmentId> = [own].into_iter().chain(others).collect();
-    let (deadline, mut all) = (Instant::now() + WAIT_MAX, FoundKeys::default());
+    let (mut deadline, mut all) = (None, FoundKeys::default());
     loop {
         let round = std::mem::take(&mut left);
         let (first, rest) = round.split_at(1);
@@ -71,13 +72,9 @@ pub(crate) async fn in_topic(
         if all.misplaced || left.is_empty() {
             return Ok(FoundKeys { unfinished: !left.is_empty(), ..all });
         }
-        if Instant::now() >= deadline {
-            let message = format!(
-                "the broker is comparing the stored keys of {0} with those of this producer; send the batch again. If every producer \
-                 uses Kafka's partitioner, this command ends the wait: geminga topic update {0} --partitioner kafka",
-                topic.name
-            );
-            return Err(Refusal::new(Reason::Busy, message));
+        let now = Instant::now();
+        if now >= *deadline.get_or_insert(now + WAIT_MAX) {
+            return Ok(all);
         }
     }
 }
@@ -109,7 +106,8 @@ pub(crate) async fn step(
         *search = KeySearch { layout_epoch, covered: end..end, ..KeySearch::default() };
         budget = READ_BYTES;
     }
-    while !search.found.native && has_unread(&mut search, end) {
+    let bytes_max = TOPIC_BYTES / topic.segments.len();
+    while !search.found.native && search.bytes < bytes_max && has_unread(&mut search, end) {
         if budget == 0 {
             return Ok(FoundKeys { unfinished: true, ..search.found });
         }
@@ -129,6 +127,7 @@ pub(crate) async fn step(
             Err(CompactedReadError::Read(error)) => return Err(storage_errors::of_read(&error)),
         };
         search.unread.start = next.max(from + 1);
+        search.bytes += bytes;
         budget = budget.saturating_sub(bytes);
     }
     Ok(search.found)

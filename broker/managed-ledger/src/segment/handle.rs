@@ -238,11 +238,7 @@ impl ManagedLedger {
     /// A subscription's backlog. Bytes and age cover everything from its first unsettled message on.
     #[must_use]
     pub fn backlog_of(&self, subscription: SubscriptionId) -> Option<Backlog> {
-        let end = *self.shared.end.borrow();
-        let cursors = self.shared.cursors.lock();
-        let (from, messages) =
-            self.shared.backlog_of(subscription, cursors.get(&subscription)?, end);
-        drop(cursors);
+        let (from, messages) = self.lag_of(subscription)?;
         Some(Backlog { messages, ..self.backlog(from) })
     }
 

@@ -188,7 +188,7 @@ impl Dispatcher {
     }
 
     pub(super) fn explained(&self) -> SegmentExplained {
-        let explained = self.core.explain();
+        let explained = self.without_messages_for_others(self.core.explain());
         let held = explained.held.iter().map(|held| Held {
             by: held_by(held.by).into(),
             messages: held.messages,

@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use geminga_dispatcher::Explained;
 use geminga_managed_ledger::{SettleError, Settlement};
 use geminga_proto::{
     ids::Offset,
@@ -47,7 +48,7 @@ impl Commits {
 }
 
 impl Dispatcher {
-    pub(super) fn commit(&mut self, commit: Commit, answer: Answer<u64>) {
+    pub(super) fn commit(&mut self, mut commit: Commit, answer: Answer<u64>) {
         if self.core.gauges().1 > 0 {
             let words = format!(
                 "subscription {} has native consumers; a Kafka group takes it over once they have left",
@@ -67,6 +68,9 @@ impl Dispatcher {
         (self.commits.fence, self.commits.is_of_group) = (fence.max(commit.fence), true);
         let (ledger, to) = (self.segment.ledger(), AnswerTo::Call(answer, Instant::now()));
         if let Ok(offset) = u64::try_from(commit.offset) {
+            // A client commits the offset after its last message, and never gets those for another subscription that follow it.
+            let offset = ledger.next_own_offset(self.id, Offset(offset)).0;
+            commit.offset = offset.cast_signed();
             let offset = offset.min(ledger.end().borrow().0).max(ledger.first_offset().0);
             let on_its_way = if self.records.is_empty() { 0 } else { self.commits.last };
             self.commits.last = offset;
@@ -118,6 +122,20 @@ impl Dispatcher {
                 sleep(ADOPT_AGAIN_AFTER).await;
             }
         });
+    }
+
+    /// The core reads nothing for an external consumer, so only the ledger knows the messages that are for another subscription.
+    pub(super) fn without_messages_for_others(&self, mut explained: Explained) -> Explained {
+        if (self.commits.is_of_group || self.external_consumer().is_some())
+            && let [held] = explained.held.as_mut_slice()
+            && held.by == geminga_dispatcher::HeldBy::NoConsumer
+            && let Some((first, messages)) = self.segment.ledger().own_unsettled(self.id)
+        {
+            (held.first, held.messages) = (first.0, messages);
+            (explained.mark_delete, explained.end) = (first.0, explained.end.max(first.0));
+            explained.held.retain(|held| held.messages > 0);
+        }
+        explained
     }
 
     /// Shows the messages that have no native consumer as held by the external one.
