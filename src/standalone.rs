@@ -411,6 +411,7 @@ async fn start_bookie(
         let label = ("bookie".into(), number.to_string().into());
         BookieMetrics::register(registry.sub_registry_with_label(label))
     });
+    let sized = common.memory.bookie();
     Bookie::start(BookieParts {
         disk: Arc::new(disk),
         journal_io: Io::thread(&format!("journal-{number}")),
@@ -422,9 +423,10 @@ async fn start_bookie(
         config: BookieConfig {
             id: bookie_id(number),
             address: format!("in-process-{number}"),
-            journal_file_bytes: journal_file_bytes(space.total, count.into()),
+            journal_file_bytes: journal_file_bytes(space.total, count.into())
+                .min(sized.journal_file_bytes),
             take_new_incarnation: common.take_new_incarnation,
-            ..common.memory.bookie()
+            ..sized
         },
         metrics,
         crash_points: geminga_bookie::crash_points::CrashPoints::default(),

@@ -24,6 +24,9 @@ pub enum UnitError {
     /// It does not begin with a whole number.
     #[error("{0:?} does not begin with a whole number")]
     Number(String),
+    /// The number has a fraction.
+    #[error("{0:?} has a fraction: write a whole number of a smaller unit")]
+    Fraction(String),
     /// The unit is missing or unknown.
     #[error("{text:?} needs one of the units {units}")]
     Unit {
@@ -66,6 +69,9 @@ fn parse(text: &str, units: &[(&str, u64)], unit_default: Option<u64>) -> Result
     let (number, unit) = text.split_at(digits);
     if number.is_empty() {
         return Err(UnitError::Number(text.to_owned()));
+    }
+    if unit.starts_with('.') {
+        return Err(UnitError::Fraction(text.to_owned()));
     }
     let number: u64 = number.parse().map_err(|_| UnitError::TooLarge(text.to_owned()))?;
     let unit = unit.trim_start();
@@ -170,6 +176,7 @@ mod tests {
 
     #[test]
     fn an_invalid_size_or_time_is_refused() {
+        assert_eq!("1.5GiB".parse::<ByteSize>(), Err(UnitError::Fraction("1.5GiB".to_owned())));
         for text in [
             "",
             "MiB",

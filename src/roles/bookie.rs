@@ -133,7 +133,7 @@ fn parts(
             )),
         }
     })?;
-    config.journal_file_bytes = journal_file_bytes(space.total, 1);
+    config.journal_file_bytes = journal_file_bytes(space.total, 1).min(config.journal_file_bytes);
     Ok(BookieParts {
         disk: Arc::new(disk),
         journal_io: Io::thread("journal"),

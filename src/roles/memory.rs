@@ -115,6 +115,8 @@ impl Memory {
         BookieConfig {
             queue_bytes_max: self.share_usize(8, 32, 64),
             read_buffer_bytes: self.share_usize(4, 32, 4096),
+            // Maintenance holds at least one whole journal file in memory.
+            journal_file_bytes: self.share(8, 16, 64),
             move_bytes: self.share(8, 16, 128),
             ..BookieConfig::default()
         }

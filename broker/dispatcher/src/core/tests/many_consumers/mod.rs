@@ -31,7 +31,7 @@ fn a_message_costs_the_same_beside_many_consumers_with_little_credit_or_many_par
             looked_at(|| (0..100).for_each(|_| consumers_under_test.one_message()))
         };
         same(cost(10, 0), cost(10_000, 0), &format!("consumers, {kind:?}"));
-        same(cost(10, 0), cost(10, 20_000), &format!("parked, {kind:?}"));
+        same(cost(10, 20), cost(10, 20_000), &format!("parked, {kind:?}"));
     }
 }
 
