@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
-use geminga_managed_ledger::{PublishBatch, Settlement};
+use geminga_managed_ledger::PublishBatch;
 use geminga_proto::{
     ids::{Offset, SubscriptionId},
     internal::v1::segment_request::StoreReplayed,
@@ -88,7 +88,7 @@ async fn is_consumed_externally(
 /// dispatcher settles the batch when it reads it.
 async fn settle_for_others(segment: &Segment, addressee: SubscriptionId, run: (Offset, Offset)) {
     let others = segment.subscriptions().into_iter().filter(|(id, _)| *id != addressee);
-    let settles = others.map(|(id, _)| segment.ledger().settle(id, Settlement::Accept(vec![run])));
+    let settles = others.map(|(id, _)| segment.ledger().skip(id, run));
     let settles: Vec<_> = settles.collect();
     for error in join_all(settles).await.into_iter().filter_map(Result::err) {
         tracing::debug!(topic = %segment.topic(), %error, "a replayed batch stays in another subscription's backlog until it is read");

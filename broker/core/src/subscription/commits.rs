@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use geminga_proto::{
-    ids::SubscriptionId,
+    ids::{Offset, SubscriptionId},
     internal::v1::segment_request::{CommitOffset, ReadCommit},
     names::SubscriptionName,
     storage::v1::Commit,
@@ -62,5 +62,13 @@ pub(crate) async fn read_commit_here(
     let subscription = find(shared, segment, (&asked.name, asked.subscription)).await?;
     open_cursor(&shared.catalog, segment, &subscription).await?;
     let next = segment.ledger().mark_delete_next(subscription.id).ok_or_else(deleted)?;
-    Ok((segment.ledger().committed(subscription.id), next.0))
+    let mut commit = segment.ledger().committed(subscription.id);
+    // Messages that are addressed to another subscription are no lag, also in the tools that compute it from this offset.
+    if let Some(commit) = &mut commit
+        && let Ok(offset) = u64::try_from(commit.offset)
+    {
+        let own = segment.ledger().next_own_offset(subscription.id, Offset(offset));
+        commit.offset = own.0.cast_signed();
+    }
+    Ok((commit, next.0))
 }

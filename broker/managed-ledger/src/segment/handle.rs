@@ -117,6 +117,20 @@ impl ManagedLedger {
         self.change_cursor(CursorChange::Settle(subscription, settlement))
     }
 
+    /// Settles the messages from `run.0` to `run.1` because they are addressed to another subscription. Unlike [`Self::settle`],
+    /// this leaves an external consumer's commit valid.
+    #[must_use]
+    pub fn skip(
+        &self,
+        subscription: SubscriptionId,
+        run: (Offset, Offset),
+    ) -> Outcome<Offset, SettleError> {
+        self.change_cursor(CursorChange::SettleByPolicy(
+            subscription,
+            Settlement::Accept(vec![run]),
+        ))
+    }
+
     /// Logs messages that were delivered (L2). Logging is asynchronous, ordered with the calls to [`Self::settle`], and never
     /// awaited. These records are dropped first under pressure: when the owner is busy, a cursor is at its limit, or a ledger
     /// fails.

@@ -160,6 +160,8 @@ enum CursorChange {
     Create(SubscriptionId, Start),
     Remove(SubscriptionId),
     Settle(SubscriptionId, Settlement),
+    /// No consumer asked for it, so an external consumer's commit stays valid.
+    SettleByPolicy(SubscriptionId, Settlement),
 }
 
 /// The result of a load.

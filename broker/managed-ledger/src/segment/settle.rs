@@ -1,12 +1,9 @@
 //! The owner's part in settling: it admits or refuses a cursor change, and handles the effects of durable changes. Changes are
 //! decided and written in `settling.rs`.
 
-use geminga_proto::{
-    ids::{EntryId, Offset, SubscriptionId},
-    storage::v1::cursor_record::Record,
-};
+use geminga_proto::ids::{EntryId, Offset, SubscriptionId};
 
-use super::{CursorChange, lane::Appended, owner::Owner, publishing::Answer, settling::Resolved};
+use super::{CursorChange, lane::Appended, owner::Owner, publishing::Answer};
 use crate::{
     error::SettleError,
     types::{LeaseRecord, Settlement},
@@ -34,14 +31,9 @@ impl Owner {
         if self.refusal_to_settle().is_some() {
             return false;
         }
-        let Ok(mut change) = self.settling.resolve(CursorChange::Settle(id, settlement)) else {
+        let Ok(change) = self.settling.resolve(CursorChange::SettleByPolicy(id, settlement)) else {
             return false;
         };
-        if let Resolved::Record(_, decided) = &mut change
-            && let Record::Acked(acked) = &mut decided.record
-        {
-            acked.by_policy = true;
-        }
         self.settling.queue(change, None);
         true
     }

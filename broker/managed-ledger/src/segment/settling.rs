@@ -185,6 +185,7 @@ impl Settling {
     ) -> Result<Resolved, Result<Offset, SettleError>> {
         // A waiting change may create or remove the cursor, so its existence is known only when this change is processed.
         let settled = self.is_quiet();
+        let by_policy = matches!(change, CursorChange::SettleByPolicy(..));
         let cursors = self.shared.cursors.lock();
         match change {
             CursorChange::Create(id, start) => match cursors.get(&id) {
@@ -205,11 +206,17 @@ impl Settling {
             },
             CursorChange::Remove(id) if settled && !cursors.contains_key(&id) => Err(Ok(Offset(0))),
             CursorChange::Remove(id) => Ok(Resolved::Remove(id)),
-            CursorChange::Settle(id, settlement) => {
+            CursorChange::Settle(id, settlement) | CursorChange::SettleByPolicy(id, settlement) => {
                 let Some(cursor) = cursors.get(&id) else {
                     return Err(Err(SettleError::UnknownCursor));
                 };
-                self.decide(id, cursor, &settlement).map_err(Err)
+                let mut resolved = self.decide(id, cursor, &settlement).map_err(Err)?;
+                if let Resolved::Record(_, decided) = &mut resolved
+                    && let Record::Acked(acked) = &mut decided.record
+                {
+                    acked.by_policy = by_policy;
+                }
+                Ok(resolved)
             }
         }
     }

@@ -222,6 +222,27 @@ async fn a_group_holds_producers_back_only_while_it_has_a_member_and_an_offset()
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_departed_group_blocks_no_producer_after_messages_for_others_moved_its_cursor() {
+    for is_for_others in [true, false] {
+        let world = World::new().await;
+        let node = node(&world);
+        let log = old_and_new(&world, &node).await;
+        make_group(&log).await;
+        commit(&log, 1, false).await;
+        let run = (Offset(1), Offset(2));
+        let moved = match is_for_others {
+            true => log.skip(GROUP, run),
+            false => log.settle(GROUP, Settlement::Accept(vec![run])),
+        };
+        assert_eq!(moved.await.expect("settled"), Offset(3));
+        log.set_policy(TierPolicy { backlog_quota_bytes: Some(100), ..TierPolicy::default() });
+        let mut producer = Producer::named(&log, "other", 1).await;
+        pass(61.0).await;
+        assert_eq!(producer.send(&log, 1).await.is_ok(), is_for_others);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn messages_stamped_by_a_clock_that_was_set_back_do_not_make_earlier_ones_expire() {
     for compacts in [false, true] {
         let world = World::new().await;

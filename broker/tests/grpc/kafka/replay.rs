@@ -89,6 +89,8 @@ async fn a_replay_for_another_subscription_is_no_part_of_a_groups_lag() {
         assert_eq!(wire.commit("g", "t", 0, committed).await, Code::NONE);
         assert_eq!(replay(&client, replaying()).await, (2, 0)); // 2 and 3
         assert_eq!(lags_of_group(&client).await, (lag, lag));
+        let read_back = if lag == 0 { 4 } else { committed };
+        assert_eq!(wire.committed("g", "t", 0).await, (Code::NONE, read_back));
         // The group catches up, repeats its commit, and goes back to the start.
         for (offset, stored, lag) in [(2, 4, 0), (2, 4, 0), (0, 0, 2)] {
             assert_eq!(wire.commit("g", "t", 0, offset).await, Code::NONE);
