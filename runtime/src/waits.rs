@@ -19,7 +19,7 @@ use tokio::{
 
 /// Skips the polls of a future or stream that is pending and has not woken its task since.
 #[derive(Debug, Default)]
-pub struct Gate(Option<(Arc<Bell>, Waker)>);
+pub struct PollFilter(Option<(Arc<Bell>, Waker)>);
 
 #[derive(Debug)]
 struct Bell {
@@ -44,7 +44,7 @@ pub fn waker_of(wake: Arc<impl Wake + Send + Sync + 'static>) -> Waker {
     Waker::clone(&Waker::from(wake))
 }
 
-impl Gate {
+impl PollFilter {
     /// Calls `poll`, unless its last call was pending, came from the same task, and has not woken that task since.
     #[inline]
     pub fn poll<T>(
@@ -69,7 +69,7 @@ impl Gate {
     }
 
     /// Lets the next poll through.
-    pub fn open(&mut self) {
+    pub fn pass_next(&mut self) {
         if let Some((bell, _)) = &self.0 {
             bell.rang.store(true, Ordering::Relaxed);
         }
@@ -85,13 +85,13 @@ impl Gate {
 /// A future that is polled only after it asked for that, however often its task is woken for other reasons.
 pub struct Seldom<'a, T> {
     future: Pin<Box<dyn Future<Output = T> + Send + 'a>>,
-    gate: Gate,
+    filter: PollFilter,
 }
 
 impl<'a, T> Seldom<'a, T> {
     /// It may be polled after it has resolved only if the future itself may.
     pub fn new(future: impl Future<Output = T> + Send + 'a) -> Self {
-        Self { future: Box::pin(future), gate: Gate::default() }
+        Self { future: Box::pin(future), filter: PollFilter::default() }
     }
 }
 
@@ -100,8 +100,8 @@ impl<T> Future for Seldom<'_, T> {
 
     #[inline]
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
-        let Self { future, gate } = self.get_mut();
-        gate.poll(context, |context| future.as_mut().poll(context))
+        let Self { future, filter } = self.get_mut();
+        filter.poll(context, |context| future.as_mut().poll(context))
     }
 }
 
@@ -130,7 +130,7 @@ impl<T: Send + Sync + 'static> Changed<T> {
 #[derive(Debug, Default)]
 pub struct Alarm {
     timer: Option<Pin<Box<Sleep>>>,
-    gate: Gate,
+    filter: PollFilter,
 }
 
 impl Alarm {
@@ -145,9 +145,9 @@ impl Alarm {
         let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(at)));
         if timer.deadline() != at {
             timer.as_mut().reset(at);
-            self.gate.open();
+            self.filter.pass_next();
         }
-        self.gate.poll(context, |context| timer.as_mut().poll(context))
+        self.filter.poll(context, |context| timer.as_mut().poll(context))
     }
 }
 

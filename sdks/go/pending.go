@@ -33,7 +33,7 @@ func (p Pending) Wait(ctx context.Context) (Receipt, error) {
 }
 
 // Settling is the confirmation of a settle, to come: with it the settle is durable. To drop it abandons the answer, not the settle.
-// The server may take up to a second longer to make an accept durable, until Wait or Done is called or the consumer is closed.
+// The server may need up to a second longer to make an accept durable, until Wait or Done is called or the consumer is closed.
 type Settling struct {
 	source  *source
 	request *request

@@ -12,7 +12,7 @@ use futures::{Stream, StreamExt};
 use geminga_core::{Refusal, unreadable};
 use geminga_runtime::{
     pieces::{PieceWriter, Pieces},
-    waits::Gate,
+    waits::PollFilter,
 };
 use hyper::{
     HeaderMap,
@@ -30,7 +30,7 @@ const PACKED_BYTES: usize = 64 * 1024;
 pub(crate) struct Requests<B, M> {
     body: B,
     has_failed: bool,
-    gate: Gate,
+    filter: PollFilter,
     bytes_max: usize,
     /// The unread rest of the body's last frame.
     frame: Bytes,
@@ -50,7 +50,7 @@ where
         Self {
             body,
             has_failed: false,
-            gate: Gate::default(),
+            filter: PollFilter::default(),
             bytes_max,
             frame: Bytes::new(),
             partial: BytesMut::new(),
@@ -111,7 +111,7 @@ where
                 return Poll::Ready(Ok(Some(message)));
             }
             let body = Pin::new(&mut self.body);
-            match ready!(self.gate.poll(context, |context| body.poll_frame(context))) {
+            match ready!(self.filter.poll(context, |context| body.poll_frame(context))) {
                 Some(Ok(frame)) => self.frame = frame.into_data().unwrap_or_default(),
                 Some(Err(error)) => {
                     let status = Status::from_error(error.into());
@@ -159,7 +159,7 @@ fn too_large(what: &str, length: usize, limit: usize) -> Status {
 /// A response's body: the messages of a stream, and then its status.
 pub(crate) struct Replies<S> {
     stream: S,
-    gate: Gate,
+    filter: PollFilter,
     bytes_max: usize,
     writer: PieceWriter,
     stage: Stage,
@@ -174,8 +174,8 @@ enum Stage {
 
 impl<S> Replies<S> {
     pub(crate) fn new(stream: S, bytes_max: usize) -> Self {
-        let (gate, writer) = Default::default();
-        Self { stream, gate, bytes_max, writer, stage: Stage::Open }
+        let (filter, writer) = Default::default();
+        Self { stream, filter, bytes_max, writer, stage: Stage::Open }
     }
 }
 
@@ -191,9 +191,9 @@ where
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Pieces>, Status>>> {
-        let Self { stream, gate, bytes_max, writer, stage } = self.get_mut();
+        let Self { stream, filter, bytes_max, writer, stage } = self.get_mut();
         // HTTP/2 wakes the stream's own waker with each frame that it takes.
-        ready!(gate.poll(context, |context| {
+        ready!(filter.poll(context, |context| {
             while matches!(stage, Stage::Open) && writer.written() < PACKED_BYTES {
                 *stage = match stream.poll_next_unpin(context) {
                     Poll::Pending if writer.written() == 0 => return Poll::Pending,

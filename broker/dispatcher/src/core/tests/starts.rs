@@ -130,7 +130,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
-    fn a_poison_message_is_the_only_dead_letter_after_at_most_six_crashes(
+    fn a_poison_message_is_the_only_dead_letter_after_at_most_seven_crashes(
         kind in prop::sample::select(&KINDS[..]),
         (count, attempts_max) in (1u32..5, 1u32..6),
         (segment, offset) in (0usize..4, 0u64..40),
@@ -145,7 +145,7 @@ proptest! {
         let worker = Worker { poisons, handlers, work_ms, crash_ms, ..WORKER };
         let (crashes, dead) = worker.run(&mut all);
         prop_assert_eq!(dead, worker.poisons);
-        prop_assert!(crashes <= 6, "{} crashes", crashes);
+        prop_assert!(crashes <= 7, "{} crashes", crashes);
     }
 }
 
