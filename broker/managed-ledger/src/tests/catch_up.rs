@@ -45,6 +45,11 @@ async fn several_readers_of_the_same_old_range_ask_bookies_once_and_push_out_not
     assert_eq!(read_from(&log, Offset(0), middle).await, old);
     assert_eq!(hits.get() - read_ahead, old, "the second one waits for no bookie");
     assert!(misses.get() <= old + old / 10);
+    // All this pushed out nothing at the tail.
+    let tail_hits = node.metrics.cache_hits.get();
+    assert_eq!(read_from(&log, tail, end).await, of_tail);
+    assert_eq!(node.metrics.cache_hits.get(), tail_hits + of_tail);
+    assert!(node.metrics.cache_bytes.get() <= 10_000);
     // Kept a short while only.
     pass(31.0).await;
     assert_eq!(node.metrics.catch_up_bytes.get(), 0);
@@ -64,11 +69,6 @@ async fn several_readers_of_the_same_old_range_ask_bookies_once_and_push_out_not
     let longest = all.iter().max_by_key(|read| read.len()).expect("four reads");
     assert!(all.iter().all(|read| !read.is_empty() && longest.starts_with(read)));
     assert!(misses.get() - before <= longest.len() as u64 + 2, "one read for four");
-    // All this pushed out nothing at the tail.
-    let tail_hits = node.metrics.cache_hits.get();
-    assert_eq!(read_from(&log, tail, end).await, of_tail);
-    assert_eq!(node.metrics.cache_hits.get(), tail_hits + of_tail);
-    assert!(node.metrics.cache_bytes.get() <= 10_000);
 }
 
 #[tokio::test(start_paused = true)]
