@@ -61,6 +61,14 @@ async fn data_of_a_standalone_with_replayed_letters_and_many_holes_opens_whole()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn data_of_a_standalone_with_the_marks_of_an_upgrade_opens_whole() {
+    for sample in &samples::UPGRADE_MARKS {
+        let directory = sample.unpacked();
+        compare(sample, &Server::standalone(directory.path()).await.expect("it opens"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an etcd: cargo cluster"]
 async fn data_of_a_cluster_opens_whole() {
     for version in VERSIONS {

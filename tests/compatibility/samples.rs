@@ -58,6 +58,10 @@ pub(crate) const APPLICATIONS: Sample = sample!("12fc526", "applications");
 /// Topics that record which protocol placed keys first.
 pub(crate) const KEYS: Sample = sample!("925aaf5", "keys");
 
+/// Topics that have no keys yet, and logs that record their first offset before their first trim.
+pub(crate) const UPGRADE_MARKS: [Sample; 2] =
+    [sample!("4eb0d22", "keys"), sample!("4eb0d22", "closed")];
+
 const BLOCK: usize = 512;
 static ZEROES: [u8; 256 * 1024] = [0; 256 * 1024];
 

@@ -6,11 +6,13 @@ content_of_keys() {
     g topic update native --segments 3
     g topic create custom --segments 2 --partitioner kafka
     printf 'key-%d:value\n' 0 1 2 3 4 5 | kcat -P -b "$kafka" -t custom -K : -p 0
+    g topic create open --segments 2 --partitioner kafka
+    echo unkeyed | g produce open
 }
 
 questions_of_keys() {
     local topic
-    for topic in native custom; do
+    for topic in native custom open; do
         how='{"any_order":true}' ask consume $topic --reader --from earliest --exit-when-empty
         ask topic describe $topic
     done
