@@ -32,7 +32,8 @@ const NOTICE_MS = 8000;
 export function Notice() {
   const now = notice.use();
   useEffect(() => {
-    const timer = setTimeout(() => notice.set(undefined), NOTICE_MS);
+    // Effects run late, so this timer can fire after a newer notice was set.
+    const timer = setTimeout(() => notice.get() === now && notice.set(undefined), NOTICE_MS);
     return () => clearTimeout(timer);
   }, [now]);
   return (
