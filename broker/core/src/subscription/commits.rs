@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use geminga_managed_ledger::ManagedLedger;
 use geminga_proto::{
     ids::{Offset, SubscriptionId},
     internal::v1::segment_request::{CommitOffset, ReadCommit},
@@ -63,12 +64,20 @@ pub(crate) async fn read_commit_here(
     open_cursor(&shared.catalog, segment, &subscription).await?;
     let next = segment.ledger().mark_delete_next(subscription.id).ok_or_else(deleted)?;
     let mut commit = segment.ledger().committed(subscription.id);
-    // Messages that are addressed to another subscription are no lag, also in the tools that compute it from this offset.
-    if let Some(commit) = &mut commit
-        && let Ok(offset) = u64::try_from(commit.offset)
-    {
-        let own = segment.ledger().next_own_offset(subscription.id, Offset(offset));
-        commit.offset = own.0.cast_signed();
+    if let Some(commit) = &mut commit {
+        skip_messages_for_others(segment.ledger(), subscription.id, commit);
     }
     Ok((commit, next.0))
+}
+
+/// Moves a commit past the messages for other subscriptions that follow it. Its client never gets them, so they are no lag, also in
+/// the tools that compute lag from this offset. A negative offset is unchanged.
+pub(super) fn skip_messages_for_others(
+    ledger: &ManagedLedger,
+    id: SubscriptionId,
+    commit: &mut Commit,
+) {
+    if let Ok(offset) = u64::try_from(commit.offset) {
+        commit.offset = ledger.next_own_offset(id, Offset(offset)).0.cast_signed();
+    }
 }

@@ -15,8 +15,11 @@ use tokio::time::{Instant, sleep};
 
 use super::{Dispatcher, Done, carry_out::AnswerTo};
 use crate::{
-    catalog::Subscription, dispatchers::Answer, errors::Refusal, storage_errors,
-    subscription::FENCE,
+    catalog::Subscription,
+    dispatchers::Answer,
+    errors::Refusal,
+    storage_errors,
+    subscription::{FENCE, commits::skip_messages_for_others},
 };
 
 const ADOPT_AGAIN_AFTER: Duration = Duration::from_secs(10);
@@ -67,10 +70,8 @@ impl Dispatcher {
         }
         (self.commits.fence, self.commits.is_of_group) = (fence.max(commit.fence), true);
         let (ledger, to) = (self.segment.ledger(), AnswerTo::Call(answer, Instant::now()));
+        skip_messages_for_others(ledger, self.id, &mut commit);
         if let Ok(offset) = u64::try_from(commit.offset) {
-            // A client commits the offset after its last message, and never gets those for another subscription that follow it.
-            let offset = ledger.next_own_offset(self.id, Offset(offset)).0;
-            commit.offset = offset.cast_signed();
             let offset = offset.min(ledger.end().borrow().0).max(ledger.first_offset().0);
             let on_its_way = if self.records.is_empty() { 0 } else { self.commits.last };
             self.commits.last = offset;
