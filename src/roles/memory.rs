@@ -78,8 +78,7 @@ impl Memory {
         limits.connection_bytes_max = self.share(16, 16, 64);
         limits.publish_window_bytes = self.share(32, 8, 32);
         limits.dispatch_bytes_max = self.share(8, 24, 2048);
-        // A body of unknown length reserves the largest size, 32 MiB, while it arrives. Eight of them must fit at any limit.
-        limits.http_bodies_bytes_max = self.share(8, 256, 1024);
+        limits.http_bodies_bytes_max = self.share(8, 16, 1024);
         limits.relay_bytes_max = self.share(32, 32, 512);
     }
 
@@ -183,10 +182,7 @@ mod tests {
                 + caches.cache_bytes
                 + caches.catch_up_cache_bytes;
             assert!(sum <= limit / 4 * 3, "{sum} of {limit}");
-            assert!(
-                limits.http_bodies_bytes_max >= 8 * 32 * MIB,
-                "chunked requests would be refused"
-            );
+            assert!(limits.http_bodies_bytes_max <= limit / 8);
             assert!(limits.publish_window_bytes >= limits.batch_bytes_max);
             assert!(limits.connection_bytes_max >= limits.frame_bytes_max() as u64);
         }

@@ -8,9 +8,10 @@
 //! `record.rs`, `events/`), since JSON cannot express a batch, and users' values are kept as they were written (`written.rs`). The
 //! gateway gives exactly the guarantees of those calls. It knows only the API, and no topic, segment or owner.
 //!
-//! `console.rs` serves the console's files.
+//! `bodies.rs` bounds the memory of request bodies. `console.rs` serves the console's files.
 
 mod answer;
+mod bodies;
 mod console;
 mod events;
 mod fields;
@@ -24,17 +25,15 @@ mod resources;
 mod written;
 
 use geminga_core::{CoreHandle, Refusal, config::IssuerConfig};
-use geminga_runtime::budget::ByteBudget;
 
 pub use crate::console::is_console;
-use crate::{console::ConsoleConfig, origin::Hosts};
+use crate::{bodies::Bodies, console::ConsoleConfig, origin::Hosts};
 
 /// The state that all requests share.
 #[derive(Clone, Debug)]
 struct Gateway {
     core: CoreHandle,
-    /// Bytes of request bodies in memory, over all requests.
-    bodies: ByteBudget,
+    bodies: Bodies,
     /// Names under which browsers may reach this server.
     hosts: Hosts,
 }
@@ -45,7 +44,7 @@ pub fn router(core: &CoreHandle, services: axum::Router) -> axum::Router {
     let names = config.grpc().advertise.iter().chain(&config.http_hosts).map(String::as_str);
     let gateway = Gateway {
         core: core.clone(),
-        bodies: ByteBudget::new(config.limits.http_bodies_bytes_max),
+        bodies: Bodies::new(config.limits.http_bodies_bytes_max),
         hosts: Hosts::new(names),
     };
     let rest = resources::routes(&gateway)

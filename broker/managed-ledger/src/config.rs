@@ -65,7 +65,7 @@ pub struct ManagedLedgerConfig {
     /// The compacted view keeps a deleted key's tombstone for this long, and at most twice as long. This must exceed the time that
     /// a reader needs for a view.
     pub tombstones_kept: Duration,
-    /// Memory of all uploads to cold storage together, bytes; one upload takes about 60 MiB of it.
+    /// Memory of all uploads to cold storage together, bytes. It sets their number and the size of their reads.
     pub offload_bytes: u64,
     /// Blocks of offloaded ledgers kept in memory for readers, bytes, all segments together.
     pub object_block_bytes: u64,

@@ -68,6 +68,8 @@ pub(crate) struct View {
     floor: AtomicU64,
     /// Everything below this offset has expired or was deleted (M7).
     log_start: AtomicU64,
+    /// The largest payload of the last fetch into the catch-up cache, in bytes.
+    fetched_batch_bytes: AtomicU64,
     bounds: Mutex<FoundBounds>,
     open: Mutex<Option<OpenLedger>>,
     closed: Mutex<BTreeMap<LedgerId, Arc<LedgerMetadata>>>,
@@ -83,6 +85,7 @@ impl View {
             segment,
             // A restore may have lost the end of the log.
             log_start: AtomicU64::new(list.log_start.min(list.closed_end()).0),
+            fetched_batch_bytes: AtomicU64::new(0),
             bounds: Mutex::default(),
             list: Mutex::new(Arc::new(list)),
             floor: AtomicU64::new(0),

@@ -97,6 +97,24 @@ async fn readers_that_read_nothing_hold_no_more_than_the_budget_and_give_it_back
         .await;
 }
 
+#[tokio::test]
+async fn batches_larger_than_the_budget_are_delivered_beside_a_consumer_that_reads_nothing() {
+    let cluster = Cluster::start_as(|settings| {
+        settings.broker.limits.dispatch_bytes_max = 1 << 20;
+        settings.managed.cache_bytes = 0;
+    })
+    .await;
+    let client = cluster.client().await;
+    client.topic(TOPIC, 1).await;
+    let mut producer = client.producer(TOPIC).await;
+    for _ in 0..6 {
+        producer.publish(1, vec![0; 2 << 20]).await;
+    }
+    let _lazy = cluster.client().await.consumer(TOPIC, "lazy").await;
+    let mut eager = cluster.client().await.consumer(TOPIC, "eager").await;
+    assert_eq!(eager.deliveries(6).await, Vec::from_iter(0..6));
+}
+
 /// A connection from another address of this machine.
 async fn from_elsewhere(to: SocketAddr) -> TcpStream {
     let socket = TcpSocket::new_v4().expect("a socket");

@@ -293,6 +293,52 @@ async fn bad_requests_say_what_to_do_next() {
     }
 }
 
+/// A chunked publish whose body the server has begun to read.
+struct Chunked(TcpStream);
+
+impl Chunked {
+    async fn begin(cluster: &Cluster) -> Self {
+        let mut stream = TcpStream::connect(cluster.broker().address()).await.expect("it listens");
+        let headers = "host: localhost\r\nexpect: 100-continue\r\ntransfer-encoding: chunked";
+        let head = format!("POST {MESSAGES} HTTP/1.1\r\n{headers}\r\n\r\n");
+        stream.write_all(head.as_bytes()).await.expect("sent");
+        let mut chunked = Self(stream);
+        chunked.expect("HTTP/1.1 100 Continue\r\n\r\n").await;
+        chunked
+    }
+
+    async fn send(&mut self, bytes: usize) {
+        let chunk = format!("{bytes:x}\r\n{}\r\n", "x".repeat(bytes));
+        self.0.write_all(chunk.as_bytes()).await.expect("sent");
+    }
+
+    async fn expect(&mut self, text: &str) {
+        let mut answer = vec![0; text.len()];
+        self.0.read_exact(&mut answer).await.expect("answered");
+        assert_eq!(String::from_utf8_lossy(&answer), text);
+    }
+
+    async fn finish(mut self, bytes: usize) {
+        self.send(bytes).await;
+        self.send(0).await;
+        self.expect("HTTP/1.1 200").await;
+    }
+}
+
+#[tokio::test]
+async fn half_read_bodies_beyond_the_budget_block_neither_each_other_nor_a_small_one() {
+    let cluster = Cluster::start_with(|config| config.limits.http_bodies_bytes_max = 80_000).await;
+    shared_subscription(&cluster).await;
+    let mut large = Vec::new();
+    for _ in 0..3 {
+        let mut body = Chunked::begin(&cluster).await;
+        body.send(70_000).await;
+        large.push(body);
+    }
+    Chunked::begin(&cluster).await.finish(100).await;
+    futures::future::join_all(large.into_iter().map(|body| body.finish(70_000))).await;
+}
+
 #[tokio::test]
 async fn the_documentation_lists_every_path() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/clients/rest.md");

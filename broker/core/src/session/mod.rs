@@ -135,12 +135,10 @@ impl Session {
         extensions.insert(self.connection);
     }
 
-    /// Counts a request's body against the tenant's share of memory, until the result is dropped.
-    ///
-    /// # Errors
-    /// BUSY beyond that share.
-    pub fn reserve_body(&self, bytes: u64) -> Result<Share, Refusal> {
-        self.counted(self.connection.tenant().take_now(Pool::BodyBytes, bytes))
+    /// Waits until the tenant's share of memory has space for more of a request's body, and holds it until the result is dropped.
+    /// Cancel-safe.
+    pub async fn reserve_body(&self, bytes: u64) -> Share {
+        self.connection.tenant().take(Pool::BodyBytes, bytes).await
     }
 
     #[must_use]

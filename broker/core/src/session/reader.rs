@@ -26,6 +26,7 @@ use crate::{
     limits::Pool,
     ownership::Segment,
     relay, spans, storage_errors,
+    subscription::read_budget,
 };
 
 /// The messages that a reader gets.
@@ -179,13 +180,7 @@ impl Session {
         list.map(|list| ListValue::decode_value(&list)).transpose()
     }
 
-    /// Takes bytes from the broker's budget for messages on their way to clients: fewer if it is scarce, and none if it is used up.
-    #[must_use]
-    pub fn try_reserve_delivery(&self, bytes: u64) -> Option<Permit> {
-        crate::subscription::read_budget::share(&self.shared.dispatch_bytes, bytes)
-    }
-
-    /// The free bytes of that budget.
+    /// The free bytes of the broker's budget for messages on their way to clients.
     #[must_use]
     pub fn delivery_bytes_free(&self) -> u64 {
         let budget = &self.shared.dispatch_bytes;
@@ -232,6 +227,18 @@ impl Reader<'_> {
     #[must_use]
     pub fn end(&self) -> u64 {
         self.segment.ledger().end().borrow().0
+    }
+
+    /// Takes the bytes for a read at `from` from the broker's budget for messages on their way to clients: fewer if it is scarce,
+    /// and none if it is used up. A large batch gets its whole size, or nothing if the budget is scarce.
+    #[must_use]
+    pub fn try_reserve(&self, from: u64, bytes: u64) -> Option<Permit> {
+        let budget = &self.session.shared.dispatch_bytes;
+        let batch_bytes = self.segment.ledger().uncached_batch_bytes(Offset(from));
+        if !read_budget::is_large(batch_bytes) {
+            return read_budget::share(budget, bytes);
+        }
+        if read_budget::is_scarce(budget) { None } else { budget.try_acquire(batch_bytes) }
     }
 
     /// Checks the caller's right again, after a wait in which it may have lost its grant.

@@ -1,7 +1,10 @@
 //! Reads without a subscription: a stream from a given position, and a peek. Neither moves a cursor, settles anything or delays a
 //! consumer.
 
-use std::{ops::Range, sync::Arc};
+use std::{
+    ops::Range,
+    sync::{Arc, OnceLock},
+};
 
 use futures::StreamExt;
 use geminga_managed_ledger::{CompactedRead, CompactedReadError, ReadError, StoredBatch};
@@ -73,8 +76,12 @@ pub(super) fn delivery_of(stored: &StoredBatch, deliver: Vec<OffsetRange>) -> De
 }
 
 /// The batch without the messages outside these half-open runs, if they are most of it. A compressed batch is sent whole:
-/// decompressing it costs more than it saves.
-pub(super) fn part_of(stored: &StoredBatch, runs: &[(u64, u64)]) -> Option<StoredBatch> {
+/// decompressing it costs more than it saves. The first cut fills `index`, for a batch that may be cut many times.
+pub(super) fn part_of(
+    stored: &StoredBatch,
+    runs: &[(u64, u64)],
+    index: Option<&OnceLock<records::Index>>,
+) -> Option<StoredBatch> {
     let (header, base) = (&stored.header, stored.base_offset.0);
     let wanted: u64 = runs.iter().map(|(start, end)| end - start).sum();
     let plain = header.codec() == Codec::Unspecified && header.format() == PayloadFormat::Native;
@@ -84,8 +91,10 @@ pub(super) fn part_of(stored: &StoredBatch, runs: &[(u64, u64)]) -> Option<Store
     let runs: Vec<Range<u32>> =
         runs.iter().map(|(start, end)| (start - base) as u32..(end - base) as u32).collect();
     let (first, last) = (runs.first()?, runs.last()?);
+    let empty = records::Index::default();
+    let index = index.map(|index| index.get_or_init(|| records::Index::of(&stored.payload)));
     // A batch that cannot be cut is damaged: the consumer's decoder will say so.
-    let payload = records::cut(&stored.payload, &runs).ok()?;
+    let payload = records::cut_runs(&stored.payload, index.unwrap_or(&empty), &runs).ok()?;
     let base_offset = stored.base_offset.advance(first.start.into());
     let header = EntryHeader {
         base_offset: base_offset.0,
@@ -375,6 +384,8 @@ impl Reader {
         if read_budget::is_scarce(&self.shared.dispatch_bytes) {
             outbox.drained().await;
         }
+        let batch_bytes = self.segment.ledger().uncached_batch_bytes(Offset(self.next));
+        let turn = self.shared.large_reads.turn((self.segment.id().topic, None), batch_bytes).await;
         let mut held = read_budget::share(&self.shared.dispatch_bytes, bytes);
         let bytes = held.as_ref().map_or(1, Permit::bytes);
         let CompactedRead { batches, next } = match self.batches(bytes, messages).await {
@@ -400,7 +411,8 @@ impl Reader {
         };
         let nothing = batches.is_empty() && next.0 <= self.next;
         let mut all = true;
-        for stored in batches {
+        for mut stored in batches {
+            turn.attach(&mut stored.payload);
             let left = self.granted.0 - self.used.0;
             let passes = self.reader_throttle.passes(true, &self.shared.metrics);
             if left == 0 || self.used.1 >= self.granted.1 || !passes {
@@ -414,7 +426,7 @@ impl Reader {
             // Otherwise a reader with little credit would get a large batch again and again.
             if let [only] = delivery.deliver[..]
                 && stored.header.kept_runs.is_empty()
-                && let Some(part) = part_of(&stored, &[(only.first, only.last + 1)])
+                && let Some(part) = part_of(&stored, &[(only.first, only.last + 1)], None)
             {
                 delivery = as_stored(&part);
             }

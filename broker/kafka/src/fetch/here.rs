@@ -153,7 +153,7 @@ impl Fetch<'_> {
 
     /// Reads what there is, in the order of the request, until the answer is full.
     async fn read(&mut self) {
-        let (session, format) = (&self.client.session, KafkaFormat(&self.client.kafka.metrics));
+        let format = KafkaFormat(&self.client.kafka.metrics);
         let has_more = |part: &Part<'_>| {
             part.bytes_left > 0 && part.next < part.reader.end() && part.reader.pause().is_zero()
         };
@@ -170,17 +170,17 @@ impl Fetch<'_> {
                 && let Some(n) = due.next()
             {
                 let bytes = self.parts[n].bytes_left.min(capacity);
-                let held = session.try_reserve_delivery(bytes as u64);
-                let bytes = held.as_ref().map_or(bytes, |held| held.bytes() as usize);
+                let held = self.parts[n].reader.try_reserve(self.parts[n].next, bytes as u64);
+                let reserved = held.as_ref().map_or(bytes, |held| held.bytes() as usize);
                 // Beyond the budget an answer has one batch.
                 if held.is_none() {
                     self.is_due = true;
                     wave.extend((self.bytes == 0 && wave.is_empty()).then_some((n, 1, None)));
                     due.by_ref().for_each(drop);
                 } else {
-                    wave.push((n, bytes, held));
+                    wave.push((n, bytes.min(reserved), held));
                 }
-                capacity -= bytes;
+                capacity = capacity.saturating_sub(reserved);
             }
             let reads = wave.iter().map(|(n, bytes, _)| {
                 timeout(READ_MAX, self.parts[*n].reader.read(&format, self.parts[*n].next, *bytes))

@@ -19,12 +19,16 @@ use crate::{
     types::TierProgress,
 };
 
-/// Bytes asked from bookies at a time.
+/// The most bytes asked from bookies at a time.
 pub(super) const READ_BYTES: usize = 4 << 20;
+/// A read takes at most this part of the memory for uploads, which also holds a part, a block in three forms and a second read.
+const READ_PART: u64 = 16;
+/// Encoded bytes move to the part's buffer in pieces of this size, so that the encoder never collects a part of its own.
+const PIECE_BYTES: usize = 64 << 10;
 /// Bytes read back at a time.
 const VERIFY_BYTES: u64 = 4 << 20;
 
-/// The maximum memory of an upload, in bytes: the current read and the read-ahead, a block and its compressed form, and two parts.
+/// An upper bound for the memory of an upload with entries of the largest size, in bytes.
 pub(crate) fn upload_memory_bytes(cold: &ColdStorage) -> u64 {
     // An answer may exceed what was asked for by one entry of the largest size.
     let read = 2 * (READ_BYTES + (12 << 20));
@@ -51,6 +55,8 @@ pub(crate) struct Upload {
     pub(crate) segment: SegmentId,
     pub(crate) listed: Listed,
     pub(crate) uuid: [u8; 16],
+    /// The memory of all uploads together, in bytes.
+    pub(crate) budget_bytes: u64,
     pub(crate) watchers: Vec<mpsc::Sender<TierProgress>>,
     /// Bytes of the ledgers uploaded before this one, for the watchers.
     pub(crate) bytes_before: u64,
@@ -92,7 +98,8 @@ impl Upload {
         if next > last {
             return Ok(Vec::new());
         }
-        self.view.entries(place, EntryRange { first: next, last }, READ_BYTES).await
+        let bytes = (self.budget_bytes / READ_PART).clamp(1, READ_BYTES as u64) as usize;
+        self.view.entries(place, EntryRange { first: next, last }, bytes).await
     }
 
     fn begin(&self, part: usize, first: EntryId, next: Offset) -> Writing {
@@ -114,7 +121,7 @@ impl Upload {
         entries: &[Entry],
         objects: &mut Vec<Object>,
     ) -> Result<Writing, UploadError> {
-        let part_bytes = self.cold.config().part_bytes;
+        let piece_bytes = self.cold.config().part_bytes.min(PIECE_BYTES);
         for entry in entries {
             let base = match entry_header::decode(&entry.payload) {
                 Ok((header, _)) => {
@@ -128,8 +135,8 @@ impl Upload {
             };
             writing.encoder.push(entry, base);
             writing.entries += 1;
-            while let Some(part) = writing.encoder.take(part_bytes) {
-                writing.write.write(part).await?;
+            while let Some(piece) = writing.encoder.take(piece_bytes) {
+                writing.write.write(piece).await?;
             }
             if writing.encoder.is_full(self.cold.config().object_bytes) {
                 let next = self.begin(objects.len() + 1, entry.id.next(), writing.next);

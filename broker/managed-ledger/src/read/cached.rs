@@ -1,6 +1,6 @@
 //! Reads through the caches: first the tail cache, then the catch-up cache, then bookies or objects.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use geminga_proto::ids::Offset;
 
@@ -134,6 +134,8 @@ impl View {
     ) -> Result<Vec<Arc<StoredBatch>>, ReadError> {
         let plan = Plan { until: plan.until.min(fetching.limit), ..plan };
         let batches = self.fetch_batches(compacted, plan).await?;
+        let largest = batches.iter().map(|batch| batch.payload.len() as u64).max();
+        self.fetched_batch_bytes.store(largest.unwrap_or(0), Ordering::Relaxed);
         let batches: Vec<_> = batches.into_iter().map(Arc::new).collect();
         fetching.done(batches.clone());
         let metrics = &self.resources.metrics;
@@ -155,6 +157,21 @@ impl View {
             let offsets = end.0.saturating_sub(listed.base_offset.0);
             scaled(offsets, bytes.min(super::SCAN_BYTES) as u64, self.stored_bytes(listed))
         })
+    }
+
+    /// See [`crate::ManagedLedger::uncached_batch_bytes`].
+    pub(crate) fn uncached_batch_bytes(&self, from: Offset) -> u64 {
+        if self.tail.get(from).is_some() {
+            return 0;
+        }
+        let average = self.list().holding(from).and_then(|listed| {
+            let entries = match listed.is_open() {
+                true => self.open.lock().as_ref()?.last?.next().0,
+                false => listed.counts.entries,
+            };
+            self.stored_bytes(listed).checked_div(entries)
+        });
+        average.unwrap_or(0).max(self.fetched_batch_bytes.load(Ordering::Relaxed))
     }
 
     /// Caches the newest batch for readers at the tail.

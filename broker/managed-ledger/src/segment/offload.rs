@@ -214,17 +214,18 @@ impl Owner {
             return;
         };
         let (watchers, bytes_before, bytes_total) = self.old_ledgers.watchers(ledger);
+        let budget = self.shared.resources.offload_bytes.clone();
         let upload = Upload {
             view: Arc::clone(&self.shared.view),
             cold: cold.clone(),
             segment: self.shared.segment,
             listed,
             uuid,
+            budget_bytes: budget.total(),
             watchers,
             bytes_before,
             bytes_total,
         };
-        let budget = self.shared.resources.offload_bytes.clone();
         let run = async move {
             // An upload that would exceed the budget waits. A single upload always fits.
             let bytes = upload_memory_bytes(&upload.cold).min(budget.total());

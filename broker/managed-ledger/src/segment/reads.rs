@@ -60,6 +60,12 @@ impl ManagedLedger {
             .inspect(|batch| self.shared.resources.note_traffic(batch.payload.len() as u64))
     }
 
+    /// Estimates the size of the batch at `from` by its ledger's average and by the last fetch; 0 if the tail cache has it.
+    #[must_use]
+    pub fn uncached_batch_bytes(&self, from: Offset) -> u64 {
+        self.shared.view.uncached_batch_bytes(from)
+    }
+
     /// The batches in the native form, and whether that is all of them.
     fn in_native_form(
         &self,

@@ -1,8 +1,11 @@
 //! Reads batches into memory, within the broker's budget, so that consumers that do not read cannot fill it. When the budget is
 //! scarce, a read begins only after a connection has taken what it was given. When it is used up, one batch at a time is read beyond
-//! it: so such consumers cannot stop the others either.
+//! it: so such consumers cannot stop the others either. Reads of large batches take turns (`large_reads.rs`).
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, future::select_all, stream};
@@ -10,6 +13,7 @@ use geminga_managed_ledger::{ManagedLedger, ReadError, StoredBatch};
 use geminga_proto::{
     ids::{Offset, SubscriptionId},
     reason::Reason,
+    records::Index,
 };
 use geminga_runtime::budget::{ByteBudget, Permit};
 use tokio::time::timeout;
@@ -29,12 +33,15 @@ const POSTPONED_MAX: Duration = Duration::from_millis(250);
 const COPIED_BELOW_BYTES: usize = 1 << 20;
 /// The reads in flight for scattered redeliveries.
 const READS_AT_ONCE: usize = 16;
+/// A batch with more messages gets an index of its records when it is first cut.
+const INDEXED_ABOVE: u32 = 64;
 
 /// A stored batch, holding its share of the read-ahead budget until every connection it goes to has taken it.
 #[derive(Clone, Debug)]
 pub(super) struct Queued {
     pub(super) stored: Arc<StoredBatch>,
     pub(super) held: Option<Arc<Permit>>,
+    index: Option<Arc<OnceLock<Index>>>,
     delays: bool,
     for_others: bool,
 }
@@ -83,8 +90,11 @@ impl Batch for Queued {
     }
 
     fn cut(&self, runs: &[(u64, u64)]) -> Self {
-        let Some(part) = part_of(&self.stored, runs) else { return self.clone() };
-        Self { stored: Arc::new(part), held: self.held.clone(), delays: false, for_others: false }
+        let Some(part) = part_of(&self.stored, runs, self.index.as_deref()) else {
+            return self.clone();
+        };
+        let (stored, held) = (Arc::new(part), self.held.clone());
+        Self { stored, held, index: None, delays: false, for_others: false }
     }
 }
 
@@ -110,7 +120,8 @@ impl Dispatcher {
         (bytes_max, messages_max): (u64, u64),
     ) {
         let (ledger, budget, id) = (self.segment.ledger(), &self.shared.dispatch_bytes, self.id);
-        if !read_budget::is_scarce(budget) {
+        let is_scarce = read_budget::is_scarce(budget);
+        if !is_scarce {
             let cached = ledger.read_tail(Offset(from), bytes_max as usize, messages_max as usize);
             let counted = cached.map_while(|stored| {
                 let held = budget.try_acquire(stored.payload.len() as u64)?;
@@ -121,19 +132,24 @@ impl Dispatcher {
                 self.reads_again.worked();
                 return self.core.on_read(of, generation, batches);
             }
-        } else if self.is_backed_up() {
+        }
+        let batch_bytes = ledger.uncached_batch_bytes(Offset(from));
+        if (is_scarce || read_budget::is_large(batch_bytes)) && self.is_backed_up() {
             let drained = self.members.values().take(DRAINED_MAX).map(|member| member.drained());
             let drained = timeout(POSTPONED_MAX, select_all(drained));
             let outcome = Outcome::Postponed(from, (bytes_max, messages_max));
             self.reads.push(Box::pin(drained.map(move |_| ReadDone { of, generation, outcome })));
             return;
         }
-        let (ledger, budget) = (ledger.clone(), budget.clone());
-        let mut held = read_budget::share(&budget, bytes_max);
-        let bytes_max = held.as_ref().map_or(1, Permit::bytes) as usize;
+        let (ledger, shared) = (ledger.clone(), Arc::clone(&self.shared));
+        let holder = (self.segment.id().topic, Some(id));
         let needed = (of == ReadOf::Replay)
             .then(|| self.core.needed(from, from.saturating_add(messages_max)));
         self.reads.push(Box::pin(async move {
+            let turn = shared.large_reads.turn(holder, batch_bytes).await;
+            let budget = &shared.dispatch_bytes;
+            let mut held = read_budget::share(budget, bytes_max);
+            let bytes_max = held.as_ref().map_or(1, Permit::bytes) as usize;
             let read = match needed {
                 Some(runs) => read_runs(&ledger, from, &runs, bytes_max).await,
                 None => ledger.read(Offset(from), bytes_max, messages_max as usize).await,
@@ -146,8 +162,9 @@ impl Dispatcher {
                 }
                 read => read,
             };
-            let counted = |stored: StoredBatch| {
-                let part = held.as_mut().map(|held| split(held, &stored, &budget));
+            let counted = |mut stored: StoredBatch| {
+                turn.attach(&mut stored.payload);
+                let part = held.as_mut().map(|held| split(held, &stored, budget));
                 queued(Arc::new(stored), id, part)
             };
             let result = read.map(|batches| batches.into_iter().map(counted).collect());
@@ -272,7 +289,8 @@ fn queued(stored: Arc<StoredBatch>, reader: SubscriptionId, held: Option<Permit>
     let index = stored.header.index.as_ref();
     let delays = index.is_some_and(|index| index.deliver_at_ms.iter().any(|at| *at != 0));
     let for_others = !stored.is_for(Some(reader));
-    Queued { stored, held: held.map(Arc::new), delays, for_others }
+    let index = (stored.header.count > INDEXED_ABOVE).then(Arc::default);
+    Queued { stored, held: held.map(Arc::new), index, delays, for_others }
 }
 
 #[cfg(test)]
@@ -299,7 +317,16 @@ mod tests {
             ..EntryHeader::default()
         };
         let stored = Arc::new(StoredBatch { base_offset: Offset(1_000), header, payload });
-        Queued { stored, held: None, delays: true, for_others: false }
+        queued(stored, SubscriptionId(1), None)
+    }
+
+    #[test]
+    fn all_cuts_of_a_batch_share_one_index_of_its_records() {
+        let read = batch(Codec::Unspecified);
+        let is_indexed = || read.index.as_ref().is_some_and(|index| index.get().is_some());
+        assert!(!is_indexed(), "a batch that is delivered whole needs none");
+        assert_eq!(read.detached().cut(&[(1_090, 1_091)]).count(), 1);
+        assert!(is_indexed());
     }
 
     #[test]

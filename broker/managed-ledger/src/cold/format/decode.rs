@@ -107,7 +107,8 @@ pub(crate) fn decode_index(
     Ok(rows)
 }
 
-/// The entries of one block, each checked once more by its writer's digest.
+/// The entries of one block, each checked by its writer's digest. The digests and the index cover all the content of an uncompressed
+/// block, so the block's own checksum is computed only before decompression, and to name a damage.
 ///
 /// # Errors
 /// [`ObjectDamage`].
@@ -123,20 +124,24 @@ pub(crate) fn decode_block(
         return Err(damage("has the wrong length"));
     }
     let stored = bytes.slice(BLOCK_HEADER_BYTES..);
-    let mut crc = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
-    crc.update(&bytes[..BLOCK_HEADER_BYTES - 4]);
-    crc.update(&stored);
     let mut header = &bytes[..BLOCK_HEADER_BYTES];
     let mut magic = [0; 4];
     header.copy_to_slice(&mut magic);
     let codec = header.get_u8();
-    header.advance(3);
+    let reserved = header.get_uint_le(3);
     let first = header.get_u64_le();
     let entries = header.get_u32_le();
     let raw_length = header.get_u32_le();
     let stored_length = header.get_u32_le() as usize;
-    if header.get_u32_le() != crc.finalize() as u32 {
-        return Err(damage("has a bad checksum"));
+    let checksum = header.get_u32_le();
+    let verify = || {
+        let mut crc = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
+        crc.update(&bytes[..BLOCK_HEADER_BYTES - 4]);
+        crc.update(&bytes[BLOCK_HEADER_BYTES..]);
+        if checksum == crc.finalize() as u32 { Ok(()) } else { Err(damage("has a bad checksum")) }
+    };
+    if codec != CODEC_NONE || reserved != 0 {
+        verify()?;
     }
     if magic != BLOCK_MAGIC
         || (first, entries, raw_length) != (row.first_entry.0, row.entries, row.raw_length)
@@ -154,7 +159,8 @@ pub(crate) fn decode_block(
     if raw.len() != raw_length as usize {
         return Err(damage("decompresses to another length"));
     }
-    split_entries(id, row, raw).ok_or_else(|| damage("holds something else than its entries"))
+    let foreign = || damage("holds something else than its entries");
+    split_entries(id, row, raw).ok_or_else(|| verify().err().unwrap_or_else(foreign))
 }
 
 fn split_entries(id: &ObjectId, row: &Row, mut raw: Bytes) -> Option<Vec<Entry>> {
@@ -166,7 +172,8 @@ fn split_entries(id: &ObjectId, row: &Row, mut raw: Bytes) -> Option<Vec<Entry>>
     for n in 0..u64::from(row.entries) {
         let mut length = raw.get(32..36)?;
         let whole = ENTRY_HEADER_BYTES.checked_add(length.get_u32_le() as usize)?;
-        if whole > raw.len() {
+        // Every negative LAC decodes as none, so the digest would not show damage to it.
+        if whole > raw.len() || raw.get(16..24)?.get_i64_le() < -1 {
             return None;
         }
         let entry = Entry::decode(raw.split_to(whole)).ok()?;

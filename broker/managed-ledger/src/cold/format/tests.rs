@@ -97,6 +97,25 @@ proptest! {
 }
 
 #[test]
+fn the_digests_find_damage_to_an_uncompressed_block_without_its_checksum() {
+    let noise: Vec<u8> = (0u32..500)
+        .flat_map(|n| crc32c(&n.to_le_bytes()).wrapping_mul(0x9e37_79b1).to_le_bytes())
+        .collect();
+    let entry = Entry::seal(id().ledger, EntryId(0), None, 0, Payload::from(Bytes::from(noise)));
+    let mut encoder = Encoder::new(id(), EntryId(0), BLOCK_BYTES);
+    encoder.push(&entry, Offset(0));
+    let (whole, _) = encoder.finish();
+    assert_eq!(whole[HEADER_BYTES + 4], CODEC_NONE);
+    let content = HEADER_BYTES + BLOCK_HEADER_BYTES;
+    for at in HEADER_BYTES..whole.len() {
+        let mut bytes = whole.to_vec();
+        bytes[at] ^= 4;
+        let is_checksum = (content - 4..content).contains(&at);
+        assert_eq!(read(&bytes).ok(), is_checksum.then(|| vec![entry.clone()]), "byte {at}");
+    }
+}
+
+#[test]
 fn a_shortened_object_is_damage_at_every_length() {
     let (bytes, _, _) = object(0, &[100, 50, 1_000], 64);
     for length in 0..bytes.len() {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use object_store::{
     Error as StoreError, MultipartId, MultipartUpload, ObjectStore, PutMultipartOptions,
     multipart::PartId, path::Path,
@@ -15,7 +15,7 @@ use super::{ColdError, ColdStorage, Failed, RETRY_PAUSE_MAX, Uploads, leftovers:
 /// that were sent.
 pub(crate) struct ObjectWrite {
     object: Object,
-    buffer: BytesMut,
+    buffer: Vec<u8>,
     sent_bytes: u64,
     parts: Option<Parts>,
 }
@@ -38,17 +38,26 @@ enum Parts {
 impl ObjectWrite {
     pub(crate) fn new(cold: &ColdStorage, name: String) -> Self {
         let object = Object { path: cold.path(&name), cold: cold.clone(), name };
-        Self { object, buffer: BytesMut::new(), sent_bytes: 0, parts: None }
+        Self { object, buffer: Vec::new(), sent_bytes: 0, parts: None }
     }
 
     /// Writes the next bytes. An error ends the object, and nothing ever refers to the bytes already sent.
     pub(crate) async fn write(&mut self, bytes: Bytes) -> Result<(), ColdError> {
-        self.buffer.extend_from_slice(&bytes);
         // The last part may have any size, even zero for an empty object. All other parts have the same size.
         let part_bytes = self.object.cold.config.part_bytes;
-        while self.buffer.len() > part_bytes {
-            let part = self.buffer.split_to(part_bytes).freeze();
-            self.send(part).await?;
+        let mut rest = &bytes[..];
+        while !rest.is_empty() {
+            if self.buffer.len() == part_bytes {
+                let part = std::mem::take(&mut self.buffer);
+                self.send(part.into()).await?;
+                self.buffer.reserve_exact(part_bytes);
+            }
+            let length = part_bytes.min(self.buffer.len() + rest.len());
+            let (piece, later) = rest.split_at(length - self.buffer.len());
+            let capacity = length.next_power_of_two().min(part_bytes);
+            self.buffer.reserve_exact(capacity - self.buffer.len());
+            self.buffer.extend_from_slice(piece);
+            rest = later;
         }
         Ok(())
     }
@@ -83,7 +92,7 @@ impl ObjectWrite {
 
     /// Completes the object. After an error it is unknown whether the object exists.
     pub(crate) async fn finish(mut self) -> Result<(), ColdError> {
-        let rest = self.buffer.split().freeze();
+        let rest = Bytes::from(std::mem::take(&mut self.buffer));
         if self.parts.is_none() {
             return self.object.cold.put(&self.object.name, rest).await;
         }
@@ -183,5 +192,29 @@ pub(super) async fn in_time<T>(
     match timeout(limit, request).await {
         Ok(answer) => answer.map_err(|error| Failed::of(&error)),
         Err(_) => Err(Failed::Later("no answer in time".to_owned())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use object_store::memory::InMemory;
+
+    use super::{super::ColdStorageConfig, *};
+
+    #[tokio::test]
+    async fn a_write_buffers_at_most_one_part() {
+        let config = ColdStorageConfig { part_bytes: 1_000, ..ColdStorageConfig::default() };
+        let cold = ColdStorage::over(Arc::new(InMemory::new()), "", "cluster", config);
+        let (mut write, mut whole) = (ObjectWrite::new(&cold, "object".to_owned()), Vec::new());
+        for (byte, length) in (0u8..).zip([300, 700, 1, 2_500, 499]) {
+            let bytes = Bytes::from(vec![byte; length]);
+            whole.extend_from_slice(&bytes);
+            write.write(bytes).await.expect("written");
+            assert!(write.buffer.capacity() <= 1_000, "{}", write.buffer.capacity());
+        }
+        write.finish().await.expect("finished");
+        assert_eq!(cold.read("object", 0..4_000).await.expect("read"), whole);
     }
 }
