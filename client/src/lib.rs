@@ -38,7 +38,6 @@
 mod address;
 mod admin;
 mod backoff;
-mod bell;
 mod builder;
 mod calls;
 mod codec;
@@ -58,6 +57,7 @@ mod processor;
 mod producer;
 mod record;
 pub mod routing;
+mod signal;
 mod table;
 mod way;
 

@@ -13,7 +13,7 @@
 //! - [`tls`] and [`secret`]: certificates and tokens, from files that are [`reread`] while the process runs.
 //! - [`units`]: sizes and times in configuration.
 //!
-//! The crate deliberately knows nothing of messages, ledgers or metadata keys.
+//! The crate deliberately knows nothing of messages, ledgers or metadata keys. Its module `raw` has all `unsafe` code of the project.
 
 pub mod budget;
 pub mod clock;
@@ -23,6 +23,7 @@ pub mod io;
 pub mod limits;
 pub mod pieces;
 pub mod random;
+mod raw;
 pub mod reread;
 pub mod secret;
 pub mod tasks;

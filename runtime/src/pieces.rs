@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, io::IoSlice};
 
-use bytes::{Buf, BufMut, Bytes, BytesMut, buf::UninitSlice};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 /// A shorter payload is copied: that costs less than a slice of its own in a write.
 pub const COPIED_BELOW_BYTES: usize = 4_096;
@@ -67,7 +67,7 @@ impl Buf for Pieces {
 #[derive(Debug, Default)]
 pub struct PieceWriter {
     done: Pieces,
-    open: BytesMut,
+    pub(crate) open: BytesMut,
 }
 
 impl PieceWriter {
@@ -86,43 +86,19 @@ impl PieceWriter {
         }
     }
 
-    /// Takes all that was written.
-    pub fn take(&mut self) -> Pieces {
-        self.done.push(self.open.split().freeze());
-        std::mem::take(&mut self.done)
-    }
-}
-
-#[expect(unsafe_code, reason = "the trait is unsafe, and no library keeps the argument of `put`")]
-// SAFETY: the three methods that expose memory pass their calls to one `BytesMut`, unchanged.
-unsafe impl BufMut for PieceWriter {
-    #[inline]
-    fn remaining_mut(&self) -> usize {
-        self.open.remaining_mut()
-    }
-
-    #[inline]
-    unsafe fn advance_mut(&mut self, count: usize) {
-        // SAFETY: the caller has initialized this much of the last `chunk_mut`.
-        unsafe { self.open.advance_mut(count) }
-    }
-
-    #[inline]
-    fn chunk_mut(&mut self) -> &mut UninitSlice {
-        self.open.chunk_mut()
-    }
-
-    #[inline]
-    fn put_slice(&mut self, bytes: &[u8]) {
-        self.open.extend_from_slice(bytes);
-    }
-
-    fn put<T: Buf>(&mut self, mut bytes: T) {
+    /// Appends these bytes: a copy if they are short, or else as a piece of their own.
+    pub(crate) fn copy_or_keep(&mut self, mut bytes: impl Buf) {
         if bytes.remaining() < COPIED_BELOW_BYTES {
             return self.open.put(bytes);
         }
         self.done.push(self.open.split().freeze());
         self.done.push(bytes.copy_to_bytes(bytes.remaining()));
+    }
+
+    /// Takes all that was written.
+    pub fn take(&mut self) -> Pieces {
+        self.done.push(self.open.split().freeze());
+        std::mem::take(&mut self.done)
     }
 }
 

@@ -1,6 +1,8 @@
 //! Cheap waits for loops that iterate once per message. A `select!` creates and polls all its branches in every iteration, and a
 //! branch that waits for a timer, a token or a `watch` takes a lock each time, often one that all tasks share. These types are kept
-//! across iterations instead.
+//! across iterations instead. A [`WakeQueue`] names the sources that woke a task.
+
+mod queue;
 
 use std::{
     future::poll_fn,
@@ -17,23 +19,25 @@ use tokio::{
     time::{Instant, Sleep, sleep_until},
 };
 
+pub use self::queue::{SourceWaker, WakeQueue};
+
 /// Skips the polls of a future or stream that is pending and has not woken its task since.
 #[derive(Debug, Default)]
-pub struct PollFilter(Option<(Arc<Bell>, Waker)>);
+pub struct PollFilter(Option<(Arc<WakeFlag>, Waker)>);
 
 #[derive(Debug)]
-struct Bell {
-    rang: AtomicBool,
+struct WakeFlag {
+    is_set: AtomicBool,
     task: Waker,
 }
 
-impl Wake for Bell {
+impl Wake for WakeFlag {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        self.rang.store(true, Ordering::Release);
+        self.is_set.store(true, Ordering::Release);
         self.task.wake_by_ref();
     }
 }
@@ -52,9 +56,11 @@ impl PollFilter {
         context: &Context<'_>,
         poll: impl FnOnce(&mut Context<'_>) -> Poll<T>,
     ) -> Poll<T> {
-        let (bell, waker) = match &self.0 {
-            Some(known @ (bell, _)) if bell.task.will_wake(context.waker()) => {
-                if !bell.rang.load(Ordering::Relaxed) || !bell.rang.swap(false, Ordering::Acquire) {
+        let (flag, waker) = match &self.0 {
+            Some(known @ (flag, _)) if flag.task.will_wake(context.waker()) => {
+                if !flag.is_set.load(Ordering::Relaxed)
+                    || !flag.is_set.swap(false, Ordering::Acquire)
+                {
                     return Poll::Pending;
                 }
                 known
@@ -63,22 +69,22 @@ impl PollFilter {
         };
         let polled = poll(&mut Context::from_waker(waker));
         if polled.is_ready() {
-            bell.rang.store(true, Ordering::Relaxed);
+            flag.is_set.store(true, Ordering::Relaxed);
         }
         polled
     }
 
     /// Lets the next poll through.
     pub fn pass_next(&mut self) {
-        if let Some((bell, _)) = &self.0 {
-            bell.rang.store(true, Ordering::Relaxed);
+        if let Some((flag, _)) = &self.0 {
+            flag.is_set.store(true, Ordering::Relaxed);
         }
     }
 
     #[cold]
-    fn attach(&mut self, task: &Waker) -> &(Arc<Bell>, Waker) {
-        let bell = Arc::new(Bell { rang: false.into(), task: task.clone() });
-        self.0.insert((Arc::clone(&bell), waker_of(bell)))
+    fn attach(&mut self, task: &Waker) -> &(Arc<WakeFlag>, Waker) {
+        let flag = Arc::new(WakeFlag { is_set: false.into(), task: task.clone() });
+        self.0.insert((Arc::clone(&flag), waker_of(flag)))
     }
 }
 
@@ -129,7 +135,8 @@ impl<T: Send + Sync + 'static> Changed<T> {
 /// One timer for a deadline that moves. A move to a later time takes no lock.
 #[derive(Debug, Default)]
 pub struct Alarm {
-    timer: Option<Pin<Box<Sleep>>>,
+    /// The timer, and a copy of its deadline that is cheaper to read.
+    timer: Option<(Pin<Box<Sleep>>, Instant)>,
     filter: PollFilter,
 }
 
@@ -140,10 +147,21 @@ impl Alarm {
     }
 
     /// One poll of [`Self::until`].
+    #[inline]
     pub fn poll_until(&mut self, context: &mut Context<'_>, at: Option<Instant>) -> Poll<()> {
         let Some(at) = at else { return Poll::Pending };
-        let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(at)));
-        if timer.deadline() != at {
+        match &mut self.timer {
+            Some((timer, deadline)) if *deadline == at => {
+                self.filter.poll(context, |context| timer.as_mut().poll(context))
+            }
+            _ => self.poll_moved(context, at),
+        }
+    }
+
+    #[inline(never)]
+    fn poll_moved(&mut self, context: &mut Context<'_>, at: Instant) -> Poll<()> {
+        let (timer, deadline) = self.timer.get_or_insert_with(|| (Box::pin(sleep_until(at)), at));
+        if std::mem::replace(deadline, at) != at {
             timer.as_mut().reset(at);
             self.filter.pass_next();
         }

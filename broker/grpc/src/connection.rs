@@ -27,6 +27,7 @@ use crate::{
     calls::{BatchCall, Calls},
     corked::Corked,
     group::{Group, GroupHandle},
+    timer::AlarmTimer,
 };
 
 /// Largest header list of a request, bytes: it comes before the caller is authenticated (S4).
@@ -95,7 +96,7 @@ fn builder(starter: Starter, limits: &Limits) -> Builder<Starter> {
     builder.http1().timer(TokioTimer::new());
     builder
         .http2()
-        .timer(TokioTimer::new())
+        .timer(AlarmTimer)
         .max_frame_size(geminga_proto::HTTP2_FRAME_BYTES_MAX)
         .initial_stream_window_size(limits.receive_window_bytes)
         .initial_connection_window_size(limits.receive_window_bytes)

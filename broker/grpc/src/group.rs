@@ -1,18 +1,14 @@
 //! Runs several futures in one task. One that wakes another costs no trip through the scheduler, and no other thread.
 
 use std::{
-    collections::VecDeque,
     panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    task::{Context, Poll, Wake, Waker},
+    sync::Arc,
+    task::{Context, Poll},
 };
 
 use futures::future::BoxFuture;
-use geminga_runtime::waits::waker_of;
+use geminga_runtime::waits::{SourceWaker, WakeQueue};
 use parking_lot::Mutex;
 
 /// Polls of members in one poll of the task. Then other tasks get their turn.
@@ -26,61 +22,33 @@ const LEADER: usize = 0;
 pub(crate) struct Group {
     members: Vec<Option<Member>>,
     free: Vec<usize>,
-    queue: Arc<Mutex<Queue>>,
+    woken: WakeQueue<usize>,
+    added: GroupHandle,
 }
 
-/// Lets a member add others.
-#[derive(Clone)]
-pub(crate) struct GroupHandle(Arc<Mutex<Queue>>);
-
-#[derive(Default)]
-struct Queue {
-    woken: VecDeque<usize>,
-    added: Vec<BoxFuture<'static, ()>>,
-    /// None while the task runs or is scheduled.
-    task: Option<Waker>,
-}
+/// Lets the first member add others.
+#[derive(Clone, Default)]
+pub(crate) struct GroupHandle(Arc<Mutex<Vec<BoxFuture<'static, ()>>>>);
 
 struct Member {
     future: BoxFuture<'static, ()>,
-    bell: Arc<Bell>,
-    waker: Waker,
-}
-
-struct Bell {
-    index: usize,
-    is_queued: AtomicBool,
-    queue: Arc<Mutex<Queue>>,
-}
-
-impl Wake for Bell {
-    fn wake(self: Arc<Self>) {
-        self.wake_by_ref();
-    }
-
-    fn wake_by_ref(self: &Arc<Self>) {
-        if self.is_queued.swap(true, Ordering::AcqRel) {
-            return;
-        }
-        let mut queue = self.queue.lock();
-        queue.woken.push_back(self.index);
-        if let Some(task) = queue.task.take() {
-            drop(queue);
-            task.wake();
-        }
-    }
+    source: SourceWaker<usize>,
 }
 
 impl GroupHandle {
-    /// Only to be called while a member is polled: it does not wake the task.
+    /// Only to be called while the first member is polled: it does not wake the task.
     pub(crate) fn add(&self, future: BoxFuture<'static, ()>) {
-        self.0.lock().added.push(future);
+        self.0.lock().push(future);
+    }
+
+    fn take(&self) -> Vec<BoxFuture<'static, ()>> {
+        std::mem::take(&mut *self.0.lock())
     }
 }
 
 impl Group {
     pub(crate) fn handle(&self) -> GroupHandle {
-        GroupHandle(Arc::clone(&self.queue))
+        self.added.clone()
     }
 
     pub(crate) fn add(&mut self, future: BoxFuture<'static, ()>) {
@@ -88,25 +56,7 @@ impl Group {
             self.members.push(None);
             self.members.len() - 1
         });
-        let queue = Arc::clone(&self.queue);
-        let bell = Arc::new(Bell { index, is_queued: false.into(), queue });
-        let waker = waker_of(Arc::clone(&bell));
-        waker.wake_by_ref();
-        self.members[index] = Some(Member { future, bell, waker });
-    }
-
-    /// The next member to poll. Without one, `task` is woken as soon as there is one.
-    fn next_woken(&mut self, task: &Waker) -> Option<usize> {
-        let mut queue = self.queue.lock();
-        if !queue.added.is_empty() {
-            let added = std::mem::take(&mut queue.added);
-            drop(queue);
-            added.into_iter().for_each(|future| self.add(future));
-            queue = self.queue.lock();
-        }
-        let next = queue.woken.pop_front();
-        queue.task = next.is_none().then(|| task.clone());
-        next
+        self.members[index] = Some(Member { future, source: self.woken.source(index) });
     }
 }
 
@@ -119,12 +69,17 @@ impl Future for Group {
             if !tokio::task::coop::has_budget_remaining() {
                 break;
             }
-            let Some(index) = self.next_woken(context.waker()) else { return Poll::Pending };
-            let Some(Member { future, bell, waker }) = &mut self.members[index] else { continue };
-            bell.is_queued.swap(false, Ordering::AcqRel);
-            let poll = || future.as_mut().poll(&mut Context::from_waker(waker));
+            let Some(index) = self.woken.next(context.waker()) else { return Poll::Pending };
+            let Some(Member { future, source }) = &mut self.members[index] else { continue };
+            source.reset();
+            let poll = || future.as_mut().poll(&mut Context::from_waker(source.waker()));
             match catch_unwind(AssertUnwindSafe(poll)) {
-                Ok(Poll::Pending) => continue,
+                Ok(Poll::Pending) => {
+                    if index == LEADER {
+                        self.added.take().into_iter().for_each(|future| self.add(future));
+                    }
+                    continue;
+                }
                 Ok(Poll::Ready(())) => {}
                 Err(_) => tracing::error!("a stream or its connection panicked"),
             }
@@ -142,14 +97,16 @@ impl Future for Group {
 impl Drop for Group {
     /// A future that was never polled may hold a handle, and so keep itself alive.
     fn drop(&mut self) {
-        let added = std::mem::take(&mut self.queue.lock().added);
-        drop(added);
+        drop(self.added.take());
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::future::{pending, poll_fn};
+    use std::{
+        future::{pending, poll_fn},
+        task::Waker,
+    };
 
     use futures::{FutureExt, channel::oneshot};
 

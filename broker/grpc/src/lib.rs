@@ -14,6 +14,7 @@ mod corked;
 mod group;
 mod server;
 mod services;
+mod timer;
 
 pub use self::{
     calls::PlainHttp,

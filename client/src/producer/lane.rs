@@ -11,13 +11,13 @@ use super::{
     answer::Ticket,
     batcher::{Batcher, Batching, Queued, Waiters},
 };
-use crate::{bell::Bell, error::Error};
+use crate::{error::Error, signal::Signal};
 
 #[derive(Debug)]
 pub(super) struct Lane {
     state: Mutex<State>,
     /// Wakes the task.
-    pub(super) bell: Bell,
+    pub(super) wake: Signal,
     /// Held by the first of the senders that wait for the batcher to drain, so that they keep their order.
     turn: Semaphore,
     /// Wakes that sender.
@@ -75,8 +75,8 @@ impl Lane {
             numbered: false,
             sender_waits: false,
         };
-        let (bell, turn, drained) = (Bell::default(), Semaphore::new(1), Notify::new());
-        Self { state: Mutex::new(state), bell, turn, drained }
+        let (wake, turn, drained) = (Signal::default(), Semaphore::new(1), Notify::new());
+        Self { state: Mutex::new(state), wake, turn, drained }
     }
 
     /// The lock is never held while a batch is compressed or answered.
@@ -127,7 +127,7 @@ impl Lane {
         let changed = state.batcher.stage() != before;
         drop(state);
         if changed {
-            self.bell.ring();
+            self.wake.notify();
         }
         Ok(ticket)
     }
@@ -142,7 +142,7 @@ impl Lane {
         state.flushes.push((before, done));
         state.closed |= closes;
         drop(state);
-        self.bell.ring();
+        self.wake.notify();
         Some(flushed)
     }
 

@@ -126,7 +126,7 @@ impl SegmentStream {
             let event = tokio::select! {
                 biased;
                 event = self.line.next(wants_capacity) => Event::Line(event),
-                () = self.lane.bell.rung() => Event::Lane,
+                () = self.lane.wake.notified() => Event::Lane,
                 () = layout.next() => Event::Layout,
                 () = alarm.until(timer) => Event::Timer,
             };

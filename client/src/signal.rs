@@ -9,24 +9,24 @@ use std::{
 use futures::task::AtomicWaker;
 
 #[derive(Debug, Default)]
-pub(crate) struct Bell {
-    rang: AtomicBool,
+pub(crate) struct Signal {
+    is_set: AtomicBool,
     task: AtomicWaker,
 }
 
-impl Bell {
+impl Signal {
     /// Ends the task's present wait, or else its next one.
-    pub(crate) fn ring(&self) {
-        if !self.rang.swap(true, Ordering::AcqRel) {
+    pub(crate) fn notify(&self) {
+        if !self.is_set.swap(true, Ordering::AcqRel) {
             self.task.wake();
         }
     }
 
-    /// Resolves if the bell has rung since the last wait. Cancel-safe.
-    pub(crate) fn rung(&self) -> impl Future<Output = ()> {
+    /// Resolves if there was a notification since the last wait. Cancel-safe.
+    pub(crate) fn notified(&self) -> impl Future<Output = ()> {
         poll_fn(|context| {
             self.task.register(context.waker());
-            if self.rang.swap(false, Ordering::AcqRel) { Poll::Ready(()) } else { Poll::Pending }
+            if self.is_set.swap(false, Ordering::AcqRel) { Poll::Ready(()) } else { Poll::Pending }
         })
     }
 }

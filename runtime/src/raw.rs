@@ -1,0 +1,178 @@
+//! All `unsafe` code of the project, behind safe interfaces: the counting allocator, the `BufMut` of a [`PieceWriter`], and the
+//! mapping behind [`crate::disk::Buffers`].
+#![expect(
+    unsafe_code,
+    reason = "two traits are unsafe, and no library lends out disjoint parts of one mapping"
+)]
+
+use std::{
+    alloc::{GlobalAlloc, Layout, System},
+    collections::BTreeMap,
+    ops::Range,
+    slice,
+    sync::Arc,
+};
+
+use bytes::{Buf, BufMut, buf::UninitSlice};
+use memmap2::{Advice, MmapMut, MmapRaw, UncheckedAdvice};
+use parking_lot::Mutex;
+
+use crate::{counts::ALLOCATIONS, disk::BLOCK_BYTES, pieces::PieceWriter};
+
+/// The system's allocator, counted in [`ALLOCATIONS`].
+#[derive(Clone, Copy, Debug)]
+pub struct CountingAllocator;
+
+// SAFETY: each method passes its call to the system's allocator, unchanged. Counting neither allocates nor panics.
+unsafe impl GlobalAlloc for CountingAllocator {
+    #[inline]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        ALLOCATIONS.add(1);
+        // SAFETY: the caller's contract is the same.
+        unsafe { System.alloc(layout) }
+    }
+
+    #[inline]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        ALLOCATIONS.add(1);
+        // SAFETY: the caller's contract is the same.
+        unsafe { System.alloc_zeroed(layout) }
+    }
+
+    #[inline]
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
+        ALLOCATIONS.add(1);
+        // SAFETY: the caller's contract is the same.
+        unsafe { System.realloc(block, layout, bytes) }
+    }
+
+    #[inline]
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        // SAFETY: the caller's contract is the same.
+        unsafe { System.dealloc(block, layout) }
+    }
+}
+
+// SAFETY: the three methods that expose memory pass their calls to one `BytesMut`, unchanged.
+unsafe impl BufMut for PieceWriter {
+    #[inline]
+    fn remaining_mut(&self) -> usize {
+        self.open.remaining_mut()
+    }
+
+    #[inline]
+    unsafe fn advance_mut(&mut self, count: usize) {
+        // SAFETY: the caller has initialized this much of the last `chunk_mut`.
+        unsafe { self.open.advance_mut(count) }
+    }
+
+    #[inline]
+    fn chunk_mut(&mut self) -> &mut UninitSlice {
+        self.open.chunk_mut()
+    }
+
+    #[inline]
+    fn put_slice(&mut self, bytes: &[u8]) {
+        self.open.extend_from_slice(bytes);
+    }
+
+    #[inline]
+    fn put<T: Buf>(&mut self, bytes: T) {
+        self.copy_or_keep(bytes);
+    }
+}
+
+/// One mapping, lent out in whole blocks. The list of free ranges keeps the leases apart.
+#[derive(Debug)]
+pub(crate) struct Arena {
+    map: MmapRaw,
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    /// The ranges that are not lent out, as start and end. No two of them touch.
+    free: BTreeMap<usize, usize>,
+    /// The end of the part that costs memory.
+    touched: usize,
+}
+
+impl Arena {
+    /// None if `bytes` is 0, or if the system refuses the mapping.
+    pub(crate) fn new(bytes: usize) -> Option<Arc<Self>> {
+        let bytes = bytes.checked_next_multiple_of(BLOCK_BYTES).filter(|bytes| *bytes > 0)?;
+        let map = MmapRaw::from(MmapMut::map_anon(bytes).ok()?);
+        let state = State { free: BTreeMap::from([(0, bytes)]), touched: 0 };
+        Some(Arc::new(Self { map, state: Mutex::new(state) }))
+    }
+
+    pub(crate) fn prefer_huge_pages(&self) {
+        let _only_slower = self.map.advise(Advice::HugePage);
+    }
+
+    /// Lends the lowest free range that fits, which keeps the touched part small. None if no range fits, or if `length` is 0.
+    pub(crate) fn lend(self: &Arc<Self>, length: usize) -> Option<Lease> {
+        let blocks = length.checked_next_multiple_of(BLOCK_BYTES).filter(|bytes| *bytes > 0)?;
+        let mut state = self.state.lock();
+        let (&start, &end) = state.free.iter().find(|(start, end)| *end - *start >= blocks)?;
+        state.free.remove(&start);
+        if start + blocks < end {
+            state.free.insert(start + blocks, end);
+        }
+        state.touched = state.touched.max(start + blocks);
+        Some(Lease { arena: Arc::clone(self), start, length })
+    }
+
+    fn take_back(&self, Range { mut start, mut end }: Range<usize>) {
+        let mut state = self.state.lock();
+        end = state.free.remove(&end).unwrap_or(end);
+        if let Some((&before, _)) =
+            state.free.range(..start).next_back().filter(|(_, to)| **to == start)
+        {
+            start = before;
+        }
+        state.free.insert(start, end);
+        let kept = (self.map.len() / 4).next_multiple_of(rustix::param::page_size());
+        if end - start == self.map.len() && state.touched > kept {
+            let length = std::mem::replace(&mut state.touched, kept) - kept;
+            // SAFETY: the range lies within the mapping. No part of the mapping is lent out, and the lock keeps it so. Nobody can
+            // therefore see the bytes turn into zeroes.
+            let _only_larger =
+                unsafe { self.map.unchecked_advise_range(UncheckedAdvice::DontNeed, kept, length) };
+        }
+    }
+}
+
+/// The exclusive right to a range of an arena.
+#[derive(Debug)]
+pub(crate) struct Lease {
+    arena: Arc<Arena>,
+    start: usize,
+    length: usize,
+}
+
+impl AsRef<[u8]> for Lease {
+    fn as_ref(&self) -> &[u8] {
+        // SAFETY: the range was cut from a free range, so it lies within the mapping, which `arena` keeps alive. Anonymous memory
+        // is initialized. No other lease overlaps the range until this one is dropped, and a write needs `&mut self`.
+        unsafe { slice::from_raw_parts(self.arena.map.as_ptr().add(self.start), self.length) }
+    }
+}
+
+impl AsMut<[u8]> for Lease {
+    fn as_mut(&mut self) -> &mut [u8] {
+        // SAFETY: as in `as_ref`; `&mut self` excludes every other reference to the range.
+        unsafe {
+            slice::from_raw_parts_mut(self.arena.map.as_mut_ptr().add(self.start), self.length)
+        }
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        self.arena.take_back(self.start..self.start + self.length.next_multiple_of(BLOCK_BYTES));
+    }
+}
+
+#[cfg(test)]
+mod tests;
