@@ -138,7 +138,7 @@ pub struct BlockedBy {
 }
 
 /// The labels of [`BACKLOG`].
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, EncodeLabelSet)]
 pub struct BacklogOf {
     pub topic: String,
     pub segment: u32,

@@ -34,7 +34,7 @@ impl SettleWanted {
         let (handle, verb) = match settle.verb {
             None => return Err(Refusal::request("settle has no verb")),
             Some(Asked::Accept(verb)) => {
-                (verb.handle, Verb::Accept { runs: runs(&verb.ranges, ranges_max)? })
+                (verb.handle, Verb::Accept { runs: runs(verb.ranges, ranges_max)? })
             }
             Some(Asked::AcceptUpTo(verb)) => {
                 let end = verb.offset.checked_add(1);
@@ -46,7 +46,7 @@ impl SettleWanted {
                     let message = format!("delay_ms is more than {DELAY_MS_MAX}");
                     return Err(Refusal::request(message).with("delay_ms_max", DELAY_MS_MAX));
                 }
-                let runs = runs(&verb.ranges, ranges_max)?;
+                let runs = runs(verb.ranges, ranges_max)?;
                 // A refusal would leave the message held, only because its handler's error is long.
                 let reason =
                     verb.reason[..verb.reason.floor_char_boundary(REASON_BYTES_MAX)].into();
@@ -60,16 +60,16 @@ impl SettleWanted {
                         Refusal::request(message).with("reason_bytes_max", REASON_BYTES_MAX)
                     );
                 }
-                let runs = runs(&verb.ranges, ranges_max)?;
+                let runs = runs(verb.ranges, ranges_max)?;
                 (verb.handle, Verb::Reject { runs, reason: verb.reason })
             }
             Some(Asked::Started(verb)) => {
-                let runs = runs(&verb.ranges, ranges_max)?;
+                let runs = runs(verb.ranges, ranges_max)?;
                 (verb.handle, Verb::Start { runs, is_isolated: verb.isolated })
             }
             Some(Asked::Extend(verb)) => {
                 lease(verb.lease_ms)?;
-                let runs = runs(&verb.ranges, ranges_max)?;
+                let runs = runs(verb.ranges, ranges_max)?;
                 (verb.handle, Verb::Extend { runs, lease_ms: verb.lease_ms })
             }
         };
@@ -81,20 +81,21 @@ impl SettleWanted {
 ///
 /// # Errors
 /// INVALID_REQUEST for none, too many, or one that is empty or out of range.
-pub(crate) fn runs(ranges: &[OffsetRange], ranges_max: usize) -> Result<Vec<(u64, u64)>, Refusal> {
+pub(crate) fn runs(
+    ranges: Vec<OffsetRange>,
+    ranges_max: usize,
+) -> Result<Vec<(u64, u64)>, Refusal> {
     if ranges.is_empty() || ranges.len() > ranges_max {
         let message = format!("there must be 1 to {ranges_max} ranges, not {}", ranges.len());
         return Err(Refusal::request(message).with("ranges_max", ranges_max));
     }
-    let mut runs = Vec::with_capacity(ranges.len());
-    for range in ranges {
-        if range.first > range.last || range.last == u64::MAX {
-            let message =
-                format!("the range {}..={} is empty or out of range", range.first, range.last);
-            return Err(Refusal::request(message));
-        }
-        runs.push((range.first, range.last + 1));
+    let is_invalid = |range: &&OffsetRange| range.first > range.last || range.last == u64::MAX;
+    if let Some(OffsetRange { first, last }) = ranges.iter().find(is_invalid) {
+        let message = format!("the range {first}..={last} is empty or out of range");
+        return Err(Refusal::request(message));
     }
+    // This reuses the memory of the ranges.
+    let mut runs: Vec<_> = ranges.into_iter().map(|range| (range.first, range.last + 1)).collect();
     runs.sort_unstable();
     runs.dedup_by(|run, before| {
         let touches = before.1 >= run.0;

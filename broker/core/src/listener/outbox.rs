@@ -51,6 +51,8 @@ struct State<T> {
     ended: bool,
     /// Woken whenever `changed` is notified.
     updates: Option<Waker>,
+    /// A task may be waiting for `drained`.
+    is_drain_awaited: bool,
     gone: bool,
     is_cut: bool,
     waker: Option<Waker>,
@@ -81,6 +83,7 @@ pub(crate) fn outbox<T>(bytes_max: usize) -> (Outbox<T>, OutboxStream<T>) {
         end: None,
         ended: false,
         updates: None,
+        is_drain_awaited: false,
         gone: false,
         is_cut: false,
         waker: None,
@@ -180,7 +183,8 @@ impl<T> Outbox<T> {
                 let mut drained = std::pin::pin!(shared.drained.notified());
                 drained.as_mut().enable();
                 let empty = {
-                    let state = shared.state.lock();
+                    let mut state = shared.state.lock();
+                    state.is_drain_awaited = true;
                     state.gone || state.replies.is_empty()
                 };
                 if empty {
@@ -247,7 +251,7 @@ impl<T> Buffer<T> {
                 self.changed.notify_one();
                 state.tell();
             }
-            if state.replies.is_empty() {
+            if state.replies.is_empty() && std::mem::take(&mut state.is_drain_awaited) {
                 self.drained.notify_waiters();
             }
             return Poll::Ready(Some(Ok(reply)));

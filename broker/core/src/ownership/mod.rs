@@ -15,6 +15,7 @@
 //! [`Ownership::find`] instead locates a segment, for callers that can be redirected.
 
 mod anonymous;
+mod backlog_gauges;
 mod balance;
 mod claims;
 mod cursors;
@@ -58,6 +59,7 @@ use crate::{
     },
 };
 
+use backlog_gauges::BacklogGauges;
 use claims::{Claims, Made};
 use lease_status::Confirmed;
 pub(crate) use members::{ClaimSeen, Members};
@@ -576,17 +578,9 @@ impl Ownership {
 
     async fn watch_backlog(self) {
         let metrics = &self.inner.parts.metrics;
+        let mut gauges = BacklogGauges::new(metrics);
         loop {
             sleep(BACKLOG_INTERVAL).await;
-            for family in [
-                &metrics.backlog,
-                &metrics.backlog_bytes,
-                &metrics.backlog_age,
-                &metrics.backlog_delayed,
-                &metrics.subscription_dead_letters,
-            ] {
-                family.clear();
-            }
             let now_ms = self.inner.parts.catalog.now_ms();
             // Causes that block nothing are reported as 0; otherwise the gauge would keep its last value.
             for by in (2..).map_while(|number| HeldBy::try_from(number).ok()) {
@@ -594,7 +588,7 @@ impl Ownership {
             }
             let (mut delayed, mut consumers) = (0, 0);
             for segment in self.inner.registry.served() {
-                segment.report_backlog(metrics, now_ms);
+                gauges.report(&segment, now_ms);
                 for seen in segment.dispatchers().all_seen() {
                     delayed += seen.delayed;
                     consumers += u64::from(seen.consumers);
@@ -603,6 +597,7 @@ impl Ownership {
                     }
                 }
             }
+            gauges.end_report();
             metrics.delayed.set(i64::try_from(delayed).unwrap_or(i64::MAX));
             metrics.consumers.set(i64::try_from(consumers).unwrap_or(i64::MAX));
         }

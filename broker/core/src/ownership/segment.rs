@@ -19,7 +19,6 @@ use crate::{
     dispatchers::Dispatchers,
     errors::Refusal,
     limits::{ProducerSlot, Producers, PublishRate, ReaderRates, SegmentLimits},
-    metrics::{BacklogOf, Metrics},
 };
 
 /// A loaded segment. It serves until it is fenced or ended; streams on it end then.
@@ -269,31 +268,6 @@ impl Segment {
                 self.ledger.due_backlog_of(id)
             }
             _ => Some((self.ledger.backlog_of(id)?, 0)),
-        }
-    }
-
-    pub(super) fn report_backlog(&self, metrics: &Metrics, now_ms: u64) {
-        for (id, name) in self.subscriptions() {
-            let Some((behind, not_due)) = self.backlog(id) else { continue };
-            let labels = BacklogOf {
-                topic: self.topic.to_string(),
-                segment: self.id.segment,
-                subscription: name.to_string(),
-            };
-            let backlog = i64::try_from(behind.messages).unwrap_or(i64::MAX);
-            metrics.backlog.get_or_create(&labels).set(backlog);
-            let not_due = i64::try_from(not_due).unwrap_or(i64::MAX);
-            metrics.backlog_delayed.get_or_create(&labels).set(not_due);
-            let bytes = i64::try_from(behind.bytes).unwrap_or(i64::MAX);
-            metrics.backlog_bytes.get_or_create(&labels).set(bytes);
-            let age_ms = behind.oldest_publish_ms.map_or(0, |at| now_ms.saturating_sub(at));
-            let age = i64::try_from(age_ms / 1_000).unwrap_or(i64::MAX);
-            metrics.backlog_age.get_or_create(&labels).set(age);
-            let dead = self.ledger.dead_letters(id).map_or(0, |letters| letters.decided);
-            metrics
-                .subscription_dead_letters
-                .get_or_create(&labels)
-                .set(i64::try_from(dead).unwrap_or(i64::MAX));
         }
     }
 }

@@ -191,7 +191,7 @@ pub(crate) async fn cancel_delayed(
     shared: &SharedContext,
     request: CancelDelayedRequest,
 ) -> Result<CancelDelayedResponse, Refusal> {
-    checked(&request.ranges, shared.config.limits.settle_ranges_max)?;
+    checked(request.ranges.clone(), shared.config.limits.settle_ranges_max)?;
     let (topic, subscription) =
         subscription_of(shared, &request.topic, &request.subscription).await?;
     let id = topic.segment(request.segment)?;
@@ -212,7 +212,7 @@ pub(crate) async fn cancel_delayed_here(
     name: &str,
     ranges: &[OffsetRange],
 ) -> Result<u64, Refusal> {
-    let runs = checked(ranges, shared.config.limits.settle_ranges_max)?;
+    let runs = checked(ranges.to_vec(), shared.config.limits.settle_ranges_max)?;
     let subscription = here(shared, segment, name).await?;
     let deadline = shared.config.limits.unary_deadline;
     let cancel = |runs, known| {

@@ -42,12 +42,6 @@ impl ManagedLedger {
         self.shared.status.subscribe()
     }
 
-    /// The confirmed end: the offset after the last acknowledged message. Wakes the readers that wait for more.
-    #[must_use]
-    pub fn end(&self) -> watch::Receiver<Offset> {
-        self.shared.end.subscribe()
-    }
-
     /// The first offset of the log that is neither trimmed, expired nor deleted.
     #[must_use]
     pub fn first_offset(&self) -> Offset {

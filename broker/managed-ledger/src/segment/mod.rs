@@ -10,6 +10,7 @@
 mod changes;
 mod compaction;
 mod done;
+mod end;
 mod expiry;
 mod external;
 mod handle;
@@ -35,7 +36,8 @@ mod under_way;
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, atomic::Ordering},
+    sync::{Arc, Weak, atomic::Ordering},
+    task::Waker,
 };
 
 use geminga_proto::ids::{Epoch, LedgerId, Offset, SegmentId, SubscriptionId};
@@ -83,6 +85,8 @@ pub(crate) struct Shared {
     policy: watch::Sender<Option<TierPolicy>>,
     errors: Mutex<offload::StepErrors>,
     end: watch::Sender<Offset>,
+    /// See [`ManagedLedger::wake_on_end`].
+    end_wakers: Mutex<Vec<Weak<Waker>>>,
     /// The confirmed counts of the open data ledger.
     open_counts: Mutex<Counts>,
     status: watch::Sender<Status>,
@@ -199,6 +203,7 @@ pub(crate) fn start(
         policy: watch::Sender::new(None),
         errors: Mutex::default(),
         end: watch::Sender::new(loaded.current.list.closed_end()),
+        end_wakers: Mutex::default(),
         open_counts: Mutex::default(),
         status: watch::Sender::new(Status::Serving),
         cursors: Mutex::new(cursors),

@@ -1,6 +1,13 @@
 //! Storing, reading, rolling.
 
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering::Relaxed},
+    },
+    task::Wake,
+    time::Duration,
+};
 
 use geminga_ledger::bookie_rpc::faulty::Faults;
 use geminga_metadata::{Fault, keys};
@@ -177,4 +184,32 @@ async fn a_client_with_a_receipt_finds_the_message() {
         let read = log.read(base.advance(1), 1, 1).await.expect("readable");
         assert_eq!(read[0].base_offset, base);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_append_wakes_the_receivers_of_the_end_and_the_wakers_that_are_still_held() {
+    #[derive(Default)]
+    struct WakeUps(AtomicU32);
+
+    impl Wake for WakeUps {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Relaxed);
+        }
+    }
+
+    let world = World::new().await;
+    let node = world.node();
+    let log = node.load().await;
+    let mut producer = Producer::named(&log, "p", 1).await;
+    let wake_ups = Arc::<WakeUps>::default();
+    let held = log.wake_on_end(Arc::clone(&wake_ups).into());
+    for _ in 0..2 {
+        producer.store(&log, 1).await;
+        assert_eq!(wake_ups.0.swap(0, Relaxed), 1);
+    }
+    drop(held);
+    let end = log.end();
+    producer.store(&log, 1).await;
+    assert_eq!((end.has_changed().ok(), wake_ups.0.load(Relaxed)), (Some(true), 0));
+    assert_eq!(*end.borrow(), log.next_offset());
 }

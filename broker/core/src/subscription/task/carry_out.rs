@@ -164,9 +164,9 @@ impl Dispatcher {
             self.count_events(tally);
         }
         let (delayed, consumers) = self.core.gauges();
-        let look = self.looked.is_none_or(|looked| looked + LOOK_EVERY <= self.now);
+        let look = self.look_due <= self.now;
         if look {
-            self.looked = Some(self.now);
+            self.look_due = self.now + LOOK_EVERY;
         }
         let has_external_consumer = look && self.external_consumer().is_some();
         let mut seen = self.seen.lock();

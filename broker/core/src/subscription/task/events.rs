@@ -3,20 +3,17 @@
 use std::{
     pin::pin,
     sync::Arc,
-    task::{Context, Poll},
+    task::{Context, Poll, Waker, ready},
 };
 
-use futures::{StreamExt, future::BoxFuture, stream::BoxStream};
-use geminga_proto::{
-    ids::Offset,
-    v1::{ConsumeFrame, GoAway},
-};
+use futures::future::BoxFuture;
+use geminga_proto::v1::{ConsumeFrame, GoAway};
 use geminga_runtime::waits::{Alarm, Changed};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 
 use super::{
     Dispatcher, Done,
-    inbox::{Bell, Source},
+    inbox::{Source, SourceWaker},
     reads::ReadDone,
 };
 use crate::{
@@ -45,31 +42,28 @@ pub(super) enum Over {
     Ended(Refusal),
     /// The broker stops.
     AskedToLeave(GoAway),
-    /// The segment's log is gone. The segment's end gives the reason.
-    LogClosed,
 }
 
 /// The sources that are not part of the dispatcher's state.
 pub(super) struct Sources<'a> {
     pub(super) commands: &'a mut mpsc::Receiver<Command>,
-    pub(super) end: watch::Receiver<Offset>,
-    ends: BoxStream<'static, ()>,
     over: BoxFuture<'static, Over>,
     settings: Changed<SettingsRead>,
     limits: Changed<SegmentLimits>,
     alarm: Alarm,
-    commands_bell: Bell,
-    end_bell: Bell,
-    rare_bell: Bell,
+    commands_waker: SourceWaker,
+    end_waker: SourceWaker,
+    /// The log wakes `end_waker` while this exists.
+    _end_registration: Arc<Waker>,
+    rare_waker: SourceWaker,
 }
 
 impl Dispatcher {
     pub(super) fn sources<'a>(&self, commands: &'a mut mpsc::Receiver<Command>) -> Sources<'a> {
         let (shared, segment) = (Arc::clone(&self.shared), Arc::clone(&self.segment));
-        let (end, is_deleted) = (segment.ledger().end(), self.deleted.clone());
-        let ends = futures::stream::unfold(end.clone(), |mut end| async move {
-            end.changed().await.ok().map(|()| ((), end))
-        });
+        let is_deleted = self.deleted.clone();
+        let (commands_waker, end_waker) =
+            (self.inbox.source(Source::Commands), self.inbox.source(Source::End));
         let over = async move {
             tokio::select! {
                 biased;
@@ -80,15 +74,14 @@ impl Dispatcher {
         };
         Sources {
             commands,
-            end,
-            ends: ends.boxed(),
             over: Box::pin(over),
             settings: Changed::new(self.settings_updates.clone()),
             limits: Changed::new(self.segment.limits()),
             alarm: Alarm::default(),
-            commands_bell: self.inbox.bell(Source::Commands),
-            end_bell: self.inbox.bell(Source::End),
-            rare_bell: self.inbox.bell(Source::Rare),
+            commands_waker,
+            _end_registration: self.segment.ledger().wake_on_end(end_waker.waker().clone()),
+            end_waker,
+            rare_waker: self.inbox.urgent_source(Source::Rare),
         }
     }
 
@@ -103,12 +96,14 @@ impl Dispatcher {
                 return Poll::Ready(event);
             }
         }
-        pin!(sources.alarm.until(Some(self.next_time()))).poll(context).map(|()| Event::Woken)
+        ready!(sources.alarm.poll_until(context, Some(self.next_time())));
+        self.inbox.task_is_awake();
+        Poll::Ready(Event::Woken)
     }
 
     fn poll_source(&mut self, source: Source, sources: &mut Sources<'_>) -> Option<Event> {
         match source {
-            Source::Rare => sources.rare_bell.poll(|context| {
+            Source::Rare => sources.rare_waker.poll(|context| {
                 if let Poll::Ready(why) = sources.over.as_mut().poll(context) {
                     Poll::Ready(Event::Over(why))
                 } else if pin!(sources.settings.next()).poll(context).is_ready() {
@@ -118,20 +113,18 @@ impl Dispatcher {
                 }
             }),
             Source::Outbox(consumer) => {
-                self.members.get(&consumer)?.outbox_bell.reset();
+                self.members.get(&consumer)?.outbox_waker.reset();
                 Some(Event::Outbox(consumer))
             }
             Source::Commands => {
-                match sources.commands_bell.poll(|context| sources.commands.poll_recv(context))? {
+                match sources.commands_waker.poll(|context| sources.commands.poll_recv(context))? {
                     Some(command) => Some(Event::Command(command)),
                     None => Some(Event::Over(Over::Ended(deleted()))), // the registry has dropped this dispatcher
                 }
             }
             Source::End => {
-                match sources.end_bell.poll(|context| sources.ends.poll_next_unpin(context))? {
-                    Some(()) => Some(Event::Woken),
-                    None => Some(Event::Over(Over::LogClosed)),
-                }
+                sources.end_waker.reset(); // the turn reads the end after this
+                Some(Event::Woken)
             }
             Source::Records => self.records.poll_oldest().map(Event::Done),
             Source::Reads => self.reads.poll_any().map(Event::Read),

@@ -15,7 +15,7 @@ use geminga_proto::{
 use super::{
     super::handle::{Handle, Signer},
     Dispatcher,
-    inbox::{Bell, Source},
+    inbox::{Source, SourceWaker},
     lives::Ending,
 };
 use crate::{
@@ -29,10 +29,10 @@ use geminga_dispatcher::{AttachRefused, Claimed, Kind};
 pub(super) struct Member {
     pub(super) outbox: Outbox<ConsumeReply>,
     ended: Answer<()>,
-    pub(super) outbox_bell: Bell,
+    pub(super) outbox_waker: SourceWaker,
     /// None after the last frame.
     frames: Option<Frames>,
-    frames_bell: Bell,
+    frames_waker: SourceWaker,
     /// The frames are not read until [`Self::resume`].
     is_paused: bool,
     /// The frames that were read since the outbox last had free space.
@@ -85,7 +85,7 @@ impl Member {
         let listens =
             !self.is_paused && !matches!(self.ending, Some(Ending::TimeOver | Ending::Moved));
         let frames = self.frames.as_mut().filter(|_| listens);
-        let frame = self.frames_bell.poll(|context| {
+        let frame = self.frames_waker.poll(|context| {
             frames.map_or(Poll::Pending, |frames| frames.poll_next_unpin(context))
         })?;
         if !matches!(frame, Some(Ok(_))) {
@@ -98,7 +98,7 @@ impl Member {
     /// Checks again whether a paused consumer's frames may be read.
     pub(super) fn resume(&self) {
         if self.is_paused {
-            self.frames_bell.ring();
+            self.frames_waker.wake();
         }
     }
 }
@@ -157,8 +157,8 @@ impl Dispatcher {
             outbox,
             ended,
             frames: Some(frames),
-            frames_bell: self.inbox.bell(Source::Frames(consumer)),
-            outbox_bell: self.inbox.bell(Source::Outbox(consumer)),
+            frames_waker: self.inbox.source(Source::Frames(consumer)),
+            outbox_waker: self.inbox.urgent_source(Source::Outbox(consumer)),
             is_paused: false,
             read_while_full: 0,
             settles: 0,
@@ -166,7 +166,7 @@ impl Dispatcher {
             life,
             handles: BTreeMap::new(),
         };
-        member.outbox.register(member.outbox_bell.waker());
+        member.outbox.register(member.outbox_waker.waker().clone());
         let granted = attached.granted.into_iter().map(|(attempt, runs)| Claim {
             handle: self.signer.encode(self.handle(consumer, attempt, self.core.seeks())),
             ranges: ranges(runs),
@@ -189,7 +189,7 @@ impl Dispatcher {
 
     /// Consumers that stayed on their home segment replace floating consumers that are gone.
     pub(super) fn send_floating(&mut self) {
-        while let Some(consumer) = self.affinity.next_floating(self.passed_ms()) {
+        while let Some(consumer) = self.affinity.next_floating(self.passed_ms) {
             if let Some(member) = self.members.get(&consumer) {
                 member.push(Reply::Roam(Roam {}));
             }
@@ -210,7 +210,7 @@ impl Dispatcher {
         }
         let mut checked = Vec::with_capacity(claims.len());
         for claim in claims {
-            let runs = dispatchers::runs(&claim.ranges, limits.settle_ranges_max)?;
+            let runs = dispatchers::runs(claim.ranges.clone(), limits.settle_ranges_max)?;
             let (epoch, seeks) = (self.segment.epoch(), self.core.seeks());
             let presented = self.signer.check(&claim.handle, self.id, epoch, seeks)?;
             checked.extend(presented.map(|presented| Claimed { presented, runs }));

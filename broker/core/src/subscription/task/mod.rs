@@ -114,6 +114,8 @@ pub(super) struct Dispatcher {
     /// The start of this turn, on both clocks. A turn reads them once.
     now: Instant,
     now_ms: u64,
+    /// The time from `began` until `now`.
+    passed_ms: u64,
     members: BTreeMap<u64, Member>,
     affinity: Affinity,
     /// Consumers whose streams must end.
@@ -136,14 +138,15 @@ pub(super) struct Dispatcher {
     copies: InFlight<u64>,
     reads_again: Again,
     records_again: Again,
-    cursor_seen: Instant,
+    /// The earliest time of the next check of the cursor.
+    cursor_due: Instant,
     idle_since: Option<Instant>,
     /// The last logged reason for a failed record of the dispatcher itself.
     reported_failure: Option<Reason>,
     /// The dispatcher has logged that this subscription ignores delays.
     reported_ignored_delays: bool,
-    /// The time of the last check for the cause that blocks the next message.
-    looked: Option<Instant>,
+    /// The earliest time of the next check for the cause that blocks the next message.
+    look_due: Instant,
     /// Answered once everything in flight is durable.
     stopping: Option<oneshot::Sender<()>>,
 }
@@ -175,12 +178,12 @@ impl Dispatcher {
         let ledger = segment.ledger();
         let restored = durable::restored(ledger, subscription.id).ok_or_else(deleted)?;
         let owner = Owner { epoch: segment.epoch().0, segment: segment.id().segment, segments: 1 };
-        let (end, now) = (ledger.end().borrow().0, shared.catalog.now_ms());
+        let (end, now) = (ledger.next_offset().0, shared.catalog.now_ms());
         let policy = policy(&subscription.settings)?;
         let mut core = Core::new(policy, core_limits, owner, restored, (end, now));
         core.on_window(true);
         look_at_runs(&mut core, ledger, subscription.id);
-        let inbox = Inbox::default();
+        let (inbox, began) = (Inbox::default(), Instant::now());
         Ok(Self {
             signer: Signer::new(&ledger.handle_key()),
             id: subscription.id,
@@ -192,9 +195,10 @@ impl Dispatcher {
             deleted: token,
             settings_updates,
             consumers_max: Limit::of_server(limits.consumers_max),
-            began: Instant::now(),
-            now: Instant::now(),
+            began,
+            now: began,
             now_ms: now,
+            passed_ms: 0,
             lives: BTreeSet::new(),
             members: BTreeMap::new(),
             affinity: Affinity::default(),
@@ -203,18 +207,18 @@ impl Dispatcher {
             watchers: Watchers::default(),
             answers: BTreeMap::new(),
             commits: external::Commits::new(subscription),
-            records: InFlight::new(inbox.bell(Source::Records)),
+            records: InFlight::new(inbox.source(Source::Records)),
             flush_at: None,
-            reads: InFlight::new(inbox.bell(Source::Reads)),
-            copies: InFlight::new(inbox.bell(Source::Copies)),
+            reads: InFlight::new(inbox.source(Source::Reads)),
+            copies: InFlight::new(inbox.source(Source::Copies)),
             inbox,
             reads_again: Again::default(),
             records_again: Again::default(),
-            cursor_seen: Instant::now(),
+            cursor_due: began + CURSOR_EVERY,
             idle_since: None,
             reported_failure: None,
             reported_ignored_delays: false,
-            looked: None,
+            look_due: began,
             stopping: None,
             shared,
             segment,
@@ -250,7 +254,7 @@ impl Dispatcher {
         loop {
             self.look_at_lives();
             self.retry_if_due();
-            self.core.on_end(sources.end.borrow().0);
+            self.core.on_end(self.segment.ledger().next_offset().0);
             // Deleted messages that were read ahead are not delivered.
             self.core.on_cursor(self.segment.ledger().log_start().0);
             self.look_at_cursor();
@@ -275,7 +279,6 @@ impl Dispatcher {
     async fn wind_up(&mut self, over: Over) -> Refusal {
         match over {
             Over::Ended(why) => why,
-            Over::LogClosed => self.segment.ended().await,
             // As in a move, consumers get no time to finish: they come back with their claims, and all other clients would wait.
             Over::AskedToLeave(go_away) => {
                 self.send_all_away(&go_away);
@@ -289,28 +292,23 @@ impl Dispatcher {
     /// Passes the time to the core. If the wall clock differs from the elapsed time, the clock was changed.
     fn tell_time(&mut self) {
         let (now_ms, now) = (self.shared.catalog.now_ms(), Instant::now());
-        let (then_ms, then) = (self.now_ms, self.now);
-        (self.now_ms, self.now) = (now_ms, now);
-        let passed = u64::try_from((now - then).as_millis()).unwrap_or(u64::MAX);
-        let by_ms = now_ms.cast_signed().saturating_sub_unsigned(then_ms.saturating_add(passed));
+        let passed_ms = u64::try_from((now - self.began).as_millis()).unwrap_or(u64::MAX);
+        let expected_ms = self.now_ms.saturating_add(passed_ms.saturating_sub(self.passed_ms));
+        (self.now_ms, self.now, self.passed_ms) = (now_ms, now, passed_ms);
+        let by_ms = now_ms.cast_signed().saturating_sub_unsigned(expected_ms);
         if by_ms.unsigned_abs() > CLOCK_SET_MS {
             self.core.on_clock_set(by_ms);
         }
         self.core.on_time(now_ms);
-        self.core.on_rate_time(self.passed_ms());
-    }
-
-    /// The time from the dispatcher's start until the core's clock was last updated.
-    fn passed_ms(&self) -> u64 {
-        u64::try_from((self.now - self.began).as_millis()).unwrap_or(u64::MAX)
+        self.core.on_rate_time(passed_ms);
     }
 
     /// Policies may settle messages without the dispatcher, so the cursor is checked from time to time.
     fn look_at_cursor(&mut self) {
-        if !self.records.is_empty() || self.now < self.cursor_seen + CURSOR_EVERY {
+        if !self.records.is_empty() || self.now < self.cursor_due {
             return;
         }
-        self.cursor_seen = self.now;
+        self.cursor_due = self.now + CURSOR_EVERY;
         if let Some(next) = self.segment.ledger().mark_delete_next(self.id) {
             self.core.on_cursor(next.0);
         }
@@ -363,6 +361,10 @@ impl Dispatcher {
     /// Carries out all actions of the core, and answers pulls.
     fn step(&mut self) {
         self.limit_timer_bytes();
+        // Before the core's first step, so that a turn that only flushes needs no second one.
+        if self.flush_at.take_if(|at| *at <= self.now).is_some() {
+            self.core.flush();
+        }
         loop {
             self.carry_out_all();
             self.flush_if_due();

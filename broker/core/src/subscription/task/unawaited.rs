@@ -19,10 +19,10 @@ impl Dispatcher {
 
     /// Flushes if the oldest held record has waited long enough, or if held records could stop producers.
     pub(super) fn flush_if_due(&mut self) {
+        let hold_max = self.shared.config.limits.accept_hold_max;
         if !self.core.is_holding() {
             self.flush_at = None;
-        } else if *self.flush_at.get_or_insert(self.now + self.shared.config.limits.accept_hold_max)
-            <= self.now
+        } else if *self.flush_at.get_or_insert_with(|| self.now + hold_max) <= self.now
             || self.nears_quota()
         {
             self.flush();
