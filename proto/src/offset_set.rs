@@ -5,16 +5,18 @@ use std::collections::BTreeMap;
 
 use prost::encoding::{decode_varint, encode_varint};
 
-/// Runs in one leaf. A look-up unpacks one leaf, and a change packs it again.
+/// Runs in one leaf. A look-up or a change unpacks one leaf as far as it must.
 const LEAF_RUNS_MAX: usize = 64;
 /// A leaf with fewer runs is merged with the one before it.
 const LEAF_RUNS_MIN: usize = LEAF_RUNS_MAX / 4;
+/// The spare capacity that a leaf gets when it grows, bytes.
+const LEAF_SPARE_BYTES: usize = 16;
 
 /// Offsets, kept as half-open runs `[start, end)` that neither overlap nor touch.
 #[derive(Clone, Debug, Default)]
 pub struct OffsetSet {
     /// Packed runs, by the start of the first one.
-    leaves: BTreeMap<u64, Box<[u8]>>,
+    leaves: BTreeMap<u64, Vec<u8>>,
     len: u64,
     runs: usize,
 }
@@ -92,16 +94,56 @@ impl OffsetSet {
 
     /// Adds `[start, end)`.
     pub fn insert(&mut self, start: u64, end: u64) {
-        if start < end {
+        if start < end && !self.edit_leaf(start, end, true) {
             self.replace(start, end, Some((start, end)));
         }
     }
 
     /// Removes `[start, end)`.
     pub fn remove(&mut self, start: u64, end: u64) {
-        if self.next_inside(start).is_some_and(|first| first < end) {
+        if self.next_inside(start).is_some_and(|first| first < end)
+            && !self.edit_leaf(start, end, false)
+        {
             self.replace(start, end, None);
         }
+    }
+
+    /// Adds or removes `[start, end)` by rewriting only the runs that it touches. Returns false, and changes nothing, if that
+    /// would change a leaf's first offset, involve a second leaf, or leave too few or too many runs in the leaf.
+    fn edit_leaf(&mut self, start: u64, end: u64, adds: bool) -> bool {
+        let runs_min = if self.leaves.len() == 1 { 1 } else { LEAF_RUNS_MIN };
+        let found = self.leaves.range_mut(..=end).next_back();
+        let Some((&first, leaf)) = found.filter(|(first, _)| **first < start) else { return false };
+        // The first `kept` bytes stay. Their last run ends at `from`.
+        let (mut rest, mut kept, mut from) = (&leaf[..], 0, first);
+        let mut next = next_run(from, &mut rest);
+        while let Some(run) = next.filter(|run| run.1 < start) {
+            (kept, from) = (leaf.len() - rest.len(), run.1);
+            next = next_run(from, &mut rest);
+        }
+        let (mut left, mut right, mut old_runs, mut old_len) = (start, end, 0, 0);
+        while let Some(run) = next.filter(|run| run.0 <= end) {
+            (left, right) = (left.min(run.0), right.max(run.1));
+            (old_runs, old_len) = (old_runs + 1, old_len + (run.1 - run.0));
+            next = next_run(run.1, &mut rest);
+        }
+        let new = if adds { [(left, right), (0, 0)] } else { [(left, start), (end, right)] };
+        let new = || new.into_iter().filter(|run| run.0 < run.1);
+        // A run is two varints, and each of them has one byte without the high bit.
+        let runs = leaf.iter().filter(|byte| **byte < 0x80).count() / 2 - old_runs + new().count();
+        if !(runs_min..=LEAF_RUNS_MAX).contains(&runs) {
+            return false;
+        }
+        // The next run is written again too, because its gap changes.
+        let (old, packed) = (kept..leaf.len() - rest.len(), pack_all(from, new().chain(next), 8));
+        let growth = packed.len().saturating_sub(old.len());
+        if leaf.len() + growth > leaf.capacity() {
+            leaf.reserve_exact(growth + LEAF_SPARE_BYTES);
+        }
+        drop(leaf.splice(old, packed));
+        self.runs = self.runs - old_runs + new().count();
+        self.len = self.len - old_len + new().map(|run| run.1 - run.0).sum::<u64>();
+        true
     }
 
     /// Replaces the offsets of `[start, end)` by the `new` run, if there is one.
@@ -150,7 +192,9 @@ impl OffsetSet {
         let Some(&(first, _)) = runs.first() else { return };
         self.runs += runs.len();
         self.len += runs.iter().map(|run| run.1 - run.0).sum::<u64>();
-        self.leaves.insert(first, pack(first, runs).into());
+        let mut leaf = pack(first, runs);
+        leaf.shrink_to_fit();
+        self.leaves.insert(first, leaf);
     }
 }
 
@@ -183,36 +227,48 @@ impl Extend<(u64, u64)> for OffsetSet {
 
 /// Ascending runs as varints: gap, length, gap, length ... from the offset `from` on.
 #[must_use]
-pub fn pack(mut from: u64, runs: &[(u64, u64)]) -> Vec<u8> {
-    let mut packed = Vec::with_capacity(runs.len() * 2);
+pub fn pack(from: u64, runs: &[(u64, u64)]) -> Vec<u8> {
+    pack_all(from, runs.iter().copied(), runs.len() * 2)
+}
+
+fn pack_all(mut from: u64, runs: impl Iterator<Item = (u64, u64)>, capacity: usize) -> Vec<u8> {
+    let mut packed = Vec::with_capacity(capacity);
     for (start, end) in runs {
-        encode_varint(start - from, &mut packed);
-        encode_varint(end - start, &mut packed);
-        from = *end;
+        for number in [start - from, end - start] {
+            match number {
+                0..0x80 => packed.push(number as u8),
+                _ => encode_varint(number, &mut packed),
+            }
+        }
+        from = end;
     }
     packed
 }
 
 /// Reads what [`pack`] wrote. The runs end at damaged bytes, or at a number that overflows.
 pub fn unpack(mut from: u64, mut packed: &[u8]) -> impl Iterator<Item = (u64, u64)> + '_ {
-    std::iter::from_fn(move || {
-        let start = from.checked_add(varint(&mut packed)?)?;
-        from = start.checked_add(varint(&mut packed)?)?;
-        Some((start, from))
-    })
-    .fuse()
+    std::iter::from_fn(move || next_run(from, &mut packed).inspect(|run| from = run.1)).fuse()
 }
 
+/// Takes the next run from `packed`. The run before it ended at `from`.
 #[inline]
-fn varint(bytes: &mut &[u8]) -> Option<u64> {
-    match **bytes {
-        [] => None,
-        [short, ..] if short < 0x80 => {
-            *bytes = &bytes[1..];
-            Some(short.into())
-        }
-        _ => decode_varint(bytes).ok(),
+fn next_run(from: u64, packed: &mut &[u8]) -> Option<(u64, u64)> {
+    let (gap, len, rest) = match *packed {
+        [gap @ 0..0x80, len @ 0..0x80, rest @ ..] => (u64::from(*gap), u64::from(*len), rest),
+        long => long_run(long)?,
+    };
+    *packed = rest;
+    let start = from.checked_add(gap)?;
+    Some((start, start.checked_add(len)?))
+}
+
+/// The gap and the length of a run, and the bytes after it. It is a separate function so that [`next_run`] can be inlined.
+#[inline(never)]
+fn long_run(mut packed: &[u8]) -> Option<(u64, u64, &[u8])> {
+    if packed.is_empty() {
+        return None; // a failed decode would allocate its error
     }
+    Some((decode_varint(&mut packed).ok()?, decode_varint(&mut packed).ok()?, packed))
 }
 
 #[cfg(test)]
@@ -271,12 +327,31 @@ mod tests {
     }
 
     #[test]
+    fn few_changes_in_random_order_pack_a_whole_leaf_again() {
+        const CHANGES: u64 = 20_000;
+        // With the larger width, gaps and lengths take several bytes.
+        for width in [1, 1_000] {
+            let (mut set, mut packed_again) = (OffsetSet::default(), 0);
+            for n in 0..CHANGES {
+                let start = n * 7_919 % CHANGES * width;
+                if !set.edit_leaf(start, start + width, true) {
+                    packed_again += 1;
+                    set.insert(start, start + width);
+                }
+                assert_eq!(set.len(), (n + 1) * width);
+            }
+            assert_eq!(set.iter().collect::<Vec<_>>(), [(0, CHANGES * width)]);
+            assert!(packed_again < CHANGES / 5, "{packed_again} of {CHANGES}");
+        }
+    }
+
+    #[test]
     fn leaves_stay_full_and_small_when_most_gaps_close() {
         let mut set = OffsetSet::default();
         for offset in (0..100_000).step_by(2) {
             set.insert(offset, offset + 1);
         }
-        let bytes = |set: &OffsetSet| set.leaves.values().map(|leaf| leaf.len()).sum::<usize>();
+        let bytes = |set: &OffsetSet| set.leaves.values().map(Vec::len).sum::<usize>();
         assert_eq!((set.runs(), bytes(&set)), (50_000, 100_000));
         for offset in (1..100_000).step_by(2).filter(|offset| offset % 100 != 99) {
             set.insert(offset, offset + 1);

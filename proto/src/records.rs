@@ -15,6 +15,8 @@ pub const BATCH_BYTES_MAX: usize = 11 * 1024 * 1024;
 
 /// A record without key, value and headers, in a payload: field 1, no bytes.
 const EMPTY_RECORD: [u8; 2] = [0x0a, 0];
+/// The number of records between two positions of an [`Index`].
+const INDEX_STRIDE: u32 = 16;
 
 /// A payload that does not match its declared size, count or format.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -50,12 +52,7 @@ impl Records {
                 read_all(decoder, declared)?
             }
         };
-        let mut rest = &plain[..];
-        let mut found = 0u32;
-        while let Some(len) = next_record(&mut rest)? {
-            rest.advance(len);
-            found += 1; // a record has two bytes at least: no overflow
-        }
+        let found = skip_records(&mut &plain[..], u32::MAX)?;
         if found != count {
             return Err(Damaged(format!("a batch of {count} messages holds {found}")));
         }
@@ -80,15 +77,46 @@ impl Records {
         Ok(Some(self.0.split_to(len)))
     }
 
-    /// Skips one record.
+    /// Skips this many records, or all that are left.
     ///
     /// # Errors
     /// [`Damaged`].
-    pub fn skip(&mut self) -> Result<(), Damaged> {
-        if let Some(len) = next_record(&mut self.0)? {
-            self.0.advance(len);
-        }
+    pub fn skip(&mut self, records: u32) -> Result<(), Damaged> {
+        let mut rest = &self.0[..];
+        skip_records(&mut rest, records)?;
+        let skipped_bytes = self.0.len() - rest.len();
+        self.0.advance(skipped_bytes);
         Ok(())
+    }
+}
+
+/// Positions of records in an uncompressed payload, so that a cut need not read the records before those that it keeps. The default
+/// index has none, and suits any payload.
+#[derive(Debug, Default)]
+pub struct Index(Vec<usize>);
+
+impl Index {
+    /// The position after every few records, up to any damage.
+    #[must_use]
+    pub fn of(payload: &[u8]) -> Self {
+        let (mut rest, mut positions) = (payload, Vec::new());
+        while skip_records(&mut rest, INDEX_STRIDE) == Ok(INDEX_STRIDE) {
+            positions.push(payload.len() - rest.len());
+        }
+        Self(positions)
+    }
+
+    /// The position of record `number`. The search begins at a `known` earlier record, as (number, position), or at a nearer one.
+    fn find(&self, payload: &[u8], known: (u32, usize), number: u32) -> Result<usize, Damaged> {
+        let strides = self.0.len().min((number / INDEX_STRIDE) as usize);
+        let indexed = self.0[..strides].last().map(|at| (strides as u32 * INDEX_STRIDE, *at));
+        let (from, at) = indexed.unwrap_or_default().max(known);
+        let mut rest = payload.get(at..).unwrap_or_default();
+        let reached = from + skip_records(&mut rest, number.saturating_sub(from))?;
+        if reached != number {
+            return Err(Damaged(format!("message {reached} of a batch is not there")));
+        }
+        Ok(payload.len() - rest.len())
     }
 }
 
@@ -98,25 +126,14 @@ impl Records {
 ///
 /// # Errors
 /// [`Damaged`]: it holds fewer records, or is none.
-pub fn cut(payload: &Bytes, runs: &[Range<u32>]) -> Result<Bytes, Damaged> {
+pub fn cut_runs(payload: &Bytes, index: &Index, runs: &[Range<u32>]) -> Result<Bytes, Damaged> {
     let (Some(first), Some(last)) = (runs.first(), runs.last()) else { return Ok(Bytes::new()) };
     let mut found = Vec::with_capacity(runs.len()); // where each run lies
-    let (mut rest, mut number) = (&payload[..], 0);
-    let at = |rest: &[u8]| payload.len() - rest.len();
+    let mut known = (0, 0);
     for run in runs {
-        let mut begins = 0;
-        while number < run.end {
-            let before = at(rest);
-            let Some(len) = next_record(&mut rest)? else {
-                return Err(Damaged(format!("message {number} of a batch is not there")));
-            };
-            rest.advance(len);
-            if number == run.start {
-                begins = before;
-            }
-            number += 1;
-        }
-        found.push(begins..at(rest));
+        let begins = index.find(payload, known, run.start)?;
+        known = (run.end, index.find(payload, (run.start, begins), run.end)?);
+        found.push(begins..known.1);
     }
     if let [only] = &found[..] {
         return Ok(payload.slice(only.clone()));
@@ -131,6 +148,27 @@ pub fn cut(payload: &Bytes, runs: &[Range<u32>]) -> Result<Bytes, Damaged> {
         next = run.end;
     }
     Ok(cut.into())
+}
+
+/// Moves past at most `most` records, and returns their number. A delivery may hold thousands of empty or small records, so those
+/// are recognized without the general decoder.
+fn skip_records(payload: &mut &[u8], most: u32) -> Result<u32, Damaged> {
+    let (mut rest, mut skipped) = (*payload, 0);
+    while skipped < most {
+        rest = match rest {
+            [0x0a, 0, after @ ..] => after,
+            [0x0a, len @ 1..0x80, after @ ..] if usize::from(*len) <= after.len() => {
+                &after[usize::from(*len)..]
+            }
+            mut other => match next_record(&mut other)? {
+                Some(len) => &other[len..],
+                None => break,
+            },
+        };
+        skipped += 1;
+    }
+    *payload = rest;
+    Ok(skipped)
 }
 
 /// Moves to the next record and returns its length, which `rest` is sure to have. `None` at the end.
@@ -236,6 +274,20 @@ mod tests {
     }
 
     #[test]
+    fn a_cut_with_an_index_reads_only_the_records_near_its_runs() {
+        let (plain, one) = (batch(4_000), batch(1));
+        let (index, runs) = (Index::of(&plain), [2_005..2_006, 3_999..4_000]);
+        // All other records are overwritten, so reading one of them fails.
+        let mut spoiled = plain.to_vec();
+        spoiled[..2_000 * one.len()].fill(0xff);
+        spoiled[2_006 * one.len()..3_984 * one.len()].fill(0xff);
+        let spoiled = Bytes::from(spoiled);
+        assert!(cut_runs(&spoiled, &Index::default(), &runs).is_err());
+        let cut = cut_runs(&spoiled, &index, &runs).expect("they are not read");
+        assert_eq!(cut, [&one[..], &EMPTY_RECORD.repeat(1_993)[..], &one[..]].concat());
+    }
+
+    #[test]
     fn a_bomb_is_refused_at_its_declared_size() {
         let bomb = vec![0u8; 5_000_000];
         for (codec, packed) in [(Codec::Lz4, lz4(&bomb)), (Codec::Zstd, zstd(&bomb))] {
@@ -265,7 +317,7 @@ mod tests {
     proptest! {
         #[test]
         fn a_cut_batch_has_the_records_of_its_runs_under_their_numbers_and_nothing_else(
-            values in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..40), 1..60),
+            values in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..150), 1..60),
             chosen in prop::collection::vec(any::<bool>(), 60),
         ) {
             let records: Vec<Record> = values
@@ -280,7 +332,9 @@ mod tests {
                     _ => runs.push(number..number + 1),
                 }
             }
-            let cut = cut(&payload, &runs).expect("whole");
+            let index = Index::of(&payload);
+            let cut = cut_runs(&payload, &index, &runs).expect("whole");
+            prop_assert_eq!(&cut, &cut_runs(&payload, &Index::default(), &runs).expect("whole"));
             prop_assert!(cut.len() <= payload.len());
             let first = runs.first().map_or(0, |run| run.start) as usize;
             let last = runs.last().map_or(0, |run| run.end) as usize;
@@ -291,7 +345,7 @@ mod tests {
                 prop_assert_eq!(record, wanted);
             }
             let beyond = records.len() as u32..records.len() as u32 + 1;
-            prop_assert!(super::cut(&payload, &[beyond]).is_err());
+            prop_assert!(cut_runs(&payload, &index, &[beyond]).is_err());
         }
     }
 }

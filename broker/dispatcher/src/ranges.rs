@@ -85,18 +85,18 @@ impl RangeSet {
             self.len += end - start;
             return;
         }
-        let (mut start, mut end) = (start, end);
-        if let Some((before, until)) = self.runs.range(..=start).next_back().map(|(s, e)| (*s, *e))
-            && until >= start
+        let mut end = end;
+        while let Some((&first, until)) = self.runs.range_mut(..=end).next_back()
+            && *until >= start
         {
-            start = before;
-            end = end.max(until);
-        }
-        while let Some((next, until)) = self.runs.range(start..=end).next().map(|(s, e)| (*s, *e)) {
             look();
-            end = end.max(until);
-            self.runs.remove(&next);
-            self.len -= until - next;
+            end = end.max(*until);
+            if first <= start {
+                self.len += end - std::mem::replace(until, end);
+                return;
+            }
+            self.len -= *until - first;
+            self.runs.remove(&first);
         }
         self.runs.insert(start, end);
         self.len += end - start;
@@ -107,24 +107,20 @@ impl RangeSet {
         if start >= end || self.is_empty() {
             return;
         }
-        if let Some((before, until)) = self.runs.range(..start).next_back().map(|(s, e)| (*s, *e))
-            && until > start
+        while let Some((&first, until)) = self.runs.range_mut(..end).next_back()
+            && *until > start
         {
-            self.runs.insert(before, start);
-            self.len -= until - start;
-            if until > end {
-                self.runs.insert(end, until);
-                self.len += until - end;
-                return;
-            }
-        }
-        while let Some((next, until)) = self.runs.range(start..end).next().map(|(s, e)| (*s, *e)) {
             look();
-            self.runs.remove(&next);
-            self.len -= until - next;
-            if until > end {
-                self.runs.insert(end, until);
-                self.len += until - end;
+            let run_end = std::mem::replace(until, start);
+            self.len -= run_end.min(end) - first.max(start);
+            if first >= start {
+                self.runs.remove(&first);
+            }
+            if run_end > end {
+                self.runs.insert(end, run_end);
+            }
+            if first <= start {
+                return;
             }
         }
     }

@@ -83,9 +83,24 @@ impl<T: Copy + PartialEq> RunMap<T> {
             return (gone, came);
         }
         // Include the neighbours that are merged. The other runs stay unchanged, as does everything derived from them.
-        let near = self.runs.range(..=end).rev().map(|(s, (e, old))| (*s, *e, *old));
-        let changes = |(s, e, old): &Run<T>| (*s < end && *e > start) || Some(*old) == value;
-        gone.extend(near.take_while(|run| run.1 >= start).filter(changes));
+        let mut exact = None;
+        for (&s, (e, old)) in self.runs.range_mut(..=end).rev() {
+            if (s < end && *e > start) || (*e >= start && Some(*old) == value) {
+                gone.push((s, *e, *old));
+            }
+            if (s, *e) == (start, end) {
+                exact = Some(old);
+            } else if s < start {
+                break;
+            }
+        }
+        // One whole run that joins no neighbour changes in place, without a second search.
+        if let (Some(old), Some(value), 1) = (exact, value, gone.len()) {
+            look();
+            *old = value;
+            came.push((start, end, value));
+            return (gone, came);
+        }
         gone.reverse();
         let (mut left, mut right) = (start, end);
         for (s, e, old) in &gone {

@@ -24,7 +24,7 @@ use super::{
     segment_stream::Inbound,
     suspects::{self, Turn},
 };
-use crate::{bell::Bell, error::Error};
+use crate::{error::Error, signal::Signal};
 
 /// Time from a request to its confirmation, after which it fails as indeterminate.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -43,7 +43,7 @@ pub(super) struct Handover {
     any_revoked: AtomicBool,
     /// This consumer gets the segment's messages.
     active: AtomicBool,
-    wake: Bell,
+    wake: Signal,
     over: Notify,
 }
 
@@ -127,7 +127,7 @@ pub(super) struct Seen {
 impl Handover {
     /// For the task: resolves when something has changed since the last call. Cancel-safe.
     pub(super) fn changed(&self) -> impl Future<Output = ()> {
-        self.wake.rung()
+        self.wake.notified()
     }
 
     /// Exchanges the empty `requests` for the new ones.
@@ -151,7 +151,7 @@ impl Handover {
         let mut state = self.state.lock();
         state.grant_at = totals;
         if state.is_grant_due() {
-            self.wake.ring();
+            self.wake.notify();
         }
     }
 
@@ -160,7 +160,7 @@ impl Handover {
         let mut state = self.state.lock();
         state.lingers = lingers;
         if !lingers && !state.requests.is_empty() {
-            self.wake.ring();
+            self.wake.notify();
         }
     }
 
@@ -246,7 +246,7 @@ impl Handover {
     /// Asks the server for its read position, which [`Self::reached`] then returns. The request is repeated after a reconnect.
     pub(super) fn ask_reached(&self) {
         self.state.lock().asks_reached = true;
-        self.wake.ring();
+        self.wake.notify();
     }
 
     /// Records the server's read position after it had delivered this many messages.
@@ -354,7 +354,7 @@ impl Handover {
         let mut state = self.state.lock();
         state.turn = (!state.ended).then_some((at, turn));
         drop(state);
-        self.wake.ring(); // the message may be lost already
+        self.wake.notify(); // the message may be lost already
     }
 
     /// Ends an isolation once its message is held no more. Only then does the server know that a later crash is not its fault.
@@ -384,7 +384,7 @@ impl Handover {
             state.taken_bytes += bytes;
             if state.is_grant_due() {
                 drop(state);
-                self.wake.ring();
+                self.wake.notify();
             }
         }
     }
@@ -412,7 +412,7 @@ impl Handover {
         state.requests.push(Request { offset, key, ask, deadline, waiter });
         drop(state);
         if wakes {
-            self.wake.ring();
+            self.wake.notify();
         }
         Settling { answer, unawaited: Some(Arc::clone(self)) }
     }
@@ -423,7 +423,7 @@ impl Handover {
         state.closing = true;
         state.queue.clear();
         drop(state);
-        self.wake.ring();
+        self.wake.notify();
     }
 }
 
@@ -466,7 +466,7 @@ impl Future for Settling {
             && let Some(handover) = self.unawaited.take()
         {
             handover.state.lock().awaits = true;
-            handover.wake.ring();
+            handover.wake.notify();
         }
         answer.map(|answer| {
             answer.unwrap_or_else(|_| Err(Error::Indeterminate("the consumer was dropped".into())))

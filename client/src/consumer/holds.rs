@@ -132,9 +132,13 @@ impl Holds {
         if last < first || self.runs.last_key_value().is_none_or(|(_, run)| run.last < first) {
             return;
         }
-        self.split(first);
-        if let Some(after) = last.checked_add(1) {
-            self.split(after);
+        let found = self.runs.range(..=last).next_back().map(|(begins, run)| (*begins, run.last));
+        let Some((begins, ends)) = found.filter(|run| run.1 >= first) else { return };
+        if begins != first {
+            self.split(first);
+        }
+        if ends > last {
+            self.split(last + 1);
         }
         for (first, run) in self.runs.extract_if(first..=last, |_, run| matches(run)) {
             self.leased -= usize::from(run.lease.is_some());

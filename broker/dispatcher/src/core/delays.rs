@@ -95,8 +95,8 @@ impl<B: Batch> Core<B> {
 
     /// The next timer whose batch was not read ahead, as (due, offset).
     fn next_timer(&self) -> Option<(u64, u64)> {
-        let next = self.offsets.delayed(self.reading.timed().last_timer()).next();
-        next.map(|(due, start, ..)| (due, start))
+        let next = self.offsets.timers_after(self.reading.timed().last_timer()).next();
+        next.map(|&(due, start, _)| (due, start))
     }
 
     /// When the next batch is to be read ahead for a timer.

@@ -88,6 +88,9 @@ impl<B: Batch> Core<B> {
     }
 
     fn expire_leases(&mut self) {
+        if self.offsets.first_lease_end().is_none_or(|end| end > self.terms.now()) {
+            return;
+        }
         let runs = self.offsets.leases_over(self.terms.now());
         if !runs.is_empty() {
             let messages = runs.iter().map(|run| run.1 - run.0).sum::<u64>();

@@ -8,7 +8,6 @@ use super::{
     parts::{Consumer, Gathered, StateRun, What},
     settles::Found,
 };
-use crate::RangeSet;
 
 /// The most messages whose records wait. After a crash they may all be delivered again.
 const MESSAGES_MAX: u64 = 1_000;
@@ -58,11 +57,14 @@ impl<B: Batch> Core<B> {
             let change = match &mut what {
                 What::UpTo { end, .. } => Change::UpTo(*end),
                 What::Accept { runs, .. } => {
-                    if runs.len() > 1 {
-                        let mut joined = RangeSet::default();
-                        runs.iter().for_each(|run| joined.insert(run.0, run.1));
-                        *runs = joined.iter().collect();
-                    }
+                    runs.sort_unstable();
+                    runs.dedup_by(|next, run| {
+                        let touches = next.0 <= run.1;
+                        if touches {
+                            run.1 = run.1.max(next.1);
+                        }
+                        touches
+                    });
                     Change::Accept(runs.clone())
                 }
                 _ => unreachable!("only accepts are held back"),

@@ -56,6 +56,7 @@ impl DeadLetters {
     }
 
     /// The next decision to record, unless one is already being recorded.
+    #[inline]
     pub(crate) fn next_decision(&mut self) -> Option<(u64, Recording)> {
         if self.deciding.is_some() {
             return None;
@@ -93,6 +94,7 @@ impl DeadLetters {
     }
 
     /// The first dead letters whose copies are not stored, up to a gap in their numbers. None while other copies are being stored.
+    #[inline]
     pub(crate) fn next_copies(&mut self) -> Option<Vec<DeadLetter>> {
         if self.publishing.is_some() {
             return None;

@@ -158,8 +158,9 @@ impl Records {
     }
 
     /// The failed records that are still relevant, in order, once the backoff is over.
+    #[inline]
     pub(crate) fn take_failed(&mut self) -> Vec<Recording> {
-        if self.failed || self.resetting() {
+        if self.again.is_empty() || self.failed || self.resetting() {
             return Vec::new();
         }
         let mut again = std::mem::take(&mut self.again);

@@ -1,6 +1,6 @@
 //! Delayed messages harm no other: order by key and by due time, and what they cost in reads and memory.
 
-use super::*;
+use super::{super::super::looked::looked_at, *};
 
 const MANY: u64 = 1 << 40;
 const DAY_MS: u64 = 86_400_000;
@@ -201,6 +201,14 @@ fn a_batch_is_read_once_before_its_messages_come_due_one_by_one() {
         assert_eq!((delivered, &run.reads[..]), (10_000, &[2; 50][..]), "{kind:?}");
         assert!((0..10_000).all(|offset| run.core.reading.at_hand(offset).is_none()), "freed");
     }
+}
+
+#[test]
+fn reading_ahead_looks_up_no_timer_whose_batch_is_in_memory() {
+    let mut run = Run::new(Kind::Shared, MANY, 50, 200, scattered);
+    assert!(run.take().is_empty() && run.take_at(9_000).is_empty());
+    let looked = looked_at(|| assert!(run.take_at(9_999).is_empty()));
+    assert!(looked < 100, "{looked} looked at for about 333 timers");
 }
 
 #[test]

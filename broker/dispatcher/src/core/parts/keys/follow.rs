@@ -30,6 +30,9 @@ impl Keys {
     }
 
     fn set(&mut self, (start, end): (u64, u64), state: Option<State>, orphaned: bool) {
+        if self.hash_of.is_empty() {
+            return;
+        }
         let known = self.hash_of.range(start..end);
         let known: Vec<(u64, u32)> = known.map(|(offset, hash)| (*offset, *hash)).collect();
         for (offset, hash) in &known {

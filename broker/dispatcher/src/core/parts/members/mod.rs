@@ -123,6 +123,7 @@ impl Members {
     }
 
     /// A name that may have become a candidate or ceased to be one, and whether it is one now.
+    #[inline]
     pub(crate) fn take_changed(&mut self) -> Option<(String, bool)> {
         let name = self.indexes.changed.pop_first()?;
         let known = self.named(&name).and_then(|id| self.get(id));

@@ -204,14 +204,17 @@ impl Offsets {
         Some((*start, *end, self.state(*start)?))
     }
 
+    /// The timers after this position, earliest first: (due, start, end).
+    pub(crate) fn timers_after(&self, after: (u64, u64)) -> impl Iterator<Item = &(u64, u64, u64)> {
+        self.timers.range((Bound::Excluded((after.0, after.1, u64::MAX)), Bound::Unbounded))
+    }
+
     /// The delayed runs after this position, earliest due first: (due, start, end, attempt).
     pub(crate) fn delayed(
         &self,
         after: (u64, u64),
     ) -> impl Iterator<Item = (u64, u64, u64, u32)> + '_ {
-        let from = (after.0, after.1, u64::MAX);
-        let next = self.timers.range((Bound::Excluded(from), Bound::Unbounded));
-        next.filter_map(|(due, start, end)| match self.state(*start) {
+        self.timers_after(after).filter_map(|(due, start, end)| match self.state(*start) {
             Some(State::Waiting { attempt, .. }) => Some((*due, *start, *end, attempt)),
             _ => None,
         })

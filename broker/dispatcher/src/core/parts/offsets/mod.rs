@@ -146,7 +146,9 @@ impl Offsets {
 
     /// Advances the frontier past settled offsets.
     pub(crate) fn skip_settled(&mut self) {
-        self.frontier = self.settled.next_outside(self.frontier);
+        if self.frontier < self.end {
+            self.frontier = self.settled.next_outside(self.frontier);
+        }
     }
 
     /// Advances the frontier past offsets that are settled or have a state, up to the first fresh offset.
