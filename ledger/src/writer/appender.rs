@@ -2,6 +2,7 @@
 
 use std::{collections::VecDeque, task::Context};
 
+use geminga_runtime::waits::PollFilter;
 use tokio::time::Instant;
 
 use super::{
@@ -16,13 +17,15 @@ pub struct Appender {
     writer: LedgerWriter,
     /// None once the writer has ended.
     owner: Option<Box<Owner>>,
+    /// Skips the polls of an owner that has neither woken the task nor got an entry since its last poll.
+    filter: PollFilter,
     /// The outcomes that an ended writer left.
     left: VecDeque<Answer>,
 }
 
 impl Appender {
     pub(super) fn new(writer: LedgerWriter, owner: Option<Box<Owner>>) -> Self {
-        Self { writer, owner, left: VecDeque::new() }
+        Self { writer, owner, filter: PollFilter::default(), left: VecDeque::new() }
     }
 
     /// Sends an entry (W1). [`Self::poll`] must follow before the task sleeps.
@@ -33,12 +36,17 @@ impl Appender {
         let owner = self.owner.as_mut().ok_or(AppendError::Ended)?;
         drop(self.writer.handle.shared.admit(&payload)?);
         owner.push(payload, None, (now, now));
+        self.filter.pass_next();
         Ok(())
     }
 
     /// Does the writer's work, and has the task woken when there is more. Outcomes and the poison change only here.
+    #[inline]
     pub fn poll(&mut self, context: &mut Context<'_>, now: Instant) {
-        if let Some(mut ended) = self.owner.take_if(|owner| owner.poll(context, now).is_ready()) {
+        let has_ended = |owner: &mut Box<Owner>| {
+            self.filter.poll(context, |context| owner.poll(context, now)).is_ready()
+        };
+        if let Some(mut ended) = self.owner.take_if(has_ended) {
             self.left = std::mem::take(&mut ended.outcomes);
         }
     }
@@ -52,6 +60,7 @@ impl Appender {
     }
 
     /// As [`LedgerWriter::poison`], without a lock.
+    #[inline]
     #[must_use]
     pub fn poison(&self) -> Option<Poison> {
         self.owner.as_ref().map_or_else(|| self.writer.poison(), |owner| owner.core.poison())

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use smallvec::SmallVec;
 use tokio::time::Instant;
 
 /// A slot is slow when its p99 is more than this many times its slowest peer's.
@@ -80,7 +81,7 @@ impl Slowness {
     }
 
     fn judge(&mut self, now: Instant) -> Option<usize> {
-        let p99: Vec<Option<Duration>> =
+        let p99: SmallVec<[Option<Duration>; 5]> =
             self.slots.iter().map(|(window, _)| window.p99()).collect();
         self.ends = now + WINDOW;
         let mut turned = None;

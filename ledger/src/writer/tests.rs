@@ -265,6 +265,19 @@ async fn an_appender_changes_its_ensemble_and_seals_without_a_task() {
     assert_eq!(appender.append(payload("late"), Instant::now()), Err(AppendError::Ended));
 }
 
+/// An idle appender skips its polls, so an append must let the next one through.
+#[tokio::test(start_paused = true)]
+async fn an_entry_after_an_idle_poll_is_acknowledged_without_waiting_for_a_timer() {
+    let world = World::new(3).await;
+    let mut appender = world.create().await.appender();
+    for id in 0..3 {
+        assert!(timeout(Duration::from_millis(100), outcome(&mut appender)).await.is_err());
+        appender.append(payload("x"), Instant::now()).expect("taken");
+        let acknowledged = timeout(Duration::from_millis(100), outcome(&mut appender)).await;
+        assert_eq!(acknowledged, Ok(Ok(EntryId(id))));
+    }
+}
+
 /// The outcomes outlive the writer (W6).
 #[tokio::test(start_paused = true)]
 async fn a_fenced_appender_reports_every_pending_entry_as_indeterminate() {

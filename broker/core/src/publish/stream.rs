@@ -1,9 +1,14 @@
 //! One open publish stream: waits for the topic's rate, reserves each batch's bytes, appends in order and answers in order.
 //! While a batch waits nothing more is read, so a stream exceeds its budget by at most one batch.
 
-use std::{future::poll_fn, pin::Pin, sync::Arc};
+use std::{
+    future::poll_fn,
+    pin::Pin,
+    sync::Arc,
+    task::{Poll, ready},
+};
 
-use futures::{Stream, StreamExt};
+use futures::{FutureExt, Stream, StreamExt};
 use geminga_managed_ledger::ProducerOpened;
 use geminga_proto::{
     payload::NEEDS_UPGRADE,
@@ -12,8 +17,8 @@ use geminga_proto::{
         Batch, GoAway, Ping, PublishFrame, PublishReply, publish_frame::Frame, publish_reply::Reply,
     },
 };
-use geminga_runtime::waits::{Alarm, Seldom};
-use tokio::time::Instant;
+use geminga_runtime::waits::{Alarm, PollFilter, Seldom};
+use tokio::{task::coop, time::Instant};
 
 use super::{
     admission::{Overload, Reserved, stops_pipelining},
@@ -67,6 +72,7 @@ impl<I> Drop for PublishStream<I> {
 }
 
 enum Event {
+    Ended(Refusal),
     Woken,
     GoAway(GoAway),
     Answer(Outcome),
@@ -89,6 +95,7 @@ impl<I: Stream<Item = Result<PublishFrame, Refusal>> + Unpin> PublishStream<I> {
         let mut ended = Seldom::new(segment.ended());
         let mut asked_to_leave = Seldom::new(shared.asked_to_leave(&segment));
         let (mut woken, mut alarm) = (Seldom::new(outbox.changed()), Alarm::default());
+        let mut frames = PollFilter::default();
         let _attending = segment.attend();
         loop {
             if (half_closed || leaves) && in_flight.is_empty() && waiting.is_none() {
@@ -97,17 +104,38 @@ impl<I: Stream<Item = Result<PublishFrame, Refusal>> + Unpin> PublishStream<I> {
             let holds_back = !in_flight.is_empty() && stops_pipelining(&shared, &self.tenant);
             let listens = !half_closed && !leaves && waiting.is_none() && !holds_back;
             let takes_frames = listens && outbox.is_open();
-            let event = tokio::select! {
-                biased;
-                outcome = poll_fn(|context| in_flight.poll_next(context, &shared.metrics)) => Event::Answer(outcome),
-                why = &mut ended => return Err(why),
-                go_away = &mut asked_to_leave, if !notified => Event::GoAway(go_away),
-                () = &mut woken => Event::Woken,
-                reserved = reserved(&mut waiting) => Event::Reserved(reserved),
-                () = alarm.until(self.life.next()) => Event::Due,
-                frame = self.inbound.next(), if takes_frames => Event::Frame(frame),
-            };
-            match event {
+            let due_at = self.life.next();
+            // Written out, because `select!` builds a future for each branch and copies the large event several times.
+            let event = poll_fn(|context| {
+                drop(ready!(coop::poll_proceed(context))); // a task without budget takes no frames either
+                Poll::Ready(
+                    if let Poll::Ready(outcome) = in_flight.poll_next(context, &shared.metrics) {
+                        Event::Answer(outcome)
+                    } else if let Poll::Ready(why) = ended.poll_unpin(context) {
+                        Event::Ended(why)
+                    } else if !notified
+                        && let Poll::Ready(go_away) = asked_to_leave.poll_unpin(context)
+                    {
+                        Event::GoAway(go_away)
+                    } else if woken.poll_unpin(context).is_ready() {
+                        Event::Woken
+                    } else if let Some((_, reserving)) = &mut waiting
+                        && let Poll::Ready(reserved) = reserving.poll_unpin(context)
+                    {
+                        Event::Reserved(reserved)
+                    } else if alarm.poll_until(context, due_at).is_ready() {
+                        Event::Due
+                    } else if takes_frames {
+                        Event::Frame(ready!(
+                            frames.poll(context, |context| self.inbound.poll_next_unpin(context))
+                        ))
+                    } else {
+                        return Poll::Pending;
+                    },
+                )
+            });
+            match event.await {
+                Event::Ended(why) => return Err(why),
                 Event::Woken => woken = Seldom::new(outbox.changed()),
                 Event::GoAway(go_away) => {
                     notified = true;
@@ -317,11 +345,4 @@ fn ends_stream(reason: Reason) -> bool {
 
 pub(super) fn reply(reply: Reply) -> PublishReply {
     PublishReply { reply: Some(reply) }
-}
-
-async fn reserved(waiting: &mut Option<(Batch, Reserving)>) -> Result<Reserved, Refusal> {
-    match waiting {
-        Some((_, reserving)) => reserving.as_mut().await,
-        None => std::future::pending().await,
-    }
 }

@@ -43,8 +43,6 @@ pub(super) struct Lane<T> {
     silent_since: Option<Instant>,
     /// The time of the owner's turn.
     now: Instant,
-    /// The writer was polled in this turn, and has got no entry since. Anything else that happens to it wakes the task again.
-    is_polled: bool,
 }
 
 /// The state of the open ledger's header entry (M5).
@@ -106,13 +104,12 @@ impl<T> Lane<T> {
             waiting_since: None,
             silent_since: None,
             now: Instant::now(),
-            is_polled: false,
         }
     }
 
     /// Begins a turn of the owner, which reads the clock once for all.
     pub(super) fn set_time(&mut self, now: Instant) {
-        (self.now, self.is_polled) = (now, false);
+        self.now = now;
     }
 
     pub(super) fn now(&self) -> Instant {
@@ -134,7 +131,6 @@ impl<T> Lane<T> {
     /// A ledger is open from now on. Its writer works in [`Self::poll`].
     pub(super) fn open(&mut self, writer: LedgerWriter) {
         (self.phase, self.has_reported_poison) = (Phase::Open(writer.appender()), false);
-        self.is_polled = false;
         (self.blocked, self.roll, self.birth) = (None, false, Birth::Due);
     }
 
@@ -273,7 +269,6 @@ impl<T> Lane<T> {
             match appender.append(payload, self.now) {
                 Ok(()) => {
                     self.in_flight += 1;
-                    self.is_polled = false;
                     if self.birth == Birth::Due {
                         self.birth = if begins { Birth::Sent } else { Birth::Done };
                     }
@@ -295,9 +290,7 @@ impl<T> Lane<T> {
         let (Phase::Open(appender) | Phase::Closing(appender)) = &mut self.phase else {
             return Poll::Pending;
         };
-        if !std::mem::replace(&mut self.is_polled, true) {
-            appender.poll(context, self.now);
-        }
+        appender.poll(context, self.now);
         if !self.has_reported_poison
             && let Some(poison) = appender.poison()
         {

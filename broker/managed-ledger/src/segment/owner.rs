@@ -12,7 +12,7 @@ use std::{
 use futures::FutureExt;
 use geminga_ledger::{LedgerWriter, Poison};
 use geminga_proto::ids::LedgerId;
-use geminga_runtime::waits::{Alarm, Changed, Seldom};
+use geminga_runtime::waits::{Alarm, Changed, PollFilter, Seldom};
 use tokio::{
     sync::{mpsc, oneshot, watch},
     time::Instant,
@@ -64,6 +64,7 @@ pub(super) struct Owner {
 /// The sources of events that belong to no part of the owner.
 struct Waits {
     commands: mpsc::Receiver<Command>,
+    commands_filter: PollFilter,
     stopped: Seldom<'static, ()>,
     lease_status: Seldom<'static, ()>,
     policy: Changed<Option<TierPolicy>>,
@@ -112,6 +113,7 @@ impl Owner {
         let tick_at = Instant::now() + TICK;
         let mut waits = Waits {
             commands,
+            commands_filter: PollFilter::default(),
             stopped: Seldom::new(self.shared.resources.tasks.token().cancelled_owned()),
             lease_status: self.lease_status_changes(),
             policy: Changed::new(policy),
@@ -161,7 +163,9 @@ impl Owner {
     /// Applies the waiting commands. Returns whether some are left, because too much work waits here already.
     fn take_commands(&mut self, waits: &mut Waits, context: &mut Context<'_>) -> bool {
         while self.takes_commands() {
-            let Poll::Ready(command) = waits.commands.poll_recv(context) else { return false };
+            let next =
+                waits.commands_filter.poll(context, |context| waits.commands.poll_recv(context));
+            let Poll::Ready(command) = next else { return false };
             waits.has_changed = true;
             let Some(command) = command else {
                 self.life.abandon();
@@ -264,7 +268,7 @@ impl Owner {
 
     fn apply(&mut self, command: Command) {
         match command {
-            Command::Publish(batch, answer) => self.publish(*batch, answer),
+            Command::Publish(batch, answer) => self.publish(batch, answer),
             Command::OpenProducer(open, answer) => self.open_producer(*open, answer),
             Command::ProducerStored(id, answer) => drop(answer.send(self.publishing.stored(&id))),
             Command::Cursor(change, answer) => self.change_cursor(change, answer),

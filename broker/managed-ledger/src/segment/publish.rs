@@ -34,7 +34,11 @@ impl Owner {
     }
 
     /// Holds the batch if batches must wait or others are already held; otherwise accepts or refuses it.
-    pub(super) fn publish(&mut self, batch: PublishBatch, answer: Answer<Stored, PublishError>) {
+    pub(super) fn publish(
+        &mut self,
+        batch: Box<PublishBatch>,
+        answer: Answer<Stored, PublishError>,
+    ) {
         match !self.life.is_closing() && self.quota.holds_next() {
             true => self.quota.hold(batch, answer),
             false => self.take_up_or_refuse(batch, answer),
@@ -44,7 +48,7 @@ impl Owner {
     /// Accepts a batch that follows its producer's previous one (DD5), unless there is a reason to refuse it.
     pub(super) fn take_up_or_refuse(
         &mut self,
-        batch: PublishBatch,
+        mut batch: Box<PublishBatch>,
         answer: Answer<Stored, PublishError>,
     ) {
         if self.life.is_closing() {
@@ -55,14 +59,14 @@ impl Owner {
             return drop(answer.send(Err(refusal)));
         }
         let now_ms = self.shared.now_ms();
-        let Some((batch, answer)) = self.publishing.judge(batch, answer, now_ms) else { return };
+        let Some(answer) = self.publishing.judge(&mut batch, answer, now_ms) else { return };
         if let Some(refusal) = self.refusal_of_new(&batch) {
             self.publishing.take_back(&batch);
             if matches!(refusal, PublishError::BacklogQuota { .. }) {
                 self.shared.metrics().refuse(self.quota.exceeded());
             }
             let _ = answer.send(Err(refusal));
-        } else if self.publishing.take_up(batch, answer, now_ms) {
+        } else if self.publishing.take_up(*batch, answer, now_ms) {
             self.life.note_activity(self.publishing.lane.now());
         }
     }

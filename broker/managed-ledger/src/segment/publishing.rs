@@ -205,15 +205,15 @@ impl Publishing {
         self.next_offset
     }
 
-    /// Checks a batch against its producer's earlier ones (DD5). A batch that is in sequence is returned, and the caller must
-    /// accept it or take it back. Any other batch is answered now, or together with the batch that it repeats.
+    /// Checks a batch against its producer's earlier ones (DD5). If it is in sequence, `answer` is returned, and the caller must
+    /// accept the batch or take it back. Any other batch is answered now, or together with the batch that it repeats.
     pub(super) fn judge(
         &mut self,
-        mut batch: PublishBatch,
+        batch: &mut PublishBatch,
         answer: Answer<Stored, PublishError>,
         now_ms: u64,
-    ) -> Option<(PublishBatch, Answer<Stored, PublishError>)> {
-        let mut chain = chain(&batch);
+    ) -> Option<Answer<Stored, PublishError>> {
+        let mut chain = chain(batch);
         let verdict = if wraps(&batch.producer) {
             let most = self.shared.config().producers_max;
             self.window.check_wrapping(&batch.producer, &mut chain, most, now_ms)
@@ -222,7 +222,7 @@ impl Publishing {
         };
         (batch.prev, batch.lo, batch.hi) = (chain.prev, chain.lo, chain.hi);
         let refusal = match verdict {
-            Verdict::Accept => return Some((batch, answer)),
+            Verdict::Accept => return Some(answer),
             Verdict::Stored(base_offset) => {
                 let stored = Stored {
                     base_offset,

@@ -33,7 +33,7 @@ pub(super) struct Quota {
 }
 
 struct Held {
-    batch: PublishBatch,
+    batch: Box<PublishBatch>,
     answer: Answer<Stored, PublishError>,
     since: Instant,
 }
@@ -71,7 +71,7 @@ impl Quota {
     }
 
     /// Holds the batch, behind those that are held; past the bound it is refused.
-    pub(super) fn hold(&mut self, batch: PublishBatch, answer: Answer<Stored, PublishError>) {
+    pub(super) fn hold(&mut self, batch: Box<PublishBatch>, answer: Answer<Stored, PublishError>) {
         if self.held.len() >= self.shared.config().commands_max {
             return drop(answer.send(Err(PublishError::Busy)));
         }

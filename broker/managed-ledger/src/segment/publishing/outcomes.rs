@@ -70,7 +70,7 @@ impl Publishing {
         self.receipts.shrink_to(RECEIPTS_KEPT);
         // Readers are woken last, so they run first, and a connection writes the receipt and the delivery together.
         if confirmed.last.is_some() {
-            self.shared.end.send_modify(|_| {});
+            self.shared.announce_end();
         }
         for opening in confirmed.granted {
             self.retry(opening);

@@ -144,7 +144,8 @@ impl Settling {
         let cursors = self.shared.cursors.lock();
         let mut exists: BTreeMap<SubscriptionId, bool> = BTreeMap::new();
         let mut epochs: BTreeMap<SubscriptionId, u64> = BTreeMap::new();
-        let mut changes = Vec::new();
+        let mut changes = Vec::with_capacity(self.waiting.len());
+        records.reserve_exact(self.waiting.len());
         let mut bytes = records.iter().map(Record::encoded_len).sum::<usize>();
         while bytes < GROUP_BYTES
             && let Some(mut waiting) = self.waiting.pop_front()
