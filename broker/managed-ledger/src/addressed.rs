@@ -50,7 +50,12 @@ impl Addressed {
     }
 
     /// The runs that overlap `first..end` and are not for this subscription.
-    fn for_others(&self, id: SubscriptionId, first: u64, end: u64) -> impl Iterator<Item = &Run> {
+    pub(crate) fn for_others(
+        &self,
+        id: SubscriptionId,
+        first: u64,
+        end: u64,
+    ) -> impl Iterator<Item = &Run> {
         let from = self.0.range(..=first).next_back().map_or(first, |(from, _)| *from);
         let runs = self.0.range(from..).map(|(_, run)| run).take_while(move |run| run.first < end);
         runs.filter(move |run| run.addressee != id && run.end > first)

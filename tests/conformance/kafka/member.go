@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"os"
 	"slices"
 	"sync"
 	"syscall"
@@ -49,11 +50,9 @@ func (d *driver) join(ctx context.Context, o order) error {
 		kgo.OnPartitionsAssigned(gained),
 		kgo.OnPartitionsRevoked(lost),
 		kgo.OnPartitionsLost(lost),
-		// The library gives up its partitions when a heartbeat runs out of retries, or when no broker takes a connection.
+		// The library gives up its partitions when a heartbeat runs out of retries.
 		kgo.RequestRetries(1000),
-	}
-	if len(d.seeds) == 1 {
-		options = append(options, kgo.Dialer(dialUntilListening))
+		kgo.Dialer(dialWithoutRefusals),
 	}
 	if o.KIP848 {
 		options = append(options, kgo.ServerSideBalancer())
@@ -68,15 +67,14 @@ func (d *driver) join(ctx context.Context, o order) error {
 	return nil
 }
 
-// dialUntilListening waits for a server that restarts.
-func dialUntilListening(ctx context.Context, network, address string) (net.Conn, error) {
-	for {
-		conn, err := new(net.Dialer).DialContext(ctx, network, address)
-		if !errors.Is(err, syscall.ECONNREFUSED) {
-			return conn, err
-		}
-		time.Sleep(50 * time.Millisecond)
+// dialWithoutRefusals reports a refused connection as one that timed out, which the library retries. It rejoins its group if two
+// lookups of the coordinator in a row are refused, and it may send both to one dead broker: as a seed, and as a listed broker.
+func dialWithoutRefusals(ctx context.Context, network, address string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, network, address)
+	if errors.Is(err, syscall.ECONNREFUSED) {
+		return nil, &net.OpError{Op: "dial", Net: network, Err: os.NewSyscallError("connect", syscall.ETIMEDOUT)}
 	}
+	return conn, err
 }
 
 // consume notes each record before it is committed. A commit that fails is tried again after the next poll, even an empty one.

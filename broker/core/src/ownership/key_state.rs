@@ -3,7 +3,7 @@
 use std::{ops::Range, sync::atomic::AtomicBool};
 
 use geminga_proto::internal::v1::FoundKeys;
-use tokio::sync::Mutex;
+use tokio::{sync::Mutex, time::Instant};
 
 #[derive(Debug, Default)]
 pub(crate) struct KeyState {
@@ -22,5 +22,7 @@ pub(crate) struct KeySearch {
     pub(crate) unread: Range<u64>,
     /// The number of bytes read so far.
     pub(crate) bytes: usize,
+    /// The time of the first request.
+    pub(crate) began: Option<Instant>,
     pub(crate) found: FoundKeys,
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use geminga_metadata::{
     Change, Compare, Key, KeyValue, LeaseId, LeaseKeeper, Op, SharedStore, Txn, TxnOutcome, keys,
 };
-use geminga_proto::storage::v1::Broker;
+use geminga_proto::{reason::Reason, storage::v1::Broker};
 use geminga_runtime::tasks::Tasks;
 use parking_lot::Mutex;
 use prost::Message;
@@ -225,7 +225,7 @@ impl FailureDetector {
     }
 
     /// Decides from both registrations as they are stored (MD2), and makes the write conditional on both. So if two brokers accuse
-    /// each other, only one succeeds.
+    /// each other, only one succeeds. After an error the caller decides again, with new evidence.
     async fn accuse(&self, run: &Run, evidence: Evidence) -> Result<(), Refusal> {
         let FailureDetectorParts { store, lease, .. } = &*self.parts;
         let (_, found) = store.get_many(&[run.key.clone(), self.own_key()]).await?;
@@ -255,12 +255,83 @@ impl FailureDetector {
             .when(Compare::ModRevision(theirs.key.clone(), theirs.mod_revision))
             .when(Compare::ModRevision(ours.key.clone(), ours.mod_revision))
             .then(Op::Put { key: run.key.clone(), value, lease: Some(run.lease) });
-        if let TxnOutcome::Done(_) = store.txn(mark).await? {
-            // Logged first, because the end of the registration ends this task.
-            tracing::warn!(%broker, address, ?evidence, "broker has crashed: its lease is revoked");
-            self.parts.metrics.leases_revoked.inc();
-            revoke(store, run.lease).await?;
+        // This broker's own registration changes too, for example when its drain begins or is cancelled.
+        let TxnOutcome::Done(_) = store.txn(mark).await? else {
+            return Err(Refusal::new(Reason::Busy, "one of the registrations has just changed"));
+        };
+        // Logged first, because the end of the registration ends this task.
+        tracing::warn!(%broker, address, ?evidence, "broker has crashed: its lease is revoked");
+        self.parts.metrics.leases_revoked.inc();
+        Ok(revoke(store, run.lease).await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+    use geminga_metadata::{Fault, FaultPlan, FaultyStore, MemoryStore};
+    use geminga_runtime::random::Random;
+
+    use super::*;
+    use crate::presence::{Addresses, Identity, Registration};
+
+    const TTL: Duration = Duration::from_secs(5);
+
+    /// A broker that answers one dial, and crashes a second later.
+    #[derive(Debug, Default)]
+    struct Crashing(AtomicBool);
+
+    #[tonic::async_trait]
+    impl Dial for Crashing {
+        async fn dial(&self, _: SocketAddr) -> Dialed {
+            if self.0.swap(true, Relaxed) {
+                return Dialed::Refused;
+            }
+            let broken = Box::pin(sleep(Duration::from_secs(1)));
+            Dialed::Answered { instance: "crashing".into(), broken }
         }
-        Ok(())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_crashed_broker_is_revoked_although_the_detector_s_registration_changes_meanwhile() {
+        let (store, tasks) = (Arc::new(MemoryStore::new()) as SharedStore, Tasks::new("test"));
+        let registration = |name: &'static str, port: u16| {
+            let address = SocketAddr::from(([127, 0, 0, 1], port));
+            let me = Identity {
+                broker: name.into(),
+                instance: name.into(),
+                address: address.to_string(),
+                own_address: Some(address),
+                addresses: Addresses::new(),
+                started_at_ms: 1,
+                feature_level: 1,
+            };
+            Registration::new(store.clone(), me, TTL)
+        };
+        let long_lease = store.grant_lease(100 * TTL).await.expect("granted");
+        registration("crashing", 1).register(long_lease, false, true).await.expect("registered");
+        let lease = LeaseKeeper::start(store.clone(), TTL, &tasks);
+        let held = lease.held().await.expect("granted");
+        let own = registration("detector", 2);
+        own.register(held, true, true).await.expect("registered");
+        let slow =
+            FaultyStore::new(store.clone(), Random::from_seed(1), FaultPlan::default(), &tasks);
+        slow.inject(Fault::Slow(Duration::from_secs(1)));
+        let _runs_by_itself = FailureDetector::start(FailureDetectorParts {
+            broker: "detector".into(),
+            store: Arc::new(slow),
+            lease,
+            dial: Arc::new(Crashing::default()),
+            metrics: Metrics::default(),
+            tasks: tasks.clone(),
+        });
+        let is_registered =
+            async || store.get(&keys::broker("crashing")).await.expect("read").1.is_some();
+        sleep(Duration::from_millis(1_500)).await;
+        assert!(is_registered().await, "the detector's write is still in flight");
+        own.register(held, false, false).await.expect("the drain is cancelled");
+        sleep(Duration::from_secs(1)).await;
+        assert!(!is_registered().await);
     }
 }

@@ -1,7 +1,9 @@
 //! Finds out which kinds of keys a topic holds, if they were stored before the topic had a mark (see `keys.rs`).
 //!
 //! The search goes from the newest messages to the oldest, and ends at the first native or misplaced key. So a producer that has
-//! written keys before waits for a few reads. For a new kind of producer it is bounded in bytes and time, and older keys do not count.
+//! written keys before waits for a few reads. A new kind of producer waits until the whole topic is read, or until the search has
+//! both lasted [`SEARCH_TIME`] and read [`TOPIC_BYTES_MIN`]; older keys then do not count. Both limits are kept by the segments, so a
+//! producer that gives up and tries again does not extend them.
 
 use std::time::Duration;
 
@@ -28,10 +30,10 @@ use crate::{
     relay, storage_errors,
 };
 
-/// The search reads this much of a topic, in equal parts of its segments.
-const TOPIC_BYTES: usize = 64 << 20;
-/// The search ends this long after every segment has answered once.
-const WAIT_MAX: Duration = Duration::from_secs(3);
+/// The search reads at least this much of a topic, in equal parts of its segments.
+const TOPIC_BYTES_MIN: usize = 64 << 20;
+/// A segment is searched beyond its part for this long after its first step.
+const SEARCH_TIME: Duration = Duration::from_secs(5);
 const SEGMENTS_AT_ONCE: usize = 16;
 /// The size of one read, and of a segment's first step.
 const READ_BYTES: usize = 256 << 10;
@@ -51,7 +53,7 @@ pub(crate) async fn in_topic(
     let verb = Verb::FindNativeKeys(FindNativeKeys { layout_epoch: topic.layout_epoch });
     let others = topic.segment_ids().filter(|id| *id != own);
     let mut left: Vec<SegmentId> = [own].into_iter().chain(others).collect();
-    let (mut deadline, mut all) = (None, FoundKeys::default());
+    let mut all = FoundKeys::default();
     loop {
         let round = std::mem::take(&mut left);
         let (first, rest) = round.split_at(1);
@@ -71,10 +73,6 @@ pub(crate) async fn in_topic(
         }
         if all.misplaced || left.is_empty() {
             return Ok(FoundKeys { unfinished: !left.is_empty(), ..all });
-        }
-        let now = Instant::now();
-        if now >= *deadline.get_or_insert(now + WAIT_MAX) {
-            return Ok(all);
         }
     }
 }
@@ -106,8 +104,12 @@ pub(crate) async fn step(
         *search = KeySearch { layout_epoch, covered: end..end, ..KeySearch::default() };
         budget = READ_BYTES;
     }
-    let bytes_max = TOPIC_BYTES / topic.segments.len();
-    while !search.found.native && search.bytes < bytes_max && has_unread(&mut search, end) {
+    let bytes_min = TOPIC_BYTES_MIN / topic.segments.len();
+    let until = *search.began.get_or_insert_with(Instant::now) + SEARCH_TIME;
+    while !search.found.native
+        && (search.bytes < bytes_min || Instant::now() < until)
+        && has_unread(&mut search, end)
+    {
         if budget == 0 {
             return Ok(FoundKeys { unfinished: true, ..search.found });
         }

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use futures::{FutureExt, future::BoxFuture};
 use geminga_proto::ids::{Offset, SubscriptionId};
 
-use super::{Shared, owner::Owner, under_way::take_outcome};
+use super::{Shared, external::Lags, owner::Owner, under_way::take_outcome};
 use crate::{
     dues::{Due, Dues},
     error::ReadError,
@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// The most runs that one cursor change settles around delayed messages. The next check continues from there.
-const RUNS_MAX: usize = 50_000;
+pub(super) const RUNS_MAX: usize = 50_000;
 
 /// One search at a time finds the messages that are old enough, or that are delayed. Then one change per cursor at a time settles
 /// them, so that none is counted twice.
@@ -25,6 +25,7 @@ pub(super) struct Expiry {
     moving: BTreeSet<SubscriptionId>,
     /// Subscriptions whose consumer lag was requested before their oldest messages were inspected.
     lag_unknown: BTreeSet<SubscriptionId>,
+    pub(super) lags: Lags,
     shared: Arc<Shared>,
 }
 
@@ -39,7 +40,8 @@ pub(super) enum Found {
 impl Expiry {
     pub(super) fn new(shared: Arc<Shared>, dues: Dues) -> Self {
         *shared.dues.lock() = dues;
-        Self { search: None, moving: BTreeSet::new(), lag_unknown: BTreeSet::new(), shared }
+        let (moving, lag_unknown) = (BTreeSet::new(), BTreeSet::new());
+        Self { search: None, moving, lag_unknown, lags: Lags::default(), shared }
     }
 
     /// Waits for the search to finish. Cancel-safe.
@@ -76,10 +78,16 @@ impl Expiry {
 impl Owner {
     /// Checks the backlog after time has passed or the policy has changed.
     pub(super) fn watch_backlog(&mut self) {
+        self.note_lag_starts();
+        self.check_backlog();
+    }
+
+    fn check_backlog(&mut self) {
         self.settle_below_log_start();
         self.judge_backlog();
         self.expire();
         self.look_for_delays(None);
+        self.inspect_lags();
     }
 
     /// Inspects the oldest messages of subscriptions whose consumer lag is unknown, up to the first one without a delay.
@@ -161,7 +169,7 @@ impl Owner {
             }
             Found::Later(first, Ok((next, dues))) => {
                 self.shared.dues.lock().seen(first.0, next.0, dues);
-                return self.watch_backlog();
+                return self.check_backlog();
             }
             Found::Published(_, Err(error)) | Found::Later(_, Err(error)) => error,
         };

@@ -1,13 +1,102 @@
 //! Cursors of external consumers, which read the log by themselves and only commit offsets. Such a consumer may leave for good
 //! without notice, so its cursor holds back neither the log start nor, while it is not connected, producers.
+//!
+//! Messages that are addressed to another subscription are no part of its lag. They are settled in its cursor when they are stored, but
+//! a reset undoes that, and after a load the owner knows only those that it has read. So it reads the lag again after a reset, and
+//! settles them anew. Otherwise it reads only the start of a lag, where such messages would stay for ever: no client commits past them.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, iter::once, time::Duration};
 
-use geminga_proto::ids::{Offset, SubscriptionId};
+use geminga_proto::{
+    ids::{Offset, SubscriptionId},
+    storage::v1::cursor_record::Record,
+};
 use tokio::time::Instant;
 
-use super::{ManagedLedger, Shared};
-use crate::cursor::Cursor;
+use super::{ManagedLedger, Shared, expiry::RUNS_MAX, owner::Owner, settling::Resolved};
+use crate::{cursor::Cursor, types::Settlement};
+
+/// The lags that the owner still has to inspect for messages that are addressed to another subscription.
+#[derive(Default)]
+pub(super) struct Lags {
+    /// Cursors with a reset that is not durable yet, and its epoch.
+    resets: BTreeMap<SubscriptionId, u64>,
+    wanted: BTreeMap<SubscriptionId, Extent>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Extent {
+    /// Up to the first message that the consumer gets.
+    Start,
+    Whole,
+}
+
+impl Lags {
+    pub(super) fn note(&mut self, change: &Resolved) {
+        if let Resolved::Record(id, decided) = change
+            && let Record::Reset(reset) = &decided.record
+        {
+            self.resets.insert(*id, reset.reset_epoch);
+        }
+    }
+}
+
+/// Messages are addressed only to subscriptions with native consumers. Without one, no lag is worth reading.
+fn has_native<'a>(mut cursors: impl Iterator<Item = &'a Cursor>) -> bool {
+    cursors.any(|cursor| !cursor.is_at_commit())
+}
+
+impl Owner {
+    /// Begins to inspect the lags whose resets have become durable.
+    pub(super) fn note_rewinds(&mut self) {
+        let Lags { resets, wanted } = &mut self.expiry.lags;
+        if resets.is_empty() {
+            return;
+        }
+        let cursors = self.shared.cursors.lock();
+        resets.retain(|id, epoch| {
+            let Some(cursor) = cursors.get(id) else { return false };
+            let is_durable = cursor.reset_epoch() >= *epoch;
+            if is_durable && cursor.is_at_commit() && has_native(cursors.values()) {
+                wanted.insert(*id, Extent::Whole);
+            }
+            !is_durable
+        });
+        drop(cursors);
+        self.inspect_lags();
+    }
+
+    /// Notes the lags that may begin with a message for another subscription. A cursor that is past its commit may have skipped one.
+    pub(super) fn note_lag_starts(&mut self) {
+        let end = *self.shared.end.borrow();
+        let (dues, cursors) = (self.shared.dues.lock(), self.shared.cursors.lock());
+        if dues.first_unseen(&[(0, end.0)]).is_none() {
+            return;
+        }
+        let has_native = has_native(cursors.values());
+        for (id, cursor) in cursors.iter().filter(|(_, cursor)| cursor.is_at_commit()) {
+            if has_native || self.shared.backlog_of(*id, cursor, end).0 < cursor.mark_delete_next()
+            {
+                self.expiry.lags.wanted.entry(*id).or_insert(Extent::Start);
+            }
+        }
+    }
+
+    /// Starts the next read, unless another search is running. This is called again when the read is done.
+    pub(super) fn inspect_lags(&mut self) {
+        while let Some((&id, &extent)) = self.expiry.lags.wanted.first_key_value() {
+            if let Some(unseen) = self.shared.unseen_lag(id, extent) {
+                return self.look_for_later(unseen);
+            }
+            self.expiry.lags.wanted.remove(&id);
+            if extent == Extent::Whole
+                && let Some(settlement) = self.shared.messages_for_others(id)
+            {
+                self.settle_by_policy(id, settlement);
+            }
+        }
+    }
+}
 
 impl Shared {
     /// Whether an external consumer created the subscription, and no native consumer has moved its cursor.
@@ -45,6 +134,27 @@ impl Shared {
             None => (cursor.mark_delete_next(), cursor.backlog(end)),
         }
     }
+
+    /// The first run within this extent of an external consumer's lag that was not inspected since the load.
+    fn unseen_lag(&self, id: SubscriptionId, extent: Extent) -> Option<(u64, u64)> {
+        let end = *self.end.borrow();
+        let (dues, cursors) = (self.dues.lock(), self.cursors.lock());
+        let cursor = cursors.get(&id).filter(|cursor| cursor.is_at_commit())?;
+        let (from, _) = self.backlog_of(id, cursor, end);
+        let (first, _) = dues.addressed.without_others(id, once((from.0, end.0))).next()?;
+        let unseen = dues.first_unseen(&[(first, end.0)])?;
+        (extent == Extent::Whole || unseen.0 == first).then_some(unseen)
+    }
+
+    /// Settles the known messages for other subscriptions in an external consumer's cursor; none if there are none.
+    fn messages_for_others(&self, id: SubscriptionId) -> Option<Settlement> {
+        let end = *self.end.borrow();
+        let (dues, cursors) = (self.dues.lock(), self.cursors.lock());
+        let first = cursors.get(&id).filter(|cursor| cursor.is_at_commit())?.mark_delete_next();
+        let runs = dues.addressed.for_others(id, first.0, end.0).take(RUNS_MAX);
+        let runs = Vec::from_iter(runs.map(|run| (Offset(run.first), Offset(run.end - 1))));
+        (!runs.is_empty()).then_some(Settlement::Accept(runs))
+    }
 }
 
 /// The first offset of these half-open runs, or `end` without runs, and the number of their offsets.
@@ -63,10 +173,11 @@ impl ManagedLedger {
         let addressed = &dues.addressed;
         Some(if messages == 0 || addressed.is_empty() || !cursor.is_at_commit() {
             (from, messages)
-        } else if from == cursor.mark_delete_next() {
-            first_and_count(addressed.without_others(id, cursor.open_below(end)), end)
+        } else if from <= cursor.mark_delete_next() {
+            let runs = once((from.0, cursor.mark_delete_next().0)).chain(cursor.open_below(end));
+            first_and_count(addressed.without_others(id, runs), end)
         } else {
-            first_and_count(addressed.without_others(id, [(from.0, end.0)].into_iter()), end)
+            first_and_count(addressed.without_others(id, once((from.0, end.0))), end)
         })
     }
 
@@ -83,7 +194,7 @@ impl ManagedLedger {
     #[must_use]
     pub fn next_own_offset(&self, id: SubscriptionId, from: Offset) -> Offset {
         let dues = self.shared.dues.lock();
-        let next = dues.addressed.without_others(id, [(from.0, u64::MAX)].into_iter()).next();
+        let next = dues.addressed.without_others(id, once((from.0, u64::MAX))).next();
         next.map_or(from, |(first, _)| Offset(first))
     }
 

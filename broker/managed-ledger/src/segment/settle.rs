@@ -21,7 +21,10 @@ impl Owner {
             None => self.settling.resolve(change),
         };
         match resolved {
-            Ok(change) => self.settling.queue(change, Some(answer)),
+            Ok(change) => {
+                self.expiry.lags.note(&change);
+                self.settling.queue(change, Some(answer));
+            }
             Err(done) => drop(answer.send(done)),
         }
     }
@@ -78,6 +81,7 @@ impl Owner {
             self.replay.logged(next, at);
         }
         applied.unawaited.into_iter().for_each(|id| self.expiry.moved(id));
+        self.note_rewinds();
         if applied.changes {
             self.note_settled();
         }

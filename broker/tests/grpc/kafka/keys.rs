@@ -384,18 +384,18 @@ async fn one_native_key_from_before_the_mark_counts_behind_thousands_of_newer_me
 }
 
 #[tokio::test]
-async fn the_search_for_old_keys_reads_only_the_newest_part_of_a_large_log() {
+async fn the_search_for_old_keys_reads_more_of_a_busy_partition_than_its_equal_part() {
     let mut cluster = Cluster::start_with(listens).await;
     let (client, mut wire) = (cluster.client().await, Wire::to(cluster.broker()).await);
     client.topic(TOPIC, 16).await;
     let (key, by_ranges, by_kafka) = contested_key();
     assert_eq!(send_natively(&client, Some(&key)).await, by_ranges);
-    // Each of 16 partitions is searched for 4 MiB.
+    // Each of 16 partitions is searched for at least 4 MiB.
     for _ in 0..2 {
         fill(&mut wire, by_ranges).await;
     }
     upgrade(&mut cluster, |_| ()).await;
-    assert_eq!(produce_with_retries(&cluster, by_kafka, &key).await, Code::NONE);
+    assert_eq!(produce_with_retries(&cluster, by_kafka, &key).await, Code::INVALID_RECORD);
 }
 
 #[tokio::test]
