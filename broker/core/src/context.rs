@@ -26,7 +26,7 @@ use crate::{
     config::{BrokerConfig, Mode},
     errors::Refusal,
     feature_level::FeatureLevel,
-    limits::{Shares, Tenant},
+    limits::{LargeReads, Shares, Tenant},
     listener::{Connection, Cutter, Life, Outbox, OutboxStream, StreamSlot, outbox, respite},
     metrics::Metrics,
     ownership::{Ownership, Segment},
@@ -78,7 +78,7 @@ pub(crate) struct Context {
     pub relay_bytes: RelayBytes,
     /// Payload bytes read for consumers and not taken by their connections, all streams together.
     pub dispatch_bytes: ByteBudget,
-    pub large_reads: crate::subscription::LargeReads,
+    pub large_reads: LargeReads,
     /// The cluster's feature level, which says what may be stored.
     pub feature_level: FeatureLevel,
     /// State of the layers above this one, by its type.

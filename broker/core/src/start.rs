@@ -227,7 +227,7 @@ impl Core {
             relay_bytes: RelayBytes::new(limits.relay_bytes_max),
             peers,
             dispatch_bytes: ByteBudget::new(limits.dispatch_bytes_max),
-            large_reads: subscription::LargeReads::new(limits.dispatch_bytes_max, tasks.clone()),
+            large_reads: crate::limits::LargeReads::new(limits.dispatch_bytes_max, tasks.clone()),
             feature_level,
             attachments,
             config,

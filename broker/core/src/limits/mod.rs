@@ -1,16 +1,19 @@
 //! The limits that policies set on a segment: rates and counts.
 //!
 //! - `segment`: the limits of one segment, as the policy keeper sets them; `publish`: throttles producers;
-//! - `producers`: how many producers a segment has; `readers`: the delivery rate of readers without a stream.
+//! - `producers`: how many producers a segment has; `readers`: the delivery rate of readers without a stream;
+//! - `large_reads`: how many large batches the whole broker reads at once.
 //!
 //! A stream over its rate waits and is not refused. The core of the dispatcher limits deliveries.
 
+mod large_reads;
 mod producers;
 mod publish;
 mod readers;
 mod segment;
 mod shares;
 
+pub(crate) use large_reads::{LargeReads, is_large};
 pub(crate) use producers::{ProducerSlot, Producers};
 pub(crate) use publish::PublishRate;
 pub(crate) use readers::ReaderRates;

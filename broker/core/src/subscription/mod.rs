@@ -2,7 +2,7 @@
 //!
 //! - `start`: the first command starts a dispatcher's task, which ends when it is idle; `settings`: sends it changed settings;
 //! - `task`: owns the pure core and the consumers; `durable`: converts between core and cursor log;
-//! - `read_budget`, `large_reads`: the memory for messages on their way to clients;
+//! - `read_budget`: the memory for messages on their way to clients;
 //! - `handle`: the signed handle of a delivery;
 //! - `dead_letters`: publishes their `copies`; `service`, `calls`, `pull`, `delayed`, `reader` (with its `reader_throttle`): the RPCs;
 //! - `commits`: the offsets of external consumers; `leased_pull`: pulls that return stored batches.
@@ -14,7 +14,6 @@ mod dead_letters;
 mod delayed;
 pub(crate) mod durable;
 mod handle;
-mod large_reads;
 mod leased_pull;
 mod pull;
 pub(crate) mod read_budget;
@@ -34,7 +33,6 @@ pub(crate) use calls::{
 pub(crate) use commits::{FENCE, commit_here, read_commit_here};
 pub(crate) use dead_letters::{decided as dead_letters, resume as resume_dead_letters};
 pub(crate) use delayed::{cancel_delayed, cancel_delayed_here, list_delayed, list_delayed_here};
-pub(crate) use large_reads::LargeReads;
 pub(crate) use leased_pull::pull_leased_here;
 pub(crate) use pull::{await_any, await_messages_here, pull, pull_admitted};
 pub(crate) use reader::offset_of;

@@ -3,17 +3,13 @@
 
 use geminga_runtime::budget::{ByteBudget, Permit};
 
+pub(crate) use crate::limits::is_large;
+
 /// One read takes at most this part of the free bytes while they are plenty, and while they are scarce.
 const PART: u64 = 8;
 const SCARCE_PART: u64 = 32;
 /// A budget with less left is treated as used up, unless the read wants less, bytes.
 const READ_BYTES_MIN: u64 = 64 * 1024;
-/// A larger batch is likely to exceed the share of its read.
-const SMALL_BATCH_BYTES_MAX: u64 = 1 << 20;
-
-pub(crate) fn is_large(batch_bytes: u64) -> bool {
-    batch_bytes > SMALL_BATCH_BYTES_MAX
-}
 
 /// Whether a stream must have sent everything before more is read for it.
 pub(crate) fn is_scarce(budget: &ByteBudget) -> bool {

@@ -1,6 +1,6 @@
 //! Reads batches into memory, within the broker's budget, so that consumers that do not read cannot fill it. When the budget is
 //! scarce, a read begins only after a connection has taken what it was given. When it is used up, one batch at a time is read beyond
-//! it: so such consumers cannot stop the others either. Reads of large batches take turns (`large_reads.rs`).
+//! it: so such consumers cannot stop the others either. Reads of large batches take turns (`limits/large_reads.rs`).
 
 use std::{
     sync::{Arc, OnceLock},

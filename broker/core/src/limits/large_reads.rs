@@ -12,9 +12,13 @@ use geminga_runtime::{budget::ByteBudget, tasks::Tasks};
 use parking_lot::Mutex;
 use tokio::{sync::oneshot, time::timeout};
 
-use super::read_budget::is_large;
-
 const TURN_MAX: Duration = Duration::from_millis(500);
+/// A larger batch is likely to exceed the share of its read.
+const SMALL_BATCH_BYTES_MAX: u64 = 1 << 20;
+
+pub(crate) fn is_large(batch_bytes: u64) -> bool {
+    batch_bytes > SMALL_BATCH_BYTES_MAX
+}
 
 /// A subscription, or all readers of a topic that have none.
 type Holder = (TopicId, Option<SubscriptionId>);
