@@ -119,7 +119,7 @@ record() {
     cp "$state/passed" "$passed"
 }
 
-# Ends with the table of times and the last lines of each failed stage. Fails unless every selected stage passed.
+# Ends with the table of times and, of each failed stage, the failures and the last lines. Fails unless every selected stage passed.
 report() {
     local name result wall user system cpu=0 status=0 rows=() failed=()
     for name in "${stages[@]}"; do
@@ -139,6 +139,9 @@ report() {
     printf '%s\n' "${rows[@]}"
     printf '%-18s %7d %7d\n' 'whole run' "$SECONDS" "$cpu"
     for name in "${failed[@]}"; do
+        # A failure can be far above the end: a suite goes on with its other tests.
+        printf '\n== the failures of %s\n' "$name"
+        grep -a -m 10 -A 15 -E 'FAILED|panicked at' "$state/$name.log" | cut -c1-2000 || true
         printf '\n== the end of %s\n' "$name"
         tail -n 60 "$state/$name.log"
     done

@@ -77,11 +77,19 @@ impl Records {
         Ok(Some(self.0.split_to(len)))
     }
 
+    /// Skips one record.
+    ///
+    /// # Errors
+    /// [`Damaged`].
+    pub fn skip(&mut self) -> Result<(), Damaged> {
+        self.skip_many(1)
+    }
+
     /// Skips this many records, or all that are left.
     ///
     /// # Errors
     /// [`Damaged`].
-    pub fn skip(&mut self, records: u32) -> Result<(), Damaged> {
+    pub fn skip_many(&mut self, records: u32) -> Result<(), Damaged> {
         let mut rest = &self.0[..];
         skip_records(&mut rest, records)?;
         let skipped_bytes = self.0.len() - rest.len();
@@ -126,7 +134,15 @@ impl Index {
 ///
 /// # Errors
 /// [`Damaged`]: it holds fewer records, or is none.
-pub fn cut_runs(payload: &Bytes, index: &Index, runs: &[Range<u32>]) -> Result<Bytes, Damaged> {
+pub fn cut(payload: &Bytes, runs: &[Range<u32>]) -> Result<Bytes, Damaged> {
+    cut_indexed(payload, &Index::default(), runs)
+}
+
+/// As [`cut`], with the payload's index.
+///
+/// # Errors
+/// As [`cut`].
+pub fn cut_indexed(payload: &Bytes, index: &Index, runs: &[Range<u32>]) -> Result<Bytes, Damaged> {
     let (Some(first), Some(last)) = (runs.first(), runs.last()) else { return Ok(Bytes::new()) };
     let mut found = Vec::with_capacity(runs.len()); // where each run lies
     let mut known = (0, 0);
@@ -282,8 +298,8 @@ mod tests {
         spoiled[..2_000 * one.len()].fill(0xff);
         spoiled[2_006 * one.len()..3_984 * one.len()].fill(0xff);
         let spoiled = Bytes::from(spoiled);
-        assert!(cut_runs(&spoiled, &Index::default(), &runs).is_err());
-        let cut = cut_runs(&spoiled, &index, &runs).expect("they are not read");
+        assert!(cut(&spoiled, &runs).is_err());
+        let cut = cut_indexed(&spoiled, &index, &runs).expect("they are not read");
         assert_eq!(cut, [&one[..], &EMPTY_RECORD.repeat(1_993)[..], &one[..]].concat());
     }
 
@@ -333,8 +349,8 @@ mod tests {
                 }
             }
             let index = Index::of(&payload);
-            let cut = cut_runs(&payload, &index, &runs).expect("whole");
-            prop_assert_eq!(&cut, &cut_runs(&payload, &Index::default(), &runs).expect("whole"));
+            let cut = cut_indexed(&payload, &index, &runs).expect("whole");
+            prop_assert_eq!(&cut, &super::cut(&payload, &runs).expect("whole"));
             prop_assert!(cut.len() <= payload.len());
             let first = runs.first().map_or(0, |run| run.start) as usize;
             let last = runs.last().map_or(0, |run| run.end) as usize;
@@ -345,7 +361,7 @@ mod tests {
                 prop_assert_eq!(record, wanted);
             }
             let beyond = records.len() as u32..records.len() as u32 + 1;
-            prop_assert!(cut_runs(&payload, &index, &[beyond]).is_err());
+            prop_assert!(cut_indexed(&payload, &index, &[beyond]).is_err());
         }
     }
 }

@@ -145,6 +145,8 @@ pub struct Limits {
     pub settles_in_flight_max: usize,
     /// The time for which the record of an accept that no caller waits for is held back, so that later accepts share it.
     pub accept_hold_max: Duration,
+    /// The time for which a segment from before the upgrade is searched for keys beyond its newest messages.
+    pub key_search_time: Duration,
     /// Batches, and payload bytes, that one publish stream may have in flight: its credit.
     pub publish_window_batches: u64,
     /// See `publish_window_batches`.
@@ -265,6 +267,7 @@ impl Default for Limits {
             settle_ranges_max: 10_000,
             settles_in_flight_max: 1_024,
             accept_hold_max: Duration::from_secs(1),
+            key_search_time: Duration::from_secs(5),
             publish_window_batches: 1_024,
             publish_window_bytes: 32 * MIB,
             segments_max: 1_000,

@@ -298,7 +298,7 @@ fn open_records(delivery: Delivery) -> Result<Records, Damaged> {
 /// Skips this many records, and reads the next one.
 fn read_at(records: &mut Records, passed_by: u64) -> Result<Record, Damaged> {
     if passed_by > 0 {
-        records.skip(u32::try_from(passed_by).unwrap_or(u32::MAX))?;
+        records.skip_many(u32::try_from(passed_by).unwrap_or(u32::MAX))?;
     }
     let encoded = records.read_bytes()?;
     read_record(encoded.ok_or_else(|| Damaged("a message of the batch is not there".into()))?)

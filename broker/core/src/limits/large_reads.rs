@@ -1,8 +1,8 @@
 //! Limits the large batches that are between storage and a socket. A read gets one batch whatever its share of the budget, so
 //! without this limit every segment with a backlog would have several of them in memory.
 //!
-//! Such a read waits for a turn, which ends when the connection has written the payload. A turn also expires, and a subscription
-//! holds at most half of the bytes, so neither a consumer that does not read nor slow storage stops other reads.
+//! Such a read waits for a turn, which ends when the connection has written the payload. A turn also expires. A subscription holds
+//! at most half of the bytes, and one turn at a time beyond them, so it never waits for slow consumers or storage of the others.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -26,8 +26,16 @@ type Holder = (TopicId, Option<SubscriptionId>);
 #[derive(Debug)]
 pub(crate) struct LargeReads {
     all: ByteBudget,
-    halves: Mutex<BTreeMap<Holder, Arc<ByteBudget>>>,
+    parts: Mutex<BTreeMap<Holder, Arc<Part>>>,
     tasks: Tasks,
+}
+
+/// The limits of one holder.
+#[derive(Debug)]
+struct Part {
+    half: ByteBudget,
+    /// The one turn that it gets while the bytes of the broker are used up.
+    overdraft: ByteBudget,
 }
 
 /// The turn of a read. It ends when this value and the payloads attached to it are dropped.
@@ -46,7 +54,7 @@ impl AsRef<[u8]> for Attached {
 
 impl LargeReads {
     pub(crate) fn new(bytes_max: u64, tasks: Tasks) -> Self {
-        Self { all: ByteBudget::new(bytes_max), halves: Mutex::default(), tasks }
+        Self { all: ByteBudget::new(bytes_max), parts: Mutex::default(), tasks }
     }
 
     /// Waits until a batch of this size may be read; a small one never waits. Cancel-safe.
@@ -54,12 +62,24 @@ impl LargeReads {
         if !is_large(batch_bytes) {
             return Turn(None);
         }
-        let (all, half) = (self.all.clone(), self.half_of(holder));
-        let (grant, granted) = oneshot::channel();
+        let (all, part) = (self.all.clone(), self.part_of(holder));
+        let (mut grant, granted) = oneshot::channel::<Arc<oneshot::Sender<()>>>();
         // A task holds the bytes, so that they come back even if the caller is not polled.
         self.tasks.spawn("large read", async move {
-            let of_half = half.acquire(batch_bytes).await;
-            let _of_all = all.acquire(of_half.bytes()).await;
+            let acquire = async {
+                let of_half = part.half.acquire(batch_bytes).await;
+                let of_broker = tokio::select! {
+                    biased;
+                    permit = all.acquire(of_half.bytes()) => permit,
+                    permit = part.overdraft.acquire(1) => permit,
+                };
+                (of_half, of_broker)
+            };
+            let _held = tokio::select! {
+                biased;
+                () = grant.closed() => return,
+                held = acquire => held,
+            };
             let (turn, ended) = oneshot::channel();
             drop(grant.send(Arc::new(turn)));
             let _ended_or_expired = timeout(TURN_MAX, ended).await;
@@ -67,11 +87,13 @@ impl LargeReads {
         Turn(granted.await.ok())
     }
 
-    fn half_of(&self, holder: Holder) -> Arc<ByteBudget> {
-        let mut halves = self.halves.lock();
-        halves.retain(|_, half| Arc::strong_count(half) > 1);
-        let half = || Arc::new(ByteBudget::new(self.all.total() / 2));
-        Arc::clone(halves.entry(holder).or_insert_with(half))
+    fn part_of(&self, holder: Holder) -> Arc<Part> {
+        let mut parts = self.parts.lock();
+        parts.retain(|_, part| Arc::strong_count(part) > 1);
+        Arc::clone(parts.entry(holder).or_insert_with(|| {
+            let half = ByteBudget::new(self.all.total() / 2);
+            Arc::new(Part { half, overdraft: ByteBudget::new(1) })
+        }))
     }
 }
 
@@ -125,5 +147,34 @@ mod tests {
             unread.push(Some(turn));
         }
         assert_eq!(unread.len(), 32);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn subscriptions_that_hold_all_bytes_leave_another_one_turn_at_a_time() {
+        let (reads, began) = (LargeReads::new(4 * BATCH, Tasks::new("test")), Instant::now());
+        let mut unread = Vec::new();
+        for holder in [ONE, ONE, OTHER, OTHER] {
+            unread.push(reads.turn(holder, BATCH).await);
+        }
+        let third = (TopicId(2), None);
+        for _ in 0..100 {
+            reads.turn(third, BATCH).await;
+        }
+        unread.push(reads.turn(third, BATCH).await);
+        assert!(timeout(TURN_MAX / 2, reads.turn(third, BATCH)).await.is_err());
+        assert!(began.elapsed() < TURN_MAX);
+        assert_eq!(unread.len(), 5);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_cancelled_wait_leaves_no_task_behind() {
+        let tasks = Tasks::new("test");
+        let reads = LargeReads::new(2 * BATCH, tasks.clone());
+        let _unread = reads.turn(ONE, BATCH).await;
+        for _ in 0..100 {
+            assert!(reads.turn(ONE, BATCH).now_or_never().is_none());
+        }
+        tokio::time::sleep(TURN_MAX / 2).await;
+        assert_eq!(tasks.running(), 1);
     }
 }

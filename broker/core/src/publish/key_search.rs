@@ -2,10 +2,8 @@
 //!
 //! The search goes from the newest messages to the oldest, and ends at the first native or misplaced key. So a producer that has
 //! written keys before waits for a few reads. A new kind of producer waits until the whole topic is read, or until the search has
-//! both lasted [`SEARCH_TIME`] and read [`TOPIC_BYTES_MIN`]; older keys then do not count. Both limits are kept by the segments, so a
+//! both lasted `key_search_time` and read [`TOPIC_BYTES_MIN`]; older keys then do not count. Both limits are kept by the segments, so a
 //! producer that gives up and tries again does not extend them.
-
-use std::time::Duration;
 
 use futures::future::try_join_all;
 use geminga_managed_ledger::{CompactedReadError, ReadError, StoredBatch};
@@ -32,8 +30,6 @@ use crate::{
 
 /// The search reads at least this much of a topic, in equal parts of its segments.
 const TOPIC_BYTES_MIN: usize = 64 << 20;
-/// A segment is searched beyond its part for this long after its first step.
-const SEARCH_TIME: Duration = Duration::from_secs(5);
 const SEGMENTS_AT_ONCE: usize = 16;
 /// The size of one read, and of a segment's first step.
 const READ_BYTES: usize = 256 << 10;
@@ -105,7 +101,8 @@ pub(crate) async fn step(
         budget = READ_BYTES;
     }
     let bytes_min = TOPIC_BYTES_MIN / topic.segments.len();
-    let until = *search.began.get_or_insert_with(Instant::now) + SEARCH_TIME;
+    let until =
+        *search.began.get_or_insert_with(Instant::now) + shared.config.limits.key_search_time;
     while !search.found.native
         && (search.bytes < bytes_min || Instant::now() < until)
         && has_unread(&mut search, end)

@@ -91,10 +91,13 @@ pub(super) fn part_of(
     let runs: Vec<Range<u32>> =
         runs.iter().map(|(start, end)| (start - base) as u32..(end - base) as u32).collect();
     let (first, last) = (runs.first()?, runs.last()?);
-    let empty = records::Index::default();
-    let index = index.map(|index| index.get_or_init(|| records::Index::of(&stored.payload)));
+    let payload = match index.map(|index| index.get_or_init(|| records::Index::of(&stored.payload)))
+    {
+        Some(index) => records::cut_indexed(&stored.payload, index, &runs),
+        None => records::cut(&stored.payload, &runs),
+    };
     // A batch that cannot be cut is damaged: the consumer's decoder will say so.
-    let payload = records::cut_runs(&stored.payload, index.unwrap_or(&empty), &runs).ok()?;
+    let payload = payload.ok()?;
     let base_offset = stored.base_offset.advance(first.start.into());
     let header = EntryHeader {
         base_offset: base_offset.0,

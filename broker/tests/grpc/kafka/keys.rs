@@ -321,6 +321,12 @@ async fn while_the_store_is_away_only_the_first_keyed_write_of_a_topic_has_to_wa
 
 /// Restarts the broker with the topic as 0.2.0 would have stored it: without a mark, and changed in this way.
 pub(super) async fn upgrade(cluster: &mut Cluster, change: impl FnOnce(&mut storage::TopicValue)) {
+    remove_key_mark(cluster, change).await;
+    cluster.start_broker(|settings| listens(&mut settings.broker)).await;
+}
+
+/// Kills the broker, and stores the topic as 0.2.0 did.
+async fn remove_key_mark(cluster: &mut Cluster, change: impl FnOnce(&mut storage::TopicValue)) {
     let record = geminga_metadata::keys::topic(cluster.topic_id(TOPIC).await);
     cluster.kill().await;
     let store = cluster.own_store();
@@ -330,7 +336,6 @@ pub(super) async fn upgrade(cluster: &mut Cluster, change: impl FnOnce(&mut stor
     (kafka.key_placement, kafka.segments_before, kafka.grown_at_ms) = (0, 0, 0);
     change(&mut topic);
     store.txn(Txn::new().then(Op::put(record, topic.encode_to_vec()))).await.expect("stored");
-    cluster.start_broker(|settings| listens(&mut settings.broker)).await;
 }
 
 /// Produces as a client does, which retries while a partition loads or its keys are searched.
@@ -384,18 +389,26 @@ async fn one_native_key_from_before_the_mark_counts_behind_thousands_of_newer_me
 }
 
 #[tokio::test]
-async fn the_search_for_old_keys_reads_more_of_a_busy_partition_than_its_equal_part() {
-    let mut cluster = Cluster::start_with(listens).await;
-    let (client, mut wire) = (cluster.client().await, Wire::to(cluster.broker()).await);
-    client.topic(TOPIC, 16).await;
-    let (key, by_ranges, by_kafka) = contested_key();
-    assert_eq!(send_natively(&client, Some(&key)).await, by_ranges);
-    // Each of 16 partitions is searched for at least 4 MiB.
-    for _ in 0..2 {
-        fill(&mut wire, by_ranges).await;
+async fn the_search_for_old_keys_reads_beyond_the_newest_part_of_a_log_until_its_time_is_over() {
+    for (seconds, expected) in [(3_600, Code::INVALID_RECORD), (0, Code::NONE)] {
+        let mut cluster = Cluster::start_with(listens).await;
+        let (client, mut wire) = (cluster.client().await, Wire::to(cluster.broker()).await);
+        client.topic(TOPIC, 16).await;
+        let (key, by_ranges, by_kafka) = contested_key();
+        assert_eq!(send_natively(&client, Some(&key)).await, by_ranges);
+        // Each of 16 partitions is searched for at least 4 MiB.
+        for _ in 0..2 {
+            fill(&mut wire, by_ranges).await;
+        }
+        remove_key_mark(&mut cluster, |_| ()).await;
+        cluster
+            .start_broker(|settings| {
+                listens(&mut settings.broker);
+                settings.broker.limits.key_search_time = std::time::Duration::from_secs(seconds);
+            })
+            .await;
+        assert_eq!(produce_with_retries(&cluster, by_kafka, &key).await, expected, "{seconds} s");
     }
-    upgrade(&mut cluster, |_| ()).await;
-    assert_eq!(produce_with_retries(&cluster, by_kafka, &key).await, Code::INVALID_RECORD);
 }
 
 #[tokio::test]
