@@ -27,7 +27,7 @@ async fn a_small_message_takes_12_task_polls_30_allocations_and_little_more_than
 #[cfg_attr(not(target_os = "linux"), ignore = "it reads /proc")]
 fn a_standalone_stays_below_256_megabytes_under_full_publish_and_catch_up_load() {
     let data = tempfile::tempdir().expect("a temporary directory");
-    let peak = peak_megabytes(&Standalone::start(data.path(), 1), "384MiB");
+    let peak = peak_megabytes(&Standalone::start(data.path(), 1), "384MiB", "1024", "4");
     println!("{peak:.0} MB");
     assert!(peak <= 256.0, "{peak:.0} MB");
 }

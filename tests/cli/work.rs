@@ -60,9 +60,14 @@ impl SmallTopics {
 }
 
 /// Publishes a backlog at full speed, and then reads it at full speed. Returns the server's peak of resident memory, in MB.
-pub(crate) fn peak_megabytes(server: &Standalone, backlog: &str) -> f64 {
-    let load = ["--backlog", backlog, "--segments", "4", "--rest", "0", "--metrics="];
-    server.ok(&[&["bench", "catch-up"], &load[..]].concat());
+pub(crate) fn peak_megabytes(
+    server: &Standalone,
+    backlog: &str,
+    size: &str,
+    segments: &str,
+) -> f64 {
+    let load = ["--backlog", backlog, "--size", size, "--segments", segments];
+    server.ok(&[&["bench", "catch-up", "--rest", "0", "--metrics="], &load[..]].concat());
     let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).expect("Linux");
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
     peak.expect("a peak").trim().parse::<f64>().expect("a number") * 1_024.0 / 1e6

@@ -26,8 +26,13 @@ async fn counts() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     backlog(&directory.path().join("backlog")).await;
     small_messages(&directory.path().join("small")).await;
-    let peak = peak_megabytes(&Standalone::start(&directory.path().join("full"), 1), "2GiB");
-    println!("peak memory under full publish and catch-up load: {peak:.0} MB");
+    for (size, segments) in [("1024", "4"), ("900000", "64"), ("5000000", "32")] {
+        let server = Standalone::start(&directory.path().join(size), 1);
+        let peak = peak_megabytes(&server, "2GiB", size, segments);
+        println!(
+            "peak memory under full publish and catch-up load, messages of {size} bytes on {segments} segments: {peak:.0} MB"
+        );
+    }
 }
 
 /// A standalone under a tool of valgrind's, which writes its results to `output`.

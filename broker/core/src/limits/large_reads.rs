@@ -14,7 +14,7 @@ use tokio::{sync::oneshot, time::timeout};
 
 const TURN_MAX: Duration = Duration::from_millis(500);
 /// A larger batch is likely to exceed the share of its read.
-const SMALL_BATCH_BYTES_MAX: u64 = 1 << 20;
+const SMALL_BATCH_BYTES_MAX: u64 = 128 << 10;
 
 pub(crate) fn is_large(batch_bytes: u64) -> bool {
     batch_bytes > SMALL_BATCH_BYTES_MAX
@@ -114,7 +114,7 @@ mod tests {
 
     use super::*;
 
-    const BATCH: u64 = 2 << 20;
+    const BATCH: u64 = 300_000;
     const ONE: Holder = (TopicId(1), Some(SubscriptionId(1)));
     const OTHER: Holder = (TopicId(1), Some(SubscriptionId(2)));
 

@@ -11,7 +11,7 @@ use crate::metrics::{BacklogOf, Metrics};
 const GAUGES: usize = 5;
 
 pub(super) struct BacklogGauges<'a> {
-    families: [&'a Family<BacklogOf, Gauge>; GAUGES],
+    vectors: [&'a Family<BacklogOf, Gauge>; GAUGES],
     series: BTreeMap<BacklogOf, Series>,
 }
 
@@ -23,14 +23,14 @@ struct Series {
 
 impl<'a> BacklogGauges<'a> {
     pub(super) fn new(metrics: &'a Metrics) -> Self {
-        let families = [
+        let vectors = [
             &metrics.backlog,
             &metrics.backlog_delayed,
             &metrics.backlog_bytes,
             &metrics.backlog_age,
             &metrics.subscription_dead_letters,
         ];
-        Self { families, series: BTreeMap::new() }
+        Self { vectors, series: BTreeMap::new() }
     }
 
     /// Sets the gauges of a segment's subscriptions.
@@ -48,10 +48,10 @@ impl<'a> BacklogGauges<'a> {
         }
     }
 
-    /// The values are in the order of the families.
+    /// The values are in the order of the metrics.
     fn set(&mut self, labels: BacklogOf, values: [u64; GAUGES]) {
         let series = self.series.entry(labels).or_insert_with_key(|labels| Series {
-            gauges: self.families.map(|family| family.get_or_create_owned(labels)),
+            gauges: self.vectors.map(|vector| vector.get_or_create_owned(labels)),
             is_set: false,
         });
         series.is_set = true;
@@ -64,8 +64,8 @@ impl<'a> BacklogGauges<'a> {
     pub(super) fn end_report(&mut self) {
         self.series.retain(|labels, series| {
             if !series.is_set {
-                for family in self.families {
-                    family.remove(labels);
+                for vector in self.vectors {
+                    vector.remove(labels);
                 }
             }
             std::mem::take(&mut series.is_set)
@@ -87,7 +87,7 @@ mod tests {
                 gauges.set(labels.clone(), values);
             }
             gauges.end_report();
-            let shown = gauges.families.map(|family| family.get(&labels).map(|gauge| gauge.get()));
+            let shown = gauges.vectors.map(|vector| vector.get(&labels).map(|gauge| gauge.get()));
             let expected = values.map(|values| values.map(|value| Some(value.cast_signed())));
             assert_eq!(shown, expected.unwrap_or_default());
         }

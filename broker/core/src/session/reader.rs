@@ -230,13 +230,15 @@ impl Reader<'_> {
     }
 
     /// Takes the bytes for a read at `from` from the broker's budget for messages on their way to clients: fewer if it is scarce,
-    /// and none if it is used up. A large batch gets its whole size, or nothing if the budget is scarce.
+    /// and none if it is used up. A large batch that exceeds them gets its whole size, or nothing if the budget is scarce.
     #[must_use]
     pub fn try_reserve(&self, from: u64, bytes: u64) -> Option<Permit> {
         let budget = &self.session.shared.dispatch_bytes;
         let batch_bytes = self.segment.ledger().uncached_batch_bytes(Offset(from));
-        if !read_budget::is_large(batch_bytes) {
-            return read_budget::share(budget, bytes);
+        let fits =
+            |share: &Permit| !read_budget::is_large(batch_bytes) || batch_bytes <= share.bytes();
+        if let Some(share) = read_budget::share(budget, bytes).filter(fits) {
+            return Some(share);
         }
         if read_budget::is_scarce(budget) { None } else { budget.try_acquire(batch_bytes) }
     }
