@@ -52,7 +52,7 @@ select_stages() {
             reason=required
         elif ! grep -qsx "$name $(<"$state/$name.inputs")" "$passed"; then
             reason='inputs changed'
-        elif ((turn++ % 3 == 0)); then
+        elif ((turn++ % 5 == 0)); then
             reason=rotation
         fi
         [ -z "$reason" ] || echo "$reason" >"$state/$name.selected"

@@ -80,8 +80,9 @@ async fn readers_that_read_nothing_hold_no_more_than_the_budget_and_give_it_back
     let client = cluster.client().await;
     client.topic(TOPIC, 1).await;
     let mut producer = client.producer(TOPIC).await;
-    for _ in 0..80 {
-        producer.publish(1, vec![0; 256 * 1024]).await;
+    // Small enough to be read without a turn, which would end the read-ahead sooner.
+    for _ in 0..170 {
+        producer.publish(1, vec![0; 120 * 1024]).await;
     }
     let mut lazy = Vec::new();
     for i in 0..3 {
@@ -90,7 +91,7 @@ async fn readers_that_read_nothing_hold_no_more_than_the_budget_and_give_it_back
     let held = || cluster.broker().held();
     eventually("much is read ahead", async || held().dispatch_bytes > BUDGET / 2).await;
     let mut eager = cluster.client().await.consumer(TOPIC, "eager").await;
-    assert_eq!(eager.deliveries(80).await, (0..80).collect::<Vec<_>>());
+    assert_eq!(eager.deliveries(170).await, (0..170).collect::<Vec<_>>());
     assert!(held().dispatch_bytes > BUDGET / 2, "what lies in their buffers still counts");
     drop((lazy, eager, producer));
     eventually("all is given back", async || held().dispatch_bytes == 0 && held().streams == 0)
