@@ -40,6 +40,13 @@ async fn connects(release: &Release, host: &str) -> io::Result<bool> {
     Ok(head.ends_with(&[8, 3]))
 }
 
+/// Whether AMQP's listener answers the protocol header with connection.start: class 10, method 10.
+async fn starts(release: &Release, host: &str) -> io::Result<bool> {
+    let mut head = [0; 11];
+    send(release, (host, release.amqp), b"AMQP\0\0\x09\x01").await?.read_exact(&mut head).await?;
+    Ok(head.ends_with(&[0, 10, 0, 10]))
+}
+
 /// The first broker that is advertised to a Kafka client.
 async fn reported(release: &Release, host: &str) -> io::Result<(String, u32)> {
     let mut stream = send(release, (host, release.kafka), &METADATA).await?;
@@ -86,12 +93,13 @@ async fn clients_verify_every_advertised_name_and_the_services_follow_the_values
     release.kubernetes.settles("GemingaCluster", "demo", "True", "AsSpecified").await;
 
     let pulsar = "listeners.pulsar.enabled=true,listeners.pulsar.advertise=pulsar.example:443";
-    release.set(&format!("{TLS},{pulsar}")).await;
+    release.set(&format!("{TLS},{pulsar},listeners.amqp.enabled=true")).await;
     release.roll().await;
     assert!(reported(&release, "demo-broker.messaging.svc").await.is_err(), "nothing listens");
     for reached in ["demo-pulsar.messaging.svc", "pulsar.example"] {
         assert!(connects(&release, reached).await.expect(reached));
     }
     assert!(connects(&release, "other.messaging.svc").await.is_err(), "names are verified");
-    has_services(&release, &["demo-broker", "demo-broker-pods", "demo-pulsar"]).await;
+    assert!(starts(&release, "demo-amqp.messaging.svc").await.expect("the name is certified"));
+    has_services(&release, &["demo-amqp", "demo-broker", "demo-broker-pods", "demo-pulsar"]).await;
 }

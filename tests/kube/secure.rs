@@ -30,6 +30,8 @@ pub(crate) struct Release {
     pub(crate) kafka: u16,
     /// The broker's for Pulsar clients.
     pub(crate) pulsar: u16,
+    /// The broker's for AMQP clients.
+    pub(crate) amqp: u16,
     /// Plain, and with TLS.
     etcd: [u16; 2],
 }
@@ -51,6 +53,7 @@ impl Release {
             port,
             kafka: free_port(),
             pulsar: free_port(),
+            amqp: free_port(),
             etcd: [free_port(), free_port()],
         }
     }
@@ -82,6 +85,7 @@ impl Release {
             ("0.0.0.0:8651", health),
             ("0.0.0.0:9092", self.kafka),
             ("0.0.0.0:6650", self.pulsar),
+            ("0.0.0.0:5672", self.amqp),
             ("0.0.0.0:8660", free_port()),
             ("0.0.0.0:2379", self.etcd[0]),
             ("demo-etcd.messaging.svc:2379", self.etcd[0]),

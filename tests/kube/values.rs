@@ -11,7 +11,8 @@ pub(crate) const ROUTES: &str = "routes.grpc.parentRefs[0].name=public,routes.gr
     routes.kafka.parentRefs[0].name=public,listeners.kafka.enabled=true,\
     listeners.kafka.addressing=front,listeners.kafka.advertise=kafka.example:443,\
     routes.pulsar.parentRefs[0].name=public,listeners.pulsar.enabled=true,\
-    listeners.pulsar.advertise=pulsar.example:443";
+    listeners.pulsar.advertise=pulsar.example:443,\
+    routes.amqp.parentRefs[0].name=public,routes.amqp.hostnames={amqp.example},listeners.amqp.enabled=true";
 
 fn objects(values: &str) -> Result<Vec<Value>, String> {
     rendered("demo", CLUSTER, &[ETCD, "--set", values]).map(|yaml| documents(&yaml))
@@ -106,6 +107,7 @@ fn every_way_from_outside_needs_authentication_or_an_explicit_value() {
         "kafka.enabled=true,kafka.service.type=LoadBalancer",
         "listeners.kafka.enabled=true,listeners.kafka.service.type=NodePort",
         "listeners.pulsar.enabled=true,listeners.pulsar.service.type=LoadBalancer",
+        "listeners.amqp.enabled=true,listeners.amqp.service.type=LoadBalancer",
     ] {
         // The chart cannot see the cluster here, so the operator decides.
         let allows =
@@ -131,6 +133,7 @@ fn each_protocol_gets_a_route_and_its_name_in_the_certificate() {
         ("demo-grpc", "mq.example", "demo-broker", 8650),
         ("demo-kafka", "kafka.example", "demo-kafka", 9092),
         ("demo-pulsar", "pulsar.example", "demo-pulsar", 6650),
+        ("demo-amqp", "amqp.example", "demo-amqp", 5672),
     ] {
         let backend =
             json!({"group": "", "kind": "Service", "name": service, "port": port, "weight": 1});
@@ -148,6 +151,7 @@ fn each_protocol_gets_a_route_and_its_name_in_the_certificate() {
     for (values, words) in [
         ("routes.grpc.parentRefs[0].name=a", "routes.grpc.hostnames"),
         ("routes.kafka.parentRefs[0].name=a", "has no listener"),
+        ("routes.amqp.parentRefs[0].name=a,listeners.amqp.enabled=true", "routes.amqp.hostnames"),
         ("routes.kafka.parentRefs[0].name=a,listeners.kafka.enabled=true", "advertise=HOST:PORT"),
     ] {
         let refusal = objects(&format!("secure=true,{values}")).expect_err(values);
@@ -185,6 +189,7 @@ fn values_that_would_not_do_what_they_seem_to_are_refused() {
         (format!("zones={{a,b,c}},zonePool.{sidecar}").as_str(), "name it bookie"),
         ("listeners.kafka.port=9093", "listeners.kafka.enabled=true"),
         ("listeners.pulsar.enabled=true,listeners.pulsar.namespace=a/b", "remove listeners.pulsar"),
+        ("listeners.amqp.enabled=true,listeners.amqp.advertise=a:5672", "tls.hosts"),
         (
             "kafka.enabled=true,listeners.pulsar.enabled=true,listeners.pulsar.port=9092",
             "both have",

@@ -2,6 +2,7 @@
 {{- define "cluster.protocols" -}}
 kafka: {title: Kafka, port: 9092, hasNamespace: true}
 pulsar: {title: Pulsar, port: 6650, prefersFront: true}
+amqp: {title: AMQP, port: 5672, hasNamespace: true, advertisesNothing: true}
 {{- end }}
 
 {{/* Merges two spellings of the same values, as YAML, and fails if a field differs. Takes: old name, old values, new name, new values. */}}
@@ -32,7 +33,12 @@ for the GemingaCluster.
 {{- if $values.enabled }}
 {{- /* With TLS, owners needs names of pods that only CoreDNS has. The released spelling keeps its default. */}}
 {{- $isFront := or (hasKey $row "prefersFront") (and (not (empty (include "cluster.tls" $))) (empty (get $.Values $protocol))) }}
-{{- $spec := dict "addressing" (ternary "front" "owners" $isFront) }}
+{{- $spec := dict }}
+{{- if not $row.advertisesNothing }}
+{{- $_ := set $spec "addressing" (ternary "front" "owners" $isFront) }}
+{{- else if or $values.addressing $values.advertise }}
+{{- fail (printf "%s clients stay at the address that they dial: remove addressing and advertise from %s, and add that name to tls.hosts" $row.title $path) }}
+{{- end }}
 {{- if $row.hasNamespace }}
 {{- $_ := set $spec "namespace" "public/default" }}
 {{- else if $values.namespace }}
@@ -97,7 +103,7 @@ for the GemingaCluster.
 {{- end }}
 {{- $_ := set $ports (toString $listener.port) $protocol }}
 {{- with $listener.spec }}
-{{- if not (has .addressing (list "owners" "front")) }}
+{{- if and .addressing (not (has .addressing (list "owners" "front"))) }}
 {{- fail (printf "%q is not an addressing mode: --set %s.addressing=owners for clients inside Kubernetes, or --set %s.addressing=front for one address" .addressing $path $path) }}
 {{- end }}
 {{- if and .advertise (ne .addressing "front") }}

@@ -22,6 +22,11 @@
 {{- end }}
 {{- else if not $listener }}
 {{- fail (printf "routes.%s has no listener: --set listeners.%s.enabled=true, or remove the route" $protocol $protocol) }}
+{{- else if not $listener.spec.addressing }}
+{{- $_ := merge $route (dict "service" (printf "%s-%s" $name $protocol) "port" $listener.port) }}
+{{- if and (include "cluster.tls" $) (not $route.hostnames) }}
+{{- fail (printf "a Gateway routes TLS by the name that clients ask for: --set 'routes.%s.hostnames={%s.example}'" $protocol $protocol) }}
+{{- end }}
 {{- else if not $listener.spec.advertise }}
 {{- fail (printf "%s clients must be sent to the Gateway's address: --set %s.addressing=front,%s.advertise=HOST:PORT" $listener.title $listener.path $listener.path) }}
 {{- else }}

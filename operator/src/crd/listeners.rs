@@ -21,6 +21,9 @@ pub struct ListenersSpec {
     /// The listener for Pulsar clients; absent: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pulsar: Option<ListenerSpec>,
+    /// The listener for AMQP 0-9-1 (RabbitMQ) clients; absent: none. It takes neither addressing nor advertise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub amqp: Option<ListenerSpec>,
 }
 
 impl ListenersSpec {
@@ -48,7 +51,7 @@ pub struct GrpcListenerSpec {
         .message("brokers use 8650 for gRPC and 8651 for metrics: choose another port")
 )]
 pub struct ListenerSpec {
-    /// The port of the pods and of the Service; absent: the protocol's usual port, 9092 for Kafka and 6650 for Pulsar.
+    /// The port of the pods and of the Service; absent: the protocol's usual port, 9092 for Kafka, 6650 for Pulsar and 5672 for AMQP.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1_024, max = 65_535))]
     pub port: Option<i32>,
@@ -64,7 +67,7 @@ pub struct ListenerSpec {
             .message("write it as HOST:PORT, such as kafka.example:9092")
     )]
     pub advertise: Option<String>,
-    /// The Geminga namespace, tenant/namespace, of the topics that Kafka clients name. Pulsar clients name their own.
+    /// The Geminga namespace, tenant/namespace, of the topics that Kafka clients name, or of AMQP's virtual host `/`. Pulsar clients name their own.
     #[serde(default = "public_default")]
     #[schemars(
         length(min = 3, max = 401),
@@ -100,7 +103,8 @@ pub(crate) struct Protocol<'a> {
     /// The name of its field, its settings section and its port, and the suffix of its Service's name.
     pub(crate) name: &'static str,
     usual_port: i32,
-    usual_addressing: Addressing,
+    /// None if the protocol tells its clients no addresses.
+    usual_addressing: Option<Addressing>,
     /// Whether its clients leave the namespace of their topics to the listener.
     pub(crate) has_namespace: bool,
     /// None if the protocol is off.
@@ -112,18 +116,19 @@ impl Protocol<'_> {
         self.listener.and_then(|listener| listener.port).unwrap_or(self.usual_port)
     }
 
-    pub(crate) fn addressing(&self) -> Addressing {
-        self.listener.and_then(|listener| listener.addressing).unwrap_or(self.usual_addressing)
+    pub(crate) fn addressing(&self) -> Option<Addressing> {
+        let usual = self.usual_addressing?;
+        Some(self.listener.and_then(|listener| listener.addressing).unwrap_or(usual))
     }
 }
 
 impl GemingaClusterSpec {
     /// Every protocol beside gRPC, whether it is on or not. Another order would replace the brokers' pods.
-    pub(crate) fn protocols(&self) -> [Protocol<'_>; 2] {
+    pub(crate) fn protocols(&self) -> [Protocol<'_>; 3] {
         let kafka = self.listeners.kafka.as_ref().or(self.kafka.as_ref());
         // With TLS, owners needs names of pods that only CoreDNS has. The released field keeps its default.
         let is_front = self.tls.is_some() && self.kafka.is_none();
-        let usual_addressing = if is_front { Addressing::Front } else { Addressing::Owners };
+        let usual_addressing = Some(if is_front { Addressing::Front } else { Addressing::Owners });
         [
             Protocol {
                 name: "kafka",
@@ -135,9 +140,16 @@ impl GemingaClusterSpec {
             Protocol {
                 name: "pulsar",
                 usual_port: 6650,
-                usual_addressing: Addressing::Front,
+                usual_addressing: Some(Addressing::Front),
                 has_namespace: false,
                 listener: self.listeners.pulsar.as_ref(),
+            },
+            Protocol {
+                name: "amqp",
+                usual_port: 5672,
+                usual_addressing: None,
+                has_namespace: true,
+                listener: self.listeners.amqp.as_ref(),
             },
         ]
     }
@@ -162,6 +174,12 @@ impl GemingaClusterSpec {
             if let Some(other) = ports.insert(port, name) {
                 return Err(format!(
                     "the listeners {other} and {name} both have port {port}: change spec.listeners.{name}.port"
+                ));
+            }
+            // The schema takes `advertise` only with `addressing`.
+            if protocol.addressing().is_none() && listener.addressing.is_some() {
+                return Err(format!(
+                    "these clients stay at the address that they dial: remove addressing and advertise from spec.listeners.{name}"
                 ));
             }
             if !protocol.has_namespace && listener.namespace != public_default() {

@@ -79,7 +79,7 @@ fn owned(key: &str) -> Option<&'static str> {
         ("broker", "http_hosts" | "auto_create_topics" | "drain_grace_ms") => {
             "takes it from spec.brokers"
         }
-        ("kafka" | "pulsar", "addressing" | "namespace" | "listen" | "advertise") => {
+        ("kafka" | "pulsar" | "amqp", "addressing" | "namespace" | "listen" | "advertise") => {
             "takes it from spec.listeners"
         }
         (_, "id" | "listen" | "advertise" | "health_listen" | "data_dir") => {
@@ -110,7 +110,7 @@ mod tests {
         let cluster = serde_json::from_value(json!({
             "image": "i", "etcd": {"endpoints": ["http://e"], "credentialsSecret": "s", "tlsSecret": "s"},
             "brokers": {"httpHosts": ["h"]}, "kafka": {"addressing": "front"}, "featureLevelMax": 9,
-            "listeners": {"pulsar": {}}, "tiering": store, "backup": store, "auth": {"weights": {"a": 2}},
+            "listeners": {"pulsar": {}, "amqp": {}}, "tiering": store, "backup": store, "auth": {"weights": {"a": 2}},
             "tls": {"brokerSecret": "a", "bookieSecret": "b", "caConfigMap": "c", "publicSecret": "p"},
         }))
         .expect("a spec");

@@ -40,20 +40,23 @@ pub(super) fn add_to_container(
         let (name, port) = (protocol.name, protocol.port());
         let within = |service: String| format!("{service}.{}.svc:{port}", owner.namespace);
         let advertise = match protocol.addressing() {
-            Addressing::Front => Some(
+            None => None,
+            Some(Addressing::Front) => Some(
                 (listener.advertise.clone())
                     .unwrap_or_else(|| within(bootstrap_name(&owner.name, name))),
             ),
             // The broker fills in its address. Without TLS it advertises the address itself, which works with any DNS.
-            Addressing::Owners => {
+            Some(Addressing::Owners) => {
                 spec.tls.is_some().then(|| format!("{{ip}}.{}", within(pods_name(&owner.name))))
             }
         };
         let variable = |setting: &str| format!("GEMINGA_{}_{setting}", name.to_uppercase());
-        env.extend([
-            plain(&variable("LISTEN"), network::listen(spec, port)),
-            json!({"name": variable("ADDRESSING"), "value": protocol.addressing()}),
-        ]);
+        env.push(plain(&variable("LISTEN"), network::listen(spec, port)));
+        env.extend(
+            protocol
+                .addressing()
+                .map(|mode| json!({"name": variable("ADDRESSING"), "value": mode})),
+        );
         if protocol.has_namespace {
             env.push(plain(&variable("NAMESPACE"), &listener.namespace));
         }
