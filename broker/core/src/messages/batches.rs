@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use geminga_proto::{
+    index::Schedule,
     key_hash::key_hash,
     v1::{
         self, Batch, Codec, PayloadFormat, PublishResponse, Record, RecordBatch, RecordIndex, Sent,
@@ -15,6 +16,8 @@ use prost::Message;
 pub struct Outgoing {
     pub record: Record,
     pub deliver_at_ms: u64,
+    pub priority: u32,
+    pub ttl_ms: Option<u64>,
 }
 
 impl Outgoing {
@@ -30,6 +33,10 @@ impl Outgoing {
         self.record.key.as_deref().map(key_hash)
     }
 
+    fn schedule(&self) -> Schedule {
+        Schedule { deliver_at_ms: self.deliver_at_ms, priority: self.priority, ttl_ms: self.ttl_ms }
+    }
+
     fn recorded_trace(&self) -> Option<TraceContext> {
         let trace = TraceContext::parse(self.record.headers.get(TraceContext::HEADER)?);
         trace.ok().filter(TraceContext::is_sampled)
@@ -38,26 +45,46 @@ impl Outgoing {
 
 impl From<Record> for Outgoing {
     fn from(record: Record) -> Self {
-        Self { record, deliver_at_ms: 0 }
+        Self { record, deliver_at_ms: 0, priority: 0, ttl_ms: None }
     }
 }
 
 impl From<v1::Message> for Outgoing {
     fn from(message: v1::Message) -> Self {
-        let v1::Message { key, value, headers, event_time_ms, deliver_at_ms, other_headers } =
-            message;
+        let v1::Message {
+            key,
+            value,
+            headers,
+            event_time_ms,
+            deliver_at_ms,
+            other_headers,
+            priority,
+            ttl_ms,
+        } = message;
         Self {
             record: Record { key, value, headers, event_time_ms, more_headers: other_headers },
             deliver_at_ms: deliver_at_ms.unwrap_or(0),
+            priority: priority.unwrap_or(0),
+            ttl_ms,
         }
     }
 }
 
 impl From<Outgoing> for v1::Message {
-    fn from(Outgoing { record, deliver_at_ms }: Outgoing) -> Self {
+    fn from(Outgoing { record, deliver_at_ms, priority, ttl_ms }: Outgoing) -> Self {
         let Record { key, value, headers, event_time_ms, more_headers } = record;
         let deliver_at_ms = (deliver_at_ms > 0).then_some(deliver_at_ms);
-        Self { key, value, headers, event_time_ms, deliver_at_ms, other_headers: more_headers }
+        let priority = (priority > 0).then_some(priority);
+        Self {
+            key,
+            value,
+            headers,
+            event_time_ms,
+            deliver_at_ms,
+            other_headers: more_headers,
+            priority,
+            ttl_ms,
+        }
     }
 }
 
@@ -68,15 +95,12 @@ pub fn batch(messages: Vec<Outgoing>, (lo, hi): (u64, u64)) -> Batch {
     let mut index = RecordIndex {
         key_hash: messages.iter().map(|message| message.key_hash().unwrap_or(0)).collect(),
         has_key: messages.iter().map(|message| message.record.key.is_some()).collect(),
-        deliver_at_ms: messages.iter().map(|message| message.deliver_at_ms).collect(),
         ..RecordIndex::default()
     };
     if !index.has_key.contains(&true) {
         index.has_key.clear();
     }
-    if index.deliver_at_ms.iter().all(|time| *time == 0) {
-        index.deliver_at_ms.clear();
-    }
+    index.set_schedules(messages.iter().map(Outgoing::schedule));
     let trace = messages.iter().find_map(Outgoing::recorded_trace);
     let records = messages.into_iter().map(|message| message.record).collect();
     let payload: Bytes = RecordBatch { records }.encode_to_vec().into();
@@ -120,7 +144,8 @@ mod tests {
 
     #[test]
     fn the_index_tells_keys_and_times_only_where_a_message_has_one() {
-        let mixed = vec![keyed(Some("a")), Outgoing { deliver_at_ms: 9, ..keyed(None) }];
+        let urgent = Outgoing { priority: 3, ..keyed(Some("a")) };
+        let mixed = vec![urgent, Outgoing { deliver_at_ms: 9, ttl_ms: Some(0), ..keyed(None) }];
         let bytes: u64 = mixed.iter().map(Outgoing::bytes).sum();
         let mixed = batch(mixed, (4, 7));
         assert_eq!(mixed.payload.len() as u64, bytes);
@@ -128,6 +153,8 @@ mod tests {
             key_hash: vec![key_hash(b"a"), 0],
             has_key: vec![true, false],
             deliver_at_ms: vec![0, 9],
+            priority: vec![3, 0],
+            ttl_ms: vec![-1, 0],
             ..RecordIndex::default()
         };
         assert_eq!(mixed.index, Some(expected));

@@ -45,6 +45,7 @@ mod tests {
             let message = |(segment, size): &(u64, usize)| Outgoing {
                 record: Record { value: Some(vec![0; *size].into()), ..Record::default() },
                 deliver_at_ms: *segment,
+                ..Outgoing::default()
             };
             let messages = sent.iter().map(message).collect();
             let mut all = Vec::new();

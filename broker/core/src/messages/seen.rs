@@ -31,6 +31,23 @@ impl Seen<'_> {
         let handle = self.delivery.handle.clone();
         ReceivedId { segment: self.segment, offset: self.offset, handle }
     }
+
+    /// The priority that the message was published with. Only a peek knows it, like the TTL.
+    #[must_use]
+    pub fn priority(&self) -> u32 {
+        self.own(&self.delivery.priority).unwrap_or(0)
+    }
+
+    /// The TTL that the message was published with.
+    #[must_use]
+    pub fn ttl_ms(&self) -> Option<u64> {
+        u64::try_from(self.own(&self.delivery.ttl_ms)?).ok()
+    }
+
+    /// This message's element of an array that has one for each message of the batch.
+    fn own<T: Copy>(&self, all: &[T]) -> Option<T> {
+        all.get(self.offset.checked_sub(self.delivery.base_offset)? as usize).copied()
+    }
 }
 
 /// Stored bytes that cannot be decoded as a message.

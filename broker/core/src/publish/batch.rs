@@ -1,12 +1,13 @@
 //! Checks a batch before it is accepted: its size, then that its parts agree, then that consumers can read its payload.
 
 use geminga_proto::{
-    PULSAR_SINCE,
+    PULSAR_SINCE, QUEUES_SINCE,
+    index::{NO_TTL, PRIORITY_MAX, TTL_MS_MAX},
     internal::v1::TransactionRef,
     payload,
     reason::Reason,
     records::{BATCH_BYTES_MAX, Damaged},
-    v1::{Batch, Codec, PayloadFormat},
+    v1::{Batch, Codec, PayloadFormat, RecordIndex},
 };
 use geminga_records::{Payload, native, pulsar};
 
@@ -24,9 +25,10 @@ const SCHEMA_ID_BYTES_MAX: usize = 64;
 
 /// The request to store this batch.
 pub(super) fn admission(batch: &Batch) -> Admission {
-    let index = batch.index.as_ref().map_or(0, |index| {
-        4 * index.key_hash.len() + index.has_key.len() + 8 * index.deliver_at_ms.len()
-    });
+    let index = batch
+        .index
+        .as_ref()
+        .map_or(0, |index| 4 * index.key_hash.len() + index.has_key.len() + index.schedule_bytes());
     Admission::new(batch.count, batch.payload.len() as u64, index as u64)
 }
 
@@ -82,6 +84,9 @@ pub(super) fn check(batch: &Batch, of: Of, limits: &Limits) -> Result<(), Refusa
         );
         return Err(Refusal::request(message).with("deliver_at_ms_max", DELIVER_AT_MS_MAX));
     }
+    if index.has_priority_or_ttl() {
+        check_priorities_and_ttls(index, count)?;
+    }
     if index.value_schema_id.len() > SCHEMA_ID_BYTES_MAX {
         let message = format!("value_schema_id has more than {SCHEMA_ID_BYTES_MAX} bytes");
         return Err(Refusal::request(message));
@@ -95,6 +100,27 @@ pub(super) fn check(batch: &Batch, of: Of, limits: &Limits) -> Result<(), Refusa
         return Err(Refusal::request(message));
     }
     payload.check().map_err(unreadable)
+}
+
+fn check_priorities_and_ttls(index: &RecordIndex, count: usize) -> Result<(), Refusal> {
+    for (length, name) in [(index.priority.len(), "priorities"), (index.ttl_ms.len(), "TTLs")] {
+        if length != 0 && length != count {
+            let message = format!("the index has {length} {name} for {count} records");
+            return Err(Refusal::request(message));
+        }
+    }
+    if let Some(priority) = index.priority.iter().find(|priority| **priority > PRIORITY_MAX) {
+        let message = format!("priority is {priority}, must be 0 to {PRIORITY_MAX}");
+        return Err(Refusal::request(message).with("priority_max", PRIORITY_MAX));
+    }
+    let allowed = NO_TTL..=TTL_MS_MAX.cast_signed();
+    if let Some(ttl_ms) = index.ttl_ms.iter().find(|ttl_ms| !allowed.contains(*ttl_ms)) {
+        let message = format!(
+            "ttl_ms is {ttl_ms}, must be 0 to {TTL_MS_MAX} (100 years): leave it out for a message that does not expire"
+        );
+        return Err(Refusal::request(message).with("ttl_ms_max", TTL_MS_MAX));
+    }
+    Ok(())
 }
 
 /// Checks a client's batch. A broker that serves Kafka clients also inflates it: they have no dead letters, so a message that
@@ -150,6 +176,9 @@ pub(super) fn transaction(
 /// The feature level that every node must have before this batch may be stored (U2), where `now` is the cluster's. This
 /// decompresses the payload, but only during an upgrade from a version that lacks those fields.
 pub(super) fn feature_level(batch: &Batch, now: u32) -> u32 {
+    if batch.index.as_ref().is_some_and(RecordIndex::has_priority_or_ttl) {
+        return QUEUES_SINCE;
+    }
     if batch.format() == PayloadFormat::Pulsar {
         return PULSAR_SINCE;
     }
@@ -164,6 +193,7 @@ pub(super) fn feature_level(batch: &Batch, now: u32) -> u32 {
 pub(super) fn needs_upgrade(level: u32) -> &'static str {
     match level {
         PULSAR_SINCE => "Pulsar clients cannot publish until every node is upgraded",
+        QUEUES_SINCE => "priorities and TTLs of messages need feature level 14: upgrade every node",
         _ => payload::NEEDS_UPGRADE,
     }
 }
@@ -197,7 +227,7 @@ fn check_size(batch: &Batch, limits: &Limits) -> Result<(), Refusal> {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use geminga_proto::v1::{Header, Record, RecordBatch, RecordIndex};
+    use geminga_proto::v1::{Header, Record, RecordBatch};
     use prost::Message;
 
     use super::*;
@@ -270,6 +300,32 @@ mod tests {
             let refused = checked(time).expect_err("too far");
             assert_eq!(refused.reason, Reason::InvalidRequest);
             assert!(refused.to_string().contains("deliver_at_ms"), "{refused}");
+        }
+    }
+
+    #[test]
+    fn priorities_and_ttls_are_bounded_and_need_their_feature_level() {
+        let with = |priority: &[u32], ttl_ms: &[i64]| {
+            let mut batch = good();
+            let index = batch.index.as_mut().expect("there");
+            (index.priority, index.ttl_ms) = (priority.to_vec(), ttl_ms.to_vec());
+            batch
+        };
+        let longest = TTL_MS_MAX.cast_signed();
+        for batch in [with(&[0, 31], &[]), with(&[], &[NO_TTL, 0]), with(&[1, 1], &[longest, 1])] {
+            check(&batch, Of::Client, &Limits::default()).expect("within the limits");
+            assert_eq!(feature_level(&batch, QUEUES_SINCE - 1), QUEUES_SINCE);
+        }
+        for (batch, cause) in [
+            (with(&[0, 32], &[]), "priority is 32"),
+            (with(&[1], &[]), "1 priorities for 2"),
+            (with(&[], &[1, 1, 1]), "3 TTLs for 2"),
+            (with(&[], &[0, -2]), "ttl_ms is -2"),
+            (with(&[], &[0, longest + 1]), "100 years"),
+        ] {
+            let refused = check(&batch, Of::Client, &Limits::default()).expect_err(cause);
+            assert_eq!(refused.reason, Reason::InvalidRequest);
+            assert!(refused.to_string().contains(cause), "{refused}");
         }
     }
 

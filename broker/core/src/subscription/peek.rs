@@ -60,7 +60,12 @@ pub(super) async fn peek_here(
                 (at, aborted) = (stored.end().0, aborted + u64::from(stored.header.count));
                 continue;
             }
-            let delivery = cut(as_stored(stored), at, left);
+            let mut delivery = cut(as_stored(stored), at, left);
+            if let Some(index) = &stored.header.index {
+                (delivery.priority, delivery.ttl_ms) =
+                    (index.priority.clone(), index.ttl_ms.clone());
+                bytes = bytes.saturating_sub(4 * index.priority.len() + 8 * index.ttl_ms.len());
+            }
             left -= delivery.deliver.iter().map(|range| range.last + 1 - range.first).sum::<u64>();
             bytes = bytes.saturating_sub(stored.payload.len());
             let last = delivery.deliver.last().filter(|_| left == 0);

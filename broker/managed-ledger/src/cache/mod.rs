@@ -20,7 +20,7 @@ const OVERHEAD_BYTES: u64 = 512;
 /// The memory that a cached batch takes, in bytes.
 fn size(batch: &StoredBatch) -> u64 {
     let index = batch.header.index.as_ref();
-    let index = index.map_or(0, |index| 4 * index.key_hash.len() + 8 * index.deliver_at_ms.len());
+    let index = index.map_or(0, |index| 4 * index.key_hash.len() + index.schedule_bytes());
     (batch.payload.len() + index) as u64 + OVERHEAD_BYTES
 }
 

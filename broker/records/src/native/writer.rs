@@ -122,8 +122,9 @@ impl Parts<'_> {
             true => (self.stored.header.format(), self.stored.payload.clone()),
             false => (PayloadFormat::Native, Bytes::from(payload)),
         };
-        let delays = self.stored.header.index.as_ref().map(|all| &all.deliver_at_ms);
-        index.deliver_at_ms = delays.and_then(|all| all.get(places)).unwrap_or_default().to_vec();
+        if let Some(whole) = &self.stored.header.index {
+            index.copy_schedules(whole, places);
+        }
         let base_offset = self.stored.base_offset.advance(first.into());
         let header = EntryHeader {
             base_offset: base_offset.0,

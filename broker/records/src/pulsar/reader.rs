@@ -40,6 +40,8 @@ impl<'a> Batch<'a> {
             is_uniform(&index.key_hash)
                 && is_uniform(&index.has_key)
                 && is_uniform(&index.deliver_at_ms)
+                && is_uniform(&index.priority)
+                && is_uniform(&index.ttl_ms)
         }) {
             return Err(damaged("the index of a Pulsar batch must be the same for all messages"));
         }

@@ -265,9 +265,16 @@ fn a_frame_whose_parts_disagree_is_refused_with_the_cause() {
     let body: Vec<u8> = two.iter().flat_map(single).collect();
     assert!(!is_valid(&accept(framed(&head, &body)).expect("its metadata is valid").batch));
     assert!(is_valid(&good) && !is_valid(&v1::Batch { count: 1, ..good.clone() }));
-    let mut apart = good;
-    apart.index.as_mut().expect("there").deliver_at_ms = vec![0, 9];
-    assert!(!is_valid(&apart), "a delay would cut it");
+    let splits: [fn(&mut v1::RecordIndex); 3] = [
+        |index| index.deliver_at_ms = vec![0, 9],
+        |index| index.priority = vec![0, 9],
+        |index| index.ttl_ms = vec![-1, 9],
+    ];
+    for split in splits {
+        let mut apart = good.clone();
+        split(apart.index.as_mut().expect("there"));
+        assert!(!is_valid(&apart), "a delay, a priority or a TTL would cut it");
+    }
 }
 
 #[test]
@@ -288,9 +295,13 @@ fn the_index_follows_the_metadata_and_delay_and_schema_reach_native_readers() {
     );
 
     let mut batch = stored(produced(&[Said::default(), Said::default()], 3, keyed));
-    batch.header.index.as_mut().expect("there").value_schema_id = Bytes::from_static(b"\x01\xff");
+    let index = batch.header.index.as_mut().expect("there");
+    index.value_schema_id = Bytes::from_static(b"\x01\xff");
+    (index.priority, index.ttl_ms) = (vec![3; 2], vec![0; 2]);
     let converted = native(&batch);
-    assert_eq!(converted.header.index.as_ref().expect("there").deliver_at_ms, [9_000; 2]);
+    let index = converted.header.index.as_ref().expect("there");
+    assert_eq!(index.deliver_at_ms, [9_000; 2]);
+    assert_eq!((index.schedule(1).priority, index.schedule(1).ttl_ms), (3, Some(0)));
     for (_, record) in clients::consumed(&converted) {
         assert_eq!(record.headers[headers::SCHEMA_VERSION], "4");
         let id = &record.more_headers[0];

@@ -47,7 +47,7 @@ const ROUND_BYTES_MAX: usize = 1 << 20;
 const ASKED_MAX: usize = 16;
 
 /// A dead letter's offset in the dead-letter topic, and the message built from it.
-type Letter = (u64, Record);
+type Letter = (u64, Outgoing);
 
 /// The progress of a replay from one dead-letter segment into one segment of the topic.
 #[derive(Debug, Default)]
@@ -132,18 +132,18 @@ impl Replay<'_> {
             return Err(Refusal::new(Reason::Busy, words));
         }
         let (mut batches, mut finished) = (BTreeMap::<u32, Vec<Letter>>::new(), Vec::new());
-        for (offset, record) in
+        for (offset, message) in
             letters.into_iter().filter(|letter| runs::contains(&open.runs, letter.0))
         {
-            let to = match record.key.as_deref() {
+            let to = match message.record.key.as_deref() {
                 Some(key) => queue.topic.segment_of_key(key),
                 None => queue.topic.segment_of(outputs::hash(None, from, offset)),
             };
             if outputs::sequence(offset, 0).is_some_and(|its| its <= marks[&to].in_order_sequence) {
                 finished.push(offset);
             } else {
-                let to = self.custom_segment(&record).unwrap_or(to);
-                batches.entry(to).or_default().push((offset, record));
+                let to = self.custom_segment(&message.record).unwrap_or(to);
+                batches.entry(to).or_default().push((offset, message));
             }
         }
         let (passed_over, mut refused) = (finished.len() as u64, None);
@@ -175,6 +175,7 @@ impl Replay<'_> {
     async fn select(&self, stretch: Stretch) -> Result<(Vec<Letter>, u64), Refusal> {
         let (mut letters, mut bytes) = (Vec::new(), 0);
         let add = |letter: Seen<'_>| {
+            let priority = letter.priority();
             let (true, Ok(record)) = (self.queue.owns(&letter), letter.content) else {
                 return true;
             };
@@ -182,6 +183,7 @@ impl Replay<'_> {
             bytes += message.encoded_len();
             let fits =
                 letters.is_empty() || letters.len() < LETTERS_MAX && bytes <= ROUND_BYTES_MAX;
+            let message = Outgoing { priority, ..Outgoing::from(message) };
             letters.extend(fits.then_some((letter.offset, message)));
             fits
         };
@@ -263,8 +265,7 @@ impl Replay<'_> {
         below: u64,
         letters: Vec<Letter>,
     ) -> Result<Vec<u64>, Refusal> {
-        let (offsets, messages): (Vec<u64>, Vec<Outgoing>) =
-            letters.into_iter().map(|(offset, record)| (offset, Outgoing::from(record))).unzip();
+        let (offsets, messages): (Vec<u64>, Vec<Outgoing>) = letters.into_iter().unzip();
         let checkpoint = ReplayCheckpoint { below, offsets };
         let sequences =
             (sequence.saturating_add(1), sequence.saturating_add(messages.len() as u64));
