@@ -307,6 +307,11 @@ impl Standalone {
         self.broker.pulsar_address()
     }
 
+    /// The bound address of the AMQP listener.
+    pub(crate) fn amqp_address(&self) -> Option<SocketAddr> {
+        self.broker.amqp_address()
+    }
+
     /// The bound address for metrics and health checks.
     pub(crate) fn health(&self) -> Option<SocketAddr> {
         self.health

@@ -3,9 +3,10 @@
 use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
+use geminga_amqp::{Amqp, AmqpMetrics};
 use geminga_core::{
     BrokerParts, Core, Credentials, Held, Metrics, Protocol, RelayService, StartError,
-    config::{KAFKA, PULSAR},
+    config::{AMQP, KAFKA, PULSAR},
 };
 use geminga_grpc::{Health, PlainHttp};
 use geminga_kafka::{Kafka, KafkaMetrics};
@@ -35,9 +36,12 @@ pub fn register_metrics(registry: &mut prometheus_client::registry::Registry) ->
     kafka.register(registry);
     let pulsar = PulsarMetrics::default();
     pulsar.register(registry);
+    let amqp = AmqpMetrics::default();
+    amqp.register(registry);
     let protocols = Arc::make_mut(&mut metrics.protocols);
     protocols.insert(kafka);
     protocols.insert(pulsar);
+    protocols.insert(amqp);
     metrics
 }
 
@@ -69,6 +73,7 @@ impl Broker {
             let kafka = Kafka::new(handle.clone());
             core.register(kafka.clone());
             core.register(Pulsar::new(handle.clone()));
+            core.register(Amqp::new(handle.clone()));
 
             let for_brokers = core
                 .broker_services()
@@ -100,6 +105,12 @@ impl Broker {
     #[must_use]
     pub fn pulsar_address(&self) -> Option<SocketAddr> {
         self.core.address_of(PULSAR)
+    }
+
+    /// The address of the port for AMQP clients.
+    #[must_use]
+    pub fn amqp_address(&self) -> Option<SocketAddr> {
+        self.core.address_of(AMQP)
     }
 
     /// The gRPC services, for generated clients in the same process: the simulation calls them on virtual time, without a

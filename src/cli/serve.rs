@@ -104,6 +104,7 @@ pub(crate) async fn run(args: StandaloneArgs, global: &Global) -> Result<(), Fai
         links,
         kafka: roles::kafka_config(&access).map_err(unusable)?,
         pulsar: roles::pulsar_config(&access).map_err(unusable)?,
+        amqp: roles::amqp_config(&access).map_err(unusable)?,
         ..defaults
     };
     broker.limits.segments_max = roles::segments_max(&access).map_err(unusable)?;
@@ -151,14 +152,16 @@ fn say_ready(standalone: &Standalone, has_tls: bool, format: Format) -> Result<(
     let console = format!("{}://{host}/console/", if has_tls { "https" } else { "http" });
     let kafka = standalone.kafka_address().map(|address| address.to_string());
     let pulsar = standalone.pulsar_address().map(|address| address.to_string());
+    let amqp = standalone.amqp_address().map(|address| address.to_string());
     let line = match format {
         Format::Table => {
             let kafka = kafka.map(|address| format!("; Kafka clients connect to {address}")).unwrap_or_default();
             let pulsar = pulsar.map(|address| format!("; Pulsar clients connect to {address}")).unwrap_or_default();
-            format!("geminga is ready on {listen}{kafka}{pulsar}; its console is {console}")
+            let amqp = amqp.map(|address| format!("; AMQP clients connect to {address}")).unwrap_or_default();
+            format!("geminga is ready on {listen}{kafka}{pulsar}{amqp}; its console is {console}")
         }
         Format::Json | Format::Yaml => {
-            json!({"ready": true, "listen": listen, "health": health, "console": console, "kafka": kafka, "pulsar": pulsar})
+            json!({"ready": true, "listen": listen, "health": health, "console": console, "kafka": kafka, "pulsar": pulsar, "amqp": amqp})
                 .to_string()
         }
     };

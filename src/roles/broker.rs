@@ -107,7 +107,11 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
         &parts.config.id,
         (
             broker.address(),
-            &[("Kafka", broker.kafka_address()), ("Pulsar", broker.pulsar_address())],
+            &[
+                ("Kafka", broker.kafka_address()),
+                ("Pulsar", broker.pulsar_address()),
+                ("AMQP", broker.amqp_address()),
+            ],
         ),
         global.output,
     )?;
@@ -217,6 +221,7 @@ fn broker_config(settings: &Effective) -> Result<BrokerConfig, SettingsError> {
     config.auto_create_topics = settings.parse("broker.auto_create_topics")?;
     config.kafka = super::kafka_config(settings)?;
     config.pulsar = super::pulsar_config(settings)?;
+    config.amqp = super::amqp_config(settings)?;
     config.limits.segments_max = super::segments_max(settings)?;
     access::configure_access(settings, &mut config)?;
     access::check_way_in(settings, &config.auth)?;

@@ -2,12 +2,14 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use geminga_broker::config::{Addressing, GRPC, KAFKA, ListenerConfig, PULSAR, host_and_port};
+use geminga_broker::config::{
+    AMQP, Addressing, GRPC, KAFKA, ListenerConfig, PULSAR, host_and_port,
+};
 
 use crate::settings::{Effective, SettingsError};
 
-/// The protocols beside gRPC, with their usual ports. A new protocol needs a row here and its three settings in the table.
-const PROTOCOLS: [(&str, u16); 2] = [(KAFKA, 9092), (PULSAR, 6650)];
+/// The protocols beside gRPC, with their usual ports. A new protocol needs a row here and its settings in the table.
+const PROTOCOLS: [(&str, u16); 3] = [(KAFKA, 9092), (PULSAR, 6650), (AMQP, 5672)];
 
 /// Returns the listeners that are on, gRPC's first.
 pub(crate) fn listeners(settings: &Effective) -> Result<Vec<ListenerConfig>, SettingsError> {
@@ -60,6 +62,12 @@ fn listener(
             settings.invalid(&listen_key, why)
         })?),
     };
+    let is_optional = given.is_none();
+    // AMQP sends a client to no other address, so it has neither of the other settings.
+    if protocol == AMQP {
+        return Ok(listen
+            .map(|listen| ListenerConfig { is_optional, ..ListenerConfig::new(AMQP, listen) }));
+    }
     let own = grpc.advertise.as_deref().and_then(host_and_port);
     let advertise = settings.text(&advertise_key).map(|address| match own {
         Some((host, _)) => address.replace("{ip}", &as_label(host)),
@@ -76,7 +84,6 @@ fn listener(
         let why = format!("it needs {advertise_key}, the one address of all brokers");
         return Err(settings.invalid(&addressing_key, why));
     }
-    let is_optional = given.is_none();
     Ok(listen.map(|listen| ListenerConfig { protocol, listen, is_optional, advertise, addressing }))
 }
 
@@ -140,13 +147,18 @@ mod tests {
             addressing: Addressing::Front,
             ..at(PULSAR, "127.0.0.2:6650")
         };
+        let amqp = ListenerConfig { is_optional: true, ..at(AMQP, "127.0.0.2:5672") };
         for variable in ["GEMINGA_LISTEN", "GEMINGA_GRPC_LISTEN"] {
             let found = read(Reader::Standalone, &[(variable, "127.0.0.2:1")]);
-            assert_eq!(found, [at(GRPC, "127.0.0.2:1"), kafka.clone(), pulsar.clone()]);
+            assert_eq!(
+                found,
+                [at(GRPC, "127.0.0.2:1"), kafka.clone(), pulsar.clone(), amqp.clone()]
+            );
         }
         let variables = [
             ("GEMINGA_KAFKA_LISTEN", "off"),
             ("GEMINGA_PULSAR_LISTEN", "off"),
+            ("GEMINGA_AMQP_LISTEN", "off"),
             ("GEMINGA_BROKER_LISTEN", "0.0.0.0:1"),
         ];
         assert_eq!(read(Reader::Standalone, &variables), [at(GRPC, "127.0.0.1:8650")]);

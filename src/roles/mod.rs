@@ -5,6 +5,7 @@
 //! grace period, and exits; a second signal ends it at once.
 
 mod access;
+mod amqp;
 pub(crate) mod bookie;
 pub(crate) mod broker;
 mod kafka;
@@ -59,6 +60,7 @@ use crate::{
     },
     settings::{Effective, Reader, SettingsError},
 };
+pub(crate) use amqp::amqp_config;
 pub(crate) use broker::feature_level_max;
 pub(crate) use kafka::{kafka_config, segments_max};
 pub(crate) use listeners::listeners;

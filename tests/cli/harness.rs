@@ -25,6 +25,7 @@ pub(crate) fn geminga() -> Command {
         "GEMINGA_HEALTH_LISTEN",
         "GEMINGA_KAFKA_LISTEN",
         "GEMINGA_PULSAR_LISTEN",
+        "GEMINGA_AMQP_LISTEN",
     ] {
         command.env_remove(name);
     }
@@ -91,6 +92,7 @@ impl Standalone {
             ])
             .env("GEMINGA_KAFKA_LISTEN", "off")
             .env("GEMINGA_PULSAR_LISTEN", "off")
+            .env("GEMINGA_AMQP_LISTEN", "off")
             .envs(variables.iter().copied())
             .arg("--bookies")
             .arg(bookies.to_string())

@@ -255,7 +255,15 @@ async fn a_standalone_and_a_client_export_spans_over_https_and_trust_the_system_
     let mut command = geminga();
     command.args(["standalone", "--listen", &address, "--health-listen", "127.0.0.1:0"]);
     command
-        .args(["--kafka-listen", "off", "--pulsar-listen", "off", "--data-dir"])
+        .args([
+            "--kafka-listen",
+            "off",
+            "--pulsar-listen",
+            "off",
+            "--amqp-listen",
+            "off",
+            "--data-dir",
+        ])
         .arg(directory.path().join("data"));
     command.args(["--telemetry-otlp-endpoint", &format!("https://localhost:{port}")]);
     command.env("SSL_CERT_FILE", &ca_file);

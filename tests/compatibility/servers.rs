@@ -41,6 +41,7 @@ impl Server {
             ("listen", address.clone()),
             ("kafka-listen", kafka.clone()),
             ("pulsar-listen", "off".to_owned()),
+            ("amqp-listen", "off".to_owned()),
             ("tier-url", tier_url(directory)),
         ];
         let processes = vec![start("standalone", directory, "health-listen", &flags)];

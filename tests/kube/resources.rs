@@ -85,7 +85,8 @@ impl World {
 fn standalone(kubernetes: &Kubernetes, [port, metrics]: [u16; 2]) -> Process {
     let mut command = geminga();
     command
-        .args(["standalone", "--kafka-listen=off", "--bookies", "3", "--data-dir"])
+        .args(["standalone", "--kafka-listen=off", "--pulsar-listen=off", "--amqp-listen=off"])
+        .args(["--bookies", "3", "--data-dir"])
         .arg(kubernetes.directory().join("data"))
         .arg(format!("--listen=127.0.0.1:{port}"))
         .arg(format!("--health-listen=127.0.0.1:{metrics}"));

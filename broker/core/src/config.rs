@@ -1,5 +1,6 @@
 //! The broker's settings and limits, with their defaults. Limits are part of the contract with clients.
 
+mod amqp;
 mod auth;
 mod kafka;
 mod listener;
@@ -12,9 +13,10 @@ use geminga_managed_ledger::backups::BackupStorage;
 use geminga_runtime::tls::Links;
 
 pub use self::{
+    amqp::AmqpConfig,
     auth::{AuthConfig, IssuerConfig, IssuerKind, Login, Mode, check_keys_url},
     kafka::KafkaConfig,
-    listener::{Addressing, GRPC, KAFKA, ListenerConfig, PULSAR, host_and_port},
+    listener::{AMQP, Addressing, GRPC, KAFKA, ListenerConfig, PULSAR, host_and_port},
     peers::PeerTransport,
     pulsar::PulsarConfig,
 };
@@ -73,6 +75,7 @@ pub struct BrokerConfig {
     pub auth: AuthConfig,
     pub kafka: KafkaConfig,
     pub pulsar: PulsarConfig,
+    pub amqp: AmqpConfig,
     pub links: Links,
     /// Replaces the network between brokers. Only the simulation sets it.
     pub peer_transport: Option<Arc<dyn PeerTransport>>,
@@ -220,6 +223,7 @@ impl BrokerConfig {
             auth: AuthConfig::default(),
             kafka: KafkaConfig::default(),
             pulsar: PulsarConfig::default(),
+            amqp: AmqpConfig::default(),
             links: Links::default(),
             peer_transport: None,
             limits: Limits::default(),

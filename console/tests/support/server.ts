@@ -138,6 +138,7 @@ export async function standalone(sandbox: Sandbox, flags: string[] = [], port?: 
     'standalone',
     ...(flags.includes('--kafka-listen') ? [] : ['--kafka-listen=off']),
     '--pulsar-listen=off',
+    '--amqp-listen=off',
     '--data-dir',
     data,
     '--listen',

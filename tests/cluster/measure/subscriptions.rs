@@ -46,7 +46,10 @@ impl Standalone {
         let mut command = geminga();
         let data = self.directory.path().join("data");
         // By its variable: the measured executable may be older than the flag.
-        command.env("GEMINGA_KAFKA_LISTEN", "off").env("GEMINGA_PULSAR_LISTEN", "off");
+        command
+            .env("GEMINGA_KAFKA_LISTEN", "off")
+            .env("GEMINGA_PULSAR_LISTEN", "off")
+            .env("GEMINGA_AMQP_LISTEN", "off");
         command.args(["standalone", "--bookies", "1", "--data-dir"]).arg(data).args([
             &format!("--listen=127.0.0.1:{}", self.port),
             &format!("--health-listen={}", self.health),

@@ -116,7 +116,8 @@ fn standalone(kubernetes: &Kubernetes) -> (Process, String) {
     let port = free_port();
     let mut command = geminga();
     command
-        .args(["standalone", "--kafka-listen=off", "--bookies", "3", "--data-dir"])
+        .args(["standalone", "--kafka-listen=off", "--pulsar-listen=off", "--amqp-listen=off"])
+        .args(["--bookies", "3", "--data-dir"])
         .arg(kubernetes.directory().join("data"))
         .arg(format!("--listen=127.0.0.1:{port}"))
         .arg(format!("--health-listen=127.0.0.1:{}", free_port()));

@@ -8,6 +8,8 @@ pub const GRPC: &str = "grpc";
 pub const KAFKA: &str = "kafka";
 /// The name of the listener for Pulsar clients.
 pub const PULSAR: &str = "pulsar";
+/// The name of the listener for AMQP 0-9-1 clients.
+pub const AMQP: &str = "amqp";
 
 /// A port on which the broker accepts clients of one protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
