@@ -125,6 +125,7 @@ ledgers: {}
 #   kafka: {enabled: true}    for clients inside Kubernetes (docs/clients/kafka.md)
 #   kafka: {enabled: true, addressing: front, advertise: "kafka.example.com:9092", service: {type: LoadBalancer, annotations: {}}}
 #   pulsar: {enabled: true}    on port 6650, with one address for all brokers (docs/clients/pulsar.md)
+#   amqp: {enabled: true}    on port 5672, for RabbitMQ clients; `namespace` is the virtual host / (docs/clients/amqp.md)
 #   grpc: {service: {type: LoadBalancer}}    always on, on port 8650; only `service` can be set
 # `port` defaults to the protocol's usual port, Kafka's `namespace` (of short topic names) to public/default, `service.type` to ClusterIP.
 # `service` also takes loadBalancerClass, loadBalancerSourceRanges, externalTrafficPolicy and nodePort.

@@ -6,12 +6,14 @@
 //! - [`names`] parses `tenant/namespace/topic` once, into types that rule out path traversal (S3).
 //! - [`access`] defines the permission model: principals, roles, scopes, actions.
 //! - [`txn`] has the id of a transaction, and its outcome.
+//! - [`index`] reads and selects the delays, priorities and TTLs in a batch's record index.
 //! - [`offset_set`] keeps millions of runs of offsets in a few bytes each.
 //! - [`key_hash`] has the hashes that place keys on segments, with test vectors for every SDK.
 
 pub mod access;
 pub mod dead_letter;
 pub mod ids;
+pub mod index;
 pub mod key_hash;
 pub mod names;
 pub mod offset_set;
@@ -55,7 +57,7 @@ pub mod storage {
 /// The newest frames, fields and stored values that this version supports (U2, docs/reference/compatibility.md). Both ends of a
 /// stream announce their level when it opens, and nodes when they register. Nothing is sent or stored that the other side does not
 /// support.
-pub const FEATURE_LEVEL: u32 = 13;
+pub const FEATURE_LEVEL: u32 = 14;
 
 /// The feature level since which Kafka's batches and commits are stored, and topics may have its partitioner.
 pub const KAFKA_SINCE: u32 = 9;
@@ -71,6 +73,13 @@ pub const PULSAR_SINCE: u32 = 13;
 
 /// The feature level since which schemas are stored.
 pub const SCHEMAS_SINCE: u32 = 13;
+
+/// The feature level since which filters, priorities, expiry and length limits are stored, and inboxes and AMQP clients are served.
+/// An older broker would ignore them.
+pub const QUEUES_SINCE: u32 = 14;
+
+/// The header that holds a message's subject: its routing key or tag. A filter calls it `subject`.
+pub const SUBJECT_HEADER: &str = "geminga-subject";
 
 /// The largest HTTP/2 frame that servers and clients take, bytes. Each frame is a write to the socket, and at the protocol's own
 /// 16 KiB a full batch needs five.

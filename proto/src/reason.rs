@@ -145,6 +145,12 @@ reasons! {
     BacklogQuota, "BACKLOG_QUOTA", ResourceExhausted, Safe,
         "The backlog of the segment's slowest subscription exceeds its quota; nothing of the batch was stored.",
         "Let the subscription catch up, delete it, or change the policy: geminga sub explain, geminga policy set.";
+    SubscriptionFull, "SUBSCRIPTION_FULL", ResourceExhausted, Safe,
+        "The batch does not fit within a subscription's length limit; nothing of it was stored, and the error details say how much fits.",
+        "Let the subscription catch up, or change its limit: geminga sub explain, geminga sub update.";
+    InvalidFilter, "INVALID_FILTER", InvalidArgument, Never,
+        "The filter has a syntax error, or is too long; the error details give the position.",
+        "Correct the filter at the position that the message names.";
     RateLimited, "RATE_LIMITED", ResourceExhausted, Safe,
         "The topic's publish rate limit is exceeded; nothing of the batch was stored.",
         "Retry after the given delay, publish on a stream (which is throttled instead), or change the policy: geminga policy set.";

@@ -222,6 +222,18 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "5242880",
         "Maximum size of a Pulsar producer's message or batch; at most 5 MiB",
     ),
+    setting(
+        "amqp.listen",
+        Broker,
+        "",
+        "Listen address for AMQP 0-9-1 (RabbitMQ) clients, such as 0.0.0.0:5672, or off; empty: off on a broker, and port 5672 on the host of --listen on a standalone",
+    ),
+    setting(
+        "amqp.namespace",
+        Broker,
+        "public/default",
+        "Namespace of the AMQP virtual host /; a virtual host without a slash is a namespace of the same tenant",
+    ),
     setting("bookie.id", Bookie, "", "Name of this bookie in the cluster; empty: the host name"),
     setting(
         "bookie.data_dir",
@@ -601,7 +613,14 @@ impl Setting {
                     && matches!(
                         self.key.split_once('.'),
                         Some((
-                            "tls" | "auth" | "audit" | "shares" | "kafka" | "pulsar" | "cluster",
+                            "tls"
+                                | "auth"
+                                | "audit"
+                                | "shares"
+                                | "kafka"
+                                | "pulsar"
+                                | "amqp"
+                                | "cluster",
                             _
                         ))
                     )
