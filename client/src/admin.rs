@@ -6,7 +6,7 @@ use geminga_proto::{
     admin::v1::{self as pb, admin_client::AdminClient},
     names::{NamespaceName, SubscriptionName, TenantName, TopicName},
     reason::Reason,
-    v1::{OffsetRange, Partitioner, SubscriptionSettings},
+    v1::{OffsetRange, Partitioner, QueueSettings, SubscriptionSettings},
 };
 use tonic::{Request, Response, Status};
 
@@ -14,6 +14,7 @@ use crate::{
     connection::{Channel, Connections},
     consumer::Start,
     error::Error,
+    queue::check_applied,
 };
 
 /// Administrative calls. Each create is idempotent for equal parameters. Every call ends within the client's open timeout; a change
@@ -209,28 +210,70 @@ impl Admin {
         start: Start,
         settings: Option<SubscriptionSettings>,
     ) -> Result<pb::Subscription, Error> {
+        self.create_subscription_with(topic, name, start, settings, None).await
+    }
+
+    /// As [`Self::create_subscription_as`], with a filter, priorities, a TTL, length limits or idle expiry. A filter with a syntax
+    /// error is refused with `INVALID_FILTER`, whose message names the position.
+    pub async fn create_subscription_with(
+        &self,
+        topic: &TopicName,
+        name: &SubscriptionName,
+        start: Start,
+        settings: Option<SubscriptionSettings>,
+        queue: Option<QueueSettings>,
+    ) -> Result<pb::Subscription, Error> {
         let request = pb::CreateSubscriptionRequest {
             topic: topic.to_string(),
             name: name.to_string(),
             start: start.on_the_wire().into(),
             settings,
+            queue: queue.clone(),
         };
-        call!(self, create_subscription, request)
+        let created = call!(self, create_subscription, request)?;
+        check_applied(queue.as_ref(), created.queue.as_ref())?;
+        Ok(created)
     }
 
-    /// Replaces a subscription's retry policy and lease, but not its type. Takes effect within seconds.
+    /// Replaces a subscription's retry policy and lease, but not its type or queue settings. Takes effect within seconds.
     pub async fn update_subscription(
         &self,
         topic: &TopicName,
         name: &SubscriptionName,
         settings: SubscriptionSettings,
     ) -> Result<pb::Subscription, Error> {
+        self.update_subscription_with(topic, name, settings, None).await
+    }
+
+    /// As [`Self::update_subscription`]; `queue` replaces all queue settings. A new filter applies to the messages that are neither
+    /// settled nor held.
+    pub async fn update_subscription_with(
+        &self,
+        topic: &TopicName,
+        name: &SubscriptionName,
+        settings: SubscriptionSettings,
+        queue: Option<QueueSettings>,
+    ) -> Result<pb::Subscription, Error> {
         let request = pb::UpdateSubscriptionRequest {
             topic: topic.to_string(),
             name: name.to_string(),
             settings: Some(settings),
+            queue: queue.clone(),
         };
-        call!(self, update_subscription, request)
+        let updated = call!(self, update_subscription, request)?;
+        check_applied(queue.as_ref(), updated.queue.as_ref())?;
+        Ok(updated)
+    }
+
+    /// Settles every message of a subscription that no consumer holds. Returns how many there were.
+    pub async fn purge_subscription(
+        &self,
+        topic: &TopicName,
+        name: &SubscriptionName,
+    ) -> Result<u64, Error> {
+        let request =
+            pb::PurgeSubscriptionRequest { topic: topic.to_string(), name: name.to_string() };
+        Ok(call!(self, purge_subscription, request)?.purged)
     }
 
     /// At most `limit` messages of a segment that wait for their delivery time, the next due first.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use ::bytes::{Buf, BufMut, Bytes, BytesMut};
 use geminga_proto::{
+    QUEUES_SINCE,
     payload::MORE_HEADERS_SINCE,
     records::Damaged,
     v1::{Codec, Header},
@@ -45,8 +46,11 @@ fn body_len(record: &Record) -> usize {
     key + value + headers + time
 }
 
-/// The feature level that a reader needs for all of a record.
+/// The feature level that a server needs for all of a record.
 pub(crate) fn feature_level(record: &Record) -> u32 {
+    if record.has_priority_or_ttl() {
+        return QUEUES_SINCE;
+    }
     let mut names = BTreeSet::new();
     for (name, value) in &record.headers {
         if !names.insert(name) || std::str::from_utf8(value).is_err() {
@@ -176,7 +180,7 @@ mod tests {
                 value: value.map(Bytes::from),
                 headers: headers.into_iter().map(|(name, value)| (name, value.into())).collect(),
                 event_time_ms,
-                deliver_at_ms: None,
+                ..Record::default()
             });
         prop::collection::vec(record, 1..20)
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use geminga_proto::{
+    QUEUES_SINCE,
     access::{Grant, MISSING_GRANT},
     names::NameError,
     reason::{DOMAIN, Reason, Retry},
@@ -79,6 +80,14 @@ impl Error {
             retry_after: None,
             owner: None,
         }))
+    }
+
+    /// The refusal to use something that an older broker would ignore.
+    pub(crate) fn needs_upgrade(feature: &str) -> Self {
+        let words = format!(
+            "{feature} needs feature level {QUEUES_SINCE}: upgrade every broker and bookie, and check with `geminga cluster status`"
+        );
+        Self::refused(Reason::InvalidRequest, words)
     }
 
     pub(crate) fn not_held() -> Self {

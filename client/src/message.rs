@@ -4,12 +4,13 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use geminga_proto::{
+    SUBJECT_HEADER,
     names::{NameError, NamespaceName, TopicName},
     v1::DurabilityLevel,
 };
 use geminga_runtime::clock::{Clock, SystemClock};
 
-/// A message to publish. Use a [`Record`] for a null value, or for repeated or binary headers.
+/// A message to publish. Use a [`Record`] for a priority, a TTL, a null value, or repeated or binary headers.
 ///
 /// [`Record`]: crate::Record
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -46,6 +47,12 @@ impl Message {
     pub fn with_header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.headers.insert(name.into(), value.into());
         self
+    }
+
+    /// Sets the subject that filters match, such as `order.paid.eu`. It is the header [`SUBJECT_HEADER`].
+    #[must_use]
+    pub fn with_subject(self, subject: impl Into<String>) -> Self {
+        self.with_header(SUBJECT_HEADER, subject)
     }
 
     /// Delivers it to shared and key-shared subscriptions at this time, milliseconds since the Unix epoch, and not before.

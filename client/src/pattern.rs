@@ -20,7 +20,11 @@ use std::{
 };
 
 use futures::Stream;
-use geminga_proto::{names::TopicName, reason::Reason, v1::SubscriptionSettings};
+use geminga_proto::{
+    names::TopicName,
+    reason::Reason,
+    v1::{QueueSettings, SubscriptionSettings},
+};
 use geminga_runtime::tasks::Tasks;
 use tokio::{sync::mpsc, time::Instant};
 
@@ -57,6 +61,7 @@ struct Opener {
     /// replaces the one that still has the name.
     name: String,
     settings: Option<SubscriptionSettings>,
+    queue: Option<QueueSettings>,
     window: Window,
 }
 
@@ -74,6 +79,9 @@ impl Opener {
         if let Some(settings) = &self.settings {
             builder = builder.settings(settings.clone());
         }
+        if let Some(queue) = &self.queue {
+            builder = builder.queue(queue.clone());
+        }
         builder.build()
     }
 }
@@ -85,6 +93,7 @@ impl PatternBuilder {
             name: String::new(),
             subscription: sub,
             settings: None,
+            queue: None,
             window: Window::adaptive(1_000, 1 << 20),
         };
         Self { client, namespace, pattern, opener }
@@ -94,6 +103,13 @@ impl PatternBuilder {
     #[must_use]
     pub fn settings(mut self, settings: SubscriptionSettings) -> Self {
         self.opener.settings = Some(settings);
+        self
+    }
+
+    /// Filter, priorities, TTL, length limits and idle expiry of the subscriptions that are created.
+    #[must_use]
+    pub fn queue(mut self, queue: QueueSettings) -> Self {
+        self.opener.queue = Some(queue);
         self
     }
 

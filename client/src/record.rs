@@ -4,8 +4,12 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use geminga_proto::SUBJECT_HEADER;
 
-use crate::message::{Message, MessageId, Stored, after};
+use crate::{
+    consumer::as_millis,
+    message::{Message, MessageId, Stored, after},
+};
 
 /// The complete form of a message. A [`Message`] is the special case with a non-null value and one text header per name:
 /// `Record::from(message)`.
@@ -32,6 +36,11 @@ pub struct Record {
     pub event_time_ms: Option<u64>,
     /// Like [`Message::deliver_at_ms`]; `None` in received messages.
     pub deliver_at_ms: Option<u64>,
+    /// From 0 to 31. Shared subscriptions with priorities deliver the highest first. 0 in received messages.
+    pub priority: u32,
+    /// The time to live, counted from the publish time, or from the delivery time if that is later; at most 100 years. With 0 the
+    /// message is delivered only if a consumer can take it at once. `None` in received messages.
+    pub ttl_ms: Option<u64>,
 }
 
 impl Record {
@@ -81,6 +90,37 @@ impl Record {
         self.with_deliver_at_ms(after(delay))
     }
 
+    /// As [`Message::with_subject`].
+    #[must_use]
+    pub fn with_subject(mut self, subject: impl Into<String>) -> Self {
+        self.set_header(SUBJECT_HEADER, subject.into());
+        self
+    }
+
+    /// Sets [`Self::priority`]. Sending fails with `INVALID_REQUEST` above 31, and until every node of the cluster supports priorities.
+    #[must_use]
+    pub fn with_priority(mut self, priority: u32) -> Self {
+        self.priority = priority;
+        self
+    }
+
+    /// Sets [`Self::ttl_ms`]. Sending fails with `INVALID_REQUEST` until every node of the cluster supports TTLs.
+    #[must_use]
+    pub fn with_ttl(mut self, ttl: Duration) -> Self {
+        self.ttl_ms = Some(as_millis(ttl));
+        self
+    }
+
+    /// The subject, if it has one that is text.
+    #[must_use]
+    pub fn subject(&self) -> Option<&str> {
+        self.text(SUBJECT_HEADER)
+    }
+
+    pub(crate) fn has_priority_or_ttl(&self) -> bool {
+        self.priority > 0 || self.ttl_ms.is_some()
+    }
+
     /// The first header of this name.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&Bytes> {
@@ -111,7 +151,8 @@ impl Record {
         texts
     }
 
-    /// Converts to a [`Message`], with loss: null becomes an empty value, and only the first text header of each name is kept.
+    /// Converts to a [`Message`], with loss: null becomes an empty value, only the first text header of each name is kept, and the
+    /// priority and TTL are dropped.
     #[must_use]
     pub fn to_message(&self) -> Message {
         Message {
@@ -128,7 +169,15 @@ impl From<Message> for Record {
     fn from(message: Message) -> Self {
         let Message { key, value, headers, event_time_ms, deliver_at_ms } = message;
         let headers = headers.into_iter().map(|(name, value)| (name, value.into())).collect();
-        Self { key, value: Some(value), headers, event_time_ms, deliver_at_ms }
+        Self {
+            key,
+            value: Some(value),
+            headers,
+            event_time_ms,
+            deliver_at_ms,
+            priority: 0,
+            ttl_ms: None,
+        }
     }
 }
 

@@ -176,22 +176,63 @@ func (a Admin) DeleteTopic(ctx context.Context, topic string) error {
 
 // CreateSubscription creates a subscription; without a start, at the latest message.
 func (a Admin) CreateSubscription(ctx context.Context, topic, name string, start Start, settings Settings) (*adminv1.Subscription, error) {
+	return a.CreateSubscriptionWith(ctx, topic, name, start, settings, QueueSettings{})
+}
+
+// CreateSubscriptionWith also sets a filter, priorities, expiry or length limits. A syntax error is [ReasonInvalidFilter].
+func (a Admin) CreateSubscriptionWith(
+	ctx context.Context, topic, name string, start Start, settings Settings, queue QueueSettings,
+) (*adminv1.Subscription, error) {
 	topic, err := subscriptionOf(topic, name)
 	if err != nil {
 		return nil, err
 	}
 	request := &adminv1.CreateSubscriptionRequest{Topic: topic, Name: name, Start: cmp.Or(start, StartLatest), Settings: settings.frame()}
-	return administer[adminv1.Subscription](ctx, a, adminv1.Admin_CreateSubscription_FullMethodName, request)
+	if queue != (QueueSettings{}) {
+		request.Queue = queue.frame()
+	}
+	return a.configure(ctx, adminv1.Admin_CreateSubscription_FullMethodName, request, request.Queue)
 }
 
-// UpdateSubscription changes the retry policy and the lease; the type stays.
+func (a Admin) configure(ctx context.Context, method string, request proto.Message, queue *pb.QueueSettings) (*adminv1.Subscription, error) {
+	subscription, err := administer[adminv1.Subscription](ctx, a, method, request)
+	if err != nil {
+		return nil, err
+	}
+	if err := checkApplied(queue, subscription.Queue); err != nil {
+		return nil, err
+	}
+	return subscription, nil
+}
+
+// UpdateSubscription changes the retry policy and the lease; the type and the queue settings stay.
 func (a Admin) UpdateSubscription(ctx context.Context, topic, name string, settings Settings) (*adminv1.Subscription, error) {
+	return a.update(ctx, topic, name, settings, nil)
+}
+
+// UpdateSubscriptionWith also replaces all queue settings. A new filter applies to the messages that are neither settled nor held.
+func (a Admin) UpdateSubscriptionWith(ctx context.Context, topic, name string, settings Settings, queue QueueSettings) (*adminv1.Subscription, error) {
+	return a.update(ctx, topic, name, settings, queue.frame())
+}
+
+func (a Admin) update(ctx context.Context, topic, name string, settings Settings, queue *pb.QueueSettings) (*adminv1.Subscription, error) {
 	topic, err := subscriptionOf(topic, name)
 	if err != nil {
 		return nil, err
 	}
-	request := &adminv1.UpdateSubscriptionRequest{Topic: topic, Name: name, Settings: cmp.Or(settings.frame(), &pb.SubscriptionSettings{})}
-	return administer[adminv1.Subscription](ctx, a, adminv1.Admin_UpdateSubscription_FullMethodName, request)
+	request := &adminv1.UpdateSubscriptionRequest{Topic: topic, Name: name, Settings: cmp.Or(settings.frame(), &pb.SubscriptionSettings{}), Queue: queue}
+	return a.configure(ctx, adminv1.Admin_UpdateSubscription_FullMethodName, request, queue)
+}
+
+// PurgeSubscription settles every message that no consumer holds, and returns how many there were.
+func (a Admin) PurgeSubscription(ctx context.Context, topic, name string) (uint64, error) {
+	topic, err := subscriptionOf(topic, name)
+	if err != nil {
+		return 0, err
+	}
+	request := &adminv1.PurgeSubscriptionRequest{Topic: topic, Name: name}
+	reply, err := administer[adminv1.PurgeSubscriptionResponse](ctx, a, adminv1.Admin_PurgeSubscription_FullMethodName, request)
+	return reply.GetPurged(), err
 }
 
 // Subscriptions lists those of a topic.

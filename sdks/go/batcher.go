@@ -24,6 +24,8 @@ type batch struct {
 	traceparent string
 	expected    *uint64
 	needsLevel2 bool
+	// needsQueues: all its messages have a priority or a TTL, and the server was not known to take them.
+	needsQueues bool
 	// txn is the transaction of all its messages, or nil.
 	txn *Transaction
 
@@ -43,6 +45,22 @@ type batch struct {
 }
 
 func (b *batch) count() int { return len(b.index.KeyHash) }
+
+func (b *batch) isScheduled() bool { return len(b.index.Priority) > 0 || len(b.index.TtlMs) > 0 }
+
+// schedule adds the priority and the TTL of the message at this place to the index.
+func (b *batch) schedule(place int, m *Message) {
+	b.index.Priority = appendSparse(b.index.Priority, place, uint32(m.Priority))
+	if m.TTL == 0 && len(b.index.TtlMs) == 0 {
+		return
+	}
+	for len(b.index.TtlMs) <= place {
+		b.index.TtlMs = append(b.index.TtlMs, noTTL)
+	}
+	if m.TTL != 0 {
+		b.index.TtlMs[place] = int64(longMillis(m.TTL))
+	}
+}
 
 // entry is a message on its way into a batch.
 type entry struct {
@@ -80,6 +98,11 @@ type batcher struct {
 func (g *batcher) add(m *Message, e entry, now instant) (p Pending, news bool) {
 	needs := g.serverLevel < 2 && needsLevel2(m)
 	alone := needs || e.expected != nil
+	scheduled := m.Priority > 0 || m.TTL != 0
+	needsQueues := scheduled && g.serverLevel < queuesSince
+	if b := g.open; b != nil && (b.needsQueues != needsQueues || (b.count() >= scheduledMessagesMax && (scheduled || b.isScheduled()))) {
+		g.close()
+	}
 	if b := g.open; b != nil && (alone || b.txn != e.txn || len(b.payload)+e.size > g.bytesMax || e.deadline.since(b.deadline) > g.spread) {
 		g.close()
 	}
@@ -88,7 +111,7 @@ func (g *batcher) add(m *Message, e entry, now instant) (p Pending, news bool) {
 			payload: (*buffers.Get(max(min(g.lastBytes, g.bytesMax), e.size)))[:0],
 			index:   &pb.RecordIndex{KeyHash: make([]uint32, 0, g.lastCount)},
 			number:  g.begun, since: now, deadline: never, expected: e.expected, needsLevel2: needs, txn: e.txn,
-			outcome: &outcome{done: make(chan struct{})},
+			outcome: &outcome{done: make(chan struct{})}, needsQueues: needsQueues,
 		}
 		g.begun++
 		if e.txn != nil {
@@ -110,6 +133,9 @@ func (g *batcher) add(m *Message, e entry, now instant) (p Pending, news bool) {
 		deliverAt = epochMillis(m.DeliverAt.Add(time.Millisecond - 1)) // never early
 	}
 	b.index.DeliverAtMs = appendSparse(b.index.DeliverAtMs, p.place, deliverAt)
+	if scheduled || b.isScheduled() {
+		b.schedule(p.place, m)
+	}
 	b.cost, b.deadline = b.cost+e.cost, min(b.deadline, e.deadline)
 	if b.traceparent == "" {
 		b.traceparent = e.traceparent

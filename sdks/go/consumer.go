@@ -70,6 +70,8 @@ type ConsumerOptions struct {
 	// Settings are those of a subscription that Start creates; one that exists with others is refused, and so are Settings without
 	// Start. Default: any will do.
 	Settings Settings
+	// Queue, like Settings, belongs to a subscription that Start creates. A broker that would ignore it is refused.
+	Queue QueueSettings
 	// CreateTopic creates a missing topic where its namespace allows that.
 	CreateTopic bool
 	// Segments are those to consume. Default: all, also those that the topic gains later.
@@ -100,9 +102,12 @@ func (c *Client) Consumer(ctx context.Context, topic, subscription string, optio
 	if open.ConsumerName, err = consumerName(o.Name, "consumer"); err != nil {
 		return nil, err
 	}
+	if o.Queue != (QueueSettings{}) {
+		open.Queue = o.Queue.frame()
+	}
 	if o.Start != 0 {
 		open.CreateAt = &o.Start
-	} else if open.Settings != nil {
+	} else if open.Settings != nil || open.Queue != nil {
 		return nil, refusal(ReasonInvalidRequest, "Settings count only with a Start: give StartEarliest or StartLatest, which moves no subscription that exists")
 	}
 	f := &feed{topic: topic, window: newWindow(o.WindowMessages, o.WindowBytes), open: open, hasLongJobs: o.ProcessingTimeMax > isolationMax}

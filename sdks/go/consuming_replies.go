@@ -43,7 +43,22 @@ func (s *consuming) receive(reply *pb.ConsumeReply, more bool, now instant) {
 	}
 }
 
+// checkSupported refuses a broker that has ignored the filter or the other queue settings, before it gets credit.
+func (s *consuming) checkSupported(opened *pb.ConsumeOpened) *Error {
+	if s.feed.open.Filter != "" && opened.Queue == nil {
+		return needsUpgrade("a filter")
+	}
+	if s.ready == nil { // since the first open, an update may have removed them
+		return nil
+	}
+	return checkApplied(s.feed.open.Queue, opened.Queue)
+}
+
 func (s *consuming) onOpened(opened *pb.ConsumeOpened, now instant) {
+	if err := s.checkSupported(opened); err != nil {
+		s.end(err)
+		return
+	}
 	shared := s.source
 	shared.mu.Lock()
 	sound := shared.settles.opened(opened, now)

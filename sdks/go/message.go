@@ -2,11 +2,21 @@ package geminga
 
 import (
 	"fmt"
+	"slices"
 	"time"
 )
 
 // MessageBytesMax is the size of the largest message: key, value, headers and the few bytes that frame them.
 const MessageBytesMax = 5 << 20
+
+// SubjectHeader holds a message's subject, which filters match.
+const SubjectHeader = "geminga-subject"
+
+// PriorityMax is the highest priority.
+const PriorityMax = 31
+
+// ZeroTTL, like any negative TTL, lets a message expire unless a consumer can take it at once.
+const ZeroTTL time.Duration = -1
 
 // Message is a message to publish. A nil Key or Value is none (null), which differs from an empty one.
 type Message struct {
@@ -19,6 +29,10 @@ type Message struct {
 	EventTime time.Time
 	// DeliverAt keeps the message from shared and key-shared subscriptions until then. Consumers do not receive it.
 	DeliverAt time.Time
+	// Priority is at most [PriorityMax]. Shared subscriptions with priorities deliver the highest first. Consumers do not receive it.
+	Priority uint8
+	// TTL counts from the publish time, or from DeliverAt if that is later. Zero: none; see [ZeroTTL]. Consumers do not receive it.
+	TTL time.Duration
 }
 
 // Header is a name, which is UTF-8, and a value.
@@ -35,6 +49,19 @@ func (m *Message) Header(name string) (value []byte, ok bool) {
 		}
 	}
 	return nil, false
+}
+
+// WithSubject returns the message with this subject, such as "order.paid.eu".
+func (m Message) WithSubject(subject string) Message {
+	others := slices.DeleteFunc(slices.Clone(m.Headers), func(h Header) bool { return h.Name == SubjectHeader })
+	m.Headers = append(others, Header{SubjectHeader, []byte(subject)})
+	return m
+}
+
+// Subject is empty for a message without one.
+func (m *Message) Subject() string {
+	subject, _ := m.Header(SubjectHeader)
+	return string(subject)
 }
 
 // ID is the position of a message in its topic.

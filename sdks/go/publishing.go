@@ -29,10 +29,10 @@ type publishing struct {
 	heldEpoch    *uint64
 	hasOpened    bool
 
-	// The present stream. judges: the server refuses by itself what it may not store, which one of the first release does not.
+	// The present stream. serverLevel is the cluster's feature level when it was opened.
 	grantedBatches, grantedBytes uint64
 	sentBatches, sentBytes       uint64
-	judges                       bool
+	serverLevel                  uint32
 	// holdUntil is the end of the pause after a refusal, owedSince when the server began to owe something.
 	holdUntil, owedSince instant
 
@@ -147,7 +147,14 @@ func (s *publishing) pump(now instant) {
 			if b == nil {
 				return
 			}
-			if b.needsLevel2 && !s.judges {
+			if b.needsQueues && s.serverLevel < queuesSince {
+				s.fail(needsUpgrade("a priority or a TTL"), b)
+				if now.since(s.since) >= levelAgeMax { // the cluster's level may have risen, and only a new stream reports it
+					s.leaveBy = now.add(levelAgeMax)
+				}
+				continue
+			}
+			if b.needsLevel2 && s.serverLevel == 0 { // a later server refuses by itself what it may not store
 				s.fail(refusal(ReasonInvalidRequest, "headers whose names repeat or whose values are not text can be stored once "+
 					"every broker and bookie of the cluster is upgraded"), b)
 				continue

@@ -61,7 +61,7 @@ func (s *publishing) onOpened(opened *pb.PublishOpened, now instant) {
 		s.heldEpoch = &opened.ProducerEpoch
 	}
 	s.grantedBatches, s.grantedBytes, s.sentBatches, s.sentBytes = opened.GrantedBatches, opened.GrantedBytes, 0, 0
-	s.judges, s.holdUntil = opened.FeatureLevel > 0, 0
+	s.serverLevel, s.holdUntil = opened.FeatureLevel, 0
 	s.producer.mu.Lock()
 	s.lane.batcher.serverLevel = opened.FeatureLevel
 	s.producer.mu.Unlock()

@@ -54,6 +54,8 @@ type ReaderOptions struct {
 	From Position
 	// Compacted reads, below a segment's compaction horizon, only the latest message of each key.
 	Compacted bool
+	// Filter is a condition, as in [QueueSettings]: only the messages for which it is true are read.
+	Filter string
 	// Segments, WindowMessages and WindowBytes are as in [ConsumerOptions].
 	Segments                    []uint32
 	WindowMessages, WindowBytes int
@@ -70,7 +72,7 @@ func (c *Client) Reader(ctx context.Context, topic string, options *ReaderOption
 		return nil, err
 	}
 	name, _ := consumerName("", "consumer") // a random one is valid
-	open := &pb.OpenConsume{ConsumerName: name, Reader: o.From.frame(), Compacted: o.Compacted}
+	open := &pb.OpenConsume{ConsumerName: name, Reader: o.From.frame(), Compacted: o.Compacted, Filter: o.Filter}
 	f := &feed{topic: topic, isReader: true, window: newWindow(o.WindowMessages, o.WindowBytes), open: open}
 	if err := f.start(ctx, c, o.Segments, false); err != nil {
 		return nil, err

@@ -62,6 +62,9 @@ func checkMessage(m *Message, size int) *Error {
 	if m.DeliverAt.After(time.UnixMilli(deliverAtMsMax)) {
 		return refusal(ReasonInvalidRequest, "the delivery time %v is after the year 9999: check its unit", m.DeliverAt)
 	}
+	if m.Priority > PriorityMax {
+		return refusal(ReasonInvalidRequest, "the priority is %d: expected 0 to %d", m.Priority, PriorityMax)
+	}
 	if !m.EventTime.IsZero() && m.EventTime.Unix() < 0 {
 		return refusal(ReasonInvalidRequest, "the event time %v is before 1970", m.EventTime)
 	}

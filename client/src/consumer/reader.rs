@@ -57,6 +57,7 @@ pub struct ReaderBuilder {
     topic: String,
     from: Position,
     compacted: bool,
+    filter: String,
     segments: Option<Vec<u32>>,
     window: Window,
 }
@@ -64,7 +65,7 @@ pub struct ReaderBuilder {
 impl ReaderBuilder {
     pub(crate) fn new(parts: Parts, topic: String) -> Self {
         let (from, window) = (Position::default(), Window::default());
-        Self { parts, topic, from, compacted: false, segments: None, window }
+        Self { parts, topic, from, compacted: false, filter: String::new(), segments: None, window }
     }
 
     /// The start position. Default: the oldest retained message.
@@ -80,6 +81,14 @@ impl ReaderBuilder {
     #[must_use]
     pub fn compacted(mut self) -> Self {
         self.compacted = true;
+        self
+    }
+
+    /// Reads only the messages for which this condition is true, such as `subject MATCHES 'order.*.eu' AND amount > 100`.
+    /// [`Self::build`] fails with `INVALID_FILTER` for a syntax error, and with `INVALID_REQUEST` if the broker would ignore the filter.
+    #[must_use]
+    pub fn filter(mut self, filter: impl Into<String>) -> Self {
+        self.filter = filter.into();
         self
     }
 
@@ -105,7 +114,11 @@ impl ReaderBuilder {
     pub async fn build(self) -> Result<Reader, Error> {
         let settings = Settings {
             topic: topic_name(&self.topic)?,
-            target: Target::Reader { from: self.from.on_the_wire(), compacted: self.compacted },
+            target: Target::Reader {
+                from: self.from.on_the_wire(),
+                compacted: self.compacted,
+                filter: self.filter,
+            },
             name: random_name(&self.parts)?,
             window: self.window,
             heartbeat: self.parts.heartbeat,
@@ -159,7 +172,7 @@ impl Reader {
         self.0.sources.get(&segment).map_or(0, |source| source.handover.compacted_to())
     }
 
-    /// A segment's read position: everything below this offset was handed out, or omitted by a compacted view. `None` until the
+    /// A segment's read position: everything below this offset was handed out, or omitted by a compacted view or a filter. `None` until the
     /// server has reported it; each call requests an update.
     #[must_use]
     pub fn read_to(&self, segment: u32) -> Option<u64> {

@@ -7,9 +7,9 @@ use geminga_proto::{
     names::{ConsumerName, SubscriptionName, TopicName},
     reason::{Reason, Retry},
     v1::{
-        Assigned, ConsumeOpened, ConsumeReply, Delivery, Flush, GoAway, OpenConsume, ReadFrom,
-        Revoked, SubscriptionSettings, SubscriptionStart, SubscriptionType, consume_frame::Frame,
-        consume_reply::Reply, read_from,
+        Assigned, ConsumeOpened, ConsumeReply, Delivery, Flush, GoAway, OpenConsume, QueueSettings,
+        ReadFrom, Revoked, SubscriptionSettings, SubscriptionStart, SubscriptionType,
+        consume_frame::Frame, consume_reply::Reply, read_from,
     },
 };
 use geminga_runtime::{random::Random, waits::Alarm};
@@ -31,7 +31,7 @@ use super::{
 };
 use crate::{
     backoff::Backoff, connection::Connections, error::Error, heartbeat::Interval,
-    layout::LayoutWatch, way::Way,
+    layout::LayoutWatch, queue::check_applied, way::Way,
 };
 
 /// Time for a stream to be opened; the server may have to load the segment first.
@@ -60,11 +60,12 @@ pub(super) enum Target {
         name: SubscriptionName,
         create_at: Option<SubscriptionStart>,
         settings: Option<SubscriptionSettings>,
+        queue: Option<Box<QueueSettings>>,
         /// Leases of messages that were handed out are extended for this long.
         processing_time_max: Duration,
     },
     /// A segment without a cursor; `compacted`: below its horizon only the latest message of each key.
-    Reader { from: ReadFrom, compacted: bool },
+    Reader { from: ReadFrom, compacted: bool, filter: String },
 }
 
 /// The settings shared by all segment streams of a consumer.
@@ -360,17 +361,19 @@ impl SegmentStream {
             ..Default::default()
         };
         match &settings.target {
-            Target::Subscription { name, create_at, settings, .. } => {
+            Target::Subscription { name, create_at, settings, queue, .. } => {
                 open.subscription = name.to_string();
                 open.create_at = create_at.map(Into::into);
                 open.settings = settings.clone();
+                open.queue = queue.as_deref().cloned();
                 open.claims =
                     self.settles.claims(self.claims_bytes_max, !self.handover.hears_resumes());
                 open.resumes = self.attached;
                 open.reports_starts = true;
                 open.home = self.role.on_the_wire().into();
             }
-            Target::Reader { from, compacted } => {
+            Target::Reader { from, compacted, filter } => {
+                open.filter.clone_from(filter);
                 open.reader = Some(*from);
                 open.compacted = *compacted;
             }
@@ -388,12 +391,29 @@ impl SegmentStream {
         }));
     }
 
+    /// Refuses a broker that has ignored the filter or the other queue settings, before it gets credit.
+    fn check_supported(&self, answer: &ConsumeOpened) -> Result<(), Error> {
+        match &self.settings.target {
+            // Since the first open, an update may have removed them.
+            Target::Subscription { queue, .. } if !self.attached => {
+                check_applied(queue.as_deref(), answer.queue.as_ref())
+            }
+            Target::Reader { filter, .. } if !filter.is_empty() && answer.queue.is_none() => {
+                Err(Error::needs_upgrade("a filter"))
+            }
+            _ => Ok(()),
+        }
+    }
+
     fn on_opened(&mut self, opened: Opened, now: Instant) {
         let answer = &opened.answer;
         tracing::debug!(
             topic = %self.settings.topic, segment = self.segment, next = answer.mark_delete_next,
             "consume stream open"
         );
+        if let Err(error) = self.check_supported(answer) {
+            return self.give_up(error);
+        }
         if let Err(words) = self.settles.on_opened(answer.mark_delete_next, &answer.granted, now) {
             return self.give_up(Error::refused(Reason::UnexpectedFrame, words));
         }
@@ -459,7 +479,7 @@ impl SegmentStream {
             }
             Some(Reply::Roam(_)) => self.role.on_directive(Directive::Roam),
             Some(Reply::Pong(_)) => self.on_pong(),
-            Some(Reply::Opened(_)) | None => {}
+            Some(Reply::Opened(_) | Reply::Stopped(_)) | None => {}
         }
     }
 

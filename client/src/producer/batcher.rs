@@ -6,7 +6,12 @@
 use std::{collections::VecDeque, time::Duration};
 
 use bytes::{Bytes, BytesMut};
-use geminga_proto::{payload::MORE_HEADERS_SINCE, txn::TxnId};
+use geminga_proto::{
+    QUEUES_SINCE,
+    index::{NO_TTL, TTL_MS_MAX},
+    payload::MORE_HEADERS_SINCE,
+    txn::TxnId,
+};
 use geminga_runtime::{budget::Permit, telemetry::TraceContext};
 use tokio::time::Instant;
 
@@ -22,6 +27,8 @@ use crate::{
 /// Senders wait while this many batches are full and [`QUEUED_MESSAGES_MAX`] messages are queued after them.
 const FULL_BATCHES_MAX: usize = 16;
 const QUEUED_MESSAGES_MAX: usize = 1024;
+/// The most messages in a batch with priorities or TTLs, so that its index fits an entry's header.
+const SCHEDULED_MESSAGES_MAX: usize = 32_768;
 
 /// A producer's batching limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,6 +138,10 @@ pub(crate) struct Cut {
     pub(crate) has_key: Vec<bool>,
     /// Parallel to `hashes`; empty if no record waits for a time.
     pub(crate) deliver_at_ms: Vec<u64>,
+    /// Parallel to `hashes`; empty if all are 0.
+    pub(crate) priority: Vec<u32>,
+    /// Parallel to `hashes`; empty if no record has a TTL.
+    pub(crate) ttl_ms: Vec<i64>,
     /// The requirements of its first message.
     pub(crate) asks: Asks,
     /// The sequence of its last message, if the messages have explicit sequences.
@@ -179,6 +190,9 @@ struct Open {
     has_key: Vec<bool>,
     /// Empty until a message names a time; then parallel to `hashes`.
     deliver_at_ms: Vec<u64>,
+    /// These two end with the last message that has a value, and are filled up when the batch is closed.
+    priority: Vec<u32>,
+    ttl_ms: Vec<i64>,
     asks: Asks,
     last_sequence: Option<u64>,
     number: u64,
@@ -193,6 +207,31 @@ fn put_sparse<T: Copy + Default + PartialEq>(array: &mut Vec<T>, messages: usize
     if value != T::default() || !array.is_empty() {
         array.resize(messages - 1, T::default());
         array.push(value);
+    }
+}
+
+/// One value for each message, or none at all.
+fn filled<T: Copy>(mut array: Vec<T>, messages: usize, unset: T) -> Vec<T> {
+    if !array.is_empty() {
+        array.resize(messages, unset);
+    }
+    array
+}
+
+impl Open {
+    fn is_scheduled(&self) -> bool {
+        !(self.priority.is_empty() && self.ttl_ms.is_empty())
+    }
+
+    fn put_priority_and_ttl(&mut self, index: usize, record: &Record) {
+        if record.priority > 0 {
+            self.priority.resize(index, 0);
+            self.priority.push(record.priority);
+        }
+        if let Some(ttl_ms) = record.ttl_ms {
+            self.ttl_ms.resize(index, NO_TTL);
+            self.ttl_ms.push(ttl_ms.min(TTL_MS_MAX).cast_signed());
+        }
     }
 }
 
@@ -244,13 +283,16 @@ impl Batcher {
     /// Encodes a message into the open batch. `early` is the answer that its sender already waits for.
     fn put(&mut self, queued: Queued, early: Option<Answer>, now: Instant) -> Ticket {
         let Queued { asks, record, size, hash, deadline, permit, txn } = queued;
-        let needs =
-            if self.feature_level < MORE_HEADERS_SINCE { feature_level(&record) } else { 1 };
+        let is_scheduled = record.has_priority_or_ttl();
+        let certain_from = if is_scheduled { QUEUES_SINCE } else { MORE_HEADERS_SINCE };
+        let needs = if self.feature_level < certain_from { feature_level(&record) } else { 1 };
         let alone = self.is_alone(asks) || needs > self.feature_level.max(1);
         let txn_id = txn.as_ref().map(|share| share.sends().id);
         let other = |open: &Open| {
             open.asks.sequence.is_some() != asks.sequence.is_some()
                 || open.waiters.txn_id() != txn_id
+                || (open.waiters.len() >= SCHEDULED_MESSAGES_MAX
+                    && (is_scheduled || open.is_scheduled()))
         };
         if self.buffer.len() + size > self.settings.bytes_max
             || alone
@@ -273,6 +315,8 @@ impl Batcher {
                 none.insert(Open {
                     since: now,
                     deliver_at_ms: Vec::new(),
+                    priority: Vec::new(),
+                    ttl_ms: Vec::new(),
                     asks,
                     last_sequence: None,
                     hashes: Vec::with_capacity(messages),
@@ -292,6 +336,9 @@ impl Batcher {
         open.hashes.push(hash);
         put_sparse(&mut open.has_key, index + 1, record.key.is_some());
         put_sparse(&mut open.deliver_at_ms, index + 1, record.deliver_at_ms.unwrap_or(0));
+        if is_scheduled {
+            open.put_priority_and_ttl(index, &record);
+        }
         open.trace = open.trace.or_else(|| recorded_trace(&record));
         open.deadline = open.deadline.min(deadline);
         open.last_sequence = asks.sequence;
@@ -314,6 +361,8 @@ impl Batcher {
             hashes: open.hashes,
             has_key: open.has_key,
             deliver_at_ms: open.deliver_at_ms,
+            priority: filled(open.priority, open.waiters.len(), 0),
+            ttl_ms: filled(open.ttl_ms, open.waiters.len(), NO_TTL),
             asks: open.asks,
             last_sequence: open.last_sequence,
             deadline: open.deadline,
@@ -532,6 +581,26 @@ mod tests {
         assert!(cut(&[None, None, Some(0)]).is_empty());
         assert_eq!(cut(&[None, None, Some(7), None, Some(9)]), [0, 0, 7, 0, 9]);
         assert_eq!(cut(&[Some(3)]), [3]);
+    }
+
+    #[test]
+    fn messages_with_a_priority_or_ttl_share_a_batch_only_if_the_server_takes_them() {
+        let now = Instant::now();
+        let cuts = |server_level: u32| {
+            let mut batcher = Batcher::new(settings(1_000, 100));
+            batcher.on_opened(0, server_level, now);
+            for (priority, ttl_ms) in [(0, None), (9, None), (0, Some(0)), (0, None)] {
+                let mut queued = queued(vec![1], false, now);
+                (queued.record.priority, queued.record.ttl_ms) = (priority, ttl_ms);
+                batcher.push(queued, now);
+            }
+            std::iter::from_fn(|| batcher.cut(now, true, true)).collect::<Vec<_>>()
+        };
+        let together = cuts(QUEUES_SINCE);
+        assert_eq!(together[0].priority, [0, 9, 0, 0]);
+        assert_eq!(together[0].ttl_ms, [NO_TTL, NO_TTL, 0, NO_TTL]);
+        let needs: Vec<u32> = cuts(QUEUES_SINCE - 1).iter().map(|cut| cut.feature_level).collect();
+        assert_eq!(needs, [1, QUEUES_SINCE, QUEUES_SINCE, 1]);
     }
 
     #[test]

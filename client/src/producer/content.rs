@@ -46,6 +46,8 @@ impl Content {
                 key_hash: cut.hashes,
                 has_key: cut.has_key,
                 deliver_at_ms: cut.deliver_at_ms,
+                priority: cut.priority,
+                ttl_ms: cut.ttl_ms,
                 ..RecordIndex::default()
             },
             asks: cut.asks,

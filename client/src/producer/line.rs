@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use geminga_proto::{
+    QUEUES_SINCE,
+    payload::NEEDS_UPGRADE,
     reason::Reason,
     v1::{
         OpenPublish, Ping, PublishCredit, PublishFrame, PublishOpened, PublishReply,
@@ -29,6 +31,8 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// A live server may withhold answers or credit for a reason, such as a rate limit, but not for longer than this.
 const OWED_MAX: Duration = Duration::from_secs(120);
+/// A stream that reported too low a feature level this long ago is replaced.
+const LEVEL_AGE_MAX: Duration = Duration::from_secs(10);
 /// No producer reaches this sequence by counting messages.
 const SEQUENCE_END: u64 = 1 << 62;
 /// Frames handed to the connection and not yet taken by it.
@@ -85,9 +89,9 @@ pub(super) struct OpenLine {
     sent_bytes: u64,
     heartbeat: Heartbeat,
     opened_at: Instant,
-    /// Whether the server itself checks what it may store. A server of the first release stores everything, and drops unknown
-    /// fields when it copies a dead letter.
-    judges: bool,
+    /// The cluster's level when the stream was opened. A server of the first release reports 0: it stores any header, and drops
+    /// unknown fields when it copies a dead letter.
+    feature_level: u32,
     /// The server asked us to leave by then.
     leave_by: Option<Instant>,
     /// Since when the server owes answers or credit and gives none, and since when it is silent as well.
@@ -141,15 +145,23 @@ impl OpenLine {
             sent_bytes: 0,
             heartbeat: Heartbeat::new(interval, now),
             opened_at: now,
-            judges: answer.feature_level > 0,
+            feature_level: answer.feature_level,
             leave_by: None,
             owes: None,
         }
     }
 
-    /// Whether the server itself checks what it may store.
-    pub(super) fn judges(&self) -> bool {
-        self.judges
+    /// The error for a batch that needs this feature level, if the server might store it incompletely instead of refusing it.
+    pub(super) fn cannot_take(&mut self, needs: u32, now: Instant) -> Option<Error> {
+        if needs < QUEUES_SINCE || self.feature_level >= QUEUES_SINCE {
+            let drops_headers = needs > 1 && self.feature_level == 0;
+            return drops_headers.then(|| Error::refused(Reason::InvalidRequest, NEEDS_UPGRADE));
+        }
+        // The cluster's level may have risen since, and only a new stream reports it.
+        if now >= self.opened_at + LEVEL_AGE_MAX {
+            self.leave_by.get_or_insert(now + LEVEL_AGE_MAX);
+        }
+        Some(Error::needs_upgrade("a priority or a TTL"))
     }
 
     /// The time at which the stream was opened.

@@ -27,6 +27,7 @@ use std::{
 };
 
 use geminga_proto::{
+    index::PRIORITY_MAX,
     key_hash::key_hash,
     names::{ProducerName, TopicName},
     reason::Reason,
@@ -445,6 +446,12 @@ impl Producer {
                 "a message has {size} bytes of key, value and headers, at most {MESSAGE_BYTES_MAX} are allowed"
             );
             return Err(Error::refused(Reason::MessageTooLarge, words));
+        }
+        // The server would refuse its whole batch.
+        if record.priority > PRIORITY_MAX {
+            let words =
+                format!("the priority is {}: expected 0 to {PRIORITY_MAX}", record.priority);
+            return Err(Error::refused(Reason::InvalidRequest, words));
         }
         let late = |_| Error::NotSent { within: inner.settings.message_timeout, trouble: None };
         let bytes = (size + MESSAGE_OVERHEAD_BYTES) as u64;

@@ -6,7 +6,6 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use geminga_proto::{
     names::{ProducerName, TopicName},
-    payload,
     reason::{Reason, Retry},
     v1::{AccessMode, BatchRefused, GoAway, OpenPublish, PublishReply, publish_reply::Reply},
 };
@@ -404,8 +403,7 @@ impl SegmentStream {
                 let flush = lane.is_flushed();
                 let Some(cut) = lane.batcher.cut(now, idle, flush) else { return false };
                 drop(lane);
-                if cut.feature_level > 1 && !line.judges() {
-                    let error = Error::refused(Reason::InvalidRequest, payload::NEEDS_UPGRADE);
+                if let Some(error) = line.cannot_take(cut.feature_level, now) {
                     fail([cut.waiters], &error);
                     self.on_left_out(&error);
                     continue;

@@ -7,8 +7,9 @@ from google.protobuf.message import Message as Proto
 
 from ._errors import Damaged
 from ._names import name, namespace_name, topic_name, unsigned
+from ._queues import ignored
 from ._session import Session
-from ._settings import STARTS, Settings, Start, choice, settings_on_the_wire
+from ._settings import STARTS, QueueSettings, Settings, Start, choice, queue_on_the_wire, settings_on_the_wire
 from .admin.v1 import admin_pb2 as wire
 from .reasons import InvalidRequest
 from .v1.common_pb2 import PARTITIONER_KAFKA, PARTITIONER_PULSAR, PARTITIONER_UNSPECIFIED, Policies
@@ -36,6 +37,14 @@ class Admin:
     async def _call(self, request: Proto, reply: type[R]) -> R:
         method = type(request).__name__.removesuffix("Request")
         return await self._session.call(f"/geminga.admin.v1.Admin/{method}", request, reply)
+
+    async def _configure(
+        self, request: wire.CreateSubscriptionRequest | wire.UpdateSubscriptionRequest
+    ) -> wire.Subscription:
+        subscription = await self._call(request, wire.Subscription)
+        if error := ignored(request.queue, subscription.HasField("queue")):
+            raise error
+        return subscription
 
     async def _pages(self, request: _Listing, reply: type[Page]) -> list[Page]:
         pages: list[Page] = []
@@ -109,15 +118,22 @@ class Admin:
         await self._call(wire.DeleteTopicRequest(name=topic_name(topic)), wire.DeleteTopicResponse)
 
     async def create_subscription(
-        self, topic: str, subscription: str, *, start: Start = "latest", settings: Settings | None = None
+        self,
+        topic: str,
+        subscription: str,
+        *,
+        start: Start = "latest",
+        settings: Settings | None = None,
+        queue: QueueSettings | None = None,
     ) -> wire.Subscription:
         request = wire.CreateSubscriptionRequest(
             topic=topic_name(topic),
             name=name("subscription", subscription),
             start=choice("start", start, STARTS),
             settings=settings_on_the_wire(settings),
+            queue=queue_on_the_wire(queue),
         )
-        return await self._call(request, wire.Subscription)
+        return await self._configure(request)
 
     async def list_subscriptions(self, topic: str) -> list[wire.Subscription]:
         pages = await self._pages(
@@ -129,12 +145,22 @@ class Admin:
         request = wire.DescribeSubscriptionRequest(topic=topic_name(topic), name=name("subscription", subscription))
         return await self._call(request, wire.Subscription)
 
-    async def update_subscription(self, topic: str, subscription: str, settings: Settings) -> wire.Subscription:
-        """Changes the retry policy and the lease; the type stays."""
+    async def update_subscription(
+        self, topic: str, subscription: str, settings: Settings, *, queue: QueueSettings | None = None
+    ) -> wire.Subscription:
+        """Changes the retry policy and the lease; the type stays. `queue` replaces all queue settings."""
         request = wire.UpdateSubscriptionRequest(
-            topic=topic_name(topic), name=name("subscription", subscription), settings=settings_on_the_wire(settings)
+            topic=topic_name(topic),
+            name=name("subscription", subscription),
+            settings=settings_on_the_wire(settings),
+            queue=queue_on_the_wire(queue),
         )
-        return await self._call(request, wire.Subscription)
+        return await self._configure(request)
+
+    async def purge_subscription(self, topic: str, subscription: str) -> int:
+        """Settles every message that no consumer holds. Returns how many there were."""
+        request = wire.PurgeSubscriptionRequest(topic=topic_name(topic), name=name("subscription", subscription))
+        return (await self._call(request, wire.PurgeSubscriptionResponse)).purged
 
     async def delete_subscription(self, topic: str, subscription: str) -> None:
         request = wire.DeleteSubscriptionRequest(topic=topic_name(topic), name=name("subscription", subscription))

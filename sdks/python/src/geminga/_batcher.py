@@ -13,6 +13,8 @@ from .v1.publisher_pb2 import PublishFrame, Receipt
 Entry = tuple[bytes, int, bool, int]
 """An encoded record, its hash, whether it has a key, and when it is to be delivered."""
 
+_SCHEDULED_MESSAGES_MAX = 32_768  # in a batch with priorities or TTLs, so that its index fits an entry's header
+
 
 @dataclass(frozen=True)
 class Batching:
@@ -38,6 +40,10 @@ class Batch(Outcome):
         self.traceparent = ""
         self.expected_offset: int | None = None
         self.has_more_headers = False
+        self.schedules: dict[int, tuple[int, int]] = {}
+        """The priority and TTL of the messages that have either, by their places."""
+        self.needs_queues = False
+        """All its messages have a priority or a TTL, and the server was not known to take them."""
         self.frame: PublishFrame | None = None
         self.lo = self.hi = 0
         self.uncertain = False
@@ -59,7 +65,16 @@ class Batcher:
         self._age_max = max(settings.linger, settings.timeout / 10)
         self.batches: deque[Batch] = deque()
 
-    def add(self, entry: Entry, alone: bool, now: float, deadline: float, work: Work | None = None) -> Batch:
+    def add(
+        self,
+        entry: Entry,
+        alone: bool,
+        now: float,
+        deadline: float,
+        work: Work | None = None,
+        schedule: tuple[int, int] | None = None,
+        needs_queues: bool = False,
+    ) -> Batch:
         """The batch that the message is now the last of."""
         settings, size = self._settings, len(entry[0])
         batch = self.batches[-1] if self.batches else None
@@ -68,15 +83,20 @@ class Batcher:
             or batch.full
             or alone
             or batch.work is not work
+            or batch.needs_queues is not needs_queues
+            or ((schedule or batch.schedules) and len(batch.entries) >= _SCHEDULED_MESSAGES_MAX)
             or batch.size + size > settings.bytes_max
             or deadline - batch.deadline > self._age_max
         ):
             self.flush()
             batch = Batch(self._segment, now, deadline, work)
+            batch.needs_queues = needs_queues
             batch.entries.append(entry)
             self.batches.append(batch)
         else:
             batch.entries.append(entry)
+        if schedule is not None:
+            batch.schedules[len(batch.entries) - 1] = schedule
         batch.size += size
         batch.full = alone or len(batch.entries) >= settings.messages_max or batch.size >= settings.bytes_max
         return batch

@@ -21,6 +21,7 @@ from ._message import Origin
 from ._names import LONGEST
 from ._order import Order
 from ._pending import Outcome, locking
+from ._queues import ignored, needs_upgrade
 from ._records import offsets_of
 from ._runtime import runtime
 from ._settles import SETTLE_TIMEOUT, Ask, Request, Settles
@@ -232,6 +233,13 @@ class ConsumeLine(Line[wire.ConsumeReply]):
 
     def on_opened(self, reply: wire.ConsumeReply, now: float) -> None:
         opened = reply.opened
+        if self._settings.open.filter and not opened.HasField("queue"):
+            self.give_up(needs_upgrade("a filter"))
+            return
+        # Since the first open, an update may have removed them.
+        if not self._attached and (error := ignored(self._settings.open.queue, opened.HasField("queue"))):
+            self.give_up(error)
+            return
         lease = opened.settings.lease_ms / 1000 or inf
         if not self._holds.regrant(opened.granted, opened.mark_delete_next, now, lease):
             self.give_up(UnexpectedFrame("the server granted messages that were not claimed"))

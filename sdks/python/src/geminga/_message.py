@@ -14,6 +14,7 @@ from ._failures import failures
 from ._holds import Hold
 from ._names import millis
 from ._pending import Pending
+from ._queues import SUBJECT_HEADER
 from ._records import decode_headers, is_text
 from ._settles import ACCEPT, ACCEPT_UP_TO, Ask
 from .reasons import InvalidRequest
@@ -76,6 +77,11 @@ class Message:
     def all_headers(self) -> list[tuple[str, bytes]]:
         """Every header, in order."""
         return decode_headers(self._encoded)
+
+    @property
+    def subject(self) -> str | None:
+        """The subject that filters match."""
+        return self._record.headers.get(SUBJECT_HEADER)
 
     @property
     def event_time_ms(self) -> int | None:

@@ -19,6 +19,7 @@ from ._layout import Layout, Table
 from ._names import unsigned
 from ._pending import Outcome, Pending, locking, refuse_reentry
 from ._publish_line import Publishing, PublishLine, StreamNumbers
+from ._queues import NO_TTL, QUEUES_LEVEL, SUBJECT_HEADER, checked_priority, long_millis
 from ._records import MESSAGE_BYTES_MAX, Data, Headers, as_bytes, encode, header_list, key_hash
 from ._runtime import runtime
 from ._work import Work
@@ -69,6 +70,8 @@ class _Wishes:
     traceparent: str
     has_more_headers: bool
     work: Work | None
+    schedule: tuple[int, int] | None
+    """Its priority and TTL, if it has either."""
 
 
 class Blocked(Outcome):
@@ -135,6 +138,9 @@ class Outbox:
         segment: int | None,
         expected_offset: int | None,
         work: Work | None = None,
+        subject: str | None = None,
+        priority: int = 0,
+        ttl: float | None = None,
     ) -> Sent | Blocked:
         """From any thread."""
         if type(value) is not bytes and value is not None:
@@ -142,18 +148,24 @@ class Outbox:
         if type(key) is not bytes and key is not None:
             key = as_bytes("the key", key)
         listed = header_list(headers) if headers else []
+        if subject is not None:
+            listed = [header for header in listed if header[0] != SUBJECT_HEADER]
+            listed += header_list({SUBJECT_HEADER: subject})
         if self._inject is not None:
             self._inject(listed)
         record, more = encode(key, value, listed, event_time_ms)
         if len(record) > MESSAGE_BYTES_MAX:
             raise MessageTooLarge(f"a message has {len(record)} bytes in all, at most {MESSAGE_BYTES_MAX} are allowed")
-        wishes = None
-        if listed or deliver_at_ms or segment is not None or expected_offset is not None or work is not None:
+        wishes = schedule = None
+        if priority or ttl is not None:
+            schedule = checked_priority("priority", priority), NO_TTL if ttl is None else long_millis("ttl", ttl)
+        is_placed = segment is not None or expected_offset is not None
+        if listed or deliver_at_ms or is_placed or work is not None or schedule:
             expected = None if expected_offset is None else unsigned("expected_offset", expected_offset)
             at = unsigned("deliver_at_ms", deliver_at_ms or 0)
             if at > _DELIVER_AT_MS_MAX:  # the server would refuse its whole batch
                 raise InvalidRequest(f"deliver_at_ms is {at}, after the year 9999: expected milliseconds since 1970")
-            wishes = _Wishes(at, segment, expected, _trace.recorded(listed), more, work)
+            wishes = _Wishes(at, segment, expected, _trace.recorded(listed), more, work, schedule)
         if self._lock.locked():
             refuse_reentry()
         with self._lock:
@@ -201,7 +213,8 @@ class Outbox:
             # A message that may be refused on its own is sent alone, so that others do not fail with it.
             alone = wishes.expected_offset is not None or (wishes.has_more_headers and line.feature_level < 2)
             entry = record, hashed, key is not None, wishes.deliver_at_ms
-            batch = line.batcher.add(entry, alone, now, deadline, wishes.work)
+            needs_queues = wishes.schedule is not None and line.feature_level < QUEUES_LEVEL
+            batch = line.batcher.add(entry, alone, now, deadline, wishes.work, wishes.schedule, needs_queues)
             batch.expected_offset = wishes.expected_offset
             batch.traceparent = batch.traceparent or wishes.traceparent
             batch.has_more_headers |= wishes.has_more_headers

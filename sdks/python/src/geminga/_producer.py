@@ -26,6 +26,9 @@ class Producer(Part):
         headers: Headers | None = None,
         event_time_ms: int | None = None,
         deliver_at_ms: int | None = None,
+        subject: str | None = None,
+        priority: int = 0,
+        ttl: float | None = None,
         segment: int | None = None,
         expected_offset: int | None = None,
     ) -> Receipt:
@@ -33,8 +36,12 @@ class Producer(Part):
 
         Text is sent as UTF-8; a value of None is null. `deliver_at_ms` delays it on shared subscriptions, `segment`
         overrides the routing by key, and with `expected_offset` it is stored only if it gets that offset.
+        Filters match its `subject`. Shared subscriptions with priorities deliver the highest `priority` (0 to 31)
+        first. It expires `ttl` seconds after it was published or became due.
         """
-        sent = self._outbox.put(value, key, headers, event_time_ms, deliver_at_ms, segment, expected_offset)
+        sent = self._outbox.put(
+            value, key, headers, event_time_ms, deliver_at_ms, segment, expected_offset, None, subject, priority, ttl
+        )
         return await (await self._wait_for_space(sent) if isinstance(sent, Blocked) else sent)
 
     async def enqueue(
@@ -45,11 +52,16 @@ class Producer(Part):
         headers: Headers | None = None,
         event_time_ms: int | None = None,
         deliver_at_ms: int | None = None,
+        subject: str | None = None,
+        priority: int = 0,
+        ttl: float | None = None,
         segment: int | None = None,
         expected_offset: int | None = None,
     ) -> Pending[Receipt]:
         """As `send`, but waits only for space in the producer's buffer, and returns the pending receipt."""
-        sent = self._outbox.put(value, key, headers, event_time_ms, deliver_at_ms, segment, expected_offset)
+        sent = self._outbox.put(
+            value, key, headers, event_time_ms, deliver_at_ms, segment, expected_offset, None, subject, priority, ttl
+        )
         pending = await self._wait_for_space(sent) if isinstance(sent, Blocked) else sent
         if runtime.caller_must_wait:
             wait_or_report(self._outbox.on_exit())

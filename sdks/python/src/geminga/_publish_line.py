@@ -15,6 +15,7 @@ from ._connections import Connections
 from ._errors import GemingaError, Indeterminate, NotSent, Refused, Retry, Unavailable
 from ._layout import Layout
 from ._line import FEATURE_LEVEL, Line
+from ._queues import NO_TTL, QUEUES_LEVEL, needs_upgrade
 from ._records import Compression, compress
 from ._runtime import runtime
 from ._status import in_stream
@@ -24,6 +25,7 @@ from .v1.publisher_pb2 import AccessMode, BatchRefused, OpenPublish, Ping, Publi
 
 _OWED_MAX = 120.0  # a server that lives may hold answers back, as for a rate limit, but no longer
 _SEQUENCE_END = 1 << 62
+_LEVEL_AGE_MAX = 10.0  # a stream that reported too low a feature level this long ago is replaced
 
 
 @dataclass(frozen=True)
@@ -73,6 +75,7 @@ class PublishLine(Line[PublishReply]):
         self._settings, self._numbers, self._answer = settings, numbers, answer
         self.batcher, self._chain = Batcher(segment, settings.batching), Chain()
         self.feature_level = 1
+        self._opened_at = 0.0
         self.fenced: GemingaError | None = None
         self.closing = False
         self._resume_token = b""
@@ -120,6 +123,7 @@ class PublishLine(Line[PublishReply]):
             self._answer(batch, None)  # where it is stored was in the receipt that got lost
         self.feature_level, self._resume_token = opened.feature_level, opened.resume_token
         self._held_epoch = opened.producer_epoch or None
+        self._opened_at = now
         self._has_opened = self._numbers.opened = True
         self._open_unanswered = False
         self._granted_batches, self._granted_bytes = opened.granted_batches, opened.granted_bytes
@@ -220,7 +224,7 @@ class PublishLine(Line[PublishReply]):
                 batch = self.batcher.cut(now, self._chain.idle)
                 if batch is None:
                     return self.batcher.ripe_at
-                self._seal(batch)
+                self._seal(batch, now)
             elif skipped := self._chain.skip_failed():
                 self._answer(skipped, NotSent("its transaction has failed"))
             elif sending := self._chain.send():
@@ -234,7 +238,12 @@ class PublishLine(Line[PublishReply]):
                 break
         return inf
 
-    def _seal(self, batch: Batch) -> None:
+    def _seal(self, batch: Batch, now: float) -> None:
+        if batch.needs_queues and self.feature_level < QUEUES_LEVEL:
+            self._fail_all([batch], needs_upgrade("a priority or a TTL"))
+            if now >= self._opened_at + _LEVEL_AGE_MAX:  # the level may have risen, and only a new stream reports it
+                self.leave_by = now + _LEVEL_AGE_MAX
+            return
         if batch.has_more_headers and self.feature_level == 0:
             # Later servers judge by themselves; the first release would store them, and drop them in a dead letter.
             self._fail_all([batch], InvalidRequest("headers that repeat or are no text need a newer server"))
@@ -253,6 +262,13 @@ class PublishLine(Line[PublishReply]):
             frame.index.has_key.extend(has_keys)
         if any(times):
             frame.index.deliver_at_ms.extend(times)
+        if batch.schedules:
+            schedules = [batch.schedules.get(place, (0, NO_TTL)) for place in range(len(records))]
+            if any(priority for priority, _ in schedules):
+                frame.index.priority.extend(priority for priority, _ in schedules)
+            if any(ttl_ms != NO_TTL for _, ttl_ms in schedules):
+                frame.index.ttl_ms.extend(ttl_ms for _, ttl_ms in schedules)
+            batch.schedules = {}
         if batch.work is not None:
             frame.txn = batch.work.id
         if batch.expected_offset is not None:

@@ -145,6 +145,9 @@ class TransactionCore:
         event_time_ms: int | None,
         deliver_at_ms: int | None,
         segment: int | None,
+        subject: str | None,
+        priority: int,
+        ttl: float | None,
     ) -> Sent | Blocked:
         """From any thread."""
         self._check_begun()
@@ -154,7 +157,9 @@ class TransactionCore:
             try:
                 if outbox.settings.name:
                     raise InvalidRequest("a producer with a name cannot send in a transaction: use one without a name")
-                sent = outbox.put(value, key, headers, event_time_ms, deliver_at_ms, segment, None, self.work)
+                sent = outbox.put(
+                    value, key, headers, event_time_ms, deliver_at_ms, segment, None, self.work, subject, priority, ttl
+                )
             except GemingaError as error:
                 raise copy.copy(self.work.fail(error)) from None
             except BaseException as error:
@@ -310,6 +315,9 @@ class Transaction(Part):
         headers: Headers | None = None,
         event_time_ms: int | None = None,
         deliver_at_ms: int | None = None,
+        subject: str | None = None,
+        priority: int = 0,
+        ttl: float | None = None,
         segment: int | None = None,
     ) -> Pending[Receipt]:
         """Queues a message, as `Producer.enqueue` does. The commit waits for its receipt.
@@ -317,7 +325,9 @@ class Transaction(Part):
         The producer must not have a name.
         """
         expect(producer, Producer, "a producer from client.producer(topic)")
-        sent = self._transaction.put(producer._outbox, value, key, headers, event_time_ms, deliver_at_ms, segment)
+        sent = self._transaction.put(
+            producer._outbox, value, key, headers, event_time_ms, deliver_at_ms, segment, subject, priority, ttl
+        )
         return await producer._wait_for_space(sent) if isinstance(sent, Blocked) else sent
 
     def accept(self, message: Held) -> None:

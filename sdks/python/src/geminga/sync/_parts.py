@@ -108,11 +108,16 @@ class Producer(_Opened):
         headers: Headers | None = None,
         event_time_ms: int | None = None,
         deliver_at_ms: int | None = None,
+        subject: str | None = None,
+        priority: int = 0,
+        ttl: float | None = None,
         segment: int | None = None,
         expected_offset: int | None = None,
     ) -> Receipt:
         """Publishes a message and waits until it is stored, as `geminga.Producer.send`."""
-        sent = self._outbox.put(value, key, headers, event_time_ms, deliver_at_ms, segment, expected_offset)
+        sent = self._outbox.put(
+            value, key, headers, event_time_ms, deliver_at_ms, segment, expected_offset, None, subject, priority, ttl
+        )
         return (self._wait_for_space(sent) if isinstance(sent, Blocked) else sent).result()
 
     def enqueue(
@@ -123,11 +128,16 @@ class Producer(_Opened):
         headers: Headers | None = None,
         event_time_ms: int | None = None,
         deliver_at_ms: int | None = None,
+        subject: str | None = None,
+        priority: int = 0,
+        ttl: float | None = None,
         segment: int | None = None,
         expected_offset: int | None = None,
     ) -> Pending[Receipt]:
         """As `send`, but waits only for space in the producer's buffer, and returns the pending receipt."""
-        sent = self._outbox.put(value, key, headers, event_time_ms, deliver_at_ms, segment, expected_offset)
+        sent = self._outbox.put(
+            value, key, headers, event_time_ms, deliver_at_ms, segment, expected_offset, None, subject, priority, ttl
+        )
         pending = self._wait_for_space(sent) if isinstance(sent, Blocked) else sent
         if runtime.caller_must_wait:
             wait_or_report(self._outbox.on_exit())

@@ -31,11 +31,16 @@ class Transaction(_Opened):
         headers: Headers | None = None,
         event_time_ms: int | None = None,
         deliver_at_ms: int | None = None,
+        subject: str | None = None,
+        priority: int = 0,
+        ttl: float | None = None,
         segment: int | None = None,
     ) -> Pending[Receipt]:
         """Queues a message, as `Producer.enqueue` does. The commit waits for its receipt."""
         expect(producer, Producer, "a producer from client.producer(topic)")
-        sent = self._transaction.put(producer._outbox, value, key, headers, event_time_ms, deliver_at_ms, segment)
+        sent = self._transaction.put(
+            producer._outbox, value, key, headers, event_time_ms, deliver_at_ms, segment, subject, priority, ttl
+        )
         return producer._wait_for_space(sent) if isinstance(sent, Blocked) else sent
 
     def accept(self, message: Held) -> None:
