@@ -14,6 +14,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "proto/geminga/admin/v1/admin.proto",
         "proto/geminga/admin/v1/access.proto",
         "proto/geminga/admin/v1/console.proto",
+        "proto/geminga/admin/v1/amqp.proto",
         "proto/geminga/internal/v1/segments.proto",
         "proto/geminga/internal/v1/kafka.proto",
         "proto/geminga/internal/v1/transactions.proto",
@@ -22,6 +23,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "proto/geminga/storage/v1/cursor.proto",
         "proto/geminga/storage/v1/transactions.proto",
         "proto/geminga/storage/v1/schemas.proto",
+        "proto/geminga/storage/v1/amqp.proto",
     ];
     println!("cargo:rerun-if-changed=proto");
     let descriptors = protox::compile(sources, ["proto"])?;

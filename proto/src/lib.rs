@@ -6,6 +6,7 @@
 //! - [`names`] parses `tenant/namespace/topic` once, into types that rule out path traversal (S3).
 //! - [`access`] defines the permission model: principals, roles, scopes, actions.
 //! - [`txn`] has the id of a transaction, and its outcome.
+//! - [`inbox`] has the address of an inbox, and the headers of a request.
 //! - [`index`] reads and selects the delays, priorities and TTLs in a batch's record index.
 //! - [`offset_set`] keeps millions of runs of offsets in a few bytes each.
 //! - [`key_hash`] has the hashes that place keys on segments, with test vectors for every SDK.
@@ -13,6 +14,7 @@
 pub mod access;
 pub mod dead_letter;
 pub mod ids;
+pub mod inbox;
 pub mod index;
 pub mod key_hash;
 pub mod names;

@@ -208,6 +208,15 @@ reasons! {
     AccessEnded, "ACCESS_ENDED", Unavailable, SameSequence,
         "The token or grant used to open the stream expired or was revoked; the outcome of in-flight requests is unknown.",
         "Reopen the stream with the current token: it either resumes, or the error names the missing grant.";
+    InboxGone, "INBOX_GONE", NotFound, Never,
+        "The inbox has ended: its request was answered or timed out, its client has left, or its broker has stopped.",
+        "Drop the message, since nobody waits for it.";
+    InboxFull, "INBOX_FULL", ResourceExhausted, Safe,
+        "The inbox, or the memory for inboxes, is at its limit; nothing of the batch was stored.",
+        "Let the inbox's consumer catch up, or use a topic for a backlog.";
+    NoReply, "NO_REPLY", DeadlineExceeded, SameSequence,
+        "No reply arrived within the request's timeout; a consumer may have processed the request.",
+        "Check that a subscription of the topic has a consumer that replies: geminga sub explain. Repeat the request only if it may be processed twice.";
     TxnNotOpen, "TXN_NOT_OPEN", FailedPrecondition, Never,
         "The transaction has ended or timed out, so the batch or ack was not stored.",
         "Abort the transaction and repeat its work in a new one; if it timed out, ask for a longer timeout.";
