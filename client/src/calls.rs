@@ -26,6 +26,7 @@ use crate::{
     error::Error,
     message::{Stored, topic_name},
     record::{Record, StoredRecord},
+    request::Replier,
 };
 
 /// Longest that a pull waits at the server.
@@ -502,6 +503,12 @@ impl Pulled {
         let (ranges, handle) = self.place();
         let lease_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         self.from.settle(Verb::Extend(Extend { ranges, handle, lease_ms })).await
+    }
+
+    /// Sends the reply to a request, like [`Received::reply`](crate::Received::reply).
+    pub async fn reply(&self, reply: impl Into<Record>) -> Result<bool, Error> {
+        let (replier, topic) = (Replier::of(&self.from.parts), self.from.topic.to_string());
+        replier.reply(&topic, &self.record, reply.into()).await
     }
 
     pub(crate) async fn accept_in(&self, txn: TxnId) -> Result<(), Error> {

@@ -18,8 +18,8 @@ use geminga_proto::{
     reason::Retry,
     v1::{
         ConsumeFrame, ConsumeReply, PublishFrame, PublishReply, discovery_client::DiscoveryClient,
-        schemas_client::SchemasClient, subscriber_client::SubscriberClient,
-        transactions_client::TransactionsClient,
+        messages_client::MessagesClient, schemas_client::SchemasClient,
+        subscriber_client::SubscriberClient, transactions_client::TransactionsClient,
     },
 };
 use parking_lot::Mutex;
@@ -332,6 +332,12 @@ impl Connections {
                 Err(Error::Unavailable("the server did not answer in time".into()))
             }
         }
+    }
+
+    /// A client for one call that may wait for long, and so occupies a stream slot.
+    pub(crate) fn messages(&self) -> (MessagesClient<Channel>, Place) {
+        let (channel, place) = self.for_stream(&To::Any);
+        (MessagesClient::new(channel).max_decoding_message_size(FRAME_BYTES_MAX), place)
     }
 
     pub(crate) fn access(&self) -> AccessClient<Channel> {

@@ -29,6 +29,7 @@
 //! - A [`Transaction`] publishes to any topics and acknowledges on any subscriptions of one tenant: all of it, or nothing.
 //! - [`ProcessorBuilder`] stores each output of an input exactly once, under the conditions it names.
 //! - [`Reader`], [`Client::peek`] and [`Table`] do not affect any subscription.
+//! - [`Client::request`] publishes a message and waits for a consumer's [`Received::reply`].
 //! - [`Schemas`] registers schemas, and writes and reads the id that ties a message to one.
 //! - Everything is bounded: a producer by its byte budget, a consumer by its credit; every wait has a deadline.
 //! - An [`Error`] says what the caller may do next ([`Error::retry`]).
@@ -58,6 +59,7 @@ mod places;
 mod processor;
 mod producer;
 mod record;
+mod request;
 pub mod routing;
 pub mod schemas;
 mod signal;

@@ -171,6 +171,7 @@ pub(crate) fn code_of(reason: Reason) -> Code {
         | Reason::TxnUnknown
         | Reason::SubjectNotFound
         | Reason::SchemaNotFound
+        | Reason::InboxGone
         | Reason::SegmentNotFound => Code::NotFound,
         Reason::NotOwner
         | Reason::SegmentLoading
@@ -181,6 +182,7 @@ pub(crate) fn code_of(reason: Reason) -> Code {
         | Reason::AccessEnded
         | Reason::ShuttingDown
         | Reason::DeadlineExceeded
+        | Reason::NoReply
         | Reason::LayoutChanged => Code::Unavailable,
         Reason::Internal | Reason::ReadDamaged => Code::Failed,
         _ => Code::Refused,
@@ -192,7 +194,7 @@ fn next_of(reason: Reason) -> String {
         Reason::TenantNotFound => "geminga tenant ls".into(),
         Reason::NamespaceNotFound => "geminga namespace ls".into(),
         Reason::TopicNotFound | Reason::SegmentNotFound => "geminga topic ls".into(),
-        Reason::SubscriptionNotFound => "geminga sub ls TOPIC".into(),
+        Reason::SubscriptionNotFound | Reason::NoReply => "geminga sub ls TOPIC".into(),
         Reason::TxnUnknown | Reason::TooManyTransactions => "geminga txn ls".into(),
         Reason::SubjectNotFound | Reason::SchemaNotFound => "geminga schema ls".into(),
         Reason::IncompatibleSchema => "geminga schema check SUBJECT FILE".into(),

@@ -25,6 +25,7 @@ pub(crate) mod output;
 mod policy;
 pub(crate) mod produce;
 mod record;
+mod request;
 mod schema;
 mod serve;
 mod sub;
@@ -118,6 +119,10 @@ pub(crate) enum Command {
     Produce(produce::ProduceArgs),
     /// Print the messages of a subscription.
     Consume(consume::ConsumeArgs),
+    /// Publish a request to a topic, and print the reply.
+    Request(request::RequestArgs),
+    /// Reply to one request, or to all requests of a subscription.
+    Reply(request::ReplyArgs),
     /// Manage tenants.
     #[command(subcommand)]
     Tenant(admin::TenantCommand),
@@ -225,6 +230,8 @@ async fn dispatch(cli: Cli) -> Result<(), Failure> {
         Command::Demo(args) => Box::pin(crate::demo::run(args, &global)).await,
         Command::Produce(args) => Box::pin(produce::run(args, &global)).await,
         Command::Consume(args) => Box::pin(consume::run(args, &global)).await,
+        Command::Request(args) => Box::pin(request::request(args, &global)).await,
+        Command::Reply(args) => Box::pin(request::reply(args, &global)).await,
         Command::Tenant(command) => admin::tenant(command, &global).await,
         Command::Namespace(command) => admin::namespace(command, &global).await,
         Command::Topic(command) => admin::topic(command, &global).await,

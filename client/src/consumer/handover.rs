@@ -24,7 +24,7 @@ use super::{
     segment_stream::Inbound,
     suspects::{self, Turn},
 };
-use crate::{calls::Origin, error::Error, signal::Signal};
+use crate::{calls::Origin, error::Error, request::Replier, signal::Signal};
 
 /// Time from a request to its confirmation, after which it fails as indeterminate.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -47,6 +47,7 @@ pub(super) struct Handover {
     over: Notify,
     pub(super) client_id: usize,
     pub(super) origin: Origin,
+    pub(super) replier: Option<Replier>,
 }
 
 #[derive(Debug, Default)]
@@ -127,8 +128,8 @@ pub(super) struct Seen {
 }
 
 impl Handover {
-    pub(super) fn new(client_id: usize, origin: Origin) -> Self {
-        Self { client_id, origin, ..Self::default() }
+    pub(super) fn new(client_id: usize, origin: Origin, replier: Replier) -> Self {
+        Self { client_id, origin, replier: Some(replier), ..Self::default() }
     }
 
     /// For the task: resolves when something has changed since the last call. Cancel-safe.

@@ -415,7 +415,8 @@ impl Sources {
             Target::Reader { .. } => String::new(),
         };
         let origin = Origin { topic: settings.topic.to_string(), subscription, segment };
-        let handover = Arc::new(Handover::new(self.parts.connections.id(), origin));
+        let replier = crate::request::Replier::of(&self.parts);
+        let handover = Arc::new(Handover::new(self.parts.connections.id(), origin, replier));
         let stream = SegmentStream::new(
             self.parts.connections.clone(),
             self.parts.random.clone(),

@@ -181,6 +181,16 @@ impl Received {
         self.ask(Ask::Extend(as_millis(time)))
     }
 
+    /// Sends the reply to a [request](crate::Client::request). Returns false if nobody waits for it any more. The message is not
+    /// settled by this.
+    ///
+    /// # Errors
+    /// `INVALID_REQUEST` if the message is not a request. The server refused, or did not answer within the open timeout.
+    pub async fn reply(&self, reply: impl Into<Record>) -> Result<bool, Error> {
+        let replier = self.handover.replier.as_ref().ok_or(Error::Closed)?;
+        replier.reply(&self.origin().topic, &self.record, reply.into()).await
+    }
+
     pub(crate) fn accept_in(&self, txn: TxnId) -> Settling {
         self.ask(Ask::AcceptIn(txn))
     }

@@ -31,6 +31,7 @@ from ._pending import Pending
 from ._producer import Producer
 from ._pull import Peeked
 from ._records import key_hash
+from ._request import Reply
 from ._schemas import Payload, Schema, Schemas
 from ._settings import Offset, Position, Settings, TimeMs
 from ._transaction import Transaction
@@ -38,7 +39,7 @@ from .v1.common_pb2 import Policies
 
 __all__ = [
     "Client", "Producer", "Consumer", "Reader", "Transaction", "Admin", "sync",
-    "Message", "Received", "Receipt", "Pending", "Peeked", "key_hash",
+    "Message", "Received", "Reply", "Receipt", "Pending", "Peeked", "key_hash",
     "Schemas", "Schema", "SchemaWriter", "Payload",
     "Settings", "Policies", "Position", "Offset", "TimeMs",
     "GemingaError", "Retry", "Refused", "reasons",

@@ -22,7 +22,8 @@ from ._outbox import Outbox
 from ._producer import Producer
 from ._publish_line import Publishing
 from ._pull import Peeked, Pulled, peeked
-from ._records import MESSAGE_BYTES_MAX, Compression
+from ._records import MESSAGE_BYTES_MAX, Compression, Data, Headers
+from ._request import Reply, on_the_wire, send_request
 from ._runtime import refuse_green_threads, runtime
 from ._schemas import Schemas
 from ._session import Session, close_timeout
@@ -267,6 +268,27 @@ class Client:
         )
         answer = await self._session.call(f"{_SUBSCRIBER}/Pull", request, wire.PullResponse, request.wait_ms / 1000)
         return Pulled(self._session, request, answer, self).messages(answer, Received)
+
+    async def request(
+        self,
+        topic: str,
+        value: Data | None,
+        *,
+        key: Data | None = None,
+        headers: Headers | None = None,
+        subject: str | None = None,
+        priority: int = 0,
+        timeout: float = 30,
+    ) -> Reply:
+        """Publishes a message to an existing topic, and returns the first reply of a consumer.
+
+        Raises `NoReply` after `timeout` (at most an hour), when the message also expires. After that error and after
+        `Indeterminate`, a consumer may have processed the request.
+        """
+        self._session.check()
+        message = on_the_wire(value, key, headers, subject, priority)
+        topic, timeout = check.topic_name(topic), check.seconds("timeout", timeout)
+        return await runtime.run(send_request(self._session.connections, topic, message, timeout))
 
     async def seek(self, topic: str, subscription: str, to: Position, *, segment: int | None = None) -> dict[int, int]:
         """Moves a subscription, and revokes unsettled deliveries. Returns each segment's first unsettled offset."""

@@ -117,6 +117,7 @@ class Client:
     transaction = _then(_client.Client.transaction, Transaction)
     schemas = _then(_client.Client.schemas, Schemas)
     pull = _then(_client.Client.pull, _pulled)
+    request = _blocking(_client.Client.request)
     seek = _blocking(_client.Client.seek)
     peek = _blocking(_client.Client.peek)
     explain = _blocking(_client.Client.explain)

@@ -1,0 +1,121 @@
+"""Request/reply. A request is one call, for which the broker opens an inbox. A reply is a message to its address."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from dataclasses import dataclass
+from time import monotonic
+
+from google.protobuf.message import DecodeError
+
+from ._backoff import Backoff
+from ._connections import Connections
+from ._errors import Damaged, GemingaError, Indeterminate, NotSent, Refused, Retry
+from ._queues import SUBJECT_HEADER, checked_priority, needs_upgrade
+from ._records import Data, Headers, as_bytes, header_list, is_text
+from ._status import Distrusted, UnknownCall, retry_after
+from ._trace import injector
+from .reasons import InboxGone, InvalidRequest, NoReply
+from .v1 import messages_pb2 as wire
+
+_MESSAGES = "/geminga.v1.Messages"
+_ADDRESS = re.compile(r"(?:([^/]+/[^/]+)/)?[^/]*(inbox~[0-9a-f]{32}~[0-9a-f]{32})")
+_TIMEOUT_MAX = 3600.0
+_ANSWER_MARGIN = 2.0  # the broker ends a request at its timeout; if it is silent for this much longer, the client does
+_REPLY_TIMEOUT = 30.0
+_NEVER_CONNECTED = ("failed to connect to all addresses", "DNS resolution failed", "errors resolving")
+
+
+@dataclass(frozen=True)
+class Reply:
+    """The reply to a request."""
+
+    value: bytes
+    """Empty if it is null."""
+    is_null: bool
+    key: bytes | None
+    headers: dict[str, str]
+    """The first value of each header name, if it is text."""
+    all_headers: list[tuple[str, bytes]]
+
+
+def on_the_wire(
+    value: Data | None, key: Data | None, headers: Headers | None, subject: str | None = None, priority: int = 0
+) -> wire.Message:
+    message = wire.Message(
+        value=None if value is None else as_bytes("the value", value),
+        key=None if key is None else as_bytes("the key", key),
+        priority=checked_priority("priority", priority) or None,
+    )
+    listed, names = header_list(headers or ()), set()
+    if (inject := injector()) is not None:
+        inject(listed)
+    for name, data in listed:
+        if name not in names and is_text(data):
+            message.headers[name] = data.decode()
+        else:
+            message.other_headers.add(name=name, value=data)
+        names.add(name)
+    if subject is not None:
+        message.headers[SUBJECT_HEADER] = subject
+    return message
+
+
+def _received(answer: bytes) -> Reply:
+    try:
+        message = wire.RequestReply.FromString(answer).message
+    except DecodeError as error:
+        raise Damaged(f"the server's answer cannot be decoded: {error}") from None
+    headers = dict(sorted(message.headers.items()))
+    all_headers = header_list(headers) + [(one.name, one.value) for one in message.other_headers]
+    key = message.key if message.HasField("key") else None
+    return Reply(message.value, not message.HasField("value"), key, headers, all_headers)
+
+
+def _is_unsent(error: GemingaError) -> bool:
+    """Whether a request that failed in this way was certainly not published."""
+    if isinstance(error, Refused):
+        return error.retry_safe or "not_sent" in error.details
+    return isinstance(error, Distrusted) or any(sign in str(error) for sign in _NEVER_CONNECTED)
+
+
+async def send_request(connections: Connections, topic: str, message: wire.Message, timeout: float) -> Reply:
+    """On the SDK's thread. It is repeated only while it was certainly not published."""
+    if not 0 < timeout <= _TIMEOUT_MAX:
+        raise InvalidRequest(f"the timeout is {timeout!r}: expected more than 0 seconds, and at most an hour")
+    deadline, backoff = monotonic() + timeout, Backoff()
+    while True:
+        left = min(max(deadline - monotonic(), 0.001), timeout)
+        call = wire.RequestCall(topic=topic, message=message, timeout_ms=max(round(left * 1000), 1))
+        answer = await connections._attempt(f"{_MESSAGES}/Request", call.SerializeToString(), left + _ANSWER_MARGIN)
+        if isinstance(answer, bytes):
+            return _received(answer)
+        error = connections.verdict(answer)
+        if isinstance(error, UnknownCall):
+            raise needs_upgrade("a request")
+        if isinstance(error, NoReply) or error.retry is Retry.NEVER:
+            raise error
+        if not _is_unsent(error):
+            raise Indeterminate(f"the request may have been published: {error}")
+        pause = backoff.pause(retry_after(error))
+        if monotonic() + pause >= deadline:
+            raise error if error.retry_safe else NotSent(f"the request was not published in time: {error}")
+        await asyncio.sleep(pause)
+
+
+async def send_reply(connections: Connections, topic: str, request: dict[str, str], message: wire.Message) -> bool:
+    """On the SDK's thread. `request` has the headers of a request from this topic."""
+    # Only to an inbox: otherwise a requester could use the replier's grants to publish to any topic.
+    address = _ADDRESS.fullmatch(request.get("reply-to", ""))
+    if address is None:
+        raise InvalidRequest("a reply needs the address of an inbox, which a request has in its header reply-to")
+    if "correlation-id" in request:
+        message.headers["correlation-id"] = request["correlation-id"]
+    namespace = address[1] or topic.rpartition("/")[0]
+    call = wire.SendRequest(topic=f"{namespace}/{address[2]}", messages=[message])
+    try:
+        await connections.call(f"{_MESSAGES}/Send", call, wire.SendResponse, _REPLY_TIMEOUT)
+    except InboxGone:
+        return False
+    return True
