@@ -17,7 +17,7 @@ use crate::guard::BODY_DEADLINE;
 
 /// Before each message gRPC puts a flag and its length.
 const PREFIX_BYTES: usize = 5;
-/// `SendRequest.messages` and `DecodeRequest.records`, whose items have lists.
+/// `SendRequest.messages`, `RequestCall.message` and `DecodeRequest.records`, whose items have lists.
 const MESSAGES_TAG: u32 = 2;
 /// The field `schema` of a request, which has lists.
 const SCHEMA_TAG: u32 = 3;
@@ -29,7 +29,7 @@ pub(crate) async fn bounded(State(bytes_max): State<usize>, call: Request, next:
         .strip_prefix("/geminga.v1.")
         .and_then(|rest| rest.split_once('/'))
     {
-        Some(("Messages", "Send") | ("Schemas", "Decode")) => Some(MESSAGES_TAG),
+        Some(("Messages", "Send" | "Request") | ("Schemas", "Decode")) => Some(MESSAGES_TAG),
         Some(("Schemas", "Register" | "Find" | "Check")) => Some(SCHEMA_TAG),
         Some(("Messages" | "Schemas", _)) => None,
         _ => return next.run(call).await,

@@ -1,6 +1,7 @@
-//! Messages over HTTP: publish one or many, pull, peek.
+//! Messages over HTTP: publish one or many, pull, peek, request.
 
 mod page;
+mod request;
 
 use axum::{
     Json, Router,
@@ -43,7 +44,10 @@ pub(crate) fn routes(gateway: &Gateway) -> Router {
     let messages = post(async move |request| answer(publish(&publisher, request).await))
         .merge(get(async move |request| answer(peek(&peeker, request).await)));
     let pull = post(async move |request| answer(pull(&puller, request).await));
+    let requester = gateway.clone();
+    let ask = post(async move |asked| answer(request::call(&requester, asked).await));
     Router::new()
+        .route("/v1/topics/{tenant}/{namespace}/{topic}/request", ask)
         .route("/v1/topics/{tenant}/{namespace}/{topic}/messages", messages)
         .route("/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/pull", pull)
 }

@@ -115,6 +115,7 @@ service! {
         send(SendRequest) -> SendResponse;
         receive(ReceiveRequest) -> ReceiveResponse;
         done(DoneRequest) -> DoneResponse;
+        request(RequestCall) -> RequestReply;
     }
 }
 

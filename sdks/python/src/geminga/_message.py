@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Coroutine
 from traceback import format_exception_only
 from types import TracebackType
-from typing import Protocol, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from google.protobuf.message import DecodeError
 
@@ -15,7 +16,9 @@ from ._holds import Hold
 from ._names import millis
 from ._pending import Pending
 from ._queues import SUBJECT_HEADER
-from ._records import decode_headers, is_text
+from ._records import Data, Headers, decode_headers, is_text
+from ._request import on_the_wire, send_reply
+from ._runtime import runtime
 from ._settles import ACCEPT, ACCEPT_UP_TO, Ask
 from .reasons import InvalidRequest
 from .v1.common_pb2 import Record
@@ -121,6 +124,10 @@ class Held(Message):
         assert self._origin.settler is not None and self._hold is not None
         return self._origin.settler.settle(self._hold, ask)
 
+    def _reply(self, value: Data | None, key: Data | None, headers: Headers | None) -> Coroutine[Any, Any, bool]:
+        assert self._origin.settler is not None
+        return send_reply(self._origin.settler.connections, self.topic, self.headers, on_the_wire(value, key, headers))
+
     def _leave_block(self, error: BaseException | None, with_traceback: bool = False) -> None:
         assert self._hold is not None
         if self._hold.request is None:  # else the block has said itself what becomes of it
@@ -194,6 +201,10 @@ class Received(Held):
     def extend(self, time: float = 0) -> Pending[None]:
         """Extends the lease to `time` seconds from now; 0 means the subscription's lease."""
         return self._settle(extend(time))
+
+    async def reply(self, value: Data | None, *, key: Data | None = None, headers: Headers | None = None) -> bool:
+        """Replies to a request. Returns False if nobody waits for it any more. It does not settle the message."""
+        return await runtime.run(self._reply(value, key, headers))
 
     async def __aenter__(self: S) -> S:
         return self

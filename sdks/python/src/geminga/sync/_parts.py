@@ -66,6 +66,10 @@ class Received(Held):
         """Extends the lease to `time` seconds from now; 0 means the subscription's lease."""
         return self._ask(_message.extend(time), wait)
 
+    def reply(self, value: Data | None, *, key: Data | None = None, headers: Headers | None = None) -> bool:
+        """Replies to a request. Returns False if nobody waits for it any more. It does not settle the message."""
+        return runtime.block(self._reply(value, key, headers))
+
     def __enter__(self) -> Received:
         return self
 
