@@ -6,6 +6,7 @@
 //! | operation | used by |
 //! |---|---|
 //! | [`Payload::records`] reads borrowed [`Record`]s | conversion, compaction, search by timestamp, placement of keys |
+//! | [`filter::Filter`] tests their headers | subscriptions and readers with a filter |
 //! | [`Payload::retain`] leaves records out and keeps format, codec and offsets | compaction, reads of a compacted view |
 //! | `Writer::write` takes a record of any format | conversion: [`as_native`], [`kafka::as_kafka`] |
 //! | [`pulsar::entries`] writes native messages one by one | Pulsar consumers, which get their own format as it is stored |
@@ -15,6 +16,7 @@
 
 mod convert;
 mod envelope;
+pub mod filter;
 pub mod kafka;
 pub mod kept_runs;
 pub mod native;

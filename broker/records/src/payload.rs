@@ -123,11 +123,11 @@ pub struct Retained {
     pub uncompressed_size: u32,
 }
 
-/// Reads the records of an inflated payload in the order of their offsets.
-#[derive(Debug)]
+/// Reads the records of an inflated payload in the order of their offsets. A clone shares the payload.
+#[derive(Clone, Debug)]
 pub struct Records(Reader);
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Reader {
     Native(native::Reader),
     Kafka(kafka::Records, kafka::Position),
@@ -193,6 +193,16 @@ impl<'a> Record<'a> {
                 Headers::Pulsar(pulsar::headers::Headers::new(bytes, shared))
             }
         }
+    }
+
+    /// The value of the first of [`Self::headers`] with this name; a null value is an empty one. Allocates nothing.
+    #[must_use]
+    pub fn header(&self, name: &[u8]) -> Option<&'a [u8]> {
+        let found = match self.headers {
+            EncodedHeaders::Native(bytes) => native::first_header(bytes, name),
+            _ => self.headers().find(|header| header.0 == name),
+        };
+        found.map(|(_, value)| value.unwrap_or_default())
     }
 
     /// Whether the record deletes its key in a compacted topic. An empty value does so except in Kafka's format, which is why

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// The inflated records of a batch.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Records {
     plain: Bytes,
     count: u32,
@@ -26,7 +26,7 @@ pub struct Records {
 }
 
 /// A reader's progress through [`Records`].
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Position {
     /// The next record's first byte; beyond the end after the last item.
     at: usize,

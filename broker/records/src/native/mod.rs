@@ -14,7 +14,7 @@ use geminga_proto::{
 };
 
 pub(crate) use self::{
-    reader::{Reader, delimited, headers, record, signed, skip},
+    reader::{Reader, delimited, first_header, headers, record, signed, skip},
     writer::{Parts, RECORDS_MAX, fits_batch},
 };
 use crate::{Retained, damaged, kafka::lz4_frame};

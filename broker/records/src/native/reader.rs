@@ -18,7 +18,7 @@ const EVENT_TIME_FIELD: u32 = 4;
 const OTHER_HEADER_FIELD: u32 = 5;
 
 /// Decodes the records that the SDK's reader finds in a payload.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Reader {
     all: records::Records,
     unread: records::Records,
@@ -88,6 +88,19 @@ pub(crate) fn headers(mut record: &[u8]) -> Vec<Header<'_>> {
     all.dedup_by_key(|(name, _)| *name);
     all.append(&mut others);
     all
+}
+
+/// The first of [`headers`] with this name.
+pub(crate) fn first_header<'a>(mut record: &'a [u8], name: &[u8]) -> Option<Header<'a>> {
+    let (mut mapped, mut other) = (None, None);
+    while !record.is_empty() {
+        match field(&mut record)? {
+            Field::MappedHeader(header) if header.0 == name => mapped = Some(header),
+            Field::OtherHeader(header) if header.0 == name => other = other.or(Some(header)),
+            _ => {}
+        }
+    }
+    mapped.or(other)
 }
 
 enum Field<'a> {
@@ -219,6 +232,8 @@ mod tests {
                     theirs.headers.iter().map(|(name, value)| (name.as_bytes(), Some(value.as_bytes()))).collect();
                 wanted.sort_unstable();
                 wanted.extend(theirs.more_headers.iter().map(|one| (one.name.as_bytes(), Some(&one.value[..]))));
+                let first = wanted.iter().find(|header| header.0 == b"a");
+                prop_assert_eq!(ours.header(b"a"), first.and_then(|header| header.1));
                 prop_assert_eq!(ours.headers().collect::<Vec<_>>(), wanted);
             }
         }

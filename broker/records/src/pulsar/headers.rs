@@ -23,7 +23,7 @@ pub const COMPRESSION: &str = "pulsar-compression";
 pub const UNCOMPRESSED_SIZE: &str = "pulsar-uncompressed-size";
 
 /// The headers that all messages of a frame have.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Shared {
     layout: Layout,
     added: Vec<(&'static str, Bytes)>,

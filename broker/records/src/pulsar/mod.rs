@@ -14,7 +14,7 @@ mod codec;
 pub mod headers;
 mod metadata;
 #[cfg(test)]
-mod other_side;
+pub(crate) mod other_side;
 mod reader;
 #[cfg(test)]
 mod tests;

@@ -141,7 +141,7 @@ impl<'a> Batch<'a> {
 }
 
 /// Decodes the messages of an inflated frame. Those that compaction has emptied are left out.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Reader {
     /// The metadata of a frame that is no batch.
     unbatched: Option<Bytes>,
