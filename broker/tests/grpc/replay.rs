@@ -481,3 +481,24 @@ async fn letters_before_one_that_was_replayed_in_order_are_passed_over_and_not_c
         assert_eq!((done.replayed, done.passed_over), expected);
     }
 }
+
+#[tokio::test]
+async fn a_dead_letter_and_its_replay_keep_the_priority_and_lose_the_ttl() {
+    const DAY_MS: u64 = 86_400_000;
+    let cluster = Cluster::start().await;
+    let client = subscribed(&cluster, 1, SubscriptionType::Shared).await;
+    let urgent = Message { priority: Some(7), ttl_ms: Some(DAY_MS), ..message("k", 1) };
+    send(&client, sending([message("k", 0), urgent])).await.expect("stored");
+    reject(&client, 2, "no").await;
+    assert_eq!(replay(&client, replaying()).await, (2, 0));
+
+    let peek = PeekRequest {
+        topic: TOPIC.into(),
+        from: offset(0),
+        messages_max: 4,
+        ..PeekRequest::default()
+    };
+    let found = client.subscriber().peek(peek).await.expect("peeked").into_inner();
+    let all: Vec<_> = found.deliveries.into_iter().map(|of| (of.priority, of.ttl_ms)).collect();
+    assert_eq!(all, [(vec![0, 7], vec![-1, DAY_MS.cast_signed()]), (vec![0, 7], vec![])]);
+}

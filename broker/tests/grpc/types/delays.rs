@@ -8,7 +8,10 @@ use geminga_proto::{
     v1::{OffsetRange, SubscriptionType},
 };
 
-use super::{TOPIC, consumer, delivery, explain, keyed, offsets, publish_batch, settings, started};
+use super::{
+    TOPIC, accept, consumer, delivery, explain, keyed, offsets, publish_batch, settings, settle,
+    started,
+};
 use crate::{
     console::lag,
     harness::{eventually, refused},
@@ -90,6 +93,28 @@ async fn a_reminder_holds_back_no_message_of_its_key_and_is_no_lag() {
     publish_batch(&client, delayed(&[0])).await;
     assert_eq!(offsets(&delivery(&mut consumer).await), [1]);
     assert_eq!(explain(&client).await.delays_ignored, 0);
+}
+
+#[tokio::test]
+async fn half_a_million_messages_of_which_every_second_waits_do_not_stop_a_subscription() {
+    const MESSAGES: u64 = 520_000;
+    let (cluster, client) = started().await;
+    let mut consumer = consumer(&client, "one", &settings(SubscriptionType::Shared)).await;
+    let every_second_tomorrow = [86_400_000, 0].repeat(2_000);
+    for _ in 0..MESSAGES / 4_000 {
+        publish_batch(&client, delayed(&every_second_tomorrow)).await;
+    }
+    let mut settled = Vec::new();
+    while (settled.len() as u64) < MESSAGES / 2 {
+        let got = delivery(&mut consumer).await;
+        assert_eq!(settle(&mut consumer, accept(&got)).await, Ok(0));
+        settled.extend(offsets(&got));
+    }
+    settled.sort_unstable();
+    assert!(settled.into_iter().eq((1..MESSAGES).step_by(2)), "each once, and none early");
+    assert_eq!(u64::from(cluster.subscription(TOPIC, "s").await.cursors[0].holes), MESSAGES / 2);
+    publish_batch(&client, delayed(&[0])).await;
+    assert_eq!(offsets(&delivery(&mut consumer).await), [MESSAGES]);
 }
 
 #[tokio::test]
