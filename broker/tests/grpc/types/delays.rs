@@ -104,7 +104,7 @@ async fn half_a_million_messages_of_which_every_second_waits_do_not_stop_a_subsc
     for _ in 0..MESSAGES / 4_000 {
         publish_batch(&client, delayed(&every_second_tomorrow)).await;
     }
-    let mut settled = Vec::new();
+    let mut settled: Vec<u64> = Vec::new();
     while (settled.len() as u64) < MESSAGES / 2 {
         let got = delivery(&mut consumer).await;
         assert_eq!(settle(&mut consumer, accept(&got)).await, Ok(0));
