@@ -30,5 +30,24 @@ environment() {
     "${PYTHON:-python3}" -m pip --python bin/python install --quiet --disable-pip-version-check --no-compile "$@"
 }
 
+maven_plugin=org.apache.maven.plugins:maven-dependency-plugin:3.6.1
+
+# GROUP:ARTIFACT:VERSION..., with all that they need, into lib/.
+maven_jars() {
+    local coordinates group artifact release wanted=
+    for coordinates; do
+        IFS=: read -r group artifact release <<<"$coordinates"
+        wanted+="<dependency><groupId>$group</groupId><artifactId>$artifact</artifactId><version>$release</version></dependency>"
+    done
+    cat >pom.xml <<POM
+<project>
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>geminga</groupId><artifactId>tools</artifactId><version>0</version>
+  <dependencies>$wanted</dependencies>
+</project>
+POM
+    mvn --batch-mode --quiet "$maven_plugin:copy-dependencies" -DincludeScope=runtime -DoutputDirectory=lib
+}
+
 # A version that changes with these files.
 pins() { cat "$@" | sha256sum | cut -c1-16; }

@@ -21,6 +21,7 @@ ISSUER = "https://issuer.invalid"
 class Encrypted:
     kafka: str
     pulsar: str
+    amqp: str
     ca: Path
 
 
@@ -59,7 +60,7 @@ def _issue_jwt(keys: Path) -> str:
 @contextmanager
 def encrypted(directory: Path) -> Iterator[Encrypted]:
     with standalone(directory, _tls(directory / "certs")) as server:
-        yield Encrypted(server.kafka, server.pulsar, directory / "certs/ca.crt")
+        yield Encrypted(server.kafka, server.pulsar, server.amqp, directory / "certs/ca.crt")
 
 
 @contextmanager
@@ -73,4 +74,4 @@ def guarded(directory: Path) -> Iterator[Guarded]:
         [token] = geminga(*admin, "token", "create", f"user:{USER}")
         for principal in (f"user:{USER}", f"oidc:corp:{USER}", f"cert:{USER}"):
             geminga(*admin, "grant", "add", principal, "manage", "public/default")
-        yield Guarded(server.kafka, server.pulsar, ca, token, jwt, certs / f"client-{USER}.crt", certs / f"client-{USER}.key")
+        yield Guarded(server.kafka, server.pulsar, server.amqp, ca, token, jwt, certs / f"client-{USER}.crt", certs / f"client-{USER}.key")

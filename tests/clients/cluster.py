@@ -35,7 +35,7 @@ class Cluster:
     def __init__(self, directory: Path, processes: ExitStack, lease_ms: int, protocol: str) -> None:
         self._directory, self._processes = directory, processes
         self._addresses = {name: {flag: reserve_address() for flag in ("broker", "broker-health", protocol)} for name in BROKERS}
-        self.kafka, self.pulsar = (self._listeners(name) for name in ("kafka", "pulsar"))
+        self.kafka, self.pulsar, self.amqp = (self._listeners(name) for name in ("kafka", "pulsar", "amqp"))
         self.url = ",".join(f"http://{addresses['broker']}" for addresses in self._addresses.values())
         self._starts = 0
         etcd, peer = f"http://{reserve_address()}", f"http://{reserve_address()}"

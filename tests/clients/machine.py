@@ -47,7 +47,7 @@ def _command(words: Words) -> list[str]:
 
 def _environment(more: Mapping[str, str] | None) -> dict[str, str]:
     """Without the user's settings, which may name other servers."""
-    theirs = ("GEMINGA_", "KAFKA_", "KGO_", "RDKAFKA_", "KCAT_", "PULSAR_", "TEST", "SUBTESTS", "ZOOKEEPER_", "OTEL_")
+    theirs = ("GEMINGA_", "KAFKA_", "KGO_", "RDKAFKA_", "KCAT_", "PULSAR_", "TEST", "SUBTESTS", "ZOOKEEPER_", "OTEL_", "CELERY_")
     kept = ("GEMINGA_TOOLS", "GEMINGA_EXECUTABLE")
     return {name: value for name, value in os.environ.items() if name in kept or not name.startswith(theirs)} | dict(more or {})
 

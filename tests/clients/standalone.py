@@ -11,6 +11,7 @@ from pathlib import Path
 from machine import Words, run, running
 
 FREE = "127.0.0.1:0"
+PROTOCOLS = ("kafka", "pulsar", "amqp")
 
 
 def geminga(*words: str | int | Path) -> list[str]:
@@ -21,6 +22,7 @@ def geminga(*words: str | int | Path) -> list[str]:
 class Standalone:
     kafka: str
     pulsar: str
+    amqp: str
     url: str
 
     def read(self, topic: str, count: int) -> list[str]:
@@ -32,15 +34,15 @@ class Standalone:
 def standalone(directory: Path, flags: Words = ()) -> Iterator[Standalone]:
     """Fails at the end if the server has died or panicked. Its log stays."""
     directory.mkdir(parents=True, exist_ok=True)
-    listeners = ["--listen", FREE, "--health-listen", FREE, "--kafka-listen", FREE, "--pulsar-listen", FREE]
+    listeners = ["--listen", FREE, "--health-listen", FREE, *(f"--{protocol}-listen={FREE}" for protocol in PROTOCOLS)]
     command: Words = [os.environ["GEMINGA_EXECUTABLE"], "standalone", "-o", "json", "--data-dir", directory / "data", *listeners, *flags]
     try:
         with running(command, directory / "server") as server:
             server.until(server.lines, "the server is ready")
             ready = json.loads(server.lines()[0])
             # With an empty address clients would take their default.
-            assert all(ready[protocol].startswith("127.0.0.1:") for protocol in ("kafka", "pulsar")), ready
-            yield Standalone(ready["kafka"], ready["pulsar"], ready["console"].removesuffix("/console/"))
+            assert all(ready[protocol].startswith("127.0.0.1:") for protocol in PROTOCOLS), ready
+            yield Standalone(ready["kafka"], ready["pulsar"], ready["amqp"], ready["console"].removesuffix("/console/"))
             log = server.err.read_text()
             assert server.process.poll() is None and "panicked" not in log, f"the server has failed:\n{log[-4000:]}"
     finally:

@@ -5,7 +5,7 @@
 //! `ROWS=text` runs only the rows whose promise or name has the text, and leaves the page alone.
 //!
 //! The rows with a Kafka client need Go, so only `cargo conformance` runs them; `KAFKA_CLIENT_LOG=1` shows what that client does.
-//! Those with a Pulsar client need Python as well, and have `PULSAR_CLIENT_LOG=1`.
+//! Those with a Pulsar client need Python as well, and have `PULSAR_CLIENT_LOG=1`. Those with an AMQP client need the same.
 //!
 //! The rows speak the protocol frame by frame, so that they see what any client may see, and say nothing of the SDK.
 //!
@@ -21,6 +21,7 @@
 #[path = "../cluster/harness/mod.rs"]
 mod harness;
 
+mod amqp;
 mod client;
 mod consumer;
 mod driver;
@@ -77,4 +78,20 @@ async fn pulsar_clients_meet_the_others_in_the_cluster() {
     kafka::driver();
     pulsar::python();
     run::all_rows(Shape::Cluster, rows::with_pulsar()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs Go and Python: cargo conformance"]
+async fn amqp_clients_meet_the_others_in_the_standalone() {
+    kafka::driver();
+    amqp::python();
+    run::all_rows(Shape::Standalone, rows::with_amqp()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs Go and Python: cargo conformance"]
+async fn amqp_clients_meet_the_others_in_the_cluster() {
+    kafka::driver();
+    amqp::python();
+    run::all_rows(Shape::Cluster, rows::with_amqp()).await;
 }

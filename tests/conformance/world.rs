@@ -35,6 +35,7 @@ pub(crate) struct Setup {
     /// None: no listener.
     pub(crate) kafka: Option<Addressing>,
     pub(crate) pulsar: Option<Addressing>,
+    pub(crate) has_amqp: bool,
     /// After which an idle group expires; none: the default.
     pub(crate) expires_ms: Option<u64>,
 }
@@ -47,6 +48,7 @@ pub(crate) struct World {
     /// The addresses with which a Kafka client begins.
     pub(crate) kafka_seeds: Vec<String>,
     pub(crate) pulsar_seeds: Vec<String>,
+    pub(crate) amqp_seeds: Vec<String>,
     /// Of a standalone; a cluster has its own.
     listeners: Option<Listeners>,
 }
@@ -54,13 +56,14 @@ pub(crate) struct World {
 impl World {
     /// Starts the processes and waits until they answer.
     pub(crate) async fn start(shape: Shape, setup: Setup) -> Self {
-        let Setup { kafka, pulsar, expires_ms } = setup;
+        let Setup { kafka, pulsar, has_amqp, expires_ms } = setup;
         let settings = Vec::from_iter(expires_ms.map(|ms| ("kafka-expires-ms", ms.to_string())));
         let (mut standalone, mut cluster, mut own) = (None, None, None);
-        let seeds = |listeners: &Listeners| ["kafka", "pulsar"].map(|name| listeners.seeds(name));
-        let [kafka_seeds, pulsar_seeds] = match shape {
+        let seeds =
+            |listeners: &Listeners| ["kafka", "pulsar", "amqp"].map(|name| listeners.seeds(name));
+        let [kafka_seeds, pulsar_seeds, amqp_seeds] = match shape {
             Shape::Standalone => {
-                let listeners = own.insert(Listeners::new(kafka, pulsar).await);
+                let listeners = own.insert(Listeners::new(kafka, pulsar, has_amqp).await);
                 let mut flags = listeners.add();
                 flags.extend(settings.iter().map(|(key, value)| format!("--{key}={value}")));
                 let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
@@ -68,12 +71,21 @@ impl World {
                 seeds(listeners)
             }
             Shape::Cluster => {
-                let spec = ClusterSpec { settings, kafka, pulsar, ..ClusterSpec::default() };
+                let spec =
+                    ClusterSpec { settings, kafka, pulsar, has_amqp, ..ClusterSpec::default() };
                 let started = cluster.insert(RwLock::new(Cluster::start(spec).await));
                 seeds(&started.get_mut().listeners)
             }
         };
-        let world = Self { shape, standalone, cluster, kafka_seeds, pulsar_seeds, listeners: own };
+        let world = Self {
+            shape,
+            standalone,
+            cluster,
+            kafka_seeds,
+            pulsar_seeds,
+            amqp_seeds,
+            listeners: own,
+        };
         world.answers().await;
         world
     }

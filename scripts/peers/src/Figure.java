@@ -4,6 +4,7 @@ enum Figure {
     P50("end to end p50, ms", "end_to_end_ms.p50"),
     P99("end to end p99, ms", "end_to_end_ms.p99"),
     CPU("server CPU, us a message", "server_cpu_seconds_per_million"),
+    CONFIRM_P99("confirm p99, ms", null),
     COMMITS("commits/s", null),
     COMMIT_P50("commit p50, ms", null),
     COMMIT_P99("commit p99, ms", null),

@@ -22,7 +22,7 @@ record Geminga(Path executable, int bookies) {
     Map<Figure, Double> bench(Path parent, String workload) throws Exception {
         try (Server server = new Server(parent)) {
             int health = Machine.freePort();
-            String address = start(server, health, "off", "off");
+            String address = start(server, health, Map.of());
             JsonElement report = json("bench %s --keep --server http://%s --metrics 127.0.0.1:%d".formatted(workload, address, health));
             Map<Figure, Double> result = new EnumMap<>(Figure.class);
             for (Figure figure : Figure.values()) {
@@ -35,25 +35,33 @@ record Geminga(Path executable, int bookies) {
 
     Map<Figure, Double> serve(Clients clients) throws Exception {
         try (Server server = new Server()) {
-            return clients.run("geminga", "http://" + start(server, Machine.freePort(), "off", "off"));
+            return clients.run("geminga", "http://" + start(server, Machine.freePort(), Map.of()));
         }
     }
 
     /** For the clients of both protocols. */
     Listeners listen(Server server) throws Exception {
         String kafka = "127.0.0.1:" + Machine.freePort();
-        return new Listeners("http://" + start(server, Machine.freePort(), kafka, "off"), kafka);
+        return new Listeners("http://" + start(server, Machine.freePort(), Map.of("kafka", kafka)), kafka);
     }
 
     Pulsar.Urls listenForPulsar(Server server) throws Exception {
         String pulsar = "127.0.0.1:" + Machine.freePort();
-        return new Pulsar.Urls("pulsar://" + pulsar, "http://" + start(server, Machine.freePort(), "off", pulsar));
+        return new Pulsar.Urls("pulsar://" + pulsar, "http://" + start(server, Machine.freePort(), Map.of("pulsar", pulsar)));
     }
 
-    /** Returns its address. */
-    private String start(Server server, int health, String kafka, String pulsar) throws Exception {
+    /** Returns the address for AMQP clients. */
+    String listenForAmqp(Server server) throws Exception {
+        String amqp = "127.0.0.1:" + Machine.freePort();
+        start(server, Machine.freePort(), Map.of("amqp", amqp));
+        return amqp;
+    }
+
+    /** Takes the addresses of the protocols that are on beside gRPC. Returns its own. */
+    private String start(Server server, int health, Map<String, String> protocols) throws Exception {
         String address = "127.0.0.1:" + Machine.freePort();
-        String listeners = "--listen %s --health-listen 127.0.0.1:%d --kafka-listen %s --pulsar-listen %s".formatted(address, health, kafka, pulsar);
+        String listeners = "--listen %s --health-listen 127.0.0.1:%d".formatted(address, health);
+        for (String name : List.of("kafka", "pulsar", "amqp")) listeners += " --" + name + "-listen " + protocols.getOrDefault(name, "off");
         server.start(command("standalone --data-dir data --bookies " + bookies + " " + listeners), () -> Server.answers(health, "/readyz"));
         return address;
     }

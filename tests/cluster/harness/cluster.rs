@@ -25,6 +25,8 @@ pub(crate) struct ClusterSpec {
     pub(crate) kafka: Option<Addressing>,
     /// The same for Pulsar clients.
     pub(crate) pulsar: Option<Addressing>,
+    /// Whether the brokers listen for AMQP clients.
+    pub(crate) has_amqp: bool,
 }
 
 impl Default for ClusterSpec {
@@ -37,6 +39,7 @@ impl Default for ClusterSpec {
             environment: Vec::new(),
             kafka: None,
             pulsar: None,
+            has_amqp: false,
         }
     }
 }
@@ -97,7 +100,7 @@ impl Cluster {
             environment: spec.environment.clone(),
             directory,
             direct,
-            listeners: Listeners::new(spec.kafka, spec.pulsar).await,
+            listeners: Listeners::new(spec.kafka, spec.pulsar, spec.has_amqp).await,
         };
         for (number, bookie) in spec.bookies.iter().enumerate() {
             cluster.add_bookie(&format!("bookie-{number}"), bookie).await;

@@ -1,4 +1,4 @@
-//! The brokers' listeners for Kafka and Pulsar clients, and the addresses with which those clients begin.
+//! The brokers' listeners for Kafka, Pulsar and AMQP clients, and the addresses with which those clients begin.
 
 #![allow(dead_code, reason = "each test target uses a part of the harness")]
 
@@ -20,9 +20,14 @@ pub(crate) enum Addressing {
 pub(crate) struct Listeners(BTreeMap<&'static str, (Vec<String>, Option<Balancer>)>);
 
 impl Listeners {
-    pub(crate) async fn new(kafka: Option<Addressing>, pulsar: Option<Addressing>) -> Self {
+    pub(crate) async fn new(
+        kafka: Option<Addressing>,
+        pulsar: Option<Addressing>,
+        has_amqp: bool,
+    ) -> Self {
+        let amqp = has_amqp.then_some(Addressing::Owners);
         let mut all = BTreeMap::new();
-        for (protocol, addressing) in [("kafka", kafka), ("pulsar", pulsar)] {
+        for (protocol, addressing) in [("kafka", kafka), ("pulsar", pulsar), ("amqp", amqp)] {
             let front = match addressing {
                 None => continue,
                 Some(Addressing::Owners) => None,
@@ -40,7 +45,9 @@ impl Listeners {
             let listen = format!("127.0.0.1:{}", ports::free());
             let addressing = if front.is_some() { "front" } else { "owners" };
             flags.push(format!("--{protocol}-listen={listen}"));
-            flags.push(format!("--{protocol}-addressing={addressing}"));
+            if *protocol != "amqp" {
+                flags.push(format!("--{protocol}-addressing={addressing}"));
+            }
             if let Some(front) = front {
                 front.add(&listen);
                 // A Pulsar client stays at the address that it has dialed.

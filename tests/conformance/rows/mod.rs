@@ -1,5 +1,6 @@
 //! The table of rows: each has a function with the scenario, and a name that states the fact.
 
+mod amqp;
 mod bad_input;
 mod compaction;
 mod dead_letter;
@@ -54,7 +55,7 @@ macro_rules! rows {
 
 /// Every row.
 pub(crate) fn table() -> Vec<Row> {
-    native().into_iter().chain(with_kafka()).chain(with_pulsar()).collect()
+    native().into_iter().chain(with_kafka()).chain(with_pulsar()).chain(with_amqp()).collect()
 }
 
 /// The rows that need nothing but the executable.
@@ -137,7 +138,8 @@ pub(crate) fn native() -> Vec<Row> {
     }
 }
 
-const OWNERS: Setup = Setup { kafka: Some(Addressing::Owners), pulsar: None, expires_ms: None };
+const OWNERS: Setup =
+    Setup { kafka: Some(Addressing::Owners), pulsar: None, has_amqp: false, expires_ms: None };
 const FRONT: Setup = Setup { kafka: Some(Addressing::Front), ..OWNERS };
 const EXPIRING: Setup = Setup { expires_ms: Some(kafka::keeping::EXPIRES_MS), ..OWNERS };
 
@@ -160,6 +162,19 @@ pub(crate) fn with_kafka() -> Vec<Row> {
         "kafka-retention": calm(OWNERS) "cleanup.policy=compact keeps the latest record of each key at its offset: null deletes, empty does not" = kafka::keeping::compaction;
         "kafka-faults": harm(OWNERS) "brokers by their own addresses: an idempotent producer and groups of both protocols lose nothing through kill -9 and moves of owner and coordinator" = kafka::faults::nothing_is_lost;
         "kafka-faults": harm(FRONT) "one address for all brokers: the same behind a balancer, which also loses the answers before a kill" = kafka::faults::nothing_is_lost;
+    }
+}
+
+const AMQP: Setup = Setup { has_amqp: true, ..OWNERS };
+
+/// The rows with an AMQP client on one side.
+#[rustfmt::skip]
+pub(crate) fn with_amqp() -> Vec<Row> {
+    rows! {
+        "amqp-records": calm(AMQP) "what AMQP publishes, gRPC and Kafka read with its routing key as the subject; what they, REST and the CLI write, AMQP gets" = amqp::protocols_read_each_other;
+        "amqp-queues": calm(AMQP) "a queue is explained as any subscription, and a native consumer gets what an AMQP client left unacknowledged" = amqp::a_queue_is_a_subscription;
+        "amqp-routing": calm(AMQP) "a message published at one broker right after bind-ok or unbind-ok at another is routed by that change" = amqp::bindings_hold_at_every_broker;
+        "amqp-faults": harm(AMQP) "confirmed messages, acks, exchanges and bindings survive kill -9 and a move of the owner" = amqp::nothing_confirmed_is_lost;
     }
 }
 

@@ -1,0 +1,41 @@
+"""Servers, connections and names for the tests that drive RabbitMQ's clients."""
+
+import re
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from connections import connect
+from rabbitmq import RabbitMQ, rabbitmq
+from standalone import Standalone, standalone
+
+
+@pytest.fixture(scope="session")
+def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Standalone]:
+    with standalone(tmp_path_factory.mktemp("geminga")) as started:
+        yield started
+
+
+@pytest.fixture(scope="session")
+def reference(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RabbitMQ]:
+    with rabbitmq(tmp_path_factory.mktemp("rabbitmq")) as started:
+        yield started
+
+
+@pytest.fixture(params=["server", "reference"])
+def address(request: pytest.FixtureRequest) -> str:
+    """A test with this fixture also runs against RabbitMQ, which shows that it expects what RabbitMQ does."""
+    return str(request.getfixturevalue(request.param).amqp)
+
+
+@pytest.fixture
+def channel(address: str) -> Iterator[Any]:
+    with connect(address) as connection:
+        yield connection.channel()
+
+
+@pytest.fixture
+def name(request: pytest.FixtureRequest) -> str:
+    """The test's own name for a queue or an exchange."""
+    return re.sub(r"[^A-Za-z0-9]+", "-", request.node.name).strip("-")

@@ -1,0 +1,32 @@
+"""RabbitMQ, the reference: one node on reserved ports of loopback."""
+
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from machine import HERE, Words, install, reserve_address, run, running
+
+
+@dataclass(frozen=True)
+class RabbitMQ:
+    amqp: str
+    script: Words
+
+    def ctl(self, *words: str | int | Path) -> list[str]:
+        return run([*self.script, "ctl", *words]).lines()
+
+
+@contextmanager
+def rabbitmq(directory: Path, port: str = "") -> Iterator[RabbitMQ]:
+    install("rabbitmq")  # not on the time of its start
+    directory.mkdir(parents=True, exist_ok=True)
+    free, node, epmd = (reserve_address().partition(":")[2] for _ in range(3))
+    script: Words = [HERE / "../../scripts/peers/rabbitmq", directory, epmd]
+    try:
+        with running([*script, "serve", port or free, node], directory / "server") as server:
+            server.until(lambda: "Server startup complete" in server.out.read_text(), "RabbitMQ is ready")
+            yield RabbitMQ(f"127.0.0.1:{port or free}", script)
+    finally:
+        shutil.rmtree(directory / "data", ignore_errors=True)

@@ -1,0 +1,23 @@
+"""The suites of AMQP 0-9-1, and their sets."""
+
+import sys
+from functools import partial
+
+import upstream
+from rabbitmq import rabbitmq
+from runner import Suite, main, ours
+from standalone import standalone
+
+SUITES: dict[str, Suite] = {
+    "applications": ours("spring etcd", "test_applications.py"),
+    "python": ours("rabbitmq", "test_pika.py", "test_aio_pika.py", "test_differential.py", "test_import.py"),
+    "amqp091-go": partial(upstream.amqp091_go, standalone),
+    "kombu": partial(upstream.kombu, standalone),
+    "amqp091-go-channels": partial(upstream.amqp091_go_channels, standalone),
+    "amqp091-go-reference": partial(upstream.amqp091_go, rabbitmq),
+    "kombu-reference": partial(upstream.kombu, rabbitmq),
+}
+SETS = {"quick": ["applications", "python", "amqp091-go", "kombu"], "all": list(SUITES)}
+
+if __name__ == "__main__":
+    sys.exit(main(SUITES, SETS, sys.argv[1:]))
