@@ -80,6 +80,7 @@ impl Memory {
         limits.dispatch_bytes_max = self.share(8, 24, 2048);
         limits.http_bodies_bytes_max = self.share(8, 16, 1024);
         limits.schemas_bytes_max = self.share(8, 16, 1024);
+        limits.inboxes_bytes_max = self.share(8, 24, 1024);
         limits.relay_bytes_max = self.share(32, 32, 512);
     }
 

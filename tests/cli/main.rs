@@ -14,6 +14,7 @@ mod policies;
 mod processing;
 mod queues;
 mod readme;
+mod requests;
 mod schemas;
 mod survival;
 mod topics;

@@ -170,6 +170,16 @@ class Driver:
             time = [request["ms"] / 1000] if "ms" in request else []
             await getattr(message, verb)(*time, **options(request, "reason"))
 
+    async def request(self, request: Json) -> Json:
+        reply = await self.client.request(request["topic"], decoded(request["value"]), **options(request, "timeout_ms"))
+        headers = [[name, encoded(value)] for name, value in reply.all_headers]
+        return {"key": encoded(reply.key), "value": encoded(reply.value), "headers": headers}
+
+    async def reply(self, request: Json) -> Json:
+        message, key = self.messages[request["message"], 0], decoded(request.get("key"))
+        headers = [(name, base64.b64decode(value)) for name, value in request.get("headers", [])]
+        return {"taken": await message.reply(decoded(request.get("value")), key=key, headers=headers)}
+
     async def seek(self, request: Json) -> None:
         await self.client.seek(request["topic"], request["subscription"], position(request["to"]))
 

@@ -10,6 +10,7 @@ mod faults;
 mod growing;
 mod load;
 mod publishing;
+mod requests;
 mod schemas;
 mod script;
 mod served;
@@ -151,6 +152,9 @@ rows! {
         tls_tokens_and_certificates_admit_authorized_clients,
         a_lease_is_extended_for_work_and_not_for_a_handler_that_hangs,
         closing_leaves_no_task_and_no_connection,
+    }
+    Standalone requests {
+        each_request_gets_its_own_reply_and_each_failure_says_what_happened,
     }
     Standalone schemas {
         schemas_are_registered_found_and_checked_with_their_references,

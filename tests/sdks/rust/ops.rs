@@ -114,6 +114,23 @@ impl Objects {
             "flush" => self.producer(fields).flush().await?,
             "receive" => return self.receive(fields).await,
             "pull" => return self.pull(fields).await,
+            "request" => {
+                let (client, within) =
+                    (self.client(), fields.time("timeout_ms").unwrap_or_default());
+                let reply = client.request(fields.name("topic"), fields.record(), within).await?;
+                return Ok(message(
+                    geminga_client::MessageId { segment: 0, offset: 0 },
+                    &reply,
+                    0,
+                    0,
+                ));
+            }
+            "reply" => {
+                let Object::Received(one) = self.get(fields.id("message")) else {
+                    panic!("no message")
+                };
+                return Ok(json!({"taken": one.reply(fields.record()).await?}));
+            }
             "settle" => self.settle(fields).await?,
             "close" => match self.get(fields.id("object")) {
                 Object::Producer(producer) => producer.close().await?,

@@ -45,6 +45,12 @@ func (d *driver) begin(r *request) func() (object, error) {
 			Logger: logger(),
 		})
 		return func() (object, error) { return nil, err }
+	case "reply":
+		m := d.objects[r.Message].(*geminga.Received)
+		return func() (object, error) {
+			taken, err := m.Reply(ctx, r.message())
+			return object{"taken": taken}, err
+		}
 	case "settle":
 		wait := d.settle(r)
 		return func() (object, error) { return nil, wait(ctx) }
@@ -239,6 +245,12 @@ func (d *driver) call(client *geminga.Client, r *request) (object, error) {
 		}
 		_, err = d.keep(r, pulled, err)
 		return object{"messages": messages}, err
+	case "request":
+		reply, err := client.Request(ctx, r.Topic, r.message(), r.TimeoutMs.duration())
+		if err != nil {
+			return nil, err
+		}
+		return show(&geminga.Stored{Message: *reply}, 0), nil
 	case "schemas":
 		return d.keep(r, client.Schemas(r.Namespace), nil)
 	case "seek":
