@@ -58,6 +58,7 @@ mod pattern;
 mod places;
 mod processor;
 mod producer;
+mod queue;
 mod record;
 mod request;
 pub mod routing;
@@ -77,12 +78,16 @@ pub use consumer::{
 pub use damage::Damage;
 pub use error::{Error, Refused};
 pub use geminga_proto::{
-    access,
+    SUBJECT_HEADER, access,
+    index::PRIORITY_MAX,
     names::{NamespaceName, SubscriptionName, TenantName, TopicName},
     outputs::OUTPUTS_MAX,
     reason::{Reason, Retry},
     txn::TxnId,
-    v1::{Partitioner, RetryPolicy, SubscriptionSettings, SubscriptionType},
+    v1::{
+        ExpiredAction, Overflow, Partitioner, QueueSettings, RetryPolicy, SubscriptionSettings,
+        SubscriptionType,
+    },
 };
 pub use message::{Level, Message, MessageId, Receipt, Stored, namespace_name, topic_name};
 pub use pattern::{PatternBuilder, PatternConsumer};

@@ -36,10 +36,11 @@ pub struct Record {
     pub event_time_ms: Option<u64>,
     /// Like [`Message::deliver_at_ms`]; `None` in received messages.
     pub deliver_at_ms: Option<u64>,
-    /// From 0 to 31. Shared subscriptions with priorities deliver the highest first. 0 in received messages.
+    /// From 0 to 31. Shared subscriptions with priorities deliver the highest first. Of the ways to read a message, only a
+    /// peek reports its priority and TTL.
     pub priority: u32,
     /// The time to live, counted from the publish time, or from the delivery time if that is later; at most 100 years. With 0 the
-    /// message is delivered only if a consumer can take it at once. `None` in received messages.
+    /// message is delivered only if a consumer can take it at once.
     pub ttl_ms: Option<u64>,
 }
 

@@ -14,7 +14,7 @@ test.afterAll(() => sandbox.clear());
 // Any refusal after the log-in fails the test.
 test.beforeEach(({ expected }) => void expected.push(/^401 .*whoami$/));
 
-const CHANGES = /^(Create|Delete|Publish|Set|Replay|Discard|Cancel|Move|Drain|Add|Remove|Revoke|Disable)/;
+const CHANGES = /^(Create|Delete|Publish|Set|Replay|Discard|Cancel|Move|Drain|Add|Remove|Revoke|Disable|Edit|Purge)/;
 
 /** Goes to every page, also those that no link offers, and gives the changes that are offered there. */
 async function offered(page: Page): Promise<string[]> {
@@ -50,8 +50,8 @@ async function offered(page: Page): Promise<string[]> {
 const PEOPLE: Record<string, string[]> = {
   'view acme': [],
   [`publish ${ORDERS}`]: ['Publish'],
-  [`consume ${ORDERS}`]: ['Cancel', 'Create a subscription', 'Move'],
-  [`consume ${ORDERS}:billing`]: ['Cancel', 'Move'],
+  [`consume ${ORDERS}`]: ['Cancel', 'Create a subscription', 'Move', 'Purge'],
+  [`consume ${ORDERS}:billing`]: ['Cancel', 'Move', 'Purge'],
   'admin acme': [
     'Add a grant',
     'Cancel',
@@ -60,9 +60,11 @@ const PEOPLE: Record<string, string[]> = {
     'Create a topic',
     'Delete',
     'Discard',
+    'Edit',
     'Move',
     'Publish',
     'Publish again',
+    'Purge',
     'Remove',
     'Replay',
     'Set',

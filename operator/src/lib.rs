@@ -28,6 +28,7 @@ pub mod metrics;
 pub mod operator;
 mod quantity;
 pub mod server;
+pub mod server_queue;
 pub mod server_resource;
 pub mod server_schema;
 pub mod workloads;

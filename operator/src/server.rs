@@ -23,6 +23,7 @@ use crate::{
     access_rule::Rule,
     crd::{Partitioner, PolicyValues, StartAt, SubscriptionKind, on_the_wire, own_values},
     metrics::Metrics,
+    server_queue::Queue,
     server_resource::{Found, ServerResource, Settings},
     server_schema::{self, SchemaSeen, SchemaWish},
 };
@@ -362,7 +363,9 @@ impl Server for AdminServer {
     async fn update(&self, resource: &ServerResource) -> Result<(), ServerError> {
         match resource {
             ServerResource::Subscription { topic, name, settings, .. } => {
-                self.call(self.admin().update_subscription(topic, name, to_wire(settings))).await?;
+                let (queue, settings) = (Some(settings.queue.on_the_wire()), to_wire(settings));
+                self.call(self.admin().update_subscription_with(topic, name, settings, queue))
+                    .await?;
             }
             ServerResource::Topic { name, segments: Some(segments), .. } => {
                 self.call(self.admin().grow_topic(name, *segments)).await?;
@@ -447,7 +450,11 @@ impl AdminServer {
             }
             ServerResource::Subscription { topic, name, .. } => {
                 let found = admin.subscription(topic, name).await?;
-                Found::Subscription(from_wire(found.settings.unwrap_or_default()))
+                let queue = Box::new(Queue::of_wire(found.queue.unwrap_or_default()));
+                Found::Subscription(Settings {
+                    queue,
+                    ..from_wire(found.settings.unwrap_or_default())
+                })
             }
         })
     }
@@ -475,8 +482,9 @@ impl AdminServer {
                     StartAt::Earliest => Start::Earliest,
                     StartAt::Latest => Start::Latest,
                 };
-                let settings = Some(to_wire(settings));
-                admin.create_subscription_as(topic, name, start, settings).await.map(drop)
+                let (queue, settings) =
+                    (Some(settings.queue.on_the_wire()), Some(to_wire(settings)));
+                admin.create_subscription_with(topic, name, start, settings, queue).await.map(drop)
             }
         }
     }
@@ -555,6 +563,7 @@ fn from_wire(settings: SubscriptionSettings) -> Settings {
         backoff_ms_max: retry.backoff_ms_max,
         dead_letter_topic: retry.dead_letter_topic,
         lease_ms: settings.lease_ms,
+        queue: Box::default(),
     }
 }
 
@@ -577,6 +586,7 @@ mod tests {
                 backoff_ms_max: 60_000,
                 dead_letter_topic: "public/default/dead".into(),
                 lease_ms: 30_000,
+                queue: Box::default(),
             };
             assert_eq!(from_wire(to_wire(&settings)), settings);
         }

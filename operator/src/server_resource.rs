@@ -6,9 +6,12 @@ use geminga_proto::names::{NameError, NamespaceName, SubscriptionName, TenantNam
 use kube::{ResourceExt, core::object::HasStatus};
 use serde::{Deserialize, Serialize};
 
-use crate::crd::{
-    ClusterRef, DeletionPolicy, Partitioner, PolicySpec, PolicyValues, ResourceStatus, StartAt,
-    Subscription, SubscriptionKind, Tenant, Topic, TopicNamespace,
+use crate::{
+    crd::{
+        ClusterRef, DeletionPolicy, Partitioner, PolicySpec, PolicyValues, ResourceStatus, StartAt,
+        Subscription, SubscriptionKind, Tenant, Topic, TopicNamespace,
+    },
+    server_queue::Queue,
 };
 
 /// The longest pause between deliveries where a subscription names none.
@@ -48,7 +51,7 @@ pub enum ServerResource {
         name: SubscriptionName,
         /// The start position of a new subscription.
         start: StartAt,
-        /// Type, retry policy and lease.
+        /// Type, retry policy, lease and queue settings.
         settings: Settings,
     },
 }
@@ -69,6 +72,8 @@ pub struct Settings {
     pub dead_letter_topic: String,
     /// The time that a consumer holds a delivered message.
     pub lease_ms: u64,
+    /// Filter, priorities, expiry and length limits.
+    pub queue: Box<Queue>,
 }
 
 impl Settings {
@@ -323,6 +328,7 @@ impl Described for Subscription {
             backoff_ms_max: unsigned(spec.backoff_max_ms),
             dead_letter_topic: spec.dead_letter_topic.clone().unwrap_or_default(),
             lease_ms: unsigned(spec.lease_ms),
+            queue: Box::new(Queue::of_spec(spec)),
         };
         Ok(Wish {
             resource: ServerResource::Subscription {

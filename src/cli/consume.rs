@@ -11,8 +11,8 @@ use std::time::Duration;
 use clap::ValueEnum;
 use futures::{FutureExt, StreamExt};
 use geminga_client::{
-    Client, Consumer, ConsumerBuilder, Position, Reason, Received, Retry, Start, SubscriptionName,
-    SubscriptionSettings, SubscriptionType,
+    Client, Consumer, ConsumerBuilder, Position, QueueSettings, Reason, Received, Retry, Start,
+    SubscriptionName, SubscriptionSettings, SubscriptionType,
 };
 use geminga_runtime::{
     telemetry::{LogFormat, init_logging},
@@ -74,6 +74,10 @@ pub(crate) struct ConsumeArgs {
     /// The subscription's type, if it has to be created.
     #[arg(long = "type", value_enum)]
     kind: Option<Kind>,
+    /// Only messages for which this is true, such as "subject MATCHES 'order.*.eu'". With a subscription: its filter, if it has to be
+    /// created; one that exists with other queue settings is refused.
+    #[arg(long, value_name = "CONDITION")]
+    filter: Option<String>,
     /// A name for this consumer; it replaces another one of the same name.
     #[arg(long)]
     name: Option<String>,
@@ -119,7 +123,17 @@ enum Then {
     Reject,
 }
 
+impl ConsumeArgs {
+    fn queue(&self) -> Option<QueueSettings> {
+        self.filter.clone().map(|filter| QueueSettings { filter, ..QueueSettings::default() })
+    }
+}
+
 pub(crate) async fn run(args: ConsumeArgs, global: &Global) -> Result<(), Failure> {
+    if args.filter.is_some() && !args.reader && args.from.is_none() && args.pattern.is_none() {
+        let words = "--filter applies only when the subscription is created: add --from, or change it with geminga sub update";
+        return Err(Failure::usage(words, "consume"));
+    }
     if args.kind.is_some() && args.from.is_none() && args.pattern.is_none() {
         let words = "--type applies only when the subscription is created: add --from with its start position";
         return Err(Failure::usage(words, "consume"));
@@ -155,6 +169,9 @@ pub(crate) async fn run(args: ConsumeArgs, global: &Global) -> Result<(), Failur
     if let Some(kind) = args.kind {
         let r#type = SubscriptionType::from(kind).into();
         builder = builder.settings(SubscriptionSettings { r#type, ..Default::default() });
+    }
+    if let Some(queue) = args.queue() {
+        builder = builder.queue(queue);
     }
     if let Some(name) = &args.name {
         builder = builder.name(name);

@@ -163,7 +163,7 @@ fn named_in(error: &Error, otherwise: &str) -> String {
 /// The exit code of each reason.
 pub(crate) fn code_of(reason: Reason) -> Code {
     match reason {
-        Reason::InvalidName => Code::Usage,
+        Reason::InvalidName | Reason::InvalidFilter => Code::Usage,
         Reason::TenantNotFound
         | Reason::NamespaceNotFound
         | Reason::TopicNotFound

@@ -9,7 +9,9 @@ use std::io;
 
 use clap::ValueEnum;
 use futures::FutureExt;
-use geminga_client::{Access, Batching, Compression, Pending, Producer, Receipt, Record, Routing};
+use geminga_client::{
+    Access, Batching, Compression, PRIORITY_MAX, Pending, Producer, Receipt, Record, Routing,
+};
 use geminga_runtime::units::Period;
 use serde_json::{Value, json};
 use tokio::{signal::ctrl_c, sync::mpsc};
@@ -42,6 +44,15 @@ pub(crate) struct ProduceArgs {
     /// A header for all messages; may be repeated.
     #[arg(short = 'H', long = "header", value_name = "NAME=VALUE", value_parser = args::header)]
     headers: Vec<(String, String)>,
+    /// The subject of all messages, such as order.paid.eu. Filters match it.
+    #[arg(long)]
+    subject: Option<String>,
+    /// The priority of all messages. Shared subscriptions with --priority-max deliver the highest first.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(..=i64::from(PRIORITY_MAX)))]
+    priority: Option<u32>,
+    /// The messages expire if no consumer has taken them after this long, such as 10m.
+    #[arg(long, value_name = "TIME")]
+    ttl: Option<Period>,
     /// A producer name. Sequence numbers continue where the last producer of this name stopped.
     #[arg(long)]
     name: Option<String>,
@@ -249,6 +260,11 @@ async fn send(
     for (name, value) in &args.headers {
         record = record.with_header(name, value.clone());
     }
+    if let Some(subject) = &args.subject {
+        record = record.with_subject(subject);
+    }
+    record.priority = args.priority.unwrap_or(record.priority);
+    record.ttl_ms = args.ttl.map(args::millis).or(record.ttl_ms);
     record = match (args.deliver_at, args.delay) {
         (Some(time), _) => record.with_deliver_at_ms(time),
         (None, Some(delay)) => record.with_delay(delay.0),

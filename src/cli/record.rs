@@ -30,7 +30,7 @@ const SHOWN_MAX: usize = 60;
 pub(crate) fn read(line: &[u8]) -> Result<Record, String> {
     let Pairs(fields) = serde_json::from_slice(line).map_err(|error| no_object(line, &error))?;
     let mut record = Record::null();
-    let mut has_value = false;
+    let (mut has_value, mut subject) = (false, None);
     for (name, raw) in fields {
         match &*name {
             "key" | "key_base64" => {
@@ -54,13 +54,19 @@ pub(crate) fn read(line: &[u8]) -> Result<Record, String> {
             "more_headers" => more_headers(raw, &mut record)?,
             "event_time_ms" => record.event_time_ms = time(&name, raw)?,
             "deliver_at_ms" => record.deliver_at_ms = time(&name, raw)?,
+            "subject" => subject = text(&name, raw)?.map(Cow::into_owned),
+            "priority" => record.priority = whole(&name, raw)?.unwrap_or(0),
+            "ttl_ms" => record.ttl_ms = whole(&name, raw)?,
             "topic" | "segment" | "offset" | "publish_time_ms" | "producer_name" | "attempt"
             | "handle" | "lease_ms" | "decoded" => {}
             _ => {
-                let known = "key, value, headers, more_headers, event_time_ms, deliver_at_ms";
+                let known = "key, value, headers, more_headers, subject, event_time_ms, deliver_at_ms, priority, ttl_ms";
                 return Err(format!("the field {name:?} is unknown; the fields are {known}"));
             }
         }
+    }
+    if let Some(subject) = subject {
+        record = record.with_subject(subject);
     }
     if has_value {
         Ok(record)
@@ -128,6 +134,11 @@ fn time(name: &str, raw: &RawValue) -> Result<Option<u64>, String> {
             )
         }),
     }
+}
+
+fn whole<T: std::str::FromStr>(name: &str, raw: &RawValue) -> Result<Option<T>, String> {
+    let wrong = |_| format!("{name} is {}: write a whole number, without quotes", cut(raw.get()));
+    (raw.get() != "null").then(|| raw.get().parse::<T>()).transpose().map_err(wrong)
 }
 
 fn headers(raw: &RawValue, record: &mut Record) -> Result<(), String> {
@@ -234,6 +245,12 @@ impl Serialize for Shown<'_> {
         }
         if let Some(time) = record.event_time_ms {
             map.serialize_entry("event_time_ms", &time)?;
+        }
+        if record.priority > 0 {
+            map.serialize_entry("priority", &record.priority)?;
+        }
+        if let Some(ttl_ms) = record.ttl_ms {
+            map.serialize_entry("ttl_ms", &ttl_ms)?;
         }
         map.serialize_entry("publish_time_ms", &self.publish_time_ms)?;
         if let Some(attempt) = self.attempt {

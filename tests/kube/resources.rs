@@ -229,6 +229,27 @@ async fn topics_are_made_kept_adopted_and_left_behind_as_their_objects_say() {
     })
     .await;
 
+    // So do its queue settings. A filter that the server refuses is reported with its position, and changes nothing.
+    let filtered = |filter: &str| {
+        let mut spec = sub(7);
+        (spec["filter"], spec["priorityMax"]) = (json!(filter), json!(9));
+        spec
+    };
+    let queue = async || world.admin.subscription(&name, &jobs).await.expect("it exists").queue;
+    kubernetes.apply("Subscription", "jobs", filtered("subject = 'paid'")).await.expect("sound");
+    let in_force = eventually("the filter follows", async || queue().await).await;
+    assert_eq!((in_force.filter.as_str(), in_force.priority_max), ("subject = 'paid'", 9));
+    kubernetes.apply("Subscription", "jobs", filtered("subject = = 1")).await.expect("sound");
+    eventually("the syntax error is reported", async || {
+        let object = kubernetes.get("Subscription", "jobs").await?;
+        let ready = condition(&object, "Ready");
+        (ready["status"] == "False" && ready["message"].as_str()?.contains("11")).then_some(())
+    })
+    .await;
+    assert_eq!(queue().await, Some(in_force));
+    kubernetes.apply("Subscription", "jobs", sub(7)).await.expect("sound");
+    eventually("the filter is removed", async || queue().await.is_none().then_some(())).await;
+
     // Deleting the object keeps the data, unless its deletion policy says otherwise.
     world.delete("Topic", "old").await;
     assert_eq!(world.segments("old").await, Some(5), "Retain");

@@ -60,6 +60,8 @@ async fn the_rules_of_the_schemas_hold_in_the_api_server() {
     refused(&kubernetes, "Topic", &topic, of_tenants, "policy of tenants").await;
     let backoff = json!({"backoffMs": 9, "backoffMaxMs": 8});
     refused(&kubernetes, "Subscription", &subscription, backoff, "backoffMaxMs").await;
+    let unshared = json!({"priorityMax": 5});
+    refused(&kubernetes, "Subscription", &subscription, unshared, "needs the type Shared").await;
     let long = kubernetes.apply("BookiePool", &"x".repeat(41), pool.clone()).await;
     assert!(long.expect_err("a long name").contains("at most 40"), "names of pods stay labels");
 

@@ -19,6 +19,7 @@ use geminga_core::{
     messages::{MESSAGES_MAX, Outgoing, batch, given_back, sent},
 };
 use geminga_proto::{
+    SUBJECT_HEADER,
     names::TopicName,
     v1::{DoneRequest, PeekRequest, PublishRequest, PullRequest, Record, SendRequest, Sent},
 };
@@ -65,6 +66,9 @@ struct How {
     sequence: Option<u64>,
     key: Option<Bytes>,
     deliver_at_ms: Option<u64>,
+    subject: Option<String>,
+    priority: Option<u32>,
+    ttl_ms: Option<u64>,
     /// The transaction that the messages belong to.
     txn: String,
 }
@@ -92,9 +96,14 @@ impl How {
                     how.key = Some(written::base64(&value).map_err(|wrong| wrong.at(&name))?);
                 }
                 "deliver_at_ms" => how.deliver_at_ms = Some(number()?),
+                "subject" => how.subject = Some(value),
+                "priority" => {
+                    let wrong = |_| Refused::request("priority is out of range");
+                    how.priority = Some(u32::try_from(number()?).map_err(wrong)?);
+                }
+                "ttl_ms" => how.ttl_ms = Some(number()?),
                 _ => {
-                    let known =
-                        "segment, producer_name, sequence, key, key_base64, deliver_at_ms, txn";
+                    let known = "segment, producer_name, sequence, key, key_base64, subject, deliver_at_ms, priority, ttl_ms, txn";
                     let message = format!("{name:?} is not a known parameter; known: {known}");
                     return Err(Refused::request(message));
                 }
@@ -116,6 +125,11 @@ async fn publish(gateway: &Gateway, request: Request) -> Result<Json<Value>, Ref
     for message in &mut messages {
         message.record.key = message.record.key.take().or_else(|| how.key.clone());
         message.deliver_at_ms = how.deliver_at_ms.unwrap_or(message.deliver_at_ms);
+        message.priority = how.priority.unwrap_or(message.priority);
+        message.ttl_ms = how.ttl_ms.or(message.ttl_ms);
+        if let Some(subject) = &how.subject {
+            message.record.headers.insert(SUBJECT_HEADER.to_owned(), subject.clone());
+        }
     }
     if messages.is_empty() && is_event_batch(&taken.parts.headers) {
         return Ok(Json(json!({"messages": []}))); // an empty batch is valid (JSON format, 4.3)

@@ -6,7 +6,10 @@
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use geminga_core::messages::Outgoing;
-use geminga_proto::v1::{Header, Record};
+use geminga_proto::{
+    SUBJECT_HEADER,
+    v1::{Header, Record},
+};
 use serde_json::{Map, Value, json, value::RawValue};
 
 use crate::written::{self, FIELDS_MAX, Fields, Wrong};
@@ -24,8 +27,7 @@ const OF_READING: [&str; 10] = [
     "lease_ms",
     "decoded",
 ];
-const KNOWN: &str =
-    "key, key_base64, value, value_base64, headers, more_headers, event_time_ms, deliver_at_ms";
+const KNOWN: &str = "key, key_base64, value, value_base64, headers, more_headers, subject, event_time_ms, deliver_at_ms, priority, ttl_ms";
 
 /// A message from its fields.
 ///
@@ -49,12 +51,17 @@ pub(crate) fn read(mut fields: Fields<'_>) -> Result<Outgoing, Wrong> {
         });
         record.more_headers = headers.collect::<Result<_, _>>()?;
     }
+    if let Some(subject) = fields.take::<String>("subject")? {
+        record.headers.insert(SUBJECT_HEADER.to_owned(), subject);
+    }
     let deliver_at_ms = fields.take("deliver_at_ms")?.unwrap_or(0);
+    let priority = fields.take("priority")?.unwrap_or(0);
+    let ttl_ms = fields.take("ttl_ms")?;
     for name in OF_READING {
         fields.take_written(name);
     }
     fields.end(KNOWN)?;
-    Ok(Outgoing { record, deliver_at_ms })
+    Ok(Outgoing { record, deliver_at_ms, priority, ttl_ms })
 }
 
 /// The characters of a text, nothing for null, the JSON text as written for anything else. A missing field is an empty value.
@@ -202,6 +209,8 @@ mod tests {
             (r#"{"more_headers":[{"name":"a","value":"1"},{"name":"a"}]}"#, "more_headers[1]: "),
             (r#"{"more_headers":[{"value":"1"}]}"#, "more_headers[0]: name"),
             (r#"{"deliver_at_ms":-1}"#, "deliver_at_ms: "),
+            (r#"{"priority":"high"}"#, "priority: "),
+            (r#"{"ttl_ms":-1}"#, "ttl_ms: "),
             (r#"{"event_time_ms":"soon"}"#, "event_time_ms: "),
             (r#"{"value":"\ud800"}"#, "value: "),
             // Undecodable bytes are not published as a message.

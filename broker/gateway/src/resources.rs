@@ -110,6 +110,7 @@ resources! {
     POST "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/settle" settle("geminga.v1" SettleRequest) -> SettleResponse [OF_TOPIC, OF_SUBSCRIPTION];
     POST "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/done" done("geminga.v1" DoneRequest) -> DoneResponse [OF_TOPIC, OF_SUBSCRIPTION];
     POST "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/seek" seek("geminga.v1" SeekRequest) -> SeekResponse [OF_TOPIC, OF_SUBSCRIPTION];
+    POST "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/purge" purge_subscription("geminga.admin.v1" PurgeSubscriptionRequest) -> PurgeSubscriptionResponse [OF_TOPIC, SUBSCRIPTION];
     GET "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/due" count_due_messages("geminga.admin.v1" CountDueMessagesRequest) -> CountDueMessagesResponse [OF_TOPIC, OF_SUBSCRIPTION];
     GET "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/delayed" list_delayed("geminga.admin.v1" ListDelayedRequest) -> ListDelayedResponse [OF_TOPIC, OF_SUBSCRIPTION];
     POST "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/delayed/cancel" cancel_delayed("geminga.admin.v1" CancelDelayedRequest) -> CancelDelayedResponse [OF_TOPIC, OF_SUBSCRIPTION];
@@ -208,6 +209,13 @@ async fn complete(session: &Session, fields: &mut Map<String, Value>) -> Result<
     let request = DescribeSubscriptionRequest { topic: text("topic"), name: text("name") };
     let stands = session.describe_subscription(request).await?;
     let stands = json::write(json::descriptor("geminga.admin.v1.Subscription"), &stands);
+    // Without `queue` the call keeps those settings; null removes them all.
+    if let Some(asked) = fields.get_mut("queue") {
+        *asked = match asked.take() {
+            Value::Null => Value::Object(Map::new()),
+            changes => merged(stands["queue"].clone(), changes),
+        };
+    }
     let Some(settings) = stands.get("settings") else { return Ok(()) };
     let asked = fields.remove("settings").unwrap_or_else(|| Value::Object(Map::new()));
     fields.insert("settings".to_owned(), merged(settings.clone(), asked));

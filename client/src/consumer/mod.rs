@@ -38,7 +38,7 @@ use futures::Stream;
 use geminga_proto::{
     names::{ConsumerName, SubscriptionName, TopicName},
     reason::Reason,
-    v1::{SubscriptionSettings, SubscriptionStart},
+    v1::{QueueSettings, SubscriptionSettings, SubscriptionStart},
 };
 use tokio::{
     sync::oneshot,
@@ -110,6 +110,7 @@ pub struct ConsumerBuilder {
     create_at: Option<Start>,
     create_topic: bool,
     settings: Option<SubscriptionSettings>,
+    queue: Option<QueueSettings>,
     segments: Wanted,
     window: Window,
     processing_time_max: Duration,
@@ -125,6 +126,7 @@ impl ConsumerBuilder {
             create_at: None,
             create_topic: false,
             settings: None,
+            queue: None,
             segments: Wanted::All,
             window: Window::default(),
             processing_time_max: Duration::from_secs(300),
@@ -151,6 +153,14 @@ impl ConsumerBuilder {
     #[must_use]
     pub fn settings(mut self, settings: SubscriptionSettings) -> Self {
         self.settings = Some(settings);
+        self
+    }
+
+    /// The subscription's filter, priorities, TTL, length limits and idle expiry, if [`Self::start`] creates it. An existing
+    /// subscription with others is refused, and so is a broker that would ignore them. Without this call any are accepted.
+    #[must_use]
+    pub fn queue(mut self, queue: QueueSettings) -> Self {
+        self.queue = Some(queue);
         self
     }
 
@@ -204,6 +214,10 @@ impl ConsumerBuilder {
     /// The server refused (an invalid name, a missing topic or subscription, another consumer, different settings), or did not
     /// answer within the client's open timeout.
     pub async fn build(self) -> Result<Consumer, Error> {
+        if self.queue.is_some() && self.create_at.is_none() {
+            let words = "queue settings apply only with a start position: call start, which moves no subscription that exists";
+            return Err(Error::refused(Reason::InvalidRequest, words));
+        }
         let topic = topic_name(&self.topic)?;
         let name = match &self.name {
             Some(name) => ConsumerName::parse(name)?,
@@ -213,6 +227,7 @@ impl ConsumerBuilder {
             name: SubscriptionName::parse(&self.subscription)?,
             create_at: self.create_at.map(Start::on_the_wire),
             settings: self.settings,
+            queue: self.queue.map(Box::new),
             processing_time_max: self.processing_time_max,
         };
         let settings = Settings {

@@ -34,7 +34,7 @@ export async function request<T>(method: string, url: string, { body, signal, to
   const answer = parse(text);
   if (response.ok && answer) return answer as T;
   const error = answer?.error;
-  if (error?.reason) throw new Failure(error.reason, error.message, error.advice, response.status);
+  if (error?.reason) throw new Failure(error.reason, error.message, error.advice, response.status, error.details);
   throw new Failure(
     `HTTP_${response.status}`,
     'the response did not come from a broker',
@@ -43,7 +43,7 @@ export async function request<T>(method: string, url: string, { body, signal, to
   );
 }
 
-function parse(text: string): { error?: { reason: string; message: string; advice: string } } | undefined {
+function parse(text: string): { error?: Pick<Failure, 'reason' | 'message' | 'advice' | 'details'> } | undefined {
   try {
     return JSON.parse(text);
   } catch {

@@ -6,6 +6,9 @@ export class Failure extends Error {
     readonly advice: string,
     /** The HTTP status; 0 if there was no response. */
     readonly status = 400,
+    readonly details: Record<string, string> = {},
+    /** The user's text before, at and after the place of the error. */
+    readonly marked?: [string, string, string],
   ) {
     super(message);
   }

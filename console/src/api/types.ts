@@ -75,6 +75,17 @@ export type Settings = {
   lease_ms: number;
   retry?: { attempts_max: number; backoff_ms: number; backoff_ms_max: number; dead_letter_topic: string };
 };
+export type Queue = {
+  filter: string;
+  priority_max: number;
+  ttl_ms?: number | null;
+  expired: string;
+  backlog_max_messages?: number | null;
+  backlog_max_bytes?: number | null;
+  overflow: string;
+  expires_ms: number;
+  keeps_active: boolean;
+};
 export type Cursor = { segment: number; mark_delete_next: number; backlog_messages: number; holes: number; dead_letters: number };
 export type Subscription = {
   topic: string;
@@ -83,6 +94,7 @@ export type Subscription = {
   start: string;
   cursors: Cursor[];
   settings?: Settings;
+  queue?: Queue;
   kafka_group?: KafkaGroup;
 };
 export type KafkaMember = { id: string; instance_id: string; client_id: string; host: string; segments: number[] };
@@ -114,6 +126,9 @@ export type Explained = {
   consumers: Consumer[];
   summary: string;
   evicted: number;
+  filtered: number;
+  expired: number;
+  overflowed: number;
 };
 export type Delayed = { offset: number; due_ms: number; attempt: number };
 export type DeadLetter = {
@@ -155,6 +170,8 @@ export type Found = {
   decoded_key?: Decoded;
   decoded_value?: Decoded;
   json_bytes?: number;
+  priority?: number;
+  ttl_ms?: number;
 };
 /** Without `json`, `error` says why the bytes do not match the schema. */
 export type Decoded = { schema_id: number; type_name: string; json: string; error: string };
@@ -175,6 +192,9 @@ export type Whole = {
   headers?: Record<string, string>;
   more_headers?: { name: string; value: string }[];
   deliver_at_ms?: number;
+  subject?: string;
+  priority?: number;
+  ttl_ms?: number;
   decoded?: unknown;
 };
 export type Receipt = { segment: number; offset: number };

@@ -1,6 +1,7 @@
 // Objects for the operator, as YAML.
 import type { Grant, PolicyValues, Subscription } from '../api/types';
 import { sentence, typeOf, word } from './format';
+import { deadLettersExpired, rejectsWhenFull } from './queue';
 
 type Tree = { [name: string]: string | number | boolean | undefined | Tree };
 
@@ -63,7 +64,7 @@ export function topicObject(topic: string, segments: number, own: PolicyValues =
   });
 }
 
-export function subscriptionObject({ topic, name, start, settings }: Subscription): string {
+export function subscriptionObject({ topic, name, start, settings, queue }: Subscription): string {
   const retry = settings?.retry;
   return object('Subscription', objectName(`${topic.split('/')[2]}-${name}`, `${topic}:${name}`), {
     topic,
@@ -75,6 +76,15 @@ export function subscriptionObject({ topic, name, start, settings }: Subscriptio
     backoffMaxMs: retry?.backoff_ms ? retry.backoff_ms_max : undefined,
     leaseMs: settings?.lease_ms || undefined,
     deadLetterTopic: retry?.dead_letter_topic || undefined,
+    filter: queue?.filter || undefined,
+    priorityMax: queue?.priority_max || undefined,
+    ttlMs: queue?.ttl_ms ?? undefined,
+    expired: deadLettersExpired(queue) ? 'DeadLetter' : undefined,
+    backlogMaxMessages: queue?.backlog_max_messages ?? undefined,
+    backlogMaxBytes: queue?.backlog_max_bytes ?? undefined,
+    overflow: rejectsWhenFull(queue) ? 'Reject' : undefined,
+    expiresMs: queue?.expires_ms || undefined,
+    keepsActive: queue?.keeps_active || undefined,
   });
 }
 

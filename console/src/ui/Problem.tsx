@@ -9,6 +9,13 @@ export function Problem({ failure }: { failure?: Failure }) {
       <p>
         <code>{failure.reason}</code> {failure.message}
       </p>
+      {failure.marked && (
+        <p class="marked">
+          {failure.marked[0]}
+          <mark>{failure.marked[1]}</mark>
+          {failure.marked[2]}
+        </p>
+      )}
       <p>{failure.advice}</p>
     </div>
   );

@@ -57,7 +57,9 @@ pub use schema::{
 pub use security::{
     AUDIENCE, AuthMode, AuthSpec, CA_KEY, CLUSTER_ACCOUNT, IssuerSpec, TlsMode, TlsSpec,
 };
-pub use subscription::{StartAt, Subscription, SubscriptionKind, SubscriptionSpec};
+pub use subscription::{
+    OnExpiry, OnOverflow, StartAt, Subscription, SubscriptionKind, SubscriptionSpec,
+};
 pub use tenant::{Tenant, TenantSpec};
 pub use topic::{Partitioner, Topic, TopicSpec};
 

@@ -30,6 +30,26 @@ pub enum StartAt {
     Latest,
 }
 
+/// The action for messages that expire, or that a length limit removes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum OnExpiry {
+    /// They are settled.
+    #[default]
+    Drop,
+    /// They go to the dead-letter topic.
+    DeadLetter,
+}
+
+/// The action at a length limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum OnOverflow {
+    /// The oldest waiting messages are removed.
+    #[default]
+    DropOldest,
+    /// Producers are refused, for all subscriptions of the topic.
+    Reject,
+}
+
 /// A subscription of a topic.
 #[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[kube(
@@ -47,7 +67,9 @@ pub enum StartAt {
 )]
 #[x_kube(
     validation = Rule::new(super::NAME_STAYS).message("the name on the server cannot be changed"),
-    validation = Rule::new("self.backoffMaxMs == 0 || self.backoffMaxMs >= self.backoffMs").message("backoffMaxMs is smaller than backoffMs")
+    validation = Rule::new("self.backoffMaxMs == 0 || self.backoffMaxMs >= self.backoffMs").message("backoffMaxMs is smaller than backoffMs"),
+    validation = Rule::new("!has(self.priorityMax) || self.priorityMax == 0 || self.type == 'Shared'").message("priorityMax needs the type Shared"),
+    validation = Rule::new("!has(self.keepsActive) || !self.keepsActive || self.type == 'Failover'").message("keepsActive needs the type Failover")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct SubscriptionSpec {
@@ -96,6 +118,40 @@ pub struct SubscriptionSpec {
     #[serde(default)]
     #[schemars(range(min = 0, max = 604_800_000))]
     pub lease_ms: i64,
+    /// Only messages for which this condition is true are delivered, such as subject MATCHES 'order.*.eu'; absent: all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 4096))]
+    pub filter: Option<String>,
+    /// Higher priorities are delivered first, up to this one; absent or 0: priorities are ignored. Only for the type Shared.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 31))]
+    pub priority_max: Option<i32>,
+    /// Messages expire if no consumer has taken them after this long; absent: only by their own TTL.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0))]
+    pub ttl_ms: Option<i64>,
+    /// The action for messages that expire, or that a length limit removes; absent: Drop.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expired: Option<OnExpiry>,
+    /// The most messages that may wait for a consumer in each segment; absent: no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0))]
+    pub backlog_max_messages: Option<i64>,
+    /// The most bytes that may wait for a consumer in each segment; absent: no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0))]
+    pub backlog_max_bytes: Option<i64>,
+    /// The action at a length limit; absent: DropOldest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overflow: Option<OnOverflow>,
+    /// The server deletes the subscription and its backlog after this long without a consumer or a pull, and the operator creates it
+    /// again at its start position; absent or 0: never.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0))]
+    pub expires_ms: Option<i64>,
+    /// Whether the longest connected consumer is the active one, on every segment. Only for the type Failover.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keeps_active: Option<bool>,
     /// The effect on the server of deleting this object. Retain keeps the subscription with its backlog.
     #[serde(default)]
     pub deletion_policy: DeletionPolicy,

@@ -30,6 +30,9 @@ pub(super) async fn run(
         let r#type = SubscriptionType::from(kind).into();
         builder = builder.settings(SubscriptionSettings { r#type, ..Default::default() });
     }
+    if let Some(queue) = args.queue() {
+        builder = builder.queue(queue);
+    }
     if let Some(count) = args.count {
         // Messages that are not wanted stay with the server, for other consumers.
         builder = builder.window(count.min(WINDOW_MESSAGES), WINDOW_BYTES);

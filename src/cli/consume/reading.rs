@@ -29,6 +29,9 @@ pub(super) async fn run(
     if args.compacted {
         builder = builder.compacted();
     }
+    if let Some(filter) = &args.filter {
+        builder = builder.filter(filter);
+    }
     if let Some(segments) = &args.segments {
         builder = builder.segments(segments.iter().copied());
     }
@@ -102,7 +105,7 @@ impl Ends {
         }
     }
 
-    /// Whether everything is read. A compacted view may leave the last messages out, so the server says how far it has read.
+    /// Whether everything is read. A compacted view or a filter may leave the last messages out, so the server says how far it has read.
     fn reached(&mut self, reader: &Reader) -> bool {
         self.0.retain(|segment, end| reader.read_to(*segment).is_none_or(|next| next < *end));
         self.0.is_empty()

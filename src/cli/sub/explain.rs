@@ -59,6 +59,19 @@ fn notes(segments: &[SegmentExplained]) -> Vec<String> {
             "grace: a consumer's connection broke, and the broker holds its messages for a few seconds in case it reconnects".to_owned(),
         );
     }
+    for segment in segments {
+        let removed = [
+            (segment.filtered, "did not match the filter"),
+            (segment.expired, "expired"),
+            (segment.overflowed, "were over the length limit"),
+        ];
+        let removed = removed.iter().filter(|(count, _)| *count > 0);
+        let removed: Vec<String> = removed.map(|(count, why)| format!("{count} {why}")).collect();
+        if !removed.is_empty() {
+            let (number, removed) = (segment.segment, removed.join(", "));
+            notes.push(format!("segment {number}: messages since it was loaded: {removed}"));
+        }
+    }
     let ignored: u64 = segments.iter().map(|segment| segment.delays_ignored).sum();
     if ignored > 0 {
         notes.push(format!(
@@ -107,6 +120,9 @@ fn explained(segment: &SegmentExplained) -> Value {
         "stable_offset": segment.stable_offset.unwrap_or(segment.next_offset),
         "summary": segment.summary,
         "delays_ignored": segment.delays_ignored,
+        "filtered": segment.filtered,
+        "expired": segment.expired,
+        "overflowed": segment.overflowed,
         "held": held,
         "consumers": consumers,
     })

@@ -3,10 +3,12 @@
 mod delayed;
 mod dlq;
 mod explain;
+mod queue;
 
 use clap::{Subcommand, ValueEnum};
 use geminga_client::{
-    Position, RetryPolicy, SubscriptionName, SubscriptionSettings, SubscriptionType, topic_name,
+    Position, QueueSettings, RetryPolicy, SubscriptionName, SubscriptionSettings, SubscriptionType,
+    topic_name,
 };
 use geminga_proto::{admin::v1::Subscription, v1::SubscriptionStart};
 use geminga_runtime::units::Period;
@@ -16,6 +18,7 @@ pub(crate) use explain::held;
 
 use super::{
     Global, args,
+    confirm::confirm,
     exit::Failure,
     listing,
     output::{self, Format},
@@ -35,13 +38,17 @@ pub(crate) enum SubCommand {
         kind: Kind,
         #[command(flatten)]
         policy: PolicyArgs,
+        #[command(flatten)]
+        queue: queue::QueueArgs,
     },
-    /// Change the retry policy and lease. Omitted settings are kept.
+    /// Change any setting but the type. Omitted settings are kept.
     Update {
         topic: String,
         name: String,
         #[command(flatten)]
         policy: PolicyArgs,
+        #[command(flatten)]
+        queue: queue::QueueArgs,
     },
     /// List subscriptions with their backlog (consumer lag).
     #[command(alias = "list")]
@@ -56,6 +63,14 @@ pub(crate) enum SubCommand {
     Describe { topic: String, name: String },
     /// Delete a subscription with its backlog.
     Delete { topic: String, name: String },
+    /// Drop every message that no consumer holds. Other subscriptions keep theirs.
+    Purge {
+        topic: String,
+        name: String,
+        /// Do not ask for confirmation. A script is never asked.
+        #[arg(long, short)]
+        yes: bool,
+    },
     /// Explain why messages are not being delivered.
     Explain {
         topic: String,
@@ -153,21 +168,24 @@ pub(crate) async fn run(command: SubCommand, global: &Global) -> Result<(), Fail
     let client = global.client().await?;
     let admin = client.admin();
     match command {
-        SubCommand::Create { topic, name, from, kind, policy } => {
+        SubCommand::Create { topic, name, from, kind, policy, queue } => {
             let name = SubscriptionName::parse(&name)?;
             let r#type = SubscriptionType::from(kind).into();
             let settings = SubscriptionSettings { r#type, ..Default::default() };
             let settings = policy.over(settings)?;
             let topic = topic_name(&topic)?;
-            let created =
-                admin.create_subscription_as(&topic, &name, from.into(), Some(settings)).await?;
+            let queue = queue.over(QueueSettings::default());
+            let created = admin
+                .create_subscription_with(&topic, &name, from.into(), Some(settings), queue)
+                .await?;
             describe(&created, false, global.output)?;
         }
-        SubCommand::Update { topic, name, policy } => {
+        SubCommand::Update { topic, name, policy, queue } => {
             let (topic, name) = (topic_name(&topic)?, SubscriptionName::parse(&name)?);
-            let before = admin.subscription(&topic, &name).await?.settings.unwrap_or_default();
-            let settings = policy.over(before)?;
-            let updated = admin.update_subscription(&topic, &name, settings).await?;
+            let before = admin.subscription(&topic, &name).await?;
+            let settings = policy.over(before.settings.unwrap_or_default())?;
+            let queue = queue.over(before.queue.unwrap_or_default());
+            let updated = admin.update_subscription_with(&topic, &name, settings, queue).await?;
             describe(&updated, false, global.output)?;
         }
         SubCommand::Ls { topic, namespace } => {
@@ -191,6 +209,15 @@ pub(crate) async fn run(command: SubCommand, global: &Global) -> Result<(), Fail
             let topic = topic_name(&topic)?;
             admin.delete_subscription(&topic, &SubscriptionName::parse(&name)?).await?;
             output::note(&format!("deleted subscription {name} of {topic}"));
+        }
+        SubCommand::Purge { topic, name, yes } => {
+            let (topic, name) = (topic_name(&topic)?, SubscriptionName::parse(&name)?);
+            if !yes {
+                let question = format!("Drop all waiting messages of {name} on {topic}?");
+                confirm(&question, &format!("geminga sub purge {topic} {name} --yes"))?;
+            }
+            let purged = admin.purge_subscription(&topic, &name).await?;
+            output::object(global.output, &json!({"purged": purged}))?;
         }
         SubCommand::Explain { topic, name, segment } => {
             let segments = client.explain(&topic, &name, segment).await?;
@@ -242,6 +269,7 @@ fn describe(sub: &Subscription, full: bool, format: Format) -> Result<(), Failur
         fields.push(("backlog", format!("{} messages", row["backlog_messages"])));
         fields.push(("dead letters so far", row["dead_letters"].to_string()));
     }
+    fields.extend(sub.queue.iter().flat_map(queue::fields));
     fields.extend([
         ("attempts", attempts),
         ("backoff", backoff),
@@ -289,6 +317,9 @@ fn row(sub: &Subscription, full: bool) -> Value {
     }
     if settings.lease_ms > 0 {
         row["lease_ms"] = settings.lease_ms.into();
+    }
+    if let Some(queue) = &sub.queue {
+        queue::add_to(&mut row, queue);
     }
     if full {
         row["backlog_messages"] =

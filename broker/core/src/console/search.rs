@@ -126,6 +126,8 @@ pub(super) fn shown(seen: Seen<'_>, bytes_max: usize) -> FoundMessage {
         offset: seen.offset,
         publish_time_ms: seen.delivery.publish_time_ms,
         producer_name: seen.delivery.producer_name.clone(),
+        priority: seen.priority(),
+        ttl_ms: seen.ttl_ms(),
         ..FoundMessage::default()
     };
     let record = match seen.content {

@@ -122,7 +122,7 @@ fn show(seen: Seen<'_>, decoded: DecodedRecord) -> Box<RawValue> {
         #[serde(skip_serializing_if = "BTreeMap::is_empty")]
         decoded: BTreeMap<String, Box<RawValue>>,
     }
-    let id = seen.id();
+    let (id, priority, ttl_ms) = (seen.id(), seen.priority(), seen.ttl_ms());
     let Seen { offset, delivery, content, .. } = seen;
     let mut message = match &content {
         Ok(record) => record::write(record),
@@ -139,6 +139,12 @@ fn show(seen: Seen<'_>, decoded: DecodedRecord) -> Box<RawValue> {
     message.insert("offset".to_owned(), offset.into());
     message.insert("publish_time_ms".to_owned(), delivery.publish_time_ms.into());
     message.insert("producer_name".to_owned(), delivery.producer_name.as_str().into());
+    if priority > 0 {
+        message.insert("priority".to_owned(), priority.into());
+    }
+    if let Some(ttl_ms) = ttl_ms {
+        message.insert("ttl_ms".to_owned(), ttl_ms.into());
+    }
     if !delivery.handle.is_empty() {
         message.insert("attempt".to_owned(), delivery.attempt.into());
         message.insert("handle".to_owned(), STANDARD.encode(&delivery.handle).into());

@@ -8,7 +8,7 @@ import type { Decoded, Receipt, Searched, Whole } from '../../api/types';
 import type { Rights } from '../../session/rights';
 import { asText, decodedInLine, fromBase64, hexDump, indented, inLine, visible } from '../../text/body';
 import { command } from '../../text/command';
-import { bytes } from '../../text/format';
+import { bytes, span } from '../../text/format';
 import { Change } from '../../ui/Change';
 import { CopyAs } from '../../ui/Copy';
 import { Facts, Time } from '../../ui/stats';
@@ -95,6 +95,7 @@ export function MessageDetail({
   linked?: boolean;
 }) {
   const { segment, offset, key, cut, headers, decoded_key, decoded_value } = message;
+  const subject = headers.find(({ name }) => name === 'geminga-subject');
   const work = useWork();
   const file = `${topic.split('/')[2]}-${segment}-${offset}`;
   const schema = (of?: Decoded) =>
@@ -113,10 +114,13 @@ export function MessageDetail({
         <Facts
           of={{
             Key: key === undefined ? <em class="quiet">none</em> : <code>{decodedInLine(key, decoded_key, cut)}</code>,
+            Subject: subject && <code>{inLine(subject.value, cut)}</code>,
             'Key schema': schema(decoded_key),
             Schema: schema(decoded_value),
             Published: <Time ms={message.publish_time_ms} />,
             'Event time': message.event_time_ms !== undefined && <Time ms={message.event_time_ms} />,
+            Priority: !!message.priority && message.priority,
+            TTL: message.ttl_ms !== undefined && span(message.ttl_ms),
             Producer: <code>{message.producer_name}</code>,
             Headers: headers.length > 0 && (
               <ul class="headers">

@@ -8,6 +8,7 @@ import type { Rights } from '../../session/rights';
 import { parseAmount, writeAmount } from '../../text/amounts';
 import { toBase64 } from '../../text/body';
 import { command, quoted } from '../../text/command';
+import { optionalAmount } from '../../text/queue';
 import { CopyAs } from '../../ui/Copy';
 import { Field, type Form, read, submitted } from '../../ui/Field';
 import { Problem } from '../../ui/Problem';
@@ -22,7 +23,14 @@ async function draft(form: Form): Promise<Whole> {
   if (file && file.size > FILE_MAX) throw invalid(`${file.name} is too large for a message`, 'Choose a smaller file.');
   // A text as `value` is stored as that text, also if it is JSON.
   const value = file ? { value_base64: toBase64(new Uint8Array(await file.arrayBuffer())) } : { value: form.text('value') };
-  return { key: form.text('key') || undefined, ...value, ...headersOf(form.text('headers')) };
+  return {
+    key: form.text('key') || undefined,
+    ...value,
+    ...headersOf(form.text('headers')),
+    subject: form.text('subject') || undefined,
+    priority: optionalAmount(form.text('priority'), 'count') ?? undefined,
+    ttl_ms: optionalAmount(form.text('ttl'), 'time') ?? undefined,
+  };
 }
 const delayOf = (form: Form) => parseAmount(form.text('delay') || '0', 'time');
 
@@ -59,6 +67,17 @@ export function Publish({ topic, rights }: { topic: string; rights: Rights }) {
         </Field>
         <Field label="Delay" hint="Such as 30s; for shared and key-shared subscriptions." wide>
           <input name="delay" />
+        </Field>
+      </div>
+      <div class="fields">
+        <Field label="Subject" hint="Such as order.paid.eu; filters match it." wide>
+          <input name="subject" />
+        </Field>
+        <Field label="Priority" hint="0 to 31; for shared subscriptions with priorities." wide>
+          <input name="priority" />
+        </Field>
+        <Field label="TTL" hint="Such as 10m; it is not delivered after that." wide>
+          <input name="ttl" />
         </Field>
       </div>
       <Field label="Headers" hint="One per line, as NAME: VALUE.">

@@ -4,6 +4,7 @@ import { messagePath, subscriptionPath, transactionPath } from '../../api/paths'
 import { type Polled, usePoll } from '../../api/poll';
 import type { Explained, Lags, Subscription } from '../../api/types';
 import { bytes, count, heldBy, sentence, span, sum, withTime, word } from '../../text/format';
+import { queueFacts } from '../../text/queue';
 import { Chart } from '../../ui/LagChart';
 import { Badge, Facts, Stats, flow, known, Time, Unknown } from '../../ui/stats';
 import { Section } from '../../ui/Page';
@@ -21,7 +22,7 @@ export function State({ sub, lags, spanChoice, reads }: Props) {
   const unknown = <Unknown why="no data yet" />;
   const delayed = lag?.lag?.delayed_messages ?? 0;
   const backlog = sum(sub.cursors, (c) => c.backlog_messages);
-  const evicted = sum(explained.data?.segments ?? [], (s) => s.evicted);
+  const evicted = sum(explained.data?.segments ?? [], (s) => s.evicted + s.expired + s.overflowed);
   return (
     <>
       <Stats
@@ -85,6 +86,8 @@ export function State({ sub, lags, spanChoice, reads }: Props) {
               Attempts: retry?.attempts_max ? `${count(retry.attempts_max)}, then a dead letter` : 'no limit',
               Backoff: retry?.backoff_ms ? `${span(retry.backoff_ms)}, doubled up to ${span(retry.backoff_ms_max)}` : 'none',
               Lease: type?.endsWith('SHARED') && lease_ms ? span(lease_ms) : 'while the consumer is connected',
+              Filter: !!sub.queue?.filter && <code>{sub.queue.filter}</code>,
+              ...queueFacts(sub.queue),
               'Dead-letter topic': lag && <code>{lag.dead_letter_topic}</code>,
               'Start position': `the ${word(sub.start) === 'earliest' ? 'earliest' : 'latest'} message`,
               Created: <Time ms={sub.created_at_ms} />,
@@ -124,6 +127,9 @@ function HeldUp({ topic, segments, reads }: { topic: string; segments: Explained
             cell: (s) => s.stable_offset,
           },
           { title: 'Next offset', look: 'number least', cell: (s) => s.next_offset },
+          segments.some((s) => s.filtered) && { title: 'Filtered out', look: 'number minor', cell: (s) => count(s.filtered) },
+          segments.some((s) => s.expired) && { title: 'Expired', look: 'number minor', cell: (s) => count(s.expired) },
+          segments.some((s) => s.overflowed) && { title: 'Over the limit', look: 'number minor', cell: (s) => count(s.overflowed) },
           { title: 'Backlog', look: 'number', cell: (s) => count(backlog(s)) },
         ]}
       />
@@ -135,7 +141,7 @@ function HeldUp({ topic, segments, reads }: { topic: string; segments: Explained
           columns={[
             {
               title: 'Held by',
-              cell: (h) => <Badge tone={/NOTHING|LEASE|DELAY/.test(h.by) ? undefined : 'warn'}>{heldBy(h.by)}</Badge>,
+              cell: (h) => <Badge tone={/NOTHING|LEASE|DELAY|NOT_SCOUTED/.test(h.by) ? undefined : 'warn'}>{heldBy(h.by)}</Badge>,
             },
             {
               title: 'First of them',

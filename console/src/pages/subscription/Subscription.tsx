@@ -1,5 +1,5 @@
 import { useLocation } from 'wouter-preact';
-import { call } from '../../api/call';
+import { call, post } from '../../api/call';
 import { subscriptionPath, topicPath, withQuery } from '../../api/paths';
 import { usePoll } from '../../api/poll';
 import type { Lags, Subscription } from '../../api/types';
@@ -8,8 +8,10 @@ import { writeAmount } from '../../text/amounts';
 import { command } from '../../text/command';
 import { count, plural, sum, typeOf, word } from '../../text/format';
 import { subscriptionObject } from '../../text/objects';
+import { queueFlags } from '../../text/queue';
 import { Change } from '../../ui/Change';
 import { CopyAs } from '../../ui/Copy';
+import type { Form } from '../../ui/Field';
 import { Badge } from '../../ui/stats';
 import { Page } from '../../ui/Page';
 import { Empty, NotGranted, Shown } from '../../ui/Problem';
@@ -17,6 +19,7 @@ import { useSpan } from '../Subscriptions';
 import { DeadLetters } from './DeadLetters';
 import { DelayedPart } from './Delayed';
 import { Seek } from './Seek';
+import { saveSettings, SettingsFields } from './SettingsFields';
 import { State } from './State';
 
 export function SubscriptionPage({ topic, name, part = '' }: { topic: string; name: string; part?: string }) {
@@ -89,6 +92,7 @@ function snippets(sub: Subscription) {
       backoff: !!retry?.backoff_ms && `${time(retry.backoff_ms)}..${time(retry.backoff_ms_max)}`,
       lease: !!lease_ms && time(lease_ms),
       'dead-letter-topic': retry?.dead_letter_topic,
+      ...queueFlags(sub.queue),
     }),
     'YAML for the operator': subscriptionObject(sub),
   };
@@ -96,14 +100,33 @@ function snippets(sub: Subscription) {
 
 function Actions({ sub, rights }: { sub: Subscription; rights: Rights }) {
   const [, navigate] = useLocation();
+  const path = subscriptionPath(sub.topic, sub.name);
+  async function edit(form: Form) {
+    await saveSettings(form, sub, (body) => call('PATCH', path, { body }));
+    return `Saved the subscription ${sub.name}.`;
+  }
+  async function purge() {
+    const { purged } = await post<{ purged: number }>(`${path}/purge`);
+    return `Purged ${plural(purged, 'message')}.`;
+  }
   async function remove() {
-    await call('DELETE', subscriptionPath(sub.topic, sub.name));
+    await call('DELETE', path);
     navigate(topicPath(sub.topic));
     return `Deleted the subscription ${sub.name}.`;
   }
   return (
     <>
       <CopyAs of={() => snippets(sub)} />
+      {rights.mayChange('configure') && (
+        <Change label="Edit" title="Edit the subscription" verb="Save" run={edit}>
+          <SettingsFields sub={sub} />
+        </Change>
+      )}
+      {rights.mayChange('consume') && !sub.kafka_group && (
+        <Change label="Purge" title="Purge the subscription" danger typed={sub.name} run={purge}>
+          <p>Every message that no consumer holds is dropped. Other subscriptions keep theirs.</p>
+        </Change>
+      )}
       {rights.mayChange('delete') && (
         <Change label="Delete" title="Delete the subscription" danger typed={sub.name} run={remove}>
           <p>

@@ -4,7 +4,6 @@ import { subscriptionPath, topicPath, withQuery } from '../../api/paths';
 import { usePoll } from '../../api/poll';
 import type { Activities, SegmentPlace, SegmentState, Topic } from '../../api/types';
 import type { Rights } from '../../session/rights';
-import { parseAmount } from '../../text/amounts';
 import { bytes, count } from '../../text/format';
 import { Change } from '../../ui/Change';
 import { SPANS } from '../../ui/LagChart';
@@ -14,6 +13,7 @@ import { Section } from '../../ui/Page';
 import { Shown } from '../../ui/Problem';
 import { type Columns, Table } from '../../ui/Table';
 import { ActivityStats } from '../columns';
+import { saveSettings, SettingsFields } from '../subscription/SettingsFields';
 import { LagTable, useLags } from '../Subscriptions';
 
 /** Without `found` the reader may only look the topic up. */
@@ -108,15 +108,14 @@ function CreateSubscription({ topic }: { topic: string }) {
   const [, navigate] = useLocation();
   async function create(form: Form) {
     const name = form.text('name').trim();
-    const retry = {
-      attempts_max: parseAmount(form.text('attempts') || '0', 'count'),
-      backoff_ms: parseAmount(form.text('backoff') || '0', 'time'),
-    };
-    await post(`${topicPath(topic)}/subscriptions`, {
-      name,
-      start: `SUBSCRIPTION_START_${form.text('start')}`,
-      settings: { type: `SUBSCRIPTION_TYPE_${form.text('type')}`, retry },
-    });
+    await saveSettings(form, undefined, ({ settings, queue }) =>
+      post(`${topicPath(topic)}/subscriptions`, {
+        name,
+        start: `SUBSCRIPTION_START_${form.text('start')}`,
+        settings: { ...settings, type: `SUBSCRIPTION_TYPE_${form.text('type')}` },
+        queue,
+      }),
+    );
     navigate(subscriptionPath(topic, name));
     return `Created the subscription ${name}.`;
   }
@@ -133,14 +132,7 @@ function CreateSubscription({ topic }: { topic: string }) {
           <select name="start">{options({ LATEST: 'the latest', EARLIEST: 'the earliest' })}</select>
         </Field>
       </div>
-      <div class="fields">
-        <Field label="Attempts" hint="After that, a message goes to the dead-letter queue." wide>
-          <input name="attempts" placeholder="no limit" />
-        </Field>
-        <Field label="Backoff" hint="Such as 1s; doubled each time." wide>
-          <input name="backoff" placeholder="none" />
-        </Field>
-      </div>
+      <SettingsFields />
     </Change>
   );
 }

@@ -33,7 +33,7 @@ from ._pull import Peeked
 from ._records import key_hash
 from ._request import Reply
 from ._schemas import Payload, Schema, Schemas
-from ._settings import Offset, Position, Settings, TimeMs
+from ._settings import Offset, Position, QueueSettings, Settings, TimeMs
 from ._transaction import Transaction
 from .v1.common_pb2 import Policies
 
@@ -41,7 +41,7 @@ __all__ = [
     "Client", "Producer", "Consumer", "Reader", "Transaction", "Admin", "sync",
     "Message", "Received", "Reply", "Receipt", "Pending", "Peeked", "key_hash",
     "Schemas", "Schema", "SchemaWriter", "Payload",
-    "Settings", "Policies", "Position", "Offset", "TimeMs",
+    "Settings", "QueueSettings", "Policies", "Position", "Offset", "TimeMs",
     "GemingaError", "Retry", "Refused", "reasons",
     "Unavailable", "NotSent", "Indeterminate", "NotHeld", "Closed", "Forked", "Damaged", "Unsupported",
 ]  # fmt: skip

@@ -27,7 +27,17 @@ from ._request import Reply, on_the_wire, send_request
 from ._runtime import refuse_green_threads, runtime
 from ._schemas import Schemas
 from ._session import Session, close_timeout
-from ._settings import STARTS, Position, Settings, Start, choice, position_on_the_wire, settings_on_the_wire
+from ._settings import (
+    STARTS,
+    Position,
+    QueueSettings,
+    Settings,
+    Start,
+    choice,
+    position_on_the_wire,
+    queue_on_the_wire,
+    settings_on_the_wire,
+)
 from ._transaction import Transaction, TransactionCore
 from ._window import Window
 from .reasons import InvalidRequest
@@ -162,6 +172,7 @@ class Client:
         *,
         start: Start | None = None,
         settings: Settings | None = None,
+        queue: QueueSettings | None = None,
         name: str | None = None,
         segments: Iterable[int] | None = None,
         window_messages: int | None = None,
@@ -171,11 +182,13 @@ class Client:
     ) -> Consumer:
         """Opens a consumer. `start` creates a missing subscription; an existing one with other `settings` is an error.
 
+        The same holds for `queue`: its filter, priorities, expiry and length limits.
+
         The window is the prefetch limit per segment: 20,000 messages by default. On shared types the prefetch starts
         at 16 and follows the rate of consumption. A message's lease is extended while it is prefetched, and for
         `processing_time_max` after it was handed out.
         """
-        if settings is not None and start is None:
+        if (settings is not None or queue is not None) and start is None:
             raise InvalidRequest(
                 'settings count only with a start: give start="earliest" or "latest", '
                 "which moves no subscription that exists"
@@ -186,6 +199,7 @@ class Client:
             consumer_name=f"consumer-{secrets.token_hex(8)}" if name is None else check.name("consumer", name),
             create_at=None if start is None else choice("start", start, STARTS),
             settings=settings_on_the_wire(settings),
+            queue=queue_on_the_wire(queue),
             reports_starts=True,
         )
         time = check.seconds("processing_time_max", processing_time_max)
@@ -198,16 +212,21 @@ class Client:
         *,
         start: Position = "earliest",
         compacted: bool = False,
+        filter: str = "",
         segments: Iterable[int] | None = None,
         window_messages: int = 20_000,
         window_bytes: int = 8 * 1024 * 1024,
     ) -> Reader:
-        """Opens a reader. With `compacted`, the compacted part of the log yields only each key's latest message."""
+        """Opens a reader. With `compacted`, the compacted part of the log yields only each key's latest message.
+
+        With a `filter`, it reads only the messages for which that condition is true.
+        """
         opening = wire.OpenConsume(
             topic=check.topic_name(topic),
             consumer_name=f"reader-{secrets.token_hex(8)}",
             reader=position_on_the_wire(start),
             compacted=compacted,
+            filter=filter,
         )
         inbox = self._inbox(opening, segments, Window.of(window_messages, window_bytes), 0, False)
         return Reader(self._session, inbox, self, opening.topic)

@@ -59,6 +59,7 @@ class Admin:
     list_subscriptions = _blocking(_admin.Admin.list_subscriptions)
     describe_subscription = _blocking(_admin.Admin.describe_subscription)
     update_subscription = _blocking(_admin.Admin.update_subscription)
+    purge_subscription = _blocking(_admin.Admin.purge_subscription)
     delete_subscription = _blocking(_admin.Admin.delete_subscription)
     backlog = _blocking(_admin.Admin.backlog)
     get_policies = _blocking(_admin.Admin.get_policies)
