@@ -52,6 +52,10 @@ pub enum ParsedKey {
     Subscription(TopicId, SubscriptionName),
     /// `groups/<tenant>/<namespace>/<group id>`
     KafkaGroup(NamespaceName, String),
+    /// `amqp/routers`
+    AmqpRouters,
+    /// `amqp/<tenant>/<namespace>/<exchanges, queues or bindings>/<name>`
+    Amqp(NamespaceName, AmqpEntry, String),
     /// `draining/brokers/<broker id>`
     DrainingBroker(String),
     /// `draining/bookies/<bookie id>`
@@ -82,6 +86,26 @@ pub enum ParsedKey {
     AccessVersion,
     /// `secrets/relay`
     RelayKey,
+}
+
+/// A kind of key in a namespace's AMQP topology.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum AmqpEntry {
+    Exchange,
+    Queue,
+    Binding,
+}
+
+impl AmqpEntry {
+    const ALL: [Self; 3] = [Self::Exchange, Self::Queue, Self::Binding];
+
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Exchange => "exchanges",
+            Self::Queue => "queues",
+            Self::Binding => "bindings",
+        }
+    }
 }
 
 /// Every key.
@@ -340,6 +364,30 @@ pub fn kafka_groups() -> Key {
     key("groups/".to_owned())
 }
 
+/// The AMQP topology of all namespaces, and its routers.
+#[must_use]
+pub fn amqp() -> Key {
+    key("amqp/".to_owned())
+}
+
+/// The brokers that route AMQP messages. Its revision is the version of the topology. Never deleted.
+#[must_use]
+pub fn amqp_routers() -> Key {
+    key("amqp/routers".to_owned())
+}
+
+/// The AMQP topology of a namespace.
+#[must_use]
+pub fn amqp_of(namespace: &NamespaceName) -> Key {
+    key(format!("amqp/{namespace}/"))
+}
+
+/// An exchange, a queue or a binding.
+#[must_use]
+pub fn amqp_entry(namespace: &NamespaceName, entry: AmqpEntry, name: &str) -> Key {
+    key(format!("amqp/{namespace}/{}/{}", entry.as_str(), escape(name)))
+}
+
 /// The request to drain a broker, which then gives up its bundles.
 #[must_use]
 pub fn draining_broker(broker: &str) -> Key {
@@ -464,6 +512,13 @@ pub fn parse(key: &Key) -> Option<ParsedKey> {
         "groups" => {
             let (namespace, id) = rest.rsplit_once('/')?;
             ParsedKey::KafkaGroup(NamespaceName::parse(namespace).ok()?, unescape(id)?)
+        }
+        "amqp" if rest == "routers" => ParsedKey::AmqpRouters,
+        "amqp" => {
+            let (rest, name) = rest.rsplit_once('/')?;
+            let (namespace, entry) = rest.rsplit_once('/')?;
+            let entry = AmqpEntry::ALL.into_iter().find(|known| known.as_str() == entry)?;
+            ParsedKey::Amqp(NamespaceName::parse(namespace).ok()?, entry, unescape(name)?)
         }
         "draining" => {
             let (kind, id) = rest.split_once('/')?;

@@ -51,6 +51,12 @@ fn any_key() -> impl Strategy<Value = (Key, ParsedKey)> {
             let name = NamespaceName::parse(&format!("{a}/{b}")).expect("valid");
             (kafka_group(&name, &id), ParsedKey::KafkaGroup(name, id))
         }),
+        (name(), name(), 0..3usize, any::<String>()).prop_map(|(a, b, entry, id)| {
+            let name = NamespaceName::parse(&format!("{a}/{b}")).expect("valid");
+            let entry = AmqpEntry::ALL[entry];
+            (amqp_entry(&name, entry, &id), ParsedKey::Amqp(name, entry, id))
+        }),
+        Just((amqp_routers(), ParsedKey::AmqpRouters)),
         any::<String>().prop_map(|id| (changes(&id), ParsedKey::Changes(id))),
         any::<(u8, String)>()
             .prop_map(|(at, note)| (restore_note(at, &note), ParsedKey::RestoreNote(at, note))),

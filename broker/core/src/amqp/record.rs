@@ -1,0 +1,269 @@
+//! An AMQP message as a stored record, and any record as an AMQP message. Pure.
+//!
+//! The body is the value and the routing key the subject. Scalar properties and headers are text headers, for filters and for other
+//! protocols. AMQP clients get the message back from one binary header, which has it exactly:
+//! ```text
+//! geminga-amqp = 1 | exchange | routing key | table of further routing keys (CC, BCC) | property flags and values
+//! ```
+
+use bytes::{Buf, Bytes};
+use geminga_proto::{
+    SUBJECT_HEADER,
+    inbox::{CORRELATION_ID, REPLY_TO},
+    index::TTL_MS_MAX,
+    v1::{Header, Record},
+};
+
+use super::{
+    properties::Properties,
+    table::{Malformed, SHORT_BYTES_MAX, Table, Value, read_long, read_short, write_short},
+};
+use crate::errors::Refusal;
+
+const ENVELOPE_HEADER: &str = "geminga-amqp";
+const ENVELOPE_FORMAT: u8 = 1;
+/// The header in which AMQP clients get the key of another protocol's message.
+const KEY_HEADER: &str = "geminga-key";
+const PERSISTENT: u8 = 2;
+const CC: &str = "CC";
+const BCC: &str = "BCC";
+
+/// The properties that are text headers of a record, by the names of those headers.
+macro_rules! text_properties {
+    ($($borrow:tt)+) => {
+        [
+            ("content-type", $($borrow)+.content_type),
+            ("content-encoding", $($borrow)+.content_encoding),
+            (CORRELATION_ID, $($borrow)+.correlation_id),
+            (REPLY_TO, $($borrow)+.reply_to),
+            ("message-id", $($borrow)+.message_id),
+            ("type", $($borrow)+.kind),
+            ("app-id", $($borrow)+.app_id),
+        ]
+    };
+}
+
+/// A message as a client publishes it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Message {
+    pub exchange: String,
+    pub routing_key: String,
+    pub properties: Properties,
+    pub body: Bytes,
+}
+
+/// A message as a client receives it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Delivered {
+    pub exchange: Bytes,
+    pub routing_key: Bytes,
+    /// The flags and values of the content header.
+    pub properties: Bytes,
+    pub body: Bytes,
+}
+
+/// The routing keys that a message has beside its own. They are stored with it, since its dead letter is routed by them too.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Copies {
+    pub cc: Vec<String>,
+    pub bcc: Vec<String>,
+}
+
+impl Copies {
+    /// The keys in the headers `CC` and `BCC`.
+    ///
+    /// # Errors
+    /// INVALID_REQUEST if one of them is no array.
+    pub(crate) fn of(headers: Option<&Table>) -> Result<Self, Refusal> {
+        let keys = |name: &str| match headers.and_then(|headers| headers.get(name)) {
+            None => Ok(Vec::new()),
+            Some(Value::Array(keys)) => {
+                let keys = keys.iter().filter_map(Value::as_str);
+                Ok(keys.filter(|key| key.len() <= SHORT_BYTES_MAX).map(str::to_owned).collect())
+            }
+            Some(_) => Err(Refusal::request(format!(
+                "invalid message: the header {name} must be an array of routing keys"
+            ))),
+        };
+        Ok(Self { cc: keys(CC)?, bcc: keys(BCC)? })
+    }
+
+    fn table(&self) -> Table {
+        let lists =
+            [(CC, &self.cc), (BCC, &self.bcc)].into_iter().filter(|list| !list.1.is_empty());
+        let array =
+            |keys: &[String]| Value::Array(keys.iter().map(|key| Value::text(key)).collect());
+        Table(lists.map(|(name, keys)| (name.to_owned(), array(keys))).collect())
+    }
+}
+
+impl Message {
+    /// The TTL that the property `expiration` gives.
+    ///
+    /// # Errors
+    /// INVALID_REQUEST.
+    pub(crate) fn ttl_ms(&self) -> Result<Option<u64>, Refusal> {
+        let Some(text) = &self.properties.expiration else { return Ok(None) };
+        let text = String::from_utf8_lossy(text);
+        match text.parse::<u64>() {
+            Ok(ttl_ms) if ttl_ms <= TTL_MS_MAX => Ok(Some(ttl_ms)),
+            _ => Err(Refusal::request(format!(
+                "invalid expiration '{text}': it must be a number of milliseconds from 0 to {TTL_MS_MAX}"
+            ))),
+        }
+    }
+
+    /// The record that stores it. Consumers do not get the header `BCC`.
+    pub(crate) fn record(&self, copies: &Copies) -> Record {
+        let properties = &self.properties;
+        let mut envelope = Vec::with_capacity(128);
+        envelope.push(ENVELOPE_FORMAT);
+        write_short(self.exchange.as_bytes(), &mut envelope);
+        write_short(self.routing_key.as_bytes(), &mut envelope);
+        copies.table().append(&mut envelope);
+        match properties.headers.as_ref().filter(|headers| headers.get(BCC).is_some()) {
+            None => properties.append(&mut envelope),
+            Some(headers) => {
+                let mut headers = headers.clone();
+                headers.remove(BCC);
+                Properties { headers: Some(headers), ..properties.clone() }.append(&mut envelope);
+            }
+        }
+        let mut record = Record {
+            value: Some(self.body.clone()),
+            event_time_ms: properties.timestamp.and_then(|seconds| seconds.checked_mul(1_000)),
+            ..Record::default()
+        };
+        let fields = properties.headers.iter().flat_map(|headers| &headers.0);
+        for (name, value) in
+            fields.filter(|field| ![ENVELOPE_HEADER, SUBJECT_HEADER].contains(&&*field.0))
+        {
+            match value {
+                Value::Array(_) | Value::Table(_) | Value::Void => {}
+                Value::Text(bytes) | Value::Bytes(bytes) => add_header(&mut record, name, bytes),
+                scalar => drop(record.headers.insert(name.clone(), scalar.to_json().to_string())),
+            }
+        }
+        for (name, value) in text_properties!(&properties) {
+            value.iter().for_each(|bytes| add_header(&mut record, name, bytes));
+        }
+        if !self.routing_key.is_empty() {
+            record.headers.insert(SUBJECT_HEADER.to_owned(), self.routing_key.clone());
+        }
+        record
+            .more_headers
+            .push(Header { name: ENVELOPE_HEADER.to_owned(), value: envelope.into() });
+        record
+    }
+
+    /// The message in a record of this queue, whoever published it.
+    pub(crate) fn of_record(record: Record, queue: &str) -> (Self, Copies) {
+        let Some(envelope) = Envelope::of(&record) else {
+            return (Self::of_foreign(record, queue), Copies::default());
+        };
+        let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
+        let message = Self {
+            exchange: text(&envelope.exchange),
+            routing_key: text(&envelope.routing_key),
+            properties: envelope.decoded,
+            body: record.value.unwrap_or_default(),
+        };
+        (message, Copies::of(Some(&Table::of_stored(&envelope.copies))).unwrap_or_default())
+    }
+
+    /// A record of another protocol, as if it had been published to the default exchange.
+    fn of_foreign(record: Record, queue: &str) -> Self {
+        let mut fields: Vec<(String, Bytes)> =
+            record.headers.into_iter().map(|(name, value)| (name, value.into())).collect();
+        fields.sort();
+        fields.extend(record.more_headers.into_iter().map(|header| (header.name, header.value)));
+        fields.extend(record.key.map(|key| (KEY_HEADER.to_owned(), key)));
+        let mut take = |name: &str| {
+            let fits =
+                |field: &(String, Bytes)| field.0 == name && field.1.len() <= SHORT_BYTES_MAX;
+            fields.iter().position(fits).map(|at| fields.remove(at).1)
+        };
+        let mut properties = Properties {
+            delivery_mode: Some(PERSISTENT),
+            timestamp: record.event_time_ms.map(|ms| ms / 1_000),
+            ..Properties::default()
+        };
+        for (name, property) in text_properties!(&mut properties) {
+            *property = take(name);
+        }
+        let subject =
+            take(SUBJECT_HEADER).and_then(|subject| String::from_utf8(subject.into()).ok());
+        fields.retain(|(name, _)| name.len() <= SHORT_BYTES_MAX);
+        let fields = fields.into_iter().map(|(name, value)| match std::str::from_utf8(&value) {
+            Ok(_) => (name, Value::Text(value)),
+            Err(_) => (name, Value::Bytes(value)),
+        });
+        properties.headers = Some(Table(fields.collect())).filter(|table| !table.0.is_empty());
+        Self {
+            exchange: String::new(),
+            routing_key: subject.unwrap_or_else(|| queue.to_owned()),
+            properties,
+            body: record.value.unwrap_or_default(),
+        }
+    }
+}
+
+fn add_header(record: &mut Record, name: &str, value: &Bytes) {
+    let name = name.to_owned();
+    match std::str::from_utf8(value) {
+        Ok(text) => drop(record.headers.insert(name, text.to_owned())),
+        Err(_) => record.more_headers.push(Header { name, value: value.clone() }),
+    }
+}
+
+impl Delivered {
+    /// The message in a record of this queue, whoever published it.
+    #[must_use]
+    pub fn of(record: Record, queue: &str) -> Self {
+        if let Some(Envelope { exchange, routing_key, properties, .. }) = Envelope::of(&record) {
+            return Self {
+                exchange,
+                routing_key,
+                properties,
+                body: record.value.unwrap_or_default(),
+            };
+        }
+        let Message { routing_key, properties, body, .. } = Message::of_foreign(record, queue);
+        Self {
+            exchange: Bytes::new(),
+            routing_key: routing_key.into(),
+            properties: properties.encode(),
+            body,
+        }
+    }
+}
+
+/// The parts of the binary header.
+struct Envelope {
+    exchange: Bytes,
+    routing_key: Bytes,
+    copies: Bytes,
+    properties: Bytes,
+    decoded: Properties,
+}
+
+impl Envelope {
+    /// Any producer can write this header, so it is checked: a client that cannot read a message would never get past it.
+    fn of(record: &Record) -> Option<Self> {
+        let binary = record.more_headers.iter().find(|header| header.name == ENVELOPE_HEADER);
+        // A copy through another protocol turns the header into text if it happens to be UTF-8.
+        let text = || record.headers.get(ENVELOPE_HEADER).map(|text| Bytes::from(text.clone()));
+        Self::read(binary.map(|header| header.value.clone()).or_else(text)?).ok()
+    }
+
+    fn read(mut rest: Bytes) -> Result<Self, Malformed> {
+        if rest.try_get_u8()? != ENVELOPE_FORMAT {
+            return Err(Malformed("the header has another format"));
+        }
+        let (exchange, routing_key) = (read_short(&mut rest)?, read_short(&mut rest)?);
+        let copies = rest.clone();
+        read_long(&mut rest)?;
+        let decoded = Properties::decode(rest.clone())?;
+        Ok(Self { exchange, routing_key, copies, properties: rest, decoded })
+    }
+}
