@@ -100,6 +100,9 @@ pub struct Limits {
     pub http_bodies_bytes_max: u64,
     /// The schema registries in memory. Parsed schemas take half as much again.
     pub schemas_bytes_max: u64,
+    /// The unsettled messages of one inbox, and all inboxes with their messages, bytes.
+    pub inbox_bytes_max: u64,
+    pub inboxes_bytes_max: u64,
     /// Largest payload of one batch, bytes, compressed and uncompressed alike.
     pub batch_bytes_max: u64,
     /// Most records of one batch.
@@ -263,6 +266,8 @@ impl Default for Limits {
             message_bytes_max: 5 * MIB,
             http_bodies_bytes_max: 256 * MIB,
             schemas_bytes_max: 256 * MIB,
+            inbox_bytes_max: 16 * MIB,
+            inboxes_bytes_max: 256 * MIB,
             batch_bytes_max: 6 * MIB,
             batch_records_max: 65_536,
             receive_window_bytes: 4 * MIB as u32,

@@ -211,6 +211,7 @@ impl Core {
         attachments.insert(Arc::new(Snapshots::new(tracker.clone())));
         attachments.insert(tracker.clone());
         attachments.insert(Clients::default());
+        attachments.insert(subscription::inboxes::Inboxes::new(&limits));
         attachments.insert(transactions::Hosting::default());
         attachments.insert(transactions::LimitCache::default());
         attachments.insert(Arc::new(schemas::Registries::new(limits.schemas_bytes_max)));

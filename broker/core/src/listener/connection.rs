@@ -122,6 +122,12 @@ impl Connection {
         Self::new(NOWHERE, Handshake::default(), limits)
     }
 
+    /// Whether both requests are of one principal on one connection.
+    pub(crate) fn is_same_client(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.inner, &other.inner)
+            && self.pass().caller.principal == other.pass().caller.principal
+    }
+
     pub(crate) fn peer(&self) -> SocketAddr {
         self.inner.peer
     }

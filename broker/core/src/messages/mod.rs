@@ -4,6 +4,7 @@
 //! send.rs     parts.rs: a batch for each segment ─► publish
 //! receive.rs  pull ─► messages, each with one id
 //! done.rs     ids ─► a settle for each delivery and verb
+//! request.rs  an inbox, send.rs ─► the first message in the inbox
 //! ```
 //! `batches.rs`, `seen.rs` and `received_id.rs` convert between messages and batches; REST and the console use them too.
 
@@ -13,6 +14,7 @@ mod fields;
 mod parts;
 mod receive;
 mod received_id;
+mod request;
 mod seen;
 mod send;
 
@@ -22,7 +24,7 @@ pub use self::{
     received_id::ReceivedId,
     seen::{Delivered, Seen, Undecodable, each as each_seen, given_back, within},
 };
-pub(crate) use self::{done::done, receive::receive, send::send};
+pub(crate) use self::{done::done, receive::receive, request::request, send::send};
 use crate::errors::Refusal;
 
 /// Most messages that one call sends, receives or settles.

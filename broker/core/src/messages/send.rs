@@ -2,6 +2,7 @@
 
 use futures::{StreamExt, stream};
 use geminga_proto::{
+    inbox::InboxAddress,
     key_hash::key_hash,
     names::{ProducerName, TopicName},
     outputs::name_in_layout,
@@ -20,7 +21,7 @@ use crate::{
     lifecycle,
     listener::Connection,
     messages::{Outgoing, batch, sent},
-    publish::publish_admitted,
+    subscription::publish_anywhere,
 };
 
 /// The indexes of a batch's messages in the call, and the batch's outcome.
@@ -35,6 +36,11 @@ pub(crate) async fn send(
     let messages: Vec<Outgoing> = request.messages.drain(..).map(Outgoing::from).collect();
     check(&request, &messages, limits)?;
     let name = TopicName::parse(&request.topic)?;
+    let count = messages.len();
+    if InboxAddress::of(&name).is_some() {
+        let parts = split(messages, |_| 0, limits.batch_bytes_max).into_iter().flatten().collect();
+        return response(shared, count, store(shared, connection, (&request, None), parts).await);
+    }
     // The cache is enough: each batch is routed again by its keys, and is refused if they belong to several segments.
     let topic = match shared.metadata_cache.topic_named(&name) {
         Some(seen) => seen,
@@ -53,7 +59,6 @@ pub(crate) async fn send(
             key.map_or_else(|| topic.segment_of(keyless), |key| topic.segment_of_key(key))
         })
     };
-    let count = messages.len();
     let segments = split(messages, segment_of, limits.batch_bytes_max).into_iter();
     // If keys can move between segments, each batch uses the layout that the producer name belongs to.
     let fixed = |parts: &[Part]| {
@@ -63,6 +68,15 @@ pub(crate) async fn send(
         store(shared, connection, (&request, fixed(&parts).or(request.segment)), parts)
     });
     let ended: Vec<Ended> = stream::iter(segments).buffer_unordered(CONCURRENT).concat().await;
+    response(shared, count, ended)
+}
+
+/// The receipts of a call with so many messages.
+fn response(
+    shared: &SharedContext,
+    count: usize,
+    ended: Vec<Ended>,
+) -> Result<SendResponse, Refusal> {
     // A caller that ignores receipts still learns that nothing was stored.
     if ended.iter().all(|(_, end)| end.is_err()) {
         let refusals = ended.into_iter().filter_map(|(_, end)| end.err());
@@ -140,7 +154,7 @@ async fn store(
             }),
             sequences_have_gaps: !request.producer_name.is_empty(),
         };
-        ended.push((places, Box::pin(publish_admitted(shared, connection, publish)).await));
+        ended.push((places, Box::pin(publish_anywhere(shared, connection, publish)).await));
     }
     ended
 }

@@ -17,11 +17,12 @@ mod unary;
 use geminga_proto::{
     ids::SegmentId,
     reason::Reason,
-    v1::{OwnerHint, Route},
+    v1::{Batch, OwnerHint, Route},
 };
 
 use crate::{
     catalog::Topic,
+    config::Limits,
     errors::{Refusal, not_owner},
     listener::Connection,
 };
@@ -40,6 +41,14 @@ pub(crate) use unary::admitted as publish_admitted;
 /// client is sent to the owner; if it cannot reach the owner it comes back and asks for a relay.
 pub(crate) fn relays(connection: &Connection, route: i32) -> bool {
     route == i32::from(Route::Relay) && !connection.is_relayed()
+}
+
+/// Checks a batch that goes to no segment.
+///
+/// # Errors
+/// MESSAGE_TOO_LARGE, INVALID_REQUEST.
+pub(crate) fn check_batch(sent: &Batch, by: &Connection, limits: &Limits) -> Result<(), Refusal> {
+    batch::check(sent, if by.is_internal() { batch::Of::Broker } else { batch::Of::Client }, limits)
 }
 
 /// Checks that this version knows the route that a stream asks for.

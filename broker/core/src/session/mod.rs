@@ -15,6 +15,7 @@ mod consumer;
 mod coordinator;
 mod expiry;
 mod external;
+mod inboxes;
 mod inspect;
 mod leases;
 mod lookup;
@@ -42,6 +43,7 @@ pub use self::{
     call::Call,
     coordinator::*,
     external::{GroupConfig, GroupStart},
+    inboxes::Inbox,
     leases::{Departure, Leased},
     lookup::*,
     offsets::*,

@@ -1,8 +1,9 @@
 //! Publishing in the native format: a stream of batches, one batch, or single messages.
 
 use futures::FutureExt;
-use geminga_proto::v1::{
-    PublishFrame, PublishReply, PublishRequest, PublishResponse, SendRequest, SendResponse,
+use geminga_proto::{
+    inbox::InboxAddress,
+    v1::{PublishFrame, PublishReply, PublishRequest, PublishResponse, SendRequest, SendResponse},
 };
 
 use super::Session;
@@ -13,6 +14,7 @@ use crate::{
     messages,
     metrics::CallOf,
     publish,
+    subscription::publish_anywhere,
 };
 
 impl Session {
@@ -42,15 +44,26 @@ impl Session {
     /// Stores one batch.
     pub async fn publish(&self, request: PublishRequest) -> Result<PublishResponse, Refusal> {
         let connection = self.connection.for_request();
-        self.counted(self.shared.admit(&connection, &request))?;
-        self.counted(publish::publish_admitted(&self.shared, &connection, request).await)
+        self.counted(match InboxAddress::parse(&request.topic) {
+            Some(address) => self.admit_to_inbox(&connection, &address),
+            None => self.shared.admit(&connection, &request),
+        })?;
+        self.counted(publish_anywhere(&self.shared, &connection, request).await)
     }
 
     /// Stores single messages. The broker routes them by key and batches them. A failure that cannot be retried aborts their
     /// transaction.
     pub async fn send(&self, request: SendRequest) -> Result<SendResponse, Refusal> {
         let txn = request.txn.clone();
-        let sent = match self.admit_messages("send", &request) {
+        let admitted = match InboxAddress::parse(&request.topic) {
+            Some(address) => {
+                self.shared.metrics.messages_calls.get_or_create(&CallOf { call: "send" }).inc();
+                let connection = self.connection.for_request();
+                self.counted(self.admit_to_inbox(&connection, &address)).map(|()| connection)
+            }
+            None => self.admit_messages("send", &request),
+        };
+        let sent = match admitted {
             Ok(connection) => {
                 self.counted(messages::send(&self.shared, &connection, request).await)
             }

@@ -1,0 +1,93 @@
+//! Implements `Request`: opens an inbox, sends the message with its address, and waits for the first message there.
+
+use std::time::Duration;
+
+use geminga_proto::{
+    inbox::{CORRELATION_ID, REPLY_TO},
+    names::TopicName,
+    reason::Reason,
+    v1::{Message, RequestCall, RequestReply, SendRequest},
+};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Delivered, Outgoing, send::send};
+use crate::{
+    context::{SharedContext, shutting_down},
+    errors::Refusal,
+    lifecycle,
+    listener::Connection,
+    subscription::inboxes,
+};
+
+const TIMEOUT_MS: u64 = 30_000;
+const TIMEOUT_MS_MAX: u64 = 3_600_000;
+/// The time for which a stopping broker waits for replies.
+const DRAIN_MAX: Duration = Duration::from_secs(5);
+
+/// A request that passed the permission check.
+pub(crate) async fn request(
+    shared: &SharedContext,
+    connection: &Connection,
+    call: RequestCall,
+) -> Result<RequestReply, Refusal> {
+    let RequestCall { topic, message, timeout_ms } = call;
+    let message = message.ok_or_else(|| Refusal::request("message is missing"))?;
+    if timeout_ms > TIMEOUT_MS_MAX {
+        let words = format!("timeout_ms is {timeout_ms}, at most {TIMEOUT_MS_MAX} is allowed");
+        return Err(Refusal::request(words).with("timeout_ms_max", TIMEOUT_MS_MAX));
+    }
+    let timeout_ms = if timeout_ms == 0 { TIMEOUT_MS } else { timeout_ms };
+    let (began, metrics) = (Instant::now(), &shared.metrics.inboxes);
+    let _slot = shared.stream_slot(connection)?;
+    let asked = Box::pin(ask(shared, connection, &topic, message, timeout_ms));
+    let drained = async {
+        shared.draining.started().await;
+        sleep(DRAIN_MAX).await;
+    };
+    let ended = tokio::select! {
+        biased;
+        ended = timeout(Duration::from_millis(timeout_ms), asked) => ended,
+        () = drained => Ok(Err(shutting_down())),
+    };
+    metrics.count_request(match &ended {
+        Ok(Ok(_)) => "replied",
+        Ok(Err(_)) => "failed",
+        Err(_) => "no_reply",
+    });
+    let Ok(reply) = ended else {
+        let words = format!("no consumer of {topic} replied within {timeout_ms} ms");
+        return Err(Refusal::new(Reason::NoReply, words));
+    };
+    let message = Some(reply?);
+    metrics.request_duration.observe(began.elapsed().as_secs_f64());
+    Ok(RequestReply { message })
+}
+
+async fn ask(
+    shared: &SharedContext,
+    connection: &Connection,
+    topic: &str,
+    mut message: Message,
+    timeout_ms: u64,
+) -> Result<Message, Refusal> {
+    let name = TopicName::parse(topic)?;
+    // A topic that this call created would have no consumer.
+    if shared.metadata_cache.topic_named(&name).is_none() {
+        lifecycle::topic_for(shared, connection, &name, false).await?;
+    }
+    let inbox = inboxes::open(shared, connection, name.namespace(), Default::default()).await?;
+    let mut replies = inbox.deliveries()?;
+    message.headers.insert(REPLY_TO.to_owned(), inbox.address().to_string());
+    let id = || format!("{:016x}", shared.random.u64());
+    message.headers.entry(CORRELATION_ID.to_owned()).or_insert_with(id);
+    message.ttl_ms = Some(message.ttl_ms.map_or(timeout_ms, |own| own.min(timeout_ms)));
+    let sending =
+        SendRequest { topic: topic.to_owned(), messages: vec![message], ..SendRequest::default() };
+    send(shared, connection, sending).await?;
+    while let Some(delivery) = replies.next().await {
+        if let Some(reply) = Delivered::of(0, &delivery).find_map(|seen| seen.content.ok()) {
+            return Ok(Outgoing::from(reply).into());
+        }
+    }
+    Err(shutting_down())
+}

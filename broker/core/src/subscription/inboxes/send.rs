@@ -1,0 +1,144 @@
+//! Takes a batch to its inbox, here or at the broker that its address names.
+
+use geminga_metadata::keys;
+use geminga_proto::{
+    inbox::InboxAddress,
+    names::ProducerName,
+    reason::Reason,
+    storage::v1::Broker,
+    v1::{PayloadFormat, PublishRequest, PublishResponse},
+};
+use tokio::time::timeout;
+
+use super::{Inboxes, gone};
+use crate::{
+    catalog::Record,
+    context::SharedContext,
+    errors::Refusal,
+    limits::Pool,
+    listener::Connection,
+    publish::{check_batch, publish_admitted},
+    relay::relayed,
+    store_watch::read_all,
+};
+
+/// Publishes a batch that passed the permission check, to a topic or to an inbox. For an inbox, a request without a batch only
+/// asks whether it exists.
+///
+/// # Errors
+/// The reason why the batch was not stored; for an inbox also INBOX_GONE and INBOX_FULL.
+pub(crate) async fn publish_anywhere(
+    shared: &SharedContext,
+    connection: &Connection,
+    request: PublishRequest,
+) -> Result<PublishResponse, Refusal> {
+    match InboxAddress::parse(&request.topic) {
+        None => publish_admitted(shared, connection, request).await,
+        Some(address) if shared.ownership.instance()[..] == address.instance() => {
+            store(shared, connection, &address, request)
+        }
+        // Its broker has restarted at the same address.
+        Some(_) if connection.is_relayed() => Err(gone()),
+        Some(address) => Box::pin(relay(shared, connection, address, request)).await,
+    }
+}
+
+fn store(
+    shared: &SharedContext,
+    connection: &Connection,
+    address: &InboxAddress,
+    request: PublishRequest,
+) -> Result<PublishResponse, Refusal> {
+    let inbox = shared.attached::<Inboxes>().find(address)?;
+    let PublishRequest { producer_name, batch, .. } = request;
+    let Some(mut batch) = batch else { return Ok(PublishResponse::default()) };
+    if producer_name.is_empty() {
+        (batch.lo_sequence, batch.hi_sequence) = (1, u64::from(batch.count.max(1)));
+    } else {
+        ProducerName::parse(&producer_name)?;
+    }
+    let is_plain = batch.txn.is_empty() && batch.expected_offset.is_none();
+    if !is_plain || batch.format() != PayloadFormat::Native {
+        let words = "an inbox takes native batches without a transaction or an expected offset";
+        return Err(Refusal::request(words));
+    }
+    check_batch(&batch, connection, &shared.config.limits)?;
+    let receipt = inbox.change(|queue| queue.append(&producer_name, batch))?;
+    Ok(PublishResponse { segment: 0, receipt: Some(receipt) })
+}
+
+async fn relay(
+    shared: &SharedContext,
+    connection: &Connection,
+    address: InboxAddress,
+    request: PublishRequest,
+) -> Result<PublishResponse, Refusal> {
+    let (limits, tenant, instance) =
+        (&shared.config.limits, connection.tenant(), address.instance());
+    let bytes = request.batch.as_ref().map_or(0, |batch| batch.payload.len() as u64);
+    let members = shared.ownership.members();
+    let cached = || {
+        members.with(|view| {
+            let found = view.brokers.values().find(|member| member.instance[..] == instance);
+            found.map(|member| member.address.clone())
+        })
+    };
+    let (mut changes, known) = (members.version(), cached());
+    let was_cached = known.is_some();
+    let ready = async {
+        let to = match known {
+            Some(to) => to,
+            None => registered(shared, connection, instance).await?,
+        };
+        let share = tenant.take(Pool::RelayBytes, bytes).await;
+        Ok::<_, Refusal>((to, share, shared.relay_bytes.to_owner.acquire(bytes).await))
+    };
+    let Ok(ready) = timeout(limits.busy_after, ready).await else {
+        let words = "the batch could not be forwarded to the inbox's broker in time; nothing of it was stored";
+        return Err(Refusal::new(Reason::Busy, words));
+    };
+    let (to, _share, _permit) = ready?;
+    shared.metrics.relayed_bytes.inc_by(bytes);
+    let call = async {
+        let mut peer = shared.peers.publisher(&to, &tenant).await?;
+        let answer = peer.publish(relayed(shared, request, connection)).await;
+        answer.map_err(|status| shared.peers.failed(&to, &status))
+    };
+    // A lost host never answers.
+    let has_left = async { changes.wait_for(|_| was_cached && cached().is_none()).await.is_ok() };
+    let answer = tokio::select! {
+        biased;
+        answer = timeout(limits.unary_deadline, call) => answer,
+        true = has_left => return Err(gone()),
+    };
+    match answer {
+        Ok(Ok(answer)) => {
+            shared.metrics.relayed.inc();
+            Ok(answer.into_inner())
+        }
+        Ok(Err(refusal)) if refusal.reason == Reason::SegmentLoading => {
+            let message = format!("the inbox's broker at {to} cannot be reached");
+            Err(Refusal { reason: Reason::Busy, message, ..refusal })
+        }
+        Ok(Err(refusal)) => Err(refusal),
+        Err(_) => {
+            let words = "the inbox's broker did not answer in time; the batch may be stored";
+            Err(Refusal::new(Reason::DeadlineExceeded, words))
+        }
+    }
+}
+
+/// The address of a broker that the cache lacks. It has stopped, or has started a moment ago.
+async fn registered(
+    shared: &SharedContext,
+    connection: &Connection,
+    instance: [u8; 16],
+) -> Result<String, Refusal> {
+    let _turn = connection.tenant().take(Pool::Lookups, 1).await;
+    let (_, all) = read_all(shared.catalog.store(), &keys::brokers()).await?;
+    let mut brokers = all.iter().filter_map(|item| Broker::decode_value(item).ok());
+    brokers
+        .find(|broker| broker.instance[..] == instance)
+        .map(|broker| broker.address)
+        .ok_or_else(gone)
+}
