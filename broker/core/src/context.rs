@@ -125,6 +125,15 @@ impl Context {
         self.feature_level.check(geminga_proto::PULSAR_SINCE, words, self.catalog.store()).await
     }
 
+    /// As [`Self::knows_kafka`], for filters, priorities, expiry, length limits and what builds on them.
+    ///
+    /// # Errors
+    /// INVALID_REQUEST; an error of the metadata store.
+    pub(crate) async fn knows_queues(&self) -> Result<(), Refusal> {
+        let words = "filters, priorities, expiry, length limits, inboxes and AMQP clients are not available until every node is upgraded";
+        self.feature_level.check(geminga_proto::QUEUES_SINCE, words, self.catalog.store()).await
+    }
+
     /// The tenant whose share a request uses. Without authentication any caller could use any tenant's share.
     pub(crate) fn tenant(&self, pass: &Pass, about: Option<&Scope>) -> Tenant {
         let principal = &pass.caller.principal;

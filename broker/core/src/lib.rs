@@ -95,6 +95,7 @@ pub use self::{
     schemas::{SchemaReader, value_subject},
     session::*,
     start::{BrokerParts, Connections, Core, Held, StartError},
+    subscription::{DeadLetterRouter, Letter, Letters, RoutedLetter},
 };
 
 pub use geminga_schemas::{KEY_HEADER, VALUE_HEADER, pulsar_type, pulsar_type_name};

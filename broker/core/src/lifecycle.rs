@@ -15,13 +15,13 @@ use geminga_proto::{
     names::{NamespaceName, SubscriptionName, TopicName},
     reason::Reason,
     storage::v1::kafka_topic::KeyPlacement,
-    v1::{Partitioner, PublishRequest, SubscriptionSettings},
+    v1::{Partitioner, PublishRequest, QueueSettings, SubscriptionSettings, SubscriptionType},
 };
 use tokio::time::timeout;
 
 use crate::{
     auth::Pass,
-    catalog::{Beginning, Limit, NewTopic, State, Subscription, Topic, settings},
+    catalog::{Beginning, Limit, NewTopic, State, Subscription, Topic, queue_settings},
     config::Mode,
     context::SharedContext,
     errors::Refusal,
@@ -127,6 +127,12 @@ pub(crate) async fn create_topic_unlimited(
     name: &TopicName,
     mut new: NewTopic,
 ) -> Result<Topic, Refusal> {
+    if geminga_proto::inbox::InboxAddress::of(name).is_some() {
+        let message = format!(
+            "{name} is the address of an inbox, not a topic: send to it with Messages.Send, Publisher.Publish or REST"
+        );
+        return Err(Refusal::new(Reason::InvalidName, message));
+    }
     check_segments(context, new.segments)?;
     if new.segments > 1 && context.feature_level.get() >= geminga_proto::KAFKA_APPLICATIONS_SINCE {
         new.kafka.set_key_placement(KeyPlacement::Open);
@@ -304,13 +310,15 @@ pub(crate) async fn create_subscription(
     context: &SharedContext,
     topic: &Topic,
     name: &SubscriptionName,
-    start: impl Into<Beginning> + Copy,
+    start: impl Into<Beginning>,
     settings: Option<&SubscriptionSettings>,
     letters_by: &[String],
 ) -> Result<Subscription, Refusal> {
+    let beginning: Beginning = start.into();
     for _ in 0..TRIES_MAX {
         let subscription =
-            begin_subscription(context, topic, name, start.into(), settings, letters_by).await?;
+            begin_subscription(context, topic, name, beginning.clone(), settings, letters_by)
+                .await?;
         if subscription.state == State::Ready {
             return Ok(subscription);
         }
@@ -367,6 +375,22 @@ pub(crate) async fn finish_subscription(
     Ok(())
 }
 
+/// Checks the filter, priorities, expiry and length limits for a subscription of this type.
+///
+/// # Errors
+/// INVALID_FILTER; INVALID_REQUEST, also during an upgrade.
+pub(crate) async fn check_queue(
+    context: &SharedContext,
+    queue: Option<&QueueSettings>,
+    kind: SubscriptionType,
+) -> Result<(), Refusal> {
+    let Some(queue) = queue.filter(|queue| **queue != QueueSettings::default()) else {
+        return Ok(());
+    };
+    queue_settings::check(queue, kind)?;
+    Box::pin(context.knows_queues()).await
+}
+
 /// Checks that a caller may use this topic for a subscription's dead letters. The broker publishes there on the caller's behalf,
 /// and creates a missing topic, so the caller needs both permissions (S1). The subscription's current dead-letter topic may stay.
 /// Returns the identity under which dead letters are copied.
@@ -402,8 +426,14 @@ pub(crate) async fn check_dead_letter_topic(
                 .check(pass, &CreateTopicRequest { name: to, ..Default::default() })?;
         }
     }
+    Ok(letters_by(context, pass))
+}
+
+/// The identity under which the dead letters that this caller configures are copied.
+pub(crate) fn letters_by(context: &SharedContext, pass: &Pass) -> Vec<String> {
+    let caller = &pass.caller;
     let is_nameless = caller.principal.is_anonymous() && context.authorizer.mode() != Mode::On;
-    Ok(if is_nameless { Vec::new() } else { context.authorizer.names_of(caller) })
+    if is_nameless { Vec::new() } else { context.authorizer.names_of(caller) }
 }
 
 /// Enforces the subscription limit. Exact, except for concurrent creations.
@@ -437,21 +467,25 @@ async fn make_cursors(
 /// once, so that they are in effect when this returns.
 ///
 /// # Errors
-/// SUBSCRIPTION_NOT_FOUND; INVALID_REQUEST for another type.
+/// SUBSCRIPTION_NOT_FOUND; INVALID_REQUEST for another type, or for a filter on a Kafka group's offsets; an error of `edit`.
 pub(crate) async fn update_subscription(
     context: &SharedContext,
     topic: &Topic,
     name: &SubscriptionName,
-    asked: &SubscriptionSettings,
-    letters_by: &[String],
+    edit: impl Fn(&mut Subscription) -> Result<(), Refusal>,
 ) -> Result<Subscription, Refusal> {
-    let found = context.catalog.subscription(topic, name).await?;
-    let mut asked = asked.clone();
-    if asked.r#type == 0 {
-        asked.r#type = found.settings.r#type; // the type never changes
-    }
-    let settings = settings(&asked)?;
-    let updated = context.catalog.update_subscription(topic, name, &settings, letters_by).await?;
+    let checked = move |subscription: &mut Subscription| {
+        edit(subscription)?;
+        if !subscription.queue.filter.is_empty() && subscription.has_external_offsets() {
+            let message = format!(
+                "subscription {} holds the offsets of a Kafka group, whose members would ignore a filter: use another subscription",
+                subscription.name
+            );
+            return Err(Refusal::request(message));
+        }
+        Ok(())
+    };
+    let updated = context.catalog.update_subscription(topic, name, checked).await?;
     for id in topic.segment_ids() {
         let (subscription, settings) = (updated.id.0, Some(updated.settings.clone()));
         let verb = Verb::SettingsChanged(SettingsChanged { subscription, settings });
@@ -460,7 +494,7 @@ pub(crate) async fn update_subscription(
     Ok(updated)
 }
 
-/// Deletes a subscription: Deleting, its cursors, then the key. Its consumers' streams end.
+/// Deletes a subscription: Deleting, its cursors, then the key. Its consumers' streams end. A topic that it owns goes with it.
 ///
 /// # Errors
 /// SUBSCRIPTION_NOT_FOUND; an error from loading a segment, in which case the call must be repeated.
@@ -472,8 +506,26 @@ pub(crate) async fn delete_subscription(
     let Some(marked) = context.catalog.mark_subscription_deleting(topic.id, name).await? else {
         return context.catalog.subscription(topic, name).await.map(drop); // gives the right refusal
     };
-    remove_cursors(context, topic, &marked).await.map_err(goes_on)?;
-    context.catalog.remove_subscription(&marked).await
+    finish_delete_subscription(context, topic, &marked).await
+}
+
+/// Removes a subscription that is marked as being deleted.
+///
+/// # Errors
+/// An error of the metadata store, or from loading a segment.
+pub(crate) async fn finish_delete_subscription(
+    context: &SharedContext,
+    topic: &Topic,
+    marked: &Subscription,
+) -> Result<(), Refusal> {
+    if marked.flags.owns_topic
+        && Box::pin(context.catalog.mark_owned_topic_deleting(marked)).await?
+    {
+        tracing::info!(topic = %topic.name, subscription = %marked.name, "deleting a queue's topic with its subscription");
+        return Box::pin(finish_delete(context, topic)).await;
+    }
+    remove_cursors(context, topic, marked).await.map_err(goes_on)?;
+    context.catalog.remove_subscription(marked).await
 }
 
 /// As [`delete_subscription`], unless the subscription has changed since it was read. It never deletes a successor of the same name.
@@ -486,11 +538,22 @@ pub(crate) async fn delete_if_unchanged(
     found: &Subscription,
 ) -> Result<(), Refusal> {
     context.catalog.mark_deleting_if_unchanged(found).await?;
+    finish_if_marked(context, topic, found).await
+}
+
+/// Removes the subscription if it is marked as being deleted by now.
+///
+/// # Errors
+/// As [`delete_if_unchanged`].
+pub(crate) async fn finish_if_marked(
+    context: &SharedContext,
+    topic: &Topic,
+    found: &Subscription,
+) -> Result<(), Refusal> {
     let now = context.catalog.find_subscription(topic.id, &found.name).await?;
     let marked = now.filter(|now| (now.id, now.state) == (found.id, State::Deleting));
     let Some(marked) = marked else { return Ok(()) };
-    remove_cursors(context, topic, &marked).await.map_err(goes_on)?;
-    context.catalog.remove_subscription(&marked).await
+    finish_delete_subscription(context, topic, &marked).await
 }
 
 /// Adds to a refusal that the server will finish the recorded change by itself (C6).

@@ -59,6 +59,18 @@ pub(crate) const DEAD_LETTERS: &str = "broker.dispatch.dead_letters";
 pub(crate) const DEAD_LETTERS_REPLAYED: &str = "broker.dead_letters.replayed";
 /// Dead letters that were discarded.
 pub(crate) const DEAD_LETTERS_DISCARDED: &str = "broker.dead_letters.discarded";
+/// Dead letters that a router sent to a queue which was full, or for which they were too large.
+pub(crate) const DEAD_LETTERS_DROPPED: &str = "broker.dead_letters.dropped";
+/// Messages that a subscription's filter did not match.
+pub(crate) const FILTERED: &str = "broker.dispatch.filtered";
+/// Messages whose TTL, or that of their subscription, ran out.
+pub(crate) const EXPIRED: &str = "broker.dispatch.expired";
+/// Messages that a subscription's length limit removed.
+pub(crate) const OVERFLOWED: &str = "broker.dispatch.overflowed";
+/// Messages that a purge settled.
+pub(crate) const PURGED: &str = "broker.dispatch.purged";
+/// Subscriptions that were deleted after their idle time.
+pub(crate) const SUBSCRIPTIONS_EXPIRED: &str = "broker.subscriptions.expired";
 /// Messages whose lease ran out.
 pub(crate) const LEASE_EXPIRIES: &str = "broker.dispatch.lease_expiries";
 /// Messages to be redelivered in small batches, because their consumer was lost or their lease expired.
@@ -186,6 +198,12 @@ pub struct Metrics {
     pub dead_letters: Counter,
     pub dead_letters_replayed: Counter,
     pub dead_letters_discarded: Counter,
+    pub dead_letters_dropped: Counter,
+    pub filtered: Counter,
+    pub expired: Counter,
+    pub overflowed: Counter,
+    pub purged: Counter,
+    pub subscriptions_expired: Counter,
     pub lease_expiries: Counter,
     pub suspects: Counter,
     pub key_range_moves: Counter,
@@ -244,6 +262,12 @@ impl Default for Metrics {
             dead_letters: Counter::default(),
             dead_letters_replayed: Counter::default(),
             dead_letters_discarded: Counter::default(),
+            dead_letters_dropped: Counter::default(),
+            filtered: Counter::default(),
+            expired: Counter::default(),
+            overflowed: Counter::default(),
+            purged: Counter::default(),
+            subscriptions_expired: Counter::default(),
             lease_expiries: Counter::default(),
             suspects: Counter::default(),
             key_range_moves: Counter::default(),
@@ -377,6 +401,24 @@ impl Metrics {
             discarded,
             self.dead_letters_discarded.clone(),
         );
+        for (metric, help, counter) in [
+            (
+                DEAD_LETTERS_DROPPED,
+                "Routed dead letters that a queue refused as too many or too large",
+                &self.dead_letters_dropped,
+            ),
+            (FILTERED, "Messages that a subscription's filter did not match", &self.filtered),
+            (EXPIRED, "Messages whose TTL, or that of their subscription, ran out", &self.expired),
+            (OVERFLOWED, "Messages that a subscription's length limit removed", &self.overflowed),
+            (PURGED, "Messages that a purge settled", &self.purged),
+            (
+                SUBSCRIPTIONS_EXPIRED,
+                "Subscriptions deleted after their idle time",
+                &self.subscriptions_expired,
+            ),
+        ] {
+            registry.register(name(metric), help, counter.clone());
+        }
         let expired = "Messages whose lease expired";
         registry.register(name(LEASE_EXPIRIES), expired, self.lease_expiries.clone());
         let suspects = "Messages to be redelivered in small batches, because their consumer was lost or their lease expired";

@@ -205,7 +205,9 @@ impl Session {
     ) -> Result<bool, Refusal> {
         let topic = self.lookup(topic, 0).await?;
         let found = self.shared.catalog.subscription_of(topic.id, name).await?;
-        Ok(found.is_some_and(|found| found.flags.has_batch_index_acks))
+        // Messages that are filtered out, have expired or exceed a length limit must be hidden too.
+        let removes = crate::catalog::queue_settings::is_always_on;
+        Ok(found.is_some_and(|found| found.flags.has_batch_index_acks || removes(&found.queue)))
     }
 
     /// Records that for a consumer that the caller has open.

@@ -91,6 +91,8 @@ async fn performed(
             reply.cursor = describe::cursor(&segment, SubscriptionId(asked.subscription));
             reply.kafka_group =
                 segment.dispatchers().external_group(SubscriptionId(asked.subscription));
+            let idle = segment.dispatchers().idle_for(SubscriptionId(asked.subscription));
+            reply.idle_ms = idle.as_millis() as u64;
         }
         Verb::EnsureCursor(asked) => reply.stands = ensure_cursor(context, id, asked).await?,
         Verb::RemoveCursor(asked) => {
@@ -140,6 +142,16 @@ async fn performed(
             let segment = ownership.segment(id).await?;
             reply.due_messages =
                 Box::pin(subscription::count_due_here(context, &segment, &asked.name)).await?;
+        }
+        Verb::Purge(asked) => {
+            let segment = ownership.segment(id).await?;
+            reply.purged =
+                Box::pin(subscription::purge_here(context, &segment, &asked.name)).await?;
+        }
+        Verb::CountWaiting(asked) => {
+            let segment = ownership.segment(id).await?;
+            let counted = Box::pin(subscription::count_waiting_here(context, &segment, asked));
+            reply.waiting = Some(counted.await?);
         }
         Verb::AwaitMessages(asked) => {
             let segment = ownership.segment(id).await?;
@@ -224,10 +236,10 @@ async fn ensure_cursor(
     let stands = found.filter(|found| {
         found.id == SubscriptionId(asked.subscription) && found.state != State::Deleting
     });
-    match stands {
-        Some(subscription) => make_cursor(&context.catalog, &segment, &subscription).await,
-        None => Ok(false),
-    }
+    let Some(subscription) = stands else { return Ok(false) };
+    let stands = make_cursor(&context.catalog, &segment, &subscription).await?;
+    Box::pin(subscription::follow_settings(context, &segment, &subscription)).await?;
+    Ok(stands)
 }
 
 /// The gRPC service that other brokers call.

@@ -211,6 +211,7 @@ impl Core {
         attachments.insert(Arc::new(Snapshots::new(tracker.clone())));
         attachments.insert(tracker.clone());
         attachments.insert(Clients::default());
+        attachments.insert(subscription::RouterSlot::default());
         attachments.insert(subscription::inboxes::Inboxes::new(&limits));
         attachments.insert(transactions::Hosting::default());
         attachments.insert(transactions::LimitCache::default());
@@ -244,7 +245,9 @@ impl Core {
         let settings = subscription::keep_settings(Arc::clone(&shared));
         tasks.spawn("settings keeper", settings);
         tasks.spawn("temporary subscriptions", subscription::sweep_temporary(Arc::clone(&shared)));
-        tasks.spawn("dead letters", subscription::resume_dead_letters(Arc::clone(&shared)));
+        tasks.spawn("idle subscriptions", subscription::expire_idle(Arc::clone(&shared)));
+        tasks.spawn("always-on dispatchers", subscription::keep_running(Arc::clone(&shared)));
+        tasks.spawn("always-on segments", subscription::keep_loaded(Arc::clone(&shared)));
         tasks.spawn("tracker", tracker.clone().keep(Arc::clone(&shared)));
         let resolver = transactions::participant::resolve_after_loads(Arc::clone(&shared));
         tasks.spawn("loaded transactions", resolver);

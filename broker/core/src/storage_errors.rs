@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use geminga_managed_ledger::{
-    DeleteError, LoadError, ProducerError, PublishError, ReadError, SettleError, TierError,
+    DeleteError, LengthLimit, LoadError, ProducerError, PublishError, ReadError, SettleError,
+    TierError,
 };
 use geminga_proto::reason::Reason;
 
@@ -84,9 +85,24 @@ pub(crate) fn of_publish(error: &PublishError) -> Refusal {
         PublishError::TxnNotOpen => refuse(Reason::TxnNotOpen),
         PublishError::Busy => refuse(Reason::Busy),
         PublishError::BacklogQuota { .. } => refuse(Reason::BacklogQuota),
+        PublishError::Full { free } => subscription_full(free),
         PublishError::Fenced => refuse(Reason::SegmentFenced),
         PublishError::Closed => loading(error),
     }
+}
+
+/// Refuses a batch for a subscription that has only this much capacity left.
+pub(crate) fn subscription_full(free: &LengthLimit) -> Refusal {
+    let left = [("free_messages", free.messages, "messages"), ("free_bytes", free.bytes, "bytes")];
+    let left = left.into_iter().filter_map(|(fact, free, unit)| Some((fact, free?, unit)));
+    let words: Vec<_> = left.clone().map(|(_, free, unit)| format!("{free} more {unit}")).collect();
+    let message = format!(
+        "the length limit of subscription {} allows {}; nothing of the batch was stored",
+        free.label,
+        words.join(" and ")
+    );
+    let refusal = Refusal::new(Reason::SubscriptionFull, message).with("subscription", &free.label);
+    left.fold(refusal, |refusal, (fact, free, _)| refusal.with(fact, free))
 }
 
 pub(crate) fn of_read(error: &ReadError) -> Refusal {

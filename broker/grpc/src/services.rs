@@ -232,6 +232,7 @@ service! {
         set_policies(SetPoliciesRequest) -> PoliciesResponse;
         tier_status(TierStatusRequest) -> TierStatusResponse;
         update_subscription(UpdateSubscriptionRequest) -> Subscription;
+        purge_subscription(PurgeSubscriptionRequest) -> PurgeSubscriptionResponse;
         count_due_messages(CountDueMessagesRequest) -> CountDueMessagesResponse;
         list_delayed(ListDelayedRequest) -> ListDelayedResponse;
         cancel_delayed(CancelDelayedRequest) -> CancelDelayedResponse;

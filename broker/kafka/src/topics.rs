@@ -58,7 +58,7 @@ async fn planned(
         partitioner: Partitioner::Kafka,
         policies: Some(policies),
         kafka,
-        trims_settled: false,
+        ..NewTopic::default()
     })
 }
 

@@ -161,6 +161,9 @@ pub enum PublishError {
         "{bytes} bytes wait for the slowest subscription, the oldest for {age_ms} ms: more than the quota"
     )]
     BacklogQuota { bytes: u64, age_ms: u64 },
+    /// Nothing was stored, and the batches chained after this one are refused too: a subscription has only this much capacity left.
+    #[error("the batch exceeds the length limit of subscription {}", .free.label)]
+    Full { free: crate::length::LengthLimit },
     /// Nothing was stored, and the batches chained after this one are refused too: the batch's transaction has ended, or this owner
     /// has not joined it.
     #[error("the transaction has ended; nothing of the batch was stored")]

@@ -18,6 +18,7 @@
 mod addressed;
 mod config;
 pub mod dedup;
+mod length;
 mod metrics;
 mod moment;
 mod newer;
@@ -86,6 +87,7 @@ pub use error::{
     SettleError, TierError,
 };
 pub use factory::ManagedLedgers;
+pub use length::{Length, LengthBelow, LengthLimit};
 pub use metrics::ManagedLedgerMetrics;
 pub use newer::Newer;
 pub use offload::{ColdStorage, ColdStorageConfig, ColdStorageError, SweepError};

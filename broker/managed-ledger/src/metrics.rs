@@ -13,7 +13,7 @@ use geminga_runtime::telemetry::DURATION_BUCKETS_S;
 pub struct Because {
     /// `too_large`: the batch does not fit into an entry. `backlog_bytes`, `backlog_age`: a quota is exceeded. `producers`: the
     /// segment is at its limit of producers. `name_leaves`: the producer's name is being forgotten, and starts afresh.
-    /// `stream_number`: the stream number is too low.
+    /// `stream_number`: the stream number is too low. `length`: a subscription is at its length limit.
     pub reason: &'static str,
 }
 
@@ -159,7 +159,9 @@ impl ManagedLedgerMetrics {
         for reason in ["backlog_age", "backlog_bytes", "name_leaves", "producers"] {
             drop(metrics.publish_held.get_or_create(&Because { reason }));
         }
-        for reason in ["backlog_age", "backlog_bytes", "producers", "stream_number", "too_large"] {
+        for reason in
+            ["backlog_age", "backlog_bytes", "length", "producers", "stream_number", "too_large"]
+        {
             drop(metrics.publish_refused.get_or_create(&Because { reason }));
         }
         let mut counter = |name: &str, help: &str, metric: &Counter| {

@@ -128,6 +128,8 @@ pub struct PublishBatch {
     pub payload: Bytes,
     /// The batch is stored only if its first message gets this offset. A retry of a stored batch is still reported as a duplicate.
     pub expected_offset: Option<Offset>,
+    /// The bytes of the messages' values, if the sender can send fewer messages instead. A length limit then applies exactly.
+    pub divisible_bytes: Option<u64>,
     /// The only subscription that gets the batch; see [`StoredBatch::is_for`]. Needs feature level 10.
     pub addressee: Option<SubscriptionId>,
     /// Stored with the batch, and returned by [`crate::ManagedLedger::producer_stored`]. Needs feature level 10, unless empty.

@@ -42,7 +42,9 @@ fn code_of(reason: Reason) -> ServerError {
         Reason::ConsumerExists | Reason::TooManyConsumers => ServerError::ConsumerBusy,
         Reason::ProducerExists | Reason::TooManyProducers => ServerError::ProducerBusy,
         Reason::ProducerFenced => ServerError::ProducerFenced,
-        Reason::BacklogQuota => ServerError::ProducerBlockedQuotaExceededException,
+        Reason::BacklogQuota | Reason::SubscriptionFull => {
+            ServerError::ProducerBlockedQuotaExceededException
+        }
         Reason::IncompatibleSchema | Reason::InvalidSchema => ServerError::IncompatibleSchema,
         Reason::TxnNotOpen | Reason::TxnAborted | Reason::TxnCommitted | Reason::TxnFenced => {
             ServerError::InvalidTxnStatus

@@ -98,6 +98,7 @@ pub(crate) fn subscription(
         cursors: Vec::new(),
         settings: Some(subscription.settings.clone()),
         kafka_group: None,
+        queue: catalog::queue_settings::if_set(&subscription.queue),
     }
 }
 

@@ -15,9 +15,10 @@ use geminga_proto::{
         ListDelayedRequest, ListGrantsRequest, ListLagRequest, ListLedgersRequest,
         ListNamespacesRequest, ListPrincipalsRequest, ListSubscriptionsRequest, ListTenantsRequest,
         ListTopicActivityRequest, ListTopicsRequest, LocateTopicRequest, OffloadTopicRequest,
-        PreviewSeekRequest, RemoveGrantRequest, ReplayDeadLettersRequest, RevokeTokenRequest,
-        SearchMessagesRequest, SetPoliciesRequest, TierStatusRequest, UpdatePrincipalRequest,
-        UpdateSubscriptionRequest, UpdateTopicRequest, VerifyTierRequest, WhoAmIRequest,
+        PreviewSeekRequest, PurgeSubscriptionRequest, RemoveGrantRequest, ReplayDeadLettersRequest,
+        RevokeTokenRequest, SearchMessagesRequest, SetPoliciesRequest, TierStatusRequest,
+        UpdatePrincipalRequest, UpdateSubscriptionRequest, UpdateTopicRequest, VerifyTierRequest,
+        WhoAmIRequest,
     },
     internal::v1::{PresenceRequest, ReportRequest, SegmentRequest},
     names::{NamespaceName, SubscriptionName, TenantName, TopicName},
@@ -158,6 +159,7 @@ table! {
     changes: true;
     SeekRequest                 => |r| Consume,  subscription(&r.topic, &r.subscription)?;
     UpdateSubscriptionRequest   => |r| Configure, subscription(&r.topic, &r.name)?;
+    PurgeSubscriptionRequest    => |r| Consume,  subscription(&r.topic, &r.name)?;
     CancelDelayedRequest        => |r| Consume,  subscription(&r.topic, &r.subscription)?;
     ReplayDeadLettersRequest    => |r| Publish,  topic(&r.topic)?; // and the permissions to consume its dead letters
     DiscardDeadLettersRequest   => |r| Consume,  subscription(&r.topic, &r.subscription)?; // the same

@@ -28,6 +28,7 @@ use tokio::{
 use super::{
     Record, State, Subscription, Topic,
     announced::{self, Announced, Step},
+    queue_settings::is_always_on,
 };
 use crate::{
     followers::{Followers, Following},
@@ -77,6 +78,8 @@ struct Cached {
     changed: BTreeSet<SubscriptionKey>,
     /// Subscriptions being created or deleted (C6).
     unsettled: BTreeMap<SubscriptionKey, Unsettled>,
+    /// Ready subscriptions whose dispatchers run without clients.
+    always_on: BTreeSet<SubscriptionKey>,
 }
 
 /// A subscription as encoded bytes: there may be a hundred thousand of them.
@@ -325,6 +328,14 @@ impl MetadataCache {
         }
     }
 
+    /// The topics with a subscription whose dispatchers run without clients.
+    pub(crate) fn always_on_topics(&self) -> Vec<TopicId> {
+        let mut topics: Vec<_> =
+            self.store_watch.lock().always_on.iter().map(|(topic, _)| *topic).collect();
+        topics.dedup();
+        topics
+    }
+
     /// Cached subscriptions whose creation or deletion has been incomplete for at least this long.
     pub(crate) fn stalled(&self, for_at_least: Duration) -> Vec<SubscriptionKey> {
         let store_watch = self.store_watch.lock();
@@ -397,6 +408,7 @@ impl Cached {
             self.subscriptions.clear();
             self.subscriptions_of.clear();
             self.unsettled.clear();
+            self.always_on.clear();
         }
     }
 
@@ -454,9 +466,14 @@ impl Cached {
         if self.subscriptions.insert(key.clone(), stored).is_none() {
             *self.subscriptions_of.entry(key.0).or_default() += 1;
         }
-        let settled = SubscriptionValue::decode_value(item)
-            .is_ok_and(|value| value.state == i32::from(State::Ready));
-        if settled {
+        let value = SubscriptionValue::decode_value(item).ok();
+        let ready = value.filter(|value| value.state == i32::from(State::Ready));
+        if ready.as_ref().and_then(|value| value.queue.as_ref()).is_some_and(is_always_on) {
+            self.always_on.insert(key.clone());
+        } else {
+            self.always_on.remove(&key);
+        }
+        if ready.is_some() {
             self.unsettled.remove(&key);
             self.changed.insert(key);
         } else {
@@ -495,6 +512,7 @@ impl Cached {
                     }
                 }
                 self.changed.remove(&key);
+                self.always_on.remove(&key);
                 self.unsettled.remove(&key);
             }
             _ => {}

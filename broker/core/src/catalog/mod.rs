@@ -12,6 +12,7 @@ mod group_configs;
 mod kafka_acls;
 mod metadata_cache;
 mod policies;
+pub(crate) mod queue_settings;
 mod records;
 mod schemas;
 mod settings;

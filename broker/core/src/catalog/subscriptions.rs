@@ -1,5 +1,6 @@
 //! Subscriptions: one key each, Creating -> Ready -> Deleting (C6).
 
+use bytes::Bytes;
 use geminga_metadata::{
     Compare, KeyValue, Op, Revision, Txn,
     keys::{self, ParsedKey},
@@ -9,12 +10,12 @@ use geminga_proto::{
     names::{SubscriptionName, TopicName},
     reason::Reason,
     storage::v1::{SubscriptionValue, subscription_value},
-    v1::{SubscriptionSettings, SubscriptionType},
+    v1::{QueueSettings, SubscriptionSettings, SubscriptionType},
 };
 
 use super::{
     Catalog, Listing, MetadataCache, PageRequest, Record, SUBSCRIPTIONS, TRIES_MAX, Topic,
-    bad_token, contended, put,
+    bad_token, contended, put, queue_settings,
     records::FORMAT,
     settings::{self, Mismatch},
     topics::topic_not_found,
@@ -35,6 +36,9 @@ pub struct Subscription {
     pub created_at_ms: u64,
     /// With its defaults filled in.
     pub settings: SubscriptionSettings,
+    pub queue: QueueSettings,
+    /// Set and read by the protocol that created it.
+    pub attributes: Bytes,
     /// The caller that set its dead-letter topic: a principal, then its groups.
     pub letters_by: Vec<String>,
     /// Set if a group created it and no native consumer has used it: roughly when the group was last active.
@@ -57,10 +61,14 @@ pub struct Flags {
     pub reads_view: bool,
     /// One of its Pulsar consumers has acknowledged a part of a batch.
     pub has_batch_index_acks: bool,
+    /// Its topic is deleted with it, unless that has other subscriptions.
+    pub owns_topic: bool,
+    /// Its dead letters go to the broker's router instead of a topic.
+    pub routes_dead_letters: bool,
 }
 
 /// Options for the creation of a subscription.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Beginning {
     pub start: Start,
     /// Accept an existing subscription, whatever its start position.
@@ -68,11 +76,15 @@ pub(crate) struct Beginning {
     /// A group creates the subscription, and it expires with the group.
     pub of_group: bool,
     pub flags: Flags,
+    /// Checked already. None: a new subscription has none, and those of an existing one are accepted.
+    pub queue: Option<QueueSettings>,
+    pub attributes: Bytes,
 }
 
 impl From<(Start, bool)> for Beginning {
     fn from((start, any_start): (Start, bool)) -> Self {
-        Self { start, any_start, of_group: false, flags: Flags::default() }
+        let (flags, attributes) = (Flags::default(), Bytes::new());
+        Self { start, any_start, of_group: false, flags, queue: None, attributes }
     }
 }
 
@@ -139,7 +151,11 @@ impl Subscription {
                 is_temporary: value.is_temporary,
                 reads_view: value.reads_view,
                 has_batch_index_acks: value.has_batch_index_acks,
+                owns_topic: value.owns_topic,
+                routes_dead_letters: value.routes_dead_letters,
             },
+            queue: value.queue.unwrap_or_default(),
+            attributes: value.attributes,
             // Subscriptions of versions without settings are exclusive.
             settings: settings::with_defaults(&value.settings.unwrap_or_default()),
             revision,
@@ -177,6 +193,25 @@ impl Subscription {
         Err(Refusal::new(Reason::AlreadyExists, message).with("type", kind))
     }
 
+    /// As [`Self::agrees`], for the filter, priorities, expiry and length limits.
+    ///
+    /// # Errors
+    /// ALREADY_EXISTS.
+    pub(crate) fn agrees_on_queue(
+        &self,
+        topic: &Topic,
+        queue: Option<&QueueSettings>,
+    ) -> Result<(), Refusal> {
+        let fields = queue.map(|requested| queue_settings::differences(&self.queue, requested));
+        let Some(fields) = fields.filter(|fields| !fields.is_empty()) else { return Ok(()) };
+        let (name, topic) = (&self.name, &topic.name);
+        let message = format!(
+            "subscription {name} of {topic} exists with other settings: {fields}. To change it, use: geminga sub update {topic} {name}"
+        );
+        let kind = self.settings.r#type().as_str_name();
+        Err(Refusal::new(Reason::AlreadyExists, message).with("type", kind))
+    }
+
     fn value(&self) -> SubscriptionValue {
         SubscriptionValue {
             format: FORMAT,
@@ -192,6 +227,10 @@ impl Subscription {
             is_temporary: self.flags.is_temporary,
             reads_view: self.flags.reads_view,
             has_batch_index_acks: self.flags.has_batch_index_acks,
+            owns_topic: self.flags.owns_topic,
+            routes_dead_letters: self.flags.routes_dead_letters,
+            attributes: self.attributes.clone(),
+            queue: queue_settings::if_set(&self.queue),
         }
     }
 }
@@ -211,7 +250,7 @@ impl Catalog {
         settings: Option<&SubscriptionSettings>,
         letters_by: &[String],
     ) -> Result<Subscription, Refusal> {
-        let Beginning { start, any_start, of_group, flags } = beginning.into();
+        let Beginning { start, any_start, of_group, flags, queue, attributes } = beginning.into();
         let key = keys::subscription(topic.id, name);
         let _turn = self.creating.lock().await;
         for _ in 0..TRIES_MAX {
@@ -221,6 +260,7 @@ impl Catalog {
                     return Err(Refusal::new(Reason::AlreadyExists, message).with("deleting", true));
                 }
                 let agreed = found.agrees(topic, settings);
+                let agreed = agreed.and_then(|()| found.agrees_on_queue(topic, queue.as_ref()));
                 if !any_start && found.start != start {
                     let [stored, requested] = [found.start, start].map(settings::start_name);
                     let message = format!(
@@ -252,6 +292,8 @@ impl Catalog {
                     Some(settings) => settings.clone(),
                     None => settings::settings(&SubscriptionSettings::default())?,
                 },
+                queue: queue.clone().unwrap_or_default(),
+                attributes: attributes.clone(),
                 letters_by: letters_by.to_vec(),
                 group_seen_at_ms: of_group.then(|| self.now_ms().max(1)),
                 used_by_group: false,
@@ -310,30 +352,26 @@ impl Catalog {
         self.found_or_seen(find, seen).await
     }
 
-    /// Changes the settings; the type stays.
+    /// Changes a subscription; the type stays. `edit` may run more than once.
     ///
     /// # Errors
-    /// SUBSCRIPTION_NOT_FOUND; INVALID_REQUEST for another type.
+    /// SUBSCRIPTION_NOT_FOUND; INVALID_REQUEST for another type; an error of `edit`.
     pub(crate) async fn update_subscription(
         &self,
         topic: &Topic,
         name: &SubscriptionName,
-        settings: &SubscriptionSettings,
-        letters_by: &[String],
+        edit: impl Fn(&mut Subscription) -> Result<(), Refusal>,
     ) -> Result<Subscription, Refusal> {
         let key = keys::subscription(topic.id, name);
         for _ in 0..TRIES_MAX {
             let found = self.subscription(topic, name).await?;
-            if found.settings.r#type != settings.r#type {
+            let mut updated = found.clone();
+            edit(&mut updated)?;
+            if found.settings.r#type != updated.settings.r#type {
                 let message =
                     "the type of a subscription cannot be changed: create another subscription";
                 return Err(Refusal::request(message));
             }
-            let updated = Subscription {
-                settings: settings.clone(),
-                letters_by: letters_by.to_vec(),
-                ..found.clone()
-            };
             let txn = Txn::new()
                 .when(Compare::ModRevision(key.clone(), found.revision))
                 .then(put(key.clone(), &updated.value()));
@@ -466,6 +504,35 @@ impl Catalog {
             self.mark_deleting_if_unchanged(&found).await?;
         }
         Err(contended("the subscription"))
+    }
+
+    /// Begins to delete the topic of a subscription that is Deleting and owns it. True if the topic is being deleted; false if it
+    /// has another subscription, or a successor of this one.
+    ///
+    /// # Errors
+    /// An error of the metadata store.
+    pub(crate) async fn mark_owned_topic_deleting(
+        &self,
+        owner: &Subscription,
+    ) -> Result<bool, Refusal> {
+        let _turn = self.creating.lock().await;
+        for _ in 0..TRIES_MAX {
+            let none_created = self.unchanged(SUBSCRIPTIONS).await?;
+            let Some(topic) = self.topic_by_id(owner.topic).await? else { return Ok(false) };
+            if topic.deleting {
+                return Ok(true);
+            }
+            let now = self.find_subscription(owner.topic, &owner.name).await?;
+            if now.is_none_or(|now| now.id != owner.id)
+                || self.subscription_count(owner.topic).await? > 1
+            {
+                return Ok(false);
+            }
+            if self.commit(&topic.marked_deleting().when(none_created)).await? {
+                return Ok(true);
+            }
+        }
+        Err(contended("the list of subscriptions"))
     }
 
     /// Removes the key of a subscription that is Deleting. This is the last step (C6).

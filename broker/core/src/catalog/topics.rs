@@ -42,6 +42,8 @@ pub struct Topic {
     pub kafka: Arc<KafkaTopic>,
     /// While no level sets a retention, it is 0.
     pub trims_settled: bool,
+    /// It was created for a queue, whose subscription owns it.
+    pub is_of_queue: bool,
     pub created_at_ms: u64,
     /// Its deletion has begun; clients do not find it.
     pub deleting: bool,
@@ -59,8 +61,9 @@ pub struct NewTopic {
     pub partitioner: Partitioner,
     pub policies: Option<Policies>,
     pub kafka: KafkaTopic,
-    /// As in [`Topic`].
+    /// As in [`Topic`], like the next.
     pub trims_settled: bool,
+    pub is_of_queue: bool,
 }
 
 impl NewTopic {
@@ -103,6 +106,7 @@ impl Topic {
             partitioner: Partitioner::Unspecified,
             kafka: Arc::default(),
             trims_settled: false,
+            is_of_queue: false,
             created_at_ms: 0,
             deleting: false,
             policies: None,
@@ -133,6 +137,14 @@ impl Topic {
             last_hash: range.map_or(0, |range| range.last),
             partitioner: self.partitioner.into(),
         }
+    }
+
+    /// The transaction that marks it as being deleted, unless it has changed.
+    pub(super) fn marked_deleting(&self) -> Txn {
+        let (key, marked) = (keys::topic(self.id), Self { deleting: true, ..self.clone() });
+        Txn::new()
+            .when(Compare::ModRevision(key.clone(), self.revision))
+            .then(put(key, &marked.value()))
     }
 
     /// The layout as clients see it.
@@ -251,6 +263,7 @@ impl Topic {
                 .map_err(|_| newer(format!("topic {id} has another partitioner")))?,
             kafka: Arc::new(value.kafka.clone().unwrap_or_default()),
             trims_settled: value.trims_settled,
+            is_of_queue: value.is_of_queue,
             created_at_ms,
             deleting: value.deleting,
             policies: value.policies,
@@ -274,6 +287,7 @@ impl Topic {
             partitioner: self.partitioner.into(),
             kafka: Some((*self.kafka).clone()).filter(|kafka| *kafka != KafkaTopic::default()),
             trims_settled: self.trims_settled,
+            is_of_queue: self.is_of_queue,
         }
     }
 }
@@ -309,6 +323,7 @@ impl Catalog {
                 partitioner: new.partitioner,
                 kafka: Arc::new(new.kafka.clone()),
                 trims_settled: new.trims_settled,
+                is_of_queue: new.is_of_queue,
                 created_at_ms: self.clock.now().0,
                 deleting: false,
                 policies: new.policies,
@@ -508,12 +523,7 @@ impl Catalog {
             if now.deleting {
                 return Ok(());
             }
-            let key = keys::topic(now.id);
-            let marked = Topic { deleting: true, ..now.clone() };
-            let txn = Txn::new()
-                .when(Compare::ModRevision(key.clone(), now.revision))
-                .then(put(key, &marked.value()));
-            if self.commit(&txn).await? {
+            if self.commit(&now.marked_deleting()).await? {
                 return Ok(());
             }
         }

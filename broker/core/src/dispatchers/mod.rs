@@ -10,13 +10,14 @@ use geminga_metadata::Revision;
 use geminga_proto::{
     admin::v1::KafkaGroup,
     ids::SubscriptionId,
-    internal::v1::segment_request::Attend,
+    internal::v1::{Waiting, segment_request::Attend},
     names::SubscriptionName,
     reason::Reason,
     storage::v1::Commit,
     txn::TxnId,
     v1::{
-        ConsumeFrame, ConsumeReply, Delivery, OpenConsume, SegmentExplained, SubscriptionSettings,
+        ConsumeFrame, ConsumeReply, Delivery, OpenConsume, QueueSettings, SegmentExplained,
+        SubscriptionSettings,
     },
 };
 use parking_lot::Mutex;
@@ -32,7 +33,7 @@ use crate::{
     listener::{Life, Outbox},
 };
 use geminga_dispatcher::Redelivery;
-pub(crate) use wanted::{SettleWanted, TxnAck, policy, runs};
+pub(crate) use wanted::{SettleWanted, TxnAck, policy, rules, runs};
 
 /// Commands that wait for a dispatcher.
 const COMMANDS_MAX: usize = 64;
@@ -97,13 +98,18 @@ pub(crate) enum Command {
     Skip(Vec<(u64, u64)>, Answer<u64>),
     /// Stores the offset of an external consumer, in a transaction that the segment has joined or in none.
     Commit(Box<(Commit, Option<TxnId>)>, Answer<u64>),
+    /// Settles the messages that no consumer holds, and answers their number.
+    Purge(Answer<u64>),
+    CountWaiting(Answer<Waiting>),
+    /// Starts the subscription's idle time again.
+    NoteUse,
     Explain(Answer<SegmentExplained>),
     Delayed(DelayedAsked, Answer<DelayedFound>),
     /// Settle the messages in these runs that wait for a time; and these offsets, which the caller found waiting in the log.
     Cancel(Vec<(u64, u64)>, Vec<(u64, u64)>, Answer<u64>),
     /// Write the exact lease table and deliver nothing more: the segment is about to be closed (L4).
     Stop(oneshot::Sender<()>),
-    /// Wakes the dispatcher: it has dead letters to publish.
+    /// Wakes the dispatcher: it has dead letters to publish, or must run without clients.
     Resume,
 }
 
@@ -117,10 +123,12 @@ pub(crate) struct Seen {
     pub delayed: u64,
     /// The cause that blocked the next message a few seconds ago; none if no message waits, or it is being delivered.
     pub blocked: Option<&'static str>,
+    /// The last use by a client, or else the dispatcher's start. Kept only for a subscription that expires.
+    pub used_at: Option<Instant>,
 }
 
 /// Settings, and the revision they were read at.
-pub(crate) type SettingsRead = (Revision, SubscriptionSettings);
+pub(crate) type SettingsRead = (Revision, SubscriptionSettings, QueueSettings);
 
 /// One dispatcher.
 #[derive(Clone, Debug)]
@@ -178,8 +186,7 @@ impl Dispatchers {
         let (commands, received) = mpsc::channel(COMMANDS_MAX);
         let seen: Arc<Mutex<Seen>> = Arc::default();
         let deleted = CancellationToken::new();
-        let read = (subscription.revision, subscription.settings.clone());
-        let (settings, updates) = watch::channel(read);
+        let (settings, updates) = watch::channel(settings_of(subscription));
         start(Starting {
             commands: received,
             settings: updates,
@@ -228,7 +235,7 @@ impl Dispatchers {
         entry.settings.send_if_modified(|updates| {
             let later = subscription.revision > updates.0;
             if later {
-                *updates = (subscription.revision, subscription.settings.clone());
+                *updates = settings_of(subscription);
             }
             later
         });
@@ -253,6 +260,25 @@ impl Dispatchers {
         let seen = self.entries.lock().get(&id).map(|entry| entry.seen.lock().clone());
         let Some(member) = self.external_consumer(id) else { return seen };
         Some(Seen { consumer: Some(member), consumers: 1, ..seen.unwrap_or_default() })
+    }
+
+    /// The time since a client last used a subscription that expires; zero for any other.
+    pub(crate) fn idle_for(&self, id: SubscriptionId) -> Duration {
+        let unused = self.seen(id).filter(|seen| seen.consumers == 0);
+        unused.and_then(|seen| seen.used_at).map_or(Duration::ZERO, |at| at.elapsed())
+    }
+
+    /// The subscriptions that have been unused here for as long as their settings allow.
+    pub(crate) fn expired(&self) -> Vec<SubscriptionName> {
+        let entries = self.entries.lock();
+        let expiring = entries.iter().filter_map(|(id, entry)| {
+            let after_ms = entry.settings.borrow().2.expires_ms;
+            (after_ms > 0).then(|| (*id, entry.name.clone(), Duration::from_millis(after_ms)))
+        });
+        let expiring: Vec<_> = expiring.collect();
+        drop(entries);
+        let expired = expiring.into_iter().filter(|(id, _, after)| self.idle_for(*id) >= *after);
+        expired.map(|(_, name, _)| name).collect()
     }
 
     /// The external consumer that reads the segment under this subscription's name.
@@ -309,6 +335,10 @@ impl Dispatchers {
         });
         futures::future::join_all(stops).await;
     }
+}
+
+fn settings_of(subscription: &Subscription) -> SettingsRead {
+    (subscription.revision, subscription.settings.clone(), subscription.queue.clone())
 }
 
 /// Removes the entry of a dispatcher that has ended. If its successor is there already, that one stays.

@@ -326,6 +326,12 @@ impl Ownership {
         stands.then(|| hint(id, address))
     }
 
+    /// Whether the cached claim on the segment's bundle is this broker's. A hint.
+    pub(crate) fn is_claimed_here(&self, id: SegmentId) -> bool {
+        let claim = self.inner.members.claim_of(self.bundle(id));
+        claim.is_some_and(|claim| claim.instance == self.inner.instance)
+    }
+
     /// The broker that clients should use for a segment: the one that claims its bundle, otherwise the preferred one.
     pub(crate) fn hint(&self, id: SegmentId, layout_epoch: u64) -> OwnerHint {
         let members = &self.inner.members;

@@ -8,6 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use geminga_managed_ledger::{Backlog, ManagedLedger, Status};
+use geminga_metadata::Revision;
 use geminga_proto::{
     ids::{Epoch, SegmentId, SubscriptionId},
     names::{SubscriptionName, TopicName},
@@ -19,7 +20,7 @@ use tokio::{sync::watch, time::Instant};
 
 use super::{anonymous::Anonymous, key_state::KeyState, participation::Participation};
 use crate::{
-    catalog::Subscription,
+    catalog::{Subscription, queue_settings},
     dispatchers::Dispatchers,
     errors::Refusal,
     limits::{ProducerSlot, Producers, PublishRate, ReaderRates, SegmentLimits},
@@ -31,7 +32,7 @@ pub(crate) struct Segment {
     topic: TopicName,
     ledger: ManagedLedger,
     dispatchers: Dispatchers,
-    subscriptions: Mutex<BTreeMap<SubscriptionId, (SubscriptionName, SubscriptionType)>>,
+    subscriptions: Mutex<BTreeMap<SubscriptionId, Known>>,
     /// Those among them that are deleted when they have no consumers.
     temporary: Mutex<BTreeSet<SubscriptionId>>,
     anonymous: Anonymous,
@@ -46,6 +47,16 @@ pub(crate) struct Segment {
     /// Number of publish streams on the segment.
     streams: watch::Sender<usize>,
     moving: watch::Sender<Option<Moving>>,
+}
+
+/// A subscription with a cursor on a segment.
+#[derive(Clone, Debug)]
+pub(crate) struct Known {
+    pub name: SubscriptionName,
+    kind: SubscriptionType,
+    pub revision: Revision,
+    /// Its dispatcher runs without clients.
+    pub is_always_on: bool,
 }
 
 /// A segment on its way to another broker.
@@ -192,24 +203,41 @@ impl Segment {
             .collect()
     }
 
-    /// Remembers the name and the type of a subscription with a cursor here, for the backlog metrics.
+    /// Remembers a subscription with a cursor here and applies its length limit, unless a later revision is known.
     pub(crate) fn name_subscription(&self, subscription: &Subscription) {
-        let known = (subscription.name.clone(), subscription.settings.r#type());
-        self.subscriptions.lock().insert(subscription.id, known);
-        if subscription.flags.is_temporary {
-            self.temporary.lock().insert(subscription.id);
+        let Subscription { id, name, queue, revision, .. } = subscription;
+        let mut all = self.subscriptions.lock();
+        if all.get(id).is_some_and(|known| known.revision >= *revision) {
+            return;
         }
+        let (kind, is_always_on) =
+            (subscription.settings.r#type(), queue_settings::is_always_on(queue));
+        all.insert(*id, Known { name: name.clone(), kind, revision: *revision, is_always_on });
+        self.ledger.set_length_limit(*id, queue_settings::refusing_limit(name, queue));
+        if subscription.flags.is_temporary {
+            self.temporary.lock().insert(*id);
+        }
+    }
+
+    pub(crate) fn known_subscription(&self, id: SubscriptionId) -> Option<Known> {
+        self.subscriptions.lock().get(&id).cloned()
+    }
+
+    /// The subscriptions with a cursor here, as last read.
+    pub(crate) fn known_subscriptions(&self) -> Vec<(SubscriptionId, Known)> {
+        self.subscriptions.lock().iter().map(|(id, known)| (*id, known.clone())).collect()
     }
 
     /// The name of a subscription with a cursor here.
     pub(crate) fn subscription_name(&self, id: SubscriptionId) -> Option<SubscriptionName> {
-        self.subscriptions.lock().get(&id).map(|(name, _)| name.clone())
+        self.subscriptions.lock().get(&id).map(|known| known.name.clone())
     }
 
     /// Forgets a subscription and ends its consumers.
     pub(crate) fn forget_subscription(&self, id: SubscriptionId) {
         self.subscriptions.lock().remove(&id);
         self.temporary.lock().remove(&id);
+        self.ledger.set_length_limit(id, None);
         self.dispatchers.end(id);
     }
 
@@ -298,12 +326,12 @@ impl Segment {
 
     /// The subscriptions that have a cursor here.
     pub(crate) fn subscriptions(&self) -> Vec<(SubscriptionId, SubscriptionName)> {
-        self.subscriptions.lock().iter().map(|(id, (name, _))| (*id, name.clone())).collect()
+        self.subscriptions.lock().iter().map(|(id, known)| (*id, known.name.clone())).collect()
     }
 
     /// The backlog of a subscription, with the age of its oldest message that is due; and how many of its messages are not due.
     pub(crate) fn backlog(&self, id: SubscriptionId) -> Option<(Backlog, u64)> {
-        let kind = self.subscriptions.lock().get(&id).map(|(_, kind)| *kind);
+        let kind = self.subscriptions.lock().get(&id).map(|known| known.kind);
         match kind {
             Some(SubscriptionType::Shared | SubscriptionType::KeyShared) => {
                 self.ledger.due_backlog_of(id)

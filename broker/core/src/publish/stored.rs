@@ -47,6 +47,7 @@ pub(super) fn to_publish(
         },
         expected_offset: batch.expected_offset.map(Offset),
         addressee: None,
+        divisible_bytes: None,
         checkpoint: Bytes::new(),
         txn: None,
         traceparent: spans::sound(&batch.traceparent),

@@ -148,7 +148,11 @@ async fn store(
     let admitted = (permit, publishing.trace());
     let stored = timeout(shared.config.limits.unary_deadline, async {
         match name {
-            Some(name) => named(segment, (name, gaps), batch, admitted, |batch| batch).await,
+            Some(name) => {
+                let divisible_bytes = divisible_bytes(segment, &batch);
+                let divisible = |batch| PublishBatch { divisible_bytes, ..batch };
+                named(segment, (name, gaps), batch, admitted, divisible).await
+            }
             None => anonymous(shared, segment, batch, txn, admitted).await,
         }
     });
@@ -159,6 +163,19 @@ async fn store(
         segment: segment.id().segment,
         receipt: Some(receipt(segment, hi_sequence, &stored)),
     })
+}
+
+/// The bytes of the batch's values, on a segment with length limits. A call can be repeated with fewer messages, unlike a batch of
+/// a stream.
+fn divisible_bytes(segment: &Segment, batch: &Batch) -> Option<u64> {
+    if !segment.ledger().has_length_limits() {
+        return None;
+    }
+    let (mut records, mut bytes) = (Payload::sent(batch).ok()?.records().ok()?, 0);
+    while let Some(record) = records.read() {
+        bytes += record.ok()?.value.map_or(0, |value| value.len() as u64);
+    }
+    Some(bytes)
 }
 
 /// Chooses the segment for a batch. Routing uses the topic cache, so that calls for loaded segments continue while the store is
@@ -236,6 +253,7 @@ async fn anonymous(
     (permit, trace): (Permit, Option<TraceContext>),
 ) -> Result<(u64, Stored), Refusal> {
     let held = batch::admission(&batch).held_bytes();
+    let divisible_bytes = divisible_bytes(segment, &batch);
     let ledger = segment.ledger();
     let mut permit = Some(permit);
     for _ in 0..SESSIONS_MAX {
@@ -245,7 +263,8 @@ async fn anonymous(
         };
         let publish = |batch: Batch, producer: &ProducerOpened| {
             let hi_sequence = batch.hi_sequence;
-            let batch = PublishBatch { txn, ..to_publish(batch, producer, 0, (permit, trace)) };
+            let batch = to_publish(batch, producer, 0, (permit, trace));
+            let batch = PublishBatch { txn, divisible_bytes, ..batch };
             (hi_sequence, ledger.publish(batch))
         };
         let (session, (hi_sequence, stored)) =
@@ -337,6 +356,7 @@ mod tests {
             partitioner: Default::default(),
             kafka: Arc::default(),
             trims_settled: false,
+            is_of_queue: false,
             revision: Revision(1),
         }
     }

@@ -120,6 +120,7 @@ pub(crate) async fn append_here(
             payload: Bytes::copy_from_slice(&asked.change),
             expected_offset: Some(offset),
             addressee: None,
+            divisible_bytes: None,
             txn: None,
             checkpoint: Bytes::new(),
             traceparent: String::new(),

@@ -16,9 +16,10 @@ use geminga_proto::{
         ListLedgersResponse, ListNamespacesRequest, ListNamespacesResponse,
         ListSubscriptionsRequest, ListSubscriptionsResponse, ListTenantsRequest,
         ListTenantsResponse, ListTopicsRequest, ListTopicsResponse, LocateTopicRequest,
-        LocateTopicResponse, Namespace, OffloadTopicRequest, PoliciesResponse, SetPoliciesRequest,
-        Subscription, Tenant, TierStatusRequest, TierStatusResponse, Topic,
-        UpdateSubscriptionRequest, UpdateTopicRequest, VerifyTierRequest,
+        LocateTopicResponse, Namespace, OffloadTopicRequest, PoliciesResponse,
+        PurgeSubscriptionRequest, PurgeSubscriptionResponse, SetPoliciesRequest, Subscription,
+        Tenant, TierStatusRequest, TierStatusResponse, Topic, UpdateSubscriptionRequest,
+        UpdateTopicRequest, VerifyTierRequest,
     },
     internal::v1::segment_request::{Compact, DescribeCursor, OffloadTier, Verb, VerifyTier},
     names::{NamespaceName, SubscriptionName, TenantName, TopicName},
@@ -261,6 +262,7 @@ impl Session {
             let topic = s.catalog.topic(&TopicName::parse(&r.topic)?).await?;
             let (name, start) = (SubscriptionName::parse(&r.name)?, start_of(r.start)?);
             let settings = catalog::settings(&r.settings.unwrap_or_default())?;
+            lifecycle::check_queue(&s, r.queue.as_ref(), settings.r#type()).await?;
             let by = lifecycle::check_dead_letter_topic(
                 &s,
                 connection.pass(),
@@ -268,7 +270,7 @@ impl Session {
                 &settings,
             )
             .await?;
-            let start = (start, false);
+            let start = catalog::Beginning { queue: r.queue, ..(start, false).into() };
             let subscription =
                 lifecycle::create_subscription(&s, &topic, &name, start, Some(&settings), &by)
                     .await?;
@@ -417,16 +419,53 @@ impl Session {
         self.call_with(request, |s, connection, r| async move {
             let topic = s.catalog.topic(&TopicName::parse(&r.topic)?).await?;
             let name = SubscriptionName::parse(&r.name)?;
-            let settings = r.settings.ok_or_else(|| Refusal::request("settings are missing"))?;
-            let by = lifecycle::check_dead_letter_topic(
-                &s,
-                connection.pass(),
-                (&topic, &name),
-                &settings,
-            )
-            .await?;
-            let updated = lifecycle::update_subscription(&s, &topic, &name, &settings, &by).await?;
+            if r.settings.is_none() && r.queue.is_none() {
+                return Err(Refusal::request("settings are missing"));
+            }
+            let by = match &r.settings {
+                Some(asked) => {
+                    let (pass, of) = (connection.pass(), (&topic, &name));
+                    lifecycle::check_dead_letter_topic(&s, pass, of, asked).await?
+                }
+                None => Vec::new(),
+            };
+            let stored = s.catalog.subscription(&topic, &name).await?.settings;
+            lifecycle::check_queue(&s, r.queue.as_ref(), stored.r#type()).await?;
+            let settings = r.settings.map(|mut asked| {
+                if asked.r#type == 0 {
+                    asked.r#type = stored.r#type; // the type never changes
+                }
+                catalog::settings(&asked)
+            });
+            let (settings, queue) = (settings.transpose()?, r.queue);
+            let edit = move |found: &mut catalog::Subscription| {
+                if let Some(settings) = &settings {
+                    found.settings.clone_from(settings);
+                    let retry = settings.retry.as_ref();
+                    if !found.flags.routes_dead_letters {
+                        found.letters_by.clone_from(&by);
+                    } else if retry.is_some_and(|retry| !retry.dead_letter_topic.is_empty()) {
+                        let words = "the dead letters of an AMQP queue go to its dead-letter exchange: leave out dead_letter_topic";
+                        return Err(Refusal::request(words));
+                    }
+                }
+                if let Some(queue) = &queue {
+                    found.queue.clone_from(queue);
+                }
+                Ok(())
+            };
+            let updated = lifecycle::update_subscription(&s, &topic, &name, edit).await?;
             Ok(describe::subscription(&topic, &updated))
+        })
+    }
+
+    pub fn purge_subscription(
+        &self,
+        request: PurgeSubscriptionRequest,
+    ) -> Call<'_, PurgeSubscriptionResponse> {
+        self.call(request, |s, r| async move {
+            let purged = subscription::purge(&s, &r.topic, &r.name).await?;
+            Ok(PurgeSubscriptionResponse { purged })
         })
     }
 

@@ -158,6 +158,7 @@ impl Session {
             name: name.to_string(),
             start: asked_start.into(),
             settings,
+            queue: None,
         };
         let beginning = Beginning { of_group: true, ..(stored_start, true).into() };
         let settings = request.settings.as_ref();

@@ -22,6 +22,7 @@ mod lookup;
 mod offsets;
 mod producer;
 mod publish;
+mod queues;
 mod reader;
 mod relay;
 mod schemas;
@@ -48,6 +49,7 @@ pub use self::{
     lookup::*,
     offsets::*,
     producer::*,
+    queues::{NewQueue, QueueCounts},
     reader::*,
     relay::*,
     schemas::{PulsarVersion, trace_schema_call},

@@ -260,6 +260,7 @@ impl Producer<'_> {
             payload,
             expected_offset: None,
             addressee: None,
+            divisible_bytes: None,
             checkpoint: Bytes::new(),
             txn,
             traceparent,

@@ -4,11 +4,13 @@
 use geminga_proto::{
     dead_letter,
     ids::Offset,
+    index::Schedule,
     key_hash::key_hash,
     names::{SubscriptionName, TopicName},
-    v1::Record,
+    v1::{Batch, PayloadFormat, Record, RecordBatch, RecordIndex},
 };
 use geminga_records::{Payload, StoredBatch};
+use prost::Message;
 
 use crate::errors::Refusal;
 use geminga_dispatcher::DeadLetter;
@@ -87,7 +89,7 @@ impl Source {
         let Some(bytes) = self.records.get(at) else { return Found::Lost };
         // A copy: a slice would keep the whole batch in memory until the dead letter is stored.
         let bytes = bytes::Bytes::copy_from_slice(bytes);
-        match prost::Message::decode(bytes.clone()) {
+        match Message::decode(bytes.clone()) {
             Ok(message) => Found::Message(message),
             Err(_) => Found::Raw(bytes),
         }
@@ -110,6 +112,9 @@ pub(super) struct Copy {
     pub(super) record: Record,
     pub(super) hash: u32,
     pub(super) holds_batch: bool,
+    /// Those of the original.
+    pub(super) schedule: Schedule,
+    pub(super) publish_time_ms: u64,
 }
 
 /// The copy of a dead letter. The bytes of a batch that cannot be split are kept once: `kept` names the message whose copy has
@@ -148,11 +153,11 @@ pub(super) fn copy(
             (dead_letter::ATTEMPTS, letter.attempt.to_string()),
         ]);
     }
+    let publish_time_ms = stored.map_or(0, |stored| stored.header.publish_time_ms);
     if matches!(extent, Extent::Whole | Extent::Absent(_)) {
-        let published = stored.map_or(0, |stored| stored.header.publish_time_ms);
         notes.extend([
             (dead_letter::ORIGIN_TOPIC, origin.topic.to_string()),
-            (dead_letter::ORIGIN_PUBLISH_TIME_MS, published.to_string()),
+            (dead_letter::ORIGIN_PUBLISH_TIME_MS, publish_time_ms.to_string()),
             (dead_letter::SUBSCRIPTION, origin.subscription.to_string()),
             (dead_letter::REASON, letter.reason.clone()),
         ]);
@@ -164,17 +169,38 @@ pub(super) fn copy(
     let index = stored.and_then(|stored| stored.header.index.as_ref());
     let hash = index.and_then(|index| index.key_hash.get(at)).copied();
     let hash = hash.unwrap_or_else(|| key_hash(record.key.as_deref().unwrap_or_default()));
-    Copy { record, hash, holds_batch }
+    let schedule = index.map(|index| index.schedule(at)).unwrap_or_default();
+    Copy { record, hash, holds_batch, schedule, publish_time_ms }
+}
+
+/// One batch of these records with their key hashes, and with the sequences `lo` to `hi`.
+pub(super) fn batch(copies: Vec<(Record, u32, Schedule)>, (lo, hi): (u64, u64)) -> Batch {
+    let mut index = RecordIndex {
+        key_hash: copies.iter().map(|copy| copy.1).collect(),
+        has_key: copies.iter().map(|copy| copy.0.key.is_some()).collect(),
+        ..RecordIndex::default()
+    };
+    index.set_schedules(copies.iter().map(|copy| copy.2));
+    let count = u32::try_from(copies.len()).unwrap_or(u32::MAX);
+    let records = copies.into_iter().map(|copy| copy.0).collect();
+    let payload = RecordBatch { records }.encode_to_vec();
+    Batch {
+        prev_sequence: lo.saturating_sub(1),
+        lo_sequence: lo,
+        hi_sequence: hi,
+        count,
+        format: PayloadFormat::Native.into(),
+        uncompressed_size: u32::try_from(payload.len()).unwrap_or(u32::MAX),
+        index: Some(index),
+        payload: payload.into(),
+        ..Batch::default()
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use geminga_proto::{
-        storage::v1::EntryHeader,
-        v1::{Codec, PayloadFormat, RecordBatch, RecordIndex},
-    };
-    use prost::Message;
+    use geminga_proto::{storage::v1::EntryHeader, v1::Codec};
 
     use super::*;
 

@@ -1,5 +1,6 @@
 //! Publishes the copies of dead letters in batches, through their topic's owner, as a named producer. A dead letter's number is its
-//! sequence, so a copy that is published again after a crash is stored once (L1).
+//! sequence, so a copy that is published again after a crash is stored once (L1). Those of a subscription that asks for it go to the
+//! [`router`] instead.
 
 use std::{sync::Arc, time::Duration};
 
@@ -7,27 +8,24 @@ use futures::future::BoxFuture;
 use geminga_managed_ledger::StoredBatch;
 use geminga_proto::{
     ids::{Offset, SubscriptionId},
+    index::Schedule,
     names::{SubscriptionName, TopicName, part},
     reason::Reason,
-    v1::{
-        Batch, Codec, PayloadFormat, PublishRequest, Record, RecordBatch, RecordIndex,
-        SubscriptionSettings,
-    },
+    v1::{Batch, PublishRequest, SubscriptionSettings},
 };
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    copies::{self, Extent, Origin, Source},
-    start as dispatcher,
+    copies::{self, Copy, Extent, Origin, Source},
+    router::{self, Letter, Letters},
 };
 use crate::{
     auth::{Caller, Pass},
     catalog::Subscription,
     config::Mode,
     context::SharedContext,
-    dispatchers::Command,
     errors::{Refusal, newer},
     lifecycle,
     listener::{Connection, NOWHERE},
@@ -41,10 +39,6 @@ const BATCH_BYTES_MAX: u64 = 1 << 20;
 /// Pauses between tries of one batch.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-/// Pause between two checks for dead letters that no dispatcher is publishing.
-const LOOK_EVERY: Duration = Duration::from_secs(30);
-/// The shortest such pause, so that many loads share one check.
-const LOOK_PAUSE: Duration = Duration::from_millis(200);
 
 /// The destination of a subscription's dead letters.
 #[derive(Clone, Debug)]
@@ -53,7 +47,10 @@ pub(super) struct DeadLetters {
     topic: Arc<Mutex<String>>,
     default_topic: String,
     producer: String,
+    id: SubscriptionId,
     subscription: SubscriptionName,
+    /// The subscription at the dispatcher's start, if it has a router.
+    routed: Option<Arc<Subscription>>,
     kept: Arc<Mutex<Option<Kept>>>,
 }
 
@@ -69,8 +66,7 @@ struct Kept {
 /// The copies of the first dead letters, as one batch.
 #[derive(Debug, Default)]
 struct Copies {
-    records: Vec<Record>,
-    index: RecordIndex,
+    all: Vec<Copy>,
     kept: Option<Kept>,
 }
 
@@ -83,7 +79,9 @@ impl DeadLetters {
             topic: Arc::default(),
             default_topic,
             producer: format!("{name}~{id}~{}~dlq", segment.id().segment),
+            id: subscription.id,
             subscription: subscription.name.clone(),
+            routed: subscription.flags.routes_dead_letters.then(|| Arc::new(subscription.clone())),
             kept: Arc::default(),
         };
         this.settings(&subscription.settings);
@@ -120,7 +118,8 @@ impl DeadLetters {
                 };
                 // This also happens after a crash: a batch whose beginning was stored before is a conflict, while that beginning
                 // alone is a duplicate.
-                if letters.len() > 1 && is_its_own(refusal.reason) {
+                let is_too_long = refusal.reason == Reason::SubscriptionFull;
+                if letters.len() > 1 && (is_too_long || is_its_own(refusal.reason)) {
                     letters = &letters[..letters.len() / 2];
                     continue;
                 }
@@ -209,7 +208,7 @@ impl DeadLetters {
             if !is_read && !matches!(extent, Extent::Absent(_)) {
                 match read(segment, letter.offset).await {
                     Ok(Some(stored)) => source = Some(Source::new(stored)),
-                    Err(refusal) if copies.records.is_empty() => return Err(refusal),
+                    Err(refusal) if copies.all.is_empty() => return Err(refusal),
                     Ok(None) | Err(_) => break,
                 }
             }
@@ -218,18 +217,52 @@ impl DeadLetters {
             let with = kept.map(|kept| kept.with);
             let copy = copies::copy(origin, letter, source.as_ref(), with, extent);
             bytes += copy.record.encoded_len() as u64;
-            if bytes > BATCH_BYTES_MAX.min(limits.batch_bytes_max / 2) && !copies.records.is_empty()
-            {
+            if bytes > BATCH_BYTES_MAX.min(limits.batch_bytes_max / 2) && !copies.all.is_empty() {
                 break;
             }
             if let Some(batch) = batch.filter(|_| copy.holds_batch) {
                 copies.kept = Some(Kept { batch, topic: to.clone(), with: letter.offset });
             }
-            copies.index.key_hash.push(copy.hash);
-            copies.index.has_key.push(copy.record.key.is_some());
-            copies.records.push(copy.record);
+            copies.all.push(copy);
         }
         Ok(copies)
+    }
+
+    /// The subscription as last seen, if its dead letters go to the router.
+    fn routed(&self, shared: &SharedContext, segment: &Segment) -> Option<Subscription> {
+        let cached = shared.metadata_cache.subscription(segment.id().topic, &self.subscription);
+        let cached = cached.filter(|cached| cached.id == self.id);
+        let known = cached.into_iter().chain(self.routed.as_deref().cloned());
+        known.max_by_key(|one| one.revision).filter(|one| one.flags.routes_dead_letters)
+    }
+
+    /// As [`Self::try_publish`], through the router.
+    async fn try_route(
+        &self,
+        shared: &SharedContext,
+        segment: &Segment,
+        subscription: Subscription,
+        (letters, extent): (&[DeadLetter], &Extent),
+    ) -> Result<u64, Refusal> {
+        // The router adds its own headers.
+        let extent = if matches!(extent, Extent::Absent(_)) { extent } else { &Extent::Bare };
+        let topic = segment.topic().clone();
+        let copies = self.copies(shared, segment, (letters, extent), &topic).await?;
+        let found = letters.iter().zip(copies.all).map(|(letter, copy)| Letter {
+            number: letter.number,
+            reason: letter.reason.clone(),
+            attempts: letter.attempt,
+            record: copy.record,
+            schedule: copy.schedule,
+            publish_time_ms: copy.publish_time_ms,
+        });
+        let found: Vec<Letter> = found.collect();
+        let Some(last) = found.last().map(|letter| letter.number) else {
+            return Ok(letters[0].number);
+        };
+        let producer = self.producer.clone();
+        router::route(shared, Letters { topic, subscription, producer, letters: found }).await?;
+        Ok(last)
     }
 
     /// Publishes one batch. Returns the number of the last dead letter that is done.
@@ -240,11 +273,14 @@ impl DeadLetters {
         letters: &[DeadLetter],
         (prev, extent): (u64, &Extent),
     ) -> Result<u64, Refusal> {
+        if let Some(subscription) = self.routed(shared, segment) {
+            return Box::pin(self.try_route(shared, segment, subscription, (letters, extent)))
+                .await;
+        }
         let name = TopicName::parse(&self.topic.lock().clone())?;
-        let Copies { records, index, kept } =
-            self.copies(shared, segment, (letters, extent), &name).await?;
+        let Copies { all, kept } = self.copies(shared, segment, (letters, extent), &name).await?;
         let first = letters[0].number;
-        let Some(last) = letters[..records.len()].last().map(|letter| letter.number) else {
+        let Some(last) = letters[..all.len()].last().map(|letter| letter.number) else {
             return Ok(first);
         };
         let namer = self.namer(shared, segment, &name).await?;
@@ -263,20 +299,11 @@ impl DeadLetters {
             topic => topic?,
         };
         let segments = u32::try_from(topic.segments.len()).unwrap_or(1).max(1);
-        let count = u32::try_from(records.len()).unwrap_or(u32::MAX);
-        let payload = RecordBatch { records }.encode_to_vec();
-        let batch = Batch {
-            prev_sequence: prev,
-            lo_sequence: first,
-            hi_sequence: last,
-            count,
-            format: PayloadFormat::Native.into(),
-            codec: Codec::Unspecified.into(),
-            uncompressed_size: u32::try_from(payload.len()).unwrap_or(u32::MAX),
-            index: Some(index),
-            payload: payload.into(),
-            ..Batch::default()
-        };
+        // With its TTL or delay a copy would expire or wait again.
+        let copies = all.into_iter().map(|Copy { record, hash, schedule, .. }| {
+            (record, hash, Schedule { priority: schedule.priority, ..Schedule::default() })
+        });
+        let batch = Batch { prev_sequence: prev, ..copies::batch(copies.collect(), (first, last)) };
         let request = PublishRequest {
             topic: name.to_string(),
             // A producer's sequences make a chain on one segment (DD5), so all copies of a segment go to the same one.
@@ -333,40 +360,4 @@ fn is_its_own(reason: Reason) -> bool {
 /// Dead letters decided so far of a subscription on a loaded segment.
 pub(crate) fn decided(segment: &Segment, id: SubscriptionId) -> u64 {
     segment.ledger().dead_letters(id).map_or(0, |letters| letters.decided)
-}
-
-/// Dead letters must be copied even if the subscription has no consumers. This scans the loaded segments after each load and
-/// periodically, and starts their dispatchers.
-pub(crate) async fn resume(shared: SharedContext) {
-    let mut loads = shared.ownership.loads();
-    loop {
-        for segment in shared.ownership.served() {
-            for (id, name) in segment.subscriptions() {
-                if segment.ledger().dead_letters(id).is_some_and(|letters| letters.waiting)
-                    && !segment.dispatchers().runs(id)
-                    && let Err(refusal) = start(&shared, &segment, &name).await
-                {
-                    let topic = segment.id().topic;
-                    tracing::warn!(%topic, subscription = %name, %refusal, "failed to resume publishing dead letters; will retry");
-                }
-            }
-        }
-        sleep(LOOK_PAUSE).await;
-        tokio::select! {
-            changed = loads.changed() => if changed.is_err() { return },
-            () = sleep(LOOK_EVERY) => {}
-        }
-    }
-}
-
-async fn start(
-    shared: &SharedContext,
-    segment: &Arc<Segment>,
-    name: &SubscriptionName,
-) -> Result<(), Refusal> {
-    let found = shared.catalog.find_subscription(segment.id().topic, name).await?;
-    match found {
-        Some(found) => dispatcher::send(shared, segment, &found, Command::Resume).await,
-        None => Ok(()),
-    }
 }

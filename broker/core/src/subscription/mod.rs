@@ -5,9 +5,12 @@
 //! - `read_budget`: the memory for messages on their way to clients;
 //! - `handle`: the signed handle of a delivery;
 //! - `dead_letters`: publishes their `copies`; `service`, `calls`, `pull`, `peek`, `delayed`, `due`, `reader` (with its `reader_throttle`): the RPCs;
+//! - `router`: dead letters for queues that a higher layer chooses; `reader_filter`: a reader's filter; `waiting`: counts and purges;
+//! - `always_on`: dispatchers that run without clients; `inboxes`: queues in memory, with a core of their own;
 //! - `unused`: subscriptions that change their type, or are deleted, when they have no consumers;
 //! - `commits`: the offsets of external consumers; `leased_pull`: pulls that return stored batches.
 
+mod always_on;
 mod calls;
 mod commits;
 mod copies;
@@ -16,12 +19,15 @@ mod delayed;
 mod due;
 pub(crate) mod durable;
 mod handle;
+pub(crate) mod inboxes;
 mod leased_pull;
 mod peek;
 mod pull;
 pub(crate) mod read_budget;
 mod reader;
+mod reader_filter;
 mod reader_throttle;
+mod router;
 mod service;
 mod settings;
 mod start;
@@ -29,18 +35,26 @@ mod takeover;
 mod task;
 mod unused;
 pub(crate) mod view;
+mod waiting;
 
+pub(crate) use always_on::{
+    follow as follow_settings, keep_loaded, keep_running, reread as reread_settings,
+};
 pub(crate) use calls::{
     explain, explain_here, peek, peek_admitted, seek, seek_here, settle, settle_admitted,
     skip_here, subscription_for, subscription_of,
 };
 pub(crate) use commits::{FENCE, commit_here, read_commit_here};
-pub(crate) use dead_letters::{decided as dead_letters, resume as resume_dead_letters};
+pub(crate) use dead_letters::decided as dead_letters;
 pub(crate) use delayed::{cancel_delayed, cancel_delayed_here, list_delayed, list_delayed_here};
 pub(crate) use due::{count_due, count_due_here};
+pub(crate) use inboxes::publish_anywhere;
 pub(crate) use leased_pull::pull_leased_here;
 pub(crate) use pull::{await_any, await_messages_here, pull, pull_admitted};
 pub(crate) use reader::offset_of;
+pub(crate) use router::RouterSlot;
+pub use router::{DeadLetterRouter, Letter, Letters, RoutedLetter};
 pub(crate) use service::serve as serve_stream;
-pub(crate) use settings::{keep as keep_settings, reread as reread_settings};
-pub(crate) use unused::{delete_if_unused, sweep as sweep_temporary};
+pub(crate) use settings::keep as keep_settings;
+pub(crate) use unused::{delete_if_unused, expire as expire_idle, sweep as sweep_temporary};
+pub(crate) use waiting::{count_waiting, count_waiting_here, purge, purge_here};

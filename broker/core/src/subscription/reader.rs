@@ -14,8 +14,9 @@ use geminga_proto::{
     storage::v1::EntryHeader,
     v1::{
         Codec, ConsumeFrame, ConsumeOpened, ConsumeReply, Credit, Delivery, OffsetRange,
-        OpenConsume, PayloadFormat, ReadFrom, ReaderAt, SettleRefused, SubscriptionStart,
-        consume_frame::Frame, consume_reply::Reply, read_from::From as Place, settle::Verb,
+        OpenConsume, PayloadFormat, QueueSettings, ReadFrom, ReaderAt, SettleRefused,
+        SubscriptionStart, consume_frame::Frame, consume_reply::Reply, read_from::From as Place,
+        settle::Verb,
     },
 };
 use geminga_runtime::{budget::Permit, waits::Seldom};
@@ -24,7 +25,9 @@ use tokio::{
     time::{Duration, sleep},
 };
 
-use super::{handle::invalid, read_budget, reader_throttle::ReaderThrottle};
+use super::{
+    handle::invalid, read_budget, reader_filter::ReaderFilter, reader_throttle::ReaderThrottle,
+};
 use crate::{
     context::SharedContext, dispatchers::Frames, errors::Refusal, listener::Outbox,
     ownership::Segment, storage_errors,
@@ -202,8 +205,9 @@ pub(super) struct Reader {
     pub(super) granted: (u64, u64),
     pub(super) used: (u64, u64),
     /// The offsets that the last read passed, if it found nothing to deliver. The next read asks for more, so that a long run of
-    /// aborted messages takes few reads however small the credit is.
+    /// aborted or unwanted messages takes few reads however small the credit is.
     pub(super) skipped: u64,
+    pub(super) filter: Option<ReaderFilter>,
     pub(super) reader_throttle: ReaderThrottle,
 }
 
@@ -322,6 +326,11 @@ impl Reader {
                 None => 0,
             },
             feature_level: geminga_proto::FEATURE_LEVEL,
+            // An older broker that relays the stream drops the filter, so the client needs to see that it is applied.
+            queue: self.filter.as_ref().map(|filter| QueueSettings {
+                filter: filter.text().to_owned(),
+                ..QueueSettings::default()
+            }),
             ..ConsumeOpened::default()
         };
         ConsumeReply { reply: Some(Reply::Opened(opened)) }
@@ -371,7 +380,7 @@ impl Reader {
             }
         };
         let nothing = batches.is_empty() && next.0 <= self.next;
-        self.skipped = if batches.is_empty() { next.0.saturating_sub(self.next) } else { 0 };
+        self.skipped = next.0.saturating_sub(self.next);
         let mut all = true;
         for mut stored in batches {
             turn.attach(&mut stored.payload);
@@ -380,7 +389,11 @@ impl Reader {
             if left == 0 || self.used.1 >= self.granted.1 || !passes {
                 return Ok(false);
             }
-            let whole = as_stored(&stored);
+            let mut whole = as_stored(&stored);
+            if let Some(filter) = &mut self.filter {
+                let matching = Box::pin(filter.matching(&stored, &whole.deliver)).await;
+                whole.deliver = matching;
+            }
             let last = whole.deliver.last().map(|range| range.last);
             let is_kept_whole =
                 self.whole_batches != PayloadFormat::Unspecified && stored.is_indivisible();
@@ -396,6 +409,7 @@ impl Reader {
                 delivery = as_stored(&part);
             }
             let bytes = delivery.payload.len();
+            self.skipped = 0;
             self.used.0 += messages;
             self.used.1 += bytes as u64;
             // After its last kept message the rest of a batch is skipped.
@@ -466,6 +480,10 @@ impl Reader {
             }
             None => {
                 return Err(Refusal::new(Reason::UnexpectedFrame, "a frame of an unknown kind"));
+            }
+            Some(_) => {
+                let message = "the frame is for consumers of a subscription; a reader stops by closing its stream";
+                return Err(Refusal::new(Reason::UnexpectedFrame, message));
             }
         }
         Ok(())

@@ -18,11 +18,14 @@ use tracing::Instrument;
 
 use super::{
     reader::{self, Reader},
+    reader_filter::ReaderFilter,
     reader_throttle::ReaderThrottle,
     start, takeover, unused,
 };
 use crate::{
-    catalog::{self, Beginning, Flags, State, Subscription, Topic, start_of},
+    catalog::{
+        self, Beginning, Flags, State, Subscription, Topic, queue_settings::parse_filter, start_of,
+    },
     config::Limits,
     context::SharedContext,
     dispatchers::{Attach, Command, Frames},
@@ -78,6 +81,11 @@ async fn open_stream(
     inbound: Frames,
     outbox: &mut Option<Outbox<ConsumeReply>>,
 ) -> Result<Option<End>, Refusal> {
+    if super::inboxes::is_for_inbox(&open) {
+        return Box::pin(super::inboxes::serve(shared, connection, open, inbound, outbox))
+            .await
+            .map(|()| None);
+    }
     shared.admit(connection, &open)?;
     let turn = connection.tenant().take(Pool::Lookups, 1).await;
     let (topic, id) = checked(shared, &open).await?;
@@ -109,6 +117,7 @@ async fn open_stream(
             granted,
             used,
             skipped: 0,
+            filter: parse_filter(&open.filter)?.map(ReaderFilter::new),
             reader_throttle,
         };
         let Some(outbox) = outbox else { return Ok(None) };
@@ -168,6 +177,7 @@ async fn checked(
         catalog::settings(settings)?;
     }
     check_whole_batches(open)?;
+    Box::pin(check_queue(shared, open)).await?;
     let reads_view = open.compacted && open.reader.is_none();
     if open.whole_batches != 0 || open.priority != 0 || open.temporary || reads_view {
         shared.knows_pulsar().await?;
@@ -191,6 +201,20 @@ async fn checked(
         None => drop(shared.catalog.subscription(&topic, &name).await?),
     }
     Ok((topic, id))
+}
+
+/// Checks the fields that need feature level 14.
+async fn check_queue(shared: &SharedContext, open: &OpenConsume) -> Result<(), Refusal> {
+    let has_filter = parse_filter(&open.filter)?.is_some();
+    if has_filter && open.reader.is_none() {
+        let message = "filter is for readers: a subscription's filter is among its queue settings";
+        return Err(Refusal::request(message));
+    }
+    if has_filter || open.alone || open.stopped || open.as_queue {
+        shared.knows_queues().await?;
+    }
+    let kind = open.settings.as_ref().map(|settings| settings.r#type()).unwrap_or_default();
+    lifecycle::check_queue(shared, open.queue.as_ref(), kind).await
 }
 
 fn check_whole_batches(open: &OpenConsume) -> Result<(), Refusal> {
@@ -229,7 +253,7 @@ fn check_fit(subscription: &Subscription, open: &OpenConsume) -> Result<(), Refu
     Ok(())
 }
 
-fn check_claims(claims: &[Claim], limits: &Limits) -> Result<(), Refusal> {
+pub(super) fn check_claims(claims: &[Claim], limits: &Limits) -> Result<(), Refusal> {
     let bytes = claims.iter().map(prost::Message::encoded_len).sum();
     for (name, is, most) in [
         ("claims_max", claims.len(), limits.claims_max),
@@ -265,6 +289,7 @@ async fn subscription(
             let by_type = open.resumes || open.whole_batches != 0;
             let compared = settings.filter(|asked| !by_type || asked.r#type != kind);
             found.agrees(topic, compared.as_ref())?;
+            found.agrees_on_queue(topic, open.queue.as_ref().filter(|_| !by_type))?;
             return Ok(found);
         }
         Err(refusal) if refusal.reason != Reason::SubscriptionNotFound => return Err(refusal),
@@ -283,15 +308,16 @@ async fn subscription(
         name: name.to_string(),
         start,
         settings,
+        queue: open.queue.clone(),
     };
     let change = shared.authorizer.change(connection.pass(), &asked);
     let flags = Flags {
         is_untyped: open.whole_batches != 0,
         is_temporary: open.temporary,
         reads_view: open.compacted,
-        has_batch_index_acks: false,
+        ..Flags::default()
     };
-    let start = Beginning { flags, ..(start_of(start)?, true).into() };
+    let start = Beginning { flags, queue: open.queue.clone(), ..(start_of(start)?, true).into() };
     let settings = asked.settings.as_ref();
     change
         .ended(

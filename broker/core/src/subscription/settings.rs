@@ -1,14 +1,16 @@
 //! Sends changed settings to running dispatchers: through the subscription cache, which may lag, and at once from the call that
 //! changes them. Settings are always read from the store, and never replace later ones.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use geminga_proto::names::SubscriptionName;
 use tokio::time::sleep;
 
-use crate::{
-    catalog::SubscriptionKey, context::SharedContext, errors::Refusal, ownership::Segment,
-};
+use super::always_on::{has_changed, reread};
+use crate::{catalog::SubscriptionKey, context::SharedContext};
 
 /// Pause between two rounds, so that many changes are handled together.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -43,33 +45,27 @@ async fn round(
     if due.is_empty() {
         return left;
     }
+    let least = SubscriptionName::parse("-").expect("a name, and the first of all");
     for segment in shared.ownership.served() {
-        for (name, known) in segment.dispatchers().running_settings() {
-            let key = (segment.id().topic, name);
-            let seen = shared.metadata_cache.subscription_revision(&key);
-            if !due.contains(&key) || seen.is_none_or(|seen| seen <= known) {
+        let topic = segment.id().topic;
+        let of_topic: Vec<&SubscriptionKey> =
+            due.range((topic, least.clone())..).take_while(|key| key.0 == topic).collect();
+        if of_topic.is_empty() {
+            continue;
+        }
+        let running: BTreeMap<_, _> =
+            segment.dispatchers().running_settings().into_iter().collect();
+        for key in of_topic {
+            let seen = shared.metadata_cache.subscription_revision(key);
+            let is_behind = running.get(&key.1).is_some_and(|known| seen > Some(*known));
+            if !is_behind && !has_changed(shared, &segment, &key.1) {
                 continue;
             }
             if let Err(refusal) = reread(shared, &segment, &key.1).await {
                 tracing::debug!(%refusal, "failed to read subscription settings; will retry");
-                left.insert(key);
+                left.insert(key.clone());
             }
         }
     }
     left
-}
-
-/// Reads a subscription, and sends the settings to its dispatcher on this segment.
-///
-/// # Errors
-/// An error of the metadata store.
-pub(crate) async fn reread(
-    shared: &SharedContext,
-    segment: &Segment,
-    name: &SubscriptionName,
-) -> Result<(), Refusal> {
-    if let Some(found) = shared.catalog.find_subscription(segment.id().topic, name).await? {
-        segment.dispatchers().tell_settings(&found);
-    }
-    Ok(())
 }

@@ -1,19 +1,26 @@
-//! Changes that need a subscription to be without consumers on all segments: an untyped one takes another type, and a temporary one is
-//! deleted. A consumer that arrives between the check and the change loses its stream, and opens it again.
+//! Changes that need a subscription to be without consumers on all segments: an untyped one takes another type, and a temporary or expired
+//! one is deleted. A consumer that arrives between the check and the change loses its stream, and opens it again.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
+use futures::{StreamExt, stream};
 use geminga_proto::{
-    ids::SubscriptionId,
+    ids::{SegmentId, SubscriptionId},
     internal::v1::segment_request::{DescribeCursor, Verb},
     names::{SubscriptionName, TopicName},
     reason::Reason,
     v1::SubscriptionType,
 };
-use tokio::time::{sleep, timeout};
+use tokio::{
+    task::coop::consume_budget,
+    time::{Instant, sleep, timeout},
+};
 
 use crate::{
-    catalog::{State, Subscription, Topic},
+    catalog::{State, Subscription, SubscriptionKey, Topic},
     context::SharedContext,
     errors::Refusal,
     lifecycle,
@@ -21,15 +28,32 @@ use crate::{
 
 /// Attempts to change the type; each failure means that another caller changed the subscription.
 const TRIES_MAX: u32 = 8;
+/// Pause between two checks for expired subscriptions, for each [`TOPICS_PER_PAUSE`] topics.
+const EXPIRY_PAUSE: Duration = Duration::from_millis(250);
+const TOPICS_PER_PAUSE: usize = 2_500;
+/// The shortest pause between two checks of one subscription that ask all its segments.
+const ASKED_PAUSE: Duration = Duration::from_secs(1);
+const EXPIRIES_AT_ONCE: usize = 8;
 
 async fn has_consumers(
     shared: &SharedContext,
     topic: &Topic,
     id: SubscriptionId,
 ) -> Result<bool, Refusal> {
+    Ok(idle_ms(shared, topic, id).await?.is_none())
+}
+
+/// The time since the last use on any segment; none while there are consumers.
+async fn idle_ms(
+    shared: &SharedContext,
+    topic: &Topic,
+    id: SubscriptionId,
+) -> Result<Option<u64>, Refusal> {
     let verb = Verb::DescribeCursor(DescribeCursor { subscription: id.0 });
     let replies = lifecycle::ask_each(shared, topic, verb).await?;
-    Ok(replies.iter().filter_map(|reply| reply.cursor.as_ref()).any(|cursor| cursor.consumers > 0))
+    let mut cursors = replies.iter().filter_map(|reply| reply.cursor.as_ref());
+    let is_used = cursors.any(|cursor| cursor.consumers > 0);
+    Ok((!is_used).then(|| replies.iter().map(|reply| reply.idle_ms).min().unwrap_or(0)))
 }
 
 /// The subscription with this type, if it is untyped; any other one as it is.
@@ -123,4 +147,70 @@ pub(crate) async fn sweep(shared: SharedContext) {
             }
         }
     }
+}
+
+/// Deletes the subscriptions that nobody has used for their `expires_ms`. The owner of segment 0 decides. Idle times are kept in
+/// memory only, so they begin again when a segment is loaded: a subscription is deleted late rather than early.
+pub(crate) async fn expire(shared: SharedContext) {
+    let mut changed = shared.metadata_cache.subscriptions_version();
+    // Those that are in use on another segment, with the earliest time at which they can expire.
+    let mut postponed = BTreeMap::<SubscriptionKey, Instant>::new();
+    loop {
+        changed.borrow_and_update();
+        postponed.retain(|_, until| *until > Instant::now());
+        let (topics, mut due) = (shared.metadata_cache.always_on_topics(), Vec::new());
+        for topic in topics.iter().copied() {
+            let first = shared.ownership.loaded(SegmentId { topic, segment: 0 });
+            let names = first.map(|first| first.dispatchers().expired()).unwrap_or_default();
+            due.extend(names.into_iter().map(|name| (topic, name)));
+            consume_budget().await;
+        }
+        due.retain(|key| !postponed.contains_key(key));
+        let checks: Vec<_> = due.into_iter().map(|key| check_expiry(&shared, key)).collect();
+        let later: Vec<_> = stream::iter(checks).buffer_unordered(EXPIRIES_AT_ONCE).collect().await;
+        postponed.extend(later);
+        sleep(EXPIRY_PAUSE * (1 + topics.len() / TOPICS_PER_PAUSE) as u32).await;
+        if topics.is_empty() && changed.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Returns the time of the subscription's next check.
+async fn check_expiry(shared: &SharedContext, key: SubscriptionKey) -> (SubscriptionKey, Instant) {
+    let checked = Box::pin(delete_if_expired(shared, &key));
+    let left = match timeout(shared.config.limits.unary_deadline, checked).await {
+        Ok(Ok(left)) => left,
+        Ok(Err(refusal)) => {
+            tracing::debug!(topic = %key.0, subscription = %key.1, %refusal, "failed to check an idle subscription; will retry");
+            Duration::ZERO
+        }
+        Err(_) => Duration::ZERO,
+    };
+    (
+        key,
+        Instant::now()
+            + left.clamp(ASKED_PAUSE, shared.config.limits.subscription_stall.max(ASKED_PAUSE)),
+    )
+}
+
+/// Returns the time that is left until it can expire.
+async fn delete_if_expired(
+    shared: &SharedContext,
+    (topic, name): &SubscriptionKey,
+) -> Result<Duration, Refusal> {
+    let topic = shared.catalog.topic_by_id(*topic).await?.filter(|topic| !topic.deleting);
+    let Some(topic) = topic else { return Ok(Duration::ZERO) };
+    let found = shared.catalog.find_subscription(topic.id, name).await?;
+    let found = found.filter(|found| found.queue.expires_ms > 0 && found.state == State::Ready);
+    let Some(found) = found else { return Ok(Duration::ZERO) };
+    let idle_ms = idle_ms(shared, &topic, found.id).await?.unwrap_or(0);
+    if idle_ms < found.queue.expires_ms {
+        return Ok(Duration::from_millis(found.queue.expires_ms - idle_ms));
+    }
+    if shared.catalog.mark_deleting_if_unchanged(&found).await? {
+        tracing::info!(topic = %topic.name, subscription = %name, idle_ms, "an idle subscription has expired");
+        shared.metrics.subscriptions_expired.inc();
+    }
+    lifecycle::finish_if_marked(shared, &topic, &found).await.map(|()| Duration::ZERO)
 }

@@ -55,13 +55,21 @@ fn not_coordinator() -> Failure {
     Failure::new(Code::NOT_COORDINATOR, "another broker coordinates the group")
 }
 
-/// One offset cannot say what a queue has accepted and what waits: a commit would settle all of it.
+/// One offset cannot say what a queue has accepted and what waits: a commit would settle all of it. And members read
+/// the log by themselves, so they would ignore a filter.
 fn check_ordered(subscription: &Subscription) -> Result<(), Failure> {
     match subscription.settings.r#type() {
         SubscriptionType::Shared | SubscriptionType::KeyShared => Err(Failure::new(
             Code::INVALID_GROUP_ID,
             format!(
                 "subscription {} is shared by native consumers: give the group another id",
+                subscription.name
+            ),
+        )),
+        _ if !subscription.queue.filter.is_empty() => Err(Failure::new(
+            Code::INVALID_GROUP_ID,
+            format!(
+                "subscription {} has a filter, which Kafka consumers cannot apply: give the group another id",
                 subscription.name
             ),
         )),

@@ -136,7 +136,12 @@ async fn change(
     session.change_group_config((&client.namespace, id), &configs, edit).await?;
     for ((topic, found), settings) in &updates {
         let (topic, name) = (topic.name.to_string(), found.name.to_string());
-        let request = UpdateSubscriptionRequest { topic, name, settings: Some(settings.clone()) };
+        let request = UpdateSubscriptionRequest {
+            topic,
+            name,
+            settings: Some(settings.clone()),
+            queue: None,
+        };
         session.update_subscription(request).await?;
     }
     let is_seen = || {

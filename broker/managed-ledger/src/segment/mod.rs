@@ -17,6 +17,7 @@ mod external;
 mod handle;
 mod jobs;
 mod lane;
+mod lengths;
 mod life;
 mod locate;
 mod log_start;
@@ -117,6 +118,7 @@ pub(crate) struct Shared {
     dues: Mutex<Dues>,
     /// The number of messages that the policy settled, by cursor.
     evicted: Mutex<BTreeMap<SubscriptionId, u64>>,
+    lengths: lengths::Lengths,
     /// Subscriptions of external consumers, and the time until which each has a consumer connected. If both locks are needed, this
     /// one is taken after `cursors`.
     external: Mutex<BTreeMap<SubscriptionId, tokio::time::Instant>>,
@@ -243,6 +245,7 @@ pub(crate) fn start(
         cursors: Mutex::new(cursors),
         dues: Mutex::default(),
         evicted: Mutex::default(),
+        lengths: lengths::Lengths::default(),
         external: Mutex::default(),
         followed_until: Mutex::default(),
         ended_streams: Mutex::default(),

@@ -88,7 +88,7 @@ impl Owner {
         } else if batch.expected_offset.is_some_and(|expected| expected != next) {
             Some(PublishError::UnexpectedOffset { next })
         } else {
-            self.quota.refusal()
+            self.quota.refusal().or_else(|| self.refusal_by_length(batch))
         }
     }
 

@@ -234,6 +234,15 @@ impl Publishing {
         self.next_offset
     }
 
+    /// The payload bytes that are accepted and not confirmed.
+    pub(super) fn bytes_in_flight(&self) -> u64 {
+        let bytes = self.lane.pending().map(|item| match item {
+            Item::Batch(batch) => batch.payload.len() as u64,
+            Item::Control(..) | Item::Marker(..) => 0,
+        });
+        bytes.sum()
+    }
+
     /// Checks a batch against its producer's earlier ones (DD5). If it is in sequence, `answer` is returned, and the caller must
     /// accept the batch or take it back. Any other batch is answered now, or together with the batch that it repeats.
     pub(super) fn judge(

@@ -366,6 +366,7 @@ impl Producer {
             payload,
             expected_offset: None,
             addressee: None,
+            divisible_bytes: None,
             txn: None,
             checkpoint: Bytes::new(),
             traceparent: String::new(),

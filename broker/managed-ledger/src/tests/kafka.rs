@@ -42,6 +42,7 @@ pub(super) fn produce(
         index: RecordIndex::default(),
         expected_offset: None,
         addressee: None,
+        divisible_bytes: None,
         txn: None,
         checkpoint: bytes::Bytes::new(),
         traceparent: String::new(),

@@ -43,6 +43,7 @@ pub(super) async fn open(
             name: escape(request.initial_subscription()),
             start: SubscriptionStart::Earliest.into(),
             settings: None,
+            queue: None,
         };
         client.retrying(|| session.create_untyped_subscription(create.clone())).await?;
     }

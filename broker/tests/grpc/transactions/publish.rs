@@ -198,6 +198,7 @@ async fn a_load_aborts_an_open_transaction_of_a_coordinator_that_is_lost() {
         payload: sent.payload,
         expected_offset: None,
         addressee: None,
+        divisible_bytes: None,
         checkpoint: Default::default(),
         txn: Some(id),
         traceparent: String::new(),

@@ -517,6 +517,7 @@ impl Producer {
             payload: payload.clone(),
             expected_offset: None,
             addressee: None,
+            divisible_bytes: None,
             txn: None,
             checkpoint: Bytes::new(),
             // Of a later version, and longer than any reader takes.

@@ -193,6 +193,7 @@ impl Writer {
             payload,
             expected_offset: Some(Offset(offset)),
             addressee: None,
+            divisible_bytes: None,
             txn: None,
             checkpoint: Bytes::new(),
             traceparent: String::new(),

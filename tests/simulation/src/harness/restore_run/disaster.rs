@@ -262,6 +262,7 @@ impl Run {
                 payload: payload.clone(),
                 expected_offset: None,
                 addressee: None,
+                divisible_bytes: None,
                 txn: None,
                 checkpoint: Bytes::new(),
                 traceparent: String::new(),

@@ -1,0 +1,184 @@
+//! Sends dead letters to the queues that a router from a higher layer chooses, as AMQP's dead-letter exchanges do. A letter's number
+//! is its sequence at each queue, so each stores it once, also if the letters are sent again in other batches after a crash (L1).
+
+use std::sync::{Arc, OnceLock};
+
+use futures::{StreamExt, future::BoxFuture, stream};
+use geminga_proto::{
+    ids::SegmentId,
+    inbox::InboxAddress,
+    index::Schedule,
+    internal::v1::segment_request::{ReadProducers, StoreRouted, Verb},
+    key_hash::key_hash,
+    names::TopicName,
+    reason::Reason,
+    v1::{Batch, PublishRequest, Record},
+};
+
+use super::{copies, publish_anywhere};
+use crate::{
+    catalog::Subscription, context::SharedContext, errors::Refusal, listener::Connection, relay,
+};
+
+/// Queues that are sent to at a time.
+const TARGETS_AT_ONCE: usize = 16;
+
+/// A dead letter.
+#[derive(Clone, Debug)]
+pub struct Letter {
+    pub number: u64,
+    /// `EXPIRED` or `OVERFLOWED` of [`geminga_proto::dead_letter`], or the text of the last reject or release.
+    pub reason: String,
+    /// The deliveries that it had.
+    pub attempts: u32,
+    /// The message as it is stored.
+    pub record: Record,
+    pub schedule: Schedule,
+    pub publish_time_ms: u64,
+}
+
+/// Dead letters of one subscription on one segment.
+#[derive(Clone, Debug)]
+pub struct Letters {
+    pub topic: TopicName,
+    pub subscription: Subscription,
+    /// The producer name under which their copies are stored.
+    pub producer: String,
+    /// In the order of their numbers.
+    pub letters: Vec<Letter>,
+}
+
+/// The copy of a dead letter for one queue.
+#[derive(Clone, Debug)]
+pub struct RoutedLetter {
+    pub number: u64,
+    pub record: Record,
+    pub schedule: Schedule,
+}
+
+/// The copies for each queue's topic, in the order of their numbers.
+type Routes = Vec<(TopicName, Vec<RoutedLetter>)>;
+
+/// Chooses the queues for the dead letters of subscriptions that ask for it.
+pub trait DeadLetterRouter: Send + Sync + 'static {
+    /// A letter that goes to no queue is dropped. After an error the same letters come again.
+    fn route(&self, letters: Letters) -> BoxFuture<'static, Result<Routes, Refusal>>;
+}
+
+/// The broker's router, once it is set.
+#[derive(Clone, Default)]
+pub(crate) struct RouterSlot(pub(crate) Arc<OnceLock<Arc<dyn DeadLetterRouter>>>);
+
+/// Routes the letters and stores their copies. It may be repeated.
+///
+/// # Errors
+/// An error of the router, or of a queue. Other queues may have stored their copies.
+pub(super) async fn route(shared: &SharedContext, letters: Letters) -> Result<(), Refusal> {
+    let router = shared.attached::<RouterSlot>().0.get().cloned();
+    let router =
+        router.ok_or_else(|| Refusal::new(Reason::Busy, "the broker is still starting"))?;
+    let producer = letters.producer.clone();
+    let routes = router.route(letters).await?.into_iter();
+    let stores: Vec<_> = routes.map(|(to, copies)| store(shared, &producer, to, copies)).collect();
+    let stored: Vec<_> = stream::iter(stores).buffer_unordered(TARGETS_AT_ONCE).collect().await;
+    stored.into_iter().collect()
+}
+
+/// A queue that is gone takes nothing, and that is no error.
+async fn store(
+    shared: &SharedContext,
+    producer: &str,
+    to: TopicName,
+    copies: Vec<RoutedLetter>,
+) -> Result<(), Refusal> {
+    match Box::pin(store_new(shared, producer, &to, &copies)).await {
+        Err(refusal)
+            if matches!(
+                refusal.reason,
+                Reason::TopicNotFound
+                    | Reason::NamespaceNotFound
+                    | Reason::TenantNotFound
+                    | Reason::InboxGone
+            ) =>
+        {
+            Ok(())
+        }
+        stored => stored,
+    }
+}
+
+/// Stores the copies that the queue does not have yet. One that the queue refuses by itself is dropped, or a full queue would hold
+/// up the letters for all others.
+async fn store_new(
+    shared: &SharedContext,
+    producer: &str,
+    to: &TopicName,
+    copies: &[RoutedLetter],
+) -> Result<(), Refusal> {
+    let (mut segment, mut left) = (None, copies);
+    if InboxAddress::of(to).is_none() {
+        let topic = shared.catalog.topic(to).await?;
+        let id = topic.segment(key_hash(producer.as_bytes()) % topic.segments.len() as u32)?;
+        let verb = Verb::ReadProducers(ReadProducers { names: vec![producer.to_owned()] });
+        let last =
+            relay::ask(shared, id, verb).await?.producers.first().map_or(0, |one| one.sequence);
+        (segment, left) = (Some(id), &left[left.partition_point(|copy| copy.number <= last)..]);
+    }
+    let mut count = left.len();
+    while !left.is_empty() {
+        count = count.min(left.len());
+        let refusal = match publish(shared, producer, (to, segment), batch_of(&left[..count])).await
+        {
+            Ok(()) => {
+                left = &left[count..];
+                continue;
+            }
+            Err(refusal) => refusal,
+        };
+        let is_full = matches!(refusal.reason, Reason::SubscriptionFull | Reason::InboxFull);
+        if !is_full && refusal.reason != Reason::MessageTooLarge {
+            return Err(refusal);
+        }
+        if count > 1 {
+            count /= 2;
+            continue;
+        }
+        let dropped = if is_full { left.len() } else { 1 };
+        tracing::debug!(topic = %to, dropped, %refusal, "a queue refused dead letters; they are dropped");
+        shared.metrics.dead_letters_dropped.inc_by(dropped as u64);
+        left = &left[dropped..];
+    }
+    Ok(())
+}
+
+fn batch_of(letters: &[RoutedLetter]) -> Batch {
+    let number = |letter: Option<&RoutedLetter>| letter.map_or(0, |letter| letter.number);
+    let messages = letters.iter().map(|letter| {
+        let hash = letter.record.key.as_deref().map_or(0, key_hash);
+        (letter.record.clone(), hash, letter.schedule)
+    });
+    copies::batch(messages.collect(), (number(letters.first()), number(letters.last())))
+}
+
+/// `segment` is none for an inbox.
+async fn publish(
+    shared: &SharedContext,
+    producer: &str,
+    (to, segment): (&TopicName, Option<SegmentId>),
+    batch: Batch,
+) -> Result<(), Refusal> {
+    let (producer, batch) = (producer.to_owned(), Some(batch));
+    if let Some(id) = segment {
+        let verb = Verb::StoreRouted(StoreRouted { producer, batch });
+        return relay::ask(shared, id, verb).await.map(drop);
+    }
+    let request = PublishRequest {
+        topic: to.to_string(),
+        segment: None,
+        producer_name: producer,
+        batch,
+        sequences_have_gaps: true,
+    };
+    let own = Connection::internal(&shared.config.limits);
+    Box::pin(publish_anywhere(shared, &own, request)).await.map(drop)
+}

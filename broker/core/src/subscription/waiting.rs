@@ -1,0 +1,88 @@
+//! Counts and purges the messages of a subscription that no consumer holds.
+
+use std::sync::Arc;
+
+use geminga_proto::internal::v1::{
+    Waiting,
+    segment_request::{CountWaiting, Purge, Verb},
+};
+
+use super::{
+    calls::{ask, here, subscription_of},
+    start,
+};
+use crate::{
+    context::SharedContext,
+    dispatchers::Command,
+    errors::Refusal,
+    lifecycle,
+    ownership::{Segment, open_cursor},
+};
+
+/// Purges all segments, and returns the number of messages. Some segments may be purged when the call fails.
+///
+/// # Errors
+/// SUBSCRIPTION_NOT_FOUND; CONSUMER_EXISTS while a Kafka group has members; INVALID_REQUEST during an upgrade.
+pub(crate) async fn purge(shared: &SharedContext, topic: &str, name: &str) -> Result<u64, Refusal> {
+    shared.knows_queues().await?;
+    let (topic, subscription) = subscription_of(shared, topic, name).await?;
+    let verb = Verb::Purge(Purge { name: subscription.name.to_string() });
+    let replies = lifecycle::ask_each(shared, &topic, verb).await?;
+    let purged: u64 = replies.iter().map(|reply| reply.purged).sum();
+    tracing::info!(topic = %topic.name, subscription = %subscription.name, purged, "subscription purged");
+    Ok(purged)
+}
+
+/// As [`purge`], on a local segment.
+///
+/// # Errors
+/// As [`purge`].
+pub(crate) async fn purge_here(
+    shared: &SharedContext,
+    segment: &Arc<Segment>,
+    name: &str,
+) -> Result<u64, Refusal> {
+    let subscription = here(shared, segment, name).await?;
+    let deadline = shared.config.limits.unary_deadline;
+    let purged = ask(shared, segment, &subscription, Command::Purge, deadline).await?;
+    shared.metrics.purged.inc_by(purged);
+    Ok(purged)
+}
+
+/// The sums over all segments. A consumer of several segments counts once.
+///
+/// # Errors
+/// SUBSCRIPTION_NOT_FOUND; INVALID_REQUEST during an upgrade.
+pub(crate) async fn count_waiting(
+    shared: &SharedContext,
+    topic: &str,
+    asked: CountWaiting,
+) -> Result<Waiting, Refusal> {
+    shared.knows_queues().await?;
+    let (topic, _) = subscription_of(shared, topic, &asked.name).await?;
+    let replies = lifecycle::ask_each(shared, &topic, Verb::CountWaiting(asked)).await?;
+    let counts = replies.into_iter().filter_map(|reply| reply.waiting);
+    Ok(counts.fold(Waiting::default(), |sum, one| Waiting {
+        messages: sum.messages + one.messages,
+        held: sum.held + one.held,
+        consumers: sum.consumers.max(one.consumers),
+    }))
+}
+
+/// As [`count_waiting`], on a local segment.
+///
+/// # Errors
+/// As [`count_waiting`].
+pub(crate) async fn count_waiting_here(
+    shared: &SharedContext,
+    segment: &Arc<Segment>,
+    asked: &CountWaiting,
+) -> Result<Waiting, Refusal> {
+    let subscription = here(shared, segment, &asked.name).await?;
+    if asked.is_use && subscription.queue.expires_ms > 0 {
+        open_cursor(&shared.catalog, segment, &subscription).await?;
+        start::send(shared, segment, &subscription, Command::NoteUse).await?;
+    }
+    let deadline = shared.config.limits.unary_deadline;
+    ask(shared, segment, &subscription, Command::CountWaiting, deadline).await
+}
