@@ -5,6 +5,7 @@ mod bench;
 mod check;
 mod contexts;
 mod counts;
+mod filters;
 mod footprint;
 mod harness;
 mod kafka;

@@ -228,7 +228,7 @@ impl Consumer {
                 }
                 Reply::Pong(pong) => self.pong = self.pong.max(pong.token),
                 Reply::GoAway(_) => self.asked_to_leave = true,
-                Reply::ReaderAt(_) | Reply::Roam(_) => {}
+                Reply::ReaderAt(_) | Reply::Roam(_) | Reply::Stopped(_) | Reply::Taken(_) => {}
                 Reply::Opened(_) => panic!("opened twice"),
             },
             Ok(None) => self.ended = Some(Ok(())),

@@ -479,7 +479,7 @@ impl SegmentStream {
             }
             Some(Reply::Roam(_)) => self.role.on_directive(Directive::Roam),
             Some(Reply::Pong(_)) => self.on_pong(),
-            Some(Reply::Opened(_) | Reply::Stopped(_)) | None => {}
+            Some(Reply::Opened(_) | Reply::Stopped(_) | Reply::Taken(_)) | None => {}
         }
     }
 

@@ -39,6 +39,10 @@ def settings(request: Json) -> geminga.Settings | None:
     return geminga.Settings(**given) if given else None
 
 
+def queue(request: Json) -> geminga.QueueSettings | None:
+    return geminga.QueueSettings(**options(request["queue"], *request["queue"])) if "queue" in request else None
+
+
 def schema(request: Json) -> geminga.Schema:
     return geminga.Schema(request["type"], request["text"], [tuple(one) for one in request.get("references", [])])
 
@@ -108,6 +112,7 @@ class Driver:
                 headers=[(name, decoded(value)) for name, value in request.get("headers", [])],
                 event_time_ms=request.get("event_time_ms"),
                 deliver_at_ms=request.get("deliver_at_ms"),
+                **options(request, "subject", "priority", "ttl_ms"),
             )
         receipt = await pending
         return {"segment": receipt.segment, "offset": receipt.offset, "duplicate": receipt.duplicate}
@@ -139,11 +144,13 @@ class Driver:
 
     async def consumer(self, request: Json) -> None:
         names = "topic", "subscription", "name", "start", "window_messages", "window_bytes", "processing_time_max_ms"
-        self.objects[request["id"]] = await self.client.consumer(**options(request, *names), settings=settings(request))
+        given = options(request, *names)
+        consumer = self.client.consumer(**given, settings=settings(request), queue=queue(request))
+        self.objects[request["id"]] = await consumer
 
     async def reader(self, request: Json) -> None:
         start = position(request.get("from", "earliest"))
-        self.objects[request["id"]] = await self.client.reader(request["topic"], start=start)
+        self.objects[request["id"]] = await self.client.reader(**options(request, "topic", "filter"), start=start)
 
     async def receive(self, request: Json) -> Json:
         async with self.turns[request["source"]]:
@@ -199,7 +206,14 @@ class Driver:
 
     async def create_subscription(self, request: Json) -> None:
         given = options(request, "topic", "subscription", "start")
-        await self.client.admin.create_subscription(**given, settings=settings(request))
+        await self.client.admin.create_subscription(**given, settings=settings(request), queue=queue(request))
+
+    async def update_subscription(self, request: Json) -> None:
+        names, changed = (request["topic"], request["subscription"]), settings(request) or geminga.Settings()
+        await self.client.admin.update_subscription(*names, changed, queue=queue(request))
+
+    async def purge(self, request: Json) -> Json:
+        return {"messages": await self.client.admin.purge_subscription(request["topic"], request["subscription"])}
 
     async def backlog(self, request: Json) -> Json:
         return {"messages": await self.client.admin.backlog(request["topic"], request["subscription"])}

@@ -19,6 +19,7 @@ mod order;
 mod positions;
 mod producers;
 mod pulsar;
+mod queues;
 mod redelivery;
 mod rest;
 mod shared;
@@ -87,6 +88,12 @@ pub(crate) fn native() -> Vec<Row> {
         "delay": calm "exclusive subscriptions keep their order whatever deliver-at says" = delays::exclusive_keeps_order;
         "delay": harm "delays survive kill -9 of the owner: none early, none skipped" = delays::survive_kills;
         "delay": calm "delayed messages can be listed and cancelled" = delays::listed_and_cancelled;
+        "filter": harm "a filtered subscription gets each match once and holds nothing else, through kill -9 and a planned move; a reader gets the same" = queues::filters_pass_each_match_once;
+        "priority": harm "the highest priority comes first, in log order within one, also after kill -9 and a planned move" = queues::the_highest_priority_comes_first;
+        "message-ttl": harm "messages expire by the smaller TTL without a consumer, not early, and have one dead letter through kill -9" = queues::messages_expire_without_a_consumer;
+        "length-limit": harm "a length limit removes the oldest messages of its subscription only, also after a planned move" = queues::a_length_limit_drops_the_oldest;
+        "length-limit": harm "a full subscription refuses producers through kill -9; a purge is durable and spares held messages" = queues::a_length_limit_refuses_until_a_purge;
+        "idle-expiry": harm "an idle subscription is deleted, also after kill -9 of the owner; one with a consumer is not" = queues::idle_subscriptions_expire;
         "lease": calm "a lease that runs out is revoked, and another consumer gets the message as the next attempt" = leases::expire;
         "lease": calm "an extended lease lasts as long as it was extended" = leases::extend;
         "lease": harm "a consumer that presents its handles after kill -9 keeps its messages (L4)" = leases::claims_after_a_kill;
@@ -130,6 +137,7 @@ pub(crate) fn native() -> Vec<Row> {
         "compaction": harm "compaction continues through kill -9 of the owner, and the table is the same" = compaction::survives_kills;
         "discovery": calm "creations and deletions of topics are pushed; a recreated topic is a new topic" = discovery::topics_are_pushed;
         "rest": calm "publish, pull and settle by plain HTTP; a repeat with a sequence is stored once" = rest::publish_pull_settle;
+        "rest": calm "subjects, priorities, TTLs, queue settings and purge by plain HTTP; a PATCH keeps what it leaves out" = rest::queue_settings;
         "rest": calm "CloudEvents, alone and in batches, are messages, and come back as events" = rest::cloud_events;
         "bad-input": calm "names of every forbidden kind are refused by every call" = bad_input::names;
         "bad-input": calm "fields of subscriber calls that are out of range are refused, each with its reason" = bad_input::fields;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::topic;
-use crate::{client::settings, consumer::open, world::World};
+use crate::{client::settings, consumer::open, http, world::World};
 
 /// The path of a call below a topic.
 fn path(topic: &str, rest: &str) -> String {
@@ -59,6 +59,56 @@ pub(crate) async fn publish_pull_settle(world: Arc<World>) {
     let refused = world.post(&none, "application/json", &Value::Null).await;
     assert_eq!(refused.status, 404, "{}", refused.body);
     assert_eq!(refused.body["error"]["reason"], "SUBSCRIPTION_NOT_FOUND");
+}
+
+pub(crate) async fn queue_settings(world: Arc<World>) {
+    const JSON: &str = "application/json";
+    let topic = topic("rest-queue");
+    world.client().await.topic(&topic, 1).await;
+    let create = async |filter: &str| {
+        let queue = json!({"filter": filter, "ttl_ms": 3_600_000, "backlog_max_messages": 100});
+        let work = json!({"name": "work", "queue": queue});
+        world.post(&path(&topic, "/subscriptions"), JSON, &work).await
+    };
+    let wrong = create("subject = = 'paid'").await;
+    let error = &wrong.body["error"];
+    assert_eq!((wrong.status, error["reason"].as_str()), (400, Some("INVALID_FILTER")));
+    assert_eq!(error["details"]["position"], "11", "{error}");
+    assert_eq!(create("subject = 'paid'").await.status, 200);
+
+    let address = world.addresses().await.remove(0);
+    let work = path(&topic, "/subscriptions/work");
+    let patch = async |changes: Value| {
+        let body = changes.to_string();
+        let changed = http::call(&address, "PATCH", &work, &[("Content-Type", JSON)], &body).await;
+        assert_eq!(changed.status, 200, "{}", changed.body);
+        changed.body["queue"].clone()
+    };
+    let queue = patch(json!({"queue": {"ttl_ms": null}})).await;
+    assert_eq!((&queue["ttl_ms"], &queue["backlog_max_messages"]), (&Value::Null, &json!(100)));
+    assert_eq!(patch(json!({"settings": {"lease_ms": 60_000}})).await, queue);
+
+    let messages =
+        json!({"messages": [{"value": "a", "subject": "sent", "priority": 3}, {"value": "b"}]});
+    assert_eq!(world.post(&path(&topic, "/messages"), JSON, &messages).await.status, 200);
+    let by_query = path(&topic, "/messages?subject=paid&priority=7&ttl_ms=3600000");
+    assert_eq!(world.post(&by_query, "text/plain", &json!("c")).await.status, 200);
+    let peek = path(&topic, "/messages?segment=0&offset=0&messages_max=3");
+    let peeked = world.get_as(&peek, JSON).await.body;
+    let shown = |at: usize| {
+        let message = &peeked["messages"][at];
+        json!([message["headers"]["geminga-subject"], message["priority"], message["ttl_ms"]])
+    };
+    let expected =
+        [json!(["sent", 3, null]), json!([null, null, null]), json!(["paid", 7, 3_600_000])];
+    assert_eq!([0, 1, 2].map(shown), expected);
+    let pulled = world.post(&format!("{work}/pull?wait_ms=30000"), JSON, &Value::Null).await.body;
+    assert_eq!(pulled["messages"][0]["offset"], 2, "{pulled}");
+
+    assert_eq!(world.post(&by_query, "text/plain", &json!("d")).await.status, 200);
+    let purged = world.post(&format!("{work}/purge"), JSON, &Value::Null).await.body;
+    assert_eq!(purged["purged"], 1, "{purged}");
+    assert_eq!(patch(json!({"queue": null})).await, Value::Null);
 }
 
 pub(crate) async fn cloud_events(world: Arc<World>) {

@@ -10,6 +10,7 @@ mod faults;
 mod growing;
 mod load;
 mod publishing;
+mod queues;
 mod requests;
 mod schemas;
 mod script;
@@ -93,6 +94,10 @@ rows! {
         a_reader_resumes_at_its_position,
         frames_fields_and_values_of_a_newer_server_harm_no_consumer,
     }
+    Script queues {
+        priorities_and_ttls_are_sent_with_their_messages,
+        an_older_server_gets_no_priority_ttl_or_filter,
+    }
     Script suspects {
         a_suspect_is_handed_out_once_the_server_knows_of_its_start,
         an_isolated_suspect_is_the_only_message_in_work_in_its_process,
@@ -155,6 +160,9 @@ rows! {
     }
     Standalone requests {
         each_request_gets_its_own_reply_and_each_failure_says_what_happened,
+    }
+    Standalone queues {
+        a_queue_is_filtered_by_subject_updated_and_purged,
     }
     Standalone schemas {
         schemas_are_registered_found_and_checked_with_their_references,

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use geminga_client::{
-    Error, MessageId, Position, Record, Retry, RetryPolicy, Start, SubscriptionSettings,
-    SubscriptionType,
+    Error, ExpiredAction, MessageId, Overflow, Position, QueueSettings, Record, Retry, RetryPolicy,
+    Start, SubscriptionSettings, SubscriptionType,
 };
 use serde_json::{Value, json};
 
@@ -47,7 +47,27 @@ impl Fields {
         }
         record.event_time_ms = self.number("event_time_ms");
         record.deliver_at_ms = self.number("deliver_at_ms");
-        record
+        record.priority = self.number("priority").unwrap_or(0) as u32;
+        record.ttl_ms = self.number("ttl_ms");
+        match self.text("subject") {
+            Some(subject) => record.with_subject(subject),
+            None => record,
+        }
+    }
+
+    pub(super) fn queue(&self) -> Option<QueueSettings> {
+        let fields = Self(self.0["queue"].as_object()?.clone().into());
+        Some(QueueSettings {
+            filter: fields.text("filter").unwrap_or_default().to_owned(),
+            priority_max: fields.number("priority_max").unwrap_or(0) as u32,
+            ttl_ms: fields.number("ttl_ms"),
+            expired: fields.text("expired").map_or(0, |_| ExpiredAction::DeadLetter.into()),
+            backlog_max_messages: fields.number("backlog_max_messages"),
+            backlog_max_bytes: fields.number("backlog_max_bytes"),
+            overflow: fields.text("overflow").map_or(0, |_| Overflow::Reject.into()),
+            expires_ms: fields.number("expires_ms").unwrap_or(0),
+            ..QueueSettings::default()
+        })
     }
 
     pub(super) fn start(&self) -> Option<Start> {

@@ -302,14 +302,15 @@ async fn producer(client: &Client, fields: &Fields) -> Result<Producer, Error> {
 async fn source(client: &Client, fields: &Fields) -> Result<Source, Error> {
     let topic = fields.name("topic");
     if fields.name("op") == "reader" {
-        return Ok(Source::Reader(
-            client.reader(topic).from(fields.position("from")).build().await?,
-        ));
+        let reader = client.reader(topic).from(fields.position("from"));
+        let reader = set(reader, fields.text("filter"), |b, filter| b.filter(filter));
+        return Ok(Source::Reader(reader.build().await?));
     }
     let consumer = client.consumer(topic, fields.name("subscription"));
     let consumer = set(consumer, fields.text("name"), |b, name| b.name(name));
     let consumer = set(consumer, fields.start(), |b, start| b.start(start));
     let consumer = set(consumer, fields.settings(), |b, settings| b.settings(settings));
+    let consumer = set(consumer, fields.queue(), |b, queue| b.queue(queue));
     let bytes = fields.number("window_bytes").unwrap_or(8 << 20);
     let consumer = set(consumer, fields.number("window_messages"), |b, most| b.window(most, bytes));
     let time = fields.time("processing_time_max_ms");
@@ -335,7 +336,23 @@ async fn administer(client: &Client, fields: &Fields) -> Done {
         }
         "create_subscription" => {
             let (start, settings) = (fields.start().unwrap_or_default(), fields.settings());
-            admin.create_subscription_as(&topic()?, &subscription()?, start, settings).await?;
+            admin
+                .create_subscription_with(
+                    &topic()?,
+                    &subscription()?,
+                    start,
+                    settings,
+                    fields.queue(),
+                )
+                .await?;
+        }
+        "update_subscription" => {
+            let (settings, queue) = (fields.settings().unwrap_or_default(), fields.queue());
+            admin.update_subscription_with(&topic()?, &subscription()?, settings, queue).await?;
+        }
+        "purge" => {
+            let purged = admin.purge_subscription(&topic()?, &subscription()?).await?;
+            return Ok(json!({"messages": purged}));
         }
         "backlog" => {
             let cursors = admin.subscription(&topic()?, &subscription()?).await?.cursors;

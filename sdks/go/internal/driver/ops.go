@@ -214,7 +214,7 @@ func (d *driver) call(client *geminga.Client, r *request) (object, error) {
 		return d.keep(r, producer, err)
 	case "consumer":
 		consumer, err := client.Consumer(ctx, r.Topic, r.Subscription, &geminga.ConsumerOptions{
-			Name: r.Name, Start: r.start(), Settings: r.settings(),
+			Name: r.Name, Start: r.start(), Settings: r.settings(), Queue: r.Queue.settings(),
 			WindowMessages: r.WindowMessages, WindowBytes: r.WindowBytes, ProcessingTimeMax: r.ProcessingTimeMaxMs.option(),
 		})
 		return d.keep(r, consumer, err)
@@ -234,7 +234,7 @@ func (d *driver) call(client *geminga.Client, r *request) (object, error) {
 		}
 		return object{"messages": messages, "stable_offset": peeked.StableOffset}, nil
 	case "reader":
-		reader, err := client.Reader(ctx, r.Topic, &geminga.ReaderOptions{From: position(r.From)})
+		reader, err := client.Reader(ctx, r.Topic, &geminga.ReaderOptions{From: position(r.From), Filter: r.Filter})
 		return d.keep(r, reader, err)
 	case "pull":
 		options := &geminga.PullOptions{MessagesMax: r.MessagesMax, Wait: r.WaitMs.duration(), Lease: r.LeaseMs.duration()}
@@ -273,7 +273,16 @@ func administer(admin geminga.Admin, r *request) (_ object, err error) {
 	case "delete_topic":
 		err = admin.DeleteTopic(ctx, r.Topic)
 	case "create_subscription":
-		_, err = admin.CreateSubscription(ctx, r.Topic, r.Subscription, r.start(), r.settings())
+		_, err = admin.CreateSubscriptionWith(ctx, r.Topic, r.Subscription, r.start(), r.settings(), r.Queue.settings())
+	case "update_subscription":
+		if r.Queue == nil {
+			_, err = admin.UpdateSubscription(ctx, r.Topic, r.Subscription, r.settings())
+		} else {
+			_, err = admin.UpdateSubscriptionWith(ctx, r.Topic, r.Subscription, r.settings(), r.Queue.settings())
+		}
+	case "purge":
+		purged, err := admin.PurgeSubscription(ctx, r.Topic, r.Subscription)
+		return object{"messages": purged}, err
 	case "list_topics":
 		topics, err := admin.Topics(ctx, r.Namespace)
 		names := []string{}

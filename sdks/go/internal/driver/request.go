@@ -26,6 +26,9 @@ type request struct {
 	Headers                                [][2]string
 	From, To                               json.RawMessage
 	Ms                                     *millis
+	Filter                                 string
+	Priority                               uint8
+	Queue                                  *queue
 
 	TokenFile           string  `json:"token_file"`
 	CAFile              string  `json:"ca_file"`
@@ -48,6 +51,28 @@ type request struct {
 	TimeoutMs           *millis `json:"timeout_ms"`
 	TransactionalID     string  `json:"transactional_id"`
 	WaitMs              *millis `json:"wait_ms"`
+	TTLMs               *millis `json:"ttl_ms"`
+}
+
+type queue struct {
+	Filter, Expired, Overflow string
+
+	PriorityMax        uint8   `json:"priority_max"`
+	TTLMs              *millis `json:"ttl_ms"`
+	BacklogMaxMessages int64   `json:"backlog_max_messages"`
+	BacklogMaxBytes    int64   `json:"backlog_max_bytes"`
+	ExpiresMs          *millis `json:"expires_ms"`
+}
+
+func (q *queue) settings() geminga.QueueSettings {
+	if q == nil {
+		return geminga.QueueSettings{}
+	}
+	return geminga.QueueSettings{
+		Filter: q.Filter, PriorityMax: q.PriorityMax, TTL: q.TTLMs.option(), DeadLetterExpired: q.Expired == "dead_letter",
+		BacklogMaxMessages: q.BacklogMaxMessages, BacklogMaxBytes: q.BacklogMaxBytes, RejectWhenFull: q.Overflow == "reject",
+		Expires: q.ExpiresMs.duration(),
+	}
 }
 
 type millis int64
@@ -82,6 +107,10 @@ func (r *request) message() geminga.Message {
 			log.Fatal(err)
 		}
 		m.Headers = append(m.Headers, geminga.Header{Name: header[0], Value: value})
+	}
+	m.Priority, m.TTL = r.Priority, r.TTLMs.option()
+	if r.Subject != "" {
+		return m.WithSubject(r.Subject)
 	}
 	return m
 }

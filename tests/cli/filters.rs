@@ -1,0 +1,51 @@
+//! Filters, priorities, expiry, length limits and purge by the command line.
+
+use serde_json::{Value, json};
+
+use crate::harness::{Standalone, json_lines, text};
+
+#[test]
+fn a_queue_is_created_changed_and_purged_and_a_syntax_error_shows_its_position() {
+    let data = tempfile::tempdir().expect("a temporary directory");
+    let server = Standalone::start(data.path(), 1);
+    // The words of a command, and arguments that contain spaces.
+    let args = |words: &'static str, more: &[&'static str]| -> Vec<&'static str> {
+        words.split(' ').chain(more.iter().copied()).collect()
+    };
+    let document =
+        |args: &[&str]| -> Value { serde_json::from_str(&server.ok(args)).expect("JSON") };
+    server.ok_with(&args("produce jobs --subject job.eu --priority 7 --ttl 1h", &[]), "a\n");
+    let lines = "{\"value\":\"b\",\"subject\":\"job.us\",\"priority\":2}\n{\"value\":\"c\"}\n";
+    server.ok_with(&args("produce jobs --ndjson", &[]), lines);
+    let peeked = json_lines(&server.ok(&args("topic peek jobs --from 0 -n 3 -o json", &[])));
+    let shown = |line: &Value| {
+        json!([line["headers"]["geminga-subject"], line["priority"], line["ttl_ms"]])
+    };
+    let expected =
+        [json!(["job.eu", 7, 3_600_000]), json!(["job.us", 2, null]), json!([null, null, null])];
+    assert_eq!(peeked.iter().map(shown).collect::<Vec<_>>(), expected);
+
+    let wrong = server.run(&args("sub create jobs w --filter", &["subject = = 1"]));
+    assert_eq!(wrong.status.code(), Some(2));
+    assert!(text(&wrong.stderr).contains("position 11"), "{}", text(&wrong.stderr));
+
+    let eu = ["subject MATCHES '*.eu'"];
+    // The reader ends although the last messages do not match.
+    assert_eq!(server.ok(&args("consume jobs --reader --exit-when-empty --filter", &eu)), "a\n");
+    let consume = "consume jobs -s eu --from earliest --exit-when-empty --filter";
+    assert_eq!(server.ok(&args(consume, &eu)), "a\n");
+    let explained = document(&args("sub explain jobs eu -o json", &[]));
+    assert_eq!(explained[0]["mark_delete_next"], 3, "{explained}");
+
+    let create = "sub create jobs w --from earliest --type shared --priority-max 9 --ttl 1d --expired dead-letter \
+                  --backlog-max-messages 10 --backlog-max-bytes 1MiB --overflow reject --expires 1h";
+    let page = server.ok(&args(create, &[]));
+    assert!(page.contains("10 messages and 1MiB per segment, then reject"), "{page}");
+    let changed =
+        document(&args("sub update jobs w --ttl none --backlog-max-messages 20 -o json", &[]));
+    let names = ["ttl_ms", "backlog_max_messages", "priority_max", "expired", "expires_ms"];
+    let values = Value::from_iter(names.map(|name| changed[name].clone()));
+    assert_eq!(values, json!([null, 20, 9, "dead-letter", 3_600_000]));
+    assert_eq!(document(&args("sub update jobs w --lease 1m -o json", &[]))["priority_max"], 9);
+    assert_eq!(document(&args("sub purge jobs w -o json", &[]))["purged"], 3);
+}
