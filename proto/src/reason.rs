@@ -85,6 +85,9 @@ reasons! {
     SubscriptionNotFound, "SUBSCRIPTION_NOT_FOUND", NotFound, Never,
         "The subscription does not exist.",
         "Create it: geminga sub create TOPIC NAME.";
+    ExchangeNotFound, "EXCHANGE_NOT_FOUND", NotFound, Never,
+        "The namespace has no AMQP exchange of this name.",
+        "Declare the exchange first, or check the namespace.";
     SegmentNotFound, "SEGMENT_NOT_FOUND", NotFound, Never,
         "The topic has no segment with this number.",
         "Read the layout again: it may have changed.";
