@@ -11,6 +11,7 @@ mod counted;
 mod due;
 mod failures;
 mod harness;
+mod inboxes;
 mod kafka;
 mod lease_status;
 mod letters;

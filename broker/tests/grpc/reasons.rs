@@ -85,6 +85,9 @@ fn force(wanted: Reason) -> BoxFuture<'static, Status> {
         Reason::Internal => internal().boxed(),
         Reason::Unauthenticated => unauthenticated().boxed(),
         Reason::AccessEnded => access_ended().boxed(),
+        Reason::InboxGone | Reason::InboxFull | Reason::NoReply => {
+            crate::inboxes::force(wanted).boxed()
+        }
         Reason::TxnNotOpen
         | Reason::TxnAborted
         | Reason::TxnCommitted
