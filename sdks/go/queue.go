@@ -34,7 +34,7 @@ type QueueSettings struct {
 	RejectWhenFull bool
 	// Expires deletes the subscription after this long without a consumer or a pull. Zero: never.
 	Expires time.Duration
-	// KeepsActive makes the longest connected consumer of a failover subscription the active one, on every segment.
+	// KeepsActive makes the longest connected consumer of a failover or shared subscription the active one, on every segment.
 	KeepsActive bool
 }
 

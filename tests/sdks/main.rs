@@ -15,6 +15,7 @@ mod harness;
 
 mod language;
 mod page;
+mod queues;
 mod rows;
 mod rust;
 mod sdk;
@@ -77,6 +78,9 @@ fn main() -> ExitCode {
             )?)
         },
     ));
+    trials.push(Trial::test("rust::the_queue_of_the_page_delivers_its_match", || {
+        Ok(runtime().block_on(queues::the_queue_of_the_page_delivers_its_match())?)
+    }));
     trials.push(Trial::test("rust::a_processor_and_a_table_skip_aborted_messages", || {
         Ok(runtime().block_on(transform::a_processor_and_a_table_skip_aborted_messages())?)
     }));

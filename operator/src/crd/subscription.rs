@@ -69,7 +69,7 @@ pub enum OnOverflow {
     validation = Rule::new(super::NAME_STAYS).message("the name on the server cannot be changed"),
     validation = Rule::new("self.backoffMaxMs == 0 || self.backoffMaxMs >= self.backoffMs").message("backoffMaxMs is smaller than backoffMs"),
     validation = Rule::new("!has(self.priorityMax) || self.priorityMax == 0 || self.type == 'Shared'").message("priorityMax needs the type Shared"),
-    validation = Rule::new("!has(self.keepsActive) || !self.keepsActive || self.type == 'Failover'").message("keepsActive needs the type Failover")
+    validation = Rule::new("!has(self.keepsActive) || !self.keepsActive || self.type == 'Failover' || self.type == 'Shared'").message("keepsActive needs the type Failover or Shared")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct SubscriptionSpec {
@@ -149,7 +149,7 @@ pub struct SubscriptionSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0))]
     pub expires_ms: Option<i64>,
-    /// Whether the longest connected consumer is the active one, on every segment. Only for the type Failover.
+    /// Whether the longest connected consumer is the active one, on every segment. Only for the types Failover and Shared.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keeps_active: Option<bool>,
     /// The effect on the server of deleting this object. Retain keeps the subscription with its backlog.

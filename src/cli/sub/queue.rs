@@ -36,7 +36,7 @@ pub(crate) struct QueueArgs {
     /// Delete the subscription after this long without a consumer or a pull; none: never.
     #[arg(long, value_name = "TIME")]
     expires: Option<OrNone<Period>>,
-    /// Make the longest connected consumer the active one on every segment (failover subscriptions).
+    /// Make the longest connected consumer the active one on every segment (failover and shared subscriptions).
     #[arg(long, value_name = "BOOL")]
     keeps_active: Option<bool>,
 }
@@ -76,7 +76,7 @@ impl QueueArgs {
             return None;
         }
         let expired = self.expired.map(|action| match action {
-            ExpiredArg::Drop => ExpiredAction::Unspecified,
+            ExpiredArg::Drop => ExpiredAction::Drop,
             ExpiredArg::DeadLetter => ExpiredAction::DeadLetter,
         });
         let overflow = self.overflow.map(|action| match action {

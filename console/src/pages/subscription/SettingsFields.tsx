@@ -25,6 +25,8 @@ export async function saveSettings(form: Form, sub: Subscription | undefined, sa
 export function SettingsFields({ sub }: { sub?: Subscription }) {
   const { settings, queue } = sub ?? {};
   const mayBe = (type: string) => !sub || settings?.type === `SUBSCRIPTION_TYPE_${type}`;
+  // An explicit action keeps the subscription running without consumers, so an edit must not remove it.
+  const drop = queue?.expired === 'EXPIRED_ACTION_DROP' ? 'DROP' : 'UNSPECIFIED';
   const time = (ms?: number) => writeOptional(ms || null, 'time');
   return (
     <>
@@ -51,7 +53,7 @@ export function SettingsFields({ sub }: { sub?: Subscription }) {
         </Field>
         <Field label="Expired messages" hint="Also those that a length limit removes." wide>
           <select name="expired">
-            {options({ UNSPECIFIED: 'drop', DEAD_LETTER: 'dead-letter' }, deadLettersExpired(queue) ? 'DEAD_LETTER' : undefined)}
+            {options({ [drop]: 'drop', DEAD_LETTER: 'dead-letter' }, deadLettersExpired(queue) ? 'DEAD_LETTER' : undefined)}
           </select>
         </Field>
         <Field label="Maximum messages" hint="Waiting in each segment." wide>
@@ -68,10 +70,10 @@ export function SettingsFields({ sub }: { sub?: Subscription }) {
         <Field label="Delete when idle for" hint="Such as 1h without a consumer." wide>
           <input name="expires" placeholder="never" defaultValue={time(queue?.expires_ms)} />
         </Field>
-        {mayBe('FAILOVER') && (
-          <Field label="Active consumer" hint="For failover subscriptions." wide>
+        {(mayBe('FAILOVER') || mayBe('SHARED')) && (
+          <Field label="Active consumer" hint="For failover and shared subscriptions." wide>
             <select name="keeps_active">
-              {options({ false: 'spread over segments', true: 'the longest connected' }, String(queue?.keeps_active))}
+              {options({ false: 'as the type decides', true: 'only the longest connected' }, String(queue?.keeps_active))}
             </select>
           </Field>
         )}

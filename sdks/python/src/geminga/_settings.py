@@ -77,7 +77,7 @@ class QueueSettings:
     expires: float = 0
     """The subscription is deleted after this long without a consumer or a pull; 0: never."""
     keeps_active: bool = False
-    """The longest connected consumer of a failover subscription is the active one, on every segment."""
+    """The longest connected consumer of a failover or shared subscription is the active one, on every segment."""
 
 
 def queue_on_the_wire(queue: QueueSettings | None) -> common.QueueSettings | None:
