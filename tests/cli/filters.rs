@@ -49,3 +49,24 @@ fn a_queue_is_created_changed_and_purged_and_a_syntax_error_shows_its_position()
     assert_eq!(document(&args("sub update jobs w --lease 1m -o json", &[]))["priority_max"], 9);
     assert_eq!(document(&args("sub purge jobs w -o json", &[]))["purged"], 3);
 }
+
+#[test]
+fn the_example_of_the_page_runs_as_printed() {
+    let data = tempfile::tempdir().expect("a temporary directory");
+    let server = Standalone::start(data.path(), 1);
+    let page = include_str!("../../docs/clients/queues.md");
+    let block = page.split("```sh\n").nth(1).and_then(|rest| rest.split("```").next());
+    let script = format!("geminga() {{ \"$EXECUTABLE\" \"$@\"; }}\n{}", block.expect("an example"));
+    let output = std::process::Command::new("bash")
+        .args(["-euo", "pipefail", "-c", &script])
+        .env("EXECUTABLE", env!("CARGO_BIN_EXE_geminga"))
+        .env("GEMINGA_SERVER", &server.server)
+        .output()
+        .expect("bash runs");
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    let printed = text(&output.stdout);
+    let mut last: Vec<&str> = printed.lines().rev().take(2).collect();
+    last.sort_unstable();
+    assert_eq!(last, ["routine", "urgent"], "{printed}");
+    assert!(!printed.contains("elsewhere"), "{printed}");
+}
