@@ -59,6 +59,7 @@ macro_rules! listing {
 }
 
 mod access;
+mod amqp;
 mod cluster;
 mod dead_letters;
 mod transactions;

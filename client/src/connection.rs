@@ -13,7 +13,8 @@ use std::{
 use futures::future::BoxFuture;
 use geminga_proto::{
     admin::v1::{
-        access_client::AccessClient, admin_client::AdminClient, console_client::ConsoleClient,
+        access_client::AccessClient, admin_client::AdminClient, amqp_client::AmqpClient,
+        console_client::ConsoleClient,
     },
     reason::Retry,
     v1::{
@@ -354,6 +355,10 @@ impl Connections {
 
     pub(crate) fn schemas(&self) -> SchemasClient<Channel> {
         SchemasClient::new(self.channel(None)).max_decoding_message_size(DECODED_BYTES_MAX)
+    }
+
+    pub(crate) fn amqp(&self) -> AmqpClient<Channel> {
+        AmqpClient::new(self.channel(None)).max_decoding_message_size(FRAME_BYTES_MAX)
     }
 
     pub(crate) fn admin(&self) -> AdminClient<Channel> {

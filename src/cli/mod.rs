@@ -5,6 +5,7 @@
 
 mod access;
 mod admin;
+mod amqp;
 pub(crate) mod args;
 mod backup;
 mod check;
@@ -140,6 +141,9 @@ pub(crate) enum Command {
     Txn(txn::TxnCommand),
     /// Register, show, check and delete schemas.
     Schema(schema::SchemaArgs),
+    /// List AMQP exchanges, queues and bindings, and import RabbitMQ's definitions.
+    #[command(subcommand)]
+    Amqp(amqp::AmqpCommand),
     /// Show your identity, and check permissions.
     #[command(subcommand)]
     Auth(access::AuthCommand),
@@ -238,6 +242,7 @@ async fn dispatch(cli: Cli) -> Result<(), Failure> {
         Command::Sub(command) => Box::pin(sub::run(command, &global)).await,
         Command::Txn(command) => Box::pin(txn::run(command, &global)).await,
         Command::Schema(args) => Box::pin(schema::run(args, &global)).await,
+        Command::Amqp(command) => Box::pin(amqp::run(command, &global)).await,
         Command::Auth(command) => Box::pin(access::auth(command, &global)).await,
         Command::Grant(command) => Box::pin(access::grant(command, &global)).await,
         Command::Token(command) => Box::pin(access::token(command, &global)).await,

@@ -20,6 +20,10 @@ export const transactionPath = (txn: string) => `/transactions/${encodeURICompon
 /** The API of a namespace's schema registry, and its page. */
 export const registryPath = (namespace: string) => `/namespaces/${encoded(namespace)}/schemas`;
 export const schemasPage = (namespace: string, query: Query = {}) => withQuery(`/schemas/${encoded(namespace)}`, query);
+/** The API of a namespace's exchanges, queues or bindings, and their page. */
+export const amqpPath = (namespace: string, kind: string) => `/namespaces/${encoded(namespace)}/amqp/${kind}`;
+export const amqpPage = (namespace: string, kind?: string, query: Query = {}) =>
+  withQuery(`/amqp/${encoded(namespace)}${kind ? `/${kind}` : ''}`, query);
 
 /** The page that shows what a grant's scope has. */
 export function scopePath(scope: string): string {

@@ -2,6 +2,7 @@ import { Link, Route, Switch } from 'wouter-preact';
 import { Page } from '../ui/Page';
 import { Empty } from '../ui/Problem';
 import { Access } from './access/Access';
+import { Amqp, VirtualHost } from './amqp/Amqp';
 import { ClusterPage } from './cluster/Cluster';
 import { LedgerPage, LedgersPage } from './cluster/Ledgers';
 import { Overview } from './Overview';
@@ -28,6 +29,10 @@ export const Routes = () => (
     </Route>
     <Route<Names> path="/topics/:tenant/:namespace/:topic/:part?/:segment?/:offset?">
       {(at) => <TopicPage key={full(at)} topic={full(at)} part={at.part} segment={at.segment} offset={at.offset} />}
+    </Route>
+    <Route path="/amqp" component={Amqp} />
+    <Route path="/amqp/:tenant/:namespace/:part?">
+      {(at) => <VirtualHost namespace={`${at.tenant}/${at.namespace}`} part={at.part} />}
     </Route>
     <Route path="/schemas" component={Schemas} />
     <Route path="/schemas/:tenant/:namespace">{(at) => <NamespaceSchemas namespace={`${at.tenant}/${at.namespace}`} />}</Route>

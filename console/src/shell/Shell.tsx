@@ -53,6 +53,7 @@ function Frame() {
             {part('Overview', '/', path === '/')}
             {part('Topics', '/topics', path.startsWith('/topics') && !inSubscription)}
             {part('Subscriptions', '/subscriptions', path === '/subscriptions' || inSubscription)}
+            {part('Exchanges', '/amqp')}
             {part('Schemas', '/schemas')}
             {part('Transactions', '/transactions')}
             {part('Tenants', '/tenants')}

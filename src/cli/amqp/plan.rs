@@ -1,0 +1,230 @@
+//! Pure: the declarations for one virtual host of a file, and notes on what they leave out.
+
+use std::collections::BTreeSet;
+
+use geminga_proto::admin::v1::{
+    DeclareBindingRequest, DeclareExchangeRequest, DeclareQueueRequest,
+};
+use serde_json::Value;
+
+use super::{
+    definitions::{Definitions, Destination, Permission, Queue, Table},
+    policies::{EXCHANGE, OPERATOR_POLICY, Policies},
+};
+
+/// The exchanges that every namespace has, beside the default one.
+pub(super) const BUILT_IN: [&str; 5] =
+    ["amq.direct", "amq.fanout", "amq.topic", "amq.headers", "amq.match"];
+/// Names that only a server gives.
+const RESERVED: &str = "amq.";
+const QUEUE_TYPE: &str = "x-queue-type";
+
+/// Something that is not imported.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Note {
+    pub(super) kind: &'static str,
+    pub(super) name: String,
+    pub(super) why: String,
+    /// Messages would be routed or kept differently than in RabbitMQ, so the command fails.
+    pub(super) is_failure: bool,
+}
+
+impl Note {
+    pub(super) fn new(kind: &'static str, name: &str, why: impl Into<String>) -> Self {
+        Self { kind, name: name.to_owned(), why: why.into(), is_failure: false }
+    }
+
+    pub(super) fn failure(kind: &'static str, name: &str, why: impl Into<String>) -> Self {
+        Self { is_failure: true, ..Self::new(kind, name, why) }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    pub(super) exchanges: Vec<DeclareExchangeRequest>,
+    pub(super) queues: Vec<DeclareQueueRequest>,
+    pub(super) bindings: Vec<DeclareBindingRequest>,
+    pub(super) notes: Vec<Note>,
+}
+
+impl Plan {
+    pub(super) fn new(
+        file: &Definitions,
+        host: &str,
+        namespace: &str,
+        validate_only: bool,
+    ) -> Self {
+        let is_here = |vhost: &Option<String>| vhost.as_deref().is_none_or(|own| own == host);
+        let mut plan = Self::default();
+        let parameters = file.parameters.iter().filter(|one| is_here(&one.vhost));
+        let (of_operator, others): (Vec<_>, Vec<_>) =
+            parameters.partition(|one| one.component == OPERATOR_POLICY);
+        let own = file.policies.iter().filter(|one| is_here(&one.vhost)).cloned().collect();
+        let policies = Policies::new(own, &of_operator, &mut plan.notes);
+
+        for exchange in
+            file.exchanges.iter().filter(|one| is_here(&one.vhost) && !one.name.is_empty())
+        {
+            if !exchange.name.starts_with(RESERVED) {
+                let policy = policies.resolve(&exchange.name, EXCHANGE, &mut plan.notes);
+                plan.exchanges.push(DeclareExchangeRequest {
+                    namespace: namespace.to_owned(),
+                    name: exchange.name.clone(),
+                    r#type: exchange.kind.clone(),
+                    durable: exchange.durable.unwrap_or(true),
+                    auto_delete: exchange.auto_delete,
+                    internal: exchange.internal,
+                    arguments: text(&exchange.arguments),
+                    policy: text(&policy),
+                    validate_only,
+                });
+            }
+        }
+        for name in BUILT_IN {
+            if !policies.resolve(name, EXCHANGE, &mut Vec::new()).is_empty() {
+                plan.notes.push(Note::new("exchange", name, "a built-in exchange takes no policy"));
+            }
+        }
+        for queue in file.queues.iter().filter(|one| is_here(&one.vhost)) {
+            if queue.name.starts_with(RESERVED) {
+                plan.notes.push(Note::new(
+                    "queue",
+                    &queue.name,
+                    "RabbitMQ named it; its client declares a new one",
+                ));
+                continue;
+            }
+            let (arguments, policy) =
+                tables(queue, file.default_queue_type(host), &policies, &mut plan.notes);
+            plan.queues.push(DeclareQueueRequest {
+                namespace: namespace.to_owned(),
+                name: queue.name.clone(),
+                durable: queue.durable.unwrap_or(true),
+                auto_delete: queue.auto_delete,
+                arguments: text(&arguments),
+                policy: text(&policy),
+                validate_only,
+            });
+        }
+        let queues = BTreeSet::from_iter(plan.queues.iter().map(|queue| queue.name.as_str()));
+        // The default exchange reaches every queue without a binding.
+        for binding in
+            file.bindings.iter().filter(|one| is_here(&one.vhost) && !one.source.is_empty())
+        {
+            let request = DeclareBindingRequest {
+                namespace: namespace.to_owned(),
+                source: binding.source.clone(),
+                destination: binding.destination.clone(),
+                to_exchange: binding.destination_type == Destination::Exchange,
+                routing_key: binding.routing_key.clone(),
+                arguments: text(&binding.arguments),
+                validate_only,
+            };
+            if request.to_exchange || queues.contains(request.destination.as_str()) {
+                plan.bindings.push(request);
+            } else {
+                let why = "its queue is exclusive, named by RabbitMQ, or missing from the file";
+                plan.notes.push(Note::new("binding", &name_of(&request), why));
+            }
+        }
+
+        for parameter in others {
+            let why = match parameter.component.as_str() {
+                "vhost-limits" => "set limits with `geminga policy set`".to_owned(),
+                component => format!("there is no {component}: move its messages with a client"),
+            };
+            plan.notes.push(Note::new("parameter", &parameter.name, why));
+        }
+        for permission in file.permissions.iter().filter(|one| is_here(&one.vhost)) {
+            plan.notes.extend(
+                grants(permission, namespace)
+                    .map(|why| Note::new("permission", &permission.user, why)),
+            );
+        }
+        for permission in file.topic_permissions.iter().filter(|one| is_here(&one.vhost)) {
+            let why = format!("grants cannot limit the routing keys of {}", permission.exchange);
+            plan.notes.push(Note::new("permission", &permission.user, why));
+        }
+        plan
+    }
+}
+
+pub(super) fn name_of(binding: &DeclareBindingRequest) -> String {
+    format!("{} -> {} ({})", binding.source, binding.destination, binding.routing_key)
+}
+
+fn text(table: &Table) -> String {
+    if table.is_empty() { String::new() } else { Value::from(table.clone()).to_string() }
+}
+
+/// The arguments that a queue's clients declare, and its policy.
+fn tables(
+    queue: &Queue,
+    default_type: Option<&str>,
+    policies: &Policies,
+    notes: &mut Vec<Note>,
+) -> (Table, Table) {
+    let mut arguments = queue.arguments.clone();
+    let declared = arguments.remove(QUEUE_TYPE);
+    let types = [declared.as_ref().and_then(Value::as_str), queue.kind.as_deref(), default_type];
+    // Some versions of RabbitMQ export a missing type as this word.
+    let kind = types.into_iter().flatten().find(|kind| *kind != "undefined").unwrap_or("classic");
+    let mut policy = policies.resolve(&queue.name, kind, notes);
+    if kind != "classic" {
+        arguments.insert(QUEUE_TYPE.to_owned(), kind.into());
+        if default_type == Some(kind) {
+            // Its clients may declare it without a type.
+            policy.insert(QUEUE_TYPE.to_owned(), kind.into());
+        }
+    }
+    let overflows = arguments.get("x-overflow").zip(policy.get("x-overflow"));
+    if kind == "quorum" && overflows.is_some_and(|(declared, of_policy)| declared != of_policy) {
+        let why = "its argument x-overflow applies, while RabbitMQ prefers its policy's overflow";
+        notes.push(Note::new("queue", &queue.name, why));
+    }
+    (arguments, policy)
+}
+
+/// The commands that grant what a permission allows. They are not run, because the file does not say how the user will authenticate.
+fn grants(permission: &Permission, namespace: &str) -> impl Iterator<Item = String> {
+    let roles = [
+        ("manage", &permission.configure),
+        ("publish", &permission.write),
+        ("consume", &permission.read),
+    ];
+    let wanted = roles.into_iter().filter(move |(role, pattern)| {
+        let is_included = *role != "manage" && **pattern == permission.configure;
+        !is_included && !["", "^$"].contains(&pattern.as_str())
+    });
+    wanted.map(move |(role, pattern)| match scope_of(pattern, namespace) {
+        Some(scope) => format!(
+            "run: geminga grant add {} {role} '{scope}'",
+            quoted(&format!("user:{}", permission.user))
+        ),
+        None => {
+            format!("{pattern} is no name or prefix: grant {role} on each name that it matches")
+        }
+    })
+}
+
+/// As one word of a shell.
+pub(super) fn quoted(word: &str) -> String {
+    let is_plain = word.chars().all(|c| c.is_ascii_alphanumeric() || "_-.:@".contains(c));
+    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+}
+
+/// None unless the pattern matches everything, one name, or the names with one prefix.
+fn scope_of(pattern: &str, namespace: &str) -> Option<String> {
+    let open = pattern.strip_suffix(".*$").or_else(|| pattern.strip_suffix(".*"));
+    let (start, wildcard) = match (open, pattern.strip_suffix('$')) {
+        (Some(start), _) => (start, "*"),
+        (None, Some(whole)) => (whole, ""),
+        (None, None) => (pattern, "*"),
+    };
+    if ["", "^"].contains(&start) {
+        return Some(namespace.to_owned());
+    }
+    let name = start.strip_prefix('^')?.replace(r"\.", ".").replace(r"\-", "-");
+    let is_literal = name.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c));
+    is_literal.then(|| format!("{namespace}/{name}{wildcard}"))
+}

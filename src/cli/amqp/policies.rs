@@ -1,0 +1,142 @@
+//! Pure: finds the policy that RabbitMQ applies to a queue or an exchange, and gives it as arguments.
+
+use std::cmp::Reverse;
+
+use fancy_regex::Regex;
+use serde_json::Value;
+
+use super::{
+    definitions::{Parameter, Policy, Table, table_of},
+    plan::Note,
+};
+
+pub(super) const OPERATOR_POLICY: &str = "operator_policy";
+/// What policies match besides queues of the types classic, quorum and stream.
+pub(super) const EXCHANGE: &str = "exchange";
+
+/// As arguments these begin with `x-`.
+const OF_QUEUES: &str = "message-ttl expires max-length max-length-bytes overflow dead-letter-exchange dead-letter-routing-key \
+    delivery-limit consumer-timeout";
+const OF_EXCHANGES: &str = "alternate-exchange";
+/// These arrange RabbitMQ's replicas and storage. Here every queue is replicated and on disk, and no dead letter is lost.
+const NEEDLESS: &str = "ha-mode ha-params ha-sync-mode ha-sync-batch-size ha-promote-on-shutdown ha-promote-on-failure queue-mode \
+    queue-version queue-master-locator queue-leader-locator max-in-memory-length max-in-memory-bytes target-group-size \
+    dead-letter-strategy";
+/// A policy with one of these keys does not match a queue of that type at all.
+const NOT_FOR_CLASSIC: &str = "max-age stream-max-segment-size-bytes initial-cluster-size delivery-limit dead-letter-strategy \
+    max-in-memory-length max-in-memory-bytes target-group-size";
+const NOT_FOR_QUORUM: &str = "max-age stream-max-segment-size-bytes initial-cluster-size max-priority queue-mode ha-mode ha-params \
+    ha-sync-mode ha-promote-on-shutdown ha-promote-on-failure queue-master-locator";
+
+fn has(keys: &str, key: &str) -> bool {
+    keys.split(' ').any(|one| one == key)
+}
+
+/// A virtual host's policies and operator policies, each with the highest priority first.
+pub(super) struct Policies([Vec<(Policy, Regex)>; 2]);
+
+impl Policies {
+    /// Notes the policies and keys that cannot be applied.
+    pub(super) fn new(own: Vec<Policy>, of_operator: &[&Parameter], notes: &mut Vec<Note>) -> Self {
+        let mut imposed = Vec::new();
+        for parameter in of_operator {
+            let fields = table_of(parameter.value.clone()).unwrap_or_default();
+            match serde_json::from_value::<Policy>(fields.into()) {
+                Ok(policy) => imposed.push(Policy { name: parameter.name.clone(), ..policy }),
+                Err(error) => notes.push(Note::failure(
+                    "policy",
+                    &parameter.name,
+                    format!("it cannot be read: {error}"),
+                )),
+            }
+        }
+        Self([compiled(own, notes), compiled(imposed, notes)])
+    }
+
+    /// `kind` is [`EXCHANGE`] or a queue's type.
+    pub(super) fn resolve(&self, name: &str, kind: &str, notes: &mut Vec<Note>) -> Table {
+        let (keys, prefix) = if kind == EXCHANGE { (OF_EXCHANGES, "") } else { (OF_QUEUES, "x-") };
+        let mut arguments = Table::new();
+        for policies in &self.0 {
+            let Some(policy) = first_match(policies, name, kind, notes) else { continue };
+            for (key, value) in policy.definition.iter().filter(|(key, _)| has(keys, key)) {
+                let key = format!("{prefix}{key}");
+                // Of two limits the stricter applies, and a negative one is none. Otherwise the operator's value does.
+                let limit = |of: &Value| {
+                    of.as_i64().map(|number| u64::try_from(number).unwrap_or(u64::MAX))
+                };
+                let limits = arguments.get(&key).and_then(limit).zip(limit(value));
+                if limits.is_none_or(|(own, imposed)| imposed < own) {
+                    arguments.insert(key, value.clone());
+                }
+            }
+        }
+        arguments
+    }
+}
+
+fn compiled(mut policies: Vec<Policy>, notes: &mut Vec<Note>) -> Vec<(Policy, Regex)> {
+    policies.sort_by_key(|policy| (Reverse(policy.priority), policy.name.clone()));
+    let mut usable = Vec::new();
+    for policy in policies {
+        let is_known =
+            |key: &str| [OF_QUEUES, OF_EXCHANGES, NEEDLESS].iter().any(|keys| has(keys, key));
+        let unknown = Vec::from_iter(
+            policy.definition.keys().map(String::as_str).filter(|key| !is_known(key)),
+        );
+        if !unknown.is_empty() {
+            let why = format!("these keys have no equivalent: {}", unknown.join(", "));
+            notes.push(Note::new("policy", &policy.name, why));
+        }
+        match Regex::new(&policy.pattern) {
+            Ok(pattern) => usable.push((policy, pattern)),
+            Err(error) => notes.push(Note::failure(
+                "policy",
+                &policy.name,
+                format!("simplify its pattern: {error}"),
+            )),
+        }
+    }
+    usable
+}
+
+fn first_match<'a>(
+    policies: &'a [(Policy, Regex)],
+    name: &str,
+    kind: &str,
+    notes: &mut Vec<Note>,
+) -> Option<&'a Policy> {
+    let mut first: Option<&Policy> = None;
+    for (policy, pattern) in policies.iter().filter(|(policy, _)| applies(policy, kind)) {
+        if first.is_some_and(|first| first.priority > policy.priority) {
+            break;
+        }
+        match (pattern.is_match(name), first) {
+            (Ok(false), _) => {}
+            (Ok(true), None) => first = Some(policy),
+            (Ok(true), Some(first)) => {
+                let why =
+                    format!("{name} gets the policy {}, which has the same priority", first.name);
+                notes.push(Note::new("policy", &policy.name, why));
+            }
+            (Err(error), _) => {
+                notes.push(Note::failure(
+                    "policy",
+                    &policy.name,
+                    format!("its pattern fails on {name}: {error}"),
+                ));
+            }
+        }
+    }
+    first
+}
+
+fn applies(policy: &Policy, kind: &str) -> bool {
+    let lacks = |keys: &str| !policy.definition.keys().any(|key| has(keys, key));
+    match (kind, policy.apply_to.as_deref().unwrap_or("all")) {
+        (EXCHANGE, "all" | "exchanges") => true,
+        ("classic", "all" | "queues" | "classic_queues") => lacks(NOT_FOR_CLASSIC),
+        ("quorum", "all" | "queues" | "quorum_queues") => lacks(NOT_FOR_QUORUM),
+        _ => false,
+    }
+}

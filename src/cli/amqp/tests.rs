@@ -1,0 +1,133 @@
+use serde_json::{Value, json};
+
+use super::{definitions::Definitions, plan::Plan, table};
+
+fn parsed(file: &Value) -> Definitions {
+    Definitions::parse(file.to_string().as_bytes()).expect("definitions")
+}
+
+fn plan(file: &Value) -> Plan {
+    Plan::new(&parsed(file), "/", "a/b", false)
+}
+
+fn reasons(plan: &Plan, kind: &str) -> Vec<String> {
+    plan.notes.iter().filter(|note| note.kind == kind).map(|note| note.why.clone()).collect()
+}
+
+#[test]
+fn a_file_is_read_however_it_was_saved_and_anything_else_gets_its_cause() {
+    let text = "\u{feff}{\r\n\"queues\": [{\"name\": \"K\u{f6}ln\", \"arguments\": []}]\r\n}\r\n";
+    for bytes in [
+        text.as_bytes().to_vec(),
+        text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+    ] {
+        assert_eq!(Definitions::parse(&bytes).expect("read").queues[0].name, "K\u{f6}ln");
+    }
+    for (bytes, words) in [
+        (&b""[..], "export_definitions"),
+        (b"[]", "export_definitions"),
+        (b"\x83P\0\0", "export_definitions"),
+        (br#"{"error": "not_authorised"}"#, "no definitions"),
+        (b"{\"queues\": [{\"name\": \"K\xf6ln\"}]}", "UTF-8"),
+        (b"{\"queues\": [\n{\"durable\": true}]}", "`name` at line 2"),
+        (br#"{"queues": [{"name": "q", "arguments": 7}]}"#, "expected an object"),
+    ] {
+        let why = Definitions::parse(bytes).expect_err(words);
+        assert!(why.contains(words), "{why}");
+    }
+}
+
+#[test]
+fn the_virtual_host_of_an_export_is_never_guessed() {
+    let queues = json!([{"name": "q"}]);
+    let unnamed = parsed(&json!({"queues": queues}));
+    assert!(unnamed.hosts(None, None).expect_err("unnamed").contains("--virtual-host"));
+    assert_eq!(unnamed.hosts(Some("prod"), Some("a/b")), Ok(vec!["prod"]));
+    assert_eq!(unnamed.hosts(None, Some("a/b")), Ok(vec!["a/b"]));
+    let policies = json!([{"vhost": "prod", "pattern": "", "definition": {}}]);
+    for file in [
+        json!({"queues": queues, "original_vhost_name": "prod"}),
+        json!({"queues": queues, "policies": policies}),
+    ] {
+        assert_eq!(parsed(&file).hosts(None, None), Ok(vec!["prod"]));
+        assert!(parsed(&file).hosts(Some("test"), None).is_err());
+    }
+    let hosts = json!([{"name": "/"}, {"name": "prod"}]);
+    assert_eq!(parsed(&json!({"vhosts": hosts})).hosts(None, None), Ok(vec!["/", "prod"]));
+    assert!(parsed(&json!({"vhosts": hosts, "queues": queues})).hosts(None, None).is_err());
+}
+
+#[test]
+fn a_queue_gets_the_one_policy_that_rabbitmq_applies_within_the_limits_of_the_operator() {
+    let imposed = json!([["max-length", 50], ["message-ttl", 9000], ["delivery-limit", 7]]);
+    let plan = plan(&json!({
+        "vhosts": [{"name": "/", "metadata": {"default_queue_type": "quorum"}}],
+        "policies": [
+            {"name": "all", "pattern": "^(?!amq\\.)", "definition": {"ha-mode": "all", "expires": 1, "alternate-exchange": "rest"}},
+            {"name": "jobs", "pattern": "job", "priority": 1, "apply-to": "queues",
+                "definition": {"message-ttl": 5, "max-length": 99, "delivery-limit": -1, "federation-upstream": "far"}},
+            {"name": "elsewhere", "vhost": "prod", "pattern": "", "priority": 9, "definition": {"expires": 2}},
+        ],
+        "parameters": [{"component": "operator_policy", "name": "caps", "value": {"pattern": "job", "definition": imposed}}],
+        "exchanges": [{"name": "jobs", "type": "topic"}, {"name": "amq.rabbitmq.log", "type": "topic"}],
+        "queues": [
+            {"name": "a.job", "type": "quorum"},
+            {"name": "b.job", "type": "classic", "arguments": {"x-queue-type": "undefined"}},
+            {"name": "other", "arguments": {"x-queue-type": "quorum"}},
+        ],
+    }));
+    let tables = Vec::from_iter(
+        plan.queues.iter().map(|queue| json!([table(&queue.arguments), table(&queue.policy)])),
+    );
+    let quorum = json!({"x-queue-type": "quorum"});
+    let limits = json!({"x-queue-type": "quorum", "x-message-ttl": 5, "x-max-length": 50, "x-delivery-limit": 7});
+    // A policy with a delivery limit passes over classic queues, and one with ha-mode over quorum queues.
+    assert_eq!(
+        tables,
+        [json!([quorum, limits]), json!([{}, {"x-expires": 1}]), json!([quorum, quorum])]
+    );
+    assert_eq!(
+        Vec::from_iter(plan.exchanges.iter().map(|one| table(&one.policy))),
+        [json!({"alternate-exchange": "rest"})]
+    );
+    assert_eq!(reasons(&plan, "policy"), ["these keys have no equivalent: federation-upstream"]);
+}
+
+#[test]
+fn what_is_left_out_is_listed_with_the_way_to_replace_it() {
+    let to = |queue: &str| json!({"source": "amq.topic", "destination": queue, "destination_type": "queue"});
+    let plan = plan(&json!({
+        "queues": [{"name": "q"}, {"name": "amq.gen-1"}],
+        "bindings": [to("q"), to("amq.gen-1"), to("exclusive")],
+        "policies": [{"name": "broken", "pattern": "(", "definition": {}}],
+        "parameters": [{"component": "shovel", "name": "s", "value": {"src-uri": "amqp://user:secret@host"}}],
+        "permissions": [
+            {"user": "root", "configure": ".*", "write": ".*", "read": ".*"},
+            {"user": "it's", "configure": "^$", "write": "^orders\\..*", "read": "^billing$"},
+            {"user": "odd", "configure": "", "write": "", "read": "a|b"},
+        ],
+    }));
+    assert_eq!((plan.queues.len(), plan.bindings.len()), (1, 1));
+    let kinds = Vec::from_iter(plan.notes.iter().take(5).map(|note| (note.kind, note.is_failure)));
+    assert_eq!(
+        kinds,
+        [
+            ("policy", true),
+            ("queue", false),
+            ("binding", false),
+            ("binding", false),
+            ("parameter", false)
+        ]
+    );
+    assert!(!format!("{:?}", plan.notes).contains("secret"));
+    assert_eq!(
+        reasons(&plan, "permission"),
+        [
+            "run: geminga grant add user:root manage 'a/b'",
+            r"run: geminga grant add 'user:it'\''s' publish 'a/b/orders.*'",
+            r"run: geminga grant add 'user:it'\''s' consume 'a/b/billing'",
+            "a|b is no name or prefix: grant consume on each name that it matches",
+        ]
+    );
+}

@@ -1,0 +1,77 @@
+"""`geminga amqp import` on the file that a real RabbitMQ exports."""
+
+import json
+import os
+from pathlib import Path
+from typing import Any
+
+import pika
+
+from connections import bodies, connect, next_of
+from machine import run
+from rabbitmq import RabbitMQ
+from standalone import Standalone
+
+HOST = "imported"
+
+
+def declare(channel: Any) -> None:
+    """As an application does whenever it starts."""
+    channel.exchange_declare("shop/orders", "topic", durable=True)
+    channel.exchange_declare("by-size", "headers", durable=True)
+    channel.queue_declare("billing ü", durable=True, arguments={"x-max-priority": 5})
+    channel.queue_declare("large", durable=True, arguments={"x-queue-type": "quorum"})
+    channel.queue_declare("dead", durable=True)
+
+
+def test_an_export_is_imported_repeatably_and_routes_as_before(reference: RabbitMQ, server: Standalone, tmp_path: Path) -> None:
+    reference.ctl("add_vhost", HOST)
+    reference.ctl("set_permissions", "-p", HOST, "guest", ".*", ".*", ".*")
+    policy = json.dumps({"dead-letter-exchange": "", "dead-letter-routing-key": "dead", "max-length": 9})
+    reference.ctl("set_policy", "-p", HOST, "capped", "^(?!dead)", policy)
+    reference.ctl("set_operator_policy", "-p", HOST, "tight", "^billing", '{"max-length": 1}')
+    file = tmp_path / "definitions.json"
+    with connect(reference.amqp, HOST) as connection:
+        channel = connection.channel()
+        declare(channel)
+        channel.queue_bind("billing ü", "shop/orders", "order.#")
+        channel.exchange_bind("by-size", "shop/orders", "#")
+        channel.queue_bind("large", "by-size", "", {"x-match": "all", "size": 9})
+        channel.queue_bind(channel.queue_declare("", exclusive=True).method.queue, "shop/orders", "#")
+        reference.ctl("export_definitions", file)
+
+    def amqp(*words: str | Path, status: int = 0) -> Any:
+        ran = run([os.environ["GEMINGA_EXECUTABLE"], "--server", server.url, "-o", "json", "amqp", *words, "--virtual-host", HOST])
+        assert ran.status == status, ran.text
+        return json.loads(ran.out or "null")
+
+    def created(report: Any) -> list[int]:
+        return [row["new"] for row in report["imported"]]
+
+    assert created(amqp("import", file, "--dry-run")) == [1, 2, 3, 3]
+    report = amqp("import", file)
+    assert created(report) == [1, 2, 3, 3], "the dry run has changed nothing"
+    assert {"permission", "user"} <= {row["kind"] for row in report["not_imported"]}
+    assert created(amqp("import", file)) == [0, 0, 0, 0]
+
+    for address in (reference.amqp, server.amqp):
+        with connect(address, HOST) as connection:
+            channel = connection.channel()
+            declare(channel)
+            channel.confirm_delivery()
+            for size in (9, 1):
+                channel.basic_publish("shop/orders", "order.paid", str(size), pika.BasicProperties(headers={"size": size}))
+            assert next_of(channel, "dead")[2] == b"9"
+            assert bodies(channel, "large") == [b"9"]
+    assert {row["name"]: row["ready"] for row in amqp("ls")} == {"billing ü": 1, "large": 0, "dead": 0}
+
+    definitions = json.loads(file.read_text())
+    definitions["queues"] += [{"vhost": HOST, "name": "log", "arguments": {"x-queue-type": "stream"}}, {"vhost": HOST, "name": "later"}]
+    file.write_text(json.dumps(definitions))
+    report = amqp("import", file, status=4)
+    assert created(report) == [0, 0, 1, 0]
+    assert [row["name"] for row in report["not_imported"] if row["failed"]] == ["log"]
+
+    amqp("delete", "exchange", "by-size")
+    amqp("delete", "exchange", "by-size", status=3)
+    assert [(row["source"], row["destination"]) for row in amqp("ls", "bindings")] == [("shop/orders", "billing ü")]
