@@ -107,6 +107,7 @@ impl Client {
                     name: name.to_owned(),
                     start: SubscriptionStart::Earliest.into(),
                     settings: Some(settings.clone()),
+                    queue: None,
                 })
                 .await
         })

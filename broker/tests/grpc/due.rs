@@ -39,6 +39,7 @@ async fn subscribe(client: &Client, name: &str, kind: SubscriptionType) {
         name: name.into(),
         start: SubscriptionStart::Earliest.into(),
         settings: Some(settings(kind)),
+        queue: None,
     };
     client.admin().create_subscription(request).await.expect("created");
 }

@@ -27,6 +27,7 @@ mod protocols;
 mod publish;
 mod pulsar;
 mod pulsar_admin;
+mod queues;
 mod read_counts;
 mod reasons;
 mod relay;

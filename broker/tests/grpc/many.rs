@@ -21,6 +21,7 @@ async fn create(client: &Client, n: u64) {
         name: format!("s{n:05}"),
         start: SubscriptionStart::Latest.into(),
         settings: None,
+        queue: None,
     };
     client.admin().create_subscription(request).await.expect("created");
 }

@@ -34,6 +34,7 @@ pub(crate) async fn subscribed(cluster: &Cluster, segments: u32, kind: Subscript
         name: "s".into(),
         start: SubscriptionStart::Earliest.into(),
         settings: Some(settings(kind)),
+        queue: None,
     };
     client.admin().create_subscription(request).await.expect("created");
     client

@@ -66,6 +66,7 @@ fn force(wanted: Reason) -> BoxFuture<'static, Status> {
         Reason::CreditExceeded => credit_exceeded().boxed(),
         Reason::Busy => busy().boxed(),
         Reason::BacklogQuota => backlog_quota().boxed(),
+        Reason::SubscriptionFull | Reason::InvalidFilter => crate::queues::force(wanted).boxed(),
         Reason::RateLimited => rate_limited().boxed(),
         Reason::TooManyTopics => too_many_topics().boxed(),
         Reason::TooManySubscriptions => too_many_subscriptions().boxed(),

@@ -69,6 +69,7 @@ pub(crate) async fn subscribe(client: &Client, name: &str, kind: SubscriptionTyp
         name: name.into(),
         start: SubscriptionStart::Earliest.into(),
         settings: Some(settings(kind)),
+        queue: None,
     };
     client.admin().create_subscription(request).await.expect("created");
 }

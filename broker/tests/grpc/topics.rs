@@ -149,6 +149,7 @@ async fn an_unused_segment_leaves_memory_unless_it_has_a_backlog_and_comes_back_
         name: "s".into(),
         start,
         settings: None,
+        queue: None,
     };
     client.admin().create_subscription(create).await.expect("created");
     client.producer(&idle).await.publish(2, "x").await;

@@ -285,6 +285,28 @@ async fn members_that_are_too_large_or_from_before_a_restore_join_again() {
 }
 
 #[tokio::test]
+async fn a_filter_and_a_consumer_group_exclude_each_other() {
+    use geminga_proto::{admin::v1::UpdateSubscriptionRequest, v1::QueueSettings};
+    let (cluster, mut wire) = started().await;
+    let mut admin = cluster.client().await.admin();
+    let queue = Some(QueueSettings { filter: "a = 1".into(), ..QueueSettings::default() });
+    let (topic, name) = (TOPIC.to_owned(), "filtered".to_owned());
+    let request =
+        CreateSubscriptionRequest { topic, name, queue: queue.clone(), ..Default::default() };
+    admin.create_subscription(request).await.expect("created");
+    eventually("the group is refused", async || {
+        let mut wire = Wire::to(cluster.broker()).await;
+        wire.commit("filtered", "t", 0, 1).await == Code::INVALID_GROUP_ID
+    })
+    .await;
+    assert_eq!(wire.commit("own", "t", 0, 1).await, Code::NONE);
+    let (topic, name) = (TOPIC.to_owned(), "own".to_owned());
+    let update = UpdateSubscriptionRequest { topic, name, settings: None, queue };
+    let refusal = admin.update_subscription(update).await.expect_err("members would ignore it");
+    assert!(refusal.message().contains("Kafka group"), "{refusal:?}");
+}
+
+#[tokio::test]
 async fn kafkas_tools_neither_list_nor_delete_a_native_subscription() {
     let (cluster, mut wire) = started().await;
     let client = cluster.client().await;

@@ -104,6 +104,24 @@ async fn a_partly_settled_batch_comes_whole_until_the_subscription_has_batch_ind
 }
 
 #[tokio::test]
+async fn the_messages_of_a_batch_that_a_length_limit_removed_are_hidden() {
+    use geminga_proto::{admin::v1::UpdateSubscriptionRequest, v1::QueueSettings};
+    let (cluster, mut wire) = start().await;
+    four_entries(&mut wire).await;
+    wire.subscribe(&consumer(0, "t", Sharing::Shared), 0).await.expect("subscribed");
+    let queue = Some(QueueSettings { backlog_max_messages: Some(8), ..QueueSettings::default() });
+    let (topic, name) = (TOPIC.to_owned(), "s".to_owned());
+    let update = UpdateSubscriptionRequest { topic, name, settings: None, queue };
+    cluster.client().await.admin().update_subscription(update).await.expect("updated");
+    crate::harness::eventually("two are removed", async || {
+        cluster.subscription(TOPIC, "s").await.cursors[0].backlog_messages == 8
+    })
+    .await;
+    wire.write(Kind::Flow, &pb::Flow { consumer_id: 0, permits: 2 }, &[]).await;
+    assert_eq!(next(&mut wire).await, (0, vec![0b1100]));
+}
+
+#[tokio::test]
 async fn a_nack_counts_on_a_shared_subscription_and_rewinds_an_exclusive_one_to_a_new_epoch() {
     let (_cluster, mut wire) = start().await;
     let ledger = four_entries(&mut wire).await;

@@ -26,6 +26,7 @@ async fn a_pull_gets_messages_with_leases_and_a_settle_ends_them() {
         name: "s".into(),
         start: SubscriptionStart::Earliest.into(),
         settings: Some(settings(SubscriptionType::Shared)),
+        queue: None,
     };
     client.admin().create_subscription(request).await.expect("created");
     let pull = |name: &str, wait_ms| PullRequest {
@@ -72,6 +73,7 @@ async fn a_call_without_a_wait_gets_what_is_there_also_without_a_name_and_on_any
             name: name.clone(),
             start: SubscriptionStart::Latest.into(),
             settings: Some(settings(kind)),
+            queue: None,
         };
         client.admin().create_subscription(request).await.expect("created");
         let request = geminga_proto::v1::PublishRequest {

@@ -34,6 +34,7 @@ async fn settings_are_kept_shown_compared_and_changed_but_never_the_type() {
         topic: TOPIC.into(),
         name: "s".into(),
         settings: Some(settings),
+        queue: None,
     };
     let failover = update(settings(SubscriptionType::Failover));
     assert_eq!(refused(client.admin().update_subscription(failover).await), Reason::InvalidRequest);

@@ -165,7 +165,14 @@ kinds! {
     AppCompaction: "application with compaction",
     AppSeek: "application with a seek",
     AppReplay: "application with a replay",
+    AppFilter: "application with a filter",
+    AppPriorities: "application with priorities",
+    AppSubscriptionTtl: "application with a subscription's TTL",
+    AppLengthLimit: "application with a length limit",
     // Applications: what happened.
+    AppFiltered: "messages settled by a filter",
+    AppTtlRanOut: "messages expired by their own TTL or their subscription's",
+    AppOverflowed: "messages removed by a length limit",
     AppCrashed: "worker crashed by a poison message, with prefetched messages",
     AppIsolated: "worker reported the start of an isolated suspect (L7)",
     AppKilled: "worker killed in a deploy, with prefetched messages",
@@ -175,7 +182,7 @@ kinds! {
     AppDeadLetter: "dead letter read",
     AppReplayed: "dead letters replayed",
     AppExpired: "messages of a subscription expired or evicted",
-    AppSendRefused: "send refused by the backlog quota",
+    AppSendRefused: "send refused by the backlog quota or a length limit",
     AppViewRead: "table read from a compacted view",
     AppBrokerRestarted: "broker restarted under an application",
     // Kafka clients.

@@ -108,7 +108,7 @@ pub(crate) fn run(seed: u64, layer: Layer, trace: bool) -> Outcome {
                 Layer::Restores => restores(&world).await,
                 Layer::Disasters => restore_run::disaster::run(&world).await,
                 Layer::FailureDetectors => failure_detector_run::run(&world).await,
-                Layer::Applications => application::run(&world).await,
+                Layer::Applications => application::run(&world, seed).await,
                 Layer::Kafka => kafka::run(&world).await,
                 Layer::Transactions => Box::pin(transactions::run(&world)).await,
                 Layer::Aborts => Box::pin(transactions::run_aborts(&world)).await,

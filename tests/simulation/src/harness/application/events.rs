@@ -16,6 +16,33 @@ pub(crate) struct Terms {
     /// The time that a worker usually needs for each message, all its handlers together.
     pub(crate) interval_ms: u64,
     pub(crate) reports_starts: bool,
+    pub(crate) rules: Rules,
+}
+
+/// A subscription's filter, priorities, TTL and length limit.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Rules {
+    /// The filter leaves out the messages of this [`region`].
+    pub(crate) without_region: Option<u64>,
+    pub(crate) priority_max: u32,
+    pub(crate) ttl_ms: Option<u64>,
+    /// Messages that expire, or that the length limit removes, become dead letters.
+    pub(crate) dead_letters: bool,
+    pub(crate) length_max: Option<u64>,
+    /// At the length limit sends are refused, and nothing is removed.
+    pub(crate) refuses: bool,
+}
+
+/// The value of a message's header `region`.
+pub(crate) fn region(message: u64) -> u64 {
+    message % 3
+}
+
+/// A message's own priority and TTL.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Marks {
+    pub(crate) priority: u32,
+    pub(crate) ttl_ms: Option<u64>,
 }
 
 /// The outcome of a handler.
@@ -49,6 +76,10 @@ pub(crate) enum AppEvent {
     Subscribed(Terms),
     /// A message is stored. `due_ms` is 0 if it has no delay.
     Sent { message: u64, offset: u64, key: Option<u64>, due_ms: u64 },
+    /// The message that was just sent has these marks.
+    Marked { message: u64, marks: Marks },
+    /// The broker says that this many messages of the subscription wait only for a worker.
+    Waiting { subscription: usize, messages: u64 },
     /// The subscription and the number of a worker, and what happened to it.
     Worker(usize, usize, WorkerEvent),
     /// The message was found in the subscription's dead-letter topic.

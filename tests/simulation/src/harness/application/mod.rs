@@ -15,6 +15,7 @@ pub(crate) mod events;
 mod operator;
 mod plan;
 mod producer;
+mod queues;
 pub(super) mod server;
 pub(crate) mod stream;
 mod worker;
@@ -97,12 +98,18 @@ impl Scene {
     }
 }
 
-pub(crate) async fn run(world: &Arc<World>) {
-    let (history, plan) = (&world.history, Plan::draw(&world.random.fork()));
+/// Odd seeds also have filters, priorities, TTLs of messages and subscriptions, and length limits.
+pub(crate) async fn run(world: &Arc<World>, seed: u64) {
+    let (history, random) = (&world.history, world.random.fork());
+    let mut plan = Plan::draw(&random);
+    if seed % 2 == 1 {
+        plan.add_queue_features(&random);
+    }
     history.note(format!("{:?} {:?}", plan.policies, plan.operations));
     for (number, subscription) in plan.subscriptions.iter().enumerate().skip(1) {
         history.note(format!("subscription {number}: {subscription:?}"));
-        plan.features(number).into_iter().for_each(|feature| history.saw(feature));
+        let features = plan.features(number).into_iter().chain(subscription.rules.features());
+        features.for_each(|feature| history.saw(feature));
     }
     let scene = Arc::new(Scene {
         history: history.clone(),
@@ -141,6 +148,7 @@ async fn operate(world: &Arc<World>, scene: &Arc<Scene>, actors: &Tasks) -> Resu
     while scene.history.violation().is_none() {
         scene.turn(OPERATOR_SLOT, scene.now_ms() + INSPECT_MS).await;
         operator.read_dead_letters().await?;
+        operator.count_waiting().await?;
         scene.record(AppEvent::Inspected);
         let now_ms = scene.now_ms();
         if let Ok(last_due_ms) = all_due.try_recv() {

@@ -9,9 +9,9 @@ use geminga_proto::{
         admin_client::AdminClient, console_client::ConsoleClient,
     },
     v1::{
-        Credit, ExplainRequest, OpenConsume, PeekRequest, ReadFrom, RetryPolicy, SeekRequest,
-        SubscriptionSettings, SubscriptionStart, consume_frame::Frame, consume_reply::Reply,
-        read_from::From, subscriber_client::SubscriberClient,
+        Credit, ExplainRequest, HeldBy, OpenConsume, PeekRequest, ReadFrom, RetryPolicy,
+        SeekRequest, SubscriptionSettings, SubscriptionStart, consume_frame::Frame,
+        consume_reply::Reply, read_from::From, subscriber_client::SubscriberClient,
     },
 };
 use tokio::time::sleep;
@@ -58,6 +58,7 @@ impl<'a> Operator<'a> {
                 expires_ms: plan.expires_ms(),
                 interval_ms: subscription.work_ms.max(TICK_MS) / subscription.handlers as u64,
                 reports_starts: subscription.reports_starts,
+                rules: subscription.rules,
             };
             let retry = RetryPolicy {
                 attempts_max: terms.attempts_max,
@@ -75,6 +76,7 @@ impl<'a> Operator<'a> {
                 name: subscription_name(number),
                 start: SubscriptionStart::Earliest.into(),
                 settings: Some(settings),
+                queue: Some(terms.rules.settings()),
             };
             admin.create_subscription(request).await?;
             self.scene.record(AppEvent::Subscribed(terms));
@@ -162,6 +164,25 @@ impl<'a> Operator<'a> {
         Ok(())
     }
 
+    /// Records the length of each subscription whose limit removes messages.
+    pub(super) async fn count_waiting(&self) -> Result<(), Status> {
+        let mut subscriber = SubscriberClient::new(self.services());
+        for (number, plan) in self.scene.plan.subscriptions.iter().enumerate() {
+            if plan.rules.length_max.is_none() || plan.rules.refuses {
+                continue;
+            }
+            let (topic, subscription) = (TOPIC.to_owned(), subscription_name(number));
+            let explained =
+                subscriber.explain(ExplainRequest { topic, subscription, segment: None });
+            let held = explained.await?.into_inner().segments.into_iter().flat_map(|one| one.held);
+            let waiting =
+                held.filter(|held| matches!(held.by(), HeldBy::NoConsumer | HeldBy::NoCredit));
+            let messages = waiting.map(|held| held.messages).sum();
+            self.scene.record(AppEvent::Waiting { subscription: number, messages });
+        }
+        Ok(())
+    }
+
     /// The first subscription that has a backlog.
     pub(super) async fn with_backlog(&self) -> Result<Option<usize>, Status> {
         let mut admin = AdminClient::new(self.services());
@@ -186,6 +207,9 @@ impl<'a> Operator<'a> {
                 subscriber.explain(ExplainRequest { topic, subscription, segment: None });
             for segment in explained.await?.into_inner().segments {
                 self.scene.history.saw_if(segment.evicted > 0, Seen::AppExpired);
+                self.scene.history.saw_if(segment.filtered > 0, Seen::AppFiltered);
+                self.scene.history.saw_if(segment.expired > 0, Seen::AppTtlRanOut);
+                self.scene.history.saw_if(segment.overflowed > 0, Seen::AppOverflowed);
                 let (held, consumers) = (segment.held, segment.consumers);
                 self.scene.history.note(format!("subscription {number}: {held:?} {consumers:?}"));
             }

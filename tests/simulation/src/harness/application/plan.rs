@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use geminga_proto::v1::{BacklogAction, Policies, SubscriptionType};
 use geminga_runtime::random::Random;
 
-use super::events::{Exit, Outcome};
+use super::events::{Exit, Marks, Outcome, Rules};
 use crate::harness::coverage::Seen;
 
 /// Messages are sent, workers are deployed and the operator acts until this time, milliseconds.
@@ -33,6 +33,7 @@ pub(super) struct MessagePlan {
     pub(super) key: Option<u64>,
     /// 0: none.
     pub(super) delay_ms: u64,
+    pub(super) marks: Marks,
 }
 
 #[derive(Debug)]
@@ -58,6 +59,7 @@ pub(super) struct SubscriptionPlan {
     pub(super) workers: Vec<WorkerPlan>,
     /// The messages that are not handled as usual.
     pub(super) troubles: BTreeMap<u64, Trouble>,
+    pub(super) rules: Rules,
 }
 
 #[derive(Debug)]
@@ -90,7 +92,7 @@ pub(super) enum Operation {
     RestartBroker,
 }
 
-fn pick<T: Copy>(random: &Random, choices: &[T]) -> T {
+pub(super) fn pick<T: Copy>(random: &Random, choices: &[T]) -> T {
     choices[random.below(choices.len() as u64) as usize]
 }
 
@@ -172,6 +174,7 @@ fn sends(random: &Random) -> Vec<(u64, Vec<MessagePlan>)> {
             number,
             key: (!random.chance(keyless)).then(|| random.below(keys)),
             delay_ms: if random.chance(delayed) { 1 + random.below(BUSY_MS) } else { 0 },
+            marks: Marks::default(),
         };
         (at_ms, numbers.by_ref().take(count as usize).map(message).collect())
     };
@@ -213,6 +216,7 @@ impl SubscriptionPlan {
             restart_ms: 0,
             workers: vec![WorkerPlan { start_ms: 0, stops: Vec::new() }],
             troubles: BTreeMap::new(),
+            rules: Rules::default(),
         }
     }
 
@@ -247,6 +251,7 @@ impl SubscriptionPlan {
             restart_ms: pick(random, &[100, 1_000, 7_000]),
             workers: (0..workers).map(worker).collect(),
             troubles: troubles(random, messages, work_ms),
+            rules: Rules::default(),
         }
     }
 

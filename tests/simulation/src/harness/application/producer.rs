@@ -1,11 +1,15 @@
-//! The application's producer. It repeats a call until the messages are stored, or the topic's quota refuses them.
+//! The application's producer. It repeats a call until the messages are stored, or the topic's quota or a length limit refuses them.
 
 use std::sync::Arc;
 
 use geminga_proto::v1::{Message, SendRequest, messages_client::MessagesClient};
 use tonic::Code;
 
-use super::{PRODUCER_SLOT, Scene, TOPIC, events::AppEvent, plan::MessagePlan};
+use super::{
+    PRODUCER_SLOT, Scene, TOPIC,
+    events::{AppEvent, region},
+    plan::MessagePlan,
+};
 use crate::harness::coverage::Seen;
 
 /// The pause before a call is repeated.
@@ -14,6 +18,7 @@ const RETRY_MS: u64 = 200;
 /// Returns the time at which the last message is due.
 pub(super) async fn run(scene: Arc<Scene>) -> u64 {
     let mut last_due_ms = 0;
+    let has_filters = scene.plan.subscriptions.iter().any(|one| one.rules.without_region.is_some());
     for (at_ms, batch) in &scene.plan.sends {
         scene.turn(PRODUCER_SLOT, *at_ms).await;
         let now_ms = scene.now_ms();
@@ -23,6 +28,12 @@ pub(super) async fn run(scene: Arc<Scene>) -> u64 {
             key: plan.key.map(|key| format!("key-{key}").into()),
             value: Some(plan.number.to_be_bytes().to_vec().into()),
             deliver_at_ms: due_ms(plan).map(|due_ms| scene.wall_start_ms + due_ms),
+            headers: [("region".to_owned(), region(plan.number).to_string())]
+                .into_iter()
+                .filter(|_| has_filters)
+                .collect(),
+            priority: Some(plan.marks.priority),
+            ttl_ms: plan.marks.ttl_ms,
             ..Message::default()
         };
         let request = SendRequest {
@@ -35,6 +46,7 @@ pub(super) async fn run(scene: Arc<Scene>) -> u64 {
         for (plan, offset) in batch.iter().zip(send(&scene, request).await) {
             let (message, key, due_ms) = (plan.number, plan.key, due_ms(plan).unwrap_or(0));
             scene.record(AppEvent::Sent { message, offset, key, due_ms });
+            scene.record(AppEvent::Marked { message, marks: plan.marks });
             last_due_ms = last_due_ms.max(due_ms);
         }
     }

@@ -10,6 +10,12 @@
 //! | `key order` | on key-shared no message is overtaken by one of its key that was sent after it was due |
 //! | `spread` | no worker of a shared subscription is idle while another one has prefetched a backlog |
 //! | `lost` | in the end every message was handled, is a dead letter, has expired or was skipped by a seek |
+//! | `filter`, `expiry` | no message is delivered that the filter does not match, or whose TTL has run out |
+//! | `priority` | no message is delivered for the first time while one of a higher priority waits |
+//! | `length` | no more messages wait than the length limit allows |
+
+#[path = "application_queues.rs"]
+mod queues;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +24,7 @@ use geminga_proto::v1::SubscriptionType;
 use super::{Verdict, must};
 use crate::harness::application::{
     TICK_MS,
-    events::{AppEvent, Exit, Outcome, Terms, WorkerEvent},
+    events::{AppEvent, Exit, Outcome, Terms, WorkerEvent, region},
 };
 
 /// The time for which a message may wait although nothing blocks it.
@@ -57,6 +63,8 @@ struct Subscription {
     sought_ms: Option<u64>,
     /// Until then the broker may wait for a lost worker.
     calm_ms: u64,
+    /// The inspections in a row that found more messages waiting than the length limit allows.
+    long_inspections: u32,
 }
 
 /// A message, as one subscription knows it.
@@ -86,6 +94,7 @@ struct Message {
     /// Since the last seek.
     releases: u32,
     crashes: u32,
+    queued: queues::Queued,
 }
 
 #[derive(Default)]
@@ -117,6 +126,12 @@ impl ApplicationChecks {
             AppEvent::Sent { message, offset, key, due_ms } => {
                 self.keys.insert(message, key);
                 all.iter_mut().for_each(|one| one.sent(now_ms, message, (offset, key, due_ms)));
+            }
+            AppEvent::Marked { message, marks } => {
+                all.iter_mut().for_each(|one| one.marked(message, marks));
+            }
+            AppEvent::Waiting { subscription, messages } => {
+                return all[subscription].waiting(messages);
             }
             AppEvent::Worker(subscription, worker, event) => {
                 return all[subscription].of_worker(now_ms, worker, event);
@@ -161,6 +176,7 @@ impl Subscription {
             accepted: BTreeMap::new(),
             sought_ms: None,
             calm_ms: 0,
+            long_inspections: 0,
         }
     }
 
@@ -173,6 +189,7 @@ impl Subscription {
     }
 
     fn sent(&mut self, now_ms: u64, number: u64, (offset, key, due_ms): (u64, Option<u64>, u64)) {
+        let (queued, is_wanted) = (queues::Queued::new(now_ms.max(due_ms)), self.wants(number));
         let due_ms = if self.is_in_order() { 0 } else { due_ms };
         *self.message(number) = Message {
             offset,
@@ -180,10 +197,12 @@ impl Subscription {
             sent_ms: now_ms,
             due_ms,
             place_ms: now_ms.max(due_ms),
-            open: 1,
-            owed: true,
+            open: u32::from(is_wanted),
+            owed: is_wanted,
+            queued,
             ..Message::default()
         };
+        self.grew();
     }
 
     /// Whether something seen now may have happened before the last seek, since it is seen up to `lag_ms` late.
@@ -193,6 +212,7 @@ impl Subscription {
 
     fn disturbed(&mut self, now_ms: u64) {
         self.calm_ms = now_ms + GRACE_MS + self.terms.backoff_ms_max;
+        self.messages.values_mut().for_each(|message| message.queued.is_fresh = false);
     }
 
     fn of_worker(&mut self, now_ms: u64, number: usize, event: WorkerEvent) -> Verdict {
@@ -244,6 +264,7 @@ impl Subscription {
     }
 
     fn received(&mut self, now_ms: u64, number: u64, attempt: u32) -> Verdict {
+        self.may_deliver(now_ms, number)?;
         let subscription = self.number;
         let may_be_old = self.may_precede_seek(now_ms, TICK_MS) || self.is_replaying;
         let message = self.message(number);
@@ -367,9 +388,14 @@ impl Subscription {
     fn dead(&mut self, now_ms: u64, number: u64) -> Verdict {
         let (subscription, attempts_max) = (self.number, self.terms.attempts_max);
         let is_old = self.may_precede_seek(now_ms, TIMEOUT_MS) || self.is_replaying;
+        let is_removed = |message: &Message| self.may_be_removed(message, now_ms);
+        let needs_no_failure =
+            self.terms.rules.dead_letters && self.messages.get(&number).is_some_and(is_removed);
         let message = self.message(number);
         let failures = message.failures;
-        if message.rejects > 0 {
+        if needs_no_failure {
+            // Its failures stay: they may explain a later dead letter.
+        } else if message.rejects > 0 {
             message.rejects -= 1;
         } else {
             must!(
@@ -393,19 +419,23 @@ impl Subscription {
             // The replay may have reached it already.
             self.message(number).open += 1;
             self.message(number).replays += 1;
+            self.grew();
         }
         Ok(())
     }
 
     fn sought(&mut self, now_ms: u64, offset: u64) {
-        for message in self.messages.values_mut() {
-            message.owed = message.offset >= offset;
+        let unwanted = self.terms.rules.without_region;
+        for (number, message) in &mut self.messages {
+            message.owed = message.offset >= offset && unwanted != Some(region(*number));
+            message.queued.is_fresh = false;
             message.open = u32::from(message.owed) + message.replays;
             message.place_ms = message.sent_ms.max(message.due_ms);
             (message.retry_ms, message.releases, message.crashes) = (now_ms, 0, 0);
         }
         self.accepted.clear();
         self.sought_ms = Some(now_ms);
+        self.grew();
     }
 
     fn replay_begun(&mut self) {
@@ -414,8 +444,10 @@ impl Subscription {
             let message = self.message(number);
             (message.open, message.replays) = (message.open + 1, message.replays + 1);
             message.owed = true;
+            message.queued.is_fresh = false;
             self.replayed_letters.push(number);
         }
+        self.grew();
     }
 
     fn replay_ended(&mut self, now_ms: u64, whole: bool) {
@@ -440,6 +472,7 @@ impl Subscription {
     }
 
     fn inspect(&self, now_ms: u64) -> Verdict {
+        self.none_was_overtaken(now_ms)?;
         let all_connected = self.workers.values().all(|worker| worker.is_connected);
         if now_ms < self.calm_ms + TIMEOUT_MS || !all_connected {
             return Ok(());
@@ -486,6 +519,7 @@ impl Subscription {
             must!(
                 "due",
                 held.contains(number)
+                    || self.may_be_removed(message, now_ms)
                     || is_recent(message.place_ms.max(message.retry_ms))
                     || may_pause(message)
                     || retried.iter().any(is_behind),
@@ -497,7 +531,11 @@ impl Subscription {
     }
 
     fn drained(&self, now_ms: u64) -> Verdict {
-        let lost: Vec<u64> = self.owed(now_ms).map(|(number, _)| *number).collect();
+        let is_dropped = |message: &Message| {
+            !self.terms.rules.dead_letters && self.may_be_removed(message, now_ms)
+        };
+        let lost = self.owed(now_ms).filter(|(_, message)| !is_dropped(message));
+        let lost: Vec<u64> = lost.map(|(number, _)| *number).collect();
         must!("lost", lost.is_empty(), "subscription {} never handled {lost:?}", self.number);
         Ok(())
     }

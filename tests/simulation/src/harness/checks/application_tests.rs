@@ -1,6 +1,7 @@
 use SubscriptionType::{Exclusive, KeyShared, Shared};
 
 use super::*;
+use crate::harness::application::events::{Marks, Rules};
 
 const RELEASE: Outcome = Outcome::Release { delay_ms: None };
 
@@ -14,6 +15,10 @@ struct Story {
 
 impl Story {
     fn new(kind: SubscriptionType) -> Self {
+        Self::with_rules(kind, Rules::default())
+    }
+
+    fn with_rules(kind: SubscriptionType, rules: Rules) -> Self {
         let checks = ApplicationChecks::default();
         let mut story = Self { checks, now_ms: 0, deliveries: 0, broken: None };
         let terms = Terms {
@@ -23,6 +28,7 @@ impl Story {
             expires_ms: None,
             interval_ms: 1_000,
             reports_starts: false,
+            rules,
         };
         for subscription in 0..2 {
             story.tell(AppEvent::Subscribed(terms));
@@ -188,4 +194,40 @@ fn in_the_end_every_subscription_has_handled_what_it_did_not_skip() {
     story.tell(AppEvent::Sought { subscription: 1, offset: 1 });
     story.tell(AppEvent::Drained);
     assert_eq!(story.broken, None);
+}
+
+#[test]
+fn no_message_comes_against_its_filter_its_ttl_or_a_higher_priority() {
+    let rules = Rules { without_region: Some(2), priority_max: 5, ..Rules::default() };
+    let urgent = Marks { priority: 9, ttl_ms: None };
+    let brief = Marks { priority: 0, ttl_ms: Some(500) };
+    for (marks, received, broken) in [
+        (urgent, 1, None),
+        (urgent, 0, Some("priority")),
+        (brief, 0, None),
+        (brief, 1, Some("expiry")),
+        (brief, 2, Some("filter")),
+    ] {
+        let mut story = Story::with_rules(Shared, rules);
+        (0..3).for_each(|message| story.send(message, 0));
+        story.tell(AppEvent::Marked { message: 1, marks });
+        story.now_ms = 1_000;
+        story.receive(0, received);
+        story.inspect_at(2_000);
+        assert_eq!(story.broken, broken, "{marks:?}, {received}");
+    }
+}
+
+#[test]
+fn a_length_limit_holds_and_excuses_only_a_backlog_that_exceeded_it() {
+    let rules = Rules { length_max: Some(2), dead_letters: true, ..Rules::default() };
+    for (messages, broken) in [(2, Some("innocent")), (3, None)] {
+        let mut story = Story::with_rules(Shared, rules);
+        (0..messages).for_each(|message| story.send(message, 0));
+        story.tell(AppEvent::Dead { subscription: 0, message: 0 });
+        assert_eq!(story.broken, broken);
+    }
+    let mut story = Story::with_rules(Shared, rules);
+    (0..3).for_each(|_| story.tell(AppEvent::Waiting { subscription: 0, messages: 3 }));
+    assert_eq!(story.broken, Some("length"));
 }

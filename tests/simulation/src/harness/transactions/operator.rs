@@ -103,6 +103,7 @@ async fn subscribe(operator: &mut Client, topic: Topic, name: String, kind: Subs
         name,
         start: SubscriptionStart::Earliest.into(),
         settings: Some(SubscriptionSettings { r#type: kind.into(), retry, lease_ms: LEASE_MS }),
+        queue: None,
     };
     insist!(operator, AdminClient.create_subscription(request.clone()));
 }
