@@ -16,6 +16,11 @@ pub const BATCH_OFFSET: &str = "geminga-batch-offset";
 /// Why the dead letter has nothing but these headers.
 pub const NOT_COPIED: &str = "geminga-not-copied";
 
+/// The [`REASON`] of a message whose TTL ran out.
+pub const EXPIRED: &str = "the message expired";
+/// The [`REASON`] of a message that a length limit removed.
+pub const OVERFLOWED: &str = "the subscription reached its length limit";
+
 /// Whether a header is one of them.
 #[must_use]
 pub fn is_note(name: &str) -> bool {
