@@ -3,14 +3,17 @@
 use bytes::Bytes;
 use geminga_proto::{
     txn::{InvalidTxnId, TxnId},
-    v1::{OffsetRange, Settle, SubscriptionSettings, SubscriptionType, settle::Verb as Asked},
+    v1::{
+        ExpiredAction, OffsetRange, Overflow, QueueSettings, Settle, SubscriptionSettings,
+        SubscriptionType, settle::Verb as Asked,
+    },
 };
 
 use crate::{
     catalog::{lease, with_defaults},
     errors::{Refusal, newer},
 };
-use geminga_dispatcher::{Kind, Policy, SettleRefused, Verb};
+use geminga_dispatcher::{Kind, Policy, Rules, SettleRefused, Verb};
 
 /// Longest reason of a rejected or released message, bytes.
 const REASON_BYTES_MAX: usize = 256;
@@ -162,4 +165,19 @@ pub(crate) fn policy(settings: &SubscriptionSettings) -> Result<Policy, Refusal>
         backoff_ms_max: retry.backoff_ms_max,
         lease_ms: settings.lease_ms,
     })
+}
+
+/// The rules of a dispatcher's core.
+pub(crate) fn rules(queue: &QueueSettings) -> Rules {
+    Rules {
+        filter: queue.filter.clone(),
+        priority_max: u8::try_from(queue.priority_max).unwrap_or(u8::MAX),
+        ttl_ms: queue.ttl_ms,
+        expects_ttls: queue.expired() != ExpiredAction::Unspecified,
+        dead_letters: queue.expired() == ExpiredAction::DeadLetter,
+        messages_max: queue.backlog_max_messages,
+        bytes_max: queue.backlog_max_bytes,
+        refuses: queue.overflow() == Overflow::Reject,
+        keeps_active: queue.keeps_active,
+    }
 }

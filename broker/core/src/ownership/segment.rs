@@ -31,6 +31,8 @@ pub(crate) struct Segment {
     id: SegmentId,
     topic: TopicName,
     ledger: ManagedLedger,
+    /// The end of the log when this broker loaded it.
+    end_at_load: u64,
     dispatchers: Dispatchers,
     subscriptions: Mutex<BTreeMap<SubscriptionId, Known>>,
     /// Those among them that are deleted when they have no consumers.
@@ -88,6 +90,7 @@ impl Segment {
         Self {
             id,
             topic,
+            end_at_load: ledger.next_offset().0,
             ledger,
             dispatchers: Dispatchers::default(),
             subscriptions: Mutex::new(BTreeMap::new()),
@@ -110,6 +113,12 @@ impl Segment {
     #[must_use]
     pub(crate) fn id(&self) -> SegmentId {
         self.id
+    }
+
+    /// The messages below this offset may have been delivered by an earlier owner.
+    #[must_use]
+    pub(crate) fn end_at_load(&self) -> u64 {
+        self.end_at_load
     }
 
     /// Its topic's name.

@@ -1,11 +1,17 @@
-//! Changes the active consumer of a failover subscription.
+//! Changes the active consumer of a failover subscription, or of a shared one that keeps its first.
 
-use super::{Action, Batch, Core, Kind, parts::Link};
+use super::{
+    Action, Batch, Core, Kind,
+    parts::{Consumer, Link},
+};
 
 impl<B: Batch> Core<B> {
     /// Makes the right consumer active. The former one gets no more messages. The next one is notified only when the former one
     /// holds nothing, or the grace period has passed.
     pub(super) fn choose_active(&mut self) {
+        if self.terms.has_single_consumer() {
+            return self.choose_single();
+        }
         if self.terms.kind() != Kind::Failover || self.assignment.awaits_former(self.terms.now()) {
             return;
         }
@@ -16,7 +22,11 @@ impl<B: Batch> Core<B> {
         {
             return;
         }
-        let wanted = self.assignment.wanted(&self.members);
+        let wanted = if self.terms.rules().keeps_active {
+            self.longest_attached()
+        } else {
+            self.assignment.wanted(&self.members)
+        };
         // If no consumer is attached, the former active consumer may still return.
         let Some(wanted) = wanted.filter(|wanted| self.assignment.active() != Some(*wanted)) else {
             return self.assignment.drain_no_more();
@@ -43,6 +53,48 @@ impl<B: Batch> Core<B> {
         self.assignment.drain_no_more();
         self.assignment.make_active(wanted);
         self.say_active(wanted);
+    }
+
+    /// The active consumer, as long as it takes messages; then the one that came first.
+    fn longest_attached(&self) -> Option<u64> {
+        let takes = |known: &Consumer| known.is_here() && !known.is_stopped();
+        let stays = |id: &u64| self.members.get(*id).is_some_and(takes);
+        self.assignment.active().filter(stays).or_else(|| {
+            let others = self.members.iter().filter(|of| takes(of.1));
+            others.min_by_key(|of| of.1.arrival).map(|of| of.0)
+        })
+    }
+
+    /// On a shared subscription the next consumer begins at once, and a stopped one keeps its messages.
+    fn choose_single(&mut self) {
+        let stays = |id: &u64| self.members.get(*id).is_some_and(|known| !known.is_stopped());
+        let Some(active) = self.assignment.active().filter(stays).or_else(|| self.next_in_line())
+        else {
+            return;
+        };
+        self.assignment.make_active(active);
+        if self.members.get(active).is_some_and(Consumer::is_in_line) {
+            self.change_consumer(active, |known| known.set_standby(false));
+        }
+    }
+
+    /// After a change of the owner, a consumer that holds messages was the active one. The others wait for it during the grace.
+    fn next_in_line(&self) -> Option<u64> {
+        let in_line = self.members.iter().filter(|of| of.1.is_in_line());
+        let (id, next) = in_line.min_by_key(|of| (of.1.held().is_empty(), of.1.arrival))?;
+        let awaits_former = self.members.in_grace(self.terms.now()) && self.offsets.unacked() > 0;
+        (!awaits_former || !next.held().is_empty()).then_some(id)
+    }
+
+    /// Applies a change of the rule that the first consumer stays.
+    pub(super) fn line_up_consumers(&mut self) {
+        let is_standby = self.terms.has_single_consumer();
+        for id in self.members.ids() {
+            self.change_consumer(id, |known| known.set_standby(is_standby));
+            if self.terms.is_shared() {
+                self.assignment.has_left(id);
+            }
+        }
     }
 
     /// Notifies the consumer that it is not active, until further notice.

@@ -7,9 +7,11 @@ use super::{
     parts::{StateRun, What},
 };
 
-/// The reason of a dead letter. Programs may match this text in the header `geminga-reason`, so it stays as released.
+/// The end of a dead letter's reason. Programs may match this text in the header `geminga-reason`, so it stays as released.
+pub(super) const OUT_OF_ATTEMPTS: &str = ", and it was delivered as often as it may be";
+
 pub(super) fn out_of_attempts(cause: &str) -> String {
-    format!("{cause}, and it was delivered as often as it may be")
+    format!("{cause}{OUT_OF_ATTEMPTS}")
 }
 
 impl<B: Batch> Core<B> {
@@ -89,6 +91,7 @@ impl<B: Batch> Core<B> {
             match recording.what {
                 What::Ended(items) => self.record_ended(items),
                 What::DeadDone { offset } => self.record_copied(offset),
+                What::Purged(runs) => _ = self.record_purged(runs),
                 // A cursor at its limit of runs still accepts the first run, if it is sent alone.
                 What::Gone(mut runs) => {
                     let rest = runs.split_off(1);
@@ -136,7 +139,8 @@ impl<B: Batch> Core<B> {
         for letter in self.dead_letters.numbered(letters, reason) {
             self.dead_letters.was_numbered(&letter);
             let offset = letter.offset;
-            if self.offsets.state(offset).is_some_and(State::is_ending) {
+            let is_leaving = |state: State| state.is_ending() || state == State::Dropped;
+            if self.offsets.state(offset).is_some_and(is_leaving) {
                 self.put(offset, offset + 1, Some(State::Dead));
                 self.dead_letters.add(letter);
                 self.out.count(|tally| tally.dead_lettered += 1);

@@ -33,7 +33,7 @@ impl<B: Batch> Core<B> {
             runs.push((offset, offset + 1));
             (messages, from) = (messages + 1, offset + 1);
         }
-        Some(self.give(consumer, batch, joined(runs), attempt))
+        self.give(consumer, batch, joined(runs), attempt)
     }
 
     /// The next consumer whose first message is in memory, that message and its batch. If there is none, a batch may be missing.
@@ -66,7 +66,7 @@ impl<B: Batch> Core<B> {
 
     /// Scans the next batches until one has a message for some consumer.
     pub(super) fn scan_keys(&mut self) {
-        while self.out.is_empty() && self.scan_batch() {}
+        while self.out.is_empty() && !self.drops.blocks_deliveries && self.scan_batch() {}
     }
 
     /// Scans the next batch: each message goes to the consumer that has its hash, or waits for it. Returns false if there is no
@@ -92,8 +92,9 @@ impl<B: Batch> Core<B> {
                     }
                     continue;
                 }
-                let delivery = self.give(consumer, batch.clone(), runs.to_vec(), 1);
-                self.out.push(Action::Deliver(delivery));
+                if let Some(delivery) = self.give(consumer, batch.clone(), runs.to_vec(), 1) {
+                    self.out.push(Action::Deliver(delivery));
+                }
             }
         }
         claimed.into_iter().for_each(|offset| self.revoke_too_early(offset, offset + 1));

@@ -64,7 +64,7 @@ impl<B: Batch> Core<B> {
             };
             match (self.chunk_holder(&batch), self.offsets.state(next)) {
                 (Some((holder, true)), Some(State::Ready { attempt })) => {
-                    return Some(self.give(holder, batch, vec![(next, next + 1)], attempt));
+                    return self.give(holder, batch, vec![(next, next + 1)], attempt);
                 }
                 (Some(_), _) => {}
                 // Another message of the key comes first.

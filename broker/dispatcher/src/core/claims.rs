@@ -25,7 +25,7 @@ impl<B: Batch> Core<B> {
         };
         for claim in claims {
             let (of, attempt) = (claim.presented.consumer, claim.presented.attempt);
-            let active = self.assignment.active();
+            let active = self.assignment.active().filter(|_| !self.terms.is_shared());
             if active.is_some_and(|active| Some(active) != earlier && active != of) {
                 continue;
             }

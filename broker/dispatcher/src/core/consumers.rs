@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{
-    Batch, Change, Core, State,
+    Batch, Change, Core, Delivery, State,
     parts::{Consumer, Link, StateRun, What},
 };
 use crate::KeyRange;
@@ -25,6 +25,25 @@ impl<B: Batch> Core<B> {
     /// grow with time, so the caller must advance the clock.
     pub fn on_window(&mut self, windows: bool) {
         self.members.set_windows(windows && self.terms.is_shared());
+    }
+
+    /// Notes that a consumer expects a classic queue, before its first credit. It gets no prefetch window, and from now on no fresh
+    /// message overtakes a ready one.
+    pub fn on_as_queue(&mut self, consumer: u64) {
+        self.terms.serve_as_queue();
+        self.change_consumer(consumer, Consumer::remove_window);
+    }
+
+    /// Whether a consumer has credit left.
+    #[must_use]
+    pub fn has_credit(&self, consumer: u64) -> bool {
+        self.members.get(consumer).is_some_and(|known| known.credit() > 0)
+    }
+
+    /// Whether an attempt of any of these messages has ended without counting, so that a consumer may have seen it.
+    #[must_use]
+    pub fn has_suspects(&self, delivery: &Delivery<B>) -> bool {
+        delivery.runs.iter().any(|run| self.members.suspects.within(run.0, run.1).next().is_some())
     }
 
     /// A consumer that holds far more than it settles while another one is idle; each stream is named once. Ask it to resume: it

@@ -22,7 +22,7 @@ impl<B: Batch> Core<B> {
         self.offsets.deferred_mut().add(offset, offset + 1, time_ms);
     }
 
-    fn has_capacity_for_timer(&self) -> bool {
+    pub(super) fn has_capacity_for_timer(&self) -> bool {
         self.offsets.timers() <= self.terms.limits().parked_messages_max
     }
 

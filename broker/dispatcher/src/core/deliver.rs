@@ -8,34 +8,58 @@ pub(super) const RUNS_MAX: usize = 8_192;
 impl<B: Batch> Core<B> {
     /// The next delivery, or the next read that one needs.
     pub(super) fn dispatch(&mut self) -> Option<Action<B>> {
-        self.skip_settled();
-        if self.records.resetting() || self.terms.stopping() {
-            return None;
+        loop {
+            self.skip_settled();
+            self.scout.is_awaited = false;
+            if self.records.resetting() || self.terms.stopping() {
+                return None;
+            }
+            self.reading.set_missing(None);
+            self.chunks.is_blocked = false;
+            if self.held_by_rate() || (self.terms.has_rules() && self.waits_for_rules()) {
+                return None;
+            }
+            let before = (self.offsets.frontier(), self.offsets.dropped());
+            if let Some(delivery) = self.next_delivery() {
+                return Some(Action::Deliver(delivery));
+            }
+            // Messages that the frontier has passed may be ready, and so may those behind dropped ones.
+            if !self.out.is_empty() || (self.offsets.frontier(), self.offsets.dropped()) == before {
+                return self.out.next().or_else(|| self.read());
+            }
         }
-        self.reading.set_missing(None);
-        self.chunks.is_blocked = false;
-        if self.held_by_rate() {
-            return None;
-        }
-        let frontier = self.offsets.frontier();
-        let delivery = match self.terms.kind() {
+    }
+
+    fn next_delivery(&mut self) -> Option<Delivery<B>> {
+        match self.terms.kind() {
             Kind::KeyShared => {
                 self.deliver_ready_keys().or_else(|| self.deliver_waiting_chunk()).or_else(|| {
                     self.scan_keys();
                     None
                 })
             }
-            Kind::Shared => self.deliver_ready().or_else(|| self.deliver_fresh()),
-            Kind::Exclusive | Kind::Failover => self.deliver_in_order(),
-        };
-        match delivery {
-            Some(delivery) => Some(Action::Deliver(delivery)),
-            // Messages that the frontier has passed may be ready.
-            None if self.offsets.frontier() != frontier => {
-                self.out.next().or_else(|| self.dispatch())
+            Kind::Shared if !self.keeps_order() => {
+                self.deliver_ready().or_else(|| self.deliver_fresh())
             }
-            None => self.out.next().or_else(|| self.read()),
+            Kind::Shared if self.terms.priority_max() > 0 => self.deliver_by_priority(),
+            Kind::Shared if self.offsets.ready() > 0 => self.deliver_ready(),
+            Kind::Shared => self.deliver_fresh(),
+            Kind::Exclusive | Kind::Failover => self.deliver_in_order(),
         }
+    }
+
+    /// Whether a shared subscription delivers in a strict order now. At the limits of the cursor and of unacknowledged messages it
+    /// does not, because only the oldest messages free any capacity.
+    pub(super) fn keeps_order(&self) -> bool {
+        let limits = self.terms.limits();
+        self.terms.keeps_order()
+            && self.offsets.unacked() < limits.unacked_messages_max
+            && !self.offsets.full(limits.parked_messages_max)
+    }
+
+    /// The offset from which ready messages wait for the frontier.
+    fn ready_until(&self) -> u64 {
+        if self.keeps_order() { u64::MAX } else { self.offsets.frontier() }
     }
 
     /// Whether the rate limit blocks all deliveries now. Records whether any message is waiting for it.
@@ -61,7 +85,7 @@ impl<B: Batch> Core<B> {
     /// Advances the frontier past offsets that are not fresh, and drops the batches below it from the queue.
     pub(super) fn skip_settled(&mut self) {
         if self.terms.by_key() {
-            self.offsets.skip_settled(); // the keys of the others must be read first
+            self.offsets.skip_dropped(); // the keys of the others must be read first
         } else {
             self.offsets.skip_known();
         }
@@ -83,7 +107,7 @@ impl<B: Batch> Core<B> {
     }
 
     fn deliver_ready(&mut self) -> Option<Delivery<B>> {
-        let in_order = !self.terms.is_shared();
+        let in_order = !self.terms.is_shared() || self.keeps_order();
         let (consumer, batch, step, first, end) = loop {
             let (step, first) = self.next_of_ready()?;
             let (consumer, _) = self.taker()?;
@@ -95,7 +119,7 @@ impl<B: Batch> Core<B> {
             let step = step.filter(|step| *step == 0 || self.reading.timed().at(first).is_some());
             let first =
                 if step.is_some() { first } else { self.offsets.next_ready(batch.base())? };
-            let end = batch.end().min(self.offsets.frontier()).min(self.offsets.barrier());
+            let end = batch.end().min(self.ready_until()).min(self.offsets.barrier());
             if first >= end {
                 return None;
             }
@@ -125,7 +149,7 @@ impl<B: Batch> Core<B> {
             }
         }
         let consumer = self.taker_of(&batch, consumer)?;
-        Some(self.give(consumer, batch, runs, attempt))
+        self.give(consumer, batch, runs, attempt)
     }
 
     /// The next ready message to deliver, and its step if messages are ordered by due time. At the limit of unacknowledged
@@ -135,11 +159,11 @@ impl<B: Batch> Core<B> {
         if self.terms.kind() != Kind::Shared || at_limit {
             return Some((None, self.offsets.first_ready()?));
         }
-        let (step, first) = self.offsets.due_order().first(self.offsets.frontier())?;
+        let (step, first) = self.offsets.due_order().first(self.ready_until())?;
         Some((Some(step), first))
     }
 
-    fn deliver_fresh(&mut self) -> Option<Delivery<B>> {
+    pub(super) fn deliver_fresh(&mut self) -> Option<Delivery<B>> {
         let in_order = !self.terms.is_shared();
         loop {
             let batch = self.reading.front()?;
@@ -166,7 +190,7 @@ impl<B: Batch> Core<B> {
             if messages > 0 {
                 let delivery = self.give(consumer, batch, runs, 1);
                 self.skip_settled();
-                return Some(delivery);
+                return delivery;
             }
             if !moved {
                 return None;
@@ -221,15 +245,19 @@ impl<B: Batch> Core<B> {
     }
 
     /// Delivers runs of a batch to a consumer. This needs no read or write, because the end of any earlier attempt is already
-    /// durable (L3).
+    /// durable (L3). None: all of them were dropped instead.
     pub(super) fn give(
         &mut self,
         consumer: u64,
         batch: B,
         runs: Vec<(u64, u64)>,
         attempt: u32,
-    ) -> Delivery<B> {
+    ) -> Option<Delivery<B>> {
         let (runs, attempt) = self.with_rest_of(&batch, runs, attempt);
+        let runs = self.sift(&batch, runs, attempt);
+        if runs.is_empty() {
+            return None;
+        }
         self.note_chunk(&batch);
         let (lease_ms, until) = (self.lease_of(consumer), self.lease_until(consumer));
         if !self.terms.is_shared() && attempt == 1 && batch.has_delays() {
@@ -254,6 +282,6 @@ impl<B: Batch> Core<B> {
         if self.terms.has_leases() {
             self.log_lease(consumer, &runs, attempt, lease_ms);
         }
-        Delivery { consumer, batch, runs, messages, attempt, lease_ms }
+        Some(Delivery { consumer, batch, runs, messages, attempt, lease_ms })
     }
 }

@@ -32,6 +32,10 @@ pub enum HeldBy {
     OpenTransaction,
     /// The messages, or earlier ones that they must follow, were acknowledged in a transaction that is open.
     PendingAck,
+    /// The scout has not tested the messages against the filter yet.
+    NotScouted,
+    /// The scout waits before the messages, because its findings fill their memory or the cursor.
+    ScoutLimit,
 }
 
 /// A group of messages that are held up for the same reason.
@@ -107,12 +111,17 @@ impl<B: Batch> Core<B> {
         self.classify_deferred(&mut classes, reason);
         // There may be millions of runs between deferred messages, or after everything that was read. The latter form one class.
         let frontier = self.offsets.frontier();
-        let from =
-            if self.offsets.deferred().offsets().is_empty() { mark_delete } else { frontier };
+        let has_no_gaps = !self.offsets.deferred().offsets().is_empty() && self.drops.purges == 0;
+        let from = if has_no_gaps { frontier } else { mark_delete };
         let read = self.reading.queue().map(Batch::end).fold(frontier, u64::max).min(end);
         let stable = self.readable_end().max(read);
         let known = Some(self.offsets.barrier()).filter(|at| *at < stable).unwrap_or(0).max(read);
-        for run in self.offsets.fresh(from, known).chain(self.fresh_as_one_run(known, stable)) {
+        let unscouted = self.why_not_scouted();
+        let scouted = unscouted.map_or(stable, |_| self.next_to_scout().max(known).min(stable));
+        if let Some((by, run)) = unscouted.zip(self.fresh_as_one_run(scouted, stable)) {
+            classes.add(by, run, "", 0);
+        }
+        for run in self.offsets.fresh(from, known).chain(self.fresh_as_one_run(known, scouted)) {
             let rest = self.classify_behind(&mut classes, run, reason);
             self.classify_fresh(&mut classes, rest, reason);
         }
@@ -129,7 +138,7 @@ impl<B: Batch> Core<B> {
         let consumers = self.members.iter().map(|(id, consumer)| {
             let active = match self.terms.kind() {
                 Kind::Failover => self.assignment.active() == Some(id),
-                _ => consumer.is_here(),
+                _ => consumer.is_here() && !consumer.is_in_line(),
             };
             consumer.seen(active)
         });
@@ -219,7 +228,9 @@ impl<B: Batch> Core<B> {
             State::Settling { by, .. } => {
                 classes.add(HeldBy::Lease, run, self.members.name_of(by), 0);
             }
-            State::Ending { .. } | State::Gone => classes.add(HeldBy::Nothing, run, "", 0),
+            State::Ending { .. } | State::Gone | State::Dropped => {
+                classes.add(HeldBy::Nothing, run, "", 0)
+            }
             State::Waiting { due, .. } => classes.add(HeldBy::Delay, run, "", due),
             State::Kept { by, .. } => {
                 let (name, until) = (self.members.earlier_name(by), self.members.grace_until());

@@ -13,11 +13,12 @@
 //!
 //! - `coming`, `claims`, `leaving`: a consumer attaches, resumes with the messages that it held (L4), and leaves or is lost;
 //! - `consumers`: the credit and keys of consumers;
-//! - `active`: which consumer of a failover subscription gets everything;
+//! - `active`: which consumer gets everything, if only one does;
 //! - `deliver`, `by_key`: the next delivery; `reads`: the reads that it needs; `followers`: the messages that are revoked together
 //!   with another;
 //! - `whole_batches`, `chunks`, `without_handle`: consumers that treat a batch as one entry, and settle by offsets alone;
 //! - `delays`: messages with a delivery time, and the reads for them; `open_transactions`: messages whose outcome is not known;
+//! - `rules`: the optional features, which are the `scout`, `priorities`, `expiry` and `lengths`; `drops`: the messages that they remove;
 //! - `settles`: the settles that a consumer may make; `attempts`: attempts that end otherwise, and dead letters;
 //! - `pending_acks`: accepts that wait for the outcome of a transaction (TX13, TX14); `aborts`: which attempts fail with one;
 //! - `unawaited`: accepts that share a record, and the reasons to write it;
@@ -51,18 +52,24 @@ mod coming;
 mod consumers;
 mod delays;
 mod deliver;
+mod drops;
+mod expiry;
 mod explain;
 mod followers;
 mod handover;
 mod leaving;
+mod lengths;
 mod losses;
 mod open_transactions;
 mod parts;
 mod pending_acks;
+mod priorities;
 mod reads;
 mod reasons;
 mod recorded;
 mod reset;
+mod rules;
+mod scout;
 mod settings;
 mod settles;
 mod starts;
@@ -77,15 +84,16 @@ mod without_handle;
 
 pub use coming::AttachRefused;
 pub use explain::{ConsumerSeen, Explained, HeldBy, HeldUp};
-pub use settings::{CoreLimits, Kind, Owner, Policy};
+pub use settings::{CoreLimits, Kind, Owner, Policy, Rules};
 pub use types::{
-    Action, Attached, Batch, Change, Chunk, Claimed, DeadLetter, Decision, Delivery, Lease,
-    Presented, ReadOf, RecordFailed, Redelivery, Restored, SettleRefused, Suspect, Tally, Verb,
+    Action, Attached, Batch, Cause, Change, Chunk, Claimed, DeadLetter, Decision, Delivery, Lease,
+    Length, Presented, ReadOf, RecordFailed, Redelivery, Restored, SettleRefused, Suspect, Tally,
+    Verb,
 };
 
 use parts::{
-    Assignment, Chunks, DeadLetters, Keys, Members, Offsets, Outgoing, PendingAcks, Reading,
-    Records, State, Terms, Throttled, Unawaited, Undecided,
+    Assignment, Chunks, DeadLetters, Drops, Expiry, Keys, Levels, Members, Offsets, Outgoing,
+    PendingAcks, Reading, Records, Scout, Sizes, State, Terms, Throttled, Unawaited, Undecided,
 };
 
 /// The state of one subscription on one segment.
@@ -104,6 +112,11 @@ pub struct Core<B> {
     records: Records,
     unawaited: Unawaited,
     dead_letters: DeadLetters,
+    scout: Scout,
+    levels: Levels,
+    sizes: Sizes,
+    expiry: Expiry,
+    drops: Drops,
     out: Outgoing<B>,
 }
 
@@ -137,6 +150,11 @@ impl<B: Batch> Core<B> {
             records: Records::new(),
             unawaited: Unawaited::default(),
             dead_letters: DeadLetters::new(restored.dead_letters),
+            scout: Scout::default(),
+            levels: Levels::default(),
+            sizes: Sizes::default(),
+            expiry: Expiry::new(end, now_ms),
+            drops: Drops::default(),
             out: Outgoing::new(),
         };
         core.on_timer_bytes_max(limits.read_ahead_bytes_max);
@@ -182,10 +200,16 @@ impl<B: Batch> Core<B> {
             self.follow_reader();
         }
         self.share_keys();
-        if self.out.is_empty()
-            && let Some(action) = self.dispatch()
-        {
-            return Some(action);
+        while self.out.is_empty() {
+            if let Some(action) = self.dispatch() {
+                return Some(action);
+            }
+            if !self.after_deliveries() {
+                break;
+            }
+        }
+        if self.offsets.dropped() > 0 {
+            self.record_due_drops();
         }
         if self.out.is_empty() && self.must_flush() {
             self.flush();

@@ -8,7 +8,7 @@ const NEEDED_RUNS_MAX: usize = 1_024;
 
 impl<B: Batch> Core<B> {
     /// Messages and bytes that consumers would take now.
-    fn wanted(&self) -> (u64, u64) {
+    pub(super) fn wanted(&self) -> (u64, u64) {
         let of_one = |(id, capacity)| Some((capacity, self.members.get(id)?.credit_bytes()));
         let (messages, bytes) = match self.terms.kind() {
             Kind::Exclusive | Kind::Failover => self.taker().and_then(of_one).unwrap_or_default(),
@@ -74,7 +74,7 @@ impl<B: Batch> Core<B> {
         }
         let (from, mut batches) = (self.reading.end(of), batches.into_iter().peekable());
         match batches.peek().map(Batch::base) {
-            Some(first) if from.is_some_and(|from| first > from) => self.gone_below(first), // it was trimmed
+            Some(first) if from.is_some_and(|from| first > from) => self.gone_below(of, first), // it was trimmed
             Some(_) => {}
             None => self.reading.has_failed(), // the read should have returned something; avoid a busy loop
         }
@@ -89,7 +89,7 @@ impl<B: Batch> Core<B> {
             }
             self.keys.turns().were_read(batch.base(), batch.end());
             let absent = batch.absent();
-            if !absent.is_empty() && self.records.resetting() {
+            if self.records.resetting() && (!absent.is_empty() || batch.has_unwanted()) {
                 break; // nothing can be settled now: if the seek fails, it is read again
             }
             // A read of the compacted view also leaves out the messages of a batch before its start.
@@ -98,7 +98,18 @@ impl<B: Batch> Core<B> {
             for (start, end) in absent.into_iter().filter(|run| run.1 > first) {
                 self.pass_absent((start.max(first), end), &mut gone);
             }
-            self.take_up_delays(&batch);
+            if batch.has_unwanted() {
+                self.drop_unwanted(&batch);
+            }
+            if batch.has_ttls() {
+                self.terms.expect_ttls();
+            }
+            if self.terms.scouts() {
+                self.scout_batch(&batch);
+            }
+            if matches!(of, ReadOf::Fresh | ReadOf::Replay) {
+                self.take_up_delays(&batch);
+            }
             self.reading.add(of, batch, &self.offsets);
         }
         if !gone.is_empty() {
@@ -122,7 +133,7 @@ impl<B: Batch> Core<B> {
     pub fn on_trimmed(&mut self, of: ReadOf, generation: u64, first: u64) {
         if generation == self.records.generation() {
             self.reading.end(of);
-            self.gone_below(first);
+            self.gone_below(of, first);
         }
     }
 
@@ -131,12 +142,12 @@ impl<B: Batch> Core<B> {
         if generation == self.records.generation()
             && let Some(from) = self.reading.end(of)
         {
-            self.gone_between(from.max(self.offsets.mark_delete()), next);
+            self.gone_between(of, from.max(self.offsets.mark_delete()), next);
         }
     }
 
-    fn gone_below(&mut self, first: u64) {
-        self.gone_between(self.offsets.mark_delete(), first);
+    fn gone_below(&mut self, of: ReadOf, first: u64) {
+        self.gone_between(of, self.offsets.mark_delete(), first);
     }
 
     /// The runs of messages that were looked at, and that no consumer holds.
@@ -149,12 +160,20 @@ impl<B: Batch> Core<B> {
         found.iter().map(|run| (run.0, run.1)).chain(deferred).collect()
     }
 
-    fn gone_between(&mut self, from: u64, first: u64) {
-        let first = first.min(self.offsets.end());
-        self.reading.skip_to(first);
+    fn gone_between(&mut self, of: ReadOf, from: u64, first: u64) {
+        let (first, frontier) = (first.min(self.offsets.end()), self.offsets.frontier());
         let mut gone = self.waiting_between(from, first);
-        gone.extend(self.offsets.fresh(self.offsets.frontier(), first));
-        self.offsets.looked_until(first);
+        gone.extend(self.offsets.fresh(from.max(frontier), first));
+        // A read may have begun far ahead of the frontier. The fresh messages before it are still there.
+        if from <= frontier {
+            self.offsets.looked_until(first);
+        }
+        if from <= frontier || of == ReadOf::Fresh {
+            self.reading.skip_to(first);
+        }
+        if from <= self.next_to_scout() {
+            self.scout.pass(first);
+        }
         self.record_gone(gone);
         self.skip_settled();
     }

@@ -23,7 +23,7 @@ impl<B: Batch> Core<B> {
         let active = || self.members.get(self.assignment.active()?);
         let here: Vec<&Consumer> = match self.terms.kind() {
             Kind::Failover => active().into_iter().filter(|consumer| consumer.is_here()).collect(),
-            _ => self.members.here().collect(),
+            _ => self.members.here().filter(|consumer| !consumer.is_in_line()).collect(),
         };
         if here.is_empty() {
             return if self.members.len() == 0 { HeldBy::NoConsumer } else { HeldBy::Grace };
@@ -44,6 +44,9 @@ impl<B: Batch> Core<B> {
         if self.rate.holds() {
             return HeldBy::RateLimit;
         }
+        if self.drops.blocks_deliveries {
+            return HeldBy::DeadLetter;
+        }
         let parked_max = self.terms.limits().parked_messages_max;
         if self.offsets.full(parked_max) && self.offsets.frontier() >= self.fresh_until() {
             return HeldBy::HolesLimit;
@@ -51,7 +54,7 @@ impl<B: Batch> Core<B> {
         if self.cannot_park_next() {
             return HeldBy::OpenTransaction;
         }
-        if self.reading.failed() || self.reading.under_way() {
+        if self.reading.failed() || self.is_reading() {
             return HeldBy::Read;
         }
         let keys_move = || self.keys.table_changes() || self.keys.table_is_empty();

@@ -47,6 +47,10 @@ impl<B: Batch> Core<B> {
             }
             What::DeadDone { offset } => self.settle_runs(&[(offset, offset + 1)], mark_delete),
             What::Gone(runs) => self.settle_runs(&runs, mark_delete),
+            What::Purged(runs) => {
+                self.drops.purges -= 1;
+                self.settle_runs(&runs, mark_delete);
+            }
             What::Cancelled(found) => {
                 let runs: Vec<(u64, u64)> = found.iter().map(|run| (run.0, run.1)).collect();
                 self.settle_runs(&runs, mark_delete);
@@ -75,7 +79,11 @@ impl<B: Batch> Core<B> {
                 self.unsettle(&runs, false);
             }
             What::Cancelled(runs) => runs.into_iter().for_each(|run| self.not_cancelled(run)),
-            what @ (What::Ended(_) | What::Dead { .. } | What::DeadDone { .. } | What::Gone(_)) => {
+            what @ (What::Ended(_)
+            | What::Dead { .. }
+            | What::DeadDone { .. }
+            | What::Gone(_)
+            | What::Purged(_)) => {
                 self.records.try_again(what);
             }
         }

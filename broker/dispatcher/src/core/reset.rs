@@ -1,6 +1,9 @@
 //! Moves the subscription to another offset (a seek).
 
-use super::{Batch, Change, Core, State, parts::What};
+use super::{
+    Batch, Change, Core, State,
+    parts::{Drops, Expiry, What},
+};
 
 impl<B: Batch> Core<B> {
     /// Moves the subscription to an offset. Returns the number of the record whose result says whether the move succeeded. Until
@@ -29,6 +32,9 @@ impl<B: Batch> Core<B> {
         self.undecided.was_reset();
         self.pending_acks.was_reset();
         self.dead_letters.was_reset();
+        self.restart_scout();
+        self.expiry = Expiry::new(self.offsets.end(), self.terms.now());
+        self.drops = Drops::default();
         self.out.forget_leases();
         self.records.was_reset();
     }

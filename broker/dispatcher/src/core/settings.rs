@@ -37,6 +37,28 @@ impl Policy {
     }
 }
 
+/// A subscription's optional features. With the default, none applies.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Rules {
+    /// The filter that [`Batch::is_wanted`](super::Batch::is_wanted) answers for; empty: none. The core only compares the text.
+    pub filter: String,
+    /// The highest priority level of a shared subscription; 0: priorities are ignored.
+    pub priority_max: u8,
+    /// The longest TTL of any message.
+    pub ttl_ms: Option<u64>,
+    /// Messages may have their own TTL, so the first one is read even without credit. Any batch with a TTL has the same effect.
+    pub expects_ttls: bool,
+    /// Messages that expire or overflow become dead letters. Otherwise they are only settled.
+    pub dead_letters: bool,
+    /// The limits on the [`Length`](super::Length).
+    pub messages_max: Option<u64>,
+    pub bytes_max: Option<u64>,
+    /// The caller refuses messages beyond those limits. Otherwise the core removes the oldest.
+    pub refuses: bool,
+    /// On failover and shared subscriptions, only the consumer that has been attached for the longest time gets messages.
+    pub keeps_active: bool,
+}
+
 /// The size and time limits of one core.
 #[derive(Clone, Copy, Debug)]
 pub struct CoreLimits {

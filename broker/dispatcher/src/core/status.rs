@@ -1,6 +1,6 @@
 //! Statistics and accessors for the core's state.
 
-use super::{Batch, Core, Kind, Policy, Tally};
+use super::{Batch, Core, Kind, Policy, State, Tally};
 
 impl<B: Batch> Core<B> {
     /// The policy in force.
@@ -33,10 +33,10 @@ impl<B: Batch> Core<B> {
         self.offsets.backlog()
     }
 
-    /// The number of messages that wait for their due time, and the number of consumers.
+    /// The number of messages that wait for their due time, and the number of consumers that have not stopped.
     #[must_use]
     pub fn gauges(&self) -> (u64, u64) {
-        (self.offsets.waiting(), self.members.len() as u64)
+        (self.offsets.waiting(), self.members.unstopped() as u64)
     }
 
     /// The counts since the last call.
@@ -90,13 +90,14 @@ impl<B: Batch> Core<B> {
             && !self.members.in_grace(self.terms.now())
             && !self.members.suspects.are_kept(self.terms.now())
             && self.rate.owes_nothing()
+            && !self.rules_have_work()
     }
 
     /// Whether work in flight may make more messages deliverable without further input.
     #[must_use]
     pub fn expects_more(&self) -> bool {
         let ending = self.offsets.any_ending() && !self.records.failed();
-        self.reading.under_way() || self.keys.table_changes() || ending
+        self.is_reading() || self.keys.table_changes() || ending || self.drops.blocks_deliveries
     }
 
     /// Whether some message is neither settled nor with a consumer, and waits neither for a time nor for a transaction.
@@ -119,7 +120,14 @@ impl<B: Batch> Core<B> {
     #[must_use]
     pub fn indistinct(&self) -> Vec<(u64, u64)> {
         let mut runs = self.offsets.deferred_ranges();
-        runs.push((self.offsets.frontier(), u64::MAX));
+        let mut at = self.offsets.frontier();
+        // Urgent messages get their timers ahead of the frontier.
+        let has_timer = |state| matches!(state, State::Waiting { given: true, .. });
+        for (start, end, _) in self.offsets.runs_where(at, u64::MAX, has_timer) {
+            runs.extend((at < start).then_some((at, start)));
+            at = end;
+        }
+        runs.push((at, u64::MAX));
         runs
     }
 }

@@ -35,6 +35,8 @@ impl<B: Batch> Core<B> {
         self.assignment.clock_is_set(moved);
         self.records.clock_is_set(moved);
         self.reading.timed_mut().clear();
+        self.drops.clock_is_set(moved);
+        self.expiry.read_ms = 0;
         let counted = |state| match state {
             State::Held { until, .. } | State::Settling { until, .. } => until > 0,
             State::Waiting { given, .. } => !given,
@@ -66,6 +68,8 @@ impl<B: Batch> Core<B> {
             self.reading.timed().next_time(),
             self.offsets.first_lease_end(),
             self.members.next_time(),
+            self.next_expiry(),
+            self.drops.due_ms(),
             in_grace.then(|| self.members.grace_until()),
             // The end of a drain may have passed while its consumer is within its grace.
             self.assignment.next_time().filter(|at| *at > self.terms.now()),

@@ -1,7 +1,8 @@
 //! The core's inputs and outputs.
 
-use geminga_proto::{offset_set::OffsetSet, txn::TxnId};
+use geminga_proto::{dead_letter, offset_set::OffsetSet, txn::TxnId};
 
+use super::attempts::OUT_OF_ATTEMPTS;
 use crate::KeyRange;
 
 /// A stored batch in memory.
@@ -18,6 +19,33 @@ pub trait Batch: Clone {
     fn deliver_at(&self, at: u32) -> u64;
     /// Whether any of its messages has such a time.
     fn has_delays(&self) -> bool;
+    /// Whether its message number `at` matches the subscription's filter.
+    fn is_wanted(&self, _at: u32) -> bool {
+        true
+    }
+    /// Whether any of its messages does not.
+    fn has_unwanted(&self) -> bool {
+        false
+    }
+    fn priority(&self, _at: u32) -> u8 {
+        0
+    }
+    /// The message's own TTL.
+    fn ttl_ms(&self, _at: u32) -> Option<u64> {
+        None
+    }
+    /// Whether any of its messages has one.
+    fn has_ttls(&self) -> bool {
+        false
+    }
+    /// The time at which the broker accepted it.
+    fn published_ms(&self) -> u64 {
+        0
+    }
+    /// The size that a message counts with against a length limit.
+    fn message_bytes(&self, _at: u32) -> u64 {
+        self.bytes() / u64::from(self.count())
+    }
     /// The half-open runs of its offsets that the subscription settles unseen: they are addressed to another one, aborted, or
     /// compacted away.
     fn absent(&self) -> Vec<(u64, u64)> {
@@ -107,6 +135,41 @@ pub struct DeadLetter {
     /// The number of times that it was delivered.
     pub attempt: u32,
     pub reason: String,
+}
+
+/// The kind of a dead letter's reason.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// A consumer gave the reason, with a reject or with the release of the last attempt.
+    Rejected,
+    Expired,
+    Overflowed,
+    OutOfAttempts,
+}
+
+impl Cause {
+    #[must_use]
+    pub fn of(reason: &str) -> Self {
+        match reason {
+            dead_letter::EXPIRED => Self::Expired,
+            dead_letter::OVERFLOWED => Self::Overflowed,
+            _ if reason.ends_with(OUT_OF_ATTEMPTS) => Self::OutOfAttempts,
+            _ => Self::Rejected,
+        }
+    }
+}
+
+/// The messages that no consumer holds, and that are not on their way out.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Length {
+    /// Their number below `end`.
+    pub messages: u64,
+    pub end: u64,
+    /// Their size below `scouted`. It is counted only with a limit on bytes.
+    pub bytes: u64,
+    pub scouted: u64,
+    /// The other messages: with a consumer, or on their way to the dead-letter topic.
+    pub held: u64,
 }
 
 /// The durable state of a subscription.
@@ -248,6 +311,10 @@ pub enum ReadOf {
     Fresh,
     /// Messages to be delivered again.
     Replay,
+    /// Messages that the scout has not looked at.
+    Scout,
+    /// The next message to expire, or the next ones of a priority level.
+    Sought,
 }
 
 /// An action that the caller must carry out.
@@ -321,4 +388,9 @@ pub struct Tally {
     pub throttled_ms: u64,
     /// Payload bytes of deliveries that waited for the rate limit.
     pub throttled_bytes: u64,
+    /// Messages that did not match the filter.
+    pub filtered: u64,
+    pub expired: u64,
+    /// Messages that a length limit removed.
+    pub overflowed: u64,
 }

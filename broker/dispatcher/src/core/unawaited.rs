@@ -47,6 +47,9 @@ impl<B: Batch> Core<B> {
 
     /// Writes everything that is held back. The next steps return the actions.
     pub fn flush(&mut self) {
+        if self.drops.due_ms().is_some() {
+            self.record_drops();
+        }
         if !self.unawaited.is_holding() {
             return;
         }
@@ -143,7 +146,7 @@ impl<B: Batch> Core<B> {
         if !self.offsets.cursor_has_space_for(messages) {
             return true;
         }
-        let is_waiting = !self.reading.under_way() && self.has_next();
+        let is_waiting = !self.is_reading() && self.has_next();
         let blocks_others = || {
             self.terms.by_key()
                 || self.unacked_left() == 0

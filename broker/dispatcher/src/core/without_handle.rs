@@ -117,7 +117,9 @@ impl<B: Batch> Core<B> {
 
     /// Settles messages that need not have a consumer to return to, so a record that fails is tried again.
     fn accept_anywhere(&mut self, found: &Found) -> Decision {
-        let open = found.iter().filter(|run| !matches!(run.2, State::Acked { .. } | State::Dead));
+        let open = found
+            .iter()
+            .filter(|run| !matches!(run.2, State::Acked { .. } | State::Dead | State::Dropped));
         let runs: Vec<(u64, u64)> = open.map(|run| (run.0, run.1)).collect();
         self.flush();
         runs.iter().for_each(|run| self.put(run.0, run.1, Some(State::Gone)));
@@ -159,5 +161,8 @@ impl<B: Batch> Core<B> {
 
 /// Whether the message is about to be settled.
 fn is_leaving(state: State) -> bool {
-    matches!(state, State::Settling { accept: true, .. } | State::Gone | State::Dead)
+    matches!(
+        state,
+        State::Settling { accept: true, .. } | State::Gone | State::Dead | State::Dropped
+    )
 }

@@ -8,7 +8,7 @@ use geminga_proto::v1::{
 };
 use tokio::time::Instant;
 
-use super::{super::durable, Dispatcher, Done, explain::held_by, members::ranges, reads::Queued};
+use super::{super::durable, Dispatcher, Done, explain::held_by, members::ranges, queued::Queued};
 use crate::{dispatchers::Answer, errors::Refusal, spans};
 use geminga_dispatcher::{Action, Change, Delivery, HeldBy, Kind, Tally};
 
@@ -105,11 +105,13 @@ impl Dispatcher {
         self.shared.metrics.dispatch_bytes.inc_by(bytes as u64);
         let span = spans::deliver(&header.traceparent, &self.segment, header.count);
         let isolation_ms = self.core.isolation_ms(&delivery);
+        let redelivered = self.has_queue_consumers && self.is_redelivered(&delivery);
         let message = DeliveryReply {
             suspect: isolation_ms.is_some(),
             isolation_ms: isolation_ms.unwrap_or(0),
             attempt: delivery.attempt,
             handle,
+            redelivered,
             lease_ms: delivery.lease_ms,
             ..super::super::reader::delivery_of(stored, ranges(delivery.runs))
         };

@@ -4,6 +4,7 @@ use geminga_dispatcher::{HeldBy, HeldUp};
 use geminga_proto::v1::{ConsumerState, Held, HeldBy as HeldByProto, SegmentExplained};
 
 use super::Dispatcher;
+use crate::catalog::queue_settings::if_set;
 
 impl Dispatcher {
     pub(super) fn explained(&self) -> SegmentExplained {
@@ -27,9 +28,11 @@ impl Dispatcher {
             held,
             consumers: consumers.collect(),
             settings: Some(self.settings.clone()),
+            queue: if_set(&self.queue),
             evicted: self.segment.ledger().evicted(self.id),
             delays_ignored: self.ignored_delays(),
             stable_offset: Some(self.segment.ledger().stable_offset().0.min(explained.end)),
+            ..SegmentExplained::default()
         })
     }
 
@@ -70,6 +73,8 @@ pub(super) fn held_by(by: HeldBy) -> HeldByProto {
         HeldBy::Order => HeldByProto::Order,
         HeldBy::OpenTransaction => HeldByProto::OpenTransaction,
         HeldBy::PendingAck => HeldByProto::PendingAck,
+        HeldBy::NotScouted => HeldByProto::NotScouted,
+        HeldBy::ScoutLimit => HeldByProto::ScoutLimit,
     }
 }
 
@@ -101,6 +106,11 @@ fn summary(classes: &[HeldUp], shown: &[Held]) -> String {
             "too many messages are waiting, or are settled out of order".to_owned()
         }
         HeldBy::Order => "an earlier message comes first, and waits".to_owned(),
+        HeldBy::NotScouted => "it was not tested against the filter yet".to_owned(),
+        HeldBy::ScoutLimit => {
+            "its filter and priority are read when consumers have settled earlier messages"
+                .to_owned()
+        }
         HeldBy::OpenTransaction => waits_for("published", shown),
         HeldBy::PendingAck => waits_for("acknowledged", shown),
         HeldBy::RateLimit if next.until_ms == 0 => "the delivery rate is 0".to_owned(),

@@ -54,6 +54,8 @@ impl Dispatcher {
                 }
             }
             Some(Frame::Flush(_)) => self.flush(),
+            Some(Frame::Stop(_)) => self.stop_deliveries(consumer),
+            Some(Frame::Take(_)) => self.take_one(consumer),
             Some(Frame::Leave(_)) => self.ends(consumer, Ending::Left),
             Some(Frame::Open(_)) => self.out_of_turn(consumer, "the stream is already open"),
             None => self.out_of_turn(consumer, "a frame of an unknown kind"),
@@ -78,7 +80,7 @@ impl Dispatcher {
         }
     }
 
-    fn out_of_turn(&mut self, consumer: u64, message: &str) {
+    pub(super) fn out_of_turn(&mut self, consumer: u64, message: &str) {
         self.lose(consumer);
         self.finish(consumer, Err(Refusal::new(Reason::UnexpectedFrame, message)));
     }
@@ -180,6 +182,8 @@ impl Dispatcher {
                 });
                 self.answer_when_done(AnswerTo::Call(answer, self.now), decided);
             }
+            Command::Purge(answer) => self.purge(answer),
+            Command::CountWaiting(answer) => self.count_waiting(answer),
             Command::Explain(answer) => drop(answer.send(Ok(self.explained()))),
             Command::Delayed(asked, answer) => {
                 let found = self.core.delayed(asked.after, asked.most);
@@ -203,7 +207,7 @@ impl Dispatcher {
                 }
             },
             Command::Stop(done) => self.stop(done),
-            Command::Resume => {}
+            Command::Resume | Command::NoteUse => {}
         }
     }
 }

@@ -19,6 +19,7 @@ use super::{
     lives::Ending,
 };
 use crate::{
+    catalog::queue_settings::if_set,
     dispatchers::{self, Answer, Attach, Frames},
     errors::Refusal,
     listener::{Life, Outbox},
@@ -38,6 +39,9 @@ pub(super) struct Member {
     /// An ack in a transaction waits, and the later frames with it.
     pub(super) waits_for_ack: bool,
     pub(super) principal: String,
+    /// It has sent `Stop`.
+    pub(super) is_stopped: bool,
+    pub(super) as_queue: bool,
     /// The frames that were read since the outbox last had free space.
     read_while_full: usize,
     /// Settles that were not answered yet.
@@ -119,6 +123,7 @@ impl Dispatcher {
         let consumer = self.shared.random.u64();
         let attached = self
             .refuse_beside_external()
+            .and_then(|()| self.check_alone(&open))
             .and_then(|()| self.admit(&open))
             .and_then(|()| self.claims(&open.claims))
             .and_then(|claims| {
@@ -156,6 +161,7 @@ impl Dispatcher {
             self.core.on_reports_starts(consumer);
         }
         self.core.on_priority(consumer, open.priority);
+        self.open_as_asked(consumer, &open);
         self.adopt();
         let stays_home = open.home() != Home::Unspecified
             && matches!(self.core.kind(), Kind::Shared | Kind::KeyShared)
@@ -168,6 +174,8 @@ impl Dispatcher {
             outbox_waker: self.inbox.urgent_source(Source::Outbox(consumer)),
             is_paused: false,
             waits_for_ack: false,
+            is_stopped: open.stopped,
+            as_queue: open.as_queue,
             principal,
             read_while_full: 0,
             settles: 0,
@@ -187,6 +195,8 @@ impl Dispatcher {
             epoch: self.segment.epoch().0,
             max_outstanding_messages: u32::try_from(unacked_max).unwrap_or(u32::MAX),
             settings: Some(self.settings.clone()),
+            queue: if_set(&self.queue),
+            inbox: String::new(),
             granted: granted.collect(),
             compacted_to: 0,
             feature_level: geminga_proto::FEATURE_LEVEL,
@@ -309,6 +319,7 @@ impl Dispatcher {
             self.finish(consumer, Err(why.clone()));
         }
         self.end_pulls(why);
+        self.waiters.end(why);
         for (_, to) in std::mem::take(&mut self.answers) {
             self.answer(to, Err(why.clone()));
         }

@@ -5,6 +5,7 @@
 //! - `members`: the consumers' streams; `frames`: their frames; `lives`: their heartbeats and endings; `pulls`: calls that wait for
 //!   messages; `watchers`: callers that wait on all segments at once;
 //! - `modes`: consumers that take whole batches, or read the compacted view;
+//! - `queue`: the subscription's rules, and the frames and calls of queues; `queued`: a batch with the results of the filter;
 //! - `carry_out`: the core's actions; `reads`: batches into memory, within the broker's budget; `again`: pauses after failures;
 //! - `explain`: why messages are not delivered;
 //! - `delays`: memory for messages that are due soon, and delays that are ignored;
@@ -23,6 +24,8 @@ mod lives;
 mod members;
 mod modes;
 mod pulls;
+mod queue;
+mod queued;
 mod reads;
 mod transactions;
 mod unawaited;
@@ -40,7 +43,7 @@ use geminga_proto::{
     ids::{Offset, SubscriptionId},
     names::SubscriptionName,
     reason::Reason,
-    v1::SubscriptionSettings,
+    v1::{QueueSettings, SubscriptionSettings},
 };
 use parking_lot::Mutex;
 use tokio::{
@@ -54,7 +57,7 @@ use super::{dead_letters::DeadLetters, durable, handle::Signer};
 use crate::{
     catalog::{Limit, Subscription},
     context::{SharedContext, shutting_down},
-    dispatchers::{Command, Seen, SettingsRead, deleted, policy},
+    dispatchers::{Command, Seen, SettingsRead, deleted, policy, rules},
     errors::Refusal,
     limits::SegmentLimits,
     ownership::Segment,
@@ -70,7 +73,9 @@ use lives::Ending;
 use members::Member;
 use modes::Mode;
 use pulls::Pull;
-use reads::{Queued, ReadDone};
+use queue::Waiters;
+pub(super) use queued::{Marks, Queued, queued};
+use reads::ReadDone;
 use watchers::Watchers;
 
 /// Most time for the exact lease table to become durable before a segment is closed.
@@ -113,6 +118,8 @@ pub(super) struct Dispatcher {
     id: SubscriptionId,
     name: SubscriptionName,
     settings: SubscriptionSettings,
+    queue: QueueSettings,
+    marks: Marks,
     signer: Signer,
     core: Core<Queued>,
     mode: Mode,
@@ -137,6 +144,11 @@ pub(super) struct Dispatcher {
     lives: BTreeSet<(Instant, u64)>,
     pulls: BTreeMap<u64, Pull>,
     watchers: Watchers,
+    waiters: Waiters,
+    /// The last consumer that asked to be the only one.
+    alone: Option<u64>,
+    /// A consumer has asked for deliveries as from a classic queue.
+    has_queue_consumers: bool,
     /// The recipients of answers, by the record that they wait for.
     answers: BTreeMap<u64, AnswerTo>,
     commits: external::Commits,
@@ -199,6 +211,7 @@ impl Dispatcher {
         let policy = policy(&subscription.settings)?;
         let mut core = Core::new(policy, core_limits, owner, restored, (end, now));
         core.on_window(true);
+        core.on_rules(rules(&subscription.queue));
         look_at_runs(&mut core, ledger, subscription.id);
         let (inbox, began) = (Inbox::default(), Instant::now());
         Ok(Self {
@@ -206,6 +219,8 @@ impl Dispatcher {
             id: subscription.id,
             name: subscription.name.clone(),
             settings: subscription.settings.clone(),
+            queue: subscription.queue.clone(),
+            marks: Marks::of(&subscription.queue)?,
             dead_letters: DeadLetters::new(&segment, subscription),
             core,
             mode: Mode::default(),
@@ -224,6 +239,9 @@ impl Dispatcher {
             leavers: BTreeSet::new(),
             pulls: BTreeMap::new(),
             watchers: Watchers::default(),
+            waiters: Waiters::default(),
+            alone: None,
+            has_queue_consumers: false,
             answers: BTreeMap::new(),
             commits: external::Commits::new(subscription),
             records: InFlight::new(inbox.source(Source::Records)),
@@ -369,7 +387,7 @@ impl Dispatcher {
     }
 
     fn take_settings(&mut self) -> Option<Over> {
-        let settings = self.settings_updates.borrow().1.clone();
+        let (_, settings, queue) = self.settings_updates.borrow().clone();
         if settings.r#type != self.settings.r#type {
             return Some(Over::OtherType);
         }
@@ -378,7 +396,7 @@ impl Dispatcher {
         }
         self.dead_letters.settings(&settings);
         self.settings = settings;
-        None
+        self.take_rules(queue).err().map(Over::Ended)
     }
 
     fn take_limits(&mut self) {
@@ -402,6 +420,7 @@ impl Dispatcher {
             self.flush_if_due();
             let served = self.members.len() + self.pulls.len();
             self.answer_pulls();
+            self.answer_waiters();
             self.let_leavers_go();
             // A consumer that has just left may have freed messages for the others.
             if self.members.len() + self.pulls.len() == served {
@@ -460,7 +479,13 @@ impl Dispatcher {
                     look_at_runs(&mut self.core, self.segment.ledger(), self.id);
                 }
                 match (self.answers.remove(&id), answer) {
-                    (Some(to), answer) => self.answer(to, answer),
+                    (Some(to), answer) => {
+                        // The core repeats the record of a skip or a purge after a pause.
+                        if answer.is_err() {
+                            self.records_again.failed();
+                        }
+                        self.answer(to, answer);
+                    }
                     (None, Ok(_)) => self.reported_failure = None,
                     (None, Err(refusal)) => self.own_record_failed(&refusal),
                 }
@@ -492,6 +517,7 @@ impl Dispatcher {
         at_latest(self.watchers.next_time());
         at_latest(self.lives.first().map(|(at, _)| *at));
         at_latest(self.affinity.next_time().map(|at| self.began + Duration::from_millis(at)));
+        at_latest(self.waiters.next_time());
         at_latest(self.flush_at);
         at_latest(self.reads_again.due_at());
         at_latest(self.records_again.due_at());
@@ -511,6 +537,7 @@ impl Dispatcher {
         self.members.is_empty()
             && self.pulls.is_empty()
             && self.answers.is_empty()
+            && self.waiters.is_empty()
             && self.records.is_empty()
             && self.copies.is_empty()
             && self.joins.is_empty()
@@ -582,16 +609,18 @@ pub(super) fn refuse(command: Command, why: &Refusal) {
         | Command::SettleIn(_, answer)
         | Command::Seek(_, answer)
         | Command::Skip(_, answer)
+        | Command::Purge(answer)
         | Command::Commit(_, answer)
         | Command::Cancel(_, _, answer) => {
             let _gone = answer.send(Err(why.clone()));
         }
         Command::Pull(_, answer) => drop(answer.send(Err(why.clone()))),
         Command::Await(_, answer) => drop(answer.send(Err(why.clone()))),
+        Command::CountWaiting(answer) => drop(answer.send(Err(why.clone()))),
         Command::Explain(answer) => drop(answer.send(Err(why.clone()))),
         Command::Delayed(_, answer) => drop(answer.send(Err(why.clone()))),
         Command::Stop(done) => drop(done.send(())),
-        Command::Resume => {}
+        Command::Resume | Command::NoteUse => {}
     }
 }
 

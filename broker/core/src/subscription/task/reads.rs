@@ -2,118 +2,32 @@
 //! scarce, a read begins only after a connection has taken what it was given. When it is used up, one batch at a time is read beyond
 //! it: so such consumers cannot stop the others either. Reads of large batches take turns (`limits/large_reads.rs`).
 
-use std::{
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use futures::{FutureExt, StreamExt, future::select_all, stream};
 use geminga_managed_ledger::{ManagedLedger, ReadError, StoredBatch};
-use geminga_proto::{
-    ids::{Offset, SubscriptionId},
-    reason::Reason,
-    records::Index,
-    txn::TxnId,
-    v1::PayloadFormat,
-};
+use geminga_proto::{ids::Offset, reason::Reason, v1::PayloadFormat};
 use geminga_runtime::budget::{ByteBudget, Permit};
 use tokio::time::timeout;
 
 use super::{
-    super::{read_budget, reader::part_of, view},
+    super::{read_budget, view},
     Dispatcher,
+    queued::{Queued, queued},
 };
-use crate::{errors::Refusal, storage_errors};
-use geminga_dispatcher::{Batch, Chunk, Kind, ReadOf};
+use crate::{
+    errors::Refusal,
+    publish::{INFLATE_INLINE_BYTES_MAX, inflate_elsewhere},
+    storage_errors,
+};
+use geminga_dispatcher::{Batch, Kind, ReadOf};
 
 /// Connections that one read waits for; the first one is enough.
 const DRAINED_MAX: usize = 16;
 /// After this time a postponed read looks for other consumers, and at the budget again.
 const POSTPONED_MAX: Duration = Duration::from_millis(250);
-/// A smaller batch is copied if it is kept for long, because its payload is a slice of an answer of up to 4 MiB.
-const COPIED_BELOW_BYTES: usize = 1 << 20;
 /// The reads in flight for scattered redeliveries.
 const READS_AT_ONCE: usize = 16;
-/// A batch with more messages gets an index of its records when it is first cut.
-const INDEXED_ABOVE: u32 = 64;
-
-/// A stored batch, holding its share of the read-ahead budget until every connection it goes to has taken it.
-#[derive(Clone, Debug)]
-pub(super) struct Queued {
-    pub(super) stored: Arc<StoredBatch>,
-    pub(super) held: Option<Arc<Permit>>,
-    index: Option<Arc<OnceLock<Index>>>,
-    delays: bool,
-    /// The batch is addressed to another subscription, or aborted.
-    for_others: bool,
-    open_txn: Option<TxnId>,
-}
-
-impl Batch for Queued {
-    fn base(&self) -> u64 {
-        self.stored.base_offset.0
-    }
-
-    fn count(&self) -> u32 {
-        self.stored.header.count
-    }
-
-    fn bytes(&self) -> u64 {
-        self.stored.payload.len() as u64
-    }
-
-    fn key_hash(&self, at: u32) -> u32 {
-        let index = self.stored.header.index.as_ref();
-        index.and_then(|index| index.key_hash.get(at as usize)).copied().unwrap_or(0)
-    }
-
-    fn deliver_at(&self, at: u32) -> u64 {
-        let index = self.stored.header.index.as_ref();
-        index.and_then(|index| index.deliver_at_ms.get(at as usize)).copied().unwrap_or(0)
-    }
-
-    fn has_delays(&self) -> bool {
-        self.delays
-    }
-
-    fn absent(&self) -> Vec<(u64, u64)> {
-        match self.for_others {
-            true => vec![(self.base(), self.end())],
-            false => self.stored.left_out(),
-        }
-    }
-
-    fn open_txn(&self) -> Option<TxnId> {
-        self.open_txn
-    }
-
-    fn is_indivisible(&self) -> bool {
-        self.stored.is_indivisible()
-    }
-
-    fn chunk(&self) -> Option<Chunk> {
-        let chunk = self.stored.chunk()?;
-        Some(Chunk { message: chunk.message, is_first: chunk.index == 0, is_last: chunk.is_last() })
-    }
-
-    fn detached(&self) -> Self {
-        if self.stored.payload.len() >= COPIED_BELOW_BYTES {
-            return self.clone();
-        }
-        let mut stored = StoredBatch::clone(&self.stored);
-        (stored.payload, stored.header.checkpoint) = (stored.payload.to_vec().into(), Bytes::new());
-        Self { stored: Arc::new(stored), ..self.clone() }
-    }
-
-    fn cut(&self, runs: &[(u64, u64)]) -> Self {
-        let Some(part) = part_of(&self.stored, runs, self.index.as_deref()) else {
-            return self.clone();
-        };
-        let (stored, held) = (Arc::new(part), self.held.clone());
-        Self { stored, held, index: None, delays: false, for_others: false, open_txn: None }
-    }
-}
 
 /// The result of a read.
 pub(super) struct ReadDone {
@@ -147,7 +61,7 @@ impl Dispatcher {
             messages_max.min(stable.0.saturating_sub(from)).max(1)
         };
         // Messages that await redelivery are decided, unless a restore has lost their marker. Such a read is tried again later.
-        let is_usable = move |first: &Queued| of == ReadOf::Fresh || first.open_txn.is_none();
+        let is_usable = move |first: &Queued| of == ReadOf::Fresh || first.open_txn().is_none();
         let (format, since) = (self.mode.whole_batches, self.view_since);
         let is_in_view = self.mode.compacted && from < ledger.compaction().compacted_to.0;
         if !is_scarce && !is_in_view {
@@ -157,9 +71,14 @@ impl Dispatcher {
                 bytes_max as usize,
                 messages_max as usize,
             );
+            let (marks, mut work) = (&self.marks, 0);
             let counted = cached.take_while(|stored| is_readable(stored)).map_while(|stored| {
+                work += marks.work(&stored);
+                if work > INFLATE_INLINE_BYTES_MAX {
+                    return None;
+                }
                 let held = budget.try_acquire(stored.payload.len() as u64)?;
-                Some(queued(stored, (id, stable), Some(held)))
+                Some(marks.apply(queued(stored, (id, stable), Some(held))))
             });
             let mut batches = counted.peekable();
             if batches.peek().is_some_and(is_usable) {
@@ -168,7 +87,11 @@ impl Dispatcher {
             }
         }
         let batch_bytes = ledger.uncached_batch_bytes(Offset(from));
-        if (is_scarce || read_budget::is_large(batch_bytes)) && self.is_backed_up() {
+        let is_for_consumers = matches!(of, ReadOf::Fresh | ReadOf::Replay);
+        if (is_scarce || read_budget::is_large(batch_bytes))
+            && is_for_consumers
+            && self.is_backed_up()
+        {
             let drained = self.members.values().take(DRAINED_MAX).map(|member| member.drained());
             let drained = timeout(POSTPONED_MAX, select_all(drained));
             let outcome = Outcome::Postponed(from, (bytes_max, messages_max));
@@ -176,7 +99,7 @@ impl Dispatcher {
             return;
         }
         let (ledger, shared) = (ledger.clone(), Arc::clone(&self.shared));
-        let holder = (self.segment.id().topic, Some(id));
+        let (holder, marks) = ((self.segment.id().topic, Some(id)), self.marks.clone());
         let needed = (of == ReadOf::Replay)
             .then(|| self.core.needed(from, from.saturating_add(messages_max)));
         self.reads.push(Box::pin(async move {
@@ -208,6 +131,16 @@ impl Dispatcher {
                     batches.into_iter().take_while(is_readable).map(counted).collect();
                 if all.first().is_some_and(is_usable) { all } else { Vec::new() }
             });
+            let work: usize = result.iter().flatten().map(|batch| marks.work(&batch.stored)).sum();
+            let mark = move || {
+                result
+                    .map(|all| all.into_iter().map(|batch| marks.apply(batch)).collect::<Vec<_>>())
+            };
+            let result = if work > INFLATE_INLINE_BYTES_MAX {
+                inflate_elsewhere(mark).await
+            } else {
+                mark()
+            };
             ReadDone { of, generation, outcome: Outcome::Read(result) }
         }));
     }
@@ -330,91 +263,4 @@ fn split(held: &mut Permit, stored: &StoredBatch, budget: &ByteBudget) -> Permit
         part.merge(rest);
     }
     part
-}
-
-/// `stable` is the last stable offset before the read began.
-fn queued(
-    stored: Arc<StoredBatch>,
-    (reader, stable): (SubscriptionId, Offset),
-    held: Option<Permit>,
-) -> Queued {
-    let open_txn = if stored.base_offset < stable { None } else { stored.txn() };
-    let index = stored.header.index.as_ref();
-    let delays = index.is_some_and(|index| index.deliver_at_ms.iter().any(|at| *at != 0));
-    let for_others = !stored.is_for(Some(reader));
-    let index = (stored.header.count > INDEXED_ABOVE).then(Arc::default);
-    Queued { stored, held: held.map(Arc::new), index, delays, for_others, open_txn }
-}
-
-#[cfg(test)]
-mod tests {
-    use geminga_proto::{
-        records,
-        storage::v1::EntryHeader,
-        v1::{Codec, Record, RecordBatch},
-    };
-    use prost::Message as _;
-
-    use super::*;
-
-    fn batch(codec: Codec) -> Queued {
-        let record = |n: u8| Record { value: Some(vec![n; 200].into()), ..Record::default() };
-        let records = (0..100).map(record).collect();
-        let payload: Bytes = RecordBatch { records }.encode_to_vec().into();
-        let header = EntryHeader {
-            base_offset: 1_000,
-            count: 100,
-            format: PayloadFormat::Native.into(),
-            codec: codec.into(),
-            uncompressed_size: payload.len() as u32,
-            ..EntryHeader::default()
-        };
-        let stored = Arc::new(StoredBatch { base_offset: Offset(1_000), header, payload });
-        queued(stored, (SubscriptionId(1), Offset(1_100)), None)
-    }
-
-    #[test]
-    fn all_cuts_of_a_batch_share_one_index_of_its_records() {
-        let read = batch(Codec::Unspecified);
-        let is_indexed = || read.index.as_ref().is_some_and(|index| index.get().is_some());
-        assert!(!is_indexed(), "a batch that is delivered whole needs none");
-        assert_eq!(read.detached().cut(&[(1_090, 1_091)]).count(), 1);
-        assert!(is_indexed());
-    }
-
-    #[test]
-    fn a_delivery_of_a_few_messages_carries_little_more_than_them() {
-        let whole = batch(Codec::Unspecified);
-        let cut = whole.cut(&[(1_010, 1_012), (1_020, 1_021)]);
-        assert_eq!((cut.base(), cut.count(), cut.end()), (1_010, 11, 1_021));
-        assert!(cut.bytes() < 3 * 210 + 8 * 2, "{}", cut.bytes());
-        let header = &cut.stored.header;
-        let payload = cut.stored.payload.clone();
-        let mut records =
-            records::Records::open(Codec::Unspecified, header.uncompressed_size, 11, payload)
-                .expect("whole");
-        let mut values = Vec::new();
-        while let Some(record) = records.read().expect("whole") {
-            values.push(record.value.and_then(|value| value.first().copied()));
-        }
-        let none = [None; 8];
-        assert_eq!(values, [&[Some(10), Some(11)][..], &none, &[Some(20)]].concat());
-    }
-
-    #[test]
-    fn a_batch_that_is_kept_frees_the_answer_that_it_was_read_with() {
-        let read = batch(Codec::Unspecified);
-        let (kept, answer) = (read.detached(), read.stored.payload.clone());
-        assert_eq!(kept.stored, read.stored);
-        drop(read);
-        assert!(answer.is_unique());
-    }
-
-    #[test]
-    fn most_of_a_batch_and_a_compressed_one_go_as_they_are() {
-        let whole = batch(Codec::Unspecified);
-        assert!(Arc::ptr_eq(&whole.cut(&[(1_000, 1_060)]).stored, &whole.stored));
-        let packed = batch(Codec::Zstd);
-        assert!(Arc::ptr_eq(&packed.cut(&[(1_000, 1_001)]).stored, &packed.stored));
-    }
 }

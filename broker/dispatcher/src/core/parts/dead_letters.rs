@@ -5,7 +5,7 @@ use std::{
     ops::RangeInclusive,
 };
 
-use super::{Recording, What};
+use super::{Recording, Records, What};
 use crate::DeadLetter;
 
 /// Copies that are stored as one batch.
@@ -53,6 +53,17 @@ impl DeadLetters {
     /// As [`Self::decide_last`], before all others: this decision was made earlier, and its record failed.
     pub(crate) fn decide_first(&mut self, id: u64, recording: Recording) {
         self.undecided.push_front((id, recording));
+    }
+
+    /// The letters of the last decision that waits, if the core made it for this reason and its record takes more.
+    pub(crate) fn open_decision(
+        &mut self,
+        wanted: &str,
+        records: &Records,
+    ) -> Option<&mut Vec<(u64, u32)>> {
+        let (_, last) = self.undecided.back_mut().filter(|last| records.counts(&last.1))?;
+        let What::Dead { letters, reason, settle: false } = &mut last.what else { return None };
+        (reason.as_str() == wanted && letters.len() < records.runs_max()).then_some(letters)
     }
 
     /// The next decision to record, unless one is already being recorded.

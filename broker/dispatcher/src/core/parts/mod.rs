@@ -12,6 +12,9 @@
 //! - `records`: records in flight to the cursor log;
 //! - `unawaited`: accepts whose records are held back;
 //! - `dead_letters`: the decisions to dead-letter messages and their copies, each in order;
+//! - `scout`: the scout's position; `levels`, `sizes`: the priorities and the sizes that it has found;
+//! - `expiry`: the timer of the first message, and which messages are new;
+//! - `drops`: dropped messages whose record is held back;
 //! - `outgoing`: actions and notifications for the core's caller;
 //! - `rate`: the delivery rate limit.
 //!
@@ -21,7 +24,10 @@
 mod assignment;
 mod chunks;
 mod dead_letters;
+mod drops;
+mod expiry;
 mod keys;
+mod levels;
 mod members;
 mod offsets;
 mod outgoing;
@@ -29,6 +35,8 @@ mod pending_acks;
 mod rate;
 mod reading;
 mod records;
+mod scout;
+mod sizes;
 mod state;
 mod terms;
 mod unawaited;
@@ -37,9 +45,12 @@ mod undecided;
 pub(crate) use assignment::Assignment;
 pub(crate) use chunks::Chunks;
 pub(crate) use dead_letters::DeadLetters;
+pub(crate) use drops::Drops;
+pub(crate) use expiry::{Expiry, First};
 pub(crate) use keys::Keys;
+pub(crate) use levels::Levels;
 pub(crate) use members::{Consumer, Link, Members, NAMELESS, Start};
-pub(crate) use offsets::{Offsets, StateRun};
+pub(crate) use offsets::{Offsets, StateRun, UnheldRun};
 pub(crate) use outgoing::Outgoing;
 pub(crate) use pending_acks::{AbortReport, PendingAcks};
 pub(crate) use rate::Throttled;
@@ -47,6 +58,8 @@ pub(crate) use reading::{READ_AHEAD_MS, Reading};
 #[cfg(test)]
 pub(crate) use records::RECORD_RUNS_MAX;
 pub(crate) use records::{Recording, Records, What};
+pub(crate) use scout::Scout;
+pub(crate) use sizes::Sizes;
 pub(crate) use state::State;
 pub(crate) use terms::Terms;
 pub(crate) use unawaited::{Gathered, Unawaited};

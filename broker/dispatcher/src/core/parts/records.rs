@@ -50,8 +50,10 @@ pub(crate) enum What {
     DeadDone {
         offset: u64,
     },
-    /// These messages are not in the log any more.
+    /// These messages are not in the log any more, or were dropped.
     Gone(Vec<(u64, u64)>),
+    /// These runs were purged. They may include settled offsets.
+    Purged(Vec<(u64, u64)>),
     /// An operator cancelled these messages, which waited; with their state before.
     Cancelled(Vec<(u64, u64, Option<State>)>),
     Keys(Vec<KeyRange>),

@@ -1,7 +1,7 @@
 //! The inputs of every decision: settings, limits and the time.
 
 use super::State;
-use crate::{CoreLimits, Kind, Policy};
+use crate::{CoreLimits, Kind, Policy, Rules};
 
 /// Lease ends are rounded to multiples of at least this, so that few distinct ones must be tracked.
 const LEASE_STEP_MS: u64 = 50;
@@ -15,11 +15,27 @@ pub(crate) struct Terms {
     /// The subscription moves to another owner: nothing new begins here.
     stopping: bool,
     whole_batches: bool,
+    rules: Rules,
+    /// Derived from the rules: the scout runs; the first message is watched for its expiry.
+    scouts: bool,
+    expires: bool,
+    /// A consumer has asked that no fresh message overtakes a redelivery.
+    as_queue: bool,
 }
 
 impl Terms {
     pub(crate) fn new(policy: Policy, limits: CoreLimits, now_ms: u64) -> Self {
-        Self { policy, limits, now_ms, stopping: false, whole_batches: false }
+        Self {
+            policy,
+            limits,
+            now_ms,
+            stopping: false,
+            whole_batches: false,
+            rules: Rules::default(),
+            scouts: false,
+            expires: false,
+            as_queue: false,
+        }
     }
 
     pub(crate) fn policy(&self) -> Policy {
@@ -56,6 +72,61 @@ impl Terms {
 
     pub(crate) fn set_policy(&mut self, policy: Policy) {
         self.policy = Policy { kind: self.policy.kind, ..policy };
+    }
+
+    pub(crate) fn rules(&self) -> &Rules {
+        &self.rules
+    }
+
+    /// Returns the rules before.
+    pub(crate) fn set_rules(&mut self, rules: Rules) -> Rules {
+        let before = std::mem::replace(&mut self.rules, rules);
+        self.scouts = !self.rules.filter.is_empty()
+            || self.priority_max() > 0
+            || self.rules.bytes_max.is_some()
+            || self.drops_oldest();
+        self.expires |= self.rules.ttl_ms.is_some() || self.rules.expects_ttls;
+        before
+    }
+
+    /// Whether the core has work that needs no consumer.
+    pub(crate) fn has_rules(&self) -> bool {
+        self.scouts || self.expires
+    }
+
+    pub(crate) fn scouts(&self) -> bool {
+        self.scouts
+    }
+
+    pub(crate) fn expires(&self) -> bool {
+        self.expires
+    }
+
+    /// A batch had messages with a TTL, so more are likely to follow.
+    pub(crate) fn expect_ttls(&mut self) {
+        self.expires = true;
+    }
+
+    pub(crate) fn priority_max(&self) -> u8 {
+        if self.policy.kind == Kind::Shared { self.rules.priority_max } else { 0 }
+    }
+
+    pub(crate) fn drops_oldest(&self) -> bool {
+        !self.rules.refuses && self.rules.messages_max.or(self.rules.bytes_max).is_some()
+    }
+
+    /// Whether a shared subscription delivers to one consumer at a time.
+    pub(crate) fn has_single_consumer(&self) -> bool {
+        self.rules.keeps_active && self.policy.kind == Kind::Shared
+    }
+
+    pub(crate) fn serve_as_queue(&mut self) {
+        self.as_queue = true;
+    }
+
+    /// Whether a shared subscription waits for the read of its next message, instead of delivering another one.
+    pub(crate) fn keeps_order(&self) -> bool {
+        (self.as_queue || self.rules.priority_max > 0) && self.policy.kind == Kind::Shared
     }
 
     pub(crate) fn limits(&self) -> &CoreLimits {

@@ -20,7 +20,7 @@ impl Keys {
 
     /// Records the key of a message that was read. `state` is the message's state; none if it is fresh.
     pub(crate) fn learn(&mut self, offset: u64, hash: u32, state: Option<State>, orphaned: bool) {
-        if state == Some(State::Dead) {
+        if matches!(state, Some(State::Dead | State::Dropped)) {
             return;
         }
         self.hash_of.insert(offset, hash);
@@ -50,7 +50,7 @@ impl Keys {
                 }
                 // A delayed message takes its place in its key when it is due. A cancellation may fail, so the hash is kept.
                 Some(State::Waiting { given: true, .. } | State::Gone) => None,
-                Some(State::Dead) | None => {
+                Some(State::Dead | State::Dropped) | None => {
                     self.hash_of.remove(offset);
                     None
                 }

@@ -27,6 +27,12 @@ pub(crate) struct Consumer {
     name: String,
     link: Link,
     outbox_open: bool,
+    /// It takes no more messages by the credit of its stream.
+    is_stopped: bool,
+    /// Another consumer of a shared subscription is the single active one.
+    is_standby: bool,
+    /// Rises with each new name.
+    pub(crate) arrival: u64,
     /// Lower numbers come first. It changes only while the consumer is not free.
     pub(super) priority: u32,
     granted_messages: u64,
@@ -75,6 +81,9 @@ impl Consumer {
             name: name.to_owned(),
             link,
             outbox_open: true,
+            is_stopped: false,
+            is_standby: false,
+            arrival: 0,
             priority: 0,
             granted_messages: 0,
             granted_bytes: 0,
@@ -113,6 +122,29 @@ impl Consumer {
         !matches!(self.link, Link::Broken { .. })
     }
 
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.is_stopped
+    }
+
+    /// Returns false if it had stopped before.
+    pub(super) fn stop(&mut self) -> bool {
+        self.grant_more(0, 0);
+        !std::mem::replace(&mut self.is_stopped, true)
+    }
+
+    /// Whether it waits to become the single active consumer. Callers and stopped consumers do not: they take single messages.
+    pub(crate) fn is_in_line(&self) -> bool {
+        self.is_standby && self.link == Link::Stream && !self.is_stopped
+    }
+
+    pub(crate) fn set_standby(&mut self, is_standby: bool) {
+        self.is_standby = is_standby;
+    }
+
+    pub(crate) fn remove_window(&mut self) {
+        self.window = None;
+    }
+
     pub(crate) fn held(&self) -> &RangeSet {
         &self.held
     }
@@ -137,7 +169,7 @@ impl Consumer {
 
     /// The number of messages that it could take now, if it may hold `held_max`.
     pub(crate) fn capacity(&self, held_max: u64) -> u64 {
-        if !self.is_here() || !self.outbox_open {
+        if !self.is_here() || !self.outbox_open || self.is_in_line() {
             return 0;
         }
         self.credit().min(held_max.saturating_sub(self.held.len())).min(self.prefetch_capacity())
@@ -288,6 +320,7 @@ impl Consumer {
     /// Whether keys, or the segment of a failover subscription, may be given to it.
     pub(super) fn is_candidate(&self, kind: Kind, now_ms: u64) -> bool {
         match kind {
+            _ if self.is_stopped => false,
             Kind::KeyShared => {
                 !matches!(self.link, Link::Pull { share_until, .. } if share_until <= now_ms)
             }
@@ -359,6 +392,9 @@ impl Consumer {
 
     /// Sets the total credit of its stream. A total that is lower than before is ignored (S7).
     pub(crate) fn grant_total(&mut self, messages: u64, bytes: u64) {
+        if self.is_stopped {
+            return;
+        }
         self.granted_messages = self.granted_messages.max(messages);
         self.granted_bytes = self.granted_bytes.max(bytes);
         let credit = self.credit_messages();

@@ -35,6 +35,9 @@ pub(crate) struct Members {
     /// Whether new consumers get a prefetch window.
     windows: bool,
     pub(crate) suspects: Suspects,
+    /// The number of names that have arrived, and of consumers that have stopped.
+    arrivals: u64,
+    stopped: usize,
     /// The number of state changes of offsets.
     changes: u64,
     /// The consumer that was served last. On shared subscriptions the one after it is next.
@@ -57,6 +60,8 @@ impl Members {
             indexes: Indexes::default(),
             windows: false,
             suspects: Suspects::default(),
+            arrivals: 0,
+            stopped: 0,
             changes: 0,
             served: 0,
             accepted_by_left: AcceptedByLeft::default(),
@@ -85,6 +90,10 @@ impl Members {
 
     pub(crate) fn len(&self) -> usize {
         self.consumers.len()
+    }
+
+    pub(crate) fn unstopped(&self) -> usize {
+        self.consumers.len() - self.stopped
     }
 
     pub(crate) fn callers(&self) -> &BTreeSet<u64> {
@@ -228,6 +237,9 @@ impl Members {
         let mut consumer = Consumer::new(name, link, self.windows && may_have_window);
         let number = name.strip_prefix(NAMELESS).and_then(|number| number.parse::<u32>().ok());
         consumer.number = number.map(u64::from);
+        let earlier = self.named(name).and_then(|earlier| self.consumers.get(&earlier));
+        consumer.arrival = earlier.map_or(self.arrivals, |earlier| earlier.arrival);
+        self.arrivals += 1;
         self.consumers.insert(id, consumer);
         self.by_name.insert(name.to_owned(), id);
     }
@@ -238,6 +250,7 @@ impl Members {
             self.by_name.remove(left.name());
         }
         self.callers.remove(&id);
+        self.stopped -= usize::from(left.is_stopped());
         self.suspects.set_draining(id, false);
         self.indexes.forget(id, &mut left);
         let (held, accepted) = left.leave();
@@ -251,7 +264,15 @@ impl<B: Batch> Core<B> {
     pub(crate) fn enter_consumer(&mut self, id: u64, name: &str, link: Link) {
         self.keys.sit_down(name, id);
         self.members.enter(id, name, link, !self.terms.whole_batches());
-        self.look_at(id);
+        let is_standby = self.terms.has_single_consumer();
+        self.change_consumer(id, |known| known.set_standby(is_standby));
+    }
+
+    /// Voids a consumer's credit, and ignores [`Self::on_credit`] from now on. It keeps the messages that it holds, and may take
+    /// single ones by [`Self::set_credit`]. Its keys, or its place as the active consumer, pass to others.
+    pub fn on_stop(&mut self, consumer: u64) {
+        let is_new = self.change_consumer(consumer, Consumer::stop).unwrap_or(false);
+        self.members.stopped += usize::from(is_new);
     }
 
     /// Removes a consumer. Returns the messages that it held, whose state the caller must change next.

@@ -15,6 +15,12 @@ impl<B: Batch> Core<B> {
         let changed = self.offsets.put(start, end, state, orphaned);
         self.holders_follow(&changed);
         self.keys.follow(&changed);
+        if self.terms.scouts() {
+            self.sizes.note_change(start, end);
+            if self.terms.priority_max() > 0 && state.is_some_and(State::is_ready) {
+                self.levels.unsorted.insert(start, end);
+            }
+        }
         if changed.before().iter().any(|run| run.2.is_ready()) {
             self.reading.drop_replayed((start, end), &self.offsets);
         }

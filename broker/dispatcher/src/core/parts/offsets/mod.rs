@@ -5,13 +5,14 @@ mod deferred;
 mod due_order;
 mod find;
 mod repeats;
+mod unheld;
 
 use std::collections::BTreeSet;
 
 use geminga_proto::offset_set::OffsetSet;
 
-pub(crate) use self::due_order::DUE_STEP_MS;
 use self::{deferred::Deferred, due_order::DueOrder};
+pub(crate) use self::{due_order::DUE_STEP_MS, unheld::UnheldRun};
 use super::State;
 use crate::{Kind, RangeSet, Run, RunMap, runs::Runs};
 
@@ -63,6 +64,7 @@ struct Counts {
     /// Waiting or ready.
     parked: u64,
     undecided: u64,
+    dropped: u64,
     /// In any other state: with a consumer, or on the way out.
     unacked: u64,
     /// The number of messages, in any state, whose attempt is ending.
@@ -73,6 +75,7 @@ impl Counts {
     fn of(&mut self, state: State) -> &mut u64 {
         match state {
             State::Undecided => &mut self.undecided,
+            State::Dropped => &mut self.dropped,
             _ if state.is_parked() => &mut self.parked,
             _ => &mut self.unacked,
         }

@@ -31,6 +31,8 @@ pub(crate) struct Reading<B> {
     next: u64,
     replay: Replay<B>,
     timed: Timed<B>,
+    /// The batches of the last reads for expiry and priority levels.
+    sought: Replay<B>,
     /// A ready offset whose batch is not in memory.
     missing: Option<u64>,
     /// The start of the fresh read in flight.
@@ -39,6 +41,9 @@ pub(crate) struct Reading<B> {
     replay_from: Option<u64>,
     /// The start of the last redelivery read.
     replayed_from: Option<u64>,
+    /// The starts of the other two kinds of reads in flight.
+    scout_from: Option<u64>,
+    sought_from: Option<u64>,
     /// A read failed: none begins until the pause after it is over.
     failed: bool,
 }
@@ -54,10 +59,13 @@ impl<B: Batch> Reading<B> {
             next,
             replay: Replay::new(),
             timed: Timed::new(),
+            sought: Replay::new(),
             missing: None,
             fresh_from: None,
             replay_from: None,
             replayed_from: None,
+            scout_from: None,
+            sought_from: None,
             failed: false,
         }
     }
@@ -103,6 +111,46 @@ impl<B: Batch> Reading<B> {
             batch.open_txn().is_none() && batch.absent() != [(batch.base(), batch.end())]
         };
         replayed.or_else(|| self.queue.iter().take(2).find(holds).filter(has_messages)).cloned()
+    }
+
+    /// Any batch in memory that has the message of this offset, as it may be delivered.
+    pub(crate) fn any_at(&self, offset: u64) -> Option<B> {
+        let queued = self.queue.get(self.queue.partition_point(|batch| batch.end() <= offset));
+        let found = [self.sought.at(offset), self.replay.at(offset), self.timed.at(offset), queued];
+        let has_it = |batch: &&B| {
+            (batch.base()..batch.end()).contains(&offset)
+                && batch.open_txn().is_none()
+                && batch.absent().iter().all(|run| !(run.0..run.1).contains(&offset))
+        };
+        found.into_iter().flatten().find(has_it).cloned()
+    }
+
+    /// Whether the next batch of a fresh read is the one of this offset, which is at the frontier.
+    pub(crate) fn begins_fresh_at(&self, frontier: u64) -> bool {
+        self.queue.is_empty() && self.next <= frontier
+    }
+
+    /// Begins a read of the scout, or of a sought message. Returns its share of the budget; none: it cannot begin now.
+    pub(crate) fn begin_aside(&mut self, of: ReadOf, from: u64, budget: u64) -> Option<u64> {
+        let is_scout = of == ReadOf::Scout;
+        let in_flight = if is_scout { &mut self.scout_from } else { &mut self.sought_from };
+        if self.failed || in_flight.is_some() {
+            return None;
+        }
+        *in_flight = Some(from);
+        if !is_scout && self.sought.bytes() > budget / 2 {
+            self.sought.clear();
+        }
+        Some(budget.div_ceil(if is_scout { 2 } else { 4 }))
+    }
+
+    /// Whether a read of the scout is in flight, and whether one of a sought message is.
+    pub(crate) fn aside(&self) -> (bool, bool) {
+        (self.scout_from.is_some(), self.sought_from.is_some())
+    }
+
+    pub(crate) fn forget_sought(&mut self) {
+        self.sought.clear();
     }
 
     /// The batch of this offset is to be read; none: there is no such offset.
@@ -222,6 +270,8 @@ impl<B: Batch> Reading<B> {
         match of {
             ReadOf::Fresh => self.fresh_from.take(),
             ReadOf::Replay => self.replay_from.take(),
+            ReadOf::Scout => self.scout_from.take(),
+            ReadOf::Sought => self.sought_from.take(),
         }
     }
 
@@ -229,6 +279,7 @@ impl<B: Batch> Reading<B> {
     pub(crate) fn add(&mut self, of: ReadOf, batch: B, offsets: &Offsets) {
         match of {
             ReadOf::Replay if has_ready(&batch, offsets) => self.replay.put(batch),
+            ReadOf::Sought => self.sought.put(batch),
             ReadOf::Fresh if batch.end() > self.next => {
                 self.next = batch.end();
                 self.queued_bytes += batch.bytes();
@@ -256,9 +307,9 @@ impl<B: Batch> Reading<B> {
         self.replayed_from
     }
 
-    /// Whether any read is on its way.
+    /// Whether any read is on its way, apart from the scout's.
     pub(crate) fn under_way(&self) -> bool {
-        self.fresh_from.is_some() || self.replay_from.is_some()
+        self.fresh_from.is_some() || self.replay_from.is_some() || self.sought_from.is_some()
     }
 
     /// Whether a read for a redelivery is on its way.

@@ -1,0 +1,96 @@
+//! The length of a subscription, which counts the messages that no consumer holds: its limits, and a purge.
+
+use super::{Batch, Cause, Change, Core, Decision, Length, SettleRefused, State, parts::What};
+
+impl<B: Batch> Core<B> {
+    /// The messages that no consumer holds. Those that the scout has not reached count even if they do not match the filter.
+    #[must_use]
+    pub fn length(&self) -> Length {
+        let (offsets, is_purging) = (&self.offsets, self.drops.purges > 0);
+        Length {
+            messages: if is_purging { offsets.count_unpurged() } else { offsets.count_unheld() },
+            end: offsets.end(),
+            bytes: self.sizes.bytes(),
+            scouted: self.scout.next().max(offsets.mark_delete()),
+            held: offsets.unacked(),
+        }
+    }
+
+    /// Whether a read in flight may soon change [`Self::length`].
+    #[must_use]
+    pub fn is_counting(&self) -> bool {
+        let (scouts, seeks) = self.reading.aside();
+        seeks || (scouts && self.scout.is_near())
+    }
+
+    /// Removes the oldest messages while a limit is exceeded. Only scouted messages count, and no new ones that there is credit for.
+    pub(super) fn drop_excess(&mut self) {
+        self.sizes.count(&self.offsets);
+        if !self.terms.drops_oldest() {
+            return;
+        }
+        let (rules, end) = (self.terms.rules(), self.offsets.end());
+        let awaited = self.wanted().0.min(end.saturating_sub(self.expiry.new_from()));
+        let unscouted = end.saturating_sub(self.next_to_scout());
+        let messages = self.length().messages.saturating_sub(unscouted + awaited);
+        let by_count = rules.messages_max.map_or(0, |max| messages.saturating_sub(max));
+        let by_bytes = rules.bytes_max.map_or(0, |max| self.sizes.messages_above(max));
+        let excess = by_count.max(by_bytes.saturating_sub(awaited));
+        let (mut left, mut from) = (excess.min(self.drop_capacity()), self.offsets.mark_delete());
+        while left > 0
+            && let Some((start, end, attempt)) = self.offsets.first_unheld(from)
+        {
+            from = end.min(start + left);
+            left -= from - start;
+            self.remove((start, from), attempt.unwrap_or(1), Cause::Overflowed);
+        }
+        self.skip_settled();
+        self.sizes.count(&self.offsets);
+    }
+
+    /// Settles all messages that no consumer holds, without dead letters. Messages in open transactions stay, and so do fresh ones
+    /// behind them. Returns their number. A record that fails is tried again.
+    ///
+    /// # Errors
+    /// [`SettleRefused::Seeking`].
+    pub fn purge(&mut self) -> Result<(u64, Decision), SettleRefused> {
+        if self.records.resetting() {
+            return Err(SettleRefused::Seeking);
+        }
+        let (before, frontier) = (self.length().messages, self.offsets.frontier());
+        let (mut at, until) = (self.offsets.mark_delete(), self.stable_end().max(frontier));
+        let staying = self.offsets.runs_where(at, until, |state| !state.is_parked());
+        // The runs include settled offsets, so there are few of them however many holes the cursor has.
+        let mut runs = Vec::new();
+        for (start, end) in staying.iter().map(|run| (run.0, run.1)).chain([(until, until)]) {
+            runs.extend((at < start).then_some((at, start)));
+            at = end;
+        }
+        for &(start, end) in &runs {
+            let parked = self.offsets.runs_where(start, end, State::is_parked);
+            self.put(start, end, None);
+            parked.into_iter().for_each(|run| self.put(run.0, run.1, Some(State::Dropped)));
+        }
+        // Fresh messages get no state: the frontier passes them. But it must not pass a message whose key is still to be read.
+        if self.terms.by_key()
+            && staying.iter().any(|run| run.1 > frontier && run.2 != State::Dropped)
+        {
+            let fresh: Vec<_> = self.offsets.fresh(frontier, until).collect();
+            fresh.into_iter().for_each(|run| self.put(run.0, run.1, Some(State::Dropped)));
+        } else {
+            self.offsets.looked_until(until);
+        }
+        self.sizes.count(&self.offsets);
+        let purged = before.saturating_sub(self.offsets.count_unpurged());
+        let mut decision = Decision::Now;
+        for runs in runs.chunks(self.records.runs_max()).filter(|_| purged > 0) {
+            self.drops.purges += 1;
+            decision = Decision::Recorded(self.record_purged(runs.to_vec()));
+        }
+        Ok((purged, decision))
+    }
+
+    pub(super) fn record_purged(&mut self, runs: Vec<(u64, u64)>) -> u64 {
+        self.record(What::Purged(runs.clone()), Change::Accept(runs))
+    }
+}

@@ -1,0 +1,76 @@
+//! Queries about the messages that no consumer holds: fresh, ready, waiting for a time, or deferred.
+
+use super::{Offsets, State};
+use crate::Run;
+
+/// Half-open offsets, and the attempt of their next delivery; none if they have no state.
+pub(crate) type UnheldRun = Run<Option<u32>>;
+
+impl Offsets {
+    /// The number of messages in the state `Dropped`.
+    pub(crate) fn dropped(&self) -> u64 {
+        self.counts.dropped
+    }
+
+    /// The number of such messages. Those of a purge that is being recorded are among them.
+    pub(crate) fn count_unheld(&self) -> u64 {
+        let others = self.counts.unacked + self.counts.undecided + self.counts.dropped;
+        self.backlog().saturating_sub(others)
+    }
+
+    /// As [`Self::count_unheld`], without those of a purge. It visits every run behind the frontier.
+    pub(crate) fn count_unpurged(&self) -> u64 {
+        self.counts.parked + self.deferred.offsets().len() + self.count_fresh(self.frontier)
+    }
+
+    /// Their runs in `[from, until)`, in no order.
+    pub(crate) fn unheld(&self, from: u64, until: u64) -> Vec<(u64, u64)> {
+        let parked = self.within(from, until).filter(|run| run.2.is_parked());
+        let deferred = self.deferred.offsets().within(from, until);
+        let fresh = self.fresh(from.max(self.frontier), until);
+        parked.map(|run| (run.0, run.1)).chain(deferred).chain(fresh).collect()
+    }
+
+    /// The first run in `[from, until)` that is ready or fresh.
+    pub(crate) fn first_undelayed(&self, from: u64, until: u64) -> Option<UnheldRun> {
+        let ready = self.next_ready(from).filter(|ready| *ready < until);
+        if let Some((start, end)) = self.next_fresh(from.max(self.frontier), ready.unwrap_or(until))
+        {
+            return Some((start, end, None));
+        }
+        let (_, end, State::Ready { attempt }) = self.at(ready?)? else { return None };
+        Some((ready?, end.min(until), Some(attempt)))
+    }
+
+    /// Their first run from this offset on.
+    pub(crate) fn first_unheld(&self, from: u64) -> Option<UnheldRun> {
+        let undelayed = self.first_undelayed(from, self.end);
+        if self.waiting() == 0 {
+            return undelayed;
+        }
+        let until = undelayed.map_or(self.end, |run| run.0);
+        let deferred = self.deferred.offsets().within(from, until).next();
+        let until = deferred.map_or(until, |run| run.0);
+        let timed = self.within(from, until).find_map(|(start, end, state)| match state {
+            State::Waiting { attempt, .. } => Some((start, end, Some(attempt))),
+            _ => None,
+        });
+        timed.or(deferred.map(|run| (run.0, run.1, None))).or(undelayed)
+    }
+
+    /// The runs of `[from, until)` that are not settled. `from` is not below mark-delete.
+    pub(crate) fn unsettled(&self, from: u64, until: u64) -> impl Iterator<Item = (u64, u64)> + '_ {
+        self.settled.gaps(from, until)
+    }
+
+    /// Advances the frontier past offsets that are settled or dropped.
+    pub(crate) fn skip_dropped(&mut self) {
+        self.skip_settled();
+        while self.counts.dropped > 0
+            && let Some((_, end, State::Dropped)) = self.states.get(self.frontier)
+        {
+            self.frontier = end;
+            self.skip_settled();
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! Chooses the next delivery on a shared subscription with priorities: the lowest offset of the highest level.
+//!
+//! The scout sorts fresh messages into levels. A message that becomes ready (a redelivery, or one that was delayed or in a
+//! transaction) is sorted again from its batch, so no memory is spent on the levels of messages that cannot be delivered.
+
+use super::{Batch, Core, Delivery, ReadOf, deliver::RUNS_MAX, parts::UnheldRun};
+
+/// A read for a level reaches up to its last message within this many offsets.
+const NEAR_OFFSETS: u64 = 4_096;
+/// Deliveries wait for this many reads that find the levels of ready messages.
+const READS_AWAITED_MAX: u32 = 16;
+
+impl<B: Batch> Core<B> {
+    pub(super) fn deliver_by_priority(&mut self) -> Option<Delivery<B>> {
+        loop {
+            let (consumer, _) = self.taker()?;
+            if !self.sort_ready() {
+                return None;
+            }
+            let Some((level, run)) = self.next_of_levels() else { return self.deliver_fresh() };
+            let (first, _, attempt) = run;
+            let Some(batch) = self.reading.any_at(first) else {
+                self.read_level(level, run);
+                return None;
+            };
+            let end = match attempt {
+                Some(_) => self.admit(consumer, first, batch.end()),
+                None => self.park_unless_due(level, first, &batch),
+            };
+            let Some(end) = end else { continue };
+            let capacity = self.capacity(self.members.get(consumer)?);
+            let consumer = self.taker_of(&batch, consumer)?;
+            let runs = self.take_of_level(level, run, (&batch, end), capacity);
+            return self.give(consumer, batch, runs, attempt.unwrap_or(1));
+        }
+    }
+
+    /// Puts ready messages into their levels. Returns false if deliveries must wait for a read.
+    fn sort_ready(&mut self) -> bool {
+        loop {
+            let Some((start, end)) = self.levels.unsorted.iter().next() else { return true };
+            let Some(first) = self.offsets.next_ready(start).filter(|first| *first < end) else {
+                self.levels.unsorted.remove(start, end);
+                continue;
+            };
+            let Some(batch) = self.reading.any_at(first) else {
+                self.reading.set_missing(Some(first));
+                self.levels.reads_awaited += u32::from(!self.reading.replaying());
+                return self.levels.reads_awaited > READS_AWAITED_MAX;
+            };
+            let (end, max) = (end.min(batch.end()), self.terms.priority_max());
+            let ready = self.offsets.within(first, end).filter(|run| run.2.is_ready());
+            let with_level = |offset| (offset, batch.priority(place(&batch, offset)).min(max));
+            let sorted: Vec<_> = ready.flat_map(|run| run.0..run.1).map(with_level).collect();
+            self.levels.add(&sorted);
+            self.levels.unsorted.remove(start, end);
+        }
+    }
+
+    /// The first run of the highest level that has a ready or fresh message. Forgets the offsets before it.
+    fn next_of_levels(&mut self) -> Option<(u8, UnheldRun)> {
+        loop {
+            let (level, (start, end)) = self.levels.first()?;
+            let found = self.offsets.first_undelayed(start, end);
+            self.levels.remove(level, (start, found.map_or(end, |run| run.0)));
+            if let Some(run) = found {
+                return Some((level, run));
+            }
+        }
+    }
+
+    fn read_level(&mut self, level: u8, (first, _, attempt): UnheldRun) {
+        if attempt.is_some() {
+            return self.reading.set_missing(Some(first));
+        }
+        // At the frontier the next fresh read brings the batch.
+        if first > self.offsets.frontier() || !self.reading.begins_fresh_at(first) {
+            let last = self.levels.within(level, (first, first + NEAR_OFFSETS)).last();
+            self.read_aside(ReadOf::Sought, first, last.map_or(1, |run| run.1 - first));
+        }
+    }
+
+    /// The end of the batch, if this fresh message is due. Otherwise it gets a timer, or is left to the frontier.
+    fn park_unless_due(&mut self, level: u8, offset: u64, batch: &B) -> Option<u64> {
+        let due = batch.deliver_at(place(batch, offset));
+        if due <= self.terms.now() {
+            return Some(batch.end());
+        }
+        self.levels.remove(level, (offset, offset + 1));
+        if self.has_capacity_for_timer() {
+            self.park(offset, due);
+            self.skip_settled();
+        }
+        None
+    }
+
+    /// Takes `run` out of its level, and the level's next runs below `end` as long as they are due and have the same attempt.
+    fn take_of_level(
+        &mut self,
+        level: u8,
+        run: UnheldRun,
+        (batch, end): (&B, u64),
+        mut capacity: u64,
+    ) -> Vec<(u64, u64)> {
+        let may_be_early = run.2.is_none() && batch.has_delays();
+        let (mut runs, mut next) = (Vec::new(), Some(run));
+        while let Some((start, until, _)) = next.filter(|next| next.2 == run.2) {
+            let mut until = until.min(end).min(start.saturating_add(capacity));
+            if may_be_early {
+                let is_early = |at: &u64| batch.deliver_at(place(batch, *at)) > self.terms.now();
+                until = (start..until).find(is_early).unwrap_or(until);
+            }
+            if start >= until || runs.len() >= RUNS_MAX {
+                break;
+            }
+            runs.push((start, until));
+            capacity -= until - start;
+            let hint = self.levels.within(level, (until, end)).next();
+            next = hint.and_then(|hint| self.offsets.first_undelayed(hint.0, hint.1));
+        }
+        runs.iter().for_each(|run| self.levels.remove(level, *run));
+        runs
+    }
+}
+
+/// The number of an offset's message in its batch.
+pub(super) fn place<B: Batch>(batch: &B, offset: u64) -> u32 {
+    (offset - batch.base()) as u32
+}

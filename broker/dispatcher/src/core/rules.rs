@@ -1,0 +1,92 @@
+//! Applies a subscription's [`Rules`] around its deliveries. A subscription without any tests one flag, and nothing else.
+
+use super::{
+    Action, Batch, Core, ReadOf, Rules,
+    parts::{First, Levels, Scout, Sizes},
+};
+
+impl<B: Batch> Core<B> {
+    /// Sets the rules for all messages that are neither settled nor held. If it returns true, the scout begins again and the batches
+    /// in memory are dropped: the caller must abandon the reads in flight.
+    pub fn on_rules(&mut self, rules: Rules) -> bool {
+        if rules == *self.terms.rules() {
+            return false;
+        }
+        let before = self.terms.set_rules(rules);
+        let rules = self.terms.rules();
+        let reads_again = before.filter != rules.filter
+            || before.priority_max != rules.priority_max
+            || before.bytes_max.is_some() != rules.bytes_max.is_some();
+        if before.keeps_active != rules.keeps_active {
+            self.line_up_consumers();
+        }
+        self.expiry.first = First::Nothing;
+        self.drops.blocks_deliveries = false;
+        if reads_again {
+            self.reading.was_reset(self.offsets.frontier());
+            self.restart_scout();
+        }
+        reads_again
+    }
+
+    pub(super) fn restart_scout(&mut self) {
+        (self.scout, self.levels, self.sizes) =
+            (Scout::default(), Levels::default(), Sizes::default());
+        if self.terms.priority_max() > 0 {
+            self.levels.unsorted.insert(self.offsets.mark_delete(), self.offsets.end());
+        }
+    }
+
+    /// Drops the messages that must go before the next delivery. Returns whether that delivery must wait.
+    pub(super) fn waits_for_rules(&mut self) -> bool {
+        self.expire_first();
+        self.drop_excess();
+        self.drops.blocks_deliveries &= self.letters_left() == 0;
+        self.awaits_scout() || self.drops.blocks_deliveries
+    }
+
+    /// Does the work that needs no consumer, when there is nothing to deliver. Returns whether it has dropped messages, which
+    /// may have kept others waiting.
+    pub(super) fn after_deliveries(&mut self) -> bool {
+        if !self.is_reading() || self.members.free().next().is_none() {
+            self.expiry.age(self.offsets.end(), self.terms.now());
+        }
+        if !self.terms.has_rules() || self.records.resetting() || self.terms.stopping() {
+            return false;
+        }
+        let dropped = self.offsets.dropped();
+        self.expire_first();
+        self.drop_excess();
+        if self.levels.is_empty() || self.members.len() == 0 {
+            self.reading.forget_sought();
+        }
+        if !self.reading.replaying() {
+            self.levels.reads_awaited = 0;
+        }
+        self.read_first();
+        self.read_for_scout();
+        self.scout.end_deliveries();
+        self.offsets.dropped() > dropped
+    }
+
+    /// Whether a read is in flight that a delivery may wait for.
+    pub(super) fn is_reading(&self) -> bool {
+        self.reading.under_way() || self.scout.is_awaited
+    }
+
+    /// Whether the rules have work to do, now or later, even without consumers.
+    pub(super) fn rules_have_work(&self) -> bool {
+        let expires = !matches!(self.expiry.first, First::Nothing | First::Known(_, None));
+        let scouts = self.terms.scouts() && self.next_to_scout() < self.offsets.end();
+        expires || scouts || self.offsets.dropped() > 0
+    }
+
+    /// Begins a read that needs no credit, unless one of its kind is in flight or a read has failed. Returns whether it began.
+    pub(super) fn read_aside(&mut self, of: ReadOf, from: u64, messages_max: u64) -> bool {
+        let budget = self.terms.limits().read_ahead_bytes_max;
+        let Some(bytes_max) = self.reading.begin_aside(of, from, budget) else { return false };
+        let generation = self.records.generation();
+        self.out.push(Action::Read { of, generation, from, bytes_max, messages_max });
+        true
+    }
+}
