@@ -581,7 +581,12 @@ pub(crate) async fn drive_stalled_subscriptions(context: SharedContext) {
     loop {
         tokio::time::sleep(stall / 4).await;
         for (topic, name) in context.metadata_cache.stalled(stall) {
-            if context.ownership.loaded(SegmentId { topic, segment: 0 }).is_none() {
+            // No client may ever come back to a queue that has expired.
+            let first = SegmentId { topic, segment: 0 };
+            let is_own_queue = context.ownership.is_placed_here(first)
+                && context.metadata_cache.with_topic(topic, |topic| topic.is_of_queue)
+                    == Some(true);
+            if context.ownership.loaded(first).is_none() && !is_own_queue {
                 continue;
             }
             let driven = timeout(
@@ -607,9 +612,11 @@ async fn drive_subscription(
     name: &SubscriptionName,
 ) -> Result<(), Refusal> {
     let catalog = &context.catalog;
-    let Some(topic) = catalog.topic_by_id(topic).await?.filter(|topic| !topic.deleting) else {
-        return Ok(()); // it is deleted with its topic
-    };
+    let Some(topic) = catalog.topic_by_id(topic).await? else { return Ok(()) };
+    if topic.deleting {
+        // It is deleted with its topic.
+        return if topic.is_of_queue { finish_delete(context, &topic).await } else { Ok(()) };
+    }
     let Some(found) = catalog.find_subscription(topic.id, name).await? else { return Ok(()) };
     tracing::info!(topic = %topic.name, subscription = %name, state = ?found.state, "resumed a subscription's interrupted creation or deletion");
     match found.state {

@@ -336,6 +336,13 @@ impl MetadataCache {
         topics
     }
 
+    /// Whether the topic is among [`Self::always_on_topics`].
+    pub(crate) fn has_always_on(&self, topic: TopicId) -> bool {
+        let least = SubscriptionName::parse("-").expect("a name, and the first of all");
+        let store_watch = self.store_watch.lock();
+        store_watch.always_on.range((topic, least)..).next().is_some_and(|(of, _)| *of == topic)
+    }
+
     /// Cached subscriptions whose creation or deletion has been incomplete for at least this long.
     pub(crate) fn stalled(&self, for_at_least: Duration) -> Vec<SubscriptionKey> {
         let store_watch = self.store_watch.lock();

@@ -147,6 +147,16 @@ struct Entry {
 pub(crate) struct Dispatchers {
     entries: Arc<Mutex<BTreeMap<SubscriptionId, Entry>>>,
     external_consumers: Arc<Mutex<BTreeMap<SubscriptionId, Attending>>>,
+    /// These outlive the dispatchers.
+    removed: Arc<Mutex<BTreeMap<SubscriptionId, Removed>>>,
+}
+
+/// The messages of a subscription that no consumer settled, by cause.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Removed {
+    pub filtered: u64,
+    pub expired: u64,
+    pub overflowed: u64,
 }
 
 /// The external consumer that reads the segment.
@@ -312,6 +322,19 @@ impl Dispatchers {
         is_free
     }
 
+    /// The counts since the segment was loaded.
+    pub(crate) fn removed(&self, id: SubscriptionId) -> Removed {
+        self.removed.lock().get(&id).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn count_removed(&self, id: SubscriptionId, more: Removed) {
+        let mut all = self.removed.lock();
+        let sum = all.entry(id).or_default();
+        sum.filtered += more.filtered;
+        sum.expired += more.expired;
+        sum.overflowed += more.overflowed;
+    }
+
     /// The state of every running dispatcher.
     pub(crate) fn all_seen(&self) -> Vec<Seen> {
         self.entries.lock().values().map(|entry| entry.seen.lock().clone()).collect()
@@ -319,6 +342,7 @@ impl Dispatchers {
 
     /// Ends the dispatcher of a deleted subscription, with its consumers.
     pub(crate) fn end(&self, id: SubscriptionId) {
+        self.removed.lock().remove(&id);
         if let Some(entry) = self.entries.lock().remove(&id) {
             entry.deleted.cancel();
         }

@@ -79,18 +79,19 @@ pub(crate) async fn keep_running(shared: SharedContext) {
     loop {
         for segment in shared.ownership.served() {
             let topic = segment.id().topic;
+            let is_watched = shared.metadata_cache.has_always_on(topic);
             for (id, known) in segment.known_subscriptions() {
                 let has_letters = segment.ledger().dead_letters(id).is_some_and(|one| one.waiting);
                 let must_start =
                     (has_letters || known.is_always_on) && !segment.dispatchers().runs(id);
                 // A change during the segment's load reached neither the load nor the segment.
-                let key = (topic, known.name);
+                let name = &known.name;
                 let is_behind =
-                    shared.metadata_cache.subscription_revision(&key) > Some(known.revision);
-                if (must_start || (is_behind && has_changed(&shared, &segment, &key.1)))
-                    && let Err(refusal) = reread(&shared, &segment, &key.1).await
+                    (is_watched || known.is_always_on) && has_changed(&shared, &segment, name);
+                if (must_start || is_behind)
+                    && let Err(refusal) = reread(&shared, &segment, name).await
                 {
-                    tracing::warn!(%topic, subscription = %key.1, %refusal, "failed to start a dispatcher that has work without clients; will retry");
+                    tracing::warn!(%topic, subscription = %name, %refusal, "failed to start a dispatcher that has work without clients; will retry");
                 }
             }
             consume_budget().await;

@@ -213,8 +213,8 @@ async fn check_queue(shared: &SharedContext, open: &OpenConsume) -> Result<(), R
     if has_filter || open.alone || open.stopped || open.as_queue {
         shared.knows_queues().await?;
     }
-    let kind = open.settings.as_ref().map(|settings| settings.r#type()).unwrap_or_default();
-    lifecycle::check_queue(shared, open.queue.as_ref(), kind).await
+    // Shared subscriptions allow every setting. The real type is checked if the subscription is created.
+    lifecycle::check_queue(shared, open.queue.as_ref(), SubscriptionType::Shared).await
 }
 
 fn check_whole_batches(open: &OpenConsume) -> Result<(), Refusal> {
@@ -295,6 +295,8 @@ async fn subscription(
         Err(refusal) if refusal.reason != Reason::SubscriptionNotFound => return Err(refusal),
         _ => {}
     }
+    let kind = settings.as_ref().map(|settings| settings.r#type()).unwrap_or_default();
+    lifecycle::check_queue(shared, open.queue.as_ref(), kind).await?;
     let _turn = connection.tenant().take(Pool::Changes, 1).await;
     let letters_by = match &settings {
         Some(settings) => {
