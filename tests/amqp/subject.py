@@ -42,9 +42,9 @@ class Subject:
     def delete_exchange(self, name: str, if_unused: bool) -> None:
         self._channel.exchange_delete(name, if_unused)
 
-    def declare_queue(self, name: str, is_exclusive: bool, arguments: Table) -> Table:
-        declared = self._channel.queue_declare(name, durable=not is_exclusive, exclusive=is_exclusive, arguments=arguments).method
-        return {"ready": declared.message_count, "consumers": declared.consumer_count}
+    def declare_queue(self, name: str, is_exclusive: bool, arguments: Table) -> None:
+        """Without its count of messages, which in RabbitMQ can overtake a requeue. The counts of get, purge and delete cannot."""
+        self._channel.queue_declare(name, durable=not is_exclusive, exclusive=is_exclusive, arguments=arguments)
 
     def delete_queue(self, name: str, if_empty: bool) -> Table:
         return {"deleted": self._channel.queue_delete(name, if_empty=if_empty).method.message_count}
@@ -82,7 +82,9 @@ class Subject:
         self._channel.close()
         self._open()
 
-    def dead_letters(self, queue: str, count: int) -> list[Table]:
-        """They travel on their own, so they are waited for, and their order across queues is left open."""
+    def dead_letters(self, queue: str, count: int = 0) -> list[Table]:
+        """Waits for `count` of them, and takes all. Their order across queues is left open."""
         letters = [shown(*next_of(self._channel, queue)) for _ in range(count)]
+        while found := get(self._channel, queue):
+            letters.append(shown(*found))
         return sorted(letters, key=lambda letter: (letter["body"], letter["headers"]["x-first-death-queue"]))

@@ -25,9 +25,9 @@ def test_a_random_sequence_gets_rabbitmqs_answers(reference: RabbitMQ, server: S
         steps: list[str] = []
 
         def compare(step: str, *arguments: object) -> Any:
-            if step == "dead_letters":
-                arguments = (*arguments, expected.run("declare_queue", (*arguments, False, {}))["ready"])
             answer = expected.run(step, arguments)
+            if step == "dead_letters":
+                arguments = (*arguments, len(answer))
             steps.append(f"{len(steps):4} {step}{arguments} -> {answer}")
             try:
                 found = tested.run(step, arguments)

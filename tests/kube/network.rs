@@ -145,7 +145,7 @@ async fn the_crds_of_the_gateway_api_and_of_keda_accept_the_routes_and_the_examp
     for block in page.split("```yaml").skip(1) {
         objects.extend(documents(block.split_once("```").expect("its end").0));
     }
-    assert_eq!(objects.len(), 8);
+    assert_eq!(objects.len(), 10);
     for object in &objects {
         is_accepted_unchanged(&kubernetes, object).await;
     }
