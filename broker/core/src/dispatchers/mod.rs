@@ -113,6 +113,22 @@ pub(crate) enum Command {
     Resume,
 }
 
+impl Command {
+    /// Whether it comes from a consumer, so that the subscription is not idle.
+    pub(crate) fn is_use(&self) -> bool {
+        matches!(
+            self,
+            Self::Attach(_)
+                | Self::Settle(..)
+                | Self::SettleIn(..)
+                | Self::Pull(..)
+                | Self::Await(..)
+                | Self::Commit(..)
+                | Self::NoteUse
+        )
+    }
+}
+
 /// A dispatcher's state, as metrics and the admin API show it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Seen {

@@ -155,6 +155,7 @@ impl Dispatcher {
 
     fn count_events(&mut self, tally: Tally) {
         self.count_ignored_delays(tally.delays_ignored);
+        self.count_removed(&tally);
         let metrics = &self.shared.metrics;
         metrics.redeliveries.inc_by(tally.redelivered);
         metrics.dead_letters.inc_by(tally.dead_lettered);
@@ -187,6 +188,7 @@ impl Dispatcher {
             seen.blocked =
                 next.filter(|by| *by != HeldBy::Nothing).map(|by| held_by(by).as_str_name());
         }
+        self.report_to_segment(&mut seen, consumers);
         seen.delayed = delayed;
         seen.dead_letters = self.core.dead_letters();
         if seen.consumers as u64 != consumers || self.core.kind() == Kind::Failover {

@@ -18,6 +18,7 @@ impl Dispatcher {
             credit_bytes: consumer.credit_bytes,
             held_messages: consumer.held,
         });
+        let removed = self.segment.dispatchers().removed(self.id);
         self.with_external_consumer(SegmentExplained {
             segment: self.segment.id().segment,
             broker: self.shared.config.id.clone(),
@@ -32,7 +33,9 @@ impl Dispatcher {
             evicted: self.segment.ledger().evicted(self.id),
             delays_ignored: self.ignored_delays(),
             stable_offset: Some(self.segment.ledger().stable_offset().0.min(explained.end)),
-            ..SegmentExplained::default()
+            filtered: removed.filtered,
+            expired: removed.expired,
+            overflowed: removed.overflowed,
         })
     }
 

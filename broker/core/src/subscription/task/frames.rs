@@ -55,7 +55,10 @@ impl Dispatcher {
             }
             Some(Frame::Flush(_)) => self.flush(),
             Some(Frame::Stop(_)) => self.stop_deliveries(consumer),
-            Some(Frame::Take(_)) => self.take_one(consumer),
+            Some(Frame::Take(_)) => {
+                self.note_use();
+                self.take_one(consumer);
+            }
             Some(Frame::Leave(_)) => self.ends(consumer, Ending::Left),
             Some(Frame::Open(_)) => self.out_of_turn(consumer, "the stream is already open"),
             None => self.out_of_turn(consumer, "a frame of an unknown kind"),
@@ -155,6 +158,9 @@ impl Dispatcher {
     }
 
     pub(super) fn command(&mut self, command: Command) {
+        if command.is_use() {
+            self.note_use();
+        }
         match command {
             Command::Attach(attach) => self.attach(*attach),
             Command::Settle(wanted, answer) => {

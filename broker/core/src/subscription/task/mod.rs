@@ -7,12 +7,13 @@
 //! - `modes`: consumers that take whole batches, or read the compacted view;
 //! - `queue`: the subscription's rules, and the frames and calls of queues; `queued`: a batch with the results of the filter;
 //! - `carry_out`: the core's actions; `reads`: batches into memory, within the broker's budget; `again`: pauses after failures;
-//! - `explain`: why messages are not delivered;
+//! - `explain`: why messages are not delivered; `always_on`: the reports of a dispatcher that runs without clients;
 //! - `delays`: memory for messages that are due soon, and delays that are ignored;
 //! - `transactions`: acks in transactions, and their outcomes;
 //! - `external`: the commits of an external consumer, which excludes native ones.
 
 mod again;
+mod always_on;
 mod carry_out;
 mod delays;
 mod events;
@@ -55,7 +56,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{dead_letters::DeadLetters, durable, handle::Signer};
 use crate::{
-    catalog::{Limit, Subscription},
+    catalog::{Limit, Subscription, queue_settings::is_always_on},
     context::{SharedContext, shutting_down},
     dispatchers::{Command, Seen, SettingsRead, deleted, policy, rules},
     errors::Refusal,
@@ -170,6 +171,8 @@ pub(super) struct Dispatcher {
     /// The earliest time of the next check of the cursor.
     cursor_due: Instant,
     idle_since: Option<Instant>,
+    /// It is idle and has forgotten its consumers, but stays for its filter, expiry or length limit.
+    is_resting: bool,
     /// The last logged reason for a failed record of the dispatcher itself.
     reported_failure: Option<Reason>,
     /// The dispatcher has logged that this subscription ignores delays.
@@ -255,6 +258,7 @@ impl Dispatcher {
             records_again: Again::default(),
             cursor_due: began + CURSOR_EVERY,
             idle_since: None,
+            is_resting: false,
             reported_failure: None,
             reported_ignored_delays: false,
             look_due: began,
@@ -301,8 +305,11 @@ impl Dispatcher {
             self.look_at_outcomes();
             self.step();
             if self.has_been_idle() {
-                Box::pin(self.forget_consumers()).await;
-                if leave(sources.commands) {
+                if !self.is_resting {
+                    Box::pin(self.forget_consumers()).await;
+                }
+                self.is_resting = is_always_on(&self.queue);
+                if !self.is_resting && leave(sources.commands) {
                     return None;
                 }
             }
@@ -527,7 +534,7 @@ impl Dispatcher {
     /// Whether the dispatcher has been idle for some time. Until then it keeps running, to serve consecutive calls.
     fn has_been_idle(&mut self) -> bool {
         if !self.is_deserted() || !self.core.is_idle() {
-            self.idle_since = None;
+            (self.idle_since, self.is_resting) = (None, false);
             return false;
         }
         *self.idle_since.get_or_insert(self.now) + IDLE_MAX <= self.now

@@ -1,0 +1,50 @@
+//! The work for a subscription with a filter, expiry or a length limit: its dispatcher stays while the segment is loaded, and reports
+//! the subscription's length, its idle time and the messages that it removes.
+
+use geminga_dispatcher::Tally;
+use geminga_managed_ledger::{Length, LengthBelow};
+use geminga_proto::{ids::Offset, v1::Overflow};
+
+use super::Dispatcher;
+use crate::dispatchers::{Removed, Seen};
+
+impl Dispatcher {
+    /// Starts the idle time again.
+    pub(super) fn note_use(&self) {
+        if self.queue.expires_ms > 0 {
+            self.seen.lock().used_at = Some(self.now);
+        }
+    }
+
+    /// Call it before `seen` gets the current number of consumers: the turn in which the last one leaves is a use too.
+    pub(super) fn report_to_segment(&self, seen: &mut Seen, consumers: u64) {
+        if self.queue.expires_ms == 0 {
+            seen.used_at = None;
+        } else if consumers > 0 || seen.consumers > 0 || seen.used_at.is_none() {
+            seen.used_at = Some(self.now);
+        }
+        if self.queue.overflow() == Overflow::Reject {
+            let length = self.core.length();
+            let report = LengthBelow {
+                length: Length { messages: length.messages, bytes: length.bytes },
+                below: Offset(length.end),
+                bytes_below: Offset(length.scouted),
+            };
+            self.segment.ledger().report_length(self.id, report);
+        }
+    }
+
+    pub(super) fn count_removed(&self, tally: &Tally) {
+        let (filtered, expired, overflowed) = (tally.filtered, tally.expired, tally.overflowed);
+        if filtered + expired + overflowed == 0 {
+            return;
+        }
+        let metrics = &self.shared.metrics;
+        metrics.filtered.inc_by(filtered);
+        metrics.expired.inc_by(expired);
+        metrics.overflowed.inc_by(overflowed);
+        self.segment
+            .dispatchers()
+            .count_removed(self.id, Removed { filtered, expired, overflowed });
+    }
+}
