@@ -103,6 +103,12 @@ async fn store(
         {
             Ok(())
         }
+        // An earlier try arrived late. The next one starts from the queue's last sequence.
+        Err(refusal)
+            if matches!(refusal.reason, Reason::SequenceConflict | Reason::OutOfSequence) =>
+        {
+            Err(Refusal::new(Reason::Busy, refusal.message))
+        }
         stored => stored,
     }
 }
