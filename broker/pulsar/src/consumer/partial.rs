@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use geminga_proto::names::SubscriptionName;
+use geminga_proto::{names::SubscriptionName, v1::QueueSettings};
 use tokio::time::timeout;
 
 use super::Consumer;
@@ -25,13 +25,16 @@ impl Consumer {
             let stored = timeout(STORE_WAIT_MAX, stored).await;
             self.has_batch_index_acks = Some(matches!(stored, Ok(Ok(true))));
         }
-        self.log.compacted || self.has_batch_index_acks == Some(true) || self.has_filter(&name)
+        self.log.compacted
+            || self.has_batch_index_acks == Some(true)
+            || self.has_queue_settings(&name)
     }
 
-    /// A filter may be set while the consumer runs.
-    fn has_filter(&self, name: &SubscriptionName) -> bool {
+    /// A filter, a TTL or a length limit may be set while the consumer runs.
+    fn has_queue_settings(&self, name: &SubscriptionName) -> bool {
         let (core, topic) = (&self.log.client.pulsar.core, &self.log.partition.name.topic);
-        core.ready_subscription(topic, name).is_some_and(|found| !found.1.queue.filter.is_empty())
+        core.ready_subscription(topic, name)
+            .is_some_and(|found| found.1.queue != QueueSettings::default())
     }
 
     /// Call this before the consumer's first ack of a part of a batch is settled.
