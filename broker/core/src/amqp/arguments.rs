@@ -215,7 +215,7 @@ impl Definition {
         self.text(DEAD_LETTER_EXCHANGE)
     }
 
-    pub(super) fn dead_letter_key(&self) -> Option<&str> {
+    pub(crate) fn dead_letter_key(&self) -> Option<&str> {
         self.text(DEAD_LETTER_KEY)
     }
 
@@ -226,14 +226,12 @@ impl Definition {
 
     /// The settings of its subscription.
     pub(crate) fn settings(&self) -> (SubscriptionSettings, QueueSettings) {
-        let is_single = self.get("x-single-active-consumer") == Some(&Value::Bool(true));
-        let kind = if is_single { SubscriptionType::Failover } else { SubscriptionType::Shared };
         // The limit counts redeliveries, and only quorum queues have one.
         let redeliveries = self.limit("x-delivery-limit").unwrap_or(DELIVERY_LIMIT);
         let attempts =
             u32::try_from(redeliveries.saturating_add(1)).ok().filter(|_| self.is_quorum());
         let settings = SubscriptionSettings {
-            r#type: kind.into(),
+            r#type: SubscriptionType::Shared.into(),
             retry: Some(RetryPolicy {
                 attempts_max: attempts.unwrap_or(0),
                 ..RetryPolicy::default()
@@ -244,7 +242,6 @@ impl Definition {
                 .min(CONSUMER_TIMEOUT_MS_MAX),
         };
         let priority_max = match self.limit("x-max-priority") {
-            _ if is_single => 0,
             _ if self.is_quorum() => PRIORITY_MAX,
             asked => asked.unwrap_or(0).min(PRIORITY_MAX.into()) as u32,
         };
@@ -254,12 +251,16 @@ impl Definition {
             backlog_max_messages: self.limit("x-max-length"),
             backlog_max_bytes: self.limit("x-max-length-bytes"),
             expires_ms: self.limit("x-expires").unwrap_or(0),
-            keeps_active: is_single,
+            keeps_active: self.get("x-single-active-consumer") == Some(&Value::Bool(true)),
             ..QueueSettings::default()
         };
-        if self.dead_letter_exchange().is_some() {
-            queue.set_expired(ExpiredAction::DeadLetter);
-        }
+        // With an explicit action, the messages' own TTLs also run while the queue has no consumers.
+        let has_exchange = self.dead_letter_exchange().is_some();
+        queue.set_expired(if has_exchange {
+            ExpiredAction::DeadLetter
+        } else {
+            ExpiredAction::Drop
+        });
         let is_limited = queue.backlog_max_messages.or(queue.backlog_max_bytes).is_some();
         if is_limited && self.text("x-overflow") == Some("reject-publish") {
             queue.set_overflow(Overflow::Reject);

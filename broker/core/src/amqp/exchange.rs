@@ -5,6 +5,7 @@ use std::{
     ops::Bound,
 };
 
+use bytes::Bytes;
 use geminga_proto::{key_hash::key_hash, storage::v1::AmqpExchange};
 
 use super::table::{Table, Value};
@@ -60,6 +61,11 @@ impl Kind {
     }
 }
 
+/// The alternate exchange that the arguments or the policy of an exchange name.
+pub(crate) fn alternate_in(table: &Table) -> Option<&str> {
+    table.get(ALTERNATE)?.as_str()
+}
+
 /// An exchange with the bindings whose source it is.
 #[derive(Clone, Debug)]
 pub(crate) struct Exchange {
@@ -74,7 +80,7 @@ pub(crate) struct Exchange {
 impl Exchange {
     /// None for a type that this version does not know.
     pub(super) fn new(stored: AmqpExchange) -> Option<Self> {
-        let named = |table| Some(Table::of_stored(table).get(ALTERNATE)?.as_str()?.to_owned());
+        let named = |table: &Bytes| alternate_in(&Table::of_stored(table)).map(str::to_owned);
         let alternate = named(&stored.arguments).or_else(|| named(&stored.policy));
         Some(Self {
             kind: Kind::parse(&stored.r#type)?,
@@ -141,7 +147,7 @@ impl Exchange {
                 under("").filter(|binding| has_headers(&binding.arguments, headers)).collect()
             }
             Kind::ModulusHash => {
-                let hash = key_hash(keys.first().map_or("", |key| key).as_bytes()) as usize;
+                let hash = key_hash(keys.first().copied().unwrap_or("").as_bytes()) as usize;
                 let at = hash.checked_rem(self.bindings.get("").map_or(0, BTreeMap::len));
                 at.and_then(|at| under("").nth(at)).into_iter().collect()
             }

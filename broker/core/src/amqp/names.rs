@@ -45,6 +45,11 @@ pub(crate) fn topic_of(namespace: &NamespaceName, name: &str) -> TopicName {
     TopicName::parse(&format!("{namespace}/{topic}")).expect("it is escaped and short enough")
 }
 
+/// The name of an exclusive queue that the server has named, from the address of its inbox.
+pub(crate) fn generated_name(inbox: &TopicName) -> String {
+    format!("{GENERATED}{}", inbox.topic())
+}
+
 /// 128 bits of SHA-256, as hexadecimal digits.
 pub(super) fn hash(bytes: &[u8]) -> String {
     Sha256::digest(bytes).iter().take(16).map(|byte| format!("{byte:02x}")).collect()

@@ -24,7 +24,8 @@ impl Topology {
         keys[1..].sort_unstable();
         keys.dedup();
         let listed = |name: &str| self.queues.get(name).map(|queue| Arc::clone(&queue.destination));
-        let (mut queues, mut open, mut visited) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let mut queues: Vec<Arc<Destination>> = Vec::new();
+        let (mut open, mut visited) = (Vec::<&str>::new(), BTreeSet::new());
         let mut next = Some(message.exchange.as_str());
         while let Some(name) = next {
             if name.is_empty() {

@@ -13,6 +13,7 @@ use geminga_metadata::keys::AmqpEntry as Entry;
 use geminga_proto::{
     ids::TopicId,
     inbox::InboxAddress,
+    index::PRIORITY_MAX,
     names::{NamespaceName, TopicName},
     storage::v1::{AmqpBinding, AmqpExchange, AmqpQueue},
 };
@@ -64,6 +65,13 @@ pub(crate) struct Destination {
     pub id: Option<TopicId>,
     pub queue: String,
     pub default_priority: u8,
+}
+
+impl Destination {
+    /// The priority with which it stores a message that has this property.
+    pub(super) fn priority_of(&self, property: Option<u8>) -> u32 {
+        u32::from(property.unwrap_or(self.default_priority)).min(PRIORITY_MAX)
+    }
 }
 
 /// A queue that was declared or bound.

@@ -1,0 +1,379 @@
+//! Stores routed messages. A broker has one lane for each queue that it is publishing to, for all its connections.
+//!
+//! A lane has one batch in flight, gathers what arrives meanwhile, and repeats a batch until it is answered. Its sequences let the
+//! queue's owner store a repeated batch once. So messages keep their order, and a publisher does not notice that a queue moves.
+
+use std::{
+    collections::{BTreeMap, VecDeque, btree_map::Entry},
+    pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+    },
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures::FutureExt;
+use geminga_proto::{
+    ids::{SegmentId, TopicId},
+    index::Schedule,
+    internal::v1::segment_request::{StoreRouted, Verb},
+    key_hash::key_hash,
+    names::TopicName,
+    reason::{Reason, Retry},
+    v1::{Batch, PayloadFormat, PublishRequest, RecordBatch, RecordIndex},
+};
+use geminga_runtime::{
+    budget::{ByteBudget, Permit},
+    telemetry::TraceContext,
+};
+use parking_lot::Mutex;
+use prost::Message as _;
+use tokio::{
+    sync::oneshot,
+    time::{Instant, sleep},
+};
+
+use super::{
+    record::{Copies, Message},
+    topology::Destination,
+};
+use crate::{
+    config::Limits,
+    context::SharedContext,
+    errors::Refusal,
+    limits::{Pool, Share, Tenant},
+    listener::Connection,
+    relay,
+    subscription::publish_anywhere,
+};
+
+/// A batch of several messages has at most this size.
+const BATCH_BYTES_MAX: u64 = 1 << 20;
+/// The memory of a message beside its record, and of its place in one lane.
+const MESSAGE_BYTES: u64 = 256;
+const PLACE_BYTES: u64 = 16;
+/// Pauses between the attempts to store a batch.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// A message that could not be stored for this long is refused.
+const GIVE_UP_AFTER: Duration = Duration::from_secs(300);
+
+/// The result of a publish.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// Each of its queues has it; one that is not exclusive has it on disk.
+    Stored,
+    /// It reached no queue.
+    Unroutable,
+    /// One of its queues may not have it. The others keep it.
+    Refused,
+}
+
+/// The pending result of a publish. The publish goes on if this is dropped.
+#[derive(Debug)]
+pub struct Confirm(Option<oneshot::Receiver<Outcome>>);
+
+impl Confirm {
+    /// Whether the message matched no queue. If all its queues turn out to be gone, only the result says so.
+    #[must_use]
+    pub fn is_unroutable(&self) -> bool {
+        self.0.is_none()
+    }
+}
+
+impl Future for Confirm {
+    type Output = Outcome;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Outcome> {
+        match &mut self.0 {
+            None => Poll::Ready(Outcome::Unroutable),
+            Some(answer) => {
+                answer.poll_unpin(context).map(|outcome| outcome.unwrap_or(Outcome::Refused))
+            }
+        }
+    }
+}
+
+/// A message on its way. Its lanes share it, and the last one to drop it sends the outcome.
+#[derive(Debug)]
+struct Pending {
+    /// A payload of this one record.
+    payload: Bytes,
+    priority: Option<u8>,
+    ttl_ms: Option<u64>,
+    /// Its trace, if that is recorded.
+    trace: Option<String>,
+    since: Instant,
+    /// The number of its queues, of those that have stored it, and of those that are gone.
+    queues: usize,
+    stored: AtomicUsize,
+    gone: AtomicUsize,
+    answer: Option<oneshot::Sender<Outcome>>,
+    _memory: (Permit, Share, Permit),
+}
+
+impl Drop for Pending {
+    fn drop(&mut self) {
+        let outcome = match (*self.stored.get_mut(), *self.gone.get_mut()) {
+            (stored, gone) if stored + gone < self.queues => Outcome::Refused,
+            (0, _) => Outcome::Unroutable,
+            _ => Outcome::Stored,
+        };
+        if let Some(answer) = self.answer.take() {
+            let _or_unawaited = answer.send(outcome);
+        }
+    }
+}
+
+/// A topic, by its id too, or an inbox.
+type LaneKey = (Option<TopicId>, TopicName);
+
+#[derive(Debug)]
+pub(crate) struct Lanes {
+    /// The waiting messages of each lane. A lane is here for as long as its task runs.
+    waiting: Mutex<BTreeMap<LaneKey, VecDeque<Arc<Pending>>>>,
+    /// Each run of a broker is one producer. Its sequences rise across all lanes, so a lane keeps no state while it is idle.
+    producer: String,
+    next_sequence: AtomicU64,
+    /// The memory of the waiting messages, and that of the batches in flight, which are copies.
+    messages: ByteBudget,
+    batches: ByteBudget,
+}
+
+impl Lanes {
+    pub(crate) fn new(instance: &[u8], limits: &Limits) -> Arc<Self> {
+        let instance: String = instance.iter().map(|byte| format!("{byte:02x}")).collect();
+        Arc::new(Self {
+            waiting: Mutex::default(),
+            producer: format!("amqp~{instance}"),
+            next_sequence: AtomicU64::new(1),
+            messages: ByteBudget::new(limits.broker_bytes_max),
+            batches: ByteBudget::new(limits.broker_bytes_max / 2),
+        })
+    }
+}
+
+/// The connection and the tenant whose memory a message uses until all its queues have answered.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sender<'a>(pub &'a Connection, pub &'a Tenant);
+
+/// Waits for memory, then puts a message into the lanes of its queues. Cancel-safe.
+///
+/// # Errors
+/// MESSAGE_TOO_LARGE; INVALID_REQUEST for its expiration.
+pub(crate) async fn enqueue(
+    shared: &SharedContext,
+    Sender(connection, tenant): Sender<'_>,
+    (message, copies): (&Message, &Copies),
+    queues: Vec<Arc<Destination>>,
+) -> Result<Confirm, Refusal> {
+    let (ttl_ms, record) = (message.ttl_ms()?, message.record(copies));
+    let trace = record.headers.get(TraceContext::HEADER);
+    let trace = trace
+        .filter(|trace| TraceContext::parse(trace).is_ok_and(|trace| trace.is_sampled()))
+        .cloned();
+    let payload = Bytes::from(RecordBatch { records: vec![record] }.encode_to_vec());
+    let (bytes, most) = (payload.len() as u64, shared.config.limits.message_bytes_max);
+    if bytes > most {
+        let text =
+            format!("message size {bytes}, with its properties, is larger than max size {most}");
+        return Err(Refusal::new(Reason::MessageTooLarge, text).with("message_bytes_max", most));
+    }
+    if queues.is_empty() {
+        shared.metrics.exchanges.count_routed("unroutable", 1);
+        return Ok(Confirm(None));
+    }
+    let lanes = shared.attached::<Arc<Lanes>>();
+    let held = bytes + MESSAGE_BYTES + PLACE_BYTES * queues.len() as u64;
+    let memory = (
+        connection.bytes().acquire(held).await,
+        tenant.take(Pool::PublishBytes, held).await,
+        lanes.messages.acquire(held).await,
+    );
+    let (answer, confirm) = oneshot::channel();
+    let pending = Arc::new(Pending {
+        payload,
+        priority: message.properties.priority,
+        ttl_ms,
+        trace,
+        since: Instant::now(),
+        queues: queues.len(),
+        stored: AtomicUsize::new(0),
+        gone: AtomicUsize::new(0),
+        answer: Some(answer),
+        _memory: memory,
+    });
+    for queue in queues {
+        let is_new = match lanes.waiting.lock().entry((queue.id, queue.topic.clone())) {
+            Entry::Occupied(mut lane) => {
+                lane.get_mut().push_back(Arc::clone(&pending));
+                false
+            }
+            Entry::Vacant(lane) => {
+                lane.insert(VecDeque::from([Arc::clone(&pending)]));
+                true
+            }
+        };
+        if is_new {
+            shared.tasks.spawn("AMQP lane", run(Arc::clone(shared), queue));
+        }
+    }
+    Ok(Confirm(Some(confirm)))
+}
+
+async fn run(shared: SharedContext, queue: Arc<Destination>) {
+    let (lanes, limits) = (shared.attached::<Arc<Lanes>>(), &shared.config.limits);
+    let key = (queue.id, queue.topic.clone());
+    loop {
+        let messages: Vec<_> = {
+            let mut waiting = lanes.waiting.lock();
+            let Some(lane) = waiting.get_mut(&key).filter(|lane| !lane.is_empty()) else {
+                waiting.remove(&key);
+                return;
+            };
+            let mut bytes = 0;
+            let fitting =
+                lane.iter().take(limits.batch_records_max as usize).take_while(|message| {
+                    bytes += message.payload.len() as u64;
+                    bytes <= BATCH_BYTES_MAX.min(limits.batch_bytes_max)
+                });
+            let count = fitting.count().max(1);
+            lane.drain(..count).collect()
+        };
+        Box::pin(store_all(&shared, &queue, &messages)).await;
+    }
+}
+
+/// Stores as many of the messages as the queue takes. A batch that is refused for some of its messages is halved.
+async fn store_all(shared: &SharedContext, queue: &Destination, messages: &[Arc<Pending>]) {
+    let metrics = &shared.metrics.exchanges;
+    let first =
+        shared.attached::<Arc<Lanes>>().next_sequence.fetch_add(messages.len() as u64, Relaxed);
+    let (mut done, mut count, mut pause) = (0, messages.len(), PAUSE_MIN);
+    let segment = segment_of(shared, queue);
+    while done < messages.len() {
+        let rest = &messages[done..];
+        count = count.min(rest.len());
+        let refusal =
+            match store(shared, (queue, segment), &rest[..count], first + done as u64).await {
+                Err(refusal) if !is_overtaken(&refusal) => refusal,
+                _ => {
+                    for message in &rest[..count] {
+                        message.stored.fetch_add(1, Relaxed);
+                    }
+                    metrics.count_routed("stored", count as u64);
+                    done += count;
+                    continue;
+                }
+            };
+        let is_full = matches!(refusal.reason, Reason::SubscriptionFull | Reason::InboxFull);
+        let refused = match refusal.reason {
+            Reason::TopicNotFound | Reason::SegmentNotFound | Reason::InboxGone => {
+                for message in rest {
+                    message.gone.fetch_add(1, Relaxed);
+                }
+                return metrics.count_routed("queue_gone", rest.len() as u64);
+            }
+            Reason::BacklogQuota => rest.len(),
+            _ if is_full && (count == 1 || fact(&refusal, "free_messages") == Some("0")) => {
+                rest.len()
+            }
+            reason if is_full || reason.retry() == Retry::Never => {
+                if count > 1 {
+                    count /= 2;
+                    continue;
+                }
+                1
+            }
+            _ if rest[0].since.elapsed() < GIVE_UP_AFTER => {
+                tracing::debug!(topic = %queue.topic, %refusal, "failed to store AMQP messages; will retry");
+                sleep(pause).await;
+                pause = (pause * 2).min(PAUSE_MAX);
+                continue;
+            }
+            _ => {
+                tracing::warn!(topic = %queue.topic, messages = rest.len(), %refusal, "gave up storing AMQP messages");
+                rest.len()
+            }
+        };
+        shared.count_refusal(&refusal);
+        metrics.count_routed("refused", refused as u64);
+        done += refused;
+    }
+}
+
+fn fact<'a>(refusal: &'a Refusal, name: &str) -> Option<&'a str> {
+    refusal.facts.iter().find(|fact| fact.0 == name).map(|fact| fact.1.as_str())
+}
+
+/// The queue has a later sequence of this lane. That can only be an unanswered attempt with these messages and more.
+fn is_overtaken(refusal: &Refusal) -> bool {
+    refusal.reason == Reason::SequenceConflict && fact(refusal, "overtaken_by").is_some()
+}
+
+/// Of a topic with several segments each broker uses one, so that its publishers' messages stay in order. None for an inbox.
+fn segment_of(shared: &SharedContext, queue: &Destination) -> Option<SegmentId> {
+    let topic = queue.id?;
+    let segments = shared.metadata_cache.with_topic(topic, |topic| topic.segments.len() as u32);
+    Some(SegmentId {
+        topic,
+        segment: key_hash(shared.config.id.as_bytes()) % segments.unwrap_or(1).max(1),
+    })
+}
+
+/// One attempt. A topic is named by its id, so that a late batch neither creates it again nor reaches its successor.
+async fn store(
+    shared: &SharedContext,
+    (queue, segment): (&Destination, Option<SegmentId>),
+    messages: &[Arc<Pending>],
+    first: u64,
+) -> Result<(), Refusal> {
+    let lanes = shared.attached::<Arc<Lanes>>();
+    let bytes: u64 = messages.iter().map(|message| message.payload.len() as u64).sum();
+    let _memory = lanes.batches.acquire(bytes).await;
+    let (producer, batch) = (lanes.producer.clone(), Some(batch_of(queue, messages, first)));
+    if let Some(id) = segment {
+        let verb = Verb::StoreRouted(StoreRouted { producer, batch, of_clients: true });
+        return Box::pin(relay::ask(shared, id, verb)).await.map(drop);
+    }
+    let topic = queue.topic.to_string();
+    let request = PublishRequest {
+        topic,
+        segment: None,
+        producer_name: producer,
+        batch,
+        sequences_have_gaps: true,
+    };
+    let own = Connection::internal(&shared.config.limits);
+    Box::pin(publish_anywhere(shared, &own, request)).await.map(drop)
+}
+
+fn batch_of(queue: &Destination, messages: &[Arc<Pending>], first: u64) -> Batch {
+    let payload: Bytes = match messages {
+        [only] => only.payload.clone(),
+        _ => {
+            messages.iter().map(|message| &message.payload[..]).collect::<Vec<_>>().concat().into()
+        }
+    };
+    let mut index = RecordIndex { key_hash: vec![0; messages.len()], ..RecordIndex::default() };
+    index.set_schedules(messages.iter().map(|message| Schedule {
+        deliver_at_ms: 0,
+        priority: queue.priority_of(message.priority),
+        ttl_ms: message.ttl_ms,
+    }));
+    Batch {
+        prev_sequence: first - 1,
+        lo_sequence: first,
+        hi_sequence: first + messages.len() as u64 - 1,
+        count: messages.len() as u32,
+        format: PayloadFormat::Native.into(),
+        uncompressed_size: payload.len() as u32,
+        index: Some(index),
+        payload,
+        traceparent: messages.iter().find_map(|message| message.trace.clone()).unwrap_or_default(),
+        ..Batch::default()
+    }
+}

@@ -1,0 +1,142 @@
+//! Removes from the topology what has ended without a call: routers whose broker is gone, their exclusive queues, queues whose
+//! subscription has expired or was deleted by another protocol, and void bindings.
+
+use std::{sync::Arc, time::Duration};
+
+use geminga_metadata::{Revision, Txn, keys};
+use geminga_proto::{
+    names::NamespaceName,
+    storage::v1::{Broker, amqp_routers::Router},
+};
+use tokio::{task::coop::consume_budget, time::timeout};
+
+use super::{
+    changes::{change, write},
+    names::subscription,
+    plans::Plan,
+    queues::{find_stored, unregister_inboxes},
+    replica::{Replica, State, lease},
+    topology::{Destination, Topology},
+};
+use crate::{catalog::Record, context::SharedContext, errors::Refusal};
+
+/// The void bindings that one round deletes in a namespace, beside those that each transaction takes along.
+const VOID_AT_ONCE: usize = 50;
+
+pub(super) async fn run(shared: SharedContext) {
+    let (replica, mut swept) = (Replica::of(&shared), None);
+    loop {
+        let _or_due = timeout(lease(&shared) / 10, replica.has_work.notified()).await;
+        let is_current = replica.is_current(&replica.state.read());
+        if !is_current {
+            continue;
+        }
+        let round =
+            timeout(shared.config.limits.unary_deadline, Box::pin(round(&shared, &mut swept)));
+        if let Ok(Err(refusal)) = round.await {
+            tracing::debug!(%refusal, "failed to clean up the AMQP topology; will retry");
+        }
+    }
+}
+
+/// `swept` has the versions of the topology, the topics and the subscriptions at the last complete sweep.
+async fn round(
+    shared: &SharedContext,
+    swept: &mut Option<(Option<Revision>, u64, u64)>,
+) -> Result<(), Refusal> {
+    let replica = Replica::of(shared);
+    loop {
+        let first = replica.ended.lock().first().cloned();
+        let Some(ended) = first else { break };
+        unregister_inboxes(shared, ended.1.topic().namespace(), std::slice::from_ref(&ended))
+            .await?;
+        // Others only append.
+        replica.ended.lock().swap_remove(0);
+    }
+    evict(shared).await?;
+    let (is_first, version) = {
+        let state = replica.state.read();
+        let first = state.routers.iter().find(|router| !router.evicted);
+        (
+            first.is_some_and(|router| router.instance == replica.instance),
+            state.version.map(|(version, _)| version),
+        )
+    };
+    let cache = &shared.metadata_cache;
+    let topics = *cache.version().borrow();
+    let subscriptions = *cache.subscriptions_version().borrow();
+    let versions = Some((version, topics, subscriptions));
+    if is_first && *swept != versions {
+        let namespaces: Vec<_> = replica.state.read().topologies.keys().cloned().collect();
+        for namespace in &namespaces {
+            sweep(shared, namespace).await?;
+        }
+        *swept = versions;
+    }
+    Ok(())
+}
+
+/// Marks the routers whose broker is no longer registered, and removes them a lease later.
+async fn evict(shared: &SharedContext) -> Result<(), Refusal> {
+    let replica = Replica::of(shared);
+    let (mut suspects, mut gone) = (replica.state.read().routers.clone(), Vec::new());
+    let has_evicted = suspects.iter().any(|router| router.evicted);
+    let members = shared.ownership.members();
+    suspects.retain(|router| {
+        !router.evicted
+            && router.instance != replica.instance
+            && !members.is_registered(&router.broker, &router.instance)
+    });
+    for router in suspects {
+        let (_, found) = shared.catalog.store().get(&keys::broker(&router.broker)).await?;
+        let registered = found.as_ref().map(Broker::decode_value).transpose()?;
+        if registered.is_none_or(|broker| broker.instance != router.instance) {
+            tracing::info!(broker = router.broker, "evicting an AMQP router whose broker is gone");
+            gone.push(router.instance);
+        }
+    }
+    if gone.is_empty() && !has_evicted {
+        return Ok(());
+    }
+    let plan = |state: &State, routers: &mut Vec<Router>| {
+        routers.retain_mut(|router| {
+            router.evicted |= gone.contains(&router.instance);
+            let evicted_at = state.evicted_at.get(&router.instance);
+            evicted_at.is_none_or(|at| at.elapsed() < Duration::from_millis(router.lease_ms))
+        });
+        Ok(Txn::new())
+    };
+    write(shared, plan).await.map(drop)
+}
+
+async fn sweep(shared: &SharedContext, namespace: &NamespaceName) -> Result<(), Refusal> {
+    let mut stored: Vec<(Arc<Destination>, u64)> = Vec::new();
+    let mut orphans = Vec::new();
+    {
+        let state = Replica::of(shared).state.read();
+        let Ok(topology) = state.topology(namespace) else { return Ok(()) };
+        for (name, queue) in &topology.queues {
+            match &queue.inbox {
+                None => stored.push((Arc::clone(&queue.destination), queue.stored.subscription)),
+                Some(inbox) if state.is_router(&inbox.instance()) => {}
+                Some(inbox) => orphans.push((name.clone(), inbox.clone())),
+            }
+        }
+    }
+    unregister_inboxes(shared, namespace, &orphans).await?;
+    let (cache, name) = (&shared.metadata_cache, subscription());
+    for (destination, id) in stored {
+        let is_cached = destination.id.is_some_and(|topic| match id {
+            0 => cache.revision(topic).is_some(),
+            _ => cache.subscription(topic, &name).is_some_and(|found| found.id.0 == id),
+        });
+        if !is_cached {
+            // It reads the store, and removes the entry if the queue is gone.
+            Box::pin(find_stored(shared, namespace, &destination.queue)).await?;
+        }
+        consume_budget().await;
+    }
+    let void =
+        |topology: &Topology| -> Plan { Ok(topology.void_bindings().take(VOID_AT_ONCE).collect()) };
+    change(shared, namespace, void).await.map(drop)
+}

@@ -1,0 +1,321 @@
+//! This broker's copy of all topologies, and the lease under which it may use that copy.
+//!
+//! A broker registers as a router, and reads the topology's version at intervals. Once its copy has that version, it may route for
+//! a little less than a lease, counted from the moment at which it sent the read. So a router that has missed a change stops by
+//! itself within a lease of that change, and `changes` need wait no longer for it.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, LazyLock,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use geminga_metadata::{
+    Change, Key, KeyValue, Revision, Txn,
+    keys::{self, AmqpEntry, ParsedKey},
+};
+use geminga_proto::{
+    inbox::InboxAddress,
+    names::NamespaceName,
+    reason::Reason,
+    storage::v1::{AmqpRouters, amqp_routers::Router},
+};
+use parking_lot::{Mutex, RwLock};
+use prost::Message;
+use tokio::{
+    sync::{Notify, watch},
+    time::{Instant, sleep, timeout},
+};
+
+use super::{
+    changes, maintain,
+    topology::{Edit, FORMAT, Topology},
+};
+use crate::{
+    context::SharedContext,
+    errors::{Refusal, newer},
+    store_watch::{self, Seen},
+};
+
+/// The topology of a namespace that has no keys.
+static EMPTY: LazyLock<Topology> = LazyLock::new(Topology::default);
+
+#[derive(Debug)]
+pub(crate) struct Replica {
+    /// This run of the broker.
+    pub(super) instance: Bytes,
+    pub(super) state: RwLock<State>,
+    /// Changes with the state.
+    changed: watch::Sender<()>,
+    /// Counts the times that this broker was evicted, and lost its exclusive queues.
+    evictions: watch::Sender<u64>,
+    pub(super) is_started: AtomicBool,
+    /// Serializes this broker's writes, since they all compare one key. True while the outcome of the last one is unknown.
+    pub(super) writing: tokio::sync::Mutex<bool>,
+    /// Exclusive queues that have ended, and may still have an entry.
+    pub(super) ended: Mutex<Vec<(String, InboxAddress)>>,
+    pub(super) has_work: Notify,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct State {
+    /// The revision of `amqp/routers`, and when it arrived here. None until the keys have been read.
+    pub version: Option<(Revision, Instant)>,
+    pub routers: Vec<Router>,
+    /// When the eviction of a router arrived here, by its instance.
+    pub evicted_at: BTreeMap<Bytes, Instant>,
+    pub topologies: BTreeMap<NamespaceName, Topology>,
+    lease_until: Option<Instant>,
+    /// No broker routes by a version below this one.
+    pub applied: Revision,
+    /// The broker is stopping, and routes no more.
+    pub has_left: bool,
+}
+
+impl State {
+    pub(super) fn has_version(&self, wanted: Revision) -> bool {
+        self.version.is_some_and(|(version, _)| version >= wanted)
+    }
+
+    pub(super) fn is_router(&self, instance: &[u8]) -> bool {
+        self.routers.iter().any(|router| router.instance == instance && !router.evicted)
+    }
+
+    pub(super) fn topology(&self, namespace: &NamespaceName) -> Result<&Topology, Refusal> {
+        let topology = self.topologies.get(namespace).unwrap_or(&EMPTY);
+        match &topology.unreadable {
+            None => Ok(topology),
+            Some(name) => {
+                Err(newer(format!("the AMQP topology of {namespace} has the entry {name:?}")))
+            }
+        }
+    }
+
+    fn put(&mut self, item: &KeyValue) {
+        if item.key != keys::amqp_routers() {
+            return self.edit(&item.key, Some(item.value.clone()));
+        }
+        let stored =
+            AmqpRouters::decode(item.value.clone()).ok().filter(|stored| stored.format == FORMAT);
+        // Without a version this broker neither routes nor writes.
+        self.version = stored.as_ref().map(|_| (item.mod_revision, Instant::now()));
+        self.routers = stored.map(|stored| stored.routers).unwrap_or_default();
+        let before = std::mem::take(&mut self.evicted_at);
+        for router in self.routers.iter().filter(|router| router.evicted) {
+            let at = before.get(&router.instance).copied().unwrap_or_else(Instant::now);
+            self.evicted_at.insert(router.instance.clone(), at);
+        }
+    }
+
+    fn edit(&mut self, key: &Key, value: Option<Bytes>) {
+        let Some(ParsedKey::Amqp(namespace, entry, name)) = keys::parse(key) else { return };
+        let topology = self.topologies.entry(namespace.clone()).or_default();
+        topology.apply(&namespace, Edit { entry, name, value });
+        if topology.size().0 == 0 {
+            self.topologies.remove(&namespace);
+        }
+    }
+
+    fn apply(&mut self, seen: Seen<'_>) {
+        match seen {
+            Seen::All(all, _) => {
+                let (version, has_left) = (Some((Revision(0), Instant::now())), self.has_left);
+                *self = Self { version, has_left, ..Self::default() };
+                let (bindings, ends): (Vec<_>, Vec<_>) = all.iter().partition(|item| {
+                    matches!(
+                        keys::parse(&item.key),
+                        Some(ParsedKey::Amqp(_, AmqpEntry::Binding, _))
+                    )
+                });
+                ends.into_iter().chain(bindings).for_each(|item| self.put(item));
+            }
+            Seen::Changes(changes) => {
+                for change in changes {
+                    match change {
+                        Change::Put(item) => self.put(item),
+                        Change::Deleted { key, .. } => self.edit(key, None),
+                    }
+                }
+            }
+        }
+    }
+}
+
+impl Replica {
+    pub(crate) fn new(instance: Bytes) -> Arc<Self> {
+        Arc::new(Self {
+            instance,
+            state: RwLock::default(),
+            changed: watch::Sender::new(()),
+            evictions: watch::Sender::new(0),
+            is_started: AtomicBool::new(false),
+            writing: tokio::sync::Mutex::default(),
+            ended: Mutex::default(),
+            has_work: Notify::new(),
+        })
+    }
+
+    pub(crate) fn of(shared: &SharedContext) -> &Self {
+        shared.attached::<Arc<Self>>()
+    }
+
+    /// Starts to follow the store, unless that has begun.
+    pub(crate) fn start(shared: &SharedContext) {
+        if Self::of(shared).is_started.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        let (store, follower) = (shared.catalog.store().clone(), Arc::clone(shared));
+        let follow = store_watch::follow(store, keys::amqp(), move |seen: Seen<'_>| {
+            let entries = Self::of(&follower).apply(seen);
+            follower.metrics.exchanges.entries.set(entries as i64);
+        });
+        shared.tasks.spawn("AMQP topology watch", follow);
+        shared.tasks.spawn("AMQP routing lease", keep_lease(Arc::clone(shared)));
+        shared.tasks.spawn("AMQP topology maintenance", maintain::run(Arc::clone(shared)));
+    }
+
+    /// Returns the number of entries in all topologies.
+    fn apply(&self, seen: Seen<'_>) -> usize {
+        let mut state = self.state.write();
+        let was_router = state.is_router(&self.instance);
+        state.apply(seen);
+        let is_evicted = was_router && !state.is_router(&self.instance) && !state.has_left;
+        let entries = state.topologies.values().map(|topology| topology.size().0).sum();
+        drop(state);
+        if is_evicted {
+            tracing::warn!(
+                "this broker was evicted from the AMQP routers, and has lost its exclusive queues"
+            );
+            self.evictions.send_modify(|count| *count += 1);
+        }
+        self.changed.send_replace(());
+        entries
+    }
+
+    /// Changes when this broker loses its exclusive queues.
+    pub(crate) fn evictions(&self) -> watch::Receiver<u64> {
+        self.evictions.subscribe()
+    }
+
+    /// Has the entry of an exclusive queue removed in the background.
+    pub(crate) fn note_ended(&self, queue: String, inbox: InboxAddress) {
+        self.ended.lock().push((queue, inbox));
+        self.has_work.notify_one();
+    }
+
+    /// Cancel-safe.
+    pub(super) async fn until(&self, holds: impl Fn(&State) -> bool) {
+        let mut changed = self.changed.subscribe();
+        loop {
+            let is_reached = holds(&self.state.read());
+            if is_reached || changed.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Whether the copy has every change that was answered.
+    pub(super) fn is_current(&self, state: &State) -> bool {
+        let has_lease = state.lease_until.is_some_and(|until| Instant::now() < until);
+        has_lease && !state.has_left && state.is_router(&self.instance)
+    }
+}
+
+pub(super) fn outdated() -> Refusal {
+    let message = "this broker cannot confirm its exchanges and bindings with the metadata store; try again, or connect to another broker";
+    Refusal::new(Reason::MetadataUnavailable, message)
+}
+
+/// Calls `look` with a topology that has every change that was answered before this call. `look` must not block. Cancel-safe.
+///
+/// # Errors
+/// METADATA_UNAVAILABLE if the broker gets no lease in time; an error of `look`.
+pub(crate) async fn read<T>(
+    shared: &SharedContext,
+    namespace: &NamespaceName,
+    look: impl FnOnce(&Topology) -> Result<T, Refusal>,
+) -> Result<T, Refusal> {
+    let replica = Replica::of(shared);
+    let is_current = replica.is_current(&replica.state.read());
+    if !is_current {
+        Box::pin(await_lease(shared)).await?;
+    }
+    let state = replica.state.read();
+    look(state.topology(namespace)?)
+}
+
+async fn await_lease(shared: &SharedContext) -> Result<(), Refusal> {
+    shared.knows_queues().await?;
+    Replica::start(shared);
+    let replica = Replica::of(shared);
+    let current = replica.until(|state| replica.is_current(state));
+    timeout(shared.config.limits.unary_deadline, current).await.map_err(|_| outdated())
+}
+
+/// The time that others wait for this broker. It routes for four fifths of it, which allows for clocks of different speed.
+pub(super) fn lease(shared: &SharedContext) -> Duration {
+    shared.config.lease_ttl.max(Duration::from_secs(1))
+}
+
+async fn keep_lease(shared: SharedContext) {
+    let (replica, lease) = (Replica::of(&shared), lease(&shared));
+    replica.until(|state| state.version.is_some()).await;
+    loop {
+        let renewed = timeout(lease / 2, Box::pin(renew(&shared))).await;
+        match renewed.unwrap_or_else(|_| Err(outdated())) {
+            Ok(()) => {
+                let is_lost = replica.until(|state| !state.has_left && !replica.is_current(state));
+                let _or_due = timeout(lease / 4, is_lost).await;
+            }
+            Err(refusal) => {
+                tracing::debug!(%refusal, "failed to renew the AMQP routing lease; will retry");
+                sleep(lease / 20).await;
+            }
+        }
+    }
+}
+
+async fn renew(shared: &SharedContext) -> Result<(), Refusal> {
+    let replica = Replica::of(shared);
+    let is_router = replica.state.read().is_router(&replica.instance);
+    if !is_router {
+        join(shared).await?;
+    }
+    let sent = Instant::now();
+    let (_, found) = shared.catalog.store().get(&keys::amqp_routers()).await?;
+    let version = found.map_or(Revision(0), |found| found.mod_revision);
+    replica.until(|state| state.has_version(version)).await;
+    // The copy is at least as new as the read, so any eviction that it does not show came after `sent`.
+    let mut state = replica.state.write();
+    if !state.is_router(&replica.instance) {
+        return Err(outdated());
+    }
+    state.lease_until = Some(sent + lease(shared) * 4 / 5);
+    drop(state);
+    replica.changed.send_replace(());
+    Ok(())
+}
+
+async fn join(shared: &SharedContext) -> Result<(), Refusal> {
+    let me = shared.ownership.members().with(|view| view.brokers.get(&shared.config.id).cloned());
+    let instance = &Replica::of(shared).instance;
+    let router = Router {
+        instance: instance.clone(),
+        broker: shared.config.id.clone(),
+        address: me.ok_or_else(outdated)?.address,
+        lease_ms: lease(shared).as_millis() as u64,
+        evicted: false,
+    };
+    let add = |state: &State, routers: &mut Vec<Router>| {
+        if !state.has_left && !state.is_router(instance) {
+            routers.retain(|other| other.instance != *instance);
+            routers.push(router.clone());
+        }
+        Ok(Txn::new())
+    };
+    changes::write(shared, add).await.map(drop)
+}

@@ -1,0 +1,31 @@
+//! Stores a batch that a broker has routed to a queue, on the segment's owner. That broker has authorized its messages.
+
+use std::sync::Arc;
+
+use geminga_proto::{internal::v1::segment_request::StoreRouted, names::ProducerName};
+
+use super::{
+    batch::{self, Of},
+    unary,
+};
+use crate::{context::SharedContext, errors::Refusal, listener::Connection, ownership::Segment};
+
+/// A repeated batch is stored once.
+///
+/// # Errors
+/// Any refusal of an ordinary batch.
+pub(crate) async fn store(
+    shared: &SharedContext,
+    segment: &Arc<Segment>,
+    asked: StoreRouted,
+) -> Result<(), Refusal> {
+    let (name, limits) = (ProducerName::parse(&asked.producer)?, &shared.config.limits);
+    let batch = asked.batch.ok_or_else(|| Refusal::request("batch is missing"))?;
+    batch::check(&batch, Of::Broker, limits)?;
+    let sender = if asked.of_clients {
+        Connection::in_process(limits)
+    } else {
+        Connection::internal(limits)
+    };
+    unary::store(shared, &sender, segment, batch, (Some(name), true)).await.map(drop)
+}

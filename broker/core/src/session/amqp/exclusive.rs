@@ -1,0 +1,179 @@
+//! Exclusive queues. Each is an inbox in the memory of its connection's broker.
+//!
+//! One that the client has named has an entry in the topology, which reserves the name. One that the server has named carries its
+//! inbox's address in its name, and gets an entry only when it is bound.
+
+use std::{
+    sync::{Arc, OnceLock, Weak},
+    time::Duration,
+};
+
+use futures::future::BoxFuture;
+use geminga_proto::{inbox::InboxAddress, reason::Reason, storage::v1::AmqpQueue};
+use tokio::time::sleep;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::{Host, VirtualHost, queues::new_queue};
+use crate::{
+    amqp::{self, Definition, Replica, Topology},
+    auth::Needs,
+    context::SharedContext,
+    errors::Refusal,
+    subscription::inboxes::Inbox,
+};
+
+/// The shortest pause between two checks of an idle time.
+const LOOK_PAUSE: Duration = Duration::from_millis(50);
+
+#[derive(Debug)]
+pub(super) struct Exclusive {
+    pub inbox: Inbox,
+    pub definition: Definition,
+    shared: SharedContext,
+    /// Set before its entry is written: the number of this broker's evictions until then.
+    registered: OnceLock<u64>,
+    _expiry: DropGuard,
+}
+
+impl Exclusive {
+    pub(super) fn name(&self) -> &str {
+        &self.definition.declared.name
+    }
+
+    /// Its name and address, if it may have an entry.
+    fn entry(&self) -> Option<(String, InboxAddress)> {
+        self.registered.get().map(|_| (self.name().to_owned(), self.inbox.address().clone()))
+    }
+}
+
+impl Drop for Exclusive {
+    fn drop(&mut self) {
+        if let Some((name, inbox)) = self.entry() {
+            Replica::of(&self.shared).note_ended(name, inbox);
+        }
+    }
+}
+
+impl VirtualHost {
+    pub(super) fn own(&self, name: &str) -> Option<Arc<Exclusive>> {
+        self.0.exclusive.lock().get(name).cloned()
+    }
+
+    pub(super) async fn create_exclusive(
+        &self,
+        mut definition: Definition,
+    ) -> Result<Arc<Exclusive>, Refusal> {
+        let (shared, session) = (&self.0.shared, self.session());
+        let is_named = !definition.declared.name.is_empty();
+        let inbox = Box::pin(session.open_inbox(&self.0.namespace, new_queue(&definition))).await?;
+        if !is_named {
+            definition.declared.name = amqp::generated_name(inbox.address().topic());
+        }
+        let (expires_ms, expiry) = (definition.settings().1.expires_ms, CancellationToken::new());
+        let queue = Arc::new(Exclusive {
+            inbox,
+            definition,
+            shared: Arc::clone(shared),
+            registered: OnceLock::new(),
+            _expiry: expiry.clone().drop_guard(),
+        });
+        if is_named {
+            self.register_exclusive(&queue).await?;
+            amqp::until_applied(shared).await;
+        }
+        self.0.exclusive.lock().insert(queue.name().to_owned(), Arc::clone(&queue));
+        if expires_ms > 0 {
+            let expire = expire(
+                Arc::downgrade(&self.0),
+                Arc::downgrade(&queue),
+                Duration::from_millis(expires_ms),
+            );
+            shared.tasks.spawn("AMQP queue expiry", async move {
+                expiry.run_until_cancelled(expire).await;
+            });
+        }
+        Ok(queue)
+    }
+
+    /// Gives the queue its entry, unless it has that.
+    pub(super) async fn register_exclusive(&self, queue: &Exclusive) -> Result<(), Refusal> {
+        let (shared, session) = (&self.0.shared, self.session());
+        let entry = AmqpQueue {
+            id: shared.random.u64(),
+            inbox: queue.inbox.address().to_string(),
+            declaration: Some(queue.definition.to_stored()),
+            ..AmqpQueue::default()
+        };
+        let plan =
+            |topology: &Topology| topology.register_queue(queue.name(), &entry, &self.0.name);
+        if self.read(plan).await?.is_empty() {
+            return Ok(());
+        }
+        queue.registered.get_or_init(|| *Replica::of(shared).evictions().borrow());
+        let needs =
+            Needs(vec![amqp::on_inboxes(shared, session.connection.pass(), &self.0.namespace)]);
+        session.administer(&needs, amqp::change(shared, &self.0.namespace, plan)).await.map(drop)
+    }
+
+    /// Deletes exclusive queues, and returns when their names are free. After an error that happens in the background.
+    pub(super) async fn delete_exclusive(
+        &self,
+        queues: Vec<Arc<Exclusive>>,
+    ) -> Result<(), Refusal> {
+        {
+            let mut own = self.0.exclusive.lock();
+            for queue in &queues {
+                if own.get(queue.name()).is_some_and(|found| Arc::ptr_eq(found, queue)) {
+                    own.remove(queue.name());
+                }
+            }
+        }
+        let entries: Vec<_> = queues.iter().filter_map(|queue| queue.entry()).collect();
+        if !entries.is_empty() {
+            amqp::unregister_inboxes(&self.0.shared, &self.0.namespace, &entries).await?;
+            amqp::until_applied(&self.0.shared).await;
+        }
+        Ok(())
+    }
+
+    /// Deletes the exclusive queues. Without this call that happens in the background, when the last clone is dropped.
+    pub fn close(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let queues = self.0.exclusive.lock().values().cloned().collect();
+            if let Err(refusal) = self.delete_exclusive(queues).await {
+                tracing::debug!(%refusal, "failed to remove a connection's exclusive queues from the topology; will retry");
+            }
+        })
+    }
+
+    /// Resolves if the cluster has dropped the names and bindings of this connection's exclusive queues, because it had lost this
+    /// broker. The connection must close then, so that its client declares them again. Cancel-safe.
+    pub async fn lost(&self) -> Refusal {
+        let mut evictions = Replica::of(&self.0.shared).evictions();
+        loop {
+            let count = *evictions.borrow_and_update();
+            let is_lost = |queue: &Arc<Exclusive>| {
+                queue.registered.get().is_some_and(|before| *before < count)
+            };
+            let has_lost = count > 0 && self.0.exclusive.lock().values().any(is_lost);
+            if has_lost || evictions.changed().await.is_err() {
+                let message = "the broker was cut off from the cluster, which has dropped this connection's exclusive queues; connect again";
+                return Refusal::new(Reason::MetadataUnavailable, message);
+            }
+        }
+    }
+}
+
+/// Deletes a queue that nobody has used for this long.
+async fn expire(host: Weak<Host>, queue: Weak<Exclusive>, after: Duration) {
+    loop {
+        let Some(idle) = queue.upgrade().map(|queue| queue.inbox.idle_for()) else { return };
+        match after.checked_sub(idle.unwrap_or_default()).filter(|left| !left.is_zero()) {
+            Some(left) => sleep(left.max(LOOK_PAUSE)).await,
+            None => break,
+        }
+    }
+    if let Some((host, queue)) = host.upgrade().zip(queue.upgrade()) {
+        let _or_in_the_background = Box::pin(VirtualHost(host).delete_exclusive(vec![queue])).await;
+    }
+}

@@ -1,0 +1,159 @@
+//! The calls of AMQP clients, and the admin API for their exchanges, queues and bindings.
+//!
+//! An exchange has the grants of the topic of its name. A declaration that changes nothing needs any role on that name, since
+//! publishers and consumers repeat the declarations that they depend on.
+
+mod admin;
+mod exchanges;
+mod exclusive;
+mod publish;
+mod queues;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use geminga_proto::{
+    access::{Action, Scope},
+    names::NamespaceName,
+};
+use parking_lot::{Mutex, RwLock};
+
+use self::exclusive::Exclusive;
+pub use self::queues::{Declared, Queue};
+use super::{Call, Session};
+use crate::{
+    amqp::{self, Plan, Replica, Topology},
+    auth::{Authorized, Needs},
+    context::SharedContext,
+    errors::Refusal,
+    limits::Tenant,
+};
+
+/// A connection's virtual host, and the owner of its exclusive queues. Clones share them.
+#[derive(Clone, Debug)]
+pub struct VirtualHost(Arc<Host>);
+
+#[derive(Debug)]
+struct Host {
+    shared: SharedContext,
+    session: RwLock<Session>,
+    /// As the client wrote it.
+    name: String,
+    namespace: NamespaceName,
+    tenant: Tenant,
+    exclusive: Mutex<BTreeMap<String, Arc<Exclusive>>>,
+    /// Serializes the declarations of exclusive queues.
+    declaring: tokio::sync::Mutex<()>,
+}
+
+/// A change of the topology, for the authorizer and the audit log.
+#[derive(Debug)]
+#[expect(dead_code, reason = "the audit log prints every field")]
+struct ChangeTopology {
+    change: String,
+    needs: Vec<(Action, Scope)>,
+}
+
+impl Authorized for ChangeTopology {
+    const IS_CHANGE: bool = true;
+
+    fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
+        Ok(self.needs.clone())
+    }
+}
+
+impl Session {
+    /// Opens a virtual host: `/` is the namespace `amqp.namespace`, `TENANT/NAMESPACE` is that one, and any other name is a
+    /// namespace in the tenant of `amqp.namespace`. The caller needs a grant on anything in it.
+    pub fn virtual_host(&self, name: &str) -> Call<'_, VirtualHost> {
+        let name = name.to_owned();
+        Box::pin(async move {
+            let shared = &self.shared;
+            let namespace =
+                self.counted(amqp::namespace_of(&name, &shared.config.amqp.namespace))?;
+            let needs = shared.authorizer.within(
+                &self.connection.pass().caller,
+                &namespace,
+                &[Action::Lookup],
+            );
+            let exists = async {
+                shared.knows_queues().await?;
+                shared.catalog.namespace(&namespace).await.map(drop)
+            };
+            self.administer(&Needs(vec![needs]), exists).await?;
+            Replica::start(shared);
+            Ok(VirtualHost::new(self, name, namespace))
+        })
+    }
+}
+
+impl VirtualHost {
+    fn new(session: &Session, name: String, namespace: NamespaceName) -> Self {
+        let about = Scope::Namespace(namespace.clone());
+        Self(Arc::new(Host {
+            shared: Arc::clone(&session.shared),
+            tenant: session.shared.tenant(session.connection.pass(), Some(&about)),
+            session: RwLock::new(session.clone()),
+            name,
+            namespace,
+            exclusive: Mutex::default(),
+            declaring: tokio::sync::Mutex::default(),
+        }))
+    }
+
+    #[must_use]
+    pub fn namespace(&self) -> &NamespaceName {
+        &self.0.namespace
+    }
+
+    #[must_use]
+    pub fn session(&self) -> Session {
+        self.0.session.read().clone()
+    }
+
+    /// Continues with newer credentials of the same caller.
+    pub fn set_session(&self, session: Session) {
+        *self.0.session.write() = session;
+    }
+
+    /// The permission for an action on the exchange or the queue of this name.
+    fn on(&self, action: Action, name: &str) -> (Action, Scope) {
+        (action, Scope::Topic(amqp::topic_of(&self.0.namespace, name)))
+    }
+
+    fn check(&self, needs: (Action, Scope)) -> Result<(), Refusal> {
+        let session = self.session();
+        session
+            .counted(self.0.shared.authorizer.check(session.connection.pass(), &Needs(vec![needs])))
+    }
+
+    async fn read<T>(
+        &self,
+        look: impl FnOnce(&Topology) -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
+        amqp::read(&self.0.shared, &self.0.namespace, look).await
+    }
+
+    /// Carries out a plan, and returns when every broker routes by it. True if it changed anything.
+    async fn change(
+        &self,
+        change: String,
+        needs: Vec<(Action, Scope)>,
+        plan: impl Fn(&Topology) -> Plan + Send + Sync,
+    ) -> Result<bool, Refusal> {
+        let (session, shared) = (self.session(), &self.0.shared);
+        let work = amqp::change(shared, &self.0.namespace, plan);
+        let has_changed = session.administer(&ChangeTopology { change, needs }, work).await?;
+        // This may take a lease, and holds up no other call of the tenant.
+        amqp::until_applied(shared).await;
+        Ok(has_changed)
+    }
+
+    /// Whether a plan would change nothing. If so, returns when every broker routes by what it asks for.
+    async fn is_so(&self, plan: impl FnOnce(&Topology) -> Plan) -> Result<bool, Refusal> {
+        let is_so = self.read(plan).await?.is_empty();
+        if is_so {
+            amqp::until_applied(&self.0.shared).await;
+        }
+        Ok(is_so)
+    }
+}

@@ -1,0 +1,57 @@
+//! Publishes a message to an exchange.
+
+use std::sync::Arc;
+
+use super::{Session, VirtualHost};
+use crate::{
+    amqp::{self, Confirm, Copies, Destination, Message, Named, Sender},
+    errors::Refusal,
+};
+
+impl VirtualHost {
+    /// Routes a message, and queues it behind the earlier ones for the same queues. It waits only for memory, and while this broker
+    /// cannot be sure that its bindings are current. It also works while the broker drains. Cancel-safe: nothing is queued then.
+    ///
+    /// # Errors
+    /// PERMISSION_DENIED, EXCHANGE_NOT_FOUND, MESSAGE_TOO_LARGE; INVALID_REQUEST for an internal exchange, or for the message's
+    /// `expiration`, `CC` or `BCC`; METADATA_UNAVAILABLE.
+    pub async fn publish(&self, message: &Message) -> Result<Confirm, Refusal> {
+        let session = self.session();
+        let (copies, queues) = session.counted(self.route(&session, message).await)?;
+        let sender = Sender(&session.connection, &self.0.tenant);
+        session.counted(amqp::enqueue(&self.0.shared, sender, (message, &copies), queues).await)
+    }
+
+    /// The checks of [`Self::publish`], for a message that waits for its transaction's commit.
+    ///
+    /// # Errors
+    /// As [`Self::publish`], except for the size.
+    pub async fn check_publish(&self, message: &Message) -> Result<(), Refusal> {
+        let session = self.session();
+        session
+            .counted(self.route(&session, message).await.and_then(|_| message.ttl_ms()).map(drop))
+    }
+
+    async fn route(
+        &self,
+        session: &Session,
+        message: &Message,
+    ) -> Result<(Copies, Vec<Arc<Destination>>), Refusal> {
+        let (shared, namespace, host) = (&self.0.shared, &self.0.namespace, self.0.name.as_str());
+        let (pass, to) = (session.connection.pass(), (namespace, message.exchange.as_str()));
+        amqp::check_publish(shared, pass, to, &[])?;
+        let copies = Copies::of(message.properties.headers.as_ref())?;
+        let queues = self.read(|topology| {
+            if topology.exchange(&message.exchange, host)?.stored.internal {
+                let exchange = Named::exchange(&message.exchange, host);
+                return Err(amqp::forbidden(format!("cannot publish to internal {exchange}")));
+            }
+            Ok(topology.route(message, &copies, |key| amqp::unlisted(shared, namespace, key)))
+        });
+        let queues = queues.await?;
+        if message.exchange.is_empty() {
+            amqp::check_publish(shared, pass, to, &queues)?;
+        }
+        Ok((copies, queues))
+    }
+}
