@@ -205,9 +205,7 @@ impl Session {
     ) -> Result<bool, Refusal> {
         let topic = self.lookup(topic, 0).await?;
         let found = self.shared.catalog.subscription_of(topic.id, name).await?;
-        // Messages that are filtered out, have expired or exceed a length limit must be hidden too.
-        let removes = crate::catalog::queue_settings::is_always_on;
-        Ok(found.is_some_and(|found| found.flags.has_batch_index_acks || removes(&found.queue)))
+        Ok(found.is_some_and(|found| found.flags.has_batch_index_acks))
     }
 
     /// Records that for a consumer that the caller has open.

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use geminga_proto::{names::SubscriptionName, v1::QueueSettings};
+use geminga_proto::names::SubscriptionName;
 use tokio::time::timeout;
 
 use super::Consumer;
@@ -25,16 +25,7 @@ impl Consumer {
             let stored = timeout(STORE_WAIT_MAX, stored).await;
             self.has_batch_index_acks = Some(matches!(stored, Ok(Ok(true))));
         }
-        self.log.compacted
-            || self.has_batch_index_acks == Some(true)
-            || self.has_queue_settings(&name)
-    }
-
-    /// A filter, a TTL or a length limit may be set while the consumer runs.
-    fn has_queue_settings(&self, name: &SubscriptionName) -> bool {
-        let (core, topic) = (&self.log.client.pulsar.core, &self.log.partition.name.topic);
-        core.ready_subscription(topic, name)
-            .is_some_and(|found| found.1.queue != QueueSettings::default())
+        self.log.compacted || self.has_batch_index_acks == Some(true)
     }
 
     /// Call this before the consumer's first ack of a part of a batch is settled.

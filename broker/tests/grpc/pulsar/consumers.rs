@@ -104,10 +104,10 @@ async fn a_partly_settled_batch_comes_whole_until_the_subscription_has_batch_ind
 }
 
 #[tokio::test]
-async fn the_messages_of_a_batch_that_a_length_limit_removed_are_hidden() {
+async fn a_batch_that_a_length_limit_has_shortened_comes_whole_and_can_be_acknowledged() {
     use geminga_proto::{admin::v1::UpdateSubscriptionRequest, v1::QueueSettings};
     let (cluster, mut wire) = start().await;
-    four_entries(&mut wire).await;
+    let ledger = four_entries(&mut wire).await;
     wire.subscribe(&consumer(0, "t", Sharing::Shared), 0).await.expect("subscribed");
     let queue = Some(QueueSettings { backlog_max_messages: Some(8), ..QueueSettings::default() });
     let (topic, name) = (TOPIC.to_owned(), "s".to_owned());
@@ -118,7 +118,9 @@ async fn the_messages_of_a_batch_that_a_length_limit_removed_are_hidden() {
     })
     .await;
     wire.write(Kind::Flow, &pb::Flow { consumer_id: 0, permits: 2 }, &[]).await;
-    assert_eq!(next(&mut wire).await, (0, vec![0b1100]));
+    assert_eq!(next(&mut wire).await, (0, vec![]));
+    assert_eq!(wire.ack(ack(false, id((ledger, 0), &[]))).await, None);
+    assert_eq!(cluster.subscription(TOPIC, "s").await.cursors[0].backlog_messages, 6);
 }
 
 #[tokio::test]
