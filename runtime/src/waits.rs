@@ -111,6 +111,27 @@ impl<T> Future for Seldom<'_, T> {
     }
 }
 
+/// Polls again at once if a poll has woken itself. The runtime would requeue the task, and wake another thread for it.
+pub async fn without_self_wakes<T>(mut poll: impl FnMut(&mut Context<'_>) -> Poll<T>) -> T {
+    /// The task yields to others after this many polls.
+    const PASSES_MAX: usize = 16;
+    let queue = WakeQueue::default();
+    let source = queue.source(());
+    poll_fn(|task| {
+        for _ in 0..PASSES_MAX {
+            if queue.next(task.waker()).is_none() {
+                return Poll::Pending;
+            }
+            if let Some(ended) = source.poll(&mut poll) {
+                return Poll::Ready(ended);
+            }
+        }
+        task.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await
+}
+
 /// The changes of a `watch` that seldom changes.
 pub struct Changed<T>(Seldom<'static, watch::Receiver<T>>);
 

@@ -111,6 +111,10 @@ pub struct Core {
     main: Option<TcpListener>,
     /// The other ports, until their protocols are registered.
     ports: BTreeMap<&'static str, Port>,
+    /// The protocols that have a listener.
+    protocols: Vec<Arc<dyn Protocol>>,
+    /// Closes their listeners.
+    ports_closing: CancellationToken,
     /// Owner of the gRPC server's task.
     server: Tasks,
 }
@@ -276,6 +280,8 @@ impl Core {
             listeners,
             main: main.into_socket().await,
             ports,
+            protocols: Vec::new(),
+            ports_closing: CancellationToken::new(),
             server,
         })
     }
@@ -286,21 +292,22 @@ impl Core {
         &self.handle
     }
 
-    /// Serves a protocol on its listener, if the settings give it one. The listener closes when the broker begins to drain.
+    /// Serves a protocol on its listener, if the settings give it one. The listener closes when the broker has handed its bundles over.
     pub fn register(&mut self, protocol: Arc<dyn Protocol>) {
         let Some(port) = self.ports.remove(protocol.name()) else { return };
         let (shared, parts) = (Arc::clone(&self.handle.shared), self.listeners.clone());
+        let closing = self.ports_closing.clone();
+        self.protocols.push(Arc::clone(&protocol));
         self.handle.shared.tasks.spawn("listener", async move {
             let listener = tokio::select! {
                 biased;
                 listener = port.into_socket() => listener,
-                () = shared.draining.started() => None,
+                () = closing.cancelled() => None,
             };
             let Some(listener) = listener else { return };
             Arc::clone(&protocol).start();
-            let mut sockets = pin!(
-                sockets(Arc::clone(&shared), listener, parts).take_until(shared.draining.started())
-            );
+            let mut sockets =
+                pin!(sockets(Arc::clone(&shared), listener, parts).take_until(closing.cancelled()));
             while let Some(socket) = sockets.next().await {
                 spawn_connection(Arc::clone(&protocol), socket);
             }
@@ -388,6 +395,11 @@ impl Core {
         Box::pin(async move {
             let (shared, deadline) = (&self.handle.shared, Instant::now() + grace);
             shared.ownership.stop(deadline).await;
+            self.ports_closing.cancel();
+            let within = deadline.saturating_duration_since(Instant::now()) / 2;
+            let closing = self.protocols.into_iter().map(|one| one.close_connections(within));
+            let _or_in_the_drain =
+                tokio::time::timeout(within, futures::future::join_all(closing)).await;
             let grace = deadline.saturating_duration_since(Instant::now());
             shared.draining.begin(grace);
             shared.streams.shutdown(grace + STOP_GRACE).await;

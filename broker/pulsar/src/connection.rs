@@ -11,7 +11,7 @@ use std::{
 
 use futures::FutureExt;
 use geminga_core::{Accepted, Socket};
-use geminga_runtime::waits::{Alarm, Seldom, WakeQueue};
+use geminga_runtime::waits::{Alarm, Seldom, without_self_wakes};
 use tokio::{
     io::AsyncWriteExt,
     task::coop,
@@ -30,8 +30,6 @@ use crate::{
 
 /// A pass reads about this much before it lets the producers work.
 const PASS_BYTES: u64 = 256 << 10;
-/// The task yields to others after this many passes.
-const PASSES_MAX: usize = 16;
 /// A connection ends after this many keep-alive intervals without a frame.
 const SILENT_INTERVALS_MAX: u32 = 3;
 /// The time to finish a client's last acks and batches after it has disconnected.
@@ -94,25 +92,6 @@ async fn run(pulsar: &Arc<Pulsar>, mut socket: Socket, accepted: Accepted) -> io
     drop(socket);
     let _or_dropped = timeout(LINGER_MAX, router.finish()).await;
     ended
-}
-
-/// Polls again at once if a poll has woken itself. The runtime would requeue the task, and wake another thread for it.
-async fn without_self_wakes<T>(mut poll: impl FnMut(&mut Context<'_>) -> Poll<T>) -> T {
-    let queue = WakeQueue::default();
-    let source = queue.source(());
-    poll_fn(|task| {
-        for _ in 0..PASSES_MAX {
-            if queue.next(task.waker()).is_none() {
-                return Poll::Pending;
-            }
-            if let Some(ended) = source.poll(&mut poll) {
-                return Poll::Ready(ended);
-            }
-        }
-        task.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await
 }
 
 struct Connection {

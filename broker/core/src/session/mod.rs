@@ -76,6 +76,12 @@ pub trait Protocol: Send + Sync + 'static {
 
     /// Serves one connection. The future must end by [`CoreHandle::drain_deadline`].
     fn serve(self: Arc<Self>, socket: Socket, accepted: Accepted) -> BoxFuture<'static, ()>;
+
+    /// Called when the broker stops, after the listener has closed and before the drain, so the core still serves every request. It
+    /// is for a protocol whose clients lose their unacknowledged work with the connection. The broker waits at most `within`.
+    fn close_connections(self: Arc<Self>, _within: Duration) -> BoxFuture<'static, ()> {
+        Box::pin(async {})
+    }
 }
 
 /// The parts of a running broker that need no caller: settings, metrics, background tasks and the drain. Cheap to clone.

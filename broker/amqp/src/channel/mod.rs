@@ -1,0 +1,274 @@
+//! One channel. It carries out its commands in order. Confirms and deliveries go on while a command waits.
+
+mod consume;
+mod declare;
+mod publish;
+mod settle;
+mod tags;
+
+use std::{
+    collections::VecDeque,
+    future::poll_fn,
+    pin::pin,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use futures::{
+    channel::oneshot,
+    future::{Shared, join_all},
+};
+use tokio::{sync::mpsc, time::timeout};
+
+pub(crate) use self::tags::{Place, Tags};
+use self::{publish::Unconfirmed, settle::Transaction};
+use crate::{
+    client::{Client, Part},
+    codec::{
+        AccessRequestOk, BasicPublish, ChannelCloseOk, ChannelFlowOk, ChannelOpenOk, Fields, Method,
+    },
+    consumer::Consumer,
+    content::Publish,
+    failure::{COMMAND_INVALID, Failure, NOT_IMPLEMENTED},
+    metrics::Counted,
+};
+
+/// Dropped when its command is carried out.
+pub(crate) type Done = oneshot::Sender<()>;
+pub(crate) type Barrier = Vec<Shared<oneshot::Receiver<()>>>;
+/// A command, and its part of the connection's queued bytes.
+pub(crate) type Queued = (Command, Part);
+
+pub(crate) enum Command {
+    Method(Method),
+    /// `is_late`: the server has closed the connection, and can send no confirm.
+    Publish {
+        publish: Publish,
+        is_late: bool,
+    },
+    Fail(Failure),
+    /// Done when the earlier publishes, requeues and rejects are stored.
+    Flush(Done),
+    Await(Barrier),
+    /// The broker stops. Done when every delivery has its ack.
+    Stop(Done),
+}
+
+enum Mode {
+    Plain,
+    /// With the number of the last publish.
+    Confirm(u64),
+    Transaction(Transaction),
+}
+
+struct Channel {
+    client: Arc<Client>,
+    id: u16,
+    mode: Mode,
+    /// The publishes that are not stored yet, oldest first.
+    unconfirmed: VecDeque<Unconfirmed>,
+    /// A queue has refused a message since the last commit.
+    was_refused: bool,
+    consumers: VecDeque<Consumer>,
+    last_consumer: u64,
+    tags: Tags,
+    /// The limit for new consumers; 0: none.
+    prefetch: u16,
+    /// The queue that an empty name means.
+    last_declared: String,
+    stopped: Option<Done>,
+    /// The first error of the work in the background.
+    failure: Option<Failure>,
+}
+
+/// Serves a channel from `channel.open` to its end.
+///
+/// # Errors
+/// The connection must close.
+pub(crate) async fn serve(
+    client: Arc<Client>,
+    id: u16,
+    mut commands: mpsc::Receiver<Queued>,
+) -> Result<(), Failure> {
+    let _counted = Counted::new(&client.amqp.metrics.channels);
+    client.out.reply(id, &ChannelOpenOk::default());
+    let mut channel = Channel {
+        client: Arc::clone(&client),
+        id,
+        mode: Mode::Plain,
+        unconfirmed: VecDeque::new(),
+        was_refused: false,
+        consumers: VecDeque::new(),
+        last_consumer: 0,
+        tags: Tags::default(),
+        prefetch: 0,
+        last_declared: String::new(),
+        stopped: None,
+        failure: None,
+    };
+    let ended = channel.run(&mut commands).await;
+    // Before the client hears of the end, so that it finds its messages in their queues.
+    Box::pin(channel.finish()).await;
+    drop(channel);
+    let failure = match ended {
+        Ok(None) => return Ok(()),
+        Ok(Some(_close)) => {
+            client.out.reply(id, &ChannelCloseOk {});
+            return Ok(());
+        }
+        Err(failure) if failure.ends_connection() => return Err(failure),
+        Err(failure) => failure,
+    };
+    client.amqp.metrics.error(failure.code);
+    tracing::debug!(channel = id, cause = %failure.text, "closed the channel of an AMQP client");
+    client.out.reply(id, &failure.channel_close());
+    // Frames that have crossed the close are dropped. The router ends the queue after the client's close or close-ok.
+    while let Some((command, _)) = commands.recv().await {
+        if matches!(command, Command::Method(Method::ChannelClose(_))) {
+            client.out.reply(id, &ChannelCloseOk {});
+        }
+    }
+    Ok(())
+}
+
+impl Channel {
+    /// Returns the part of the client's `channel.close`; none if the connection ends.
+    async fn run(
+        &mut self,
+        commands: &mut mpsc::Receiver<Queued>,
+    ) -> Result<Option<Part>, Failure> {
+        let client = Arc::clone(&self.client);
+        loop {
+            let next = poll_fn(|context| self.poll_command(context, &mut *commands)).await?;
+            let Some((command, part)) = next else { return Ok(None) };
+            match command {
+                Command::Publish { publish, is_late } => {
+                    let published = self.on_publish(&client, publish, part, is_late).await;
+                    published.map_err(|failure| failure.at(BasicPublish::ID))?;
+                }
+                Command::Method(Method::ChannelClose(_)) => return Ok(Some(part)),
+                Command::Method(method) => {
+                    let id = method.id();
+                    let done = match self.settle_method(&method) {
+                        Some(done) => done,
+                        None => Box::pin(self.on_method(method)).await,
+                    };
+                    done.map_err(|failure| failure.at(id))?;
+                }
+                Command::Fail(failure) => return Err(failure),
+                Command::Flush(done) => {
+                    self.until(Self::is_flushed).await;
+                    drop(done);
+                }
+                Command::Await(barrier) => drop(self.during(join_all(barrier)).await),
+                Command::Stop(done) => {
+                    self.consumers.iter_mut().for_each(Consumer::stop_for_drain);
+                    self.stopped = Some(done);
+                }
+            }
+        }
+    }
+
+    /// The background runs when no command is left, so the acks and the confirms of one pass are gathered.
+    fn poll_command(
+        &mut self,
+        context: &mut Context<'_>,
+        commands: &mut mpsc::Receiver<Queued>,
+    ) -> Poll<Result<Option<Queued>, Failure>> {
+        if self.failure.is_none() {
+            if let Poll::Ready(next) = commands.poll_recv(context) {
+                return Poll::Ready(Ok(next));
+            }
+            self.poll_background(context);
+        }
+        self.failure.take().map_or(Poll::Pending, |failure| Poll::Ready(Err(failure)))
+    }
+
+    fn poll_background(&mut self, context: &mut Context<'_>) {
+        self.poll_confirms(context);
+        self.poll_consumers(context);
+        if self.stopped.is_some() && self.tags.is_empty() {
+            self.stopped = None;
+        }
+    }
+
+    async fn during<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let mut work = pin!(work);
+        poll_fn(|context| {
+            let polled = work.as_mut().poll(context);
+            if polled.is_pending() {
+                self.poll_background(context);
+            }
+            polled
+        })
+        .await
+    }
+
+    /// Runs the background until a condition holds. False if it does not within the time for a call.
+    async fn until(&mut self, holds: impl Fn(&Self) -> bool) -> bool {
+        let deadline = self.client.amqp.core.config().limits.unary_deadline;
+        let waiting = poll_fn(|context| {
+            self.poll_background(context);
+            if holds(self) { Poll::Ready(()) } else { Poll::Pending }
+        });
+        timeout(deadline, waiting).await.is_ok()
+    }
+
+    fn is_flushed(&self) -> bool {
+        self.unconfirmed.is_empty() && self.consumers.iter().all(Consumer::is_flushed)
+    }
+
+    fn reply(&self, method: &impl Fields) {
+        self.client.out.reply(self.id, method);
+    }
+
+    fn reply_unless(&self, nowait: bool, method: &impl Fields) {
+        if !nowait {
+            self.reply(method);
+        }
+    }
+
+    async fn on_method(&mut self, method: Method) -> Result<(), Failure> {
+        match method {
+            Method::ChannelFlow(flow) if flow.active => self.reply(&ChannelFlowOk { active: true }),
+            Method::ChannelFlow(_) => {
+                return Err(Failure::new(NOT_IMPLEMENTED, "active=false; use basic.qos instead"));
+            }
+            Method::AccessRequest(_) => self.reply(&AccessRequestOk { reserved: 1 }),
+            Method::BasicQos(qos) => self.qos(&qos)?,
+            Method::BasicConsume(consume) => self.consume(consume).await?,
+            Method::BasicCancel(cancel) => self.cancel(cancel).await,
+            // The answer of some clients to the server's cancel.
+            Method::BasicCancelOk(_) => {}
+            Method::BasicGet(get) => self.get(get).await?,
+            Method::ConfirmSelect(select) => self.select_confirms(select.nowait)?,
+            Method::TxSelect(_) => self.select_transactions()?,
+            Method::TxCommit(_) => self.commit().await?,
+            Method::TxRollback(_) => self.roll_back()?,
+            method if matches!(method.id().0, 40 | 50) => Box::pin(self.declare(method)).await?,
+            _ => return Err(invalid_method()),
+        }
+        Ok(())
+    }
+
+    /// Waits for the last publishes and acks, and requeues every delivery that has no ack.
+    async fn finish(&mut self) {
+        let written = self.client.out.written();
+        let left: Vec<_> = self.consumers.iter().filter_map(Consumer::subscribed_queue).collect();
+        self.consumers.iter_mut().for_each(|consumer| consumer.close(written));
+        self.until(|channel| channel.unconfirmed.is_empty() && channel.consumers.is_empty()).await;
+        self.consumers.clear();
+        for queue in &left {
+            self.client.host.consumer_left(queue).await;
+        }
+    }
+}
+
+fn invalid_method() -> Failure {
+    Failure::new(COMMAND_INVALID, "a client does not send this method on an open channel")
+}
+
+/// A count as the protocol has it.
+fn count(messages: u64) -> u32 {
+    u32::try_from(messages).unwrap_or(u32::MAX)
+}

@@ -1,0 +1,351 @@
+//! One connection. Each pass reads the frames that have arrived, runs the channels that they and the core have woken, and writes once.
+
+use std::{
+    future::{pending, poll_fn},
+    io,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use bytes::BytesMut;
+use futures::{FutureExt, future::join_all};
+use geminga_core::{Accepted, Socket};
+use geminga_runtime::waits::{Alarm, Seldom, without_self_wakes};
+use tokio::{
+    io::AsyncWriteExt,
+    sync::watch,
+    time::{Instant, timeout, timeout_at},
+};
+use tracing::Instrument;
+
+use crate::{
+    Amqp,
+    channel::Command,
+    client::Client,
+    codec::{ConnectionBlocked, ConnectionCloseOk, ConnectionUnblocked, put_method},
+    failure::{CONNECTION_FORCED, Failure},
+    incoming::Incoming,
+    login::{FIRST_FRAME_MAX, Handshake},
+    metrics::Counted,
+    router::Router,
+};
+
+/// A pass reads about this much before it lets the channels work.
+const PASS_BYTES: u64 = 256 << 10;
+/// A connection counts as blocked when its publishes have waited this long.
+const BLOCKED_AFTER: Duration = Duration::from_secs(1);
+/// The time for a silent client to answer `connection.close`, and to read the last frames.
+const CLOSE_MAX: Duration = Duration::from_secs(1);
+/// A client that still sends frames gets this many times as long.
+const CLOSE_ROUNDS_MAX: usize = 10;
+/// The time to carry out a client's last commands after it has left.
+const LINGER_MAX: Duration = Duration::from_secs(60);
+
+/// The reason why a connection ends.
+#[derive(Debug)]
+pub(crate) enum End {
+    /// The client has sent `connection.close`.
+    Asked,
+    /// The client has sent `connection.close-ok`.
+    Answered,
+    /// The server sends `connection.close`.
+    Failed(Failure),
+    Lost(io::Error),
+}
+
+impl From<Failure> for End {
+    fn from(failure: Failure) -> Self {
+        Self::Failed(failure)
+    }
+}
+
+impl From<io::Error> for End {
+    fn from(error: io::Error) -> Self {
+        Self::Lost(error)
+    }
+}
+
+pub(crate) async fn serve(amqp: Arc<Amqp>, socket: Socket, accepted: Accepted) {
+    let span = tracing::info_span!("amqp", peer = %accepted.peer());
+    let _counted = Counted::new(&amqp.metrics.connections);
+    // The broker waits for this receiver when it stops.
+    let mut acks_until = amqp.acks_until.subscribe();
+    tokio::select! {
+        biased;
+        () = Box::pin(run(&amqp, socket, accepted, &mut acks_until).instrument(span)) => {}
+        () = Seldom::new(amqp.core.drain_deadline()) => {}
+    }
+}
+
+/// Resolves when the broker stops, with the time until which it waits for acks.
+async fn stopping(acks_until: &mut watch::Receiver<Option<Instant>>) -> Instant {
+    let until = acks_until.wait_for(Option::is_some).await.ok().and_then(|until| *until);
+    until.unwrap_or_else(Instant::now)
+}
+
+fn broker_stops() -> End {
+    Failure::new(CONNECTION_FORCED, "the broker is stopping; connect again").into()
+}
+
+fn log(amqp: &Amqp, end: &End) {
+    match end {
+        End::Asked | End::Answered => {}
+        End::Failed(failure) => {
+            amqp.metrics.error(failure.code);
+            tracing::info!(cause = %failure.text, "closed the connection of an AMQP client");
+        }
+        End::Lost(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            tracing::info!(cause = %error, "closed the connection of an AMQP client");
+        }
+        End::Lost(error) => tracing::debug!(%error, "the connection of an AMQP client has ended"),
+    }
+}
+
+/// Closing a socket with unread data resets it, and the client would lose the frames that it has not read.
+async fn hang_up(socket: &mut Socket) -> io::Result<u64> {
+    socket.shutdown().await?;
+    tokio::io::copy(socket, &mut tokio::io::sink()).await
+}
+
+async fn refuse(mut socket: Socket, end: End) {
+    let mut last = BytesMut::new();
+    match end {
+        End::Asked => put_method(&mut last, 0, &ConnectionCloseOk {}),
+        End::Failed(failure) => put_method(&mut last, 0, &failure.connection_close()),
+        End::Answered | End::Lost(_) => {}
+    }
+    let closing = async {
+        socket.write_all(&last).await?;
+        hang_up(&mut socket).await
+    };
+    let _closed_anyway = timeout(CLOSE_MAX, closing).await;
+}
+
+async fn run(
+    amqp: &Arc<Amqp>,
+    mut socket: Socket,
+    accepted: Accepted,
+    acks_until: &mut watch::Receiver<Option<Instant>>,
+) {
+    let (limits, mut incoming) = (&amqp.core.config().limits, Incoming::new(FIRST_FRAME_MAX));
+    let handshake =
+        Handshake { amqp, accepted: &accepted, socket: &mut socket, incoming: &mut incoming };
+    let greeted = tokio::select! {
+        biased;
+        greeted = timeout(limits.open_deadline, Box::pin(handshake.run())) => {
+            greeted.unwrap_or_else(|late| Err(End::Lost(late.into())))
+        }
+        _ = stopping(acks_until) => Err(broker_stops()),
+    };
+    let (client, tuning) = match greeted {
+        Ok((client, tuning)) => (Arc::new(client), tuning),
+        Err(end) => {
+            log(amqp, &end);
+            return refuse(socket, end).await;
+        }
+    };
+    let beat = tuning.heartbeat.map_or(Duration::MAX, |heartbeat| heartbeat / 2);
+    let (tick, now) = (beat.min(limits.keepalive_interval), Instant::now());
+    let mut connection = Connection {
+        router: Router::new(Arc::clone(&client), accepted, tuning.channel_max),
+        client,
+        socket,
+        incoming,
+        is_paused: false,
+        is_writable: true,
+        alarm: Alarm::default(),
+        tick,
+        tick_at: now + tick,
+        heartbeat: tuning.heartbeat,
+        heard: (0, now),
+        blocked_at: None,
+        blocked: None,
+    };
+    let end = connection.serve(acks_until).await;
+    log(amqp, &end);
+    Box::pin(connection.close(end)).await;
+}
+
+struct Connection {
+    client: Arc<Client>,
+    socket: Socket,
+    incoming: Incoming,
+    router: Router,
+    /// No frame is read, because the connection is about to close.
+    is_paused: bool,
+    /// After a failed write the client's last frames are still read.
+    is_writable: bool,
+    alarm: Alarm,
+    tick: Duration,
+    tick_at: Instant,
+    heartbeat: Option<Duration>,
+    /// The bytes that were read by the last tick that found more, and its time.
+    heard: (u64, Instant),
+    /// While publishes wait: the time from which the connection counts as blocked.
+    blocked_at: Option<Instant>,
+    blocked: Option<Counted>,
+}
+
+impl Connection {
+    async fn serve(&mut self, acks_until: &mut watch::Receiver<Option<Instant>>) -> End {
+        let client = Arc::clone(&self.client);
+        let interruption = async {
+            tokio::select! {
+                biased;
+                until = stopping(acks_until) => Ok(until),
+                refusal = client.host.lost() => Err(refusal),
+            }
+        };
+        match self.during(interruption).await {
+            Ok(Ok(until)) => self.drain(until).await.err().unwrap_or_else(broker_stops),
+            Ok(Err(refusal)) => End::Failed(refusal.into()),
+            Err(end) => end,
+        }
+    }
+
+    /// Deliveries stop, and acks are taken until no message is left without one. Then every publish so far gets its confirm.
+    async fn drain(&mut self, until: Instant) -> Result<(), End> {
+        let acked = timeout_at(until, join_all(self.router.ask_all(Command::Stop)));
+        let _or_redelivered = self.during(acked).await?;
+        self.is_paused = true;
+        let flushed = join_all(self.router.ask_all(Command::Flush));
+        self.during(flushed).await.map(drop)
+    }
+
+    async fn close(mut self, mut end: End) {
+        let client = Arc::clone(&self.client);
+        client.out.mute();
+        if let End::Failed(failure) = &end {
+            // First, because the client may declare its exclusive queues again at once, at any broker.
+            let _or_later = timeout(CLOSE_MAX, client.host.close()).await;
+            client.out.last(&failure.connection_close());
+            // A publisher without confirms takes everything for stored that it has sent before it reads this.
+            self.router.drops_frames = failure.code != CONNECTION_FORCED.0;
+            (self.router.is_closing, self.is_paused) = (true, false);
+            end = self.await_answer().await;
+        }
+        let Self { mut socket, mut router, .. } = self;
+        let finish = async {
+            let _or_dropped = timeout(LINGER_MAX, router.finish()).await;
+            let _or_later = timeout(LINGER_MAX, client.host.close()).await;
+        };
+        let last_frames = async {
+            poll_fn(|context| client.out.poll_write(context, &mut socket)).await?;
+            hang_up(&mut socket).await
+        };
+        if matches!(end, End::Asked) {
+            finish.await;
+            client.out.last(&ConnectionCloseOk {});
+            let _closed_anyway = timeout(CLOSE_MAX, last_frames).await;
+        } else {
+            let _closed_anyway = tokio::join!(finish, timeout(CLOSE_MAX, last_frames));
+        }
+    }
+
+    async fn await_answer(&mut self) -> End {
+        for _ in 0..CLOSE_ROUNDS_MAX {
+            let before = self.incoming.total;
+            let waited = timeout(CLOSE_MAX, self.during(pending::<()>())).await;
+            match waited {
+                Ok(Err(end)) => return end,
+                _ if self.incoming.total == before && self.router.takes_frames() => break,
+                _ => {}
+            }
+        }
+        End::Lost(io::ErrorKind::TimedOut.into())
+    }
+
+    /// Serves the client until `work` is done, or the connection ends.
+    async fn during<T>(&mut self, work: impl Future<Output = T> + Send) -> Result<T, End> {
+        let mut work = Seldom::new(work);
+        without_self_wakes(|context| match work.poll_unpin(context) {
+            Poll::Ready(done) => Poll::Ready(Ok(done)),
+            Poll::Pending => {
+                self.pass(context).err().map_or(Poll::Pending, |end| Poll::Ready(Err(end)))
+            }
+        })
+        .await
+    }
+
+    fn reads(&self) -> bool {
+        !self.is_paused && self.router.takes_frames() && self.client.out.takes_replies()
+    }
+
+    fn pass(&mut self, context: &mut Context<'_>) -> Result<(), End> {
+        let has_more = self.read(context)?;
+        self.router.poll(context)?;
+        self.follow_blocking();
+        let due = self.blocked_at.map_or(self.tick_at, |at| at.min(self.tick_at));
+        if self.alarm.poll_until(context, Some(due)).is_ready() {
+            self.on_time(Instant::now())?;
+            context.waker().wake_by_ref();
+        }
+        if self.is_writable
+            && let Poll::Ready(Err(error)) = self.client.out.poll_write(context, &mut self.socket)
+        {
+            // A client that has closed its socket may have left publishes in it. One that does not read is still there.
+            if !matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) {
+                return Err(End::Lost(error));
+            }
+            self.is_writable = false;
+            self.client.out.mute();
+        }
+        if has_more && self.reads() {
+            context.waker().wake_by_ref();
+        }
+        Ok(())
+    }
+
+    /// False if the socket has no more, and so will wake the task.
+    fn read(&mut self, context: &mut Context<'_>) -> Result<bool, End> {
+        let until = self.incoming.total + PASS_BYTES;
+        while self.incoming.total < until && self.reads() {
+            let Poll::Ready(next) = self.incoming.poll_frame(context, &mut self.socket) else {
+                return Ok(false);
+            };
+            let (channel, frame) = next?;
+            self.router.route(channel, frame)?;
+        }
+        Ok(true)
+    }
+
+    fn follow_blocking(&mut self) {
+        if self.router.takes_frames() && self.client.waiting_publishes.get() == 0 {
+            self.blocked_at = None;
+            if self.blocked.take().is_some() && self.client.library.reads_blocked {
+                self.client.out.reply(0, &ConnectionUnblocked {});
+            }
+        } else if self.blocked.is_none() && self.blocked_at.is_none() {
+            self.blocked_at = Some(Instant::now() + BLOCKED_AFTER);
+        }
+    }
+
+    fn on_time(&mut self, now: Instant) -> Result<(), End> {
+        if self.blocked_at.take_if(|at| *at <= now).is_some() {
+            self.blocked = Some(Counted::new(&self.client.amqp.metrics.blocked));
+            if self.client.library.reads_blocked {
+                let reason = "publishes are waiting for memory or storage".to_owned();
+                self.client.out.reply(0, &ConnectionBlocked { reason });
+            }
+        }
+        if now < self.tick_at {
+            return Ok(());
+        }
+        self.tick_at = now + self.tick;
+        let is_valid = self.client.host.session().check_credentials();
+        is_valid.map_err(|refusal| Failure::new(CONNECTION_FORCED, refusal.message))?;
+        self.router.check_large_messages(now)?;
+        let Some(heartbeat) = self.heartbeat else { return Ok(()) };
+        self.client.out.heartbeat();
+        // Any byte counts, and so does the time in which the broker does not read.
+        if self.incoming.total > self.heard.0 || !self.reads() {
+            self.heard = (self.incoming.total, now);
+        }
+        if now >= self.heard.1 + 2 * heartbeat {
+            let why = "the client has missed two heartbeats";
+            return Err(End::Lost(io::Error::new(io::ErrorKind::TimedOut, why)));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,72 @@
+//! Reads the messages of a delivery one at a time, so that only the batch in use is inflated. Pure.
+
+use std::collections::VecDeque;
+
+use geminga_proto::{
+    records::{Damaged, Records},
+    v1::{Codec, Delivery, OffsetRange, PayloadFormat, Record},
+};
+
+pub(super) struct Batch {
+    delivery: Delivery,
+    unread: VecDeque<OffsetRange>,
+    /// The records from this offset on, once the batch is open.
+    records: Option<(u64, Result<Records, Damaged>)>,
+}
+
+impl Batch {
+    pub(super) fn new(mut delivery: Delivery) -> Self {
+        let unread = std::mem::take(&mut delivery.deliver).into();
+        Self { delivery, unread, records: None }
+    }
+
+    pub(super) fn payload_bytes(&self) -> u64 {
+        self.delivery.payload.len() as u64
+    }
+
+    pub(super) fn is_redelivered(&self) -> bool {
+        self.delivery.attempt > 1 || self.delivery.redelivered
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.unread.is_empty()
+    }
+
+    /// The next message, and its offset.
+    pub(super) fn read(&mut self) -> Option<(u64, Result<Record, Damaged>)> {
+        let range = self.unread.front_mut()?;
+        let offset = range.first;
+        if offset < range.last {
+            range.first += 1;
+        } else {
+            self.unread.pop_front();
+        }
+        let delivery = &self.delivery;
+        let (next, records) =
+            self.records.get_or_insert_with(|| (delivery.base_offset, open(delivery)));
+        let skipped = offset.checked_sub(std::mem::replace(next, offset + 1));
+        let record = match records {
+            Ok(records) => read_after(records, skipped),
+            Err(why) => Err(Damaged(why.0.clone())),
+        };
+        Some((offset, record))
+    }
+}
+
+/// The core converts every batch that it can read to the native format.
+fn open(delivery: &Delivery) -> Result<Records, Damaged> {
+    let codec = Codec::try_from(delivery.codec).ok();
+    let Some(codec) = codec.filter(|_| delivery.format == i32::from(PayloadFormat::Native)) else {
+        return Err(Damaged("the batch is encrypted, or is not valid".to_owned()));
+    };
+    Records::open(codec, delivery.uncompressed_size, delivery.count, delivery.payload.clone())
+}
+
+fn read_after(records: &mut Records, skipped: Option<u64>) -> Result<Record, Damaged> {
+    let missing = || Damaged("the message is not in its batch".to_owned());
+    let skipped = skipped.and_then(|skipped| u32::try_from(skipped).ok()).ok_or_else(missing)?;
+    if skipped > 0 {
+        records.skip_many(skipped)?;
+    }
+    records.read()?.ok_or_else(missing)
+}

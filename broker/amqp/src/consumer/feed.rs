@@ -1,0 +1,347 @@
+//! A consumer's messages from one segment. When the segment moves or the stream gets old, the next stream takes over the messages
+//! that the client has, so the client notices nothing.
+
+use std::{
+    collections::VecDeque,
+    mem::{replace, take},
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use futures::{FutureExt, future::BoxFuture};
+use geminga_core::Refusal;
+use geminga_proto::{
+    reason::Reason,
+    v1::{
+        ConsumeOpened, Credit, Delivery, Flush, Leave, OpenConsume, Record, Stop, Take,
+        consume_frame::Frame, consume_reply::Reply,
+    },
+};
+use geminga_runtime::{budget::Permit, waits::Alarm};
+use tokio::time::{Instant, sleep_until};
+
+use super::{
+    batch::Batch,
+    held::{Held, Verb},
+    stream::{RETRY_PAUSE, Stream, is_transient},
+};
+use crate::client::Client;
+
+/// The reason why a consumer cannot go on as it did.
+pub(crate) enum Interruption {
+    QueueDeleted,
+    /// Messages that the client has were given to others.
+    Revoked,
+    Refused(Box<Refusal>),
+}
+
+impl From<Refusal> for Interruption {
+    fn from(refusal: Refusal) -> Self {
+        match refusal.reason {
+            // A claim's handle is invalid for a new queue of the same name.
+            Reason::TenantNotFound
+            | Reason::NamespaceNotFound
+            | Reason::TopicNotFound
+            | Reason::SubscriptionNotFound
+            | Reason::InboxGone
+            | Reason::InvalidHandle => Self::QueueDeleted,
+            _ => Self::Refused(Box::new(refusal)),
+        }
+    }
+}
+
+enum Link {
+    Open(Line),
+    Opening(BoxFuture<'static, Result<(Stream, ConsumeOpened), Refusal>>),
+    Ended,
+}
+
+/// An open stream, and the frames that it has got.
+struct Line {
+    stream: Stream,
+    opened_at: Instant,
+    /// Totals of messages and bytes.
+    granted: (u64, u64),
+    received: u64,
+    /// The payload bytes that have left the buffer.
+    freed_bytes: u64,
+    has_stop: bool,
+    is_stopped: bool,
+    has_take: bool,
+    has_leave: bool,
+    /// It is replaced as soon as its settles are answered.
+    is_old: bool,
+}
+
+impl Line {
+    fn new(stream: Stream, is_stopped: bool) -> Self {
+        Self {
+            stream,
+            opened_at: Instant::now(),
+            granted: (0, 0),
+            received: 0,
+            freed_bytes: 0,
+            has_stop: is_stopped,
+            is_stopped,
+            has_take: false,
+            has_leave: false,
+            is_old: false,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Goal {
+    Consume,
+    /// It takes a message only when asked.
+    Get,
+    Stop,
+    Leave,
+}
+
+pub(super) struct Feed {
+    client: Arc<Client>,
+    /// The first frame of the latest stream, without its claims.
+    open: OpenConsume,
+    /// On a key-shared subscription a requeue revokes the later messages of the key.
+    is_by_key: bool,
+    link: Link,
+    goal: Goal,
+    pub held: Held,
+    /// Each with its part of the broker's delivery budget, if it has had to wait.
+    buffer: VecDeque<(Batch, Option<Permit>)>,
+    is_taking: bool,
+    /// The segment's messages that no consumer held at the last take.
+    pub waiting: u64,
+    needs_flush: bool,
+    /// After a refusal, no settle is sent before this time.
+    retry_at: Option<Instant>,
+    alarm: Alarm,
+}
+
+impl Feed {
+    pub(super) async fn open(
+        client: Arc<Client>,
+        open: OpenConsume,
+        is_by_key: bool,
+    ) -> Result<Self, Refusal> {
+        let deadline = Instant::now() + client.amqp.core.config().limits.unary_deadline;
+        let (stream, _) = Stream::open(&client, &open, Some(deadline)).await?;
+        Ok(Self {
+            link: Link::Open(Line::new(stream, open.stopped)),
+            goal: if open.stopped { Goal::Get } else { Goal::Consume },
+            client,
+            open,
+            is_by_key,
+            held: Held::default(),
+            buffer: VecDeque::new(),
+            is_taking: false,
+            waiting: 0,
+            needs_flush: false,
+            retry_at: None,
+            alarm: Alarm::default(),
+        })
+    }
+
+    pub(super) fn take(&mut self) {
+        self.is_taking = true;
+    }
+
+    pub(super) fn flush(&mut self) {
+        self.needs_flush = true;
+    }
+
+    pub(super) fn stop(&mut self) {
+        self.goal = self.goal.max(Goal::Stop);
+        self.buffer.clear();
+    }
+
+    /// Requeues the client's messages. The others are freed by the end of the stream, so they do not overtake those.
+    pub(super) fn leave(&mut self) {
+        if replace(&mut self.goal, Goal::Leave) != Goal::Leave {
+            self.buffer.clear();
+            self.held.requeue_seen();
+            self.needs_flush = true;
+        }
+    }
+
+    pub(super) fn is_taking(&self) -> bool {
+        self.is_taking
+    }
+
+    pub(super) fn has_messages(&self) -> bool {
+        !self.buffer.is_empty()
+    }
+
+    pub(super) fn has_stopped(&self) -> bool {
+        match &self.link {
+            Link::Open(line) => {
+                self.goal == Goal::Stop && line.is_stopped && self.held.is_flushed()
+            }
+            Link::Opening(_) => false,
+            Link::Ended => true,
+        }
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        matches!(self.link, Link::Ended)
+    }
+
+    /// The next message for the client: its offset, whether it is redelivered, and its record.
+    pub(super) fn next(&mut self) -> Option<(u64, bool, Record)> {
+        loop {
+            let (batch, _) = self.buffer.front_mut()?;
+            let (read, is_redelivered) = (batch.read(), batch.is_redelivered());
+            if batch.is_empty() {
+                if let Link::Open(line) = &mut self.link {
+                    line.freed_bytes += batch.payload_bytes();
+                }
+                self.buffer.pop_front();
+            }
+            match read.filter(|(offset, _)| self.held.show(*offset)) {
+                Some((offset, Ok(record))) => return Some((offset, is_redelivered, record)),
+                Some((offset, Err(why))) => {
+                    tracing::warn!(topic = %self.open.topic, offset, why = %why.0, "a message cannot be delivered to an AMQP client");
+                    self.held.settle(offset, Verb::Damaged);
+                }
+                None => {}
+            }
+        }
+    }
+
+    /// Takes the replies that have arrived. The credit limits them.
+    pub(super) fn receive(&mut self, context: &mut Context<'_>) -> Result<(), Interruption> {
+        loop {
+            match &mut self.link {
+                Link::Ended => return Ok(()),
+                Link::Opening(opening) => {
+                    let Poll::Ready(opened) = opening.poll_unpin(context) else { return Ok(()) };
+                    self.link = Link::Ended;
+                    let (stream, opened) = opened?;
+                    self.held.resume(&opened.granted);
+                    self.link = Link::Open(Line::new(stream, self.open.stopped));
+                    self.needs_flush = true;
+                }
+                Link::Open(line) if line.is_old && !self.held.awaits_answers() => self.reopen(),
+                Link::Open(line) => match line.stream.poll_reply(context) {
+                    Poll::Pending => return Ok(()),
+                    Poll::Ready(Ok(reply)) => self.on_reply(reply)?,
+                    Poll::Ready(Err(_)) if line.has_leave => self.link = Link::Ended,
+                    Poll::Ready(Err(refusal)) if is_transient(&refusal) => self.reopen(),
+                    Poll::Ready(Err(refusal)) => return Err(refusal.into()),
+                },
+            }
+        }
+    }
+
+    fn on_reply(&mut self, reply: Option<Reply>) -> Result<(), Interruption> {
+        let Link::Open(line) = &mut self.link else { return Ok(()) };
+        match reply {
+            Some(Reply::Delivery(delivery)) => {
+                line.received += self.held.arrive(&delivery.deliver, &delivery.handle);
+                self.add_to_buffer(delivery);
+            }
+            Some(Reply::Settled(settled)) => {
+                self.held.answered(settled.token, false);
+                self.held.forget_below(settled.mark_delete_next);
+            }
+            Some(Reply::SettleRefused(refused)) => {
+                tracing::debug!(reason = %refused.reason, cause = %refused.message, "the settle of an AMQP client was refused");
+                let retries = refused.reason != Reason::InvalidHandle.as_str()
+                    && refused.reason != Reason::InvalidRequest.as_str();
+                self.held.answered(refused.token, retries);
+                self.retry_at = retries.then(|| Instant::now() + RETRY_PAUSE);
+                self.needs_flush |= retries;
+            }
+            Some(Reply::Stopped(_)) => line.is_stopped = true,
+            Some(Reply::Taken(taken)) => {
+                (line.has_take, self.is_taking, self.waiting) = (false, false, taken.waiting);
+            }
+            Some(Reply::GoAway(_)) if !line.has_leave => {
+                line.is_old = true;
+                line.stream.send(Frame::Flush(Flush {}));
+            }
+            Some(Reply::Revoked(_)) if line.has_leave => {}
+            // The next stream's claims show which messages are left.
+            Some(Reply::Revoked(_)) if self.is_by_key => self.reopen(),
+            Some(Reply::Revoked(_)) => {
+                self.reopen();
+                return Err(Interruption::Revoked);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn add_to_buffer(&mut self, delivery: Delivery) {
+        if self.goal < Goal::Stop {
+            let bytes = delivery.payload.len() as u64;
+            let waits = !self.client.out.takes_deliveries();
+            let permit = waits.then(|| self.client.host.session().hold_delivery_bytes(bytes));
+            self.buffer.push_back((Batch::new(delivery), permit.flatten()));
+        }
+    }
+
+    /// The old stream stays open until then, or an auto-delete queue would be without a consumer for a moment.
+    fn reopen(&mut self) {
+        let Link::Open(old) = replace(&mut self.link, Link::Ended) else { return };
+        // A message that was taken for `basic.get` is not claimed, so it must be taken again.
+        self.is_taking |= self.goal == Goal::Get && !self.buffer.is_empty();
+        self.buffer.clear();
+        (self.open.resumes, self.open.stopped) = (true, self.goal != Goal::Consume);
+        let open = OpenConsume { claims: self.held.claims(), ..self.open.clone() };
+        let client = Arc::clone(&self.client);
+        self.link = Link::Opening(Box::pin(async move {
+            sleep_until(old.opened_at + RETRY_PAUSE).await;
+            let opened = Stream::open(&client, &open, None).await;
+            drop(old);
+            opened
+        }));
+    }
+
+    /// Sends the frames that are due. The client may get `capacity` more messages.
+    pub(super) fn send(&mut self, context: &mut Context<'_>, capacity: u64) {
+        let Link::Open(line) = &mut self.link else { return };
+        if line.is_old || line.has_leave {
+            return;
+        }
+        if self.goal >= Goal::Stop && !replace(&mut line.has_stop, true) {
+            line.stream.send(Frame::Stop(Stop {}));
+        }
+        if self.goal == Goal::Stop {
+            self.held.return_unseen();
+        }
+        if self.retry_at.is_some() && self.alarm.poll_until(context, self.retry_at).is_pending() {
+            return;
+        }
+        self.retry_at = None;
+        while let Some(settle) = self.held.next_settle() {
+            line.stream.send(Frame::Settle(settle));
+        }
+        if take(&mut self.needs_flush) && self.held.awaits_answers() {
+            line.stream.send(Frame::Flush(Flush {}));
+        }
+        match self.goal {
+            Goal::Consume => {
+                // The bytes fit into a relay's outbox. Beyond that they would stall the connection that all relayed streams share.
+                let window =
+                    self.client.amqp.core.config().limits.outbox_bytes_max.div_ceil(4) as u64 * 3;
+                let messages = line.received + capacity.saturating_sub(self.held.reserved());
+                let bytes = line.freed_bytes + window;
+                if messages > line.granted.0 || bytes >= line.granted.1 + window / 4 {
+                    line.granted = (messages.max(line.granted.0), bytes);
+                    line.stream.send(Frame::Credit(Credit { messages: line.granted.0, bytes }));
+                }
+            }
+            Goal::Get if self.is_taking && !line.has_take => {
+                line.has_take = true;
+                line.stream.send(Frame::Take(Take {}));
+            }
+            Goal::Leave if self.held.is_settled() => {
+                line.has_leave = true;
+                line.stream.send(Frame::Leave(Leave {}));
+            }
+            Goal::Get | Goal::Stop | Goal::Leave => {}
+        }
+    }
+}

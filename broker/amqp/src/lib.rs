@@ -1,0 +1,78 @@
+//! The AMQP 0-9-1 server: serves RabbitMQ's clients from Geminga's topics and subscriptions (docs/clients/amqp.md).
+//!
+//! ```text
+//! connection ─► login ─► router ─► channel/ ─► declare ─► VirtualHost::declare_queue, bind, ...
+//!   incoming               content             publish ─► VirtualHost::publish
+//!   outgoing                                   consume, settle ─► consumer/ ─► Session::consume
+//! ```
+//! All work of a connection runs in its one task. Each channel is a future in that task with a queue of commands, so a slow method
+//! delays no other channel. Exchanges, bindings, routing and the stored form of a message are in the core, which has them for dead
+//! letters and for its API too.
+
+mod channel;
+mod client;
+pub mod codec;
+mod connection;
+mod consumer;
+mod content;
+mod failure;
+mod incoming;
+mod login;
+mod metrics;
+mod outgoing;
+mod router;
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::BoxFuture;
+use geminga_core::{Accepted, CoreHandle, Protocol, Socket, config::AMQP};
+use geminga_runtime::budget::ByteBudget;
+use tokio::{sync::watch, time::Instant};
+
+pub use self::metrics::AmqpMetrics;
+
+/// The state that all AMQP clients of a broker share.
+pub struct Amqp {
+    core: CoreHandle,
+    metrics: AmqpMetrics,
+    /// Large bodies, from their first byte until they are stored.
+    bodies: ByteBudget,
+    /// The messages of open transactions.
+    transactions: ByteBudget,
+    /// Set when the broker stops: the time until which it waits for acks. Each connection has a receiver.
+    acks_until: watch::Sender<Option<Instant>>,
+}
+
+impl Amqp {
+    #[must_use]
+    pub fn new(core: CoreHandle) -> Arc<Self> {
+        let bytes_max = core.config().limits.broker_bytes_max;
+        Arc::new(Self {
+            metrics: core.metrics().protocols.get().cloned().unwrap_or_default(),
+            bodies: ByteBudget::new(bytes_max),
+            transactions: ByteBudget::new(bytes_max),
+            acks_until: watch::Sender::new(None),
+            core,
+        })
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.acks_until.borrow().is_some()
+    }
+}
+
+impl Protocol for Amqp {
+    fn name(&self) -> &'static str {
+        AMQP
+    }
+
+    fn serve(self: Arc<Self>, socket: Socket, accepted: Accepted) -> BoxFuture<'static, ()> {
+        Box::pin(connection::serve(self, socket, accepted))
+    }
+
+    /// The last third of the time is for the last confirms, and for the clients' answers to `connection.close`.
+    fn close_connections(self: Arc<Self>, within: Duration) -> BoxFuture<'static, ()> {
+        self.acks_until.send_replace(Some(Instant::now() + within / 3 * 2));
+        Box::pin(async move { self.acks_until.closed().await })
+    }
+}

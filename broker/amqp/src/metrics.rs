@@ -1,0 +1,63 @@
+//! Metrics of the listener for AMQP clients. Their messages and streams count with all others.
+
+use prometheus_client::{
+    encoding::EncodeLabelSet,
+    metrics::{counter::Counter, family::Family, gauge::Gauge},
+    registry::Registry,
+};
+
+use crate::failure::INTERNAL_ERROR;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct OfCode {
+    code: u32,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct AmqpMetrics {
+    errors: Family<OfCode, Counter>,
+    pub(crate) connections: Gauge,
+    pub(crate) blocked: Gauge,
+    pub(crate) channels: Gauge,
+    pub(crate) unroutable: Counter,
+    pub(crate) refused: Counter,
+}
+
+impl AmqpMetrics {
+    pub fn register(&self, registry: &mut Registry) {
+        let name = |name: &str| format!("geminga_broker_amqp_{name}");
+        let help = "AMQP channels and connections that the broker closed, by reply code";
+        registry.register(name("errors"), help, self.errors.clone());
+        let help = "Open AMQP client connections";
+        registry.register(name("connections"), help, self.connections.clone());
+        let help = "AMQP connections whose publishes have waited for more than a second";
+        registry.register(name("blocked_connections"), help, self.blocked.clone());
+        let help = "Open AMQP channels";
+        registry.register(name("channels"), help, self.channels.clone());
+        let help = "AMQP messages that matched no queue, and were returned or dropped";
+        registry.register(name("unroutable_messages"), help, self.unroutable.clone());
+        let help = "AMQP messages that a queue did not store; only a publisher with confirms or transactions is notified";
+        registry.register(name("refused_messages"), help, self.refused.clone());
+        let _at_zero = self.errors.get_or_create(&OfCode { code: INTERNAL_ERROR.0.into() });
+    }
+
+    pub(crate) fn error(&self, code: u16) {
+        self.errors.get_or_create(&OfCode { code: code.into() }).inc();
+    }
+}
+
+/// Counts one in a gauge until it is dropped.
+pub(crate) struct Counted(Gauge);
+
+impl Counted {
+    pub(crate) fn new(gauge: &Gauge) -> Self {
+        gauge.inc();
+        Self(gauge.clone())
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.0.dec();
+    }
+}
