@@ -37,6 +37,7 @@ const ORDER: &[&str] = &[
     "schemas",
     "publish",
     "subscription",
+    "amqp",
     "messages",
     "console",
     "admin",

@@ -33,6 +33,7 @@
 //! segments                                      a segment's owner answers other brokers
 //! admin   discovery   tier   backups            administration and background tasks
 //! console   messages                            statistics, search and replay; single messages
+//! amqp                                          exchanges, bindings and routing for AMQP clients
 //! subscription ─► publish ─► transactions       consuming, publishing; coordinators and participants
 //! schemas                                       the schema registries
 //! lifecycle ─► relay                            creating and deleting, forwarding to the owner
@@ -44,6 +45,7 @@
 //! ```
 
 mod admin;
+pub mod amqp;
 mod auth;
 mod backups;
 mod catalog;

@@ -16,7 +16,7 @@ use futures::{
 use geminga_proto::{
     admin::v1::TierProgress,
     internal::v1::{
-        ReportReply, ReportRequest, SegmentReply, SegmentRequest,
+        AwaitTopologyRequest, ReportReply, ReportRequest, SegmentReply, SegmentRequest,
         kafka_relay_client::KafkaRelayClient, segments_client::SegmentsClient,
     },
     reason::Reason,
@@ -177,6 +177,20 @@ impl Peers {
             Err(status) if status.code() == Code::Unimplemented => Ok(ReportReply::default()),
             Err(status) => Err(self.failed(address, &status)),
         }
+    }
+
+    /// Waits until the broker at this address has a version of the AMQP topology.
+    ///
+    /// # Errors
+    /// As [`Self::ask`].
+    pub(crate) async fn await_topology(
+        &self,
+        address: &str,
+        request: AwaitTopologyRequest,
+    ) -> Result<(), Refusal> {
+        let mut client = SegmentsClient::new(self.channel(address, &Tenant::default()).await?);
+        let answer = client.await_topology(request).await;
+        answer.map(drop).map_err(|status| self.failed(address, &status))
     }
 
     /// Begins a walk over a segment's objects at the broker at this address.

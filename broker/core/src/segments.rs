@@ -11,7 +11,8 @@ use geminga_proto::{
     admin::v1::SegmentState,
     ids::{SegmentId, SubscriptionId, TopicId},
     internal::v1::{
-        PresenceReply, PresenceRequest, ReportReply, ReportRequest, SegmentReply, SegmentRequest,
+        AwaitTopologyReply, AwaitTopologyRequest, PresenceReply, PresenceRequest, ReportReply,
+        ReportRequest, SegmentReply, SegmentRequest,
         segment_request::{EnsureCursor, Verb},
         segments_server::Segments,
     },
@@ -23,10 +24,12 @@ use tonic::{Request, Response, Status};
 
 use crate::{
     admin::describe,
+    amqp,
     catalog::State,
     console::{Tracker, preview_here, read_producers_here, take_off_here, unsettled_here},
     context::SharedContext,
     errors::Refusal,
+    limits::Tenant,
     listener::Connection,
     ownership::make_cursor,
     publish,
@@ -185,6 +188,10 @@ async fn performed(
             let segment = ownership.segment(id).await?;
             Box::pin(publish::store_replayed(context, &segment, asked.clone())).await?;
         }
+        Verb::StoreRouted(asked) => {
+            let segment = ownership.segment(id).await?;
+            Box::pin(publish::store_routed(context, &segment, asked.clone())).await?;
+        }
         // The request is a hint: the settings themselves are read from the store (MD2).
         Verb::SettingsChanged(asked) => {
             if let Some(segment) = ownership.loaded(id)
@@ -272,6 +279,22 @@ impl Segments for SegmentsService {
         let connection = Connection::of(&request, &shared.config.limits);
         shared.admit(&connection, request.get_ref()).map_err(|refusal| shared.refused(refusal))?;
         Ok(Response::new(self.1.report(shared, request.get_ref()).await))
+    }
+
+    async fn await_topology(
+        &self,
+        request: Request<AwaitTopologyRequest>,
+    ) -> Result<Response<AwaitTopologyReply>, Status> {
+        let shared = &self.0;
+        let connection = Connection::of(&request, &shared.config.limits);
+        let seen = async {
+            // A broker that drains still routes, so it answers too.
+            shared.authorizer.check(connection.pass(), request.get_ref())?;
+            connection.count_for(Tenant::default())?;
+            amqp::serve_await(shared, request.get_ref()).await
+        };
+        seen.await.map_err(|refusal| shared.refused(refusal))?;
+        Ok(Response::new(AwaitTopologyReply {}))
     }
 
     type WalkStream = MapErr<Steps, fn(Refusal) -> Status>;

@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Extensions, service::Routes};
 
 use crate::{
+    amqp,
     auth::{Authorizer, AuthorizerParts, RelayKey},
     backups,
     catalog::{Catalog, MetadataCache},
@@ -217,6 +218,8 @@ impl Core {
         attachments.insert(Clients::default());
         attachments.insert(subscription::RouterSlot::default());
         attachments.insert(subscription::inboxes::Inboxes::new(&limits));
+        attachments.insert(amqp::Replica::new(ownership.instance()));
+        attachments.insert(amqp::Lanes::new(&ownership.instance(), &limits));
         attachments.insert(transactions::Hosting::default());
         attachments.insert(transactions::LimitCache::default());
         attachments.insert(Arc::new(schemas::Registries::new(limits.schemas_bytes_max)));
@@ -244,6 +247,8 @@ impl Core {
             attachments,
             config,
         });
+        let handle = CoreHandle { shared: Arc::clone(&shared) };
+        handle.set_dead_letter_router(Arc::new(amqp::DeadLetterExchanges(Arc::downgrade(&shared))));
         let driver = lifecycle::drive_stalled_subscriptions(Arc::clone(&shared));
         tasks.spawn("subscription driver", driver);
         let settings = subscription::keep_settings(Arc::clone(&shared));
@@ -274,7 +279,7 @@ impl Core {
         Ok(Self {
             address,
             addresses: bound.collect(),
-            handle: CoreHandle { shared },
+            handle,
             lease,
             tracker,
             listeners,
@@ -404,6 +409,7 @@ impl Core {
             shared.draining.begin(grace);
             shared.streams.shutdown(grace + STOP_GRACE).await;
             shared.ownership.close(shutting_down()).await;
+            amqp::leave(shared).await;
             self.lease.end().await;
             self.server.shutdown(STOP_GRACE).await; // connections end once their last answers are out
             self.listeners.killed.cancel();

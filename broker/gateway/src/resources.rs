@@ -131,6 +131,16 @@ resources! {
     PATCH "/v1/namespaces/{tenant}/{namespace}/schemas/settings" set_schema_settings("geminga.v1" SetSchemaSettingsRequest) -> SchemaSettingsResponse [OF_NAMESPACE];
     GET "/v1/namespaces/{tenant}/{namespace}/schema" get_schema("geminga.v1" GetSchemaRequest) -> RegisteredSchema [OF_NAMESPACE];
     POST "/v1/topics/{tenant}/{namespace}/{topic}/decode" decode("geminga.v1" DecodeRequest) -> DecodeResponse [OF_TOPIC];
+    GET "/v1/namespaces/{tenant}/{namespace}/amqp/exchanges" list_exchanges("geminga.admin.v1" ListExchangesRequest) -> ListExchangesResponse [OF_NAMESPACE];
+    POST "/v1/namespaces/{tenant}/{namespace}/amqp/exchanges" declare_exchange("geminga.admin.v1" DeclareExchangeRequest) -> DeclareResponse [OF_NAMESPACE];
+    DELETE "/v1/namespaces/{tenant}/{namespace}/amqp/exchanges" delete_exchange("geminga.admin.v1" DeleteExchangeRequest) -> DeleteResponse [OF_NAMESPACE];
+    GET "/v1/namespaces/{tenant}/{namespace}/amqp/queues" list_queues("geminga.admin.v1" ListQueuesRequest) -> ListQueuesResponse [OF_NAMESPACE];
+    POST "/v1/namespaces/{tenant}/{namespace}/amqp/queues" declare_queue("geminga.admin.v1" DeclareQueueRequest) -> DeclareResponse [OF_NAMESPACE];
+    DELETE "/v1/namespaces/{tenant}/{namespace}/amqp/queues" delete_queue("geminga.admin.v1" DeleteQueueRequest) -> DeleteResponse [OF_NAMESPACE];
+    GET "/v1/namespaces/{tenant}/{namespace}/amqp/bindings" list_bindings("geminga.admin.v1" ListBindingsRequest) -> ListBindingsResponse [OF_NAMESPACE];
+    POST "/v1/namespaces/{tenant}/{namespace}/amqp/bindings" declare_binding("geminga.admin.v1" DeclareBindingRequest) -> DeclareResponse [OF_NAMESPACE];
+    DELETE "/v1/namespaces/{tenant}/{namespace}/amqp/bindings" delete_binding("geminga.admin.v1" DeleteBindingRequest) -> DeleteResponse [OF_NAMESPACE];
+    GET "/v1/amqp/virtual-host" describe_virtual_host("geminga.admin.v1" DescribeVirtualHostRequest) -> VirtualHost [];
     GET "/v1/policies" get_policies("geminga.admin.v1" GetPoliciesRequest) -> PoliciesResponse [];
     PATCH "/v1/policies" set_policies("geminga.admin.v1" SetPoliciesRequest) -> PoliciesResponse [];
     GET "/v1/cluster" describe_cluster("geminga.admin.v1" DescribeClusterRequest) -> Cluster [];

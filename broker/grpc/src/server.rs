@@ -10,7 +10,8 @@ use geminga_core::{
 use geminga_proto::{
     FILE_DESCRIPTOR_SET,
     admin::v1::{
-        access_server::AccessServer, admin_server::AdminServer, console_server::ConsoleServer,
+        access_server::AccessServer, admin_server::AdminServer, amqp_server::AmqpServer,
+        console_server::ConsoleServer,
     },
     v1::{
         discovery_server::DiscoveryServer, messages_server::MessagesServer,
@@ -86,6 +87,7 @@ pub fn routes(core: &CoreHandle, routes: Routes) -> (Routes, Health) {
         )
         .add_service(SchemasServer::new(services()).max_decoding_message_size(frame_bytes_max))
         .add_service(AccessServer::new(services()).max_decoding_message_size(REQUEST_BYTES_MAX))
+        .add_service(AmqpServer::new(services()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(ConsoleServer::new(services()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(AdminServer::new(services()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(health_service.max_decoding_message_size(REQUEST_BYTES_MAX))

@@ -6,7 +6,8 @@ use geminga_core::{
 };
 use geminga_proto::{
     admin::v1::{
-        self as admin, access_server::Access, admin_server::Admin, console_server::Console,
+        self as admin, access_server::Access, admin_server::Admin, amqp_server::Amqp,
+        console_server::Console,
     },
     v1::{
         self, discovery_server::Discovery, messages_server::Messages, publisher_server::Publisher,
@@ -256,6 +257,21 @@ service! {
         list_principals(ListPrincipalsRequest) -> ListPrincipalsResponse;
         who_am_i(WhoAmIRequest) -> WhoAmIResponse;
         can(CanRequest) -> CanResponse;
+    }
+}
+
+service! {
+    Amqp in admin {
+        describe_virtual_host(DescribeVirtualHostRequest) -> VirtualHost;
+        list_exchanges(ListExchangesRequest) -> ListExchangesResponse;
+        declare_exchange(DeclareExchangeRequest) -> DeclareResponse;
+        delete_exchange(DeleteExchangeRequest) -> DeleteResponse;
+        list_queues(ListQueuesRequest) -> ListQueuesResponse;
+        declare_queue(DeclareQueueRequest) -> DeclareResponse;
+        delete_queue(DeleteQueueRequest) -> DeleteResponse;
+        list_bindings(ListBindingsRequest) -> ListBindingsResponse;
+        declare_binding(DeclareBindingRequest) -> DeclareResponse;
+        delete_binding(DeleteBindingRequest) -> DeleteResponse;
     }
 }
 

@@ -46,6 +46,7 @@ fn force(wanted: Reason) -> BoxFuture<'static, Status> {
         Reason::NamespaceNotFound => namespace_not_found().boxed(),
         Reason::TopicNotFound => topic_not_found().boxed(),
         Reason::SubscriptionNotFound => subscription_not_found().boxed(),
+        Reason::ExchangeNotFound => crate::exchanges::exchange_not_found().boxed(),
         Reason::SegmentNotFound => segment_not_found().boxed(),
         Reason::AlreadyExists => already_exists().boxed(),
         Reason::NotEmpty => not_empty().boxed(),

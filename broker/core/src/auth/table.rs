@@ -20,7 +20,7 @@ use geminga_proto::{
         UpdatePrincipalRequest, UpdateSubscriptionRequest, UpdateTopicRequest, VerifyTierRequest,
         WhoAmIRequest,
     },
-    internal::v1::{PresenceRequest, ReportRequest, SegmentRequest},
+    internal::v1::{AwaitTopologyRequest, PresenceRequest, ReportRequest, SegmentRequest},
     names::{NamespaceName, SubscriptionName, TenantName, TopicName},
     v1::{
         DoneRequest, ExplainRequest, OpenConsume, OpenPublish, PeekRequest, PublishRequest,
@@ -148,6 +148,7 @@ table! {
     TierStatusRequest           => |r| Describe, topic(&r.topic)?;
     VerifyTierRequest           => |r| Operate,  topic(&r.topic)?;
     PresenceRequest             => |_r| Serve,   cluster();
+    AwaitTopologyRequest        => |_r| Serve,   cluster();
     ReportRequest               => |_r| Serve,   cluster();
     SegmentRequest              => |_r| Serve,   cluster();
     ReadMetrics                 => |_r| List,     cluster();

@@ -115,7 +115,7 @@ pub(crate) async fn admitted(
 }
 
 /// Stores a batch in a local segment.
-async fn store(
+pub(super) async fn store(
     shared: &SharedContext,
     connection: &Connection,
     segment: &Arc<Segment>,

@@ -151,11 +151,14 @@ impl Session {
         self.call(request, |s, r| async move {
             let name = NamespaceName::parse(&r.name)?;
             let schemas = s.catalog.schema_log(&name).await?;
+            // Before, so that an interrupted call leaves no exchange to the next namespace of this name; after, for a late declaration.
+            Box::pin(crate::amqp::forget_namespace(&s, &name)).await?;
             s.catalog.delete_namespace(&name).await?;
             if let Some(log) = schemas {
                 crate::schemas::delete_log(&s, log, &name).await;
             }
             crate::transactions::forget_namespace(&s, &name).await;
+            Box::pin(crate::amqp::forget_namespace(&s, &name)).await?;
             Ok(DeleteNamespaceResponse {})
         })
     }

@@ -9,6 +9,7 @@ mod accepted;
 mod access;
 mod acls;
 mod admin;
+mod amqp;
 mod call;
 mod console;
 mod consumer;
@@ -41,6 +42,7 @@ use tonic::{Extensions, codegen::http::HeaderMap, metadata::MetadataMap};
 pub(crate) use self::socket::Transport;
 pub use self::{
     accepted::{Accepted, Credentials, Sasl, SaslStep},
+    amqp::{Declared, Queue, VirtualHost},
     call::Call,
     coordinator::*,
     external::{GroupConfig, GroupStart},

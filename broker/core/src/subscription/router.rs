@@ -175,7 +175,7 @@ async fn publish(
 ) -> Result<(), Refusal> {
     let (producer, batch) = (producer.to_owned(), Some(batch));
     if let Some(id) = segment {
-        let verb = Verb::StoreRouted(StoreRouted { producer, batch });
+        let verb = Verb::StoreRouted(StoreRouted { producer, batch, of_clients: false });
         return relay::ask(shared, id, verb).await.map(drop);
     }
     let request = PublishRequest {

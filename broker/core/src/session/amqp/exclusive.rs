@@ -19,7 +19,7 @@ use crate::{
     auth::Needs,
     context::SharedContext,
     errors::Refusal,
-    subscription::inboxes::Inbox,
+    session::Inbox,
 };
 
 /// The shortest pause between two checks of an idle time.
@@ -65,7 +65,7 @@ impl VirtualHost {
     ) -> Result<Arc<Exclusive>, Refusal> {
         let (shared, session) = (&self.0.shared, self.session());
         let is_named = !definition.declared.name.is_empty();
-        let inbox = Box::pin(session.open_inbox(&self.0.namespace, new_queue(&definition))).await?;
+        let inbox = session.open_inbox(&self.0.namespace, new_queue(&definition)).await?;
         if !is_named {
             definition.declared.name = amqp::generated_name(inbox.address().topic());
         }

@@ -22,8 +22,7 @@ use crate::{
     },
     catalog::{Subscription, Topic},
     errors::Refusal,
-    session::{NewQueue, QueueCounts},
-    subscription::inboxes::Inbox,
+    session::{Inbox, NewQueue, QueueCounts},
 };
 
 /// Attempts to declare a queue; each failure means that it was deleted meanwhile.
@@ -142,7 +141,7 @@ impl VirtualHost {
     }
 
     async fn has_inbox(&self, inbox: &InboxAddress) -> Result<bool, Refusal> {
-        match Box::pin(self.session().find_inbox(inbox)).await {
+        match self.session().find_inbox(inbox).await {
             Err(refusal) if is_gone(&refusal) => Ok(false),
             found => found.map(|()| true),
         }
