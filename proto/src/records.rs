@@ -59,6 +59,12 @@ impl Records {
         Ok(Self(plain))
     }
 
+    /// The records that were not read, as an uncompressed payload.
+    #[must_use]
+    pub fn into_payload(self) -> Bytes {
+        self.0
+    }
+
     /// The next record; `None` after the last one.
     ///
     /// # Errors
