@@ -2,6 +2,7 @@
 //! `geminga_broker_publish_bytes_total`.
 
 mod auth;
+mod inboxes;
 mod schemas;
 mod transactions;
 
@@ -39,7 +40,7 @@ pub(crate) const PUBLISH_DUPLICATES: &str = "broker.publish.duplicates";
 pub(crate) const PUBLISH_THROTTLED: &str = "broker.publish.throttled";
 /// Payload of batches that waited for their topic's publish rate.
 pub(crate) const PUBLISH_THROTTLED_BYTES: &str = "broker.publish.throttled.bytes";
-/// Calls of the service `Messages`, also by REST; `call` = send | receive | done.
+/// Calls of the service `Messages`, also by REST; `call` = send | receive | done | request.
 pub(crate) const MESSAGES_CALLS: &str = "broker.messages.calls";
 /// Messages given to consumers.
 pub(crate) const DISPATCH_MESSAGES: &str = "broker.dispatch.messages";
@@ -176,6 +177,7 @@ pub struct Metrics {
     pub auth: AuthMetrics,
     pub transactions: transactions::TransactionMetrics,
     pub schemas: schemas::SchemaMetrics,
+    pub inboxes: inboxes::InboxMetrics,
     /// The metrics of the protocol crates, by their types.
     pub protocols: std::sync::Arc<tonic::Extensions>,
     pub connections: Gauge,
@@ -241,6 +243,7 @@ impl Default for Metrics {
             auth: AuthMetrics::default(),
             transactions: transactions::TransactionMetrics::default(),
             schemas: schemas::SchemaMetrics::default(),
+            inboxes: inboxes::InboxMetrics::default(),
             protocols: std::sync::Arc::default(),
             connections: Gauge::default(),
             connections_refused: Counter::default(),
@@ -308,6 +311,7 @@ impl Metrics {
         m.auth.register(registry);
         m.transactions.register(registry);
         m.schemas.register(registry);
+        m.inboxes.register(registry);
         let name = |dotted: &str| format!("geminga_{}", dotted.replace('.', "_"));
         registry.register(name(CONNECTIONS), "Open connections", m.connections.clone());
         let refused = "Connections refused because of a connection limit";

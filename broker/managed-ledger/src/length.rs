@@ -30,7 +30,8 @@ pub struct LengthBelow {
 impl LengthLimit {
     /// The free capacity, if a batch is refused. `divisible` is its length if its sender can divide it. Other senders could never
     /// store a batch that is larger than the limit, so theirs are accepted while there is any capacity.
-    pub(crate) fn refuses(&self, waiting: Length, divisible: Option<Length>) -> Option<Self> {
+    #[must_use]
+    pub fn refuses(&self, waiting: Length, divisible: Option<Length>) -> Option<Self> {
         let messages = self.messages.map(|most| most.saturating_sub(waiting.messages));
         let bytes = self.bytes.map(|most| most.saturating_sub(waiting.bytes));
         let needed = divisible.unwrap_or(Length { messages: 1, bytes: 1 });

@@ -218,7 +218,7 @@ impl Dispatcher {
     }
 }
 
-pub(super) fn refusal(refused: &SettleRefused) -> Refusal {
+pub(in crate::subscription) fn refusal(refused: &SettleRefused) -> Refusal {
     match refused {
         SettleRefused::Conflict(_) => Refusal::new(Reason::TxnConflict, refused.to_string()),
         SettleRefused::NotInOrder | SettleRefused::NotAnAck => {

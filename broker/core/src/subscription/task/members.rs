@@ -327,11 +327,11 @@ impl Dispatcher {
 }
 
 /// Half-open runs as ranges of the wire.
-pub(super) fn ranges(runs: Vec<(u64, u64)>) -> Vec<OffsetRange> {
+pub(in crate::subscription) fn ranges(runs: Vec<(u64, u64)>) -> Vec<OffsetRange> {
     runs.into_iter().map(|(start, end)| OffsetRange { first: start, last: end - 1 }).collect()
 }
 
 /// Ranges of the wire as half-open runs.
-pub(super) fn runs(ranges: &[OffsetRange]) -> Vec<(u64, u64)> {
+pub(in crate::subscription) fn runs(ranges: &[OffsetRange]) -> Vec<(u64, u64)> {
     ranges.iter().map(|range| (range.first, range.last + 1)).collect()
 }

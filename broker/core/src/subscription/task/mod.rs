@@ -57,6 +57,7 @@ use tokio_util::sync::CancellationToken;
 use super::{dead_letters::DeadLetters, durable, handle::Signer};
 use crate::{
     catalog::{Limit, Subscription, queue_settings::is_always_on},
+    config::Limits,
     context::{SharedContext, shutting_down},
     dispatchers::{Command, Seen, SettingsRead, deleted, policy, rules},
     errors::Refusal,
@@ -69,9 +70,11 @@ use geminga_dispatcher::{Affinity, Core, CoreLimits, Owner, RecordFailed};
 use again::Again;
 use carry_out::AnswerTo;
 use events::{Event, Over};
+pub(super) use frames::refusal;
 use inbox::{InFlight, Inbox, Source};
 use lives::Ending;
 use members::Member;
+pub(super) use members::{ranges, runs};
 use modes::Mode;
 use pulls::Pull;
 use queue::Waiters;
@@ -197,22 +200,12 @@ impl Dispatcher {
         ),
     ) -> Result<Self, Refusal> {
         let limits = &shared.config.limits;
-        let core_limits = CoreLimits {
-            unacked_messages_max: limits.unacked_messages_max,
-            unacked_per_consumer_max: limits.unacked_per_consumer_max,
-            consumers_max: limits.consumers_max,
-            read_ahead_bytes_max: limits.read_ahead_bytes_max,
-            parked_messages_max: limits.delayed_messages_max,
-            run_pause_ms: RUN_PAUSE_MS,
-            dead_letters_max: limits.dead_letters_max,
-            grace_ms: u64::try_from(limits.consumer_grace.as_millis()).unwrap_or(u64::MAX),
-        };
         let ledger = segment.ledger();
         let restored = durable::restored(ledger, subscription.id).ok_or_else(deleted)?;
         let owner = Owner { epoch: segment.epoch().0, segment: segment.id().segment, segments: 1 };
         let (end, now) = (ledger.next_offset().0, shared.catalog.now_ms());
         let policy = policy(&subscription.settings)?;
-        let mut core = Core::new(policy, core_limits, owner, restored, (end, now));
+        let mut core = Core::new(policy, core_limits(limits), owner, restored, (end, now));
         core.on_window(true);
         core.on_rules(rules(&subscription.queue));
         look_at_runs(&mut core, ledger, subscription.id);
@@ -602,6 +595,19 @@ impl Dispatcher {
             }));
         }
         self.stopping = Some(done);
+    }
+}
+
+pub(super) fn core_limits(limits: &Limits) -> CoreLimits {
+    CoreLimits {
+        unacked_messages_max: limits.unacked_messages_max,
+        unacked_per_consumer_max: limits.unacked_per_consumer_max,
+        consumers_max: limits.consumers_max,
+        read_ahead_bytes_max: limits.read_ahead_bytes_max,
+        parked_messages_max: limits.delayed_messages_max,
+        run_pause_ms: RUN_PAUSE_MS,
+        dead_letters_max: limits.dead_letters_max,
+        grace_ms: u64::try_from(limits.consumer_grace.as_millis()).unwrap_or(u64::MAX),
     }
 }
 
