@@ -1,0 +1,275 @@
+//! The consumers of an inbox, and their frames.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use geminga_dispatcher::{Action, AttachRefused, Claimed, Decision, Presented};
+use geminga_proto::{
+    FEATURE_LEVEL,
+    ids::Epoch,
+    inbox::InboxAddress,
+    reason::Reason,
+    v1::{
+        Assigned, Claim, ConsumeOpened, ConsumeReply, Credit, Delivery, OpenConsume, Revoked,
+        Settle, Settled, Stopped, Taken, consume_frame::Frame, consume_reply::Reply,
+    },
+};
+use tokio::{sync::oneshot, time::Instant};
+
+use super::{
+    super::{
+        handle::{Handle, invalid},
+        reader::delivery_of,
+        task::{Queued, ranges, refusal, runs},
+    },
+    gone,
+    queue::{ID, Queue},
+};
+use crate::{
+    catalog::queue_settings::if_set,
+    dispatchers::{self, SettleWanted},
+    errors::Refusal,
+    listener::Outbox,
+};
+
+const EPOCH: Epoch = Epoch(1);
+
+pub(super) struct Consumer {
+    outbox: Arc<Outbox<ConsumeReply>>,
+    /// Ends its stream. Dropped with the inbox.
+    end: oneshot::Sender<Refusal>,
+    is_stopped: bool,
+    is_alone: bool,
+    as_queue: bool,
+}
+
+impl Queue {
+    /// Attaches a consumer, and answers its open frame. The receiver resolves when its stream must end.
+    ///
+    /// # Errors
+    /// INBOX_GONE, CONSUMER_EXISTS, TOO_MANY_CONSUMERS, INVALID_HANDLE.
+    pub(super) fn attach(
+        &mut self,
+        (address, open): (&InboxAddress, &OpenConsume),
+        outbox: Arc<Outbox<ConsumeReply>>,
+    ) -> Result<(u64, oneshot::Receiver<Refusal>), Refusal> {
+        if self.has_ended {
+            return Err(gone());
+        }
+        let (id, claims) = (self.shared.random.u64(), self.claims(&open.claims)?);
+        let name = match open.consumer_name.as_str() {
+            "" => format!("consumer-{id:016x}"),
+            name => name.to_owned(),
+        };
+        let earlier = self.core.named(&name);
+        let mut others = self.consumers.iter().filter(|(id, _)| Some(**id) != earlier);
+        if !open.stopped
+            && others.any(|(_, other)| !other.is_stopped && (open.alone || other.is_alone))
+        {
+            let words =
+                "an exclusive consumer cannot share the inbox with another: close that one first";
+            return Err(Refusal::new(Reason::ConsumerExists, words));
+        }
+        if let Some(earlier) = earlier {
+            self.take_back_unsent(earlier);
+        }
+        let attached = match open.resumes {
+            true => self.core.resume(id, &name, &claims),
+            false => self.core.attach(id, &name, &claims),
+        };
+        let attached = attached.map_err(|refused| {
+            let is_taken = matches!(refused, AttachRefused::Taken(_));
+            let reason = if is_taken { Reason::ConsumerExists } else { Reason::TooManyConsumers };
+            Refusal::new(reason, refused.to_string())
+        })?;
+        self.core.on_priority(id, open.priority);
+        if open.as_queue {
+            self.core.on_as_queue(id);
+        }
+        if open.stopped {
+            self.core.on_stop(id);
+        }
+        let granted = attached.granted.into_iter().map(|(attempt, runs)| Claim {
+            handle: self.handle(id, attempt),
+            ranges: ranges(runs),
+        });
+        let unacked_max = self.shared.config.limits.unacked_messages_max;
+        let opened = ConsumeOpened {
+            mark_delete_next: self.core.mark_delete(),
+            epoch: EPOCH.0,
+            max_outstanding_messages: u32::try_from(unacked_max).unwrap_or(u32::MAX),
+            settings: Some(self.settings.clone()),
+            queue: if_set(&self.rules),
+            granted: granted.collect(),
+            feature_level: FEATURE_LEVEL,
+            inbox: address.to_string(),
+            ..ConsumeOpened::default()
+        };
+        let (end, ended) = oneshot::channel();
+        let (is_stopped, is_alone, as_queue) = (open.stopped, open.alone, open.as_queue);
+        self.consumers.insert(id, Consumer { outbox, end, is_stopped, is_alone, as_queue });
+        self.push(id, Reply::Opened(opened));
+        Ok((id, ended))
+    }
+
+    /// Removes a consumer. Unless it has left `cleanly`, it may come back for its messages.
+    pub(super) fn detach(&mut self, id: u64, cleanly: bool) {
+        self.take_back_unsent(id);
+        let Some(consumer) = self.consumers.remove(&id) else { return };
+        self.core.detach(id, cleanly);
+        if !consumer.is_stopped {
+            self.used = Instant::now();
+        }
+    }
+
+    /// Handles a frame that leaves the stream open.
+    ///
+    /// # Errors
+    /// UNEXPECTED_FRAME.
+    pub(super) fn frame(&mut self, id: u64, frame: Option<Frame>) -> Result<(), Refusal> {
+        let Some(consumer) = self.consumers.get_mut(&id) else { return Ok(()) };
+        match frame {
+            Some(Frame::Credit(Credit { messages, bytes })) => {
+                self.core.on_credit(id, messages, bytes)
+            }
+            Some(Frame::Ping(ping)) => self.push(id, Reply::Pong(ping)),
+            Some(Frame::Flush(_)) => {}
+            Some(Frame::Settle(settle)) => {
+                let token = settle.token;
+                let reply = match self.settle(id, settle) {
+                    Ok(()) => {
+                        Reply::Settled(Settled { token, mark_delete_next: self.log.mark_delete() })
+                    }
+                    Err(refusal) => {
+                        self.shared.metrics.refuse(refusal.reason);
+                        Reply::SettleRefused(refusal.settle_refused(token))
+                    }
+                };
+                self.push(id, reply);
+            }
+            Some(Frame::Stop(_)) => {
+                (consumer.is_stopped, self.used) = (true, Instant::now());
+                self.core.on_stop(id);
+                self.push(id, Reply::Stopped(Stopped {}));
+            }
+            Some(Frame::Take(_)) if consumer.is_stopped => {
+                self.core.set_credit(id, 1, u64::MAX);
+                self.run();
+                self.core.set_credit(id, 0, 0);
+                let (waiting, ..) = self.counts(true);
+                self.push(id, Reply::Taken(Taken { waiting }));
+            }
+            _ => {
+                let words = "the frame is unknown, a second open frame, or a Take before Stop";
+                return Err(Refusal::new(Reason::UnexpectedFrame, words));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns when the settle is recorded, so that its answer precedes the deliveries that it causes.
+    fn settle(&mut self, id: u64, settle: Settle) -> Result<(), Refusal> {
+        if !settle.txn.is_empty() {
+            return Err(Refusal::request("an inbox's messages cannot be settled in a transaction"));
+        }
+        let wanted = SettleWanted::parse(settle, self.shared.config.limits.settle_ranges_max)?;
+        let who = self.presented(&wanted.handle)?;
+        if who.consumer != id {
+            return Err(invalid("the handle belongs to another consumer"));
+        }
+        let decided = self.core.settle(who, wanted.verb).map_err(|refused| refusal(&refused))?;
+        if let Decision::Recorded(record) = decided {
+            self.run_until(Some(record));
+        }
+        Ok(())
+    }
+
+    /// Carries out an action of the core that is for a consumer.
+    pub(super) fn notify(&mut self, action: Action<Queued>) {
+        match action {
+            Action::Deliver(delivery) => {
+                let Some(consumer) = self.consumers.get(&delivery.consumer) else { return };
+                let (attempt, stored) = (delivery.attempt, &delivery.batch.stored);
+                let is_known = attempt > 1 || self.core.has_suspects(&delivery);
+                let message = Delivery {
+                    attempt,
+                    handle: self.handle(delivery.consumer, attempt),
+                    lease_ms: delivery.lease_ms,
+                    redelivered: consumer.as_queue && is_known,
+                    ..delivery_of(stored, ranges(delivery.runs))
+                };
+                let reply = ConsumeReply { reply: Some(Reply::Delivery(message)) };
+                consumer.outbox.push(reply, stored.payload.len());
+                if !consumer.outbox.is_open() {
+                    self.core.on_outbox(delivery.consumer, false);
+                }
+            }
+            Action::Revoke { consumer, attempt, runs, .. } => {
+                let (handle, ranges) = (self.handle(consumer, attempt), ranges(runs));
+                self.push(consumer, Reply::Revoked(Revoked { ranges, handle, all: false }));
+            }
+            Action::Assign { consumer, active, epoch } => {
+                self.push(consumer, Reply::Assigned(Assigned { active, epoch }));
+            }
+            Action::Replaced { consumer } => {
+                if let Some(replaced) = self.consumers.remove(&consumer) {
+                    let words = "a consumer of the same name took its place";
+                    let _gone = replaced.end.send(Refusal::new(Reason::ConsumerReplaced, words));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// The messages that wait, those that are held, and the consumers.
+    pub(super) fn counts(&mut self, is_use: bool) -> (u64, u64, u32) {
+        if is_use {
+            self.used = Instant::now();
+        }
+        let (length, consumers) = (self.core.length(), self.consuming());
+        (length.messages, length.held, u32::try_from(consumers).unwrap_or(u32::MAX))
+    }
+
+    pub(super) fn idle_for(&self) -> Option<Duration> {
+        (self.consuming() == 0).then(|| self.used.elapsed())
+    }
+
+    fn consuming(&self) -> usize {
+        self.consumers.values().filter(|consumer| !consumer.is_stopped).count()
+    }
+
+    fn push(&self, id: u64, reply: Reply) {
+        if let Some(consumer) = self.consumers.get(&id) {
+            consumer.outbox.push(ConsumeReply { reply: Some(reply) }, 0);
+        }
+    }
+
+    /// Takes back the deliveries that the consumer's connection never took, so that no attempt fails for them.
+    fn take_back_unsent(&mut self, id: u64) {
+        let Some(consumer) = self.consumers.get(&id) else { return };
+        let is_delivery = |reply: &ConsumeReply| matches!(reply.reply, Some(Reply::Delivery(_)));
+        for unsent in consumer.outbox.take_back(is_delivery) {
+            if let Some(Reply::Delivery(delivery)) = unsent.reply {
+                self.core.take_back(id, delivery.attempt, &runs(&delivery.deliver));
+            }
+        }
+    }
+
+    fn handle(&self, consumer: u64, attempt: u32) -> Bytes {
+        self.signer.encode(Handle { epoch: EPOCH, subscription: ID, consumer, attempt, seeks: 0 })
+    }
+
+    fn presented(&self, handle: &[u8]) -> Result<Presented, Refusal> {
+        let Handle { consumer, attempt, .. } = self.signer.decode(handle)?;
+        Ok(Presented { consumer, attempt, earlier: false })
+    }
+
+    fn claims(&self, claims: &[Claim]) -> Result<Vec<Claimed>, Refusal> {
+        let ranges_max = self.shared.config.limits.settle_ranges_max;
+        let checked = claims.iter().map(|claim| {
+            let runs = dispatchers::runs(claim.ranges.clone(), ranges_max)?;
+            Ok(Claimed { presented: self.presented(&claim.handle)?, runs })
+        });
+        checked.collect()
+    }
+}

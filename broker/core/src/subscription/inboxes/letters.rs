@@ -1,0 +1,116 @@
+//! Hands an inbox's dead letters to the router.
+
+use std::time::Duration;
+
+use geminga_metadata::Revision;
+use geminga_proto::{
+    ids::TopicId,
+    inbox::InboxAddress,
+    names::{SubscriptionName, TopicName},
+};
+use geminga_records::StoredBatch;
+use prost::Message;
+use tokio::time::sleep;
+
+use super::{
+    super::{
+        copies::{self, Extent, Origin, Source},
+        router::{self, Letter, Letters},
+    },
+    Inbox, NewInbox,
+    queue::{Dead, ID},
+};
+use crate::{
+    catalog::{Flags, Start, State, Subscription},
+    context::SharedContext,
+};
+
+/// The byte limit of several letters that are routed together.
+const BYTES_MAX: usize = 1 << 20;
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+
+/// The inbox as the router sees it: a subscription of the topic that is its address.
+pub(super) struct Route {
+    topic: TopicName,
+    subscription: Subscription,
+    producer: String,
+}
+
+impl Route {
+    /// `number` is random. It names the producer of the copies, which their consumers see.
+    pub(super) fn new(
+        address: &InboxAddress,
+        new: &NewInbox,
+        letters_by: Vec<String>,
+        number: u64,
+    ) -> Self {
+        let subscription = Subscription {
+            id: ID,
+            topic: TopicId(0),
+            name: SubscriptionName::parse("inbox").expect("a valid name"),
+            start: Start::Earliest,
+            state: State::Ready,
+            created_at_ms: 0,
+            settings: new.settings.clone(),
+            queue: new.queue.clone(),
+            attributes: new.attributes.clone(),
+            letters_by,
+            group_seen_at_ms: None,
+            used_by_group: false,
+            flags: Flags { routes_dead_letters: true, ..Flags::default() },
+            revision: Revision::default(),
+        };
+        Self {
+            topic: address.topic().clone(),
+            subscription,
+            producer: format!("inbox~{number:016x}~dlq"),
+        }
+    }
+
+    /// Routes the first of these letters, and returns the number of the last one that is done. A failure is retried until the
+    /// inbox ends.
+    pub(super) async fn send(&self, shared: &SharedContext, inbox: &Inbox, dead: Dead) -> u64 {
+        let letters = self.first_letters(&dead);
+        let (last, mut pause) =
+            (letters.letters.last().map_or(0, |letter| letter.number), PAUSE_MIN);
+        while let Err(refusal) = router::route(shared, letters.clone()).await {
+            shared.metrics.refuse(refusal.reason);
+            if inbox.queue.lock().has_ended {
+                tracing::warn!(%refusal, "failed to store the dead letters of an inbox that has ended; they are dropped");
+                shared.metrics.dead_letters_dropped.inc_by(dead.len() as u64);
+                return dead.last().map_or(last, |(letter, _)| letter.number);
+            }
+            tracing::warn!(%refusal, "failed to store the dead letters of an inbox; will retry");
+            sleep(pause).await;
+            pause = (pause * 2).min(PAUSE_MAX);
+        }
+        last
+    }
+
+    fn first_letters(&self, dead: &Dead) -> Letters {
+        let origin =
+            Origin { topic: &self.topic, segment: 0, subscription: &self.subscription.name };
+        let (mut letters, mut source, mut bytes) = (Vec::new(), None::<Source>, 0);
+        for (letter, stored) in dead {
+            if !source.as_ref().is_some_and(|source| source.has(letter.offset)) {
+                source = Some(Source::new(StoredBatch::clone(stored)));
+            }
+            let copy = copies::copy(origin, letter, source.as_ref(), None, &Extent::Bare);
+            bytes += copy.record.encoded_len();
+            if bytes > BYTES_MAX && !letters.is_empty() {
+                break;
+            }
+            letters.push(Letter {
+                number: letter.number,
+                reason: letter.reason.clone(),
+                attempts: letter.attempt,
+                record: copy.record,
+                schedule: copy.schedule,
+                publish_time_ms: copy.publish_time_ms,
+            });
+        }
+        let (topic, subscription) = (self.topic.clone(), self.subscription.clone());
+        Letters { topic, subscription, producer: self.producer.clone(), letters }
+    }
+}

@@ -1,0 +1,312 @@
+//! The state of one inbox: takes batches within its limits, and carries out the core's actions.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use geminga_dispatcher::{
+    Action, Batch as _, Change, Core, DeadLetter, Owner, ReadOf, Restored, Tally,
+};
+use geminga_managed_ledger::{Length, LengthLimit};
+use geminga_proto::{
+    ids::{Offset, SubscriptionId},
+    reason::Reason,
+    storage::v1::EntryHeader,
+    v1::{Batch, Overflow, QueueSettings, Receipt, SubscriptionSettings},
+};
+use geminga_records::StoredBatch;
+use geminga_runtime::budget::Permit;
+use tokio::time::Instant;
+
+use super::{
+    super::{
+        handle::Signer,
+        task::{Marks, Queued, core_limits, queued},
+    },
+    Inboxes, NewInbox,
+    frames::Consumer,
+    gone,
+    log::Log,
+};
+use crate::{
+    context::SharedContext,
+    dispatchers::{policy, rules},
+    errors::Refusal,
+    limits::{Pool, Share, Tenant},
+    spans, storage_errors,
+};
+
+/// Stands for the subscription in an inbox's handles.
+pub(super) const ID: SubscriptionId = SubscriptionId(1);
+/// The memory that an inbox, a batch and a message count with, in addition to the payload.
+const INBOX_BYTES: u64 = 4 << 10;
+const BATCH_BYTES: u64 = 256;
+const MESSAGE_BYTES: u64 = 64;
+const SLEEP_MAX: Duration = Duration::from_secs(3_600);
+
+/// Dead letters with the batches of their messages.
+pub(super) type Dead = Vec<(DeadLetter, Arc<StoredBatch>)>;
+
+pub(super) struct Queue {
+    pub(super) shared: SharedContext,
+    pub(super) settings: SubscriptionSettings,
+    pub(super) rules: QueueSettings,
+    pub(super) core: Core<Queued>,
+    pub(super) log: Log<(Queued, Memory)>,
+    pub(super) signer: Signer,
+    pub(super) consumers: BTreeMap<u64, Consumer>,
+    /// The last time at which it had a consumer, or was used otherwise.
+    pub(super) used: Instant,
+    pub(super) has_ended: bool,
+    marks: Marks,
+    tenant: Tenant,
+    _memory: Memory,
+    /// Its clock is the wall clock at its start plus the time since, so it never jumps.
+    began: (Instant, u64),
+    now_ms: u64,
+    /// The time at which its task wakes.
+    alarm: Instant,
+    routes_dead_letters: bool,
+    dead: Dead,
+}
+
+/// A part of the broker's memory for inboxes, and of a tenant's share of it.
+pub(super) struct Memory {
+    shared: SharedContext,
+    bytes: i64,
+    _held: (Share, Permit),
+}
+
+impl Memory {
+    fn take(shared: &SharedContext, tenant: &Tenant, bytes: u64) -> Result<Self, Refusal> {
+        let share = tenant.take_now(Pool::InboxBytes, bytes);
+        let share = share.map_err(|refusal| Refusal { reason: Reason::InboxFull, ..refusal })?;
+        let budget = &shared.attached::<Inboxes>().memory;
+        let Some(permit) = budget.try_acquire(bytes) else {
+            let words =
+                format!("this broker's inboxes are at their limit of {} bytes", budget.total());
+            return Err(Refusal::new(Reason::InboxFull, words));
+        };
+        let bytes = bytes.cast_signed();
+        shared.metrics.inboxes.memory.inc_by(bytes);
+        Ok(Self { shared: Arc::clone(shared), bytes, _held: (share, permit) })
+    }
+}
+
+impl Drop for Memory {
+    fn drop(&mut self) {
+        self.shared.metrics.inboxes.memory.dec_by(self.bytes);
+    }
+}
+
+impl Queue {
+    /// The settings have been checked. `key` signs its handles.
+    pub(super) fn new(
+        shared: &SharedContext,
+        tenant: Tenant,
+        new: NewInbox,
+        key: &[u8; 32],
+    ) -> Result<Self, Refusal> {
+        let (now, now_ms) = (Instant::now(), shared.catalog.now_ms());
+        let owner = Owner { epoch: 1, segment: 0, segments: 1 };
+        let (policy, limits) = (policy(&new.settings)?, core_limits(&shared.config.limits));
+        let mut core = Core::new(policy, limits, owner, Restored::default(), (0, now_ms));
+        core.on_rules(rules(&new.queue));
+        Ok(Self {
+            shared: Arc::clone(shared),
+            marks: Marks::of(&new.queue)?,
+            settings: new.settings,
+            rules: new.queue,
+            core,
+            log: Log::new(),
+            signer: Signer::new(key),
+            consumers: BTreeMap::new(),
+            used: now,
+            has_ended: false,
+            _memory: Memory::take(shared, &tenant, INBOX_BYTES)?,
+            tenant,
+            began: (now, now_ms),
+            now_ms,
+            alarm: now,
+            routes_dead_letters: new.routes_dead_letters,
+            dead: Vec::new(),
+        })
+    }
+
+    /// Adds a batch that has been checked.
+    ///
+    /// # Errors
+    /// INBOX_GONE, INBOX_FULL, SUBSCRIPTION_FULL.
+    pub(super) fn append(&mut self, producer: &str, batch: Batch) -> Result<Receipt, Refusal> {
+        if self.has_ended {
+            return Err(gone());
+        }
+        let (base_offset, Batch { count, hi_sequence, .. }) = (self.log.end(), &batch);
+        let (count, hi_sequence) = (*count, *hi_sequence);
+        let receipt = Receipt { hi_sequence, base_offset, count, ..Receipt::default() };
+        if self.log.is_duplicate(producer, hi_sequence) {
+            return Ok(Receipt { base_offset: u64::MAX, duplicate: true, ..receipt });
+        }
+        let bytes = batch.payload.len() as u64 + BATCH_BYTES + MESSAGE_BYTES * u64::from(count);
+        let (held, most) = (self.log.bytes(), self.shared.config.limits.inbox_bytes_max);
+        if held + bytes > most {
+            let words =
+                format!("the inbox has {held} of at most {most} bytes, and the batch has {bytes}");
+            return Err(Refusal::new(Reason::InboxFull, words).with("inbox_bytes_max", most));
+        }
+        let memory = Memory::take(&self.shared, &self.tenant, bytes)?;
+        let header = EntryHeader {
+            base_offset,
+            count,
+            publish_time_ms: self.now_ms,
+            format: batch.format,
+            codec: batch.codec,
+            uncompressed_size: batch.uncompressed_size,
+            index: batch.index.map(|mut index| {
+                index.value_schema_id = Bytes::new();
+                index
+            }),
+            traceparent: spans::sound(&batch.traceparent),
+            ..EntryHeader::default()
+        };
+        // A slice would keep a whole receive buffer in memory.
+        let batch = self.marks.apply(in_memory(header, Bytes::copy_from_slice(&batch.payload)));
+        self.check_length(&batch)?;
+        self.log.push((batch, memory), (count, bytes), (producer, hi_sequence));
+        self.core.on_end(self.log.end());
+        self.shared.metrics.inboxes.messages.inc_by(count.into());
+        Ok(receipt)
+    }
+
+    fn check_length(&self, batch: &Queued) -> Result<(), Refusal> {
+        if self.rules.overflow() != Overflow::Reject {
+            return Ok(());
+        }
+        let (messages, bytes) = (self.rules.backlog_max_messages, self.rules.backlog_max_bytes);
+        let (limit, has) =
+            (LengthLimit { label: "inbox".into(), messages, bytes }, self.core.length());
+        let bytes = (0..batch.count()).map(|at| batch.message_bytes(at)).sum();
+        let added = Length { messages: batch.count().into(), bytes };
+        let free = limit.refuses(Length { messages: has.messages, bytes: has.bytes }, Some(added));
+        free.map_or(Ok(()), |free| Err(storage_errors::subscription_full(&free)))
+    }
+
+    /// Does the work that has become due.
+    pub(super) fn follow_clock(&mut self) {
+        let now_ms = self.began.1 + self.began.0.elapsed().as_millis() as u64;
+        if std::mem::replace(&mut self.now_ms, now_ms) != now_ms {
+            self.core.on_time(now_ms);
+            self.core.on_retry();
+            self.run();
+        }
+    }
+
+    /// Carries out all actions of the core. A record costs nothing, so none is held back.
+    pub(super) fn run(&mut self) {
+        self.run_until(None);
+        self.core.flush();
+        self.run_until(None);
+        let Tally { filtered, expired, overflowed, .. } = self.core.take_tally();
+        if filtered + expired + overflowed > 0 {
+            self.shared.metrics.filtered.inc_by(filtered);
+            self.shared.metrics.expired.inc_by(expired);
+            self.shared.metrics.overflowed.inc_by(overflowed);
+        }
+    }
+
+    /// Carries out the core's actions, but none after this record.
+    pub(super) fn run_until(&mut self, record: Option<u64>) {
+        while let Some(action) = self.core.step() {
+            match action {
+                Action::Read { of, generation, from, bytes_max, messages_max } => {
+                    self.read((of, generation), from, (bytes_max, messages_max));
+                }
+                Action::Record { id, change } => {
+                    match change {
+                        Change::Accept(runs) => {
+                            runs.iter().for_each(|run| self.log.settle(run.0, run.1))
+                        }
+                        Change::UpTo(end) => self.log.settle(0, end),
+                        _only_for_a_later_owner => {}
+                    }
+                    self.core.on_recorded(id, Ok(self.log.mark_delete()));
+                    if record == Some(id) {
+                        return;
+                    }
+                }
+                Action::PublishDead(letters) => self.take_dead(letters),
+                Action::LogLeases(_) => {}
+                for_a_consumer => self.notify(for_a_consumer),
+            }
+        }
+    }
+
+    fn read(&mut self, (of, generation): (ReadOf, u64), from: u64, most: (u64, u64)) {
+        let (mut batches, mut bytes) = (Vec::new(), 0);
+        for (batch, _) in self.log.read(from) {
+            batches.push(batch.clone());
+            bytes += batch.bytes();
+            if bytes >= most.0 || batch.end() - from >= most.1 {
+                break;
+            }
+        }
+        // The core takes a later first batch for a trim, so settled messages are shown as those of another subscription.
+        let gap = self.log.gap_end(from).saturating_sub(from).min(u64::from(u16::MAX)) as u32;
+        if batches.is_empty() && gap > 0 {
+            let header = EntryHeader {
+                base_offset: from,
+                count: gap,
+                addressee: ID.0 + 1,
+                ..EntryHeader::default()
+            };
+            batches.push(in_memory(header, Bytes::new()));
+        }
+        self.core.on_read(of, generation, batches);
+    }
+
+    /// Keeps dead letters for the inbox's task, or drops them if there is no router.
+    fn take_dead(&mut self, letters: Vec<DeadLetter>) {
+        let last = letters.last().map_or(0, |letter| letter.number);
+        if self.routes_dead_letters {
+            let with_batch = |letter: DeadLetter| {
+                let (batch, _) = self.log.read(letter.offset).next()?;
+                Some((letter, Arc::clone(&batch.stored)))
+            };
+            self.dead = letters.into_iter().filter_map(with_batch).collect();
+        }
+        if self.dead.is_empty() {
+            self.core.on_published(last);
+        }
+    }
+
+    fn next_time(&self) -> Option<Instant> {
+        let wait = Duration::from_millis(self.core.next_time()?.saturating_sub(self.now_ms));
+        Some(self.began.0 + Duration::from_millis(self.now_ms - self.began.1) + wait.min(SLEEP_MAX))
+    }
+
+    /// Whether its task must wake before its alarm.
+    pub(super) fn needs_task(&self) -> bool {
+        self.has_ended
+            || !self.dead.is_empty()
+            || self.next_time().is_some_and(|at| at < self.alarm)
+    }
+
+    /// For its task: the dead letters to route, the time to wake, and whether the inbox has ended.
+    pub(super) fn take_work(&mut self) -> (Dead, Instant, bool) {
+        self.alarm = self.next_time().unwrap_or_else(|| Instant::now() + SLEEP_MAX);
+        (std::mem::take(&mut self.dead), self.alarm, self.has_ended)
+    }
+
+    /// Ends its streams. The messages that are left do not become dead letters.
+    pub(super) fn end(&mut self) {
+        self.has_ended = true;
+        for consumer in std::mem::take(&mut self.consumers).into_keys() {
+            self.core.detach(consumer, true);
+        }
+        let _never_seeking = self.core.purge();
+    }
+}
+
+fn in_memory(header: EntryHeader, payload: Bytes) -> Queued {
+    let stored = StoredBatch { base_offset: Offset(header.base_offset), header, payload };
+    queued(Arc::new(stored), (ID, Offset(u64::MAX)), None)
+}
