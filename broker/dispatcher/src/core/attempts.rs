@@ -91,7 +91,7 @@ impl<B: Batch> Core<B> {
             match recording.what {
                 What::Ended(items) => self.record_ended(items),
                 What::DeadDone { offset } => self.record_copied(offset),
-                What::Purged(runs) => _ = self.record_purged(runs),
+                What::Purged(runs) => self.retry_purge(runs),
                 // A cursor at its limit of runs still accepts the first run, if it is sent alone.
                 What::Gone(mut runs) => {
                     let rest = runs.split_off(1);

@@ -14,11 +14,12 @@ impl<B: Batch> Core<B> {
         let at = place(batch, offset);
         let ttl_ms = batch.ttl_ms(at).into_iter().chain(self.terms.rules().ttl_ms).min();
         let due_ms = batch.deliver_at(at);
+        let appears_ms = if self.terms.is_shared() { due_ms } else { 0 };
         let time_ms = match ttl_ms {
             None => return First::Known(offset, None),
             Some(_) if self.chunk_holder(batch).is_some() => self.terms.now() + CHUNK_PAUSE_MS,
-            Some(0) if due_ms > self.terms.now() && self.terms.is_shared() => due_ms,
-            Some(0) if attempt == 1 && self.expiry.is_new(offset, due_ms.min(self.terms.now())) => {
+            Some(0) if appears_ms > self.terms.now() => appears_ms,
+            Some(0) if attempt == 1 && self.expiry.is_new(offset, appears_ms) => {
                 return First::New(offset);
             }
             Some(0) => 0,

@@ -57,7 +57,7 @@ impl<B: Batch> Core<B> {
         if self.records.resetting() {
             return Err(SettleRefused::Seeking);
         }
-        let (before, frontier) = (self.length().messages, self.offsets.frontier());
+        let (before, frontier) = (self.offsets.count_unpurged(), self.offsets.frontier());
         let (mut at, until) = (self.offsets.mark_delete(), self.stable_end().max(frontier));
         let staying = self.offsets.runs_where(at, until, |state| !state.is_parked());
         // The runs include settled offsets, so there are few of them however many holes the cursor has.
@@ -84,13 +84,22 @@ impl<B: Batch> Core<B> {
         let purged = before.saturating_sub(self.offsets.count_unpurged());
         let mut decision = Decision::Now;
         for runs in runs.chunks(self.records.runs_max()).filter(|_| purged > 0) {
-            self.drops.purges += 1;
             decision = Decision::Recorded(self.record_purged(runs.to_vec()));
         }
         Ok((purged, decision))
     }
 
-    pub(super) fn record_purged(&mut self, runs: Vec<(u64, u64)>) -> u64 {
+    /// Repeats the record of a purge. A cursor at its limit of runs still accepts the first run, if it is sent alone.
+    pub(super) fn retry_purge(&mut self, mut runs: Vec<(u64, u64)>) {
+        self.drops.purges -= 1;
+        let rest = runs.split_off(1);
+        for runs in [runs, rest].into_iter().filter(|runs| !runs.is_empty()) {
+            self.record_purged(runs);
+        }
+    }
+
+    fn record_purged(&mut self, runs: Vec<(u64, u64)>) -> u64 {
+        self.drops.purges += 1;
         self.record(What::Purged(runs.clone()), Change::Accept(runs))
     }
 }

@@ -208,7 +208,7 @@ impl<B: Batch> Core<B> {
                 break;
             }
         }
-        if self.offsets.dropped() > 0 {
+        if self.offsets.dropped() > 0 || self.drops.due_ms().is_some() {
             self.record_due_drops();
         }
         if self.out.is_empty() && self.must_flush() {

@@ -8,7 +8,7 @@ use super::{Batch, Core, Delivery, ReadOf, deliver::RUNS_MAX, parts::UnheldRun};
 /// A read for a level reaches up to its last message within this many offsets.
 const NEAR_OFFSETS: u64 = 4_096;
 /// Deliveries wait for this many reads that find the levels of ready messages.
-const READS_AWAITED_MAX: u32 = 16;
+pub(super) const READS_AWAITED_MAX: u32 = 16;
 
 impl<B: Batch> Core<B> {
     pub(super) fn deliver_by_priority(&mut self) -> Option<Delivery<B>> {

@@ -15,6 +15,7 @@ mod order;
 mod pending_acks;
 mod rate;
 mod records;
+mod rules;
 mod starts;
 mod timers;
 mod trials;

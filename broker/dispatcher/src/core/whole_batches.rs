@@ -69,7 +69,9 @@ impl<B: Batch> Core<B> {
         }
         let mut all = RangeSet::default();
         let deferred: Vec<_> = self.offsets.deferred().offsets().within(from, end).collect();
-        let never_delivered = self.offsets.fresh(from, end).chain(deferred.iter().copied());
+        // Until a purge is durable, its messages are below the frontier without a state.
+        let unpurged = if self.drops.purges > 0 { from.max(self.offsets.frontier()) } else { from };
+        let never_delivered = self.offsets.fresh(unpurged, end).chain(deferred.iter().copied());
         let others = self.offsets.within(from, end).filter_map(|(start, end, state)| match state {
             State::Ready { attempt } | State::Waiting { attempt, .. } => {
                 Some((start, end, attempt))

@@ -15,6 +15,10 @@ pub(super) struct ReadBatch {
     stored: Stored,
     pub(super) open_txn: Option<TxnId>,
     pub(super) is_aborted: bool,
+    filter: u64,
+    published_ms: u64,
+    /// By offset.
+    ttls: BTreeMap<u64, u64>,
     is_indivisible: bool,
 }
 
@@ -49,6 +53,27 @@ impl Batch for ReadBatch {
     fn has_delays(&self) -> bool {
         !self.is_aborted && self.stored.has_delays()
     }
+    fn is_wanted(&self, at: u32) -> bool {
+        matches(self.filter, self.base + u64::from(at))
+    }
+    fn has_unwanted(&self) -> bool {
+        self.filter > 0 && !self.is_aborted && (0..self.count).any(|at| !self.is_wanted(at))
+    }
+    fn priority(&self, at: u32) -> u8 {
+        priority_of(self.base + u64::from(at))
+    }
+    fn ttl_ms(&self, at: u32) -> Option<u64> {
+        self.ttls.get(&(self.base + u64::from(at))).copied()
+    }
+    fn has_ttls(&self) -> bool {
+        !self.ttls.is_empty()
+    }
+    fn published_ms(&self) -> u64 {
+        self.published_ms
+    }
+    fn message_bytes(&self, at: u32) -> u64 {
+        bytes_of(self.base + u64::from(at))
+    }
     fn absent(&self) -> Vec<(u64, u64)> {
         self.is_aborted.then(|| (self.base(), self.end())).into_iter().collect()
     }
@@ -60,6 +85,18 @@ impl Batch for ReadBatch {
     }
 }
 
+fn matches(filter: u64, offset: u64) -> bool {
+    filter == 0 || !offset.is_multiple_of(filter)
+}
+
+pub(super) fn priority_of(offset: u64) -> u8 {
+    [0, 2, 1, 3, 0, 0, 3][offset as usize % 7]
+}
+
+pub(super) fn bytes_of(offset: u64) -> u64 {
+    1 + offset % 3 * 10
+}
+
 pub(super) fn txn_id(counter: u64) -> TxnId {
     TxnId { coordinator: 1, generation: 0, epoch: Epoch(1), counter }
 }
@@ -69,11 +106,20 @@ pub(super) struct Log {
     batches: Vec<(Stored, Option<TxnId>)>,
     outcomes: BTreeMap<TxnId, TxnOutcome>,
     pub(super) is_indivisible: bool,
+    /// Multiples of this do not match the filter; 0: there is none.
+    pub(super) filter: u64,
+    /// The publish times by first offset, and the TTLs by offset.
+    pub(super) published: BTreeMap<u64, u64>,
+    pub(super) ttls: BTreeMap<u64, u64>,
 }
 
 impl Log {
     pub(super) fn end(&self) -> u64 {
         self.batches.last().map_or(0, |(batch, _)| batch.end())
+    }
+
+    pub(super) fn matches(&self, offset: u64) -> bool {
+        matches(self.filter, offset)
     }
 
     pub(super) fn stable(&self) -> u64 {
@@ -102,6 +148,9 @@ impl Log {
         readable.map(|(stored, txn)| ReadBatch {
             is_indivisible: self.is_indivisible,
             stored: stored.clone(),
+            filter: self.filter,
+            published_ms: self.published.get(&stored.base).copied().unwrap_or(0),
+            ttls: self.ttls.range(stored.base..stored.end()).map(|(at, ms)| (*at, *ms)).collect(),
             open_txn: txn.filter(|txn| self.is_open(*txn)),
             is_aborted: txn.and_then(|txn| self.outcomes.get(&txn)) == Some(&TxnOutcome::Aborted),
         })

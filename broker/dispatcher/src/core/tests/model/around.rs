@@ -6,7 +6,9 @@ impl Model {
     pub(super) fn drain(&mut self) -> Result<(), TestCaseError> {
         let mut steps = 0;
         self.given = None;
-        while let Some(action) = self.log.step(&mut self.core) {
+        loop {
+            let kept_order = self.core.keeps_order();
+            let Some(action) = self.log.step(&mut self.core) else { break };
             steps += 1;
             prop_assert!(steps < 10_000, "it does not spin");
             match action {
@@ -18,7 +20,10 @@ impl Model {
                     );
                     self.read(of, generation, from, bytes_max);
                 }
-                Action::Deliver(delivery) => self.deliver(&delivery)?,
+                Action::Deliver(delivery) => {
+                    self.check_rules(&delivery, kept_order)?;
+                    self.deliver(&delivery)?;
+                }
                 Action::Record { id, change: Change::DeadLetter(letters) }
                     if letters.is_empty() =>
                 {
@@ -66,6 +71,7 @@ impl Model {
                 Action::Assign { .. } => {}
             }
         }
+        self.check_drops()?;
         self.check_progress()
     }
 
@@ -120,6 +126,7 @@ impl Model {
                 self.settling.clear();
                 self.acked.clear();
                 self.deliveries.clear();
+                self.dropped.clear();
                 self.publishing.clear();
                 self.published.clear();
             }
@@ -202,6 +209,10 @@ impl Model {
         if self.is_whole() {
             assert!(self.core.on_whole_batches(true));
         }
+        self.dropped.clear();
+        if let Some(rules) = self.rules.clone() {
+            self.set_rules(rules);
+        }
         self.core.on_rate_time(self.now);
         self.core.on_holes_max(holes_max(self.policy));
         self.log.report_to(&mut self.core);
@@ -218,6 +229,14 @@ impl Model {
         }
         for slot in 0..self.ack_txns.len() {
             self.apply(Event::Outcome { slot, commit: slot == 0, crashes: false })?;
+        }
+        while let Some(who) = self
+            .peers
+            .iter()
+            .filter(|peer| peer.here)
+            .position(|peer| self.stopped.contains(&peer.id))
+        {
+            self.apply(Event::Leave { who, clean: true })?;
         }
         for round in 0..400u64 {
             self.core.on_retry();

@@ -73,6 +73,7 @@ impl Model {
         for offset in delivery.batch.base..delivery.batch.end() {
             let is_elsewhere = self.durable.settled.contains(&offset)
                 || self.held.contains_key(&offset)
+                || self.is_dropped(offset)
                 || self.acked.contains_key(&offset)
                 || matches!(
                     self.core.offsets.state(offset),
@@ -96,7 +97,7 @@ impl Model {
         Ok(())
     }
 
-    fn deliver_at(&self, offset: u64) -> u64 {
+    pub(super) fn deliver_at(&self, offset: u64) -> u64 {
         let batch = self.log.at(offset);
         batch.deliver_at((offset - batch.base) as u32)
     }
@@ -117,6 +118,7 @@ impl Model {
         for earlier in 0..if self.is_whole() { self.log.at(offset).base } else { offset } {
             let gone = self.durable.settled.contains(&earlier)
                 || self.log.at(earlier).is_aborted
+                || self.is_dropped(earlier)
                 || self.durable.dead.values().any(|letter| letter.offset == earlier);
             let comes_first = match self.policy.kind {
                 Kind::Exclusive | Kind::Failover => true,
@@ -159,7 +161,12 @@ impl Model {
                 let later = items.iter().filter(|item| item.attempt > 1);
                 later.flat_map(|item| item.start..item.end).collect()
             }
-            Change::DeadLetter(letters) => letters.iter().map(|letter| letter.offset).collect(),
+            Change::DeadLetter(letters) => {
+                let is_by_rule =
+                    |reason: &str| matches!(Cause::of(reason), Cause::Expired | Cause::Overflowed);
+                let failed = letters.iter().filter(|letter| !is_by_rule(&letter.reason));
+                failed.map(|letter| letter.offset).collect()
+            }
             _ => Vec::new(),
         };
         for offset in counted {
@@ -183,8 +190,10 @@ impl Model {
         if !self.records.is_empty() || self.core.records.failed() {
             return Ok(());
         }
+        self.check_lengths()?;
         for held in &explained.held {
-            prop_assert!(held.by != HeldBy::Nothing, "stuck: {held:?}");
+            let is_gathered = held.messages == self.core.drops.gathered().len();
+            prop_assert!(held.by != HeldBy::Nothing || is_gathered, "stuck: {held:?}");
             if held.by == HeldBy::Read {
                 prop_assert!(self.core.reading.failed(), "stuck in a read: {held:?}");
             }
@@ -212,6 +221,7 @@ impl Model {
             peer.here
                 && peer.outbox
                 && peer.used < peer.granted
+                && !self.stopped.contains(&peer.id)
                 && held < LIMITS.unacked_per_consumer_max
         };
         let all_free = self.peers.iter().all(capacity) && !self.peers.is_empty();

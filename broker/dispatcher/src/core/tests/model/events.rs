@@ -29,6 +29,10 @@ pub(super) enum Event {
     Crash,
     Seek(u64),
     Rate(Option<u64>),
+    Rules(Rules),
+    Purge,
+    AsQueue,
+    Stop(usize),
 }
 
 pub(super) fn event() -> impl Strategy<Value = Event> {
@@ -81,6 +85,7 @@ impl Model {
                 // The numbers differ from those of transactions that only acknowledge.
                 let new = txn_id((1 << 32) + self.end);
                 let txn = producer.map(|producer| *self.producers[producer].get_or_insert(new));
+                self.stamp(count);
                 self.log.append(count, bytes, delays, txn);
                 self.end = self.log.end();
                 self.log.report_to(&mut self.core);
@@ -237,6 +242,14 @@ impl Model {
             Event::Crash => self.crash(),
             Event::Seek(to) => {
                 self.core.reset(to.min(self.end));
+            }
+            Event::Rules(rules) => self.set_rules(rules),
+            Event::Purge => self.purge()?,
+            Event::AsQueue => self.core.on_as_queue(0),
+            Event::Stop(who) => {
+                let Some(id) = self.peer(who).map(|peer| peer.id) else { return Ok(()) };
+                self.core.on_stop(id);
+                self.stopped.insert(id);
             }
             Event::Rate(per_s) => {
                 let messages = per_s.map(|per_s| Rate { per_s, parts: 2 });

@@ -5,6 +5,7 @@ mod around;
 mod checks;
 mod cursor;
 mod events;
+mod rules;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -14,9 +15,10 @@ use proptest::prelude::*;
 use self::{
     acks::Acked,
     events::{Event, event},
+    rules::{event_with_rules, rules},
 };
 use super::{
-    log::{Log, ReadBatch, txn_id},
+    log::{Log, ReadBatch, bytes_of, priority_of, txn_id},
     *,
 };
 use crate::{KeyRange, Throttle};
@@ -84,6 +86,11 @@ struct Model {
     rate: Throttle,
     /// The first offset of the batch that was given last. The rate lets the rest of that batch pass too.
     given: Option<u64>,
+    /// None: the run uses none of the rules, and no message has a TTL.
+    rules: Option<Rules>,
+    /// The offsets that were dropped or purged since the last seek or crash.
+    dropped: BTreeSet<u64>,
+    stopped: BTreeSet<u64>,
     core: Core<ReadBatch>,
 }
 
@@ -126,6 +133,9 @@ impl Model {
             deliveries: BTreeMap::new(),
             rate: Throttle::default(),
             given: None,
+            rules: None,
+            dropped: BTreeSet::new(),
+            stopped: BTreeSet::new(),
             core,
         }
     }
@@ -197,6 +207,20 @@ proptest! {
         policy in policy(), events in prop::collection::vec(event(), 1..120)
     ) {
         let mut model = Model::new(policy);
+        for event in events {
+            model.apply(event)?;
+        }
+        model.finish()?;
+    }
+
+    #[test]
+    fn rules_remove_only_what_they_must_and_nothing_gets_stuck(
+        policy in policy(), rules in rules(), is_shared in any::<bool>(), is_whole in prop::bool::weighted(0.2),
+        events in prop::collection::vec(event_with_rules(), 1..120)
+    ) {
+        let policy = if is_shared { Policy { kind: Kind::Shared, ..policy } } else { policy };
+        let mut model = if is_whole { Model::of_whole_batches(policy) } else { Model::new(policy) };
+        model.set_rules(rules);
         for event in events {
             model.apply(event)?;
         }

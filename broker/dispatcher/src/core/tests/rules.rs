@@ -1,0 +1,303 @@
+//! Filters, priorities, expiry, length limits, purges, and the consumers of queues.
+
+use geminga_proto::offset_set::OffsetSet;
+
+use super::{
+    log::{Log, ReadBatch},
+    *,
+};
+
+const NONE: [u64; 0] = [];
+
+/// A core whose reads succeed at once.
+struct Run {
+    log: Log,
+    core: Core<ReadBatch>,
+    now: u64,
+    settled: OffsetSet,
+    /// While false, records stay in flight.
+    stores: bool,
+    records: usize,
+    letters: Vec<(u64, Cause)>,
+    /// The consumer of the last delivery.
+    served: u64,
+}
+
+impl Run {
+    fn new(rules: Rules) -> Self {
+        Self::of(Kind::Shared, LIMITS, rules)
+    }
+
+    fn of(kind: Kind, limits: CoreLimits, rules: Rules) -> Self {
+        let policy = Policy { kind, lease_ms: 1 << 40, ..with_one(0).1 };
+        let mut run = Self {
+            log: Log::default(),
+            core: Core::new(policy, limits, OWNER, Restored::default(), (0, 1_000)),
+            now: 1_000,
+            settled: OffsetSet::default(),
+            stores: true,
+            records: 0,
+            letters: Vec::new(),
+            served: 0,
+        };
+        run.set_rules(rules);
+        run
+    }
+
+    fn set_rules(&mut self, rules: Rules) {
+        self.log.filter = rules.filter.parse().unwrap_or(0);
+        self.core.on_rules(rules);
+    }
+
+    fn append(&mut self, count: u32) {
+        self.log.published.insert(self.log.end(), self.now);
+        self.log.append(count, 300, Vec::new(), None);
+        self.log.report_to(&mut self.core);
+    }
+
+    fn publish(&mut self, count: u32) -> Vec<u64> {
+        self.append(count);
+        self.work()
+    }
+
+    fn wait(&mut self, ms: u64) -> Vec<u64> {
+        self.now += ms;
+        self.core.on_time(self.now);
+        self.work()
+    }
+
+    fn attach(&mut self, consumer: u64) {
+        self.core.attach(consumer, &format!("c{consumer}"), &[]).expect("there is capacity");
+    }
+
+    /// Gives consumer 1 credit for this call only.
+    fn take(&mut self, messages: u64) -> Vec<u64> {
+        if self.core.named("c1").is_none() {
+            self.attach(1);
+        }
+        self.core.set_credit(1, messages, u64::MAX);
+        let taken = self.work();
+        self.core.set_credit(1, 0, 0);
+        taken
+    }
+
+    fn requeue(&mut self, offset: u64) {
+        let (runs, reason) = (vec![(offset, offset + 1)], String::new());
+        let who = Presented { consumer: 1, attempt: 1, earlier: false };
+        let release = Verb::Release { runs, delay_ms: Some(0), counts: true, reason };
+        self.core.settle(who, release).expect("held");
+        self.work();
+    }
+
+    /// Carries out all actions. Returns the delivered offsets.
+    fn work(&mut self) -> Vec<u64> {
+        let mut given = Vec::new();
+        while let Some(action) = self.log.step(&mut self.core) {
+            match action {
+                Action::Read { of, generation, from, .. } => {
+                    let batches = self.log.read(self.core.kind(), from).take(1);
+                    self.core.on_read(of, generation, batches);
+                }
+                Action::Deliver(delivery) => {
+                    self.served = delivery.consumer;
+                    given.extend(delivery.runs.iter().flat_map(|run| run.0..run.1));
+                }
+                Action::Record { id, change } if self.stores => self.store(id, change),
+                _ => {}
+            }
+        }
+        given
+    }
+
+    fn store(&mut self, id: u64, change: Change) {
+        match change {
+            Change::Accept(runs) => self.settled.extend(runs),
+            Change::Reset(to) => self.settled.remove(to, u64::MAX),
+            Change::DeadLetter(letters) => {
+                self.letters.extend(letters.iter().map(|one| (one.offset, Cause::of(&one.reason))));
+            }
+            _ => {}
+        }
+        self.records += 1;
+        self.core.on_recorded(id, Ok(self.settled.next_outside(0)));
+    }
+}
+
+/// Every so many offsets do not match.
+fn filter(every: u64) -> Rules {
+    Rules { filter: every.to_string(), ..Rules::default() }
+}
+
+#[test]
+fn a_filter_that_matches_nothing_settles_everything_in_one_record_without_a_consumer() {
+    let mut run = Run::new(filter(1));
+    run.append(10);
+    assert_eq!(run.core.explain().held[0].by, HeldBy::NotScouted);
+    (0..9).for_each(|_| assert_eq!(run.publish(10), NONE));
+    assert_eq!((run.records, run.core.next_time(), run.core.is_idle()), (0, Some(2_000), false));
+    run.wait(1_000);
+    assert_eq!((run.records, run.core.mark_delete(), run.core.is_idle()), (1, 100, true));
+    assert_eq!(run.core.take_tally().filtered, 100);
+}
+
+#[test]
+fn a_changed_filter_applies_to_held_messages_only_when_they_come_back() {
+    let mut run = Run::new(filter(3));
+    run.publish(12);
+    assert_eq!((run.take(3), run.core.length().messages), (vec![1, 2, 4], 5));
+    run.set_rules(filter(2));
+    run.wait(1_000);
+    assert_eq!(run.core.backlog(), 6, "1, 2 and 4 are held; 5, 7 and 11 wait");
+    run.requeue(2);
+    assert_eq!(run.take(10), [5, 7, 11], "3 and 9 stay settled");
+}
+
+#[test]
+fn the_highest_level_comes_first_also_after_a_requeue_or_a_seek() {
+    let mut run = Run::new(Rules { priority_max: 2, ..Rules::default() });
+    (0..3).for_each(|_| run.append(2));
+    assert_eq!(run.take(4), [1, 3, 2, 0], "3 counts as 2");
+    run.requeue(0);
+    run.requeue(2);
+    run.append(1);
+    assert_eq!(run.take(10), [6, 2, 0, 4, 5]);
+    run.core.reset(0);
+    run.work();
+    assert_eq!(run.take(10), [1, 3, 6, 2, 0, 4, 5]);
+}
+
+#[test]
+fn an_urgent_message_with_a_delay_waits_and_then_overtakes() {
+    let mut run = Run::new(Rules { priority_max: 31, ..Rules::default() });
+    run.log.append(6, 300, vec![0, 0, 0, 1_500, 0, 0], None);
+    run.log.report_to(&mut run.core);
+    assert_eq!(run.take(2), [1, 2]);
+    assert_eq!(run.core.indistinct(), [(0, 3), (4, u64::MAX)], "it is listed once");
+    run.wait(500);
+    assert_eq!(run.take(2), [3, 0]);
+}
+
+#[test]
+fn the_first_message_expires_by_its_timer_and_later_ones_when_they_are_reached() {
+    let mut run = Run::new(Rules { ttl_ms: Some(5_000), dead_letters: true, ..Rules::default() });
+    run.log.ttls.extend([(1, 200), (3, 100), (4, 9_000)]);
+    run.publish(5);
+    assert_eq!((run.take(1), run.wait(150)), (vec![0], vec![]));
+    assert_eq!((run.core.next_time(), run.letters.len()), (Some(1_200), 0));
+    run.wait(50);
+    assert_eq!(run.letters, [(1, Cause::Expired)], "3 is behind 2");
+    assert_eq!(run.take(2), [2, 4]);
+    run.wait(10_000);
+    assert_eq!(run.letters.len(), 2, "held messages do not expire");
+    run.requeue(4);
+    assert_eq!(run.letters[1..], [(3, Cause::Expired), (4, Cause::Expired)]);
+}
+
+#[test]
+fn a_ttl_of_zero_is_delivered_only_if_there_is_credit_when_the_message_appears() {
+    for kind in [Kind::Exclusive, Kind::Failover, Kind::Shared, Kind::KeyShared] {
+        let mut run = Run::of(kind, LIMITS, Rules { ttl_ms: Some(0), ..Rules::default() });
+        run.attach(1);
+        run.publish(2);
+        run.core.on_credit(1, 2, u64::MAX);
+        assert_eq!(run.wait(100), NONE, "{kind:?}");
+        assert_eq!(run.publish(3), [2, 3], "{kind:?}");
+        run.core.on_credit(1, 10, u64::MAX);
+        assert_eq!((run.wait(100), run.core.take_tally().expired), (vec![], 3), "{kind:?}");
+    }
+}
+
+#[test]
+fn a_length_limit_removes_the_oldest_messages_that_are_not_held() {
+    let mut run = Run::new(Rules { messages_max: Some(2), dead_letters: true, ..Rules::default() });
+    run.attach(1);
+    run.core.on_credit(1, 3, u64::MAX);
+    assert_eq!(run.publish(7), [0, 1, 2], "there was credit for them");
+    run.requeue(1);
+    assert_eq!(run.letters, [3, 4, 1].map(|offset| (offset, Cause::Overflowed)));
+    assert_eq!(run.take(10), [5, 6]);
+
+    // The sizes are 1, 11, 21, 1, 11, 21.
+    for (refuses, length) in [(false, (3, 33)), (true, (6, 66))] {
+        let mut run = Run::new(Rules { bytes_max: Some(53), refuses, ..Rules::default() });
+        run.publish(6);
+        assert_eq!((run.core.length().messages, run.core.length().bytes), length);
+    }
+}
+
+#[test]
+fn a_purge_settles_all_that_is_not_held_in_one_record() {
+    for kind in [Kind::Exclusive, Kind::Shared, Kind::KeyShared] {
+        let mut run = Run::of(kind, LIMITS, Rules::default());
+        run.publish(5);
+        assert_eq!(run.take(2), [0, 1]);
+        run.append(10_000_000);
+        let records = run.records;
+        assert_eq!(run.core.purge().expect("no seek").0, 10_000_003);
+        assert_eq!((run.core.length().messages, run.core.length().held), (0, 2));
+        assert_eq!((run.take(5), run.core.backlog(), run.records), (vec![], 2, records + 1));
+        run.requeue(1);
+        assert_eq!(run.take(5), [1], "{kind:?}");
+    }
+}
+
+#[test]
+fn memory_is_bounded_while_records_or_dead_letters_are_not_stored() {
+    let mut run = Run::new(Rules { priority_max: 3, bytes_max: Some(1 << 40), ..filter(2) });
+    run.stores = false;
+    (0..10_000).for_each(|_| run.append(1_000));
+    run.work();
+    assert!(run.core.offsets.dropped() <= drops::DROPPED_MAX);
+    assert_eq!(run.take(1), [3], "deliveries go on");
+
+    let limits = CoreLimits { dead_letters_max: 10, ..LIMITS };
+    let rules = Rules { ttl_ms: Some(1), dead_letters: true, ..Rules::default() };
+    let mut run = Run::of(Kind::Shared, limits, rules);
+    run.publish(1_000);
+    run.wait(1);
+    assert_eq!((run.take(1), run.letters.len()), (vec![], 6));
+    run.core.set_credit(1, 1, 1);
+    assert_eq!(run.core.why_not(), HeldBy::DeadLetter);
+}
+
+#[test]
+fn messages_that_the_scout_finds_lost_take_no_earlier_ones_with_them() {
+    let mut run = Run::new(filter(100));
+    run.publish(3);
+    run.append(3);
+    let Some(Action::Read { of, generation, from: 3, .. }) = run.core.step() else {
+        panic!("the scout reads")
+    };
+    run.core.on_lost(of, generation, 6);
+    run.append(1);
+    assert_eq!(run.take(10), [1, 2, 6]);
+}
+
+#[test]
+fn as_a_queue_a_requeued_message_is_first_again_although_later_ones_are_in_memory() {
+    let mut run = Run::new(Rules::default());
+    run.attach(1);
+    run.core.on_as_queue(1);
+    run.append(1);
+    run.append(3);
+    assert_eq!(run.take(2), [0, 1]);
+    run.requeue(0);
+    assert_eq!(run.take(2), [0, 2]);
+}
+
+#[test]
+fn the_first_consumer_stays_active_until_it_stops_and_then_the_second_follows() {
+    for kind in [Kind::Shared, Kind::Failover] {
+        let mut run = Run::of(kind, LIMITS, Rules { keeps_active: true, ..Rules::default() });
+        for consumer in [3, 4, 1, 2] {
+            run.attach(consumer);
+            run.core.on_credit(consumer, 100, u64::MAX);
+            assert_eq!((run.publish(1).len(), run.served), (1, 3), "{kind:?}");
+        }
+        run.core.on_stop(3);
+        run.core.on_credit(3, 200, u64::MAX);
+        let who = Presented { consumer: 3, attempt: 1, earlier: false };
+        run.core.settle(who, Verb::Accept { runs: vec![(0, 4)] }).expect("it keeps its messages");
+        assert_eq!((run.publish(1), run.served, run.core.gauges().1), (vec![4], 4, 3), "{kind:?}");
+    }
+}
