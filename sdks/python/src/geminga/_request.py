@@ -48,7 +48,8 @@ def on_the_wire(
         key=None if key is None else as_bytes("the key", key),
         priority=checked_priority("priority", priority) or None,
     )
-    listed, names = header_list(headers or ()), set()
+    listed = header_list(headers or ())
+    names: set[str] = set()
     if (inject := injector()) is not None:
         inject(listed)
     for name, data in listed:

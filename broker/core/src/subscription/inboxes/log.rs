@@ -109,7 +109,7 @@ mod tests {
             counts in prop::collection::vec(1..4u32, 1..8),
             runs in prop::collection::vec((0..24u64, 0..5u64), 0..12),
         ) {
-            let (mut log, mut all, mut settled) = (Log::new(), Vec::new(), BTreeSet::new());
+            let (mut log, mut all, mut settled) = (Log::new(), Vec::new(), BTreeSet::<u64>::new());
             for count in counts {
                 let batch = (log.end(), log.end() + u64::from(count));
                 log.push(batch, (count, 10), ("", 0));
@@ -121,7 +121,7 @@ mod tests {
             }
             let is_kept = |batch: &&(u64, u64)| (batch.0..batch.1).any(|at| !settled.contains(&at));
             prop_assert_eq!(log.bytes(), 10 * all.iter().filter(is_kept).count() as u64);
-            prop_assert_eq!(Some(log.mark_delete()), (0..).find(|at| !settled.contains(at)));
+            prop_assert_eq!(Some(log.mark_delete()), (0u64..).find(|at| !settled.contains(at)));
             for from in 0..log.end() {
                 let later = || all.iter().filter(|batch| batch.1 > from);
                 prop_assert!(log.read(from).eq(later().take_while(is_kept)));

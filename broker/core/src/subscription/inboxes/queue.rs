@@ -41,7 +41,7 @@ pub(super) const ID: SubscriptionId = SubscriptionId(1);
 const INBOX_BYTES: u64 = 4 << 10;
 const BATCH_BYTES: u64 = 256;
 const MESSAGE_BYTES: u64 = 64;
-const SLEEP_MAX: Duration = Duration::from_secs(3_600);
+const SLEEP_MS_MAX: u64 = 3_600_000;
 
 /// Dead letters with the batches of their messages.
 pub(super) type Dead = Vec<(DeadLetter, Arc<StoredBatch>)>;
@@ -140,8 +140,7 @@ impl Queue {
         if self.has_ended {
             return Err(gone());
         }
-        let (base_offset, Batch { count, hi_sequence, .. }) = (self.log.end(), &batch);
-        let (count, hi_sequence) = (*count, *hi_sequence);
+        let (base_offset, count, hi_sequence) = (self.log.end(), batch.count, batch.hi_sequence);
         let receipt = Receipt { hi_sequence, base_offset, count, ..Receipt::default() };
         if self.log.is_duplicate(producer, hi_sequence) {
             return Ok(Receipt { base_offset: u64::MAX, duplicate: true, ..receipt });
@@ -279,8 +278,8 @@ impl Queue {
     }
 
     fn next_time(&self) -> Option<Instant> {
-        let wait = Duration::from_millis(self.core.next_time()?.saturating_sub(self.now_ms));
-        Some(self.began.0 + Duration::from_millis(self.now_ms - self.began.1) + wait.min(SLEEP_MAX))
+        let wait_ms = self.core.next_time()?.saturating_sub(self.now_ms).clamp(1, SLEEP_MS_MAX);
+        Some(self.began.0 + Duration::from_millis(self.now_ms - self.began.1 + wait_ms))
     }
 
     /// Whether its task must wake before its alarm.
@@ -292,7 +291,9 @@ impl Queue {
 
     /// For its task: the dead letters to route, the time to wake, and whether the inbox has ended.
     pub(super) fn take_work(&mut self) -> (Dead, Instant, bool) {
-        self.alarm = self.next_time().unwrap_or_else(|| Instant::now() + SLEEP_MAX);
+        self.alarm = self
+            .next_time()
+            .unwrap_or_else(|| Instant::now() + Duration::from_millis(SLEEP_MS_MAX));
         (std::mem::take(&mut self.dead), self.alarm, self.has_ended)
     }
 
