@@ -13,6 +13,8 @@
 //!  mark-delete                          frontier                    end
 //!      | settled · held · waits · ready · dead |  fresh: never delivered  |
 //! ```
+//! With a filter, priorities or a length limit, a *scout* reads ahead of the frontier (`core/scout.rs`).
+//!
 //! The crate deliberately does not know who owns the segment, what topics are called, or how a record is stored.
 //!
 //! - `core`: the decisions; its module comment describes the flow of an event and the parts of the state;

@@ -54,6 +54,7 @@ impl<B: Batch> Core<B> {
         let limits = self.terms.limits();
         self.terms.keeps_order()
             && self.offsets.unacked() < limits.unacked_messages_max
+            && self.offsets.cursor_has_space_for(self.offsets.unacked() + self.offsets.dropped())
             && !self.offsets.full(limits.parked_messages_max)
     }
 
@@ -253,11 +254,12 @@ impl<B: Batch> Core<B> {
         runs: Vec<(u64, u64)>,
         attempt: u32,
     ) -> Option<Delivery<B>> {
-        let (runs, attempt) = self.with_rest_of(&batch, runs, attempt);
         let runs = self.sift(&batch, runs, attempt);
         if runs.is_empty() {
             return None;
         }
+        let (runs, attempt) = self.with_rest_of(&batch, runs, attempt);
+        let runs = if self.goes_whole(&batch) { self.sift(&batch, runs, attempt) } else { runs };
         self.note_chunk(&batch);
         let (lease_ms, until) = (self.lease_of(consumer), self.lease_until(consumer));
         if !self.terms.is_shared() && attempt == 1 && batch.has_delays() {

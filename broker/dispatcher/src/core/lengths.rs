@@ -2,6 +2,9 @@
 
 use super::{Batch, Cause, Change, Core, Decision, Length, SettleRefused, State, parts::What};
 
+/// The most new messages that are exempt from a limit, beyond those that there is credit for.
+const EXEMPT_MAX: u64 = 10_000;
+
 impl<B: Batch> Core<B> {
     /// The messages that no consumer holds. Those that the scout has not reached count even if they do not match the filter.
     #[must_use]
@@ -23,19 +26,21 @@ impl<B: Batch> Core<B> {
         seeks || (scouts && self.scout.is_near())
     }
 
-    /// Removes the oldest messages while a limit is exceeded. Only scouted messages count, and no new ones that there is credit for.
+    /// Removes the oldest messages while a limit is exceeded. Only scouted messages count, and new ones only once consumers have
+    /// taken what they can.
     pub(super) fn drop_excess(&mut self) {
         self.sizes.count(&self.offsets);
         if !self.terms.drops_oldest() {
             return;
         }
         let (rules, end) = (self.terms.rules(), self.offsets.end());
-        let awaited = self.wanted().0.min(end.saturating_sub(self.expiry.new_from()));
+        let (credit, new) = (self.wanted().0, end.saturating_sub(self.expiry.new_from()));
+        let exempt = if credit == 0 { 0 } else { new.min(credit.saturating_add(EXEMPT_MAX)) };
         let unscouted = end.saturating_sub(self.next_to_scout());
-        let messages = self.length().messages.saturating_sub(unscouted + awaited);
+        let messages = self.length().messages.saturating_sub(unscouted.max(exempt));
         let by_count = rules.messages_max.map_or(0, |max| messages.saturating_sub(max));
         let by_bytes = rules.bytes_max.map_or(0, |max| self.sizes.messages_above(max));
-        let excess = by_count.max(by_bytes.saturating_sub(awaited));
+        let excess = by_count.max(by_bytes.saturating_sub(exempt));
         let (mut left, mut from) = (excess.min(self.drop_capacity()), self.offsets.mark_delete());
         while left > 0
             && let Some((start, end, attempt)) = self.offsets.first_unheld(from)

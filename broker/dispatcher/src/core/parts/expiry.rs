@@ -14,7 +14,7 @@ pub(crate) enum First {
 }
 
 /// A message is *new* from its publication or its due time until the core has nothing more to deliver or to wait for. Until then
-/// it neither expires by a TTL of 0, nor counts against a length limit if there is credit for it.
+/// it neither expires by a TTL of 0, nor counts against a length limit while there is credit.
 #[derive(Debug)]
 pub(crate) struct Expiry {
     pub(crate) first: First,

@@ -146,6 +146,7 @@ fn a_changed_filter_applies_to_held_messages_only_when_they_come_back() {
     run.publish(12);
     assert_eq!((run.take(3), run.core.length().messages), (vec![1, 2, 4], 5));
     run.set_rules(filter(2));
+    run.work();
     run.wait(1_000);
     assert_eq!(run.core.backlog(), 6, "1, 2 and 4 are held; 5, 7 and 11 wait");
     run.requeue(2);
@@ -245,7 +246,7 @@ fn a_purge_settles_all_that_is_not_held_in_one_record() {
 fn memory_is_bounded_while_records_or_dead_letters_are_not_stored() {
     let mut run = Run::new(Rules { priority_max: 3, bytes_max: Some(1 << 40), ..filter(2) });
     run.stores = false;
-    (0..10_000).for_each(|_| run.append(1_000));
+    (0..1_000).for_each(|_| run.append(10_000));
     run.work();
     assert!(run.core.offsets.dropped() <= drops::DROPPED_MAX);
     assert_eq!(run.take(1), [3], "deliveries go on");

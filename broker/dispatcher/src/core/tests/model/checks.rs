@@ -88,7 +88,9 @@ impl Model {
     pub(super) fn check_that_nothing_waited_for_a_flush(&mut self) -> Result<(), TestCaseError> {
         self.drain()?;
         let delivered = |model: &Self| model.peers.iter().map(|peer| peer.used).sum::<u64>();
-        let (before, was_quiet) = (delivered(self), self.records.is_empty());
+        // Near the cursor's limit, any record may change the order of deliveries.
+        let may_reorder = self.rules.is_some() && holes_max(self.policy) < usize::MAX;
+        let (before, was_quiet) = (delivered(self), self.records.is_empty() && !may_reorder);
         self.core.flush();
         self.drain()?;
         self.records(usize::MAX, false);

@@ -15,7 +15,7 @@ use proptest::prelude::*;
 use self::{
     acks::Acked,
     events::{Event, event},
-    rules::{event_with_rules, rules},
+    rules::{any_rules, event_with_rules},
 };
 use super::{
     log::{Log, ReadBatch, bytes_of, priority_of, txn_id},
@@ -215,7 +215,7 @@ proptest! {
 
     #[test]
     fn rules_remove_only_what_they_must_and_nothing_gets_stuck(
-        policy in policy(), rules in rules(), is_shared in any::<bool>(), is_whole in prop::bool::weighted(0.2),
+        policy in policy(), rules in any_rules(), is_shared in any::<bool>(), is_whole in prop::bool::weighted(0.2),
         events in prop::collection::vec(event_with_rules(), 1..120)
     ) {
         let policy = if is_shared { Policy { kind: Kind::Shared, ..policy } } else { policy };

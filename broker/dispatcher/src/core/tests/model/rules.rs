@@ -2,7 +2,7 @@
 
 use super::*;
 
-pub(super) fn rules() -> impl Strategy<Value = Rules> {
+pub(super) fn any_rules() -> impl Strategy<Value = Rules> {
     let maybe = |range: std::ops::Range<u64>| prop::option::weighted(0.35, range);
     let flags = (any::<bool>(), prop::bool::weighted(0.2));
     (maybe(1..4), 0u8..4, maybe(0..200), maybe(0..20), maybe(0..200), flags).prop_map(
@@ -25,7 +25,7 @@ pub(super) fn rules() -> impl Strategy<Value = Rules> {
 pub(super) fn event_with_rules() -> impl Strategy<Value = Event> {
     prop_oneof![
         60 => event(),
-        2 => rules().prop_map(Event::Rules),
+        2 => any_rules().prop_map(Event::Rules),
         1 => Just(Event::Purge),
         1 => Just(Event::AsQueue),
         1 => (0usize..4).prop_map(Event::Stop),
@@ -104,7 +104,8 @@ impl Model {
         let knows_all = self.scout_is_free()
             && self.core.scout.is_near()
             && self.core.levels.reads_awaited <= priorities::READS_AWAITED_MAX;
-        if !kept_order || !knows_all || self.is_whole() {
+        let is_full = self.core.offsets.full(limits(self.policy).parked_messages_max);
+        if !kept_order || is_full || !knows_all || self.is_whole() {
             return Ok(());
         }
         let level = |offset: u64| priority_of(offset).min(rules.priority_max);
