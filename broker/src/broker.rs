@@ -142,6 +142,12 @@ impl Broker {
         self.core.connect(Arc::clone(&self.kafka))
     }
 
+    /// A caller in the same process, before its authentication.
+    #[must_use]
+    pub fn accept(&self) -> geminga_core::Accepted {
+        self.core.accept_in_process()
+    }
+
     /// Refuses `/metrics` to callers without the grant for it.
     #[must_use]
     pub fn metrics_guard(&self) -> MetricsGuard {

@@ -14,6 +14,11 @@ pub use geminga_managed_ledger::{
     ManagedLedgers, ManagedLedgersParts, backups as backup_files, salvage,
 };
 
+/// The calls of an AMQP connection, for tests that make them without the wire protocol.
+pub mod amqp {
+    pub use geminga_core::{Accepted, Credentials, Refusal, VirtualHost, amqp::*};
+}
+
 /// The broker's metrics; [`register_metrics`] makes them.
 pub mod metrics {
     pub use geminga_core::Metrics;

@@ -172,6 +172,7 @@ pub(crate) fn code_of(reason: Reason) -> Code {
         | Reason::SubjectNotFound
         | Reason::SchemaNotFound
         | Reason::InboxGone
+        | Reason::ExchangeNotFound
         | Reason::SegmentNotFound => Code::NotFound,
         Reason::NotOwner
         | Reason::SegmentLoading

@@ -1,6 +1,7 @@
 //! The broker's metrics. Names are dotted and end with a unit; the exporter writes `broker.publish.bytes` as
 //! `geminga_broker_publish_bytes_total`.
 
+mod amqp;
 mod auth;
 mod inboxes;
 mod schemas;
@@ -177,6 +178,7 @@ pub struct Metrics {
     pub auth: AuthMetrics,
     pub transactions: transactions::TransactionMetrics,
     pub schemas: schemas::SchemaMetrics,
+    pub exchanges: amqp::ExchangeMetrics,
     pub inboxes: inboxes::InboxMetrics,
     /// The metrics of the protocol crates, by their types.
     pub protocols: std::sync::Arc<tonic::Extensions>,
@@ -243,6 +245,7 @@ impl Default for Metrics {
             auth: AuthMetrics::default(),
             transactions: transactions::TransactionMetrics::default(),
             schemas: schemas::SchemaMetrics::default(),
+            exchanges: amqp::ExchangeMetrics::default(),
             inboxes: inboxes::InboxMetrics::default(),
             protocols: std::sync::Arc::default(),
             connections: Gauge::default(),
@@ -311,6 +314,7 @@ impl Metrics {
         m.auth.register(registry);
         m.transactions.register(registry);
         m.schemas.register(registry);
+        m.exchanges.register(registry);
         m.inboxes.register(registry);
         let name = |dotted: &str| format!("geminga_{}", dotted.replace('.', "_"));
         registry.register(name(CONNECTIONS), "Open connections", m.connections.clone());

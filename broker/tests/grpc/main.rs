@@ -9,6 +9,7 @@ mod console;
 mod consume;
 mod counted;
 mod due;
+mod exchanges;
 mod failures;
 mod harness;
 mod inboxes;

@@ -240,6 +240,10 @@ kinds! {
     JoinOvertaken: "answer to a Join held back until after its marker",
     CommitOvertaken: "offset commit held back until after the read of a successor",
     TxnAbortRound: "round of many aborts",
+    // AMQP exchanges.
+    RoutedMessageConfirmed: "message routed by a new binding and confirmed",
+    BindingWaited: "binding answered only after a broker's lease",
+    ExclusiveQueueLost: "running broker evicted with its exclusive queues",
 }
 
 /// The number of times that each kind was seen.

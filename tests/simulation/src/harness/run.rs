@@ -80,6 +80,8 @@ pub(crate) enum Layer {
     Aborts,
     /// Scripted races of Kafka transactions over several whole brokers.
     Races,
+    /// AMQP bindings and publishes over several whole brokers.
+    Exchanges,
 }
 
 /// Runs one seed on a runtime of its own.
@@ -87,7 +89,12 @@ pub(crate) fn run(seed: u64, layer: Layer, trace: bool) -> Outcome {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     if matches!(
         layer,
-        Layer::Applications | Layer::Kafka | Layer::Transactions | Layer::Aborts | Layer::Races
+        Layer::Applications
+            | Layer::Kafka
+            | Layer::Transactions
+            | Layer::Aborts
+            | Layer::Races
+            | Layer::Exchanges
     ) {
         builder.enable_io(); // a broker binds a port, though nobody connects to it
     }
@@ -113,6 +120,7 @@ pub(crate) fn run(seed: u64, layer: Layer, trace: bool) -> Outcome {
                 Layer::Transactions => Box::pin(transactions::run(&world)).await,
                 Layer::Aborts => Box::pin(transactions::run_aborts(&world)).await,
                 Layer::Races => Box::pin(transactions::run_races(&world)).await,
+                Layer::Exchanges => Box::pin(transactions::run_exchanges(&world)).await,
                 Layer::ManyLedgers => end(&world, many_ledgers_run::run(&world).await).await,
                 Layer::Maintenance => {
                     let clients = maintenance_run::run(&world).await;

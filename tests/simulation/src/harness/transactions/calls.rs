@@ -12,7 +12,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt};
-use geminga_broker::{Broker, config::PeerTransport};
+use geminga_broker::{Broker, amqp::Accepted, config::PeerTransport};
 use geminga_proto::internal::v1::{
     SegmentReply, SegmentRequest, TransactionRef, segment_request::Verb, transaction_call::Call,
     transaction_ref::By, transaction_reply::Resolution,
@@ -72,6 +72,8 @@ struct State {
     stale: Option<(u64, Instant)>,
     /// The next call of this kind is held back for so long.
     held: Option<(Race, Duration)>,
+    /// Every unary call from or to this broker is lost.
+    cut: Option<u64>,
 }
 
 /// A call that other events must be able to overtake.
@@ -116,6 +118,18 @@ impl Calls {
 
     pub(super) fn with_broker<T>(&self, number: u64, work: impl FnOnce(&Broker) -> T) -> Option<T> {
         self.state().brokers.get(&number).map(|(broker, _)| work(broker))
+    }
+
+    /// A connection to a broker without the network, and the token of the broker's process.
+    pub(super) fn accept(&self, number: u64) -> Option<(Accepted, CancellationToken)> {
+        self.state()
+            .brokers
+            .get(&number)
+            .map(|(broker, process)| (broker.accept(), process.clone()))
+    }
+
+    pub(super) fn set_cut(&self, number: Option<u64>) {
+        self.state().cut = number;
     }
 
     pub(super) fn hold(&self, race: Race, time: Duration) {
@@ -191,7 +205,8 @@ impl Calls {
             Some((Race::OffsetCommit, time)) => (time, back),
             None => (there, back),
         };
-        let is_lost = history.saw_if(random.chance(weather.lose), Seen::CallLost);
+        let is_cut = self.state().cut.is_some_and(|cut| [from, to].contains(&cut));
+        let is_lost = history.saw_if(random.chance(weather.lose) || is_cut, Seen::CallLost);
         let loses_answer = history.saw_if(random.chance(weather.lose), Seen::CallAnswerLost);
         let is_internal = unary.call.is_some();
         let stale = self.stale_since(Instant::now()).filter(|stale| ![from, to].contains(stale));

@@ -11,6 +11,7 @@ mod calls;
 mod client;
 mod cluster;
 pub(crate) mod events;
+mod exchanges;
 mod kafka;
 mod operator;
 mod processor;
@@ -199,6 +200,11 @@ pub(crate) async fn run_aborts(world: &Arc<World>) {
 /// Runs the scripts of two rare races (TX2, TX15).
 pub(crate) async fn run_races(world: &Arc<World>) {
     play(world, Plan::for_races(&world.random.fork()), operator::race).await;
+}
+
+/// Runs AMQP clients that change bindings through faults.
+pub(crate) async fn run_exchanges(world: &Arc<World>) {
+    play(world, Plan::for_races(&world.random.fork()), exchanges::operate).await;
 }
 
 async fn play(world: &Arc<World>, plan: Plan, script: impl AsyncFnOnce(&Arc<Scene>, &Tasks)) {

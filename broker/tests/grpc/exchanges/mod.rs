@@ -1,0 +1,222 @@
+//! AMQP's exchanges, bindings and queues, through the calls that a connection makes. The wire protocol is tested in `amqp/`.
+
+mod admin;
+mod brokers;
+mod letters;
+
+use geminga_broker::{
+    Broker,
+    amqp::{
+        Binding, Credentials, ExchangeDeclaration, Message, Outcome, QueueDeclaration, Refusal,
+        Table, Value, VirtualHost, reply,
+    },
+};
+use geminga_proto::{
+    admin::v1::{DeleteTopicRequest, DescribeTopicRequest},
+    names::NamespaceName,
+    reason::Reason,
+    v1::{ReceiveRequest, Received},
+};
+use geminga_runtime::secret::Secret;
+
+pub(crate) use self::admin::exchange_not_found;
+use crate::{
+    access::on,
+    harness::{Cluster, eventually, refused},
+};
+
+const NAMESPACE: &str = "public/default";
+
+async fn log_in(broker: &Broker, credentials: Credentials<'_>) -> Result<VirtualHost, Refusal> {
+    let namespace = NamespaceName::parse(NAMESPACE).expect("a name");
+    broker.accept().log_in(credentials, &namespace).await?.virtual_host("/").await
+}
+
+async fn connect(broker: &Broker) -> VirtualHost {
+    log_in(broker, Credentials::Certificate).await.expect("the virtual host opens")
+}
+
+fn code<T>(result: Result<T, Refusal>) -> u16 {
+    result.err().map_or(200, |refusal| reply(&refusal).0)
+}
+
+fn durable(name: &str, arguments: &[(&str, Value)]) -> QueueDeclaration {
+    let arguments =
+        Table(arguments.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect());
+    QueueDeclaration { name: name.into(), durable: true, arguments, ..QueueDeclaration::default() }
+}
+
+fn exclusive(name: &str) -> QueueDeclaration {
+    QueueDeclaration { name: name.into(), exclusive: true, ..QueueDeclaration::default() }
+}
+
+fn direct(name: &str) -> ExchangeDeclaration {
+    ExchangeDeclaration {
+        name: name.into(),
+        kind: "direct".into(),
+        ..ExchangeDeclaration::default()
+    }
+}
+
+fn binding(source: &str, queue: &str, routing_key: &str) -> Binding {
+    let (source, destination) = (source.into(), queue.into());
+    Binding { source, destination, routing_key: routing_key.into(), ..Binding::default() }
+}
+
+fn message(exchange: &str, routing_key: &str, body: &str) -> Message {
+    let (exchange, routing_key) = (exchange.into(), routing_key.into());
+    Message { exchange, routing_key, body: body.to_owned().into(), ..Message::default() }
+}
+
+async fn publish(host: &VirtualHost, exchange: &str, routing_key: &str) -> Outcome {
+    host.publish(&message(exchange, routing_key, "body")).await.expect("accepted").await
+}
+
+/// Publishes the numbers below `count` without waiting for one before the next.
+async fn publish_numbers(host: &VirtualHost, queue: &str, count: usize) -> Vec<Outcome> {
+    let mut confirms = Vec::new();
+    for number in 0..count {
+        confirms
+            .push(host.publish(&message("", queue, &number.to_string())).await.expect("accepted"));
+    }
+    futures::future::join_all(confirms).await
+}
+
+/// Leases the next messages of a queue, as a native client does.
+async fn receive(host: &VirtualHost, queue: &str, count: usize) -> Vec<Received> {
+    let mut all = Vec::new();
+    while all.len() < count {
+        let request = ReceiveRequest {
+            topic: format!("{NAMESPACE}/{queue}"),
+            subscription: "amqp".into(),
+            wait_ms: 20_000,
+            ..ReceiveRequest::default()
+        };
+        let received = host.session().receive(request).await.expect("received").messages;
+        assert!(!received.is_empty(), "{queue} has only {} messages", all.len());
+        all.extend(received);
+    }
+    all
+}
+
+fn bodies(received: &[Received]) -> Vec<String> {
+    let values = received.iter().filter_map(|one| one.message.as_ref()?.value.as_ref());
+    values.map(|value| String::from_utf8_lossy(value).into_owned()).collect()
+}
+
+fn numbers(count: usize) -> Vec<String> {
+    (0..count).map(|number| number.to_string()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_queue_loses_its_topic_and_its_bindings_whoever_deletes_it() {
+    let cluster = Cluster::start().await;
+    let (host, client) = (connect(cluster.broker()).await, cluster.client().await);
+    let topic = format!("{NAMESPACE}/jobs~20eu");
+    for is_native in [false, true] {
+        host.declare_exchange(ExchangeDeclaration { auto_delete: true, ..direct("x") })
+            .await
+            .expect("declared");
+        assert_eq!(
+            host.declare_queue(durable("jobs eu", &[])).await.expect("declared").messages,
+            0
+        );
+        host.bind(binding("x", "jobs eu", "k")).await.expect("bound");
+        assert_eq!(publish(&host, "x", "k").await, Outcome::Stored);
+        assert_eq!(publish(&host, "x", "other").await, Outcome::Unroutable);
+        assert_eq!(
+            code(host.declare_queue(durable("jobs eu", &[("x-max-length", Value::U8(1))])).await),
+            406
+        );
+        assert_eq!(code(host.delete_queue("jobs eu", false, true).await), 406);
+        if is_native {
+            client
+                .admin()
+                .delete_topic(DeleteTopicRequest { name: topic.clone() })
+                .await
+                .expect("deleted");
+            assert_eq!(publish(&host, "", "jobs eu").await, Outcome::Unroutable);
+            eventually("the exchange is deleted", async || {
+                code(host.find_exchange("x").await) == 404
+            })
+            .await;
+        } else {
+            assert_eq!(host.delete_queue("jobs eu", false, false).await, Ok(1));
+            assert_eq!(code(host.find_exchange("x").await), 404);
+        }
+        assert_eq!(code(host.find_queue("jobs eu").await), 404);
+        let described =
+            client.admin().describe_topic(DescribeTopicRequest { name: topic.clone() }).await;
+        assert_eq!(refused(described), Reason::TopicNotFound);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_native_topic_can_be_bound_and_outlives_its_queue() {
+    let cluster = Cluster::start().await;
+    let (host, client) = (connect(cluster.broker()).await, cluster.client().await);
+    client.topic(&format!("{NAMESPACE}/events"), 2).await;
+    host.bind(binding("amq.direct", "events", "k")).await.expect("bound");
+    assert_eq!(code(host.queue("events").await), 404);
+    host.declare_queue(durable("events", &[])).await.expect("declared");
+    assert_eq!(publish(&host, "amq.direct", "k").await, Outcome::Stored);
+    let received = receive(&host, "events", 1).await.remove(0).message.expect("a message");
+    assert_eq!(received.headers["geminga-subject"], "k");
+    assert_eq!(host.queue("events:amqp").await.expect("found").segments, 2);
+    host.delete_queue("events", false, false).await.expect("deleted");
+    assert_eq!(publish(&host, "amq.direct", "k").await, Outcome::Unroutable);
+    let name = format!("{NAMESPACE}/events");
+    client.admin().describe_topic(DescribeTopicRequest { name }).await.expect("it stays");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_queue_takes_the_first_messages_of_a_batch_and_refuses_the_others() {
+    let cluster = Cluster::start().await;
+    let host = connect(cluster.broker()).await;
+    let limit = [("x-max-length", Value::U8(7)), ("x-overflow", Value::text("reject-publish"))];
+    host.declare_queue(durable("q", &limit)).await.expect("declared");
+    let outcomes = publish_numbers(&host, "q", 20).await;
+    assert_eq!(outcomes, [vec![Outcome::Stored; 7], vec![Outcome::Refused; 13]].concat());
+    assert_eq!(bodies(&receive(&host, "q", 7).await), numbers(7));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_exchange_has_the_grants_of_its_name_and_repeating_a_declaration_needs_any_role() {
+    let cluster = Cluster::start_with(on).await;
+    let user = async |name: &str, grants: &[&str]| {
+        let token = Secret::new(cluster.user(name, grants).await);
+        log_in(cluster.broker(), Credentials::Token(token)).await
+    };
+    assert_eq!(code(user("stranger", &["admin other"]).await), 403);
+    let owner = user("owner", &["manage public/default"]).await.expect("opened");
+    owner.declare_exchange(direct("orders")).await.expect("declared");
+    owner.declare_queue(durable("secret", &[])).await.expect("declared");
+    owner.bind(binding("orders", "secret", "k")).await.expect("bound");
+
+    let grants = ["publish public/default/orders", "manage public/default/mine*"];
+    let shop = user("shop", &grants).await.expect("opened");
+    assert_eq!(code(shop.declare_exchange(direct("orders")).await), 200);
+    assert_eq!(publish(&shop, "orders", "k").await, Outcome::Stored);
+    let private = shop.declare_queue(exclusive("")).await.expect("declared").name;
+    let to_secret = [
+        ("x-dead-letter-exchange", Value::text("")),
+        ("x-dead-letter-routing-key", Value::text("secret")),
+    ];
+    let alternate = Table(vec![("alternate-exchange".to_owned(), Value::text("amq.direct"))]);
+    let refusals = [
+        code(shop.publish(&message("", "secret", "")).await),
+        code(shop.publish(&message("amq.direct", "k", "")).await),
+        code(shop.bind(binding("orders", &private, "k")).await),
+        code(shop.unbind(binding("orders", "secret", "k")).await),
+        code(shop.delete_exchange("orders", false).await),
+        code(shop.delete_queue("secret", false, false).await),
+        code(shop.purge("secret").await),
+        code(shop.declare_queue(durable("other", &[])).await),
+        code(shop.declare_queue(durable("mine", &to_secret)).await),
+        code(
+            shop.declare_exchange(ExchangeDeclaration { arguments: alternate, ..direct("mine") })
+                .await,
+        ),
+    ];
+    assert_eq!(refusals, [403; 10]);
+}
