@@ -1,6 +1,12 @@
 //! The handshake, and the renewal of a token.
 
-use std::{future::poll_fn, io, sync::Arc, task::ready, time::Duration};
+use std::{
+    future::poll_fn,
+    io,
+    sync::Arc,
+    task::{Poll, ready},
+    time::Duration,
+};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use geminga_core::{
@@ -68,7 +74,7 @@ impl Handshake<'_> {
             return Err(out_of_turn());
         };
         let library = library(&start.client_properties);
-        let (user, token, session) = match self.authenticate(&start).await {
+        let (user, token, session) = match authenticate(self.accepted, &start).await {
             Ok(known) => known,
             Err(failure) if library.reads_refused_login => {
                 return Err(failure.at(ConnectionStartOk::ID).into());
@@ -131,20 +137,6 @@ impl Handshake<'_> {
         Ok(self.send(&start).await?)
     }
 
-    /// Returns the user name and the token that the client gave, and their session.
-    async fn authenticate(
-        &self,
-        start: &ConnectionStartOk,
-    ) -> Result<(String, Option<String>, Session), Failure> {
-        let access_refused = |refusal| Failure::of(ACCESS_REFUSED, &refusal);
-        let given = user_and_password(&start.mechanism, &start.response);
-        let (user, password) =
-            given.map_err(|why| access_refused(self.accepted.failed(why.to_owned())))?;
-        let token = Some(password).filter(|password| !password.is_empty());
-        let session = self.accepted.authenticate(credentials(token.as_deref())).await;
-        Ok((user, token, session.map_err(access_refused)?))
-    }
-
     async fn send(&mut self, method: &(impl Fields + Sync)) -> io::Result<()> {
         let mut bytes = BytesMut::new();
         put_method(&mut bytes, 0, method);
@@ -164,7 +156,7 @@ impl Handshake<'_> {
                     }
                     Err(end) => Err(end),
                 };
-                return std::task::Poll::Ready(method);
+                return Poll::Ready(method);
             }
         });
         match method.await? {
@@ -172,6 +164,19 @@ impl Handshake<'_> {
             method => Ok(method),
         }
     }
+}
+
+/// Returns the user name and the token that the client gave, and their session.
+async fn authenticate(
+    accepted: &Accepted,
+    start: &ConnectionStartOk,
+) -> Result<(String, Option<String>, Session), Failure> {
+    let access_refused = |refusal| Failure::of(ACCESS_REFUSED, &refusal);
+    let given = user_and_password(&start.mechanism, &start.response);
+    let (user, password) = given.map_err(|why| access_refused(accepted.failed(why.to_owned())))?;
+    let token = Some(password).filter(|password| !password.is_empty());
+    let session = accepted.authenticate(credentials(token.as_deref())).await;
+    Ok((user, token, session.map_err(access_refused)?))
 }
 
 fn out_of_turn() -> End {

@@ -19,8 +19,6 @@ pub struct AmqpMetrics {
     pub(crate) connections: Gauge,
     pub(crate) blocked: Gauge,
     pub(crate) channels: Gauge,
-    pub(crate) unroutable: Counter,
-    pub(crate) refused: Counter,
 }
 
 impl AmqpMetrics {
@@ -34,10 +32,6 @@ impl AmqpMetrics {
         registry.register(name("blocked_connections"), help, self.blocked.clone());
         let help = "Open AMQP channels";
         registry.register(name("channels"), help, self.channels.clone());
-        let help = "AMQP messages that matched no queue, and were returned or dropped";
-        registry.register(name("unroutable_messages"), help, self.unroutable.clone());
-        let help = "AMQP messages that a queue did not store; only a publisher with confirms or transactions is notified";
-        registry.register(name("refused_messages"), help, self.refused.clone());
         let _at_zero = self.errors.get_or_create(&OfCode { code: INTERNAL_ERROR.0.into() });
     }
 

@@ -228,7 +228,7 @@ mod tests {
     async fn bodies_of_any_size_arrive_in_order_within_the_frame_size_through_short_writes() {
         let out = Outgoing::new(4096);
         let bodies: Vec<Bytes> = (0..200).map(|n| vec![n as u8; n * 73].into()).collect();
-        let deliver = |body| out.deliver(1, &BasicDeliver::default(), (&[0, 0], body));
+        let deliver = |body| out.deliver(1, &BasicDeliver::default(), (&[0, 0][..], body));
         let end = bodies.iter().map(deliver).fold(0, u64::max);
         assert!(!out.takes_deliveries() && out.takes_replies());
         let (mut socket, mut other_end) = tokio::io::duplex(999);

@@ -3,6 +3,7 @@
 mod access;
 mod admin;
 mod admin_cluster;
+mod amqp;
 mod bounds;
 mod compaction;
 mod console;

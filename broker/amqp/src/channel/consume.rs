@@ -43,7 +43,7 @@ impl Channel {
     }
 
     /// Whether a consumer has ended, or meets the condition.
-    fn is_gone_or(&self, id: u64, holds: fn(&Consumer) -> bool) -> bool {
+    pub(super) fn is_gone_or(&self, id: u64, holds: fn(&Consumer) -> bool) -> bool {
         self.consumers.iter().find(|consumer| consumer.id == id).is_none_or(holds)
     }
 
@@ -77,6 +77,7 @@ impl Channel {
         } else {
             self.during(client.host.reply_queue()).await?
         };
+        let joined = queue.clone();
         self.last_consumer += 1;
         let options = Options {
             id: self.last_consumer,
@@ -86,6 +87,7 @@ impl Channel {
         };
         let opened = self.during(Box::pin(Consumer::open(&client, queue, options))).await;
         let mut consumer = opened.map_err(|refusal| self.not_opened(&name, refusal))?;
+        self.during(client.host.consumer_joined(&joined)).await;
         consumer.prefetch = self.prefetch;
         if client.amqp.is_stopping() {
             consumer.stop_for_drain();
@@ -148,8 +150,12 @@ impl Channel {
             return Ok(());
         }
         // A stream from an earlier call ends if its queue has been deleted, and one of the same name may exist again.
-        let known = self.consumers.iter().find(|consumer| consumer.gets_from(&name));
-        if let Some(id) = known.map(|consumer| consumer.id)
+        let known = self
+            .consumers
+            .iter()
+            .find(|consumer| consumer.gets_from(&name))
+            .map(|consumer| consumer.id);
+        if let Some(id) = known
             && self.get_from(id, asked.no_ack).await?
         {
             return Ok(());

@@ -139,17 +139,13 @@ impl Channel {
             match outcome {
                 Outcome::Stored => {}
                 Outcome::Unroutable => {
-                    self.client.amqp.metrics.unroutable.inc();
                     if let Some(publish) = mandatory {
                         // Earlier confirms go first: some clients take the next confirm for that of the returned message.
                         self.confirm(run.take());
                         self.give_back(*publish);
                     }
                 }
-                Outcome::Refused => {
-                    self.client.amqp.metrics.refused.inc();
-                    self.was_refused = true;
-                }
+                Outcome::Refused => self.was_refused = true,
             }
             let is_ack = outcome != Outcome::Refused;
             match &mut run {

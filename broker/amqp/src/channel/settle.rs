@@ -2,7 +2,7 @@
 //!
 //! A commit sends what the channel has gathered, and waits until it is stored. It is not atomic, nor is it in RabbitMQ.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use futures::FutureExt;
 
@@ -137,11 +137,15 @@ impl Channel {
             let why = "partial tx completion: a queue has refused a message";
             return Err(Failure::new(PRECONDITION_FAILED, why));
         }
+        let settling: BTreeSet<u64> = settles.iter().map(|(_, place, _)| place.consumer).collect();
         for (_, place, verb) in settles {
             self.settle_now(place, verb);
         }
         self.consumers.iter_mut().for_each(Consumer::flush_acks);
-        if !self.until(|channel| channel.consumers.iter().all(Consumer::is_settled)).await {
+        let is_stored = |channel: &Self| {
+            settling.iter().all(|id| channel.is_gone_or(*id, Consumer::is_settled))
+        };
+        if !self.until(is_stored).await {
             return Err(not_stored());
         }
         self.reply(&TxCommitOk {});

@@ -85,10 +85,10 @@ fn payload(random: &Random, id: MethodId, fields: &[(&str, &str)]) -> (BytesMut,
             }};
         }
         match *kind {
-            "bool" => both!((number & 1 == 1)),
-            "u8" => both!((number as u8)),
-            "u16" => both!((number as u16)),
-            "u32" => both!((number as u32)),
+            "bool" => both!(number & 1 == 1),
+            "u8" => both!(number as u8),
+            "u16" => both!(number as u16),
+            "u32" => both!(number as u32),
             "u64" => both!(number),
             "String" | "ShortBytes" => Field::write(&words, to),
             "Bytes" => Field::write(&Bytes::from(words), to),

@@ -90,7 +90,7 @@ impl World {
                 }
             }
         }
-        self.ready.extend(before.keys().filter(|offset| !self.given.contains_key(offset)));
+        self.ready.extend(before.keys().filter(|offset| !self.given.contains_key(*offset)));
         self.on_the_way.clear();
         self.answers.clear();
         self.buffered.clear();

@@ -113,7 +113,8 @@ impl Consumer {
                 Box::pin(Feed::open(Arc::clone(client), open, is_by_key))
             })
             .collect();
-        let feeds = futures::stream::iter(opens).buffered(OPENS_AT_ONCE).try_collect().await?;
+        let feeds: Vec<Feed> =
+            futures::stream::iter(opens).buffered(OPENS_AT_ONCE).try_collect().await?;
         let unwritten = VecDeque::new();
         Ok(Self { id, prefetch: 0, role, queue, feeds, turn: 0, unacked: 0, unwritten })
     }

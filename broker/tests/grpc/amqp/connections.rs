@@ -1,0 +1,162 @@
+//! Logging in, bad input, heartbeats and backpressure.
+
+use bytes::BytesMut;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+};
+
+use super::*;
+use crate::access::{ADMIN_TOKEN, on};
+
+#[tokio::test]
+async fn a_token_is_the_password_and_each_action_needs_its_grant() {
+    let cluster = Cluster::start_with(|config| {
+        on(config);
+        listens(config);
+    })
+    .await;
+    let connect = async |login| Wire::connect(cluster.broker(), login).await;
+    let mut admin = connect(Login::plain(ADMIN_TOKEN)).await.expect("connected");
+    admin.ok(1, &queue("q")).await;
+    let token = cluster.user("app", &["publish public/default/q"]).await;
+    let mut fields = BytesMut::new();
+    table(&[("LOGIN", Value::text("any")), ("PASSWORD", Value::text(&token))]).write(&mut fields);
+    let as_table =
+        Login { mechanism: "AMQPLAIN", response: fields.freeze().slice(4..), ..Login::plain("") };
+    for (login, refusal) in [
+        (as_table, None),
+        (Login { host: "public/default", ..Login::plain(&token) }, None),
+        (Login::plain("gmt_wrong"), Some(403)),
+        (Login { mechanism: "EXTERNAL", ..Login::plain("") }, Some(403)),
+        (Login { host: "missing", ..Login::plain(ADMIN_TOKEN) }, Some(530)),
+    ] {
+        assert_eq!(connect(login.clone()).await.err(), refusal, "{login:?}");
+    }
+
+    let mut app = connect(Login::plain(&token)).await.expect("connected");
+    app.ok(1, &ConfirmSelect::default()).await;
+    let by =
+        |user: &'static str| Properties { user_id: Some(user.into()), ..Properties::default() };
+    app.write(&message(1, &to("q"), &by("app"), "x")).await;
+    assert_eq!(app.confirmed(1, 1).await, Ok(true));
+    app.write(&message(1, &to("q"), &by("guest"), "x")).await;
+    assert_eq!(app.closed(1).await, 406, "the name of the login is not authenticated");
+    app.reopen(1).await;
+    assert_eq!(app.get(1, "q").await, Err(403));
+    assert_eq!(app.call(2, &consumer("q")).await, Err(403));
+    assert_eq!(admin.counts(1, "q").await, Ok((1, 0)));
+
+    let secret =
+        |token: String| ConnectionUpdateSecret { new_secret: token.into(), ..Default::default() };
+    app.ok(0, &secret(cluster.user("app", &[]).await)).await;
+    assert_eq!(app.call(0, &secret(ADMIN_TOKEN.into())).await, Err(530), "another principal");
+}
+
+#[tokio::test]
+async fn a_violation_of_the_protocol_closes_the_connection_with_rabbitmqs_code() {
+    let cluster = Cluster::start_with(listens).await;
+    let address = cluster.broker().amqp_address().expect("it listens");
+    let (mut socket, mut answer) =
+        (TcpStream::connect(address).await.expect("connected"), Vec::new());
+    socket.write_all(b"AMQP\x03\x01\x00\x00").await.expect("sent");
+    socket.read_to_end(&mut answer).await.expect("closed");
+    assert_eq!(answer, PROTOCOL_HEADER);
+
+    let raw = |bytes: &[u8]| BytesMut::from(bytes);
+    let then = |first: BytesMut, second: BytesMut| raw(&[&first[..], &second[..]].concat());
+    let immediate = BasicPublish { immediate: true, ..to("q") };
+    let exclusive = framed(1, &QueueDeclare { exclusive: true, ..queue("own") });
+    for (bytes, code) in [
+        (raw(&[3, 0, 1, 0xff, 0xff, 0xff, 0xff]), 501),
+        (raw(&[8, 0, 0, 0, 0, 0, 0, 0]), 501),
+        (raw(&[0, 0, 1, 0, 0, 0, 0, FRAME_END]), 501),
+        (raw(&[8, 0, 1, 0, 0, 0, 0, FRAME_END]), 505),
+        (then(framed(1, &to("q")), framed(1, &prefetch(1))), 505),
+        (framed(1, &BasicQosOk {}), 503),
+        (framed(1, &ChannelOpen::default()), 504),
+        (framed(3, &prefetch(1)), 504),
+        (framed(10, &ChannelOpen::default()), 530),
+        (then(exclusive, then(framed(1, &consumer("own")), framed(1, &consumer("own")))), 530),
+        (message(1, &immediate, &Properties::default(), "x"), 540),
+        (framed(1, &BasicQos { prefetch_size: 1, ..prefetch(1) }), 540),
+        (framed(1, &BasicRecover { requeue: false }), 540),
+        (framed(1, &ChannelFlow { active: false }), 540),
+    ] {
+        let mut wire = Wire::to(cluster.broker()).await;
+        wire.write(&bytes).await;
+        assert_eq!(wire.closed(0).await, code, "{bytes:?}");
+        wire.send(0, &ConnectionCloseOk {}).await;
+        assert_eq!(wire.closed(0).await, DISCONNECTED);
+    }
+}
+
+#[tokio::test]
+async fn a_failed_channel_drops_the_frames_that_cross_its_close_and_the_connection_goes_on() {
+    let cluster = Cluster::start_with(|config| {
+        listens(config);
+        config.limits.message_bytes_max = 20_000;
+    })
+    .await;
+    let mut wire = Wire::to(cluster.broker()).await;
+    wire.ok(1, &queue("q")).await;
+    let missing = BasicPublish { exchange: "missing".into(), ..to("q") };
+    for (bytes, code) in [
+        (message(1, &to("q"), &Properties::default(), &"x".repeat(20_001)), 406),
+        (message(1, &missing, &Properties::default(), "x"), 404),
+        (framed(1, &ack(1)), 406),
+        (framed(1, &TxCommit {}), 406),
+        (framed(1, &BasicGet::default()), 404),
+    ] {
+        wire.ok(1, &ChannelClose::default()).await;
+        wire.ok(1, &ChannelOpen::default()).await;
+        wire.write(&bytes).await;
+        assert_eq!(wire.closed(1).await, code);
+        wire.send(1, &ack(7)).await;
+        wire.publish(1, "q", &["dropped"]).await;
+        wire.reopen(1).await;
+    }
+    wire.send(1, &ack(1)).await;
+    assert_eq!(wire.closed(1).await, 406);
+    wire.ok(1, &ChannelClose::default()).await;
+    wire.reopen(1).await;
+    wire.send(1, &BasicAck { delivery_tag: 0, multiple: true }).await;
+    assert_eq!(wire.counts(1, "q").await, Ok((0, 0)));
+}
+
+#[tokio::test]
+async fn a_silent_client_gets_heartbeats_and_then_loses_its_connection_and_its_messages() {
+    let (cluster, mut other) = start().await;
+    other.ok(1, &queue("q")).await;
+    other.publish(1, "q", &["a"]).await;
+    assert_eq!(other.counts(1, "q").await, Ok((1, 0)));
+    let login = Login { heartbeat: 1, ..Login::plain("guest") };
+    let mut silent = Wire::connect(cluster.broker(), login).await.expect("connected");
+    assert_eq!(silent.get(1, "q").await.as_deref(), Ok("1:a"));
+    other.ok(1, &consumer("q")).await;
+    assert_eq!(silent.closed(0).await, DISCONNECTED);
+    assert!(silent.heartbeats > 0);
+    assert_eq!(other.deliveries(1, 1).await, ["1:a*"]);
+}
+
+#[tokio::test]
+async fn a_publisher_is_blocked_while_its_messages_cannot_be_stored_and_loses_none() {
+    let (cluster, mut wire) = start().await;
+    wire.ok(1, &queue("q")).await;
+    wire.ok(1, &ConfirmSelect::default()).await;
+    cluster.cut_bookies_off(true);
+    let body = "x".repeat(1 << 20);
+    wire.publish(1, "q", &[body.as_str(); 8]).await;
+    wire.next(0, &[ConnectionBlocked::ID]).await.expect("blocked");
+    assert!(wire.later.is_empty(), "nothing is confirmed");
+    cluster.cut_bookies_off(false);
+    wire.next(0, &[ConnectionUnblocked::ID]).await.expect("unblocked");
+    assert_eq!(wire.confirmed(1, 8).await, Ok(true));
+    assert_eq!(wire.counts(1, "q").await, Ok((8, 0)));
+    wire.ok(0, &ConnectionClose::default()).await;
+    eventually("everything is released", async || {
+        let held = cluster.broker().held();
+        (held.publish_bytes, held.streams) == (0, 0)
+    })
+    .await;
+}

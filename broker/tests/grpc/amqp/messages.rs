@@ -1,0 +1,182 @@
+//! Publishing, consuming and transactions at one broker.
+
+use geminga_core::amqp::REPLY_TO;
+
+use super::*;
+
+/// A stored queue, and one in the connection's memory.
+fn both_kinds() -> [QueueDeclare; 2] {
+    [queue("stored"), QueueDeclare { exclusive: true, ..queue("own") }]
+}
+
+#[tokio::test]
+async fn a_message_arrives_unchanged_and_is_confirmed_returned_or_refused_in_order() {
+    let (_cluster, mut wire) = start().await;
+    let full = [("x-max-length", Value::I32(1)), ("x-overflow", Value::text("reject-publish"))];
+    wire.ok(1, &QueueDeclare { arguments: table(&full), ..queue("q") }).await;
+    wire.ok(1, &ConfirmSelect::default()).await;
+    let properties = Properties {
+        headers: Some(table(&[("nested", Value::Array(vec![Value::I16(-1), Value::Void]))])),
+        correlation_id: Some(Bytes::from_static(b"\xff")),
+        delivery_mode: Some(2),
+        ..Properties::default()
+    };
+    let body = "0123456789".repeat(30_000);
+    wire.write(&message(1, &to("q"), &properties, &body)).await;
+    assert_eq!(wire.confirmed(1, 1).await, Ok(true));
+    let mandatory = BasicPublish { mandatory: true, ..to("nowhere") };
+    wire.write(&message(1, &mandatory, &properties, "back")).await;
+    wire.publish(1, "q", &["too many"]).await;
+    let answers = [BasicReturn::ID, BasicAck::ID, BasicNack::ID];
+    let returned = wire.next(1, &answers).await.expect("an answer");
+    assert!(matches!(returned.method, Method::BasicReturn(BasicReturn { reply_code: 312, .. })));
+    assert_eq!((&returned.properties, &*returned.body), (&properties, "back"));
+    assert_eq!((wire.confirmed(1, 2).await, wire.confirmed(1, 3).await), (Ok(true), Ok(false)));
+    wire.ok(2, &BasicConsume { no_ack: true, ..consumer("q") }).await;
+    let delivered = wire.next(2, &[BasicDeliver::ID]).await.expect("a delivery");
+    assert!(delivered.properties == properties && delivered.body == body);
+    wire.ok(2, &ChannelClose::default()).await;
+    assert_eq!(wire.counts(1, "q").await, Ok((0, 0)), "it needed no ack");
+}
+
+#[tokio::test]
+async fn a_get_finds_what_any_channel_has_just_published_or_requeued_and_a_close_loses_nothing() {
+    let (cluster, mut wire) = start().await;
+    for declare in both_kinds() {
+        let (name, mut wire) = (declare.queue.as_str(), Wire::to(cluster.broker()).await);
+        wire.ok(1, &declare).await;
+        assert_eq!(wire.get(2, name).await.as_deref(), Ok(""));
+        wire.publish(1, name, &["a", "b"]).await;
+        assert_eq!(wire.get(2, name).await.as_deref(), Ok("1:a"));
+        wire.send(2, &BasicReject { delivery_tag: 1, requeue: true }).await;
+        assert_eq!(wire.get(1, name).await.as_deref(), Ok("1:a*"));
+        assert_eq!(wire.counts(2, name).await, Ok((1, 0)));
+        wire.publish(1, name, &["c"]).await;
+        wire.ok(0, &ConnectionClose::default()).await;
+    }
+    assert_eq!(wire.counts(1, "stored").await, Ok((3, 0)));
+    assert_eq!(wire.counts(1, "own").await, Err(404));
+}
+
+#[tokio::test]
+async fn a_consumer_holds_its_prefetch_and_keeps_its_messages_after_a_cancel_until_its_channel_closes()
+ {
+    let cluster = Cluster::start_with(listens).await;
+    for declare in both_kinds() {
+        let (name, mut wire) = (declare.queue.as_str(), Wire::to(cluster.broker()).await);
+        wire.ok(1, &declare).await;
+        wire.publish(1, name, &["a", "b", "c", "d", "e", "f"]).await;
+        wire.ok(1, &prefetch(2)).await;
+        wire.ok(1, &consumer(name)).await;
+        assert_eq!(wire.deliveries(1, 2).await, ["1:a", "2:b"]);
+        assert_eq!(wire.counts(2, name).await, Ok((4, 1)));
+        wire.send(1, &BasicNack { delivery_tag: 1, multiple: false, requeue: true }).await;
+        assert_eq!(wire.deliveries(1, 1).await, ["3:a*"], "it is first again");
+        wire.send(1, &BasicAck { delivery_tag: 3, multiple: true }).await;
+        assert_eq!(wire.deliveries(1, 2).await, ["4:c", "5:d"]);
+        wire.ok(1, &BasicRecover { requeue: true }).await;
+        assert_eq!(wire.deliveries(1, 2).await, ["6:c*", "7:d*"]);
+        wire.ok(1, &cancel()).await;
+        wire.send(1, &BasicReject { delivery_tag: 6, requeue: false }).await;
+        assert_eq!(wire.counts(2, name).await, Ok((2, 0)));
+        wire.ok(1, &ChannelClose::default()).await;
+        wire.ok(2, &consumer(name)).await;
+        assert_eq!(wire.deliveries(2, 3).await, ["1:d*", "2:e", "3:f"]);
+    }
+}
+
+#[tokio::test]
+async fn a_new_prefetch_applies_to_a_running_consumer_only_for_py_amqp() {
+    let cluster = Cluster::start_with(listens).await;
+    for (product, waiting) in [("py-amqp", 0), ("other", 1)] {
+        let login = Login { product, ..Login::plain("guest") };
+        let mut wire = Wire::connect(cluster.broker(), login).await.expect("connected");
+        wire.ok(1, &QueueDeclare { exclusive: true, ..queue(product) }).await;
+        wire.publish(1, product, &["a", "b"]).await;
+        wire.ok(1, &prefetch(1)).await;
+        wire.ok(1, &consumer(product)).await;
+        wire.ok(1, &prefetch(2)).await;
+        wire.deliveries(1, 2 - waiting as usize).await;
+        assert_eq!(wire.counts(2, product).await, Ok((waiting, 1)));
+    }
+}
+
+#[tokio::test]
+async fn a_transaction_holds_publishes_and_acks_back_until_its_commit() {
+    let (_cluster, mut wire) = start().await;
+    wire.ok(1, &queue("q")).await;
+    wire.ok(1, &TxSelect {}).await;
+    wire.publish(1, "q", &["never"]).await;
+    wire.ok(1, &TxRollback {}).await;
+    wire.publish(1, "q", &["a", "b"]).await;
+    assert_eq!(wire.get(1, "q").await.as_deref(), Ok(""));
+    wire.ok(1, &TxCommit {}).await;
+    for expected in ["1:a", "2:b"] {
+        assert_eq!(wire.get(1, "q").await.as_deref(), Ok(expected));
+    }
+    wire.send(1, &BasicAck { delivery_tag: 2, multiple: true }).await;
+    wire.ok(1, &TxRollback {}).await;
+    wire.send(1, &ack(1)).await;
+    wire.ok(1, &TxCommit {}).await;
+    wire.send(1, &ack(2)).await;
+    assert_eq!(wire.call(1, &ConfirmSelect::default()).await, Err(406));
+    for expected in ["1:b*", ""] {
+        assert_eq!(wire.get(2, "q").await.as_deref(), Ok(expected));
+    }
+}
+
+#[tokio::test]
+async fn an_exclusive_consumer_is_alone_and_a_queue_and_its_consumers_end_together() {
+    let (_cluster, mut wire) = start().await;
+    wire.ok(1, &QueueDeclare { auto_delete: true, ..queue("short") }).await;
+    wire.ok(1, &BasicConsume { exclusive: true, ..consumer("short") }).await;
+    assert_eq!(wire.call(2, &consumer("short")).await, Err(403));
+    wire.reopen(2).await;
+    wire.ok(1, &cancel()).await;
+    assert_eq!(wire.counts(2, "short").await, Err(404));
+    wire.reopen(2).await;
+    for declare in both_kinds() {
+        wire.ok(1, &declare).await;
+        wire.ok(1, &consumer("")).await;
+        wire.ok(2, &QueueDelete { queue: declare.queue, ..QueueDelete::default() }).await;
+        let notice = wire.next(1, &[BasicCancel::ID]).await.expect("a notice").method;
+        assert_eq!(notice, Method::BasicCancel(BasicCancel { nowait: true, ..cancel() }));
+    }
+}
+
+#[tokio::test]
+async fn a_consumer_of_a_native_topic_reads_all_its_segments_within_one_prefetch() {
+    let (cluster, mut wire) = start().await;
+    let client = cluster.client().await;
+    client.topic("public/default/t", 2).await;
+    wire.ok(1, &queue("t")).await;
+    for segment in 0..2 {
+        let topic = "public/default/t".into();
+        let open = geminga_proto::v1::OpenPublish { topic, segment, ..Default::default() };
+        client.open_producer(open).await.expect("opened").publish(2, "x").await;
+    }
+    wire.ok(1, &prefetch(3)).await;
+    wire.ok(1, &consumer("t")).await;
+    wire.deliveries(1, 3).await;
+    wire.ok(1, &cancel()).await;
+    assert!(wire.later.is_empty(), "{:?}", wire.later);
+    assert!(wire.get(2, "t").await.is_ok_and(|got| !got.is_empty() && !got.ends_with('*')));
+    assert_eq!(wire.get(2, "t").await.as_deref(), Ok(""));
+}
+
+#[tokio::test]
+async fn a_direct_reply_reaches_the_channel_that_has_asked() {
+    let (cluster, mut asker) = start().await;
+    let mut server = Wire::to(cluster.broker()).await;
+    server.ok(1, &queue("requests")).await;
+    server.ok(1, &consumer("requests")).await;
+    let asks = Properties { reply_to: Some(REPLY_TO.into()), ..Properties::default() };
+    asker.write(&message(1, &to("requests"), &asks, "too early")).await;
+    assert_eq!(asker.closed(1).await, 406);
+    asker.ok(2, &BasicConsume { no_ack: true, ..consumer(REPLY_TO) }).await;
+    asker.write(&message(2, &to("requests"), &asks, "request")).await;
+    let request = server.next(1, &[BasicDeliver::ID]).await.expect("a request");
+    let address = request.properties.reply_to.expect("an address");
+    server.publish(1, str::from_utf8(&address).expect("text"), &["reply"]).await;
+    assert_eq!(asker.deliveries(2, 1).await, ["1:reply"]);
+}

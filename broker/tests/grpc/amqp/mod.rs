@@ -1,0 +1,29 @@
+//! The listener for AMQP 0-9-1 clients, frame by frame.
+//!
+//! The suite in `protocols` needs offsets and segments, which AMQP does not show. So grants, limits, relay and drain are tested here.
+
+mod brokers;
+pub(crate) mod client;
+mod connections;
+mod messages;
+
+use bytes::Bytes;
+use geminga_amqp::codec::*;
+use geminga_broker::{
+    BrokerConfig,
+    config::{AMQP, ListenerConfig},
+};
+use geminga_core::amqp::{Properties, Table, Value};
+
+use self::client::*;
+use crate::harness::{Cluster, Pair, TIMEOUT, eventually};
+
+pub(crate) fn listens(config: &mut BrokerConfig) {
+    config.set_listener(ListenerConfig::new(AMQP, ([127, 0, 0, 1], 0).into()));
+}
+
+async fn start() -> (Cluster, Wire) {
+    let cluster = Cluster::start_with(listens).await;
+    let wire = Wire::to(cluster.broker()).await;
+    (cluster, wire)
+}
