@@ -262,11 +262,12 @@ impl Feed {
                 line.stream.send(Frame::Flush(Flush {}));
             }
             Some(Reply::Revoked(_)) if line.has_leave => {}
-            // The next stream's claims show which messages are left.
-            Some(Reply::Revoked(_)) if self.is_by_key => self.reopen(),
-            Some(Reply::Revoked(_)) => {
+            Some(Reply::Revoked(revoked)) => {
+                // The next stream's claims show which messages are left.
                 self.reopen();
-                return Err(Interruption::Revoked);
+                if !self.is_by_key && self.held.is_with_client(&revoked.ranges) {
+                    return Err(Interruption::Revoked);
+                }
             }
             _ => {}
         }

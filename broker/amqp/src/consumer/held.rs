@@ -121,6 +121,14 @@ impl Held {
         }
     }
 
+    /// Whether the client has any of these messages, and has not settled it.
+    pub(super) fn is_with_client(&self, ranges: &[OffsetRange]) -> bool {
+        let is_seen = |offset: u64| {
+            self.messages.get(&offset).is_some_and(|message| message.state == State::Seen)
+        };
+        offsets(ranges).any(is_seen)
+    }
+
     pub(super) fn requeue_seen(&mut self) {
         let seen = self.messages.iter().filter(|(_, message)| message.state == State::Seen);
         for offset in seen.map(|(offset, _)| *offset).collect::<Vec<u64>>() {

@@ -241,8 +241,9 @@ impl Wire {
     }
 
     pub(crate) async fn publish(&mut self, channel: u16, queue: &str, bodies: &[&str]) {
-        let framed = |body: &&str| message(channel, &to(queue), &Properties::default(), body);
-        self.write(&bodies.iter().flat_map(framed).collect::<Vec<u8>>()).await;
+        for body in bodies {
+            self.write(&message(channel, &to(queue), &Properties::default(), body)).await;
+        }
     }
 
     /// Waits until the publishes up to this number are answered, and returns whether the last answer is an ack.

@@ -152,7 +152,12 @@ async fn a_consumer_of_a_native_topic_reads_all_its_segments_within_one_prefetch
     wire.ok(1, &queue("t")).await;
     for segment in 0..2 {
         let topic = "public/default/t".into();
-        let open = geminga_proto::v1::OpenPublish { topic, segment, ..Default::default() };
+        let open = geminga_proto::v1::OpenPublish {
+            topic,
+            segment,
+            stream_number: 1,
+            ..Default::default()
+        };
         client.open_producer(open).await.expect("opened").publish(2, "x").await;
     }
     wire.ok(1, &prefetch(3)).await;
