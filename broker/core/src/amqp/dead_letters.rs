@@ -69,18 +69,19 @@ async fn route(shared: &SharedContext, letters: Letters) -> Result<Routes, Refus
         let (mut message, mut copies) = Message::of_record(letter.record, queue);
         deaths::record(
             &mut message,
-            &copies,
+            &mut copies,
             Death { queue, reason: reason_of(&letter.reason), time_s },
         );
         exchange.clone_into(&mut message.exchange);
         if let Some(key) = definition.dead_letter_key() {
-            (message.routing_key, copies) = (key.to_owned(), Copies::default());
+            key.clone_into(&mut message.routing_key);
+            copies = Copies { passed: copies.passed, ..Copies::default() };
         }
         let mut queues = read(shared, namespace, |topology| {
             Ok(topology.route(&message, &copies, |key| unlisted(shared, namespace, key)))
         })
         .await?;
-        queues.retain(|to| !deaths::is_cycle(&message, &to.queue));
+        queues.retain(|to| !copies.passed.contains(&to.queue));
         if let Some(declarer) = &declarer {
             check_publish(shared, declarer, (namespace, exchange), &queues)?;
         }

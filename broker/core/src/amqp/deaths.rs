@@ -1,7 +1,7 @@
 //! The history that a dead letter carries in its headers, as RabbitMQ writes it. Pure.
 //!
 //! `x-death` has an entry for each queue and reason, newest first. An entry that a client publishes again keeps counting, since
-//! retry loops rely on it.
+//! retry loops rely on it. Cycles are not found by that header, or such a loop would lose its message.
 
 use super::{
     record::{Copies, Message},
@@ -25,7 +25,12 @@ fn says(entry: &Value, field: &str, text: &str) -> bool {
 }
 
 /// Adds a death to the message's headers, and removes its TTL. Its exchange and its routing keys must still be the old ones.
-pub(super) fn record(message: &mut Message, copies: &Copies, death: Death<'_>) {
+pub(super) fn record(message: &mut Message, copies: &mut Copies, death: Death<'_>) {
+    if death.reason == REJECTED {
+        copies.passed.clear();
+    } else {
+        copies.passed.push(death.queue.to_owned());
+    }
     let expiration = message.properties.expiration.take();
     let headers = message.properties.headers.get_or_insert_default();
     let mut entries = match headers.remove(DEATHS) {
@@ -64,12 +69,4 @@ pub(super) fn record(message: &mut Message, copies: &Copies, death: Death<'_>) {
         }
         headers.set(&format!("x-last-death-{fact}"), Value::text(text));
     }
-}
-
-/// Whether the message has died in this queue, and no consumer has rejected it since. It would go round for ever.
-pub(super) fn is_cycle(message: &Message, queue: &str) -> bool {
-    let deaths = message.properties.headers.as_ref().and_then(|headers| headers.get(DEATHS));
-    let Some(Value::Array(entries)) = deaths else { return false };
-    let mut unattended = entries.iter().take_while(|entry| !says(entry, "reason", REJECTED));
-    unattended.any(|entry| says(entry, "queue", queue))
 }

@@ -18,6 +18,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use geminga_proto::{
     ids::{SegmentId, TopicId},
+    inbox::InboxAddress,
     index::Schedule,
     internal::v1::segment_request::{StoreRouted, Verb},
     key_hash::key_hash,
@@ -38,6 +39,7 @@ use tokio::{
 
 use super::{
     record::{Copies, Message},
+    replica::Replica,
     topology::Destination,
 };
 use crate::{
@@ -270,8 +272,11 @@ async fn store_all(shared: &SharedContext, queue: &Destination, messages: &[Arc<
                 }
             };
         let is_full = matches!(refusal.reason, Reason::SubscriptionFull | Reason::InboxFull);
+        // Until its broker is evicted, an inbox's connection may go on, and must not miss a confirmed message.
+        let may_return =
+            fact(&refusal, "broker_unregistered").is_some() && has_router(shared, queue);
         let refused = match refusal.reason {
-            Reason::TopicNotFound | Reason::SegmentNotFound | Reason::InboxGone => {
+            Reason::TopicNotFound | Reason::SegmentNotFound | Reason::InboxGone if !may_return => {
                 for message in rest {
                     message.gone.fetch_add(1, Relaxed);
                 }
@@ -281,7 +286,7 @@ async fn store_all(shared: &SharedContext, queue: &Destination, messages: &[Arc<
             _ if is_full && (count == 1 || fact(&refusal, "free_messages") == Some("0")) => {
                 rest.len()
             }
-            reason if is_full || reason.retry() == Retry::Never => {
+            reason if is_full || (reason.retry() == Retry::Never && !may_return) => {
                 if count > 1 {
                     count /= 2;
                     continue;
@@ -307,6 +312,11 @@ async fn store_all(shared: &SharedContext, queue: &Destination, messages: &[Arc<
 
 fn fact<'a>(refusal: &'a Refusal, name: &str) -> Option<&'a str> {
     refusal.facts.iter().find(|fact| fact.0 == name).map(|fact| fact.1.as_str())
+}
+
+fn has_router(shared: &SharedContext, queue: &Destination) -> bool {
+    let inbox = InboxAddress::of(&queue.topic);
+    inbox.is_some_and(|inbox| Replica::of(shared).state.read().is_router(&inbox.instance()))
 }
 
 /// The queue has a later sequence of this lane. That can only be an unanswered attempt with these messages and more.

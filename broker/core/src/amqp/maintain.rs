@@ -45,6 +45,7 @@ async fn round(
     swept: &mut Option<(Option<Revision>, u64, u64)>,
 ) -> Result<(), Refusal> {
     let replica = Replica::of(shared);
+    evict(shared).await?;
     loop {
         let first = replica.ended.lock().first().cloned();
         let Some(ended) = first else { break };
@@ -53,7 +54,6 @@ async fn round(
         // Others only append.
         replica.ended.lock().swap_remove(0);
     }
-    evict(shared).await?;
     let (is_first, version) = {
         let state = replica.state.read();
         let first = state.routers.iter().find(|router| !router.evicted);

@@ -3,7 +3,7 @@
 //! The body is the value and the routing key the subject. Scalar properties and headers are text headers, for filters and for other
 //! protocols. AMQP clients get the message back from one binary header, which has it exactly:
 //! ```text
-//! geminga-amqp = 1 | exchange | routing key | table of further routing keys (CC, BCC) | property flags and values
+//! geminga-amqp = 1 | exchange | routing key | table with CC, BCC and the queues that it has passed | property flags and values
 //! ```
 
 use bytes::{Buf, Bytes};
@@ -27,6 +27,7 @@ const KEY_HEADER: &str = "geminga-key";
 const PERSISTENT: u8 = 2;
 const CC: &str = "CC";
 const BCC: &str = "BCC";
+const PASSED: &str = "passed";
 
 /// The properties that are text headers of a record, by the names of those headers.
 macro_rules! text_properties {
@@ -62,11 +63,13 @@ pub struct Delivered {
     pub body: Bytes,
 }
 
-/// The routing keys that a message has beside its own. They are stored with it, since its dead letter is routed by them too.
+/// The queues that get a copy of a message beyond its routing key, and those that do not. They are stored with it, for its dead letter.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Copies {
     pub cc: Vec<String>,
     pub bcc: Vec<String>,
+    /// The queues in which it has died since a client last published or rejected it. It is not routed to them again.
+    pub passed: Vec<String>,
 }
 
 impl Copies {
@@ -75,25 +78,35 @@ impl Copies {
     /// # Errors
     /// INVALID_REQUEST if one of them is no array.
     pub(crate) fn of(headers: Option<&Table>) -> Result<Self, Refusal> {
-        let keys = |name: &str| match headers.and_then(|headers| headers.get(name)) {
-            None => Ok(Vec::new()),
-            Some(Value::Array(keys)) => {
-                let keys = keys.iter().filter_map(Value::as_str);
-                Ok(keys.filter(|key| key.len() <= SHORT_BYTES_MAX).map(str::to_owned).collect())
-            }
-            Some(_) => Err(Refusal::request(format!(
-                "invalid message: the header {name} must be an array of routing keys"
-            ))),
-        };
-        Ok(Self { cc: keys(CC)?, bcc: keys(BCC)? })
+        Ok(Self { cc: names_in(headers, CC)?, bcc: names_in(headers, BCC)?, passed: Vec::new() })
+    }
+
+    fn of_stored(table: &Table) -> Self {
+        let [cc, bcc, passed] =
+            [CC, BCC, PASSED].map(|name| names_in(Some(table), name).unwrap_or_default());
+        Self { cc, bcc, passed }
     }
 
     fn table(&self) -> Table {
-        let lists =
-            [(CC, &self.cc), (BCC, &self.bcc)].into_iter().filter(|list| !list.1.is_empty());
+        let lists = [(CC, &self.cc), (BCC, &self.bcc), (PASSED, &self.passed)]
+            .into_iter()
+            .filter(|list| !list.1.is_empty());
         let array =
             |keys: &[String]| Value::Array(keys.iter().map(|key| Value::text(key)).collect());
         Table(lists.map(|(name, keys)| (name.to_owned(), array(keys))).collect())
+    }
+}
+
+fn names_in(table: Option<&Table>, field: &str) -> Result<Vec<String>, Refusal> {
+    match table.and_then(|table| table.get(field)) {
+        None => Ok(Vec::new()),
+        Some(Value::Array(names)) => {
+            let names = names.iter().filter_map(Value::as_str);
+            Ok(names.filter(|name| name.len() <= SHORT_BYTES_MAX).map(str::to_owned).collect())
+        }
+        Some(_) => Err(Refusal::request(format!(
+            "invalid message: the header {field} must be an array of routing keys"
+        ))),
     }
 }
 
@@ -168,7 +181,7 @@ impl Message {
             properties: envelope.decoded,
             body: record.value.unwrap_or_default(),
         };
-        (message, Copies::of(Some(&Table::of_stored(&envelope.copies))).unwrap_or_default())
+        (message, Copies::of_stored(&Table::of_stored(&envelope.copies)))
     }
 
     /// A record of another protocol, as if it had been published to the default exchange.

@@ -73,9 +73,9 @@ proptest! {
     fn a_stored_message_is_delivered_as_it_was_published(
         properties in properties(),
         (exchange, routing_key, body) in (name(), name(), bytes()),
-        (cc, bcc) in (vec(name(), 0..3), vec(name(), 0..3)),
+        (cc, bcc, passed) in (vec(name(), 0..3), vec(name(), 0..3), vec(name(), 0..3)),
     ) {
-        let (message, copies) = (Message { exchange, routing_key, properties, body }, Copies { cc, bcc });
+        let (message, copies) = (Message { exchange, routing_key, properties, body }, Copies { cc, bcc, passed });
         let record = Record::decode(&message.record(&copies).encode_to_vec()[..]).expect("a record");
         let delivered = Delivered::of(record.clone(), "q");
         prop_assert_eq!(Properties::decode(delivered.properties), Ok(message.properties.clone()));
@@ -155,15 +155,16 @@ fn deaths_are_counted_by_queue_and_reason_and_only_a_reject_breaks_a_cycle() {
     let properties = Properties { expiration: Some("100".into()), ..Properties::default() };
     let mut message =
         Message { exchange: "x".into(), routing_key: "k".into(), properties, body: Bytes::new() };
-    let copies = Copies { cc: vec!["c".into()], bcc: vec!["b".into()] };
-    let mut die = |queue: &str, reason: &str| {
-        deaths::record(&mut message, &copies, Death { queue, reason, time_s: 7 });
-        message.clone()
-    };
-    assert!(deaths::is_cycle(&die("wait", "expired"), "wait"));
-    assert!(!deaths::is_cycle(&die("work", "rejected"), "wait"));
-    let dead = die("wait", "expired");
-    assert!(!deaths::is_cycle(&dead, "work"));
+    let mut copies = Copies { cc: vec!["c".into()], bcc: vec!["b".into()], passed: Vec::new() };
+    for (queue, reason, passed) in
+        [("wait", "expired", 1), ("work", "rejected", 0), ("wait", "expired", 1)]
+    {
+        deaths::record(&mut message, &mut copies, Death { queue, reason, time_s: 7 });
+        assert_eq!(copies.passed, vec!["wait"; passed]);
+    }
+    let dead = message;
+    let published_again = Copies::of(dead.properties.headers.as_ref());
+    assert_eq!(published_again, Ok(Copies::default()));
     assert_eq!(dead.properties.expiration, None);
     let headers = dead.properties.headers.expect("added");
     let expected = serde_json::json!([

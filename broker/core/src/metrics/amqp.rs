@@ -23,14 +23,14 @@ pub struct ExchangeMetrics {
 impl ExchangeMetrics {
     pub(super) fn register(&self, registry: &mut Registry) {
         let routed = "AMQP messages, once for each of their queues, by outcome: stored, refused, queue_gone, unroutable, dead_letter_dropped";
-        registry.register("geminga_amqp_routed_messages", routed, self.routed.clone());
+        registry.register("geminga_broker_amqp_routed_messages", routed, self.routed.clone());
         let entries = "Exchanges, queues and bindings in this broker's copy of the AMQP topology";
-        registry.register("geminga_amqp_topology_entries", entries, self.entries.clone());
+        registry.register("geminga_broker_amqp_topology_entries", entries, self.entries.clone());
         let changes = "Changes of the AMQP topology that this broker stored";
-        registry.register("geminga_amqp_topology_changes", changes, self.changes.clone());
+        registry.register("geminga_broker_amqp_topology_changes", changes, self.changes.clone());
         let awaited = "Times that a change of the AMQP topology waited out the lease of a broker that did not answer";
         registry.register(
-            "geminga_amqp_topology_leases_awaited",
+            "geminga_broker_amqp_topology_leases_awaited",
             awaited,
             self.leases_awaited.clone(),
         );

@@ -4,7 +4,10 @@
 //! inbox's address in its name, and gets an entry only when it is bound.
 
 use std::{
-    sync::{Arc, OnceLock, Weak},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -30,8 +33,10 @@ pub(super) struct Exclusive {
     pub inbox: Inbox,
     pub definition: Definition,
     shared: SharedContext,
-    /// Set before its entry is written: the number of this broker's evictions until then.
-    registered: OnceLock<u64>,
+    /// The number of this broker's evictions before it was created.
+    evictions: u64,
+    /// Set before its entry is written.
+    is_registered: AtomicBool,
     _expiry: DropGuard,
 }
 
@@ -42,7 +47,9 @@ impl Exclusive {
 
     /// Its name and address, if it may have an entry.
     fn entry(&self) -> Option<(String, InboxAddress)> {
-        self.registered.get().map(|_| (self.name().to_owned(), self.inbox.address().clone()))
+        self.is_registered
+            .load(Relaxed)
+            .then(|| (self.name().to_owned(), self.inbox.address().clone()))
     }
 }
 
@@ -64,6 +71,9 @@ impl VirtualHost {
         mut definition: Definition,
     ) -> Result<Arc<Exclusive>, Refusal> {
         let (shared, session) = (&self.0.shared, self.session());
+        // Other brokers wait for an unregistered broker's inboxes only if it is a router.
+        self.read(|_| Ok(())).await?;
+        let evictions = *Replica::of(shared).evictions().borrow();
         let is_named = !definition.declared.name.is_empty();
         let inbox = session.open_inbox(&self.0.namespace, new_queue(&definition)).await?;
         if !is_named {
@@ -74,7 +84,8 @@ impl VirtualHost {
             inbox,
             definition,
             shared: Arc::clone(shared),
-            registered: OnceLock::new(),
+            evictions,
+            is_registered: AtomicBool::new(false),
             _expiry: expiry.clone().drop_guard(),
         });
         if is_named {
@@ -82,6 +93,11 @@ impl VirtualHost {
             amqp::until_applied(shared).await;
         }
         self.0.exclusive.lock().insert(queue.name().to_owned(), Arc::clone(&queue));
+        // `lost` may have looked before the queue was there.
+        if *Replica::of(shared).evictions().borrow() != evictions {
+            self.0.exclusive.lock().remove(queue.name());
+            return Err(evicted());
+        }
         if expires_ms > 0 {
             let expire = expire(
                 Arc::downgrade(&self.0),
@@ -109,7 +125,7 @@ impl VirtualHost {
         if self.read(plan).await?.is_empty() {
             return Ok(());
         }
-        queue.registered.get_or_init(|| *Replica::of(shared).evictions().borrow());
+        queue.is_registered.store(true, Relaxed);
         let needs =
             Needs(vec![amqp::on_inboxes(shared, session.connection.pass(), &self.0.namespace)]);
         session.administer(&needs, amqp::change(shared, &self.0.namespace, plan)).await.map(drop)
@@ -152,16 +168,18 @@ impl VirtualHost {
         let mut evictions = Replica::of(&self.0.shared).evictions();
         loop {
             let count = *evictions.borrow_and_update();
-            let is_lost = |queue: &Arc<Exclusive>| {
-                queue.registered.get().is_some_and(|before| *before < count)
-            };
+            let is_lost = |queue: &Arc<Exclusive>| queue.evictions < count;
             let has_lost = count > 0 && self.0.exclusive.lock().values().any(is_lost);
             if has_lost || evictions.changed().await.is_err() {
-                let message = "the broker was cut off from the cluster, which has dropped this connection's exclusive queues; connect again";
-                return Refusal::new(Reason::MetadataUnavailable, message);
+                return evicted();
             }
         }
     }
+}
+
+fn evicted() -> Refusal {
+    let message = "the broker was cut off from the cluster, which has dropped this connection's exclusive queues; connect again";
+    Refusal::new(Reason::MetadataUnavailable, message)
 }
 
 /// Deletes a queue that nobody has used for this long.

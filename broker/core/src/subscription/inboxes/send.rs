@@ -109,7 +109,7 @@ async fn relay(
     let answer = tokio::select! {
         biased;
         answer = timeout(limits.unary_deadline, call) => answer,
-        true = has_left => return Err(gone()),
+        true = has_left => return Err(broker_gone()),
     };
     match answer {
         Ok(Ok(answer)) => {
@@ -140,5 +140,10 @@ async fn registered(
     brokers
         .find(|broker| broker.instance[..] == instance)
         .map(|broker| broker.address)
-        .ok_or_else(gone)
+        .ok_or_else(broker_gone)
+}
+
+/// The inbox's broker is not registered. If it has only lost its lease, it comes back with the inbox.
+fn broker_gone() -> Refusal {
+    gone().with("broker_unregistered", true)
 }
