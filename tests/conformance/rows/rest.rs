@@ -67,7 +67,8 @@ pub(crate) async fn queue_settings(world: Arc<World>) {
     world.client().await.topic(&topic, 1).await;
     let create = async |filter: &str| {
         let queue = json!({"filter": filter, "ttl_ms": 3_600_000, "backlog_max_messages": 100});
-        let work = json!({"name": "work", "queue": queue});
+        let settings = json!({"type": "SUBSCRIPTION_TYPE_SHARED"});
+        let work = json!({"name": "work", "settings": settings, "queue": queue});
         world.post(&path(&topic, "/subscriptions"), JSON, &work).await
     };
     let wrong = create("subject = = 'paid'").await;

@@ -92,7 +92,8 @@ pub(super) async fn a_queue_is_filtered_by_subject_updated_and_purged(language: 
     });
     create(&queue).ok().await;
     let client = Client::builder().server(format!("http://{}", server.address)).build().await;
-    let admin = client.expect("a client").admin();
+    let client = client.expect("a client");
+    let admin = client.admin();
     let (topic, name) =
         (topic_name(TOPIC).expect("valid"), SubscriptionName::parse("s").expect("valid"));
     let stored = async || admin.subscription(&topic, &name).await.expect("it exists").queue;
