@@ -13,7 +13,7 @@ use geminga_proto::{
     ids::{Offset, SubscriptionId},
     offset_set::{OffsetSet, unpack},
     storage::v1::{
-        Acked, AckedRuns, AcksEnded, Commit, CursorState, DeadLettered, KeyTable, Leased,
+        Acked, AckedRuns, AcksEnded, Commit, CursorState, DeadLettered, Idle, KeyTable, Leased,
         PendingAck, Redelivered, Reset, cursor_record::Record,
     },
     txn::TxnId,
@@ -45,6 +45,7 @@ pub struct Cursor {
     reset_epoch: u64,
     properties: BTreeMap<String, String>,
     commit: Option<Commit>,
+    idle: Option<Idle>,
 }
 
 /// Why a settlement was refused.
@@ -230,6 +231,9 @@ impl Cursor {
                 plain(Record::PendingAck(PendingAck { commit, ..pending_ack(*txn) }))
             }
             Settlement::Stamp(stamp) => plain(pending_acks::stamp_record(id, *stamp)),
+            &Settlement::Idle { owner_epoch, idle_ms } => {
+                plain(Record::Idle(Idle { subscription, owner_epoch, idle_ms }))
+            }
             Settlement::Redeliver(messages) => {
                 check(messages.iter().all(|one| stored(one.first, one.last) && one.attempt > 0))?;
                 // Of several for one message the last one counts.
@@ -392,6 +396,10 @@ impl Cursor {
             Record::AcksEnded(record) => record.reset_epoch,
             Record::Stamped(stamped) => return self.pending_acks.raise_stamp(stamped),
             Record::Keys(table) => return self.redelivery.apply_keys(table),
+            Record::Idle(idle) => {
+                self.idle = Some(*idle);
+                return;
+            }
             Record::Reset(reset) if reset.reset_epoch > self.reset_epoch => {
                 self.reset(reset.mark_delete_next, reset.reset_epoch);
                 return self.note_commit(reset.commit.as_ref());
@@ -472,6 +480,12 @@ impl Cursor {
             let fence = commit.fence.max(self.commit_fence());
             self.commit = Some(Commit { left_at: self.marks.next(), fence, ..commit.clone() });
         }
+    }
+
+    /// The idle time that the owner before this epoch has left, once. After an owner that left none, the time is not known.
+    pub(crate) fn take_idle_ms(&mut self, owner_epoch: u64) -> u64 {
+        let left = self.idle.take_if(|idle| idle.owner_epoch.checked_add(1) == Some(owner_epoch));
+        left.map_or(0, |idle| idle.idle_ms)
     }
 
     /// The highest fence of any commit; it never falls.
@@ -565,6 +579,7 @@ impl Cursor {
             properties: self.properties.clone().into_iter().collect(),
             commit: self.commit.clone(),
             had_pending_acks: self.pending_acks.had_acks,
+            idle: self.idle,
             ..Default::default()
         };
         let more = self.redelivery.encode(id, &mut state);
@@ -589,6 +604,7 @@ impl Cursor {
             reset_epoch: state.reset_epoch,
             properties: state.properties.clone().into_iter().collect(),
             commit: state.commit.clone(),
+            idle: state.idle,
         }
     }
 
@@ -629,6 +645,7 @@ pub fn subscription_of(record: &Record) -> Option<SubscriptionId> {
         Record::PendingAck(record) => record.subscription,
         Record::AcksEnded(record) => record.subscription,
         Record::Stamped(record) => record.subscription,
+        Record::Idle(record) => record.subscription,
         Record::Reset(record) => record.subscription,
         _ => return None,
     };

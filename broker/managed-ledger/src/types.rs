@@ -206,6 +206,8 @@ pub enum Settlement {
     PendingCommit { txn: TxnId, commit: Box<Commit> },
     /// Raises the cursor's stamp.
     Stamp(Stamp),
+    /// Passes the time for which the subscription has been unused to the next owner. Needs feature level 14.
+    Idle { owner_epoch: u64, idle_ms: u64 },
 }
 
 /// The highest fence under which an external consumer has read its offset. A pending commit with a lower one is refused (TX15).

@@ -139,8 +139,17 @@ pub(crate) struct Seen {
     pub delayed: u64,
     /// The cause that blocked the next message a few seconds ago; none if no message waits, or it is being delivered.
     pub blocked: Option<&'static str>,
-    /// The last use by a client, or else the dispatcher's start. Kept only for a subscription that expires.
-    pub used_at: Option<Instant>,
+    /// The end of the last use, or else the dispatcher's start. None while it is used, and for a subscription that does not expire.
+    pub idle_since: Option<Instant>,
+    /// The time for which it had been unused before that, under earlier owners.
+    pub idle_before: Duration,
+}
+
+impl Seen {
+    /// The dispatcher's next turn starts the idle time again.
+    pub(crate) fn note_use(&mut self) {
+        (self.idle_since, self.idle_before) = (None, Duration::ZERO);
+    }
 }
 
 /// Settings, and the revision they were read at.
@@ -291,7 +300,9 @@ impl Dispatchers {
     /// The time since a client last used a subscription that expires; zero for any other.
     pub(crate) fn idle_for(&self, id: SubscriptionId) -> Duration {
         let unused = self.seen(id).filter(|seen| seen.consumers == 0);
-        unused.and_then(|seen| seen.used_at).map_or(Duration::ZERO, |at| at.elapsed())
+        unused
+            .and_then(|seen| Some(seen.idle_before + seen.idle_since?.elapsed()))
+            .unwrap_or_default()
     }
 
     /// The subscriptions that have been unused here for as long as their settings allow.
@@ -326,8 +337,14 @@ impl Dispatchers {
     /// in which case nothing is recorded.
     pub(crate) fn attend(&self, asked: &Attend) -> bool {
         let id = SubscriptionId(asked.subscription);
-        let is_free =
-            self.entries.lock().get(&id).is_none_or(|entry| entry.seen.lock().consumers == 0);
+        let is_free = self.entries.lock().get(&id).is_none_or(|entry| {
+            let mut seen = entry.seen.lock();
+            // A member that has nothing to commit uses the subscription too.
+            if !asked.member.is_empty() {
+                seen.note_use();
+            }
+            seen.consumers == 0
+        });
         if !asked.member.is_empty() {
             let (mut members, now) = (self.external_consumers.lock(), Instant::now());
             let valid = Duration::from_millis(if is_free { asked.for_ms.into() } else { 0 });
@@ -391,4 +408,31 @@ fn remove_closed(entries: &mut BTreeMap<SubscriptionId, Entry>, id: Subscription
 /// The subscription was deleted.
 pub(crate) fn deleted() -> Refusal {
     Refusal::new(Reason::SubscriptionNotFound, "the subscription was deleted")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_subscription_is_not_idle_for_the_time_in_which_a_group_member_read_it() {
+        const HOUR: Duration = Duration::from_secs(3_600);
+        let seen = Seen { idle_since: Some(Instant::now()), idle_before: HOUR, ..Seen::default() };
+        let entry = Entry {
+            name: SubscriptionName::parse("s").expect("a name"),
+            kind: 0,
+            commands: mpsc::channel(1).0,
+            settings: watch::channel(SettingsRead::default()).0,
+            seen: Arc::new(Mutex::new(seen)),
+            deleted: CancellationToken::new(),
+        };
+        let (all, id) = (Dispatchers::default(), SubscriptionId(1));
+        all.entries.lock().insert(id, entry);
+        tokio::time::advance(HOUR).await;
+        assert_eq!(all.idle_for(id), 2 * HOUR);
+        all.attend(&Attend { subscription: 1, member: "m".into(), for_ms: 1, group: None });
+        tokio::time::advance(Duration::from_secs(1)).await;
+        assert_eq!(all.external_consumer(id), None);
+        assert!(all.idle_for(id) < HOUR);
+    }
 }

@@ -149,8 +149,8 @@ pub(crate) async fn sweep(shared: SharedContext) {
     }
 }
 
-/// Deletes the subscriptions that nobody has used for their `expires_ms`. The owner of segment 0 decides. Idle times are kept in
-/// memory only, so they begin again when a segment is loaded: a subscription is deleted late rather than early.
+/// Deletes the subscriptions that nobody has used for their `expires_ms`. The owner of segment 0 decides. An owner that
+/// stops passes its idle times on. After a crash they begin again: a subscription is deleted late rather than early.
 pub(crate) async fn expire(shared: SharedContext) {
     let mut changed = shared.metadata_cache.subscriptions_version();
     // Those that are in use on another segment, with the earliest time at which they can expire.

@@ -493,3 +493,13 @@ fn a_kafka_group_is_remembered_when_something_else_moves_its_cursor() {
         assert_eq!(cursor.committed().map(|commit| commit.offset), Some(committed));
     }
 }
+
+#[test]
+fn only_the_next_owner_continues_an_idle_time_and_only_once() {
+    let (mut cursor, idle) = (Cursor::default(), Settlement::Idle { owner_epoch: 4, idle_ms: 900 });
+    let record = cursor.settle(ID, &idle, &bounds(10)).expect("in range").record;
+    assert_eq!(subscription_of(&record), Some(ID));
+    cursor.apply(&record);
+    let mut loaded = restored(&cursor);
+    assert_eq!([4, 6, 5, 5].map(|epoch| loaded.take_idle_ms(epoch)), [0, 0, 900, 0]);
+}

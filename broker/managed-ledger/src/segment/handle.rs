@@ -154,6 +154,13 @@ impl ManagedLedger {
         self.shared.evicted.lock().get(&subscription).copied().unwrap_or(0)
     }
 
+    /// The time of the last owner's [`Settlement::Idle`]; 0 without one, and at every further call.
+    #[must_use]
+    pub fn take_idle_ms(&self, subscription: SubscriptionId) -> u64 {
+        let mut cursors = self.shared.cursors.lock();
+        cursors.get_mut(&subscription).map_or(0, |cursor| cursor.take_idle_ms(self.epoch().0))
+    }
+
     /// The first offset that a cursor has not settled, as it is durable now.
     #[must_use]
     pub fn mark_delete_next(&self, subscription: SubscriptionId) -> Option<Offset> {

@@ -1,5 +1,7 @@
 //! The work that goes on without clients, also after a restart, a takeover or a move; and that plain subscriptions have none.
 
+use std::time::Duration;
+
 use geminga_metadata::{MetadataStore, Op, Txn, keys};
 use geminga_proto::{
     admin::v1::{
@@ -10,15 +12,18 @@ use geminga_proto::{
     names::SubscriptionName,
     reason::Reason,
     storage::v1::SubscriptionValue,
-    v1::{ExpiredAction, Leave, OpenConsume, PublishRequest, QueueSettings, consume_frame::Frame},
+    v1::{
+        ExpiredAction, ExplainRequest, Leave, OpenConsume, PublishRequest, PullRequest,
+        QueueSettings, SubscriptionType, consume_frame::Frame,
+    },
 };
 use prost::Message;
 use tonic::Status;
 
 use super::{backlog, create, filtered, numbered, refusing, send, started_with};
 use crate::{
-    harness::{Client, Cluster, Pair, TIMEOUT, batch, eventually, open_consume, refused},
-    types::{TOPIC, dead_letters, records},
+    harness::{Client, Cluster, Pair, TIMEOUT, batch, eventually, open_consume, reason, refused},
+    types::{TOPIC, dead_letters, records, settings, started},
 };
 
 async fn stored(cluster: &Cluster, topic: TopicId) -> SubscriptionValue {
@@ -143,4 +148,39 @@ async fn a_filter_works_after_a_restart_without_a_consumer() {
     cluster.start_broker(|_| {}).await;
     send(&cluster.client().await, numbered(0..100)).await.expect("sent");
     eventually("only the match is left", async || backlog(&cluster).await == 1).await;
+}
+
+#[tokio::test]
+async fn the_idle_time_continues_through_restarts_that_come_sooner_than_the_expiry() {
+    const LIFE: Duration = Duration::from_millis(500);
+    let brief = QueueSettings { expires_ms: 2_000, ..QueueSettings::default() };
+    let (mut cluster, _) = started_with(brief).await;
+    for _ in 0..15 {
+        let (topic, subscription) = (TOPIC.to_owned(), "s".to_owned());
+        let request = ExplainRequest { topic, subscription, segment: Some(0) };
+        let explained = cluster.client().await.subscriber().explain(request).await;
+        if explained.is_err_and(|status| reason(&status) == Reason::SubscriptionNotFound) {
+            return;
+        }
+        tokio::time::sleep(LIFE).await; // the idle time that this broker adds
+        cluster.broker.take().expect("it runs").shutdown(TIMEOUT).await;
+        cluster.start_broker(|_| {}).await;
+    }
+    panic!("it has not expired");
+}
+
+#[tokio::test]
+async fn a_pull_that_waits_longer_than_the_expiry_keeps_its_subscription() {
+    let (cluster, client) = started().await;
+    const WIDE: &str = "public/default/wide";
+    client.topic(WIDE, 2).await;
+    let queue = Some(QueueSettings { expires_ms: 1_500, ..QueueSettings::default() });
+    let (topic, name) = (WIDE.to_owned(), "s".to_owned());
+    let settings = Some(settings(SubscriptionType::Shared));
+    let request = CreateSubscriptionRequest { topic, name, settings, queue, ..Default::default() };
+    client.admin().create_subscription(request).await.expect("created");
+    let (topic, subscription) = (WIDE.to_owned(), "s".to_owned());
+    let pull = PullRequest { topic, subscription, wait_ms: 3_000, ..PullRequest::default() };
+    client.subscriber().pull(pull).await.expect("it has waited to the end");
+    cluster.subscription(WIDE, "s").await;
 }

@@ -2,7 +2,7 @@
 //! the subscription's length, its idle time and the messages that it removes.
 
 use geminga_dispatcher::Tally;
-use geminga_managed_ledger::{Length, LengthBelow};
+use geminga_managed_ledger::{Length, LengthBelow, Settlement};
 use geminga_proto::{ids::Offset, v1::Overflow};
 
 use super::Dispatcher;
@@ -12,16 +12,26 @@ impl Dispatcher {
     /// Starts the idle time again.
     pub(super) fn note_use(&self) {
         if self.queue.expires_ms > 0 {
-            self.seen.lock().used_at = Some(self.now);
+            self.seen.lock().note_use();
         }
     }
 
-    /// Call it before `seen` gets the current number of consumers: the turn in which the last one leaves is a use too.
+    /// The record that lets the next owner continue the idle time. A dispatcher that ends for another type has no next owner.
+    pub(super) fn idle_record(&self) -> Option<Settlement> {
+        if self.queue.expires_ms == 0
+            || self.settings_updates.borrow().1.r#type != self.settings.r#type
+        {
+            return None;
+        }
+        let idle_ms = self.segment.dispatchers().idle_for(self.id).as_millis() as u64;
+        Some(Settlement::Idle { owner_epoch: self.segment.epoch().0, idle_ms })
+    }
+
     pub(super) fn report_to_segment(&self, seen: &mut Seen, consumers: u64) {
-        if self.queue.expires_ms == 0 {
-            seen.used_at = None;
-        } else if consumers > 0 || seen.consumers > 0 || seen.used_at.is_none() {
-            seen.used_at = Some(self.now);
+        if self.queue.expires_ms == 0 || consumers > 0 || self.watchers.any_waits() {
+            seen.note_use();
+        } else {
+            seen.idle_since.get_or_insert(self.now);
         }
         if self.queue.overflow() == Overflow::Reject {
             let length = self.core.length();

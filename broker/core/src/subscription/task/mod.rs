@@ -209,6 +209,7 @@ impl Dispatcher {
         core.on_window(true);
         core.on_rules(rules(&subscription.queue));
         look_at_runs(&mut core, ledger, subscription.id);
+        seen.lock().idle_before = Duration::from_millis(ledger.take_idle_ms(subscription.id));
         let (inbox, began) = (Inbox::default(), Instant::now());
         Ok(Self {
             signer: Signer::new(&ledger.handle_key()),
@@ -573,7 +574,7 @@ impl Dispatcher {
         let _late = timeout(STOP_MAX, write).await;
     }
 
-    /// Writes the exact lease table, after every record in flight (L4).
+    /// Writes the exact lease table after every record in flight (L4), and the idle time.
     fn stop(&mut self, done: oneshot::Sender<()>) {
         if self.segment.is_moving() {
             for consumer in self.members.keys().copied().collect::<Vec<_>>() {
@@ -583,7 +584,8 @@ impl Dispatcher {
         }
         let leases = self.core.stop();
         self.carry_out_all();
-        if let Some(settlement) = durable::exact_leases(leases, self.core.kind()) {
+        let leases = durable::exact_leases(leases, self.core.kind());
+        for settlement in leases.into_iter().chain(self.idle_record()) {
             let settled = self.segment.ledger().settle(self.id, settlement);
             self.records.push(Box::pin(async move {
                 let written = timeout(STOP_MAX, settled).await;

@@ -35,6 +35,11 @@ impl Watchers {
         self.nameless.is_empty() && self.named.is_empty()
     }
 
+    /// Whether any of them has not given up.
+    pub(super) fn any_waits(&self) -> bool {
+        self.nameless.iter().chain(&self.named).rev().any(|answer| !answer.is_closed())
+    }
+
     pub(super) fn pull_came(&mut self) {
         self.pull_by = None;
     }
