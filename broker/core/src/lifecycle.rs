@@ -6,7 +6,7 @@
 use futures::{StreamExt, TryStreamExt, stream};
 use geminga_proto::{
     access::{Action, Scope},
-    admin::v1::CreateTopicRequest,
+    admin::v1::{CreateTopicRequest, UpdateTopicRequest},
     ids::{SegmentId, TopicId},
     internal::v1::{
         SegmentReply,
@@ -391,6 +391,27 @@ pub(crate) async fn check_queue(
     Box::pin(context.knows_queues()).await
 }
 
+/// Checks that a caller may set a length limit that refuses messages. It stops the producers of the whole topic, so it needs the
+/// permission to configure that (S1). The subscription's current limit may stay.
+///
+/// # Errors
+/// PERMISSION_DENIED.
+pub(crate) async fn check_refusing_limit(
+    context: &SharedContext,
+    pass: &Pass,
+    (topic, name): (&Topic, &SubscriptionName),
+    queue: Option<&QueueSettings>,
+) -> Result<(), Refusal> {
+    let limit_of = |queue: &QueueSettings| queue_settings::refusing_limit(name, queue);
+    let Some(asked) = queue.and_then(limit_of) else { return Ok(()) };
+    let stored = Box::pin(context.catalog.subscription_of(topic.id, name)).await?;
+    if stored.and_then(|stored| limit_of(&stored.queue)) == Some(asked) {
+        return Ok(());
+    }
+    let request = UpdateTopicRequest { name: topic.name.to_string(), ..Default::default() };
+    context.authorizer.check(pass, &request)
+}
+
 /// Checks that a caller may use this topic for a subscription's dead letters. The broker publishes there on the caller's behalf,
 /// and creates a missing topic, so the caller needs both permissions (S1). The subscription's current dead-letter topic may stay.
 /// Returns the identity under which dead letters are copied.
@@ -467,7 +488,7 @@ async fn make_cursors(
 /// once, so that they are in effect when this returns.
 ///
 /// # Errors
-/// SUBSCRIPTION_NOT_FOUND; INVALID_REQUEST for another type, or for a filter on a Kafka group's offsets; an error of `edit`.
+/// SUBSCRIPTION_NOT_FOUND; INVALID_REQUEST for another type, or for settings that remove a Kafka group's messages; an error of `edit`.
 pub(crate) async fn update_subscription(
     context: &SharedContext,
     topic: &Topic,
@@ -476,9 +497,9 @@ pub(crate) async fn update_subscription(
 ) -> Result<Subscription, Refusal> {
     let checked = move |subscription: &mut Subscription| {
         edit(subscription)?;
-        if !subscription.queue.filter.is_empty() && subscription.has_external_offsets() {
+        if subscription.removes_messages() && subscription.has_external_offsets() {
             let message = format!(
-                "subscription {} holds the offsets of a Kafka group, whose members would ignore a filter: use another subscription",
+                "subscription {} holds the offsets of a Kafka group, whose members would ignore a filter, a TTL or a limit that drops messages: use another subscription",
                 subscription.name
             );
             return Err(Refusal::request(message));

@@ -235,3 +235,11 @@ async fn an_address_lets_a_worker_reply_but_not_consume_and_never_becomes_a_topi
     assert_eq!(reply.expect("replied"), message("k", "yes"));
     assert_eq!(refused(request(&caller, "x", 3_600_001).await), Reason::InvalidRequest);
 }
+
+#[tokio::test]
+async fn an_inbox_needs_a_namespace_that_exists() {
+    let cluster = Cluster::start().await;
+    let open = OpenConsume { topic: "public/typo".into(), inbox: true, ..OpenConsume::default() };
+    let opened = cluster.client().await.open_consumer(open).await;
+    assert_eq!(refused(opened), Reason::NamespaceNotFound);
+}

@@ -10,7 +10,9 @@ use std::{
 };
 
 use futures::{StreamExt, stream};
-use geminga_client::{Client, Consumer, Message, Start, topic_name};
+use geminga_client::{
+    Client, Consumer, Message, QueueSettings, Record, Start, SubscriptionName, topic_name,
+};
 use geminga_proto::v1::{HeldBy, SubscriptionSettings, SubscriptionType};
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 use tempfile::TempDir;
@@ -27,11 +29,17 @@ struct Standalone {
     port: u16,
     health: String,
     directory: TempDir,
+    memory_limit_bytes: Option<u64>,
 }
 
 impl Standalone {
     async fn start() -> Self {
+        Self::start_within(None).await
+    }
+
+    async fn start_within(memory_limit_bytes: Option<u64>) -> Self {
         let mut standalone = Self {
+            memory_limit_bytes,
             process: None,
             port: free_port(),
             health: format!("127.0.0.1:{}", free_port()),
@@ -50,6 +58,9 @@ impl Standalone {
             .env("GEMINGA_KAFKA_LISTEN", "off")
             .env("GEMINGA_PULSAR_LISTEN", "off")
             .env("GEMINGA_AMQP_LISTEN", "off");
+        if let Some(bytes) = self.memory_limit_bytes {
+            command.env("GEMINGA_MEMORY_LIMIT_BYTES", bytes.to_string());
+        }
         command.args(["standalone", "--bookies", "1", "--data-dir"]).arg(data).args([
             &format!("--listen=127.0.0.1:{}", self.port),
             &format!("--health-listen={}", self.health),
@@ -334,6 +345,80 @@ async fn unacked() {
     println!(
         "{count} messages with a consumer, none settled: resident {with:.0} MB, {before:.0} MB before they were delivered"
     );
+}
+
+/// A backlog of ten million on one segment, for a filter that matches every second message and for alternating priorities with a TTL
+/// and a length limit. The server stays within `MEMORY_MB`, also while it reads all of it again after kill -9.
+#[tokio::test(flavor = "multi_thread")]
+async fn queue_backlog() {
+    const TAKEN: u64 = 10_000;
+    let (count, limit_mb) = (number("COUNT", 10_000_000), number("MEMORY_MB", 384));
+    let mut server = Standalone::start_within(Some(limit_mb * 1_000_000)).await;
+    let (client, topic) = (server.client().await, topic_name("deep").expect("a name"));
+    client.admin().create_topic(&topic, 1).await.expect("created");
+    let filtered = QueueSettings { filter: "odd = 1".into(), ..QueueSettings::default() };
+    let ranked = QueueSettings {
+        priority_max: 1,
+        ttl_ms: Some(86_400_000),
+        backlog_max_messages: Some(count / 10 * 9),
+        backlog_max_bytes: Some(1 << 40),
+        ..QueueSettings::default()
+    };
+    // Each with the backlog that shows that its dispatcher has read everything.
+    let all = [("filtered", filtered, count / 2), ("ranked", ranked, count / 10 * 9)];
+    let name_of = |name: &str| SubscriptionName::parse(name).expect("a name");
+    for (name, queue, _) in &all {
+        let (shared, queue) = (Some(settings(SubscriptionType::Shared)), Some(queue.clone()));
+        let (admin, name) = (client.admin(), name_of(name));
+        let created = admin.create_subscription_with(&topic, &name, Start::Earliest, shared, queue);
+        created.await.expect("created");
+    }
+    let mut peak_mb = 0.0_f64;
+    let producer = client.producer("deep").build().await.expect("opened");
+    for n in 0..count {
+        // Runs of eight keep the priorities below the scout's limit, which would stop it before the end.
+        let record = Record::new(vec![7; 20 + n as usize % 16]).with_priority((n / 8 % 2) as u32);
+        let record = record.with_header("odd", (n % 2).to_string());
+        drop(producer.send_record(record).await.expect("taken"));
+        if n % 50_000 == 0 {
+            peak_mb = peak_mb.max(server.usage().await.1);
+        }
+    }
+    producer.close().await.expect("all are stored");
+    drop(client);
+    for stage in ["published", "after kill -9"] {
+        let (client, begun) = (server.client().await, Instant::now());
+        for (name, _, backlog) in &all {
+            loop {
+                peak_mb = peak_mb.max(server.usage().await.1);
+                let explained = client.explain("deep", name, Some(0)).await.expect("explained");
+                let held = &explained[0].held;
+                let is_read = held.iter().all(|class| class.by() != HeldBy::NotScouted);
+                let found = client.admin().subscription(&topic, &name_of(name)).await;
+                if is_read && found.expect("described").cursors[0].backlog_messages <= *backlog {
+                    break;
+                }
+                assert!(begun.elapsed() < Duration::from_secs(600), "{name} is stuck: {held:?}");
+                sleep(Duration::from_millis(100)).await;
+            }
+        }
+        let seconds = begun.elapsed().as_secs_f64();
+        let mut consumer = open(&client, "deep", "filtered", SubscriptionType::Shared).await;
+        for _ in 0..TAKEN.min(count / 8) {
+            let message = consumer.next().await.expect("goes on").expect("delivered");
+            assert_eq!(message.id.offset % 2, 1);
+            drop(message.accept());
+        }
+        consumer.close().await.expect("settled");
+        peak_mb = peak_mb.max(server.usage().await.1);
+        println!(
+            "{count} messages, {stage}: read in {seconds:.1} s; at most {peak_mb:.0} MB resident"
+        );
+        assert!(peak_mb <= limit_mb as f64, "{peak_mb:.0} MB are more than {limit_mb} MB");
+        drop(client);
+        server.kill();
+        server.boot().await;
+    }
 }
 
 /// A million deliver-at messages: memory while they wait, time to know all of them again after kill -9, none early.

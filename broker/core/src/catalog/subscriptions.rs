@@ -10,7 +10,7 @@ use geminga_proto::{
     names::{SubscriptionName, TopicName},
     reason::Reason,
     storage::v1::{SubscriptionValue, subscription_value},
-    v1::{QueueSettings, SubscriptionSettings, SubscriptionType},
+    v1::{Overflow, QueueSettings, SubscriptionSettings, SubscriptionType},
 };
 
 use super::{
@@ -89,6 +89,17 @@ impl From<(Start, bool)> for Beginning {
 }
 
 impl Subscription {
+    /// Whether its dispatcher settles messages that no consumer has got. An external consumer reads the log by itself: it would get
+    /// them anyway, and each of its commits would move the cursor back.
+    pub fn removes_messages(&self) -> bool {
+        let queue = &self.queue;
+        let has_limit = queue.backlog_max_messages.or(queue.backlog_max_bytes).is_some();
+        !queue.filter.is_empty()
+            || queue.ttl_ms.is_some()
+            || queue.expired != 0
+            || (has_limit && queue.overflow() != Overflow::Reject)
+    }
+
     /// Whether it holds the offsets of an external consumer. Kafka's tools list only these as groups.
     pub fn has_external_offsets(&self) -> bool {
         (self.group_seen_at_ms.is_some() || self.used_by_group)

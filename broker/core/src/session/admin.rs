@@ -266,6 +266,13 @@ impl Session {
             let (name, start) = (SubscriptionName::parse(&r.name)?, start_of(r.start)?);
             let settings = catalog::settings(&r.settings.unwrap_or_default())?;
             lifecycle::check_queue(&s, r.queue.as_ref(), settings.r#type()).await?;
+            lifecycle::check_refusing_limit(
+                &s,
+                connection.pass(),
+                (&topic, &name),
+                r.queue.as_ref(),
+            )
+            .await?;
             let by = lifecycle::check_dead_letter_topic(
                 &s,
                 connection.pass(),
@@ -434,6 +441,7 @@ impl Session {
             };
             let stored = s.catalog.subscription(&topic, &name).await?.settings;
             lifecycle::check_queue(&s, r.queue.as_ref(), stored.r#type()).await?;
+            lifecycle::check_refusing_limit(&s, connection.pass(), (&topic, &name), r.queue.as_ref()).await?;
             let settings = r.settings.map(|mut asked| {
                 if asked.r#type == 0 {
                     asked.r#type = stored.r#type; // the type never changes

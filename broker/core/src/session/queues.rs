@@ -123,6 +123,7 @@ impl Session {
         self.call_with(request, move |shared, connection, _| async move {
             let (new, by) = new.checked(&shared, connection.pass()).await?;
             let topic = shared.catalog.topic(&topic).await?;
+            check_limit(&shared, connection.pass(), (&topic, &name), &new).await?;
             let edit = move |found: &mut Subscription| {
                 found.settings.clone_from(&new.settings);
                 found.queue.clone_from(&new.queue);
@@ -175,6 +176,17 @@ impl Session {
     }
 }
 
+/// The producers of a queue's own topic publish to that queue, so its limit needs no further permission.
+async fn check_limit(
+    shared: &SharedContext,
+    pass: &Pass,
+    of: (&Topic, &SubscriptionName),
+    new: &NewQueue,
+) -> Result<(), Refusal> {
+    let queue = (!of.0.is_of_queue).then_some(&new.queue);
+    lifecycle::check_refusing_limit(shared, pass, of, queue).await
+}
+
 /// None: the creation or deletion of a queue of this name had to be finished first.
 async fn try_create(
     shared: &SharedContext,
@@ -202,6 +214,7 @@ async fn try_create(
         }
         return Ok(None);
     }
+    check_limit(shared, pass, (&topic, name), new).await?;
     let flags = Flags {
         owns_topic: topic.is_of_queue,
         routes_dead_letters: new.routes_dead_letters,

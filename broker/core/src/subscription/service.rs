@@ -298,6 +298,8 @@ async fn subscription(
     let kind = settings.as_ref().map(|settings| settings.r#type()).unwrap_or_default();
     lifecycle::check_queue(shared, open.queue.as_ref(), kind).await?;
     let _turn = connection.tenant().take(Pool::Changes, 1).await;
+    lifecycle::check_refusing_limit(shared, connection.pass(), (topic, &name), open.queue.as_ref())
+        .await?;
     let letters_by = match &settings {
         Some(settings) => {
             lifecycle::check_dead_letter_topic(shared, connection.pass(), (topic, &name), settings)

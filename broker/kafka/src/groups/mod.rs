@@ -56,7 +56,7 @@ fn not_coordinator() -> Failure {
 }
 
 /// One offset cannot say what a queue has accepted and what waits: a commit would settle all of it. And members read
-/// the log by themselves, so they would ignore a filter.
+/// the log by themselves, so they would ignore a filter or a TTL.
 fn check_ordered(subscription: &Subscription) -> Result<(), Failure> {
     match subscription.settings.r#type() {
         SubscriptionType::Shared | SubscriptionType::KeyShared => Err(Failure::new(
@@ -66,10 +66,10 @@ fn check_ordered(subscription: &Subscription) -> Result<(), Failure> {
                 subscription.name
             ),
         )),
-        _ if !subscription.queue.filter.is_empty() => Err(Failure::new(
+        _ if subscription.removes_messages() => Err(Failure::new(
             Code::INVALID_GROUP_ID,
             format!(
-                "subscription {} has a filter, which Kafka consumers cannot apply: give the group another id",
+                "subscription {} has a filter, a TTL or a limit that drops messages, which Kafka consumers cannot apply: give the group another id",
                 subscription.name
             ),
         )),

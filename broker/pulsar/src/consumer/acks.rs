@@ -84,6 +84,9 @@ impl Consumer {
             return Ok(None);
         }
         let (found, _) = Box::pin(self.log.entry_around(entry)).await?;
+        if self.log.may_name_one_message(id) {
+            return Ok(found.map(|_| (entry, 1)));
+        }
         Ok(found.filter(|found| found.base_offset == entry).map(|found| (entry, found.count)))
     }
 
@@ -129,6 +132,7 @@ impl Consumer {
             }
             None if self.is_reader() => entry + 1,
             None => match Box::pin(self.log.entry_around(entry)).await? {
+                (Some(_), _) if self.log.may_name_one_message(id) => entry + 1,
                 (Some(found), _) if found.base_offset == entry => end_of(found.count),
                 (Some(found), _) => found.base_offset + u64::from(found.count),
                 (None, end) if entry < end => entry + 1,

@@ -2,7 +2,7 @@
 
 use geminga_core::Refusal;
 use geminga_proto::v1::{Credit, Delivery, consume_frame::Frame};
-use geminga_records::pulsar::{Entry, entries};
+use geminga_records::pulsar::{Entry, entries, split_entries};
 
 use super::Consumer;
 use crate::{codec::pb, incoming::Held};
@@ -44,6 +44,12 @@ impl Consumer {
         let mut found = self.entries_of(delivery);
         if self.schemas.load_missing().await? {
             found = self.entries_of(delivery);
+        }
+        if found.first().is_some_and(|entry| !entry.ack_set.is_empty())
+            && self.log.splits_batches()
+            && let Some(split) = split_entries(delivery, self.log.client.pulsar.message_bytes)
+        {
+            found = split;
         }
         let redelivery_count = delivery.attempt.checked_sub(1).filter(|count| *count > 0);
         for Entry { offset, count, ack_set, frame, is_extra_chunk } in found {

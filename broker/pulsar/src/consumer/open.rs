@@ -60,11 +60,12 @@ pub(super) async fn open(
     }
     let is_reader =
         sought.is_some() || (start.is_some() && request.sharing() == Sharing::Exclusive);
-    let log = Log {
+    let mut log = Log {
         client: Arc::clone(client),
         partition,
         subscription: if is_reader { String::new() } else { subscription },
         compacted: request.read_compacted(),
+        had_queue_settings: false,
     };
     let from = match (start, request.rollback_s()) {
         (None, _) => sought,
@@ -98,6 +99,7 @@ pub(super) async fn open(
     }
     let opened = client.retrying(|| open_stream(client, &first)).await;
     let (stream, opened) = opened.map_err(|refusal| failure_of(client, &first, refusal))?;
+    log.had_queue_settings = opened.queue.is_some();
     let attached = AttachedClient {
         subscription: log.subscription.clone(),
         ..client.attached(request.name(), &request.properties)

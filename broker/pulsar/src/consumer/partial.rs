@@ -3,16 +3,38 @@
 //! A client without batch-index acks acknowledges a batch only after all its messages, so it would never do that if some are hidden.
 //! Clients do not announce which kind they are. A subscription therefore gets such batches whole until one of its consumers has
 //! acknowledged a part of a batch.
+//!
+//! With a filter or a length limit that would deliver removed messages. A subscription with queue settings therefore gets the rest of
+//! such a batch as single messages, each with its offset as entry id.
 
 use std::time::Duration;
 
-use geminga_proto::names::SubscriptionName;
+use geminga_proto::{names::SubscriptionName, v1::QueueSettings};
 use tokio::time::timeout;
 
-use super::Consumer;
+use super::{Consumer, positions::Log};
+use crate::codec::pb;
 
 /// The longest time for which acks and messages wait for the metadata store.
 const STORE_WAIT_MAX: Duration = Duration::from_secs(2);
+
+impl Log {
+    /// Whether partly settled batches are delivered as single messages.
+    pub(super) fn splits_batches(&self) -> bool {
+        let (core, topic) = (&self.client.pulsar.core, &self.partition.name.topic);
+        self.had_queue_settings
+            || SubscriptionName::parse(&self.subscription)
+                .ok()
+                .and_then(|name| core.ready_subscription(topic, &name))
+                .is_some_and(|(_, found)| found.queue != QueueSettings::default())
+    }
+
+    /// Whether an id that the consumer does not know may name one message of a split batch. It then counts as that message alone,
+    /// even at the batch's first offset: the others come again instead of being lost.
+    pub(super) fn may_name_one_message(&self, id: &pb::MessageId) -> bool {
+        id.ack_set.iter().all(|word| *word == 0) && self.splits_batches()
+    }
+}
 
 impl Consumer {
     /// Whether the settled messages of a batch are hidden from the client.

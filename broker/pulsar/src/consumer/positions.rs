@@ -18,6 +18,8 @@ pub(super) struct Log {
     /// Empty for a reader.
     pub subscription: String,
     pub compacted: bool,
+    /// The subscription had queue settings when the consumer opened it.
+    pub had_queue_settings: bool,
 }
 
 pub(super) fn at(place: Place) -> ReadFrom {
@@ -57,6 +59,9 @@ impl Log {
         let from = position_of(self.partition.ledger.cast_unsigned(), (id.ledger, id.entry));
         let Some(Place::Offset(offset)) = from.from else { return Ok(from) };
         Ok(at(match self.entry_around(offset).await? {
+            (Some(entry), _) if entry.base_offset < offset && self.splits_batches() => {
+                Place::Offset(offset)
+            }
             (Some(entry), _) if entry.base_offset < offset => {
                 Place::Offset(entry.base_offset + u64::from(entry.count))
             }

@@ -255,16 +255,28 @@ fn begin_bytes(to: &mut Vec<u8>, field: u32, length: usize) {
 }
 
 /// Valid metadata with another uncompressed size.
-pub(super) fn with_uncompressed_size(mut rest: &[u8], size: usize) -> Vec<u8> {
+pub(super) fn with_uncompressed_size(valid: &[u8], size: usize) -> Vec<u8> {
+    let mut encoded = without(valid, &[UNCOMPRESSED_SIZE]);
+    put_number(&mut encoded, UNCOMPRESSED_SIZE, size as u64);
+    encoded
+}
+
+/// A batch's valid metadata for one of its messages, which has this size and is not compressed.
+pub(super) fn for_one_message(valid: &[u8], size: usize) -> Vec<u8> {
+    let mut encoded = without(valid, &[COMPRESSION, UNCOMPRESSED_SIZE, BATCH_SIZE]);
+    put_number(&mut encoded, UNCOMPRESSED_SIZE, size as u64);
+    put_number(&mut encoded, BATCH_SIZE, 1);
+    encoded
+}
+
+fn without(mut rest: &[u8], numbers: &[u32]) -> Vec<u8> {
     let mut encoded = Vec::with_capacity(rest.len() + 8);
     loop {
         let before = rest;
         match field(&mut rest) {
-            Some((UNCOMPRESSED_SIZE, _)) => {}
+            Some((number, _)) if numbers.contains(&number) => {}
             Some(_) => encoded.put_slice(&before[..before.len() - rest.len()]),
-            None => break,
+            None => return encoded,
         }
     }
-    put_number(&mut encoded, UNCOMPRESSED_SIZE, size as u64);
-    encoded
 }

@@ -31,7 +31,7 @@ pub use self::{
     accept::{Accepted, Unfit, accept},
     metadata::Metadata,
     reader::Batch,
-    writer::{Entry, ack_set, entries},
+    writer::{Entry, ack_set, entries, split_entries},
 };
 use crate::{Chunk, Envelope, damaged};
 

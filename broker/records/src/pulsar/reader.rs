@@ -140,6 +140,28 @@ impl<'a> Batch<'a> {
     }
 }
 
+/// The messages at these ascending places of a batch, each as a batch of one. None if the batch cannot be read, or if the copies of
+/// its metadata would take too much memory.
+pub(super) fn split(payload: &Bytes, places: &[u32]) -> Option<Vec<Bytes>> {
+    const COPIED_BYTES_MAX: usize = 16 << 20;
+    let frame = Frame::of(payload).ok().filter(|frame| is_batch(*frame))?;
+    if frame.encoded_metadata().len().saturating_mul(places.len()) > COPIED_BYTES_MAX {
+        return None;
+    }
+    let plain = frame.inflated().ok()?;
+    let (mut rest, mut next, mut frames) = (&plain[..], 0, Vec::new());
+    for place in places.iter().copied() {
+        for _ in next..place {
+            single(&mut rest)?;
+        }
+        next = place + 1;
+        let body = single(&mut rest)?.whole;
+        let encoded = metadata::for_one_message(frame.encoded_metadata(), body.len());
+        frames.push(sealed(&mut BytesMut::new(), &[&size_field(&encoded)[..], &encoded[..], body]));
+    }
+    Some(frames)
+}
+
 /// Decodes the messages of an inflated frame. Those that compaction has emptied are left out.
 #[derive(Clone, Debug)]
 pub(crate) struct Reader {

@@ -14,7 +14,7 @@ use prost::Message;
 
 use super::{
     Entry, Frame, Unfit, accept, ack_set, codec, entries, has_valid_checksum, headers,
-    other_side::*,
+    other_side::*, split_entries,
 };
 use crate::{
     Payload, StoredBatch, as_native,
@@ -419,4 +419,23 @@ fn no_frame_is_too_large_for_the_client_and_no_message_is_left_out() {
     assert!(got.iter().all(|said| said.properties.contains_key(UNDECODABLE)));
     let values: Vec<_> = got.into_iter().filter_map(|said| said.value).collect();
     assert_eq!(values, [b"junk".to_vec(), Vec::new()]);
+}
+
+proptest! {
+    #[test]
+    fn a_split_batch_gives_each_delivered_message_unchanged_under_its_own_offset(
+        all in any_messages(),
+        compression in 0..5,
+        step in 1..4usize,
+    ) {
+        let batch = stored(produced(&all, compression, MessageMetadata::default()));
+        let mut part = delivery(PayloadFormat::Pulsar, batch.header.count, batch.payload);
+        let kept: Vec<(u64, Said)> = (BASE..).zip(all).skip(step - 1).step_by(step).collect();
+        part.deliver = kept.iter().map(|one| OffsetRange { first: one.0, last: one.0 }).collect();
+        let split = split_entries(&part, 1 << 20).expect("readable");
+        let got: Vec<_> = split.iter().map(|entry| (entry.offset, received(&entry.frame))).collect();
+        let expected: Vec<_> = kept.into_iter().map(|(at, said)| (at, vec![Some(said)])).collect();
+        prop_assert_eq!(split_entries(&part, 10).is_none(), !expected.is_empty());
+        prop_assert_eq!(got, expected);
+    }
 }

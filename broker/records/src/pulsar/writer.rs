@@ -25,6 +25,7 @@ use super::{
         SCHEMA_VERSION, SEQUENCE_ID, UNBATCHED, UNCOMPRESSED_SIZE, UUID, VALUE_SIZE, put_bytes,
         put_number, put_property,
     },
+    reader::split,
     sealed, size_field,
 };
 use crate::{Record, native};
@@ -84,6 +85,19 @@ pub fn entries(
         }
     }
     writer.done
+}
+
+/// The delivered messages of a Pulsar batch as one entry each, with its offset as entry id. None if the batch cannot be split, as an
+/// encrypted one, or if a message is too large without its compression.
+#[must_use]
+pub fn split_entries(delivery: &Delivery, frame_bytes_max: usize) -> Option<Vec<Entry>> {
+    let places: Vec<u32> = places(delivery).collect();
+    let entry = |(place, frame): (&u32, Bytes)| {
+        let offset = delivery.base_offset + u64::from(*place);
+        let entry = Entry { offset, count: 1, ack_set: Vec::new(), frame, is_extra_chunk: false };
+        (entry.frame.len() <= frame_bytes_max).then_some(entry)
+    };
+    places.iter().zip(split(&delivery.payload, &places)?).map(entry).collect()
 }
 
 /// A bit for each message of the batch that is delivered, the lowest first; empty if all are.

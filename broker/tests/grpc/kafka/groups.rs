@@ -285,7 +285,7 @@ async fn members_that_are_too_large_or_from_before_a_restore_join_again() {
 }
 
 #[tokio::test]
-async fn a_filter_and_a_consumer_group_exclude_each_other() {
+async fn a_filter_or_a_ttl_and_a_consumer_group_exclude_each_other() {
     use geminga_proto::{admin::v1::UpdateSubscriptionRequest, v1::QueueSettings};
     let (cluster, mut wire) = started().await;
     let mut admin = cluster.client().await.admin();
@@ -300,10 +300,13 @@ async fn a_filter_and_a_consumer_group_exclude_each_other() {
     })
     .await;
     assert_eq!(wire.commit("own", "t", 0, 1).await, Code::NONE);
-    let (topic, name) = (TOPIC.to_owned(), "own".to_owned());
-    let update = UpdateSubscriptionRequest { topic, name, settings: None, queue };
-    let refusal = admin.update_subscription(update).await.expect_err("members would ignore it");
-    assert!(refusal.message().contains("Kafka group"), "{refusal:?}");
+    let expiring = QueueSettings { ttl_ms: Some(1), ..QueueSettings::default() };
+    for queue in [queue, Some(expiring)] {
+        let (topic, name) = (TOPIC.to_owned(), "own".to_owned());
+        let update = UpdateSubscriptionRequest { topic, name, settings: None, queue };
+        let refusal = admin.update_subscription(update).await.expect_err("members would ignore it");
+        assert!(refusal.message().contains("Kafka group"), "{refusal:?}");
+    }
 }
 
 #[tokio::test]

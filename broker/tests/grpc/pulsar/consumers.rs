@@ -104,23 +104,44 @@ async fn a_partly_settled_batch_comes_whole_until_the_subscription_has_batch_ind
 }
 
 #[tokio::test]
-async fn a_batch_that_a_length_limit_has_shortened_comes_whole_and_can_be_acknowledged() {
-    use geminga_proto::{admin::v1::UpdateSubscriptionRequest, v1::QueueSettings};
+async fn the_matches_in_a_batch_come_singly_and_no_ack_or_seek_of_one_skips_another() {
+    use geminga_proto::{
+        admin::v1::CreateSubscriptionRequest,
+        v1::{QueueSettings, SubscriptionStart},
+    };
     let (cluster, mut wire) = start().await;
-    let ledger = four_entries(&mut wire).await;
-    wire.subscribe(&consumer(0, "t", Sharing::Shared), 0).await.expect("subscribed");
-    let queue = Some(QueueSettings { backlog_max_messages: Some(8), ..QueueSettings::default() });
-    let (topic, name) = (TOPIC.to_owned(), "s".to_owned());
-    let update = UpdateSubscriptionRequest { topic, name, settings: None, queue };
-    cluster.client().await.admin().update_subscription(update).await.expect("updated");
-    crate::harness::eventually("two are removed", async || {
-        cluster.subscription(TOPIC, "s").await.cursors[0].backlog_messages == 8
-    })
-    .await;
-    wire.write(Kind::Flow, &pb::Flow { consumer_id: 0, permits: 2 }, &[]).await;
-    assert_eq!(next(&mut wire).await, (0, vec![]));
-    assert_eq!(wire.ack(ack(false, id((ledger, 0), &[]))).await, None);
-    assert_eq!(cluster.subscription(TOPIC, "s").await.cursors[0].backlog_messages, 6);
+    wire.open(&producer(0, "t")).await.expect("opened");
+    // The size of its metadata, the property n, the size of its value, and n as its value.
+    let message = |n: u8| [0, 0, 0, 10, 0x0a, 6, 0x0a, 1, b'n', 0x12, 1, n, 0x18, 1, n];
+    let body: Vec<u8> = (b'0'..b'5').flat_map(message).collect();
+    let five = Metadata { batch_size: Some(5), ..Metadata::default() };
+    let (ledger, _) = wire.publish(&five.with_body(&body)).await;
+    let request = CreateSubscriptionRequest {
+        topic: TOPIC.into(),
+        name: "s".into(),
+        start: SubscriptionStart::Earliest.into(),
+        settings: None,
+        queue: Some(QueueSettings { filter: "n <> 1".into(), ..QueueSettings::default() }),
+    };
+    cluster.client().await.admin().create_subscription(request).await.expect("created");
+    let backlog = async || cluster.subscription(TOPIC, "s").await.cursors[0].backlog_messages;
+    eventually("the backlog counts matches", async || backlog().await == 4).await;
+
+    let exclusive = consumer(0, "t", Sharing::Exclusive);
+    wire.subscribe(&exclusive, 100).await.expect("subscribed");
+    for n in [0u8, 2, 3, 4] {
+        let Received { id, command, body } = wire.receive().await;
+        assert_eq!((id.1, command.ack_set), (i64::from(n), vec![]));
+        assert_eq!(body[..], message(b'0' + n));
+    }
+    assert_eq!((wire.ack(ack(false, id((ledger, 3), &[]))).await, backlog().await), (None, 3));
+    // The next consumer does not know these ids, and the first is also that of the whole batch.
+    reconnect(&mut wire, &exclusive, 0).await;
+    assert_eq!((wire.ack(ack(false, id((ledger, 0), &[]))).await, backlog().await), (None, 2));
+    assert_eq!((wire.ack(ack(true, id((ledger, 2), &[]))).await, backlog().await), (None, 1));
+    seek(&mut wire, Some(id((ledger, 3), &[])), None).await;
+    wire.subscribe(&exclusive, 100).await.expect("subscribed");
+    assert_eq!([next(&mut wire).await, next(&mut wire).await], [(3, vec![]), (4, vec![])]);
 }
 
 #[tokio::test]

@@ -6,8 +6,9 @@ use geminga_proto::{
     v1::{OpenConsume, QueueSettings, SubscriptionType},
 };
 
-use super::{create, filtered, started_with, update};
+use super::{create, filtered, refusing, started_with, update};
 use crate::{
+    access::on,
     harness::{Cluster, fact, open_consume, reason, refused},
     types::{TOPIC, retrying, started},
 };
@@ -73,4 +74,20 @@ async fn queue_settings_wait_for_feature_level_14() {
         create(&client, filtered("n = 1")).await.expect_err("an older broker would ignore it");
     assert_eq!(reason(&early), Reason::InvalidRequest);
     create(&client, QueueSettings::default()).await.expect("a plain one is created");
+}
+
+#[tokio::test]
+async fn only_a_manager_of_the_topic_sets_a_limit_that_refuses_its_producers() {
+    let cluster = Cluster::start_with(on).await;
+    let admin = cluster.client().await;
+    admin.topic(TOPIC, 1).await;
+    let token = cluster.user("worker", &["manage public/default/t:s"]).await;
+    let worker = cluster.showing(&token).await;
+    assert_eq!(refused(create(&worker, refusing(0)).await), Reason::PermissionDenied);
+    let open = OpenConsume { queue: Some(refusing(0)), ..open_consume(TOPIC, "s") };
+    assert_eq!(refused(worker.open_consumer(open).await), Reason::PermissionDenied);
+    create(&admin, refusing(9)).await.expect("created");
+    assert_eq!(refused(update(&worker, refusing(0)).await), Reason::PermissionDenied);
+    let same_limit = QueueSettings { ttl_ms: Some(1), ..refusing(9) };
+    update(&worker, same_limit).await.expect("the limit may stay");
 }

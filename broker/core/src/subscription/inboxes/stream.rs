@@ -23,6 +23,7 @@ use crate::{
     context::{SharedContext, shutting_down},
     dispatchers::Frames,
     errors::Refusal,
+    limits::Pool,
     listener::{
         Connection, Due, Hearing, Life, Outbox, OutboxStream, check_heartbeat, known_frames,
         outbox, silent,
@@ -52,6 +53,9 @@ pub(in crate::subscription) async fn serve(
     let (inbox, opened) = match address {
         Some(address) => (own(shared, connection, &address)?, None),
         None => {
+            let turn = connection.tenant().take(Pool::Lookups, 1).await;
+            shared.catalog.namespace(&namespace).await?;
+            drop(turn);
             let settings = open.settings.clone().unwrap_or_default();
             let queue = open.queue.clone().unwrap_or_default();
             let new = NewInbox { settings, queue, ..NewInbox::default() };
