@@ -134,3 +134,13 @@ async fn a_stopped_consumer_keeps_its_messages_and_a_purge_settles_only_the_othe
     }
     assert_eq!((backlog(&cluster).await, consumer.later.len()), (0, 0));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_that_is_sent_after_an_update_is_never_tested_against_the_old_filter() {
+    let (_cluster, client) = started_with(filtered("n < 0")).await;
+    for n in 0..20 {
+        update(&client, filtered(&format!("n <= {n}"))).await.expect("updated");
+        send(&client, numbered(n..n + 1)).await.expect("sent");
+    }
+    assert!(next(&mut consumer(&client, 100).await, 20).await.into_iter().eq(0..20));
+}

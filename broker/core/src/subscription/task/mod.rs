@@ -297,6 +297,9 @@ impl Dispatcher {
             self.core.on_cursor(self.segment.ledger().log_start().0);
             self.look_at_cursor();
             self.look_at_outcomes();
+            if let Err(refusal) = self.look_at_filter() {
+                return Some(refusal);
+            }
             self.step();
             if self.has_been_idle() {
                 if !self.is_resting {

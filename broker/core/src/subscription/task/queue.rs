@@ -70,6 +70,20 @@ impl Dispatcher {
         Ok(())
     }
 
+    /// Applies a changed filter whose event still waits behind others. Call it after reading the end of the log: the old filter
+    /// must not settle a message that was published after the update.
+    ///
+    /// # Errors
+    /// As [`Self::take_rules`].
+    pub(super) fn look_at_filter(&mut self) -> Result<(), Refusal> {
+        let filter = &self.queue.filter;
+        if filter.is_empty() || self.settings_updates.borrow().2.filter == *filter {
+            return Ok(());
+        }
+        let queue = self.settings_updates.borrow().2.clone();
+        self.take_rules(queue)
+    }
+
     /// Refuses a consumer that must be alone beside others, and others beside it. Stopped consumers do not count.
     pub(super) fn check_alone(&self, open: &OpenConsume) -> Result<(), Refusal> {
         if open.stopped || (!open.alone && self.alone.is_none()) {
