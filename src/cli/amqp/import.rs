@@ -39,7 +39,7 @@ pub(crate) struct ImportArgs {
     namespace: Option<String>,
 }
 
-/// What became of the virtual hosts so far.
+/// The results for the virtual hosts so far.
 #[derive(Default)]
 struct Report {
     imported: Vec<Value>,

@@ -30,7 +30,7 @@ pub(crate) enum AmqpCommand {
     /// List the queues, exchanges or bindings of a virtual host.
     #[command(visible_alias = "list")]
     Ls {
-        /// What to list.
+        /// The kind of objects to list.
         #[arg(value_enum, default_value_t = Listed::Queues)]
         what: Listed,
         #[command(flatten)]
@@ -38,7 +38,7 @@ pub(crate) enum AmqpCommand {
     },
     /// Delete a queue with its messages, or an exchange. Their bindings go with them.
     Delete {
-        /// What to delete.
+        /// The kind of object to delete.
         #[arg(value_enum)]
         what: Deleted,
         /// Its name.

@@ -11,7 +11,7 @@ use super::{
 };
 
 pub(super) const OPERATOR_POLICY: &str = "operator_policy";
-/// What policies match besides queues of the types classic, quorum and stream.
+/// The kind of object that policies match besides queues of the types classic, quorum and stream.
 pub(super) const EXCHANGE: &str = "exchange";
 
 /// As arguments these begin with `x-`.

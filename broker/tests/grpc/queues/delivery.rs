@@ -1,4 +1,4 @@
-//! What consumers and readers get, and what producers are refused.
+//! Deliveries to consumers and readers, and refusals to producers.
 
 use geminga_proto::{
     admin::v1::PurgeSubscriptionRequest,
