@@ -4,7 +4,7 @@ use std::{io::Write, ops::Range, process::Stdio, time::Duration};
 
 use geminga_client::{Schemas, namespace_name, schemas::avro};
 use rustix::process::Signal;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use crate::harness::{Cluster, ClusterSpec, Load, client, eventually, geminga};
@@ -41,6 +41,14 @@ async fn etcd_loses_everything_under_load_and_nothing_acknowledged_is_lost() {
         ..ClusterSpec::default()
     };
     let mut cluster = Cluster::start(spec).await;
+    let files = tempfile::tempdir().expect("a temporary directory");
+    let definitions = files.path().join("definitions.json");
+    let topology = json!({
+        "exchanges": [{"vhost": "/", "name": "events", "type": "topic"}],
+        "bindings": [{"vhost": "/", "source": "amq.topic", "destination": "events", "destination_type": "exchange", "routing_key": "#"}],
+    });
+    std::fs::write(&definitions, topology.to_string()).expect("written");
+    cluster.cli(&["amqp", "import", definitions.to_str().expect("text")]).await;
     let load = Load::start(&cluster, "orders", 3).await;
     let known = eventually("a backup knows the topic", async || {
         let newest = on_store(&cluster, &url, &["backup", "verify"]).await.ok()?;
@@ -68,6 +76,9 @@ async fn etcd_loses_everything_under_load_and_nothing_acknowledged_is_lost() {
     assert!(report["messages_in_them"].as_u64() > Some(0), "{report}");
     load.goes_on("the cluster is restored").await;
     assert_eq!((schema_id(&cluster, "long").await, schema_id(&cluster, "int").await), (2, 1));
+    // The change must not wait for ever for the routers that the backup lists.
+    assert_eq!(cluster.cli(&["amqp", "ls", "bindings"]).await[0]["destination"], "events");
+    cluster.cli(&["amqp", "delete", "exchange", "events", "--yes"]).await;
     let status = cluster.cli(&["cluster", "status"]).await;
     assert_eq!((&status["generation"], &status["confirmed"]), (&1.into(), &0.into()));
     on_store(&cluster, &url, &["restore", "confirm"]).await.expect("confirmed");

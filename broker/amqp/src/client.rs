@@ -19,7 +19,7 @@ pub(crate) struct Client {
     pub user_names: Vec<String>,
     /// The bytes of the commands that are not carried out yet, and of the messages that are not stored yet.
     pub queued_bytes: Total,
-    /// The publishes that wait for the core to take them.
+    /// The channels whose publishes wait for memory or for storage.
     pub waiting_publishes: Total,
 }
 

@@ -71,8 +71,8 @@ impl Protocol for Amqp {
     }
 
     /// The last third of the time is for the last confirms, and for the clients' answers to `connection.close`.
-    fn close_connections(self: Arc<Self>, within: Duration) -> BoxFuture<'static, ()> {
+    fn close_connections(self: Arc<Self>, within: Duration) -> Option<BoxFuture<'static, ()>> {
         self.acks_until.send_replace(Some(Instant::now() + within / 3 * 2));
-        Box::pin(async move { self.acks_until.closed().await })
+        Some(Box::pin(async move { self.acks_until.closed().await }))
     }
 }

@@ -1,13 +1,12 @@
 //! The frames that wait for a connection's socket. The connection writes after all its other work, so many frames share a system call.
 
 use std::{
-    collections::VecDeque,
-    io::{self, IoSlice},
-    pin::Pin,
-    task::{Context, Poll, Waker, ready},
+    io,
+    task::{Context, Poll, Waker},
 };
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes};
+use geminga_core::WriteBuffer;
 use parking_lot::Mutex;
 use tokio::io::AsyncWrite;
 
@@ -17,13 +16,9 @@ use crate::codec::{
 };
 
 /// Consumers deliver while fewer bytes wait.
-const DELIVERY_BYTES_MAX: u64 = 512 << 10;
+const DELIVERY_BYTES_MAX: usize = 512 << 10;
 /// Frames are read while fewer bytes of replies wait. Deliveries do not count, so that acks are read at full load.
-const REPLY_BYTES_MAX: u64 = 1 << 20;
-/// A smaller part of a body costs less to copy than to write as a slice of its own.
-const COPIED_BELOW_BYTES: usize = 2 << 10;
-const TAIL_BYTES_MAX: usize = 64 << 10;
-const SLICES_MAX: usize = 128;
+const REPLY_BYTES_MAX: usize = 1 << 20;
 
 /// The properties of a message, as flags and values, and its body.
 pub(crate) type Content<'a> = (&'a [u8], &'a Bytes);
@@ -35,15 +30,9 @@ pub(crate) struct Outgoing {
 
 #[derive(Default)]
 struct State {
-    chunks: VecDeque<Bytes>,
-    /// The bytes after the chunks.
-    tail: BytesMut,
-    chunk_bytes: u64,
-    /// All bytes that the socket has taken.
-    written: u64,
-    /// An upper bound of the replies' part of the waiting bytes.
-    reply_bytes: u64,
-    needs_flush: bool,
+    buffer: WriteBuffer,
+    /// An upper bound of the replies' part of the buffer.
+    reply_bytes: usize,
     is_muted: bool,
     /// The channels that wait for a write, in the order in which they began to.
     waiting: Vec<(u16, Waker)>,
@@ -55,11 +44,11 @@ impl Outgoing {
     }
 
     pub(crate) fn reply(&self, channel: u16, method: &impl Fields) {
-        self.add_reply(|state| put_method(&mut state.tail, channel, method));
+        self.add_reply(|state| put_method(state.buffer.tail(), channel, method));
     }
 
     pub(crate) fn heartbeat(&self) {
-        self.add_reply(|state| state.tail.put_slice(&HEARTBEAT));
+        self.add_reply(|state| state.buffer.tail().put_slice(&HEARTBEAT));
     }
 
     pub(crate) fn reply_with(&self, channel: u16, method: &impl Fields, content: Content<'_>) {
@@ -69,9 +58,9 @@ impl Outgoing {
     fn add_reply(&self, put: impl FnOnce(&mut State)) {
         let mut state = self.state.lock();
         if !state.is_muted {
-            let before = state.bytes();
+            let before = state.buffer.bytes();
             put(&mut state);
-            state.reply_bytes += state.bytes() - before;
+            state.reply_bytes += state.buffer.bytes() - before;
         }
     }
 
@@ -82,7 +71,7 @@ impl Outgoing {
             return u64::MAX;
         }
         state.put_message(channel, method, content, self.body_frame_bytes);
-        state.written + state.bytes()
+        state.buffer.written() + state.buffer.bytes() as u64
     }
 
     /// From now on only [`Self::last`] adds frames.
@@ -94,7 +83,7 @@ impl Outgoing {
 
     /// Adds the connection's `close` or `close-ok`.
     pub(crate) fn last(&self, method: &impl Fields) {
-        put_method(&mut self.state.lock().tail, 0, method);
+        put_method(self.state.lock().buffer.tail(), 0, method);
     }
 
     pub(crate) fn is_muted(&self) -> bool {
@@ -102,7 +91,7 @@ impl Outgoing {
     }
 
     pub(crate) fn written(&self) -> u64 {
-        self.state.lock().written
+        self.state.lock().buffer.written()
     }
 
     pub(crate) fn takes_replies(&self) -> bool {
@@ -111,7 +100,7 @@ impl Outgoing {
 
     pub(crate) fn takes_deliveries(&self) -> bool {
         let state = self.state.lock();
-        !state.is_muted && state.bytes() < DELIVERY_BYTES_MAX
+        !state.is_muted && state.buffer.bytes() < DELIVERY_BYTES_MAX
     }
 
     /// Wakes a channel after the next write. Only the connection's task may call this, so no write comes in between.
@@ -130,9 +119,10 @@ impl Outgoing {
         socket: &mut (impl AsyncWrite + Unpin),
     ) -> Poll<io::Result<()>> {
         let mut state = self.state.lock();
-        let before = state.written;
-        let polled = state.poll_write(context, socket);
-        if state.written > before {
+        let before = state.buffer.written();
+        let polled = state.buffer.poll_write(context, socket);
+        if state.buffer.written() > before {
+            state.reply_bytes = state.reply_bytes.min(state.buffer.bytes());
             state.waiting.drain(..).for_each(|(_, waker)| waker.wake());
         }
         polled
@@ -140,10 +130,6 @@ impl Outgoing {
 }
 
 impl State {
-    fn bytes(&self) -> u64 {
-        self.chunk_bytes + self.tail.len() as u64
-    }
-
     fn put_message(
         &mut self,
         channel: u16,
@@ -151,67 +137,14 @@ impl State {
         (properties, body): Content<'_>,
         body_frame_bytes: usize,
     ) {
-        if self.tail.len() >= TAIL_BYTES_MAX {
-            self.cut_tail();
-        }
-        put_method(&mut self.tail, channel, method);
-        put_content_header(&mut self.tail, channel, body.len(), properties);
+        let buffer = &mut self.buffer;
+        put_method(buffer.tail(), channel, method);
+        put_content_header(buffer.tail(), channel, body.len(), properties);
         for part in body.chunks(body_frame_bytes) {
-            put_body_head(&mut self.tail, channel, part.len());
-            if part.len() < COPIED_BELOW_BYTES {
-                self.tail.put_slice(part);
-            } else {
-                self.cut_tail();
-                self.chunk_bytes += part.len() as u64;
-                self.chunks.push_back(body.slice_ref(part));
-            }
-            self.tail.put_u8(FRAME_END);
+            put_body_head(buffer.tail(), channel, part.len());
+            buffer.put_part(body, part);
+            buffer.tail().put_u8(FRAME_END);
         }
-    }
-
-    fn cut_tail(&mut self) {
-        self.chunk_bytes += self.tail.len() as u64;
-        self.chunks.push_back(self.tail.split().freeze());
-    }
-
-    fn poll_write(
-        &mut self,
-        context: &mut Context<'_>,
-        socket: &mut (impl AsyncWrite + Unpin),
-    ) -> Poll<io::Result<()>> {
-        while self.bytes() > 0 {
-            let written = if self.chunks.is_empty() {
-                ready!(Pin::new(&mut *socket).poll_write(context, &self.tail))?
-            } else {
-                let parts = self.chunks.iter().map(|chunk| &chunk[..]).chain([&self.tail[..]]);
-                let slices: Vec<IoSlice<'_>> = parts.take(SLICES_MAX).map(IoSlice::new).collect();
-                ready!(Pin::new(&mut *socket).poll_write_vectored(context, &slices))?
-            };
-            if written == 0 {
-                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
-            }
-            self.advance(written);
-        }
-        if self.needs_flush {
-            ready!(Pin::new(socket).poll_flush(context))?;
-            self.needs_flush = false;
-        }
-        Poll::Ready(Ok(()))
-    }
-
-    fn advance(&mut self, mut written: usize) {
-        self.written += written as u64;
-        self.reply_bytes = self.reply_bytes.min(self.bytes() - written as u64);
-        self.needs_flush = true;
-        self.chunk_bytes = self.chunk_bytes.saturating_sub(written as u64);
-        while let Some(chunk) = self.chunks.front_mut() {
-            if written < chunk.len() {
-                return chunk.advance(written);
-            }
-            written -= chunk.len();
-            self.chunks.pop_front();
-        }
-        self.tail.advance(written);
     }
 }
 

@@ -300,7 +300,10 @@ impl Router {
             self.reserving = None;
         }
         while let Poll::Ready(Some(ended)) = self.running.poll_next_unpin(context) {
-            ended?;
+            // After `connection.close` the last publishes of the other channels must still be read.
+            if !self.is_closing {
+                ended?;
+            }
         }
         Ok(())
     }

@@ -81,6 +81,30 @@ impl Refusal {
         self.reason.retry() == Retry::Safe
     }
 
+    /// Whether it is likely to pass, as during a move, a takeover or an outage of the storage.
+    #[must_use]
+    pub fn is_transient(&self) -> bool {
+        matches!(
+            self.reason,
+            Reason::NotOwner
+                | Reason::SegmentLoading
+                | Reason::SegmentFenced
+                | Reason::NotEnoughBookies
+                | Reason::MetadataUnavailable
+                | Reason::Busy
+                | Reason::StreamSilent
+                | Reason::ShuttingDown
+                | Reason::DeadlineExceeded
+                | Reason::AccessEnded
+        )
+    }
+
+    /// The fact of this name.
+    #[must_use]
+    pub fn fact(&self, name: &str) -> Option<&str> {
+        self.facts.iter().find(|fact| fact.0 == name).map(|fact| fact.1.as_str())
+    }
+
     /// The pause before a retry, if a retry can help.
     pub fn pause(&self) -> Option<Duration> {
         self.retry_after.or(self.retry_safe().then_some(RETRY_DELAY))

@@ -2,7 +2,11 @@
 
 use std::{collections::BTreeMap, fmt, io, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 
-use futures::{Stream, StreamExt, future::BoxFuture, stream::BoxStream};
+use futures::{
+    Stream, StreamExt,
+    future::{BoxFuture, join, join_all},
+    stream::BoxStream,
+};
 use geminga_managed_ledger::ManagedLedgers;
 use geminga_metadata::{
     BUNDLES, ClusterError, LeaseKeeper, LeaseStatus, LeaseStatusSetter, SharedStore, ensure_cluster,
@@ -112,10 +116,8 @@ pub struct Core {
     main: Option<TcpListener>,
     /// The other ports, until their protocols are registered.
     ports: BTreeMap<&'static str, Port>,
-    /// The protocols that have a listener.
-    protocols: Vec<Arc<dyn Protocol>>,
-    /// Closes their listeners.
-    ports_closing: CancellationToken,
+    /// The protocols that have a listener, each with the token that closes it.
+    protocols: Vec<(Arc<dyn Protocol>, CancellationToken)>,
     /// Owner of the gRPC server's task.
     server: Tasks,
 }
@@ -286,7 +288,6 @@ impl Core {
             main: main.into_socket().await,
             ports,
             protocols: Vec::new(),
-            ports_closing: CancellationToken::new(),
             server,
         })
     }
@@ -297,12 +298,13 @@ impl Core {
         &self.handle
     }
 
-    /// Serves a protocol on its listener, if the settings give it one. The listener closes when the broker has handed its bundles over.
+    /// Serves a protocol on its listener, if the settings give it one. The listener closes when the broker begins to drain, or earlier
+    /// with [`Protocol::close_connections`].
     pub fn register(&mut self, protocol: Arc<dyn Protocol>) {
         let Some(port) = self.ports.remove(protocol.name()) else { return };
         let (shared, parts) = (Arc::clone(&self.handle.shared), self.listeners.clone());
-        let closing = self.ports_closing.clone();
-        self.protocols.push(Arc::clone(&protocol));
+        let closing = CancellationToken::new();
+        self.protocols.push((Arc::clone(&protocol), closing.clone()));
         self.handle.shared.tasks.spawn("listener", async move {
             let listener = tokio::select! {
                 biased;
@@ -399,12 +401,18 @@ impl Core {
     pub fn shutdown(self, grace: Duration) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let (shared, deadline) = (&self.handle.shared, Instant::now() + grace);
-            shared.ownership.stop(deadline).await;
-            self.ports_closing.cancel();
-            let within = deadline.saturating_duration_since(Instant::now()) / 2;
-            let closing = self.protocols.into_iter().map(|one| one.close_connections(within));
-            let _or_in_the_drain =
-                tokio::time::timeout(within, futures::future::join_all(closing)).await;
+            let mut handing_over = Box::pin(shared.ownership.stop(deadline));
+            // A hand-over that hangs must not take all the time from the connections.
+            let is_handed_over = timeout(grace / 2, &mut handing_over).await.is_ok();
+            let closing = close_connections(&self.protocols, deadline);
+            if is_handed_over {
+                closing.await;
+            } else {
+                join(handing_over, closing).await;
+            }
+            for (_, listener) in &self.protocols {
+                listener.cancel();
+            }
             let grace = deadline.saturating_duration_since(Instant::now());
             shared.draining.begin(grace);
             shared.streams.shutdown(grace + STOP_GRACE).await;
@@ -425,6 +433,22 @@ impl Core {
         self.listeners.killed.cancel();
         self.handle.shared.tasks.abort();
     }
+}
+
+/// Gives the protocols that close their connections themselves half of the remaining time.
+async fn close_connections(
+    protocols: &[(Arc<dyn Protocol>, CancellationToken)],
+    deadline: Instant,
+) {
+    let (within, mut closing) =
+        (deadline.saturating_duration_since(Instant::now()) / 2, Vec::new());
+    for (protocol, listener) in protocols {
+        if let Some(closed) = Arc::clone(protocol).close_connections(within) {
+            listener.cancel();
+            closing.push(closed);
+        }
+    }
+    let _or_in_the_drain = timeout(within, join_all(closing)).await;
 }
 
 async fn bind(config: &ListenerConfig, main: Option<&str>) -> Result<Port, StartError> {

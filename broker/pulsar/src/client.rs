@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use crate::{
     Pulsar,
     codec::{Kind, pb},
-    failure::{Failure, is_transient},
+    failure::Failure,
     outgoing::Outgoing,
 };
 
@@ -79,7 +79,7 @@ impl Client {
                 Err(refusal) => refusal,
             };
             let pause = refusal.retry_after.unwrap_or(RETRY_PAUSE);
-            if !is_transient(&refusal)
+            if !refusal.is_transient()
                 || self.pulsar.core.is_draining()
                 || Instant::now() + pause > deadline
             {

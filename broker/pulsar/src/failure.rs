@@ -59,20 +59,3 @@ fn code_of(reason: Reason) -> ServerError {
         _ => ServerError::ServiceNotReady,
     }
 }
-
-/// Whether the refusal is likely to pass within moments, as during a move or a takeover.
-pub(crate) fn is_transient(refusal: &Refusal) -> bool {
-    matches!(
-        refusal.reason,
-        Reason::NotOwner
-            | Reason::SegmentLoading
-            | Reason::SegmentFenced
-            | Reason::NotEnoughBookies
-            | Reason::MetadataUnavailable
-            | Reason::Busy
-            | Reason::StreamSilent
-            | Reason::ShuttingDown
-            | Reason::DeadlineExceeded
-            | Reason::AccessEnded
-    )
-}

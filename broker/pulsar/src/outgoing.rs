@@ -1,14 +1,14 @@
 //! The frames that wait for a connection's socket. The connection writes after all its other work, so many frames share a system call.
 
 use std::{
-    collections::VecDeque,
     future::poll_fn,
-    io::{self, IoSlice},
-    pin::{Pin, pin},
-    task::{Context, Poll, ready},
+    io,
+    pin::pin,
+    task::{Context, Poll},
 };
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::Bytes;
+use geminga_core::WriteBuffer;
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::{io::AsyncWrite, sync::Notify};
@@ -19,11 +19,6 @@ use crate::codec::{Kind, pb, put};
 const MESSAGE_BYTES_MAX: usize = 512 << 10;
 /// Commands are read while fewer bytes of replies wait. Messages do not count, so that acks are read at full load.
 const REPLY_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
-/// A smaller entry costs less to copy than to write as a slice of its own.
-const COPIED_BELOW_BYTES: usize = 2 << 10;
-const TAIL_BYTES_MIN: usize = 4 << 10;
-const TAIL_BYTES_MAX: usize = 64 << 10;
-const SLICES_MAX: usize = 128;
 
 #[derive(Default)]
 pub(crate) struct Outgoing {
@@ -35,13 +30,9 @@ pub(crate) struct Outgoing {
 
 #[derive(Default)]
 struct State {
-    chunks: VecDeque<Bytes>,
-    /// The bytes after the chunks.
-    tail: BytesMut,
-    bytes: usize,
-    /// An upper bound of the replies' part of `bytes`.
+    buffer: WriteBuffer,
+    /// An upper bound of the replies' part of the buffer.
     reply_bytes: usize,
-    needs_flush: bool,
     is_closed: bool,
 }
 
@@ -61,7 +52,7 @@ impl Outgoing {
     }
 
     fn takes_messages(&self) -> bool {
-        self.state.lock().bytes < MESSAGE_BYTES_MAX
+        self.state.lock().buffer.bytes() < MESSAGE_BYTES_MAX
     }
 
     /// Polls `next` only while there is space for messages. Consumers get the space in turn, so that one with a large backlog does not
@@ -96,9 +87,10 @@ impl Outgoing {
         socket: &mut (impl AsyncWrite + Unpin),
     ) -> Poll<io::Result<()>> {
         let mut state = self.state.lock();
-        let was_full = state.bytes >= MESSAGE_BYTES_MAX;
-        let written = state.poll_write(context, socket);
-        if was_full && state.bytes < MESSAGE_BYTES_MAX {
+        let was_full = state.buffer.bytes() >= MESSAGE_BYTES_MAX;
+        let written = state.buffer.poll_write(context, socket);
+        state.reply_bytes = state.reply_bytes.min(state.buffer.bytes());
+        if was_full && state.buffer.bytes() < MESSAGE_BYTES_MAX {
             self.freed.notify_waiters();
         }
         written
@@ -111,66 +103,16 @@ impl State {
         if self.is_closed {
             return 0;
         }
-        if self.tail.len() >= TAIL_BYTES_MAX {
-            self.chunks.push_back(self.tail.split().freeze());
-        }
-        if self.tail.capacity() < TAIL_BYTES_MIN / 16 {
-            self.tail.reserve(TAIL_BYTES_MIN);
-        }
-        let before = self.tail.len();
-        put(&mut self.tail, kind, command, entry.len());
-        let bytes = self.tail.len() - before + entry.len();
-        if entry.len() < COPIED_BELOW_BYTES {
-            self.tail.extend_from_slice(&entry);
-        } else {
-            self.chunks.extend([self.tail.split().freeze(), entry]);
-        }
-        self.bytes += bytes;
-        bytes
-    }
-
-    fn poll_write(
-        &mut self,
-        context: &mut Context<'_>,
-        socket: &mut (impl AsyncWrite + Unpin),
-    ) -> Poll<io::Result<()>> {
-        while self.bytes > 0 {
-            let written = if self.chunks.is_empty() {
-                ready!(Pin::new(&mut *socket).poll_write(context, &self.tail))?
-            } else {
-                let parts = self.chunks.iter().map(|chunk| &chunk[..]).chain([&self.tail[..]]);
-                let slices: Vec<IoSlice<'_>> = parts.take(SLICES_MAX).map(IoSlice::new).collect();
-                ready!(Pin::new(&mut *socket).poll_write_vectored(context, &slices))?
-            };
-            if written == 0 {
-                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
-            }
-            self.advance(written);
-        }
-        if self.needs_flush {
-            ready!(Pin::new(socket).poll_flush(context))?;
-            self.needs_flush = false;
-        }
-        Poll::Ready(Ok(()))
-    }
-
-    fn advance(&mut self, mut written: usize) {
-        self.bytes -= written;
-        self.reply_bytes = self.reply_bytes.min(self.bytes);
-        self.needs_flush = true;
-        while let Some(chunk) = self.chunks.front_mut() {
-            if written < chunk.len() {
-                return chunk.advance(written);
-            }
-            written -= chunk.len();
-            self.chunks.pop_front();
-        }
-        self.tail.advance(written);
+        let before = self.buffer.bytes();
+        put(self.buffer.tail(), kind, command, entry.len());
+        self.buffer.put_part(&entry, &entry);
+        self.buffer.bytes() - before
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::BytesMut;
     use futures::future::join;
     use tokio::io::AsyncReadExt;
 

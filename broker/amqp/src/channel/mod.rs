@@ -21,7 +21,10 @@ use futures::{
 use tokio::{sync::mpsc, time::timeout};
 
 pub(crate) use self::tags::{Place, Tags};
-use self::{publish::Unconfirmed, settle::Transaction};
+use self::{
+    publish::{Stall, Unconfirmed},
+    settle::Transaction,
+};
 use crate::{
     client::{Client, Part},
     codec::{
@@ -67,7 +70,8 @@ struct Channel {
     mode: Mode,
     /// The publishes that are not stored yet, oldest first.
     unconfirmed: VecDeque<Unconfirmed>,
-    /// A queue has refused a message since the last commit.
+    stall: Stall,
+    /// A message was refused since the last commit.
     was_refused: bool,
     consumers: VecDeque<Consumer>,
     last_consumer: u64,
@@ -97,6 +101,7 @@ pub(crate) async fn serve(
         id,
         mode: Mode::Plain,
         unconfirmed: VecDeque::new(),
+        stall: Stall::default(),
         was_refused: false,
         consumers: VecDeque::new(),
         last_consumer: 0,

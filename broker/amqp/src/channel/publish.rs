@@ -4,10 +4,13 @@ use std::{
     mem::take,
     pin::pin,
     task::{Context, Poll},
+    time::Duration,
 };
 
 use futures::{FutureExt, future::poll_immediate};
 use geminga_core::amqp::{Confirm, Message, Outcome, Properties, REPLY_TO};
+use geminga_runtime::waits::Alarm;
+use tokio::time::Instant;
 
 use super::{Channel, Mode};
 use crate::{
@@ -17,6 +20,17 @@ use crate::{
     content::Publish,
     failure::{FRAME_ERROR, Failure, NO_ROUTE, NOT_IMPLEMENTED, PRECONDITION_FAILED},
 };
+
+/// A channel's publishes count as waiting when none has been answered for this long.
+const STALLED_AFTER: Duration = Duration::from_secs(1);
+
+/// Notices that a channel's publishes are not being stored, so that its client is told that it is blocked.
+#[derive(Default)]
+pub(super) struct Stall {
+    begins_at: Option<Instant>,
+    alarm: Alarm,
+    waiting: Option<Part>,
+}
 
 pub(super) struct Unconfirmed {
     confirm: Confirm,
@@ -130,24 +144,23 @@ impl Channel {
     }
 
     pub(super) fn poll_confirms(&mut self, context: &mut Context<'_>) {
-        let mut run: Option<Run> = None;
+        let (mut run, before) = (None::<Run>, self.unconfirmed.len());
         while let Some(oldest) = self.unconfirmed.front_mut()
             && let Poll::Ready(outcome) = oldest.confirm.poll_unpin(context)
         {
             let (number, mandatory) = (oldest.number, oldest.mandatory.take());
             self.unconfirmed.pop_front();
-            match outcome {
-                Outcome::Stored => {}
-                Outcome::Unroutable => {
-                    if let Some(publish) = mandatory {
-                        // Earlier confirms go first: some clients take the next confirm for that of the returned message.
-                        self.confirm(run.take());
-                        self.give_back(*publish);
-                    }
+            let is_ack = match (outcome, mandatory) {
+                (Outcome::Unroutable | Outcome::MaybeUnroutable, Some(publish)) => {
+                    // Earlier confirms go first: some clients take the next confirm for that of the returned message.
+                    self.confirm(run.take());
+                    self.give_back(*publish);
+                    true
                 }
-                Outcome::Refused => self.was_refused = true,
-            }
-            let is_ack = outcome != Outcome::Refused;
+                (Outcome::Stored | Outcome::Unroutable, _) => true,
+                (Outcome::MaybeUnroutable | Outcome::Refused, _) => false,
+            };
+            self.was_refused |= !is_ack;
             match &mut run {
                 _ if number == 0 => {}
                 Some(run) if run.is_ack == is_ack => run.last = number,
@@ -155,6 +168,20 @@ impl Channel {
             }
         }
         self.confirm(run);
+        self.follow_stall(context, self.unconfirmed.len() < before);
+    }
+
+    fn follow_stall(&mut self, context: &mut Context<'_>, has_progress: bool) {
+        let stall = &mut self.stall;
+        if has_progress {
+            (stall.begins_at, stall.waiting) = (None, None);
+        }
+        if !self.unconfirmed.is_empty() && stall.waiting.is_none() {
+            let due = *stall.begins_at.get_or_insert_with(|| Instant::now() + STALLED_AFTER);
+            if stall.alarm.poll_until(context, Some(due)).is_ready() {
+                stall.waiting = Some(self.client.waiting_publishes.add(1));
+            }
+        }
     }
 
     fn confirm(&self, run: Option<Run>) {

@@ -24,8 +24,10 @@ impl Batch {
         self.delivery.payload.len() as u64
     }
 
-    pub(super) fn is_redelivered(&self) -> bool {
-        self.delivery.attempt > 1 || self.delivery.redelivered
+    /// The known number of earlier deliveries, if there may have been any.
+    pub(super) fn redeliveries(&self) -> Option<u32> {
+        let earlier = self.delivery.attempt.saturating_sub(1);
+        (earlier > 0 || self.delivery.redelivered).then_some(earlier)
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep_until};
 use super::{
     batch::Batch,
     held::{Held, Verb},
-    stream::{RETRY_PAUSE, Stream, is_transient},
+    stream::{RETRY_PAUSE, Stream},
 };
 use crate::client::Client;
 
@@ -187,11 +187,11 @@ impl Feed {
         matches!(self.link, Link::Ended)
     }
 
-    /// The next message for the client: its offset, whether it is redelivered, and its record.
-    pub(super) fn next(&mut self) -> Option<(u64, bool, Record)> {
+    /// The next message for the client: its offset, its [`Batch::redeliveries`], and its record.
+    pub(super) fn next(&mut self) -> Option<(u64, Option<u32>, Record)> {
         loop {
             let (batch, _) = self.buffer.front_mut()?;
-            let (read, is_redelivered) = (batch.read(), batch.is_redelivered());
+            let (read, redeliveries) = (batch.read(), batch.redeliveries());
             if batch.is_empty() {
                 if let Link::Open(line) = &mut self.link {
                     line.freed_bytes += batch.payload_bytes();
@@ -199,7 +199,7 @@ impl Feed {
                 self.buffer.pop_front();
             }
             match read.filter(|(offset, _)| self.held.show(*offset)) {
-                Some((offset, Ok(record))) => return Some((offset, is_redelivered, record)),
+                Some((offset, Ok(record))) => return Some((offset, redeliveries, record)),
                 Some((offset, Err(why))) => {
                     tracing::warn!(topic = %self.open.topic, offset, why = %why.0, "a message cannot be delivered to an AMQP client");
                     self.held.settle(offset, Verb::Damaged);
@@ -227,7 +227,7 @@ impl Feed {
                     Poll::Pending => return Ok(()),
                     Poll::Ready(Ok(reply)) => self.on_reply(reply)?,
                     Poll::Ready(Err(_)) if line.has_leave => self.link = Link::Ended,
-                    Poll::Ready(Err(refusal)) if is_transient(&refusal) => self.reopen(),
+                    Poll::Ready(Err(refusal)) if refusal.is_transient() => self.reopen(),
                     Poll::Ready(Err(refusal)) => return Err(refusal.into()),
                 },
             }

@@ -10,6 +10,8 @@ use geminga_proto::v1::{Accept, Claim, OffsetRange, Reject, Release, Settle, set
 
 /// The most messages of one settle. The core refuses a reject of more than it has capacity for.
 const SETTLE_MESSAGES_MAX: usize = 1_000;
+/// The most ranges of one claim. The core limits them as those of a settle.
+pub(super) const CLAIM_RANGES_MAX: usize = 1_000;
 /// A message that cannot be decoded stays in its queue for other clients, and is tried again after this long.
 const DAMAGED_PAUSE_MS: u64 = 600_000;
 
@@ -243,10 +245,13 @@ impl Held {
                 extend(by_handle.entry(handle).or_default(), *offset);
             }
         }
-        by_handle
-            .into_iter()
-            .map(|(handle, ranges)| Claim { handle: handle.clone(), ranges })
-            .collect()
+        let mut claims = Vec::new();
+        for (handle, ranges) in by_handle {
+            let parts = ranges.chunks(CLAIM_RANGES_MAX);
+            claims
+                .extend(parts.map(|part| Claim { handle: handle.clone(), ranges: part.to_vec() }));
+        }
+        claims
     }
 
     /// The next stream is open.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use geminga_proto::v1::{Claim, OffsetRange, Settle, settle};
 use proptest::prelude::*;
 
-use super::held::{Held, Verb};
+use super::held::{CLAIM_RANGES_MAX, Held, Verb};
 
 const MESSAGES: u64 = 12;
 
@@ -133,4 +133,15 @@ proptest! {
         world.held.forget_below(MESSAGES);
         prop_assert_eq!(world.held.claims(), Vec::new());
     }
+}
+
+#[test]
+fn scattered_messages_are_all_claimed_within_the_limit_of_ranges() {
+    let mut held = Held::default();
+    for offset in (0..=CLAIM_RANGES_MAX as u64).map(|number| 2 * number) {
+        held.arrive(&only(offset), &Bytes::from_static(b"handle"));
+        assert!(held.show(offset));
+    }
+    let sizes: Vec<usize> = held.claims().iter().map(|claim| claim.ranges.len()).collect();
+    assert_eq!(sizes, [CLAIM_RANGES_MAX, 1]);
 }

@@ -295,12 +295,18 @@ impl Consumer {
         no_ack: bool,
         method: impl FnOnce(u64, bool, ShortBytes, ShortBytes) -> M,
     ) -> Option<usize> {
-        let (offset, redelivered, record) = self.feeds[self.turn].next()?;
-        let Delivered { exchange, routing_key, properties, body } =
-            Delivered::of(record, &self.queue.name);
+        let (offset, redeliveries, record) = self.feeds[self.turn].next()?;
+        let mut message = Delivered::of(record, &self.queue.name);
+        if self.queue.counts_deliveries
+            && let Some(earlier @ 1..) = redeliveries
+        {
+            message.set_delivery_count(earlier);
+        }
+        let Delivered { exchange, routing_key, properties, body } = message;
         let place = Place { consumer: self.id, segment: self.turn, offset };
         let tag = sink.tags.next((!no_ack).then_some(place));
-        let method = method(tag, redelivered, ShortBytes(exchange), ShortBytes(routing_key));
+        let method =
+            method(tag, redeliveries.is_some(), ShortBytes(exchange), ShortBytes(routing_key));
         let end = sink.out.deliver(sink.channel, &method, (&properties[..], &body));
         if no_ack {
             self.unwritten.push_back((end, place));

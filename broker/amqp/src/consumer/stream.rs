@@ -36,23 +36,6 @@ pub(super) struct Stream {
     replies: OutboxStream<ConsumeReply>,
 }
 
-/// Whether the refusal is likely to pass, as during a move, a takeover or an outage of the storage.
-pub(super) fn is_transient(refusal: &Refusal) -> bool {
-    matches!(
-        refusal.reason,
-        Reason::NotOwner
-            | Reason::SegmentLoading
-            | Reason::SegmentFenced
-            | Reason::NotEnoughBookies
-            | Reason::MetadataUnavailable
-            | Reason::Busy
-            | Reason::StreamSilent
-            | Reason::ShuttingDown
-            | Reason::DeadlineExceeded
-            | Reason::AccessEnded
-    )
-}
-
 impl Stream {
     /// Repeats the attempt while its refusal is transient, until `deadline` if there is one.
     pub(super) async fn open(
@@ -67,7 +50,7 @@ impl Stream {
                 Err(refusal) => refusal,
             };
             let is_late = deadline.is_some_and(|deadline| Instant::now() + pause > deadline);
-            if !is_transient(&refusal) || is_late || client.amqp.core.is_draining() {
+            if !refusal.is_transient() || is_late || client.amqp.core.is_draining() {
                 return Err(refusal);
             }
             sleep(pause).await;

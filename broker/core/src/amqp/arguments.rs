@@ -207,7 +207,7 @@ impl Definition {
         both.into_iter().flatten().map(|number| u64::try_from(number).unwrap_or(u64::MAX)).min()
     }
 
-    fn is_quorum(&self) -> bool {
+    pub(crate) fn is_quorum(&self) -> bool {
         self.text(TYPE) == Some("quorum")
     }
 

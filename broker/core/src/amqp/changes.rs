@@ -3,7 +3,7 @@
 //! Each change is decided against one version, and commits only if the store still has that version (MD1). The key that is compared
 //! lists the routers, so the writer knows exactly who may still route by an earlier version.
 
-use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use futures::future::join_all;
 use geminga_metadata::{Compare, Key, Op, RangeRequest, Revision, Txn, keys};
@@ -17,6 +17,7 @@ use prost::Message;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{
+    outage,
     plans::Plan,
     replica::{Replica, State, lease, outdated, read},
     topology::{Edit, FORMAT, Topology},
@@ -181,7 +182,11 @@ async fn await_router(
     version: Revision,
     deadline: Instant,
 ) {
-    let request = AwaitTopologyRequest { instance: router.instance.clone(), version: version.0 };
+    let request = AwaitTopologyRequest {
+        instance: router.instance.clone(),
+        version: version.0,
+        checks_latest: false,
+    };
     let confirmed = async {
         while shared.peers.await_topology(&router.address, request.clone()).await.is_err() {
             sleep(ASK_AGAIN).await;
@@ -208,7 +213,7 @@ async fn await_router(
     }
 }
 
-/// The other end of [`until_applied`].
+/// The other end of [`until_applied`], and of a lease from the other brokers.
 ///
 /// # Errors
 /// NOT_OWNER if another run of a broker was meant; METADATA_UNAVAILABLE.
@@ -220,7 +225,15 @@ pub(crate) async fn serve_await(
     if request.instance != replica.instance {
         return Err(Refusal::new(Reason::NotOwner, "another run of a broker has this address"));
     }
-    let seen = replica.until(|state| state.has_version(Revision(request.version)));
+    let version = Revision(request.version);
+    if request.checks_latest {
+        return outage::check_latest(replica, version);
+    }
+    {
+        let mut state = replica.state.write();
+        state.announced = state.announced.max(version);
+    }
+    let seen = replica.until(|state| state.has_version(version));
     timeout(lease(shared), seen).await.map_err(|_| outdated())
 }
 
@@ -228,7 +241,7 @@ pub(crate) async fn serve_await(
 pub(crate) async fn leave(shared: &SharedContext) {
     let replica = Replica::of(shared);
     replica.state.write().has_left = true;
-    if !replica.is_started.load(Ordering::Relaxed) {
+    if !replica.is_started() {
         return;
     }
     let remove = |_: &State, routers: &mut Vec<Router>| {

@@ -15,7 +15,7 @@ use super::{
     names::generated_name,
     queues::{check_publish, unlisted},
     record::{Copies, Message},
-    replica::read,
+    replica::{Lease, Replica, outdated, read_under},
 };
 use crate::{
     auth::{Caller, Pass},
@@ -35,6 +35,10 @@ impl DeadLetterRouter for DeadLetterExchanges {
     fn route(&self, letters: Letters) -> BoxFuture<'static, Result<Routes, Refusal>> {
         let shared = self.0.upgrade();
         Box::pin(async move { route(&shared.ok_or_else(shutting_down)?, letters).await })
+    }
+
+    fn may_return(&self, inbox: &TopicName) -> bool {
+        self.0.upgrade().is_some_and(|shared| Replica::of(&shared).has_router_of(inbox))
     }
 }
 
@@ -77,10 +81,13 @@ async fn route(shared: &SharedContext, letters: Letters) -> Result<Routes, Refus
             key.clone_into(&mut message.routing_key);
             copies = Copies { passed: copies.passed, ..Copies::default() };
         }
-        let mut queues = read(shared, namespace, |topology| {
+        let (mut queues, lease) = read_under(shared, namespace, |topology| {
             Ok(topology.route(&message, &copies, |key| unlisted(shared, namespace, key)))
         })
         .await?;
+        if queues.is_empty() && lease == Lease::Brokers {
+            return Err(outdated());
+        }
         queues.retain(|to| !copies.passed.contains(&to.queue));
         if let Some(declarer) = &declarer {
             check_publish(shared, declarer, (namespace, exchange), &queues)?;

@@ -18,7 +18,6 @@ use bytes::Bytes;
 use futures::FutureExt;
 use geminga_proto::{
     ids::{SegmentId, TopicId},
-    inbox::InboxAddress,
     index::Schedule,
     internal::v1::segment_request::{StoreRouted, Verb},
     key_hash::key_hash,
@@ -39,7 +38,7 @@ use tokio::{
 
 use super::{
     record::{Copies, Message},
-    replica::Replica,
+    replica::{Lease, Replica},
     topology::Destination,
 };
 use crate::{
@@ -60,7 +59,7 @@ const PLACE_BYTES: u64 = 16;
 /// Pauses between the attempts to store a batch.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// A message that could not be stored for this long is refused.
+/// After this long a message is refused, unless it waits for storage, a move or a rate limit.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(300);
 
 /// The result of a publish.
@@ -70,29 +69,23 @@ pub enum Outcome {
     Stored,
     /// It reached no queue.
     Unroutable,
+    /// It matched no queue, by bindings that the metadata store could not confirm. It must not be confirmed without being returned.
+    MaybeUnroutable,
     /// One of its queues may not have it. The others keep it.
     Refused,
 }
 
 /// The pending result of a publish. The publish goes on if this is dropped.
 #[derive(Debug)]
-pub struct Confirm(Option<oneshot::Receiver<Outcome>>);
-
-impl Confirm {
-    /// Whether the message matched no queue. If all its queues turn out to be gone, only the result says so.
-    #[must_use]
-    pub fn is_unroutable(&self) -> bool {
-        self.0.is_none()
-    }
-}
+pub struct Confirm(Result<oneshot::Receiver<Outcome>, Outcome>);
 
 impl Future for Confirm {
     type Output = Outcome;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Outcome> {
         match &mut self.0 {
-            None => Poll::Ready(Outcome::Unroutable),
-            Some(answer) => {
+            Err(known) => Poll::Ready(*known),
+            Ok(answer) => {
                 answer.poll_unpin(context).map(|outcome| outcome.unwrap_or(Outcome::Refused))
             }
         }
@@ -170,7 +163,7 @@ pub(crate) async fn enqueue(
     shared: &SharedContext,
     Sender(connection, tenant): Sender<'_>,
     (message, copies): (&Message, &Copies),
-    queues: Vec<Arc<Destination>>,
+    (queues, lease): (Vec<Arc<Destination>>, Lease),
 ) -> Result<Confirm, Refusal> {
     let (ttl_ms, record) = (message.ttl_ms()?, message.record(copies));
     let trace = record.headers.get(TraceContext::HEADER);
@@ -186,7 +179,11 @@ pub(crate) async fn enqueue(
     }
     if queues.is_empty() {
         shared.metrics.exchanges.count_routed("unroutable", 1);
-        return Ok(Confirm(None));
+        let outcome = match lease {
+            Lease::Store => Outcome::Unroutable,
+            Lease::Brokers => Outcome::MaybeUnroutable,
+        };
+        return Ok(Confirm(Err(outcome)));
     }
     let lanes = shared.attached::<Arc<Lanes>>();
     let held = bytes + MESSAGE_BYTES + PLACE_BYTES * queues.len() as u64;
@@ -223,7 +220,7 @@ pub(crate) async fn enqueue(
             shared.tasks.spawn("AMQP lane", run(Arc::clone(shared), queue));
         }
     }
-    Ok(Confirm(Some(confirm)))
+    Ok(Confirm(Ok(confirm)))
 }
 
 async fn run(shared: SharedContext, queue: Arc<Destination>) {
@@ -272,9 +269,8 @@ async fn store_all(shared: &SharedContext, queue: &Destination, messages: &[Arc<
                 }
             };
         let is_full = matches!(refusal.reason, Reason::SubscriptionFull | Reason::InboxFull);
-        // Until its broker is evicted, an inbox's connection may go on, and must not miss a confirmed message.
-        let may_return =
-            fact(&refusal, "broker_unregistered").is_some() && has_router(shared, queue);
+        let may_return = refusal.fact("broker_unregistered").is_some()
+            && Replica::of(shared).has_router_of(&queue.topic);
         let refused = match refusal.reason {
             Reason::TopicNotFound | Reason::SegmentNotFound | Reason::InboxGone if !may_return => {
                 for message in rest {
@@ -283,7 +279,7 @@ async fn store_all(shared: &SharedContext, queue: &Destination, messages: &[Arc<
                 return metrics.count_routed("queue_gone", rest.len() as u64);
             }
             Reason::BacklogQuota => rest.len(),
-            _ if is_full && (count == 1 || fact(&refusal, "free_messages") == Some("0")) => {
+            _ if is_full && (count == 1 || refusal.fact("free_messages") == Some("0")) => {
                 rest.len()
             }
             reason if is_full || (reason.retry() == Retry::Never && !may_return) => {
@@ -293,7 +289,7 @@ async fn store_all(shared: &SharedContext, queue: &Destination, messages: &[Arc<
                 }
                 1
             }
-            _ if rest[0].since.elapsed() < GIVE_UP_AFTER => {
+            _ if keeps_trying(&refusal, rest[0].since.elapsed()) => {
                 tracing::debug!(topic = %queue.topic, %refusal, "failed to store AMQP messages; will retry");
                 sleep(pause).await;
                 pause = (pause * 2).min(PAUSE_MAX);
@@ -310,18 +306,14 @@ async fn store_all(shared: &SharedContext, queue: &Destination, messages: &[Arc<
     }
 }
 
-fn fact<'a>(refusal: &'a Refusal, name: &str) -> Option<&'a str> {
-    refusal.facts.iter().find(|fact| fact.0 == name).map(|fact| fact.1.as_str())
-}
-
-fn has_router(shared: &SharedContext, queue: &Destination) -> bool {
-    let inbox = InboxAddress::of(&queue.topic);
-    inbox.is_some_and(|inbox| Replica::of(shared).state.read().is_router(&inbox.instance()))
+/// A publisher without confirms never hears of a refusal. So in an outage it is blocked, however long that lasts.
+fn keeps_trying(refusal: &Refusal, waited: Duration) -> bool {
+    refusal.is_transient() || refusal.reason == Reason::RateLimited || waited < GIVE_UP_AFTER
 }
 
 /// The queue has a later sequence of this lane. That can only be an unanswered attempt with these messages and more.
 fn is_overtaken(refusal: &Refusal) -> bool {
-    refusal.reason == Reason::SequenceConflict && fact(refusal, "overtaken_by").is_some()
+    refusal.reason == Reason::SequenceConflict && refusal.fact("overtaken_by").is_some()
 }
 
 /// Of a topic with several segments each broker uses one, so that its publishers' messages stay in order. None for an inbox.
@@ -385,5 +377,20 @@ fn batch_of(queue: &Destination, messages: &[Arc<Pending>], first: u64) -> Batch
         payload,
         traceparent: messages.iter().find_map(|message| message.trace.clone()).unwrap_or_default(),
         ..Batch::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_message_is_given_up_for_the_length_of_an_outage() {
+        let goes_on = |reason, waited| keeps_trying(&Refusal::new(reason, "refused"), waited);
+        for reason in [Reason::NotEnoughBookies, Reason::DeadlineExceeded, Reason::RateLimited] {
+            assert!(goes_on(reason, Duration::MAX), "{reason:?}");
+        }
+        assert!(goes_on(Reason::ProducerExists, GIVE_UP_AFTER / 2));
+        assert!(!goes_on(Reason::ProducerExists, GIVE_UP_AFTER));
     }
 }

@@ -77,7 +77,7 @@ async fn round(
 }
 
 /// Marks the routers whose broker is no longer registered, and removes them a lease later.
-async fn evict(shared: &SharedContext) -> Result<(), Refusal> {
+pub(super) async fn evict(shared: &SharedContext) -> Result<(), Refusal> {
     let replica = Replica::of(shared);
     let (mut suspects, mut gone) = (replica.state.read().routers.clone(), Vec::new());
     let has_evicted = suspects.iter().any(|router| router.evicted);

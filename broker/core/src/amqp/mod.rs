@@ -18,6 +18,7 @@ mod json;
 mod lanes;
 mod maintain;
 mod names;
+mod outage;
 mod plans;
 mod properties;
 mod queues;
@@ -41,10 +42,11 @@ pub(crate) use self::{
     names::{GENERATED, RESERVED, cleaned, generated_name, namespace_of, subscription, topic_of},
     plans::{Plan, not_default},
     queues::{
-        Stored, check_publish, find_stored, on_inboxes, register, unlisted, unregister_inboxes,
+        Stored, cached, check_publish, find_stored, on_inboxes, register, unlisted,
+        unregister_inboxes,
     },
     record::Copies,
-    replica::{Replica, read},
+    replica::{Lease, Replica, read, read_under},
     topology::{Destination, QueueEntry, Topology},
 };
 pub use self::{

@@ -14,14 +14,15 @@ use geminga_proto::{
 use super::{
     arguments::Definition,
     changes::change,
+    maintain::evict,
     names::{subscription, topic_of},
     plans::Plan,
     replica::{Replica, read},
-    topology::{Destination, Topology},
+    topology::{Destination, QueueEntry, Topology},
 };
 use crate::{
     auth::{Needs, Pass},
-    catalog::{State, Subscription, Topic},
+    catalog::{MetadataCache, State, Subscription, Topic},
     config::Mode,
     context::SharedContext,
     errors::Refusal,
@@ -42,7 +43,16 @@ impl Stored {
     }
 }
 
-/// Reads a queue from the store. An entry of that name is removed if its queue is gone, or its broker.
+/// The queue of an entry, if the cache has it.
+pub(crate) fn cached(cache: &MetadataCache, entry: &QueueEntry) -> Option<(Topic, Subscription)> {
+    let topic = cache.topic(entry.destination.id?).filter(|topic| !topic.deleting)?;
+    let found = cache.subscription(topic.id, &subscription())?;
+    (found.id.0 == entry.stored.subscription && found.state == State::Ready)
+        .then_some((topic, found))
+}
+
+/// Reads a queue from the store, or from the cache while the store is unavailable. An entry of that name is removed if its queue is
+/// gone, or its broker.
 ///
 /// # Errors
 /// An error of the metadata store.
@@ -53,16 +63,25 @@ pub(crate) async fn find_stored(
 ) -> Result<Option<Stored>, Refusal> {
     // The entry is read first, so a queue that does not match it is newer than it.
     let entry = read(shared, namespace, |topology| Ok(topology.queues.get(name).cloned())).await?;
-    let topic = shared
-        .catalog
-        .find_topic(&topic_of(namespace, name))
-        .await?
-        .filter(|topic| !topic.deleting);
-    let found = match &topic {
-        Some(topic) => shared.catalog.find_subscription(topic.id, &subscription()).await?,
-        None => None,
+    if entry.as_ref().is_some_and(|entry| entry.inbox.is_some()) {
+        // After a crash a client is back, and declares its exclusive queue again, before the next round of maintenance.
+        Box::pin(evict(shared)).await?;
+    }
+    let catalog = &shared.catalog;
+    let find = async {
+        let topic =
+            catalog.find_topic(&topic_of(namespace, name)).await?.filter(|topic| !topic.deleting);
+        let found = match &topic {
+            Some(topic) => catalog.find_subscription(topic.id, &subscription()).await?,
+            None => None,
+        };
+        Ok::<_, Refusal>((topic, found.filter(|found| found.state == State::Ready)))
     };
-    let found = found.filter(|found| found.state == State::Ready);
+    // A cached queue matches the entry, so it causes no change (MD2).
+    let seen = |cache: &MetadataCache| {
+        cached(cache, entry.as_ref()?).map(|(topic, found)| (Some(topic), Some(found)))
+    };
+    let (topic, found) = Box::pin(catalog.found_or_seen(find, seen)).await?;
     let ids =
         (topic.as_ref().map(|topic| topic.id.0), found.as_ref().map_or(0, |found| found.id.0));
     let stale = entry.filter(|entry| match &entry.inbox {

@@ -249,6 +249,16 @@ impl Delivered {
             body,
         }
     }
+
+    /// Adds the number of its earlier deliveries, as RabbitMQ's quorum queues do.
+    pub fn set_delivery_count(&mut self, earlier: u32) {
+        let Ok(mut properties) = Properties::decode(self.properties.clone()) else { return };
+        properties
+            .headers
+            .get_or_insert_default()
+            .set("x-delivery-count", Value::I64(earlier.into()));
+        self.properties = properties.encode();
+    }
 }
 
 /// The parts of the binary header.

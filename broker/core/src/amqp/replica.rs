@@ -2,7 +2,7 @@
 //!
 //! A broker registers as a router, and reads the topology's version at intervals. Once its copy has that version, it may route for
 //! a little less than a lease, counted from the moment at which it sent the read. So a router that has missed a change stops by
-//! itself within a lease of that change, and `changes` need wait no longer for it.
+//! itself within a lease of that change, and `changes` need wait no longer for it. Without the store it asks the other brokers (`outage`).
 
 use std::{
     collections::BTreeMap,
@@ -20,7 +20,7 @@ use geminga_metadata::{
 };
 use geminga_proto::{
     inbox::InboxAddress,
-    names::NamespaceName,
+    names::{NamespaceName, TopicName},
     reason::Reason,
     storage::v1::{AmqpRouters, amqp_routers::Router},
 };
@@ -32,7 +32,7 @@ use tokio::{
 };
 
 use super::{
-    changes, maintain,
+    changes, maintain, outage,
     topology::{Edit, FORMAT, Topology},
 };
 use crate::{
@@ -44,6 +44,14 @@ use crate::{
 /// The topology of a namespace that has no keys.
 static EMPTY: LazyLock<Topology> = LazyLock::new(Topology::default);
 
+/// Who has granted the lease under which a broker routes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Lease {
+    Store,
+    /// The other brokers, while the store is unavailable. No message may be dropped under it.
+    Brokers,
+}
+
 #[derive(Debug)]
 pub(crate) struct Replica {
     /// This run of the broker.
@@ -53,7 +61,7 @@ pub(crate) struct Replica {
     changed: watch::Sender<()>,
     /// Counts the times that this broker was evicted, and lost its exclusive queues.
     evictions: watch::Sender<u64>,
-    pub(super) is_started: AtomicBool,
+    is_started: AtomicBool,
     /// Serializes this broker's writes, since they all compare one key. True while the outcome of the last one is unknown.
     pub(super) writing: tokio::sync::Mutex<bool>,
     /// Exclusive queues that have ended, and may still have an entry.
@@ -69,7 +77,10 @@ pub(super) struct State {
     /// When the eviction of a router arrived here, by its instance.
     pub evicted_at: BTreeMap<Bytes, Instant>,
     pub topologies: BTreeMap<NamespaceName, Topology>,
-    lease_until: Option<Instant>,
+    store_lease_until: Option<Instant>,
+    pub brokers_lease_until: Option<Instant>,
+    /// The latest version that another broker has waited for here.
+    pub announced: Revision,
     /// No broker routes by a version below this one.
     pub applied: Revision,
     /// The broker is stopping, and routes no more.
@@ -218,10 +229,50 @@ impl Replica {
         }
     }
 
-    /// Whether the copy has every change that was answered.
+    pub(super) fn is_started(&self) -> bool {
+        self.is_started.load(Ordering::Relaxed)
+    }
+
+    /// With a lease, the copy has every change that was answered.
+    fn lease_in(&self, state: &State) -> Option<Lease> {
+        let now = Instant::now();
+        let lasts = |until: Option<Instant>| until.is_some_and(|until| now < until);
+        if state.has_left || !state.is_router(&self.instance) {
+            None
+        } else if lasts(state.store_lease_until) {
+            Some(Lease::Store)
+        } else {
+            (lasts(state.brokers_lease_until) && state.has_version(state.announced))
+                .then_some(Lease::Brokers)
+        }
+    }
+
+    /// Whether it has a lease from the store.
     pub(super) fn is_current(&self, state: &State) -> bool {
-        let has_lease = state.lease_until.is_some_and(|until| Instant::now() < until);
-        has_lease && !state.has_left && state.is_router(&self.instance)
+        self.lease_in(state) == Some(Lease::Store)
+    }
+
+    /// Sets the end of a lease that was asked for at `sent`. False if this broker is no router.
+    pub(super) fn extend_lease(
+        &self,
+        shared: &SharedContext,
+        sent: Instant,
+        end: fn(&mut State) -> &mut Option<Instant>,
+    ) -> bool {
+        let mut state = self.state.write();
+        // The copy is at least as new as the answer, so any eviction that it does not show came after `sent`.
+        if !state.is_router(&self.instance) {
+            return false;
+        }
+        *end(&mut state) = Some(sent + lease(shared) * 4 / 5);
+        drop(state);
+        self.changed.send_replace(());
+        true
+    }
+
+    /// Whether the broker of this inbox is a router. Until it is evicted, the inbox's connection may go on.
+    pub(super) fn has_router_of(&self, inbox: &TopicName) -> bool {
+        InboxAddress::of(inbox).is_some_and(|inbox| self.state.read().is_router(&inbox.instance()))
     }
 }
 
@@ -239,21 +290,37 @@ pub(crate) async fn read<T>(
     namespace: &NamespaceName,
     look: impl FnOnce(&Topology) -> Result<T, Refusal>,
 ) -> Result<T, Refusal> {
-    let replica = Replica::of(shared);
-    let is_current = replica.is_current(&replica.state.read());
-    if !is_current {
-        Box::pin(await_lease(shared)).await?;
-    }
-    let state = replica.state.read();
-    look(state.topology(namespace)?)
+    read_under(shared, namespace, look).await.map(|(found, _)| found)
 }
 
-async fn await_lease(shared: &SharedContext) -> Result<(), Refusal> {
+/// As [`read`], and also returns the lease.
+///
+/// # Errors
+/// As [`read`].
+pub(crate) async fn read_under<T>(
+    shared: &SharedContext,
+    namespace: &NamespaceName,
+    look: impl FnOnce(&Topology) -> Result<T, Refusal>,
+) -> Result<(T, Lease), Refusal> {
+    let replica = Replica::of(shared);
+    let held = replica.lease_in(&replica.state.read());
+    let held = match held {
+        Some(held) => held,
+        None => Box::pin(await_lease(shared)).await?,
+    };
+    let state = replica.state.read();
+    let found = look(state.topology(namespace)?)?;
+    Ok((found, held))
+}
+
+async fn await_lease(shared: &SharedContext) -> Result<Lease, Refusal> {
     shared.knows_queues().await?;
     Replica::start(shared);
     let replica = Replica::of(shared);
-    let current = replica.until(|state| replica.is_current(state));
-    timeout(shared.config.limits.unary_deadline, current).await.map_err(|_| outdated())
+    let granted = replica.until(|state| replica.lease_in(state).is_some());
+    timeout(shared.config.limits.unary_deadline, granted).await.map_err(|_| outdated())?;
+    let held = replica.lease_in(&replica.state.read());
+    Ok(held.unwrap_or(Lease::Brokers))
 }
 
 /// The time that others wait for this broker. It routes for four fifths of it, which allows for clocks of different speed.
@@ -273,6 +340,7 @@ async fn keep_lease(shared: SharedContext) {
             }
             Err(refusal) => {
                 tracing::debug!(%refusal, "failed to renew the AMQP routing lease; will retry");
+                Box::pin(outage::renew_by_brokers(&shared)).await;
                 sleep(lease / 20).await;
             }
         }
@@ -289,15 +357,8 @@ async fn renew(shared: &SharedContext) -> Result<(), Refusal> {
     let (_, found) = shared.catalog.store().get(&keys::amqp_routers()).await?;
     let version = found.map_or(Revision(0), |found| found.mod_revision);
     replica.until(|state| state.has_version(version)).await;
-    // The copy is at least as new as the read, so any eviction that it does not show came after `sent`.
-    let mut state = replica.state.write();
-    if !state.is_router(&replica.instance) {
-        return Err(outdated());
-    }
-    state.lease_until = Some(sent + lease(shared) * 4 / 5);
-    drop(state);
-    replica.changed.send_replace(());
-    Ok(())
+    let is_renewed = replica.extend_lease(shared, sent, |state| &mut state.store_lease_until);
+    if is_renewed { Ok(()) } else { Err(outdated()) }
 }
 
 async fn join(shared: &SharedContext) -> Result<(), Refusal> {

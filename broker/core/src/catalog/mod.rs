@@ -201,7 +201,7 @@ impl Catalog {
     /// Reads for clients. It uses the store, but falls back to the cache if the store does not answer, and at once while claims are
     /// provisional. So streams can open on loaded segments during any outage of the store. The result is a hint, and decides no
     /// change (MD2).
-    async fn found_or_seen<T>(
+    pub(crate) async fn found_or_seen<T>(
         &self,
         find: impl Future<Output = Result<T, Refusal>>,
         seen: impl Fn(&MetadataCache) -> Option<T>,

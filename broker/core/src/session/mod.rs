@@ -31,6 +31,7 @@ mod socket;
 mod topics;
 mod transactions;
 mod watch;
+mod write_buffer;
 
 use std::{sync::Arc, time::Duration};
 
@@ -57,6 +58,7 @@ pub use self::{
     schemas::{PulsarVersion, trace_schema_call},
     socket::Socket,
     transactions::*,
+    write_buffer::WriteBuffer,
 };
 use crate::{
     auth::ReadMetrics,
@@ -79,10 +81,10 @@ pub trait Protocol: Send + Sync + 'static {
     /// Serves one connection. The future must end by [`CoreHandle::drain_deadline`].
     fn serve(self: Arc<Self>, socket: Socket, accepted: Accepted) -> BoxFuture<'static, ()>;
 
-    /// Called when the broker stops, after the listener has closed and before the drain, so the core still serves every request. It
-    /// is for a protocol whose clients lose their unacknowledged work with the connection. The broker waits at most `within`.
-    fn close_connections(self: Arc<Self>, _within: Duration) -> BoxFuture<'static, ()> {
-        Box::pin(async {})
+    /// For a protocol whose clients lose their unacknowledged work with the connection. It is called when the broker stops, before the
+    /// drain, so the core still serves every request. If it returns a future, the listener closes, and the broker waits at most `within`.
+    fn close_connections(self: Arc<Self>, _within: Duration) -> Option<BoxFuture<'static, ()>> {
+        None
     }
 }
 

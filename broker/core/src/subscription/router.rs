@@ -63,6 +63,9 @@ type Routes = Vec<(TopicName, Vec<RoutedLetter>)>;
 pub trait DeadLetterRouter: Send + Sync + 'static {
     /// A letter that goes to no queue is dropped. After an error the same letters come again.
     fn route(&self, letters: Letters) -> BoxFuture<'static, Result<Routes, Refusal>>;
+
+    /// Whether this inbox, whose broker is not registered, may still have its client. Its letters then wait.
+    fn may_return(&self, inbox: &TopicName) -> bool;
 }
 
 /// The broker's router, once it is set.
@@ -79,7 +82,8 @@ pub(super) async fn route(shared: &SharedContext, letters: Letters) -> Result<()
         router.ok_or_else(|| Refusal::new(Reason::Busy, "the broker is still starting"))?;
     let producer = letters.producer.clone();
     let routes = router.route(letters).await?.into_iter();
-    let stores: Vec<_> = routes.map(|(to, copies)| store(shared, &producer, to, copies)).collect();
+    let stores: Vec<_> =
+        routes.map(|(to, copies)| store(shared, &*router, &producer, to, copies)).collect();
     let stored: Vec<_> = stream::iter(stores).buffer_unordered(TARGETS_AT_ONCE).collect().await;
     stored.into_iter().collect()
 }
@@ -87,11 +91,15 @@ pub(super) async fn route(shared: &SharedContext, letters: Letters) -> Result<()
 /// A queue that is gone takes nothing, and that is no error.
 async fn store(
     shared: &SharedContext,
+    router: &dyn DeadLetterRouter,
     producer: &str,
     to: TopicName,
     copies: Vec<RoutedLetter>,
 ) -> Result<(), Refusal> {
     match Box::pin(store_new(shared, producer, &to, &copies)).await {
+        Err(refusal) if refusal.fact("broker_unregistered").is_some() && router.may_return(&to) => {
+            Err(refusal)
+        }
         Err(refusal)
             if matches!(
                 refusal.reason,
@@ -130,7 +138,8 @@ async fn store_new(
             relay::ask(shared, id, verb).await?.producers.first().map_or(0, |one| one.sequence);
         (segment, left) = (Some(id), &left[left.partition_point(|copy| copy.number <= last)..]);
     }
-    let mut count = left.len();
+    // An inbox is not asked for its last sequence, and would store all of a batch that overlaps an earlier one.
+    let mut count = if segment.is_some() { left.len() } else { 1 };
     while !left.is_empty() {
         count = count.min(left.len());
         let refusal = match publish(shared, producer, (to, segment), batch_of(&left[..count])).await

@@ -35,7 +35,6 @@ use crate::{
         Kind,
         pb::{self, subscribe::Sharing},
     },
-    failure::is_transient,
     incoming::Held,
     router::Inbox,
     stream::{END_MAX, REOPEN_PAUSE},
@@ -166,7 +165,7 @@ impl Consumer {
                     Ok(reply) => self.on_reply(reply.reply).await?,
                     Err(refusal) => match self.successor.take() {
                         Some(stream) => self.continue_on(stream),
-                        None if self.is_reader() && is_transient(&refusal) => self.is_leaving = true,
+                        None if self.is_reader() && refusal.is_transient() => self.is_leaving = true,
                         None => return Err(refusal),
                     },
                 },

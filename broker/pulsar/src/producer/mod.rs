@@ -30,7 +30,7 @@ use crate::{
         Kind,
         pb::{self, ServerError},
     },
-    failure::{Failure, is_transient},
+    failure::Failure,
     incoming::Held,
     router::Inbox,
     schemas,
@@ -180,7 +180,7 @@ impl Producer {
                         return Ok(());
                     }
                     Ok(_) => {}
-                    Err(refusal) if is_transient(&refusal) => Box::pin(self.reopen()).await?,
+                    Err(refusal) if refusal.is_transient() => Box::pin(self.reopen()).await?,
                     Err(refusal) => return Err(refusal),
                 },
                 command = inbox.recv(), if !matches!(self.ending, Some(Ending::Disconnected)) => {
@@ -216,7 +216,7 @@ impl Producer {
             {
                 index.value_schema_id = match self.schema_header(version).await {
                     Ok(header) => header,
-                    Err(refusal) if is_transient(&refusal) => return Some(Ending::Reconnect),
+                    Err(refusal) if refusal.is_transient() => return Some(Ending::Reconnect),
                     Err(refusal) => return Some(Ending::Failed(send, refusal.into())),
                 };
             }

@@ -1,6 +1,8 @@
-//! Two brokers: a queue that moves, and a broker that stops.
+//! Two brokers: a queue that moves, a broker that stops, and an outage of the metadata store.
 
+use geminga_broker::config::KAFKA;
 use geminga_proto::admin::v1::DrainBrokerRequest;
+use tokio::{net::TcpStream, time::timeout};
 
 use super::*;
 
@@ -59,12 +61,19 @@ async fn stop_under_clients(broker: geminga_broker::Broker) {
     worker.ok(1, &prefetch(1)).await;
     worker.ok(1, &consumer("q")).await;
     assert_eq!(worker.deliveries(1, 1).await, ["1:acked"]);
+    let kafka = broker.kafka_address();
     let clients = async {
         assert_eq!(publisher.closed(0).await, 320);
+        // An error of another channel comes first, by more bytes than one pass reads.
+        publisher.send(2, &BasicQosOk {}).await;
+        publisher.write(&HEARTBEAT.repeat(40_000)).await;
         publisher.publish(1, "q", &["late"]).await;
         publisher.send(0, &ConnectionCloseOk {}).await;
         assert_eq!(publisher.closed(0).await, DISCONNECTED);
         while worker.counts(2, "q").await.expect("it is served").1 > 0 {}
+        if let Some(address) = kafka {
+            TcpStream::connect(address).await.expect("other protocols listen until the drain");
+        }
         worker.send(1, &ack(1)).await;
         assert_eq!(worker.closed(0).await, 320);
         assert!(worker.later.is_empty(), "{:?}", worker.later);
@@ -90,8 +99,52 @@ async fn a_stopping_broker_takes_the_last_acks_and_publishes_and_sends_its_clien
 
 #[tokio::test]
 async fn the_only_broker_also_takes_the_last_acks_and_publishes() {
-    let mut cluster = Cluster::start_with(listens).await;
+    let mut cluster = Cluster::start_with(|config| {
+        listens(config);
+        config.set_listener(ListenerConfig::new(KAFKA, ([127, 0, 0, 1], 0).into()));
+    })
+    .await;
     stop_under_clients(cluster.broker.take().expect("it runs")).await;
     cluster.start_broker(|settings| listens(&mut settings.broker)).await;
     assert_only_unacked_are_left(cluster.broker()).await;
+}
+
+#[tokio::test]
+async fn without_the_store_clients_connect_declare_publish_and_consume_and_no_message_is_dropped() {
+    let pair = Pair::start(listens).await;
+    let brokers = [pair.cluster.broker(), &pair.other];
+    let bind =
+        QueueBind { queue: "q".into(), exchange: "amq.fanout".into(), ..QueueBind::default() };
+    let round = async || {
+        for broker in brokers {
+            let mut wire = Wire::to(broker).await;
+            wire.ok(1, &queue("q")).await;
+            wire.ok(1, &bind).await;
+            wire.ok(1, &ConfirmSelect::default()).await;
+            let to_all = BasicPublish { exchange: "amq.fanout".into(), ..to("") };
+            wire.write(&message(1, &to_all, &Properties::default(), "x")).await;
+            assert_eq!(wire.confirmed(1, 1).await, Ok(true));
+            wire.ok(1, &consumer("q")).await;
+            assert_eq!(wire.deliveries(1, 1).await, ["1:x"]);
+            wire.send(1, &ack(1)).await;
+            wire.ok(0, &ConnectionClose::default()).await;
+        }
+    };
+    round().await;
+    let mut wire = Wire::to(&pair.other).await;
+    wire.ok(1, &ConfirmSelect::default()).await;
+    pair.cluster.store.set_partitioned(true);
+    let until_nacked = async {
+        for number in 1..u64::MAX {
+            wire.publish(1, "nowhere", &["x"]).await;
+            if !wire.confirmed(1, number).await.expect("an answer") {
+                break;
+            }
+        }
+    };
+    timeout(TIMEOUT, until_nacked).await.expect("the lease of the store ends");
+    let mandatory = BasicPublish { mandatory: true, ..to("nowhere") };
+    wire.write(&message(1, &mandatory, &Properties::default(), "back")).await;
+    assert_eq!(wire.next(1, &[BasicReturn::ID]).await.expect("returned").body, "back");
+    round().await;
 }

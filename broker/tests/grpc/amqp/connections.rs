@@ -1,6 +1,9 @@
 //! Logging in, bad input, heartbeats and backpressure.
 
+use std::time::Duration;
+
 use bytes::BytesMut;
+use geminga_proto::access::Principal;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -51,6 +54,33 @@ async fn a_token_is_the_password_and_each_action_needs_its_grant() {
         |token: String| ConnectionUpdateSecret { new_secret: token.into(), ..Default::default() };
     app.ok(0, &secret(cluster.user("app", &[]).await)).await;
     assert_eq!(app.call(0, &secret(ADMIN_TOKEN.into())).await, Err(530), "another principal");
+}
+
+#[tokio::test]
+async fn a_connection_ends_with_its_token_unless_it_has_renewed_that() {
+    let cluster = Cluster::start_with(|config| {
+        on(config);
+        listens(config);
+        config.limits.keepalive_interval = Duration::from_secs(1);
+    })
+    .await;
+    let lasting = cluster.user("app", &["manage public/default"]).await;
+    let app = Principal::parse("user:app").expect("a principal");
+    let made = cluster.admin().await.create_token(&app, Some(Duration::from_secs(6))).await;
+    let login = Login::plain(&made.expect("made").token);
+    let mut expiring = Wire::connect(cluster.broker(), login.clone()).await.expect("connected");
+    let mut renewed = Wire::connect(cluster.broker(), login).await.expect("connected");
+    renewed.ok(1, &queue("q")).await;
+    renewed.publish(1, "q", &["held", "later"]).await;
+    renewed.ok(1, &prefetch(1)).await;
+    renewed.ok(1, &consumer("q")).await;
+    assert_eq!(renewed.deliveries(1, 1).await, ["1:held"]);
+    renewed
+        .ok(0, &ConnectionUpdateSecret { new_secret: lasting.into(), ..Default::default() })
+        .await;
+    assert_eq!(expiring.closed(0).await, 320);
+    renewed.send(1, &ack(1)).await;
+    assert_eq!(renewed.deliveries(1, 1).await, ["2:later"]);
 }
 
 #[tokio::test]
@@ -141,11 +171,16 @@ async fn a_silent_client_gets_heartbeats_and_then_loses_its_connection_and_its_m
 
 #[tokio::test]
 async fn a_publisher_is_blocked_while_its_messages_cannot_be_stored_and_loses_none() {
+    // Below and above the bytes at which its connection is no longer read.
+    tokio::join!(Box::pin(publish_without_bookies(1)), Box::pin(publish_without_bookies(1 << 20)));
+}
+
+async fn publish_without_bookies(bytes: usize) {
     let (cluster, mut wire) = start().await;
     wire.ok(1, &queue("q")).await;
     wire.ok(1, &ConfirmSelect::default()).await;
     cluster.cut_bookies_off(true);
-    let body = "x".repeat(1 << 20);
+    let body = "x".repeat(bytes);
     wire.publish(1, "q", &[body.as_str(); 8]).await;
     wire.next(0, &[ConnectionBlocked::ID]).await.expect("blocked");
     assert!(wire.later.is_empty(), "nothing is confirmed");

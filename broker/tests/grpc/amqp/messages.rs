@@ -102,6 +102,41 @@ async fn a_new_prefetch_applies_to_a_running_consumer_only_for_py_amqp() {
 }
 
 #[tokio::test]
+async fn a_message_goes_to_the_higher_consumer_and_after_its_timeout_to_the_other_with_a_count() {
+    let (_cluster, mut wire) = start().await;
+    let quorum =
+        [("x-queue-type", Value::text("quorum")), ("x-consumer-timeout", Value::I32(1_000))];
+    wire.ok(1, &QueueDeclare { arguments: table(&quorum), ..queue("q") }).await;
+    let higher = table(&[("x-priority", Value::I8(1))]);
+    wire.ok(1, &BasicConsume { arguments: higher, ..consumer("q") }).await;
+    wire.ok(2, &BasicConsume { no_ack: true, ..consumer("q") }).await;
+    wire.publish(2, "q", &["a"]).await;
+    let first = wire.next(1, &[BasicDeliver::ID]).await.expect("a delivery");
+    assert_eq!(first.properties.headers, None);
+    assert_eq!(wire.closed(1).await, 406);
+    let headers =
+        wire.next(2, &[BasicDeliver::ID]).await.expect("it comes again").properties.headers;
+    let count = headers.and_then(|headers| headers.get("x-delivery-count")?.as_integer());
+    assert!(count >= Some(1), "{count:?}");
+}
+
+#[tokio::test]
+async fn a_queue_with_a_name_of_the_servers_can_be_declared_again_but_not_created() {
+    let (_cluster, mut wire) = start().await;
+    for exclusive in [false, true] {
+        let unnamed = QueueDeclare { exclusive, ..queue("") };
+        let Ok(Method::QueueDeclareOk(declared)) = wire.call(1, &unnamed).await else {
+            panic!("not declared")
+        };
+        let again = QueueDeclare { queue: declared.queue, ..unnamed };
+        wire.ok(1, &again).await;
+        wire.ok(1, &QueueDelete::default()).await;
+        assert_eq!(wire.call(1, &again).await, Err(403));
+        wire.reopen(1).await;
+    }
+}
+
+#[tokio::test]
 async fn a_transaction_holds_publishes_and_acks_back_until_its_commit() {
     let (_cluster, mut wire) = start().await;
     wire.ok(1, &queue("q")).await;

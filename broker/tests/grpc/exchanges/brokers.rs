@@ -6,8 +6,8 @@ use geminga_broker::{BrokerConfig, amqp::Outcome};
 use tokio::time::timeout;
 
 use super::{
-    binding, bodies, code, connect, direct, durable, exclusive, message, numbers, publish,
-    publish_numbers, receive,
+    binding, bodies, code, connect, direct, durable, exclusive, numbers, publish, publish_numbers,
+    receive,
 };
 use crate::harness::{Cluster, Pair, TIMEOUT, eventually};
 
@@ -44,13 +44,8 @@ async fn an_exclusive_queue_is_locked_and_reached_everywhere_until_its_connectio
         assert_eq!(code(other.delete_queue(&name, false, false).await), 405);
         if closes {
             owner.close().await;
-            assert!(
-                other
-                    .publish(&message("amq.direct", "k", ""))
-                    .await
-                    .expect("accepted")
-                    .is_unroutable()
-            );
+            assert_eq!(code(other.find_queue(&name).await), 404);
+            assert_eq!(publish(&other, "amq.direct", "k").await, Outcome::Unroutable);
         }
         drop(owner);
         eventually("its name is free", async || code(other.find_queue(&name).await) == 404).await;
@@ -82,4 +77,18 @@ async fn a_broker_that_is_cut_off_routes_nothing_by_its_old_bindings_and_loses_i
     assert_eq!(outcome, Outcome::Stored);
     let lost = timeout(TIMEOUT, there.lost()).await.expect("its connection must close");
     assert_eq!(code::<()>(Err(lost)), 320);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_crash_a_client_can_declare_its_exclusive_queue_again_at_once() {
+    let short = |config: &mut BrokerConfig| config.lease_ttl = Duration::from_secs(2);
+    let mut cluster = Cluster::start_with(short).await;
+    let before = connect(cluster.broker()).await;
+    before.declare_queue(exclusive("pidbox")).await.expect("declared");
+    before.bind(binding("amq.fanout", "pidbox", "")).await.expect("bound");
+    cluster.kill().await;
+    cluster.start_broker(|settings| short(&mut settings.broker)).await;
+    let host = connect(cluster.broker()).await;
+    host.declare_queue(exclusive("pidbox")).await.expect("its name is free");
+    assert_eq!(publish(&host, "amq.fanout", "").await, Outcome::Unroutable);
 }

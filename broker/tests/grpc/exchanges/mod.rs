@@ -198,6 +198,7 @@ async fn an_exchange_has_the_grants_of_its_name_and_repeating_a_declaration_need
     assert_eq!(code(shop.declare_exchange(direct("orders")).await), 200);
     assert_eq!(publish(&shop, "orders", "k").await, Outcome::Stored);
     let private = shop.declare_queue(exclusive("")).await.expect("declared").name;
+    shop.declare_queue(exclusive("mine.replies")).await.expect("declared");
     let to_secret = [
         ("x-dead-letter-exchange", Value::text("")),
         ("x-dead-letter-routing-key", Value::text("secret")),
@@ -212,11 +213,12 @@ async fn an_exchange_has_the_grants_of_its_name_and_repeating_a_declaration_need
         code(shop.delete_queue("secret", false, false).await),
         code(shop.purge("secret").await),
         code(shop.declare_queue(durable("other", &[])).await),
+        code(shop.declare_queue(exclusive("other")).await),
         code(shop.declare_queue(durable("mine", &to_secret)).await),
         code(
             shop.declare_exchange(ExchangeDeclaration { arguments: alternate, ..direct("mine") })
                 .await,
         ),
     ];
-    assert_eq!(refusals, [403; 10]);
+    assert_eq!(refusals, [403; 11]);
 }

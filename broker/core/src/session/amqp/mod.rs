@@ -23,6 +23,7 @@ use super::{Call, Session};
 use crate::{
     amqp::{self, Plan, Replica, Topology},
     auth::{Authorized, Needs},
+    catalog::MetadataCache,
     context::SharedContext,
     errors::Refusal,
     limits::Tenant,
@@ -77,7 +78,9 @@ impl Session {
             );
             let exists = async {
                 shared.knows_queues().await?;
-                shared.catalog.namespace(&namespace).await.map(drop)
+                let find = async { shared.catalog.namespace(&namespace).await.map(drop) };
+                let seen = |cache: &MetadataCache| (cache.topics_in(&namespace)? > 0).then_some(());
+                shared.catalog.found_or_seen(find, seen).await
             };
             self.administer(&Needs(vec![needs]), exists).await?;
             Replica::start(shared);

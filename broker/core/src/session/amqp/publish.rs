@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{Session, VirtualHost};
 use crate::{
-    amqp::{self, Confirm, Copies, Destination, Message, Named, Sender},
+    amqp::{self, Confirm, Copies, Destination, Lease, Message, Named, Sender},
     errors::Refusal,
 };
 
@@ -17,9 +17,9 @@ impl VirtualHost {
     /// `expiration`, `CC` or `BCC`; METADATA_UNAVAILABLE.
     pub async fn publish(&self, message: &Message) -> Result<Confirm, Refusal> {
         let session = self.session();
-        let (copies, queues) = session.counted(self.route(&session, message).await)?;
+        let (copies, routed) = session.counted(self.route(&session, message).await)?;
         let sender = Sender(&session.connection, &self.0.tenant);
-        session.counted(amqp::enqueue(&self.0.shared, sender, (message, &copies), queues).await)
+        session.counted(amqp::enqueue(&self.0.shared, sender, (message, &copies), routed).await)
     }
 
     /// The checks of [`Self::publish`], for a message that waits for its transaction's commit.
@@ -36,22 +36,22 @@ impl VirtualHost {
         &self,
         session: &Session,
         message: &Message,
-    ) -> Result<(Copies, Vec<Arc<Destination>>), Refusal> {
+    ) -> Result<(Copies, (Vec<Arc<Destination>>, Lease)), Refusal> {
         let (shared, namespace, host) = (&self.0.shared, &self.0.namespace, self.0.name.as_str());
         let (pass, to) = (session.connection.pass(), (namespace, message.exchange.as_str()));
         amqp::check_publish(shared, pass, to, &[])?;
         let copies = Copies::of(message.properties.headers.as_ref())?;
-        let queues = self.read(|topology| {
+        let routed = amqp::read_under(shared, namespace, |topology| {
             if topology.exchange(&message.exchange, host)?.stored.internal {
                 let exchange = Named::exchange(&message.exchange, host);
                 return Err(amqp::forbidden(format!("cannot publish to internal {exchange}")));
             }
             Ok(topology.route(message, &copies, |key| amqp::unlisted(shared, namespace, key)))
         });
-        let queues = queues.await?;
+        let (queues, lease) = routed.await?;
         if message.exchange.is_empty() {
             amqp::check_publish(shared, pass, to, &queues)?;
         }
-        Ok((copies, queues))
+        Ok((copies, (queues, lease)))
     }
 }

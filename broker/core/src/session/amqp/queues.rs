@@ -54,6 +54,8 @@ pub struct Queue {
     pub kind: SubscriptionType,
     /// A rejected message becomes a dead letter. Otherwise it must be accepted, which drops it.
     pub dead_letters: bool,
+    /// A redelivered message gets the header `x-delivery-count`.
+    pub counts_deliveries: bool,
     auto_delete: bool,
     /// The inbox of direct reply-to, which no other value keeps.
     _replies: Option<Arc<Inbox>>,
@@ -68,6 +70,7 @@ impl Queue {
             segments: 1,
             kind: SubscriptionType::Shared,
             dead_letters: definition.dead_letter_exchange().is_some(),
+            counts_deliveries: false,
             auto_delete: definition.declared.auto_delete,
             _replies: None,
         }
@@ -82,6 +85,7 @@ impl Queue {
             kind: subscription.settings.r#type(),
             // Another protocol's subscription has a dead-letter topic.
             dead_letters: definition.is_none() || subscription.flags.routes_dead_letters,
+            counts_deliveries: definition.as_ref().is_some_and(Definition::is_quorum),
             auto_delete: definition.is_some_and(|definition| definition.declared.auto_delete),
             subscription: subscription.name,
             _replies: None,
@@ -165,8 +169,31 @@ impl VirtualHost {
             if asked.name.starts_with(REPLY_TO) {
                 return self.find_queue(&asked.name).await;
             }
+            if asked.name.starts_with(GENERATED)
+                && let Some(found) = self.find(&asked.name).await?
+            {
+                return self.declare_generated(&found, &asked).await;
+            }
             Ok(self.declare_queue_with(asked, None).await?.0)
         })
+    }
+
+    /// A client cannot create a queue with a name of the server's, but may declare the one that has it.
+    async fn declare_generated(
+        &self,
+        found: &Found,
+        asked: &QueueDeclaration,
+    ) -> Result<Declared, Refusal> {
+        let queue = Named::queue(&asked.name, &self.0.name);
+        let current = match found {
+            Found::Own(own) => own.definition.clone(),
+            Found::Stored(stored) => stored.definition().ok_or_else(|| queue.reserved())?,
+        };
+        if current.declared.exclusive != asked.exclusive {
+            return Err(queue.locked());
+        }
+        current.agrees(asked, &self.0.name)?;
+        Ok(Declared::new(&asked.name, self.counts(found, true).await?))
     }
 
     /// Checks a declaration without looking at what exists.
@@ -217,7 +244,13 @@ impl VirtualHost {
 
     async fn declare_exclusive(&self, definition: Definition) -> Result<(Declared, bool), Refusal> {
         let (_turn, name) = (self.0.declaring.lock().await, definition.declared.name.as_str());
-        let found = if name.is_empty() { None } else { self.find(name).await? };
+        let found = if name.is_empty() {
+            None
+        } else {
+            // It gets what is published to that name.
+            self.check(self.on(Action::Consume, name))?;
+            self.find(name).await?
+        };
         let (queue, is_new) = match found {
             Some(Found::Stored(_)) => return Err(Named::queue(name, &self.0.name).locked()),
             Some(Found::Own(queue)) => {
@@ -403,20 +436,9 @@ impl VirtualHost {
         if self.own(name).is_some() {
             return Ok(None);
         }
-        let entry = |topology: &Topology| {
-            Ok(topology
-                .queues
-                .get(name)
-                .map(|entry| (entry.destination.id, entry.stored.subscription)))
-        };
-        let Some((Some(topic), id)) = self.read(entry).await? else { return Ok(None) };
-        let cache = &self.0.shared.metadata_cache;
-        let found =
-            cache.subscription(topic, &amqp::subscription()).filter(|found| found.id.0 == id);
-        Ok(cache
-            .topic(topic)
-            .zip(found)
-            .map(|(topic, found)| Queue::of_subscription(name, topic, found)))
+        let entry = self.read(|topology| Ok(topology.queues.get(name).cloned())).await?;
+        let found = entry.and_then(|entry| amqp::cached(&self.0.shared.metadata_cache, &entry));
+        Ok(found.map(|(topic, found)| Queue::of_subscription(name, topic, found)))
     }
 
     /// The subscription that `TOPIC:SUBSCRIPTION` names, unless a queue has that name.

@@ -1,0 +1,112 @@
+//! The bytes that wait for a socket. Small pieces are copied together, so that many frames share a system call; large ones are not copied.
+
+use std::{
+    collections::VecDeque,
+    io::{self, IoSlice},
+    pin::Pin,
+    task::{Context, Poll, ready},
+};
+
+use bytes::{Buf, Bytes, BytesMut};
+use tokio::io::AsyncWrite;
+
+/// A smaller piece costs less to copy than to write as a slice of its own.
+const COPIED_BELOW_BYTES: usize = 2 << 10;
+const TAIL_BYTES_MIN: usize = 4 << 10;
+const TAIL_BYTES_MAX: usize = 64 << 10;
+const SLICES_MAX: usize = 128;
+
+/// The output of a connection. Its owner limits its size.
+#[derive(Debug, Default)]
+pub struct WriteBuffer {
+    chunks: VecDeque<Bytes>,
+    chunk_bytes: usize,
+    /// The bytes after the chunks.
+    tail: BytesMut,
+    written: u64,
+    needs_flush: bool,
+}
+
+impl WriteBuffer {
+    /// The number of bytes that wait.
+    #[inline]
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.chunk_bytes + self.tail.len()
+    }
+
+    /// All bytes that the socket has taken.
+    #[inline]
+    #[must_use]
+    pub fn written(&self) -> u64 {
+        self.written
+    }
+
+    /// The end of the buffer, to append to.
+    #[inline]
+    pub fn tail(&mut self) -> &mut BytesMut {
+        if self.tail.len() >= TAIL_BYTES_MAX {
+            self.cut_tail();
+        }
+        if self.tail.capacity() < TAIL_BYTES_MIN / 16 {
+            self.tail.reserve(TAIL_BYTES_MIN);
+        }
+        &mut self.tail
+    }
+
+    /// Appends `part`, which must be a slice of `whole`.
+    #[inline]
+    pub fn put_part(&mut self, whole: &Bytes, part: &[u8]) {
+        if part.len() < COPIED_BELOW_BYTES {
+            return self.tail.extend_from_slice(part);
+        }
+        self.cut_tail();
+        self.chunk_bytes += part.len();
+        self.chunks.push_back(whole.slice_ref(part));
+    }
+
+    fn cut_tail(&mut self) {
+        self.chunk_bytes += self.tail.len();
+        self.chunks.push_back(self.tail.split().freeze());
+    }
+
+    /// Ready when everything is written and flushed.
+    pub fn poll_write(
+        &mut self,
+        context: &mut Context<'_>,
+        socket: &mut (impl AsyncWrite + Unpin),
+    ) -> Poll<io::Result<()>> {
+        while self.bytes() > 0 {
+            let written = if self.chunks.is_empty() {
+                ready!(Pin::new(&mut *socket).poll_write(context, &self.tail))?
+            } else {
+                let parts = self.chunks.iter().map(|chunk| &chunk[..]).chain([&self.tail[..]]);
+                let slices: Vec<IoSlice<'_>> = parts.take(SLICES_MAX).map(IoSlice::new).collect();
+                ready!(Pin::new(&mut *socket).poll_write_vectored(context, &slices))?
+            };
+            if written == 0 {
+                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+            }
+            self.advance(written);
+        }
+        if self.needs_flush {
+            ready!(Pin::new(socket).poll_flush(context))?;
+            self.needs_flush = false;
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn advance(&mut self, mut written: usize) {
+        self.written += written as u64;
+        self.needs_flush = true;
+        self.chunk_bytes = self.chunk_bytes.saturating_sub(written);
+        while let Some(chunk) = self.chunks.front_mut() {
+            if written < chunk.len() {
+                return chunk.advance(written);
+            }
+            written -= chunk.len();
+            self.chunks.pop_front();
+        }
+        self.tail.advance(written);
+    }
+}
