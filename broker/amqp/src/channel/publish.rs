@@ -24,7 +24,7 @@ use crate::{
 /// A channel's publishes count as waiting when none has been answered for this long.
 const STALLED_AFTER: Duration = Duration::from_secs(1);
 
-/// Notices that a channel's publishes are not being stored, so that its client is told that it is blocked.
+/// Notices that a channel's publishes are not being stored, so that its client gets `connection.blocked`.
 #[derive(Default)]
 pub(super) struct Stall {
     begins_at: Option<Instant>,
