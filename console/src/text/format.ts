@@ -45,7 +45,10 @@ export const heldBy = (name: string) => name.replace('HELD_BY_', '').toLowerCase
 /** `SUBSCRIPTION_TYPE_KEY_SHARED` becomes `key-shared`. */
 export const word = (name: string) =>
   name
-    .replace(/^(SUBSCRIPTION_(TYPE|START)|BACKLOG_ACTION|TRANSACTION_STATE|SCHEMA_(VALIDATION|MODE)|COMPATIBILITY|PARTITIONER)_/, '')
+    .replace(
+      /^(SUBSCRIPTION_(TYPE|START)|BACKLOG_ACTION|TRANSACTION_STATE|SCHEMA_(VALIDATION|MODE)|COMPATIBILITY|PARTITIONER)_/,
+      '',
+    )
     .toLowerCase()
     .replaceAll('_', '-');
 export const typeOf = (name = 'UNSPECIFIED') => word(name.replace('UNSPECIFIED', 'EXCLUSIVE'));

@@ -148,7 +148,15 @@ export function MessageDetail({
           )}
           <CopyAs
             small
-            of={() => ({ 'Print it': command('topic peek', [topic], { segment, from: offset, count: 1, output: 'json', decode: !!decoded_value }) })}
+            of={() => ({
+              'Print it': command('topic peek', [topic], {
+                segment,
+                from: offset,
+                count: 1,
+                output: 'json',
+                decode: !!decoded_value,
+              }),
+            })}
           />
           {linked && <Link href={messagePath(topic, segment, offset)}>Permalink</Link>}
         </div>

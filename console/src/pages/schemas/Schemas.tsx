@@ -33,7 +33,11 @@ export function NamespaceSchemas({ namespace }: { namespace: string }) {
   });
   function body() {
     if (!mayRead) return <NotGranted role="view" scope={namespace} />;
-    return subject ? <Subject key={subject} namespace={namespace} subject={subject} /> : <Subjects namespace={namespace} id={id} />;
+    return subject ? (
+      <Subject key={subject} namespace={namespace} subject={subject} />
+    ) : (
+      <Subjects namespace={namespace} id={id} />
+    );
   }
   return (
     <Page title={subject || (id ? `Schema ${id}` : `Schemas of ${namespace}`)} crumbs={crumbs} actions={<CopyAs of={commands} />}>
@@ -68,7 +72,8 @@ function Subjects({ namespace, id }: { namespace: string; id: number }) {
 
 /** The subjects of a topic's keys and values. */
 export function TopicSchemas({ namespace, name }: { namespace: string; name: string }) {
-  const latest = (subject_prefix: string) => withQuery(registryPath(namespace), { subject_prefix, latest_only: true, page_size: 1 });
+  const latest = (subject_prefix: string) =>
+    withQuery(registryPath(namespace), { subject_prefix, latest_only: true, page_size: 1 });
   const subjects = [`${name}-key`, `${name}-value`];
   // A listing is not refused for a subject that does not exist. Of those with one prefix, the shortest comes first.
   const [keys, values] = [usePoll<SchemaVersions>(latest(`${name}-key`)), usePoll<SchemaVersions>(latest(`${name}-value`))];
