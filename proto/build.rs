@@ -29,6 +29,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     fs::write(out.join("geminga_descriptor.bin"), prost::Message::encode_to_vec(&descriptors))?;
     tonic_prost_build::configure()
         .bytes(".")
+        .btree_map(".geminga.storage.v1.Broker")
         .btree_map(".geminga.storage.v1.KafkaTopic")
         .btree_map(".geminga.v1.PulsarSchema")
         .skip_debug([".geminga.admin.v1.CreateTokenResponse"])

@@ -112,6 +112,22 @@ const (
 	ReasonTxnConflict Reason = "TXN_CONFLICT"
 	// ReasonTooManyTransactions: The tenant has reached its limit of open transactions.
 	ReasonTooManyTransactions Reason = "TOO_MANY_TRANSACTIONS"
+	// ReasonSubjectNotFound: The subject has no versions in the namespace's schema registry.
+	ReasonSubjectNotFound Reason = "SUBJECT_NOT_FOUND"
+	// ReasonSchemaNotFound: The namespace's registry has no such schema, or the subject has no such version.
+	ReasonSchemaNotFound Reason = "SCHEMA_NOT_FOUND"
+	// ReasonInvalidSchema: The schema cannot be parsed, exceeds a limit, or refers to a version that does not exist.
+	ReasonInvalidSchema Reason = "INVALID_SCHEMA"
+	// ReasonIncompatibleSchema: The schema breaks the subject's compatibility mode; the message says which change breaks which reader.
+	ReasonIncompatibleSchema Reason = "INCOMPATIBLE_SCHEMA"
+	// ReasonSchemaInUse: Another schema refers to the version, so it was not deleted.
+	ReasonSchemaInUse Reason = "SCHEMA_IN_USE"
+	// ReasonSchemaChangeRefused: The subject's mode or the state of its versions does not allow this change.
+	ReasonSchemaChangeRefused Reason = "SCHEMA_CHANGE_REFUSED"
+	// ReasonTooManySchemas: The namespace's schema registry has reached its size limit.
+	ReasonTooManySchemas Reason = "TOO_MANY_SCHEMAS"
+	// ReasonSchemaViolation: The topic validates messages, and a value names no version of its subject or does not match it; nothing of the batch was stored.
+	ReasonSchemaViolation Reason = "SCHEMA_VIOLATION"
 )
 
 var reasons = map[Reason]reasonFacts{
@@ -168,4 +184,12 @@ var reasons = map[Reason]reasonFacts{
 	ReasonTxnFenced:            {codes.FailedPrecondition, RetryNever, "The transactional id has a newer holder.", "Stop this instance, and give each running instance its own transactional id."},
 	ReasonTxnConflict:          {codes.Aborted, RetryNever, "A message is settled already, or an ack of it is pending in a transaction.", "Abort the transaction that this ack belongs to, if any; messages that remain unsettled are redelivered."},
 	ReasonTooManyTransactions:  {codes.ResourceExhausted, RetrySafe, "The tenant has reached its limit of open transactions.", "End transactions sooner, abort abandoned ones, or change the policy: geminga txn ls, geminga policy set."},
+	ReasonSubjectNotFound:      {codes.NotFound, RetryNever, "The subject has no versions in the namespace's schema registry.", "List the subjects, or register a schema: geminga schema ls, geminga schema add."},
+	ReasonSchemaNotFound:       {codes.NotFound, RetryNever, "The namespace's registry has no such schema, or the subject has no such version.", "Check the namespace, since each has its own ids, and list the versions: geminga schema ls."},
+	ReasonInvalidSchema:        {codes.InvalidArgument, RetryNever, "The schema cannot be parsed, exceeds a limit, or refers to a version that does not exist.", "Correct what the message names, and register the schemas that it refers to first."},
+	ReasonIncompatibleSchema:   {codes.FailedPrecondition, RetryNever, "The schema breaks the subject's compatibility mode; the message says which change breaks which reader.", "Change the schema, use another subject, or change the mode: geminga schema config."},
+	ReasonSchemaInUse:          {codes.FailedPrecondition, RetryNever, "Another schema refers to the version, so it was not deleted.", "Delete the versions that refer to it first."},
+	ReasonSchemaChangeRefused:  {codes.FailedPrecondition, RetryNever, "The subject's mode or the state of its versions does not allow this change.", "Do what the message names first, such as changing the mode: geminga schema config."},
+	ReasonTooManySchemas:       {codes.ResourceExhausted, RetryNever, "The namespace's schema registry has reached its size limit.", "Delete unused versions permanently, or use another namespace: geminga schema rm."},
+	ReasonSchemaViolation:      {codes.InvalidArgument, RetryNever, "The topic validates messages, and a value names no version of its subject or does not match it; nothing of the batch was stored.", "Publish with a registered schema, or change the policy: geminga schema add, geminga policy set."},
 }

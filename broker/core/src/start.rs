@@ -183,7 +183,10 @@ impl Core {
             config: config.clone(),
             instance: random.uuid(),
             own_address,
-            addresses: ports.iter().map(|(name, port)| (*name, port.advertised.clone())).collect(),
+            addresses: ports
+                .iter()
+                .map(|(name, port)| ((*name).to_owned(), port.advertised.clone()))
+                .collect(),
             address: advertised,
             started_at_ms: clock.now().0,
             updates,

@@ -68,19 +68,23 @@ async fn keys_and_values_in_both_forms_are_shown_and_searched_as_json_and_publis
     assert_eq!((peeked[3].get("decoded"), peeked[4].get("decoded")), (None, None));
 
     let search = format!("{TOPIC}/search");
-    for (conditions, expected) in [
+    let from = json!({"offset": 0});
+    for (mut conditions, expected) in [
         (json!({"json_path": "$.n", "json_value": "42"}), vec![0, 4]),
         (json!({"text": ":7}"}), vec![1]),
         (json!({"key": "ab"}), vec![0]),
         (json!({"key": "a"}), vec![]),
     ] {
+        conditions["from"] = from.clone();
         assert_eq!(
             offsets(&ok(&cluster, &search, conditions.clone()).await),
             expected,
             "{conditions}"
         );
     }
-    let found = ok(&cluster, &search, json!({"shown_bytes_max": 6})).await["messages"][0].take();
+    let found =
+        ok(&cluster, &search, json!({"from": from, "shown_bytes_max": 6})).await["messages"][0]
+            .take();
     assert_eq!(
         (&found["decoded_value"]["json"], &found["json_bytes"]),
         (&json!("{\"n\":4"), &json!(8))
@@ -93,11 +97,11 @@ async fn keys_and_values_in_both_forms_are_shown_and_searched_as_json_and_publis
 
 #[tokio::test]
 async fn a_page_ends_inside_a_batch_whose_json_is_large_and_the_next_one_has_the_rest() {
-    let fields = json!([{"name": "n".repeat(1_000), "type": "int"}]);
+    let fields = json!([{"name": "n".repeat(500), "type": "int"}]);
     let item = json!({"type": "record", "name": "Item", "fields": fields});
     let cluster = start(json!({"type": "array", "items": item})).await;
-    // A block of 3,000 items, and the array's end: 3 MB of JSON.
-    let value = framed(1, &[&[0xf0_u8, 0x2e][..], &[0; 3_001]].concat());
+    // A block of 6,000 items, and the array's end: 3 MB of JSON.
+    let value = framed(1, &[&[0xe0_u8, 0x5d][..], &[0; 6_001]].concat());
     let messages = vec![json!({"value_base64": value}); 4];
     ok(&cluster, &format!("{TOPIC}/messages"), json!({"messages": messages})).await;
 

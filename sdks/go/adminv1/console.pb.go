@@ -904,7 +904,7 @@ func (x *CoursePoint) GetLag() *Lag {
 	return nil
 }
 
-// A message matches if it meets every condition that is given.
+// A message matches if it meets every condition that is given. A key or value that names a schema also matches by its JSON.
 type SearchMessagesRequest struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Topic       string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
@@ -1140,7 +1140,12 @@ type FoundMessage struct {
 	ValueBytes uint64 `protobuf:"varint,8,opt,name=value_bytes,json=valueBytes,proto3" json:"value_bytes,omitempty"`
 	Cut        bool   `protobuf:"varint,9,opt,name=cut,proto3" json:"cut,omitempty"`
 	// Why it cannot be decoded; such a message matches only a search without conditions.
-	Undecodable   string `protobuf:"bytes,10,opt,name=undecodable,proto3" json:"undecodable,omitempty"`
+	Undecodable string `protobuf:"bytes,10,opt,name=undecodable,proto3" json:"undecodable,omitempty"`
+	// Present for a key or value that names a registered schema. The JSON is truncated as the bytes are.
+	DecodedKey   *gemingav1.Decoded `protobuf:"bytes,11,opt,name=decoded_key,json=decodedKey,proto3" json:"decoded_key,omitempty"`
+	DecodedValue *gemingav1.Decoded `protobuf:"bytes,12,opt,name=decoded_value,json=decodedValue,proto3" json:"decoded_value,omitempty"`
+	// The size of the value's whole JSON.
+	JsonBytes     uint64 `protobuf:"varint,13,opt,name=json_bytes,json=jsonBytes,proto3" json:"json_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1243,6 +1248,27 @@ func (x *FoundMessage) GetUndecodable() string {
 		return x.Undecodable
 	}
 	return ""
+}
+
+func (x *FoundMessage) GetDecodedKey() *gemingav1.Decoded {
+	if x != nil {
+		return x.DecodedKey
+	}
+	return nil
+}
+
+func (x *FoundMessage) GetDecodedValue() *gemingav1.Decoded {
+	if x != nil {
+		return x.DecodedValue
+	}
+	return nil
+}
+
+func (x *FoundMessage) GetJsonBytes() uint64 {
+	if x != nil {
+		return x.JsonBytes
+	}
+	return 0
 }
 
 type PreviewSeekRequest struct {
@@ -2069,7 +2095,7 @@ var File_geminga_admin_v1_console_proto protoreflect.FileDescriptor
 
 const file_geminga_admin_v1_console_proto_rawDesc = "" +
 	"\n" +
-	"\x1egeminga/admin/v1/console.proto\x12\x10geminga.admin.v1\x1a\x17geminga/v1/common.proto\x1a\x1bgeminga/v1/subscriber.proto\"*\n" +
+	"\x1egeminga/admin/v1/console.proto\x12\x10geminga.admin.v1\x1a\x17geminga/v1/common.proto\x1a\x18geminga/v1/schemas.proto\x1a\x1bgeminga/v1/subscriber.proto\"*\n" +
 	"\x12ListActionsRequest\x12\x14\n" +
 	"\x05scope\x18\x01 \x01(\tR\x05scope\"L\n" +
 	"\x13ListActionsResponse\x12\x18\n" +
@@ -2160,7 +2186,7 @@ const file_geminga_admin_v1_console_proto_rawDesc = "" +
 	"\vnext_offset\x18\x04 \x01(\x04R\n" +
 	"nextOffset\x12+\n" +
 	"\x11searched_messages\x18\x05 \x01(\x04R\x10searchedMessages\x12%\n" +
-	"\x0esearched_bytes\x18\x06 \x01(\x04R\rsearchedBytes\"\xf5\x02\n" +
+	"\x0esearched_bytes\x18\x06 \x01(\x04R\rsearchedBytes\"\x84\x04\n" +
 	"\fFoundMessage\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x04R\x06offset\x12&\n" +
 	"\x0fpublish_time_ms\x18\x02 \x01(\x04R\rpublishTimeMs\x12#\n" +
@@ -2173,7 +2199,12 @@ const file_geminga_admin_v1_console_proto_rawDesc = "" +
 	"valueBytes\x12\x10\n" +
 	"\x03cut\x18\t \x01(\bR\x03cut\x12 \n" +
 	"\vundecodable\x18\n" +
-	" \x01(\tR\vundecodableB\x10\n" +
+	" \x01(\tR\vundecodable\x124\n" +
+	"\vdecoded_key\x18\v \x01(\v2\x13.geminga.v1.DecodedR\n" +
+	"decodedKey\x128\n" +
+	"\rdecoded_value\x18\f \x01(\v2\x13.geminga.v1.DecodedR\fdecodedValue\x12\x1d\n" +
+	"\n" +
+	"json_bytes\x18\r \x01(\x04R\tjsonBytesB\x10\n" +
 	"\x0e_event_time_msB\x06\n" +
 	"\x04_keyB\b\n" +
 	"\x06_value\"\x9f\x01\n" +
@@ -2320,6 +2351,7 @@ var file_geminga_admin_v1_console_proto_goTypes = []any{
 	(gemingav1.SubscriptionType)(0),    // 26: geminga.v1.SubscriptionType
 	(*gemingav1.ReadFrom)(nil),         // 27: geminga.v1.ReadFrom
 	(*gemingav1.Header)(nil),           // 28: geminga.v1.Header
+	(*gemingav1.Decoded)(nil),          // 29: geminga.v1.Decoded
 }
 var file_geminga_admin_v1_console_proto_depIdxs = []int32{
 	0,  // 0: geminga.admin.v1.ListTopicActivityRequest.order:type_name -> geminga.admin.v1.TopicOrder
@@ -2334,34 +2366,36 @@ var file_geminga_admin_v1_console_proto_depIdxs = []int32{
 	27, // 9: geminga.admin.v1.SearchMessagesRequest.from:type_name -> geminga.v1.ReadFrom
 	14, // 10: geminga.admin.v1.SearchMessagesResponse.messages:type_name -> geminga.admin.v1.FoundMessage
 	28, // 11: geminga.admin.v1.FoundMessage.headers:type_name -> geminga.v1.Header
-	27, // 12: geminga.admin.v1.PreviewSeekRequest.to:type_name -> geminga.v1.ReadFrom
-	17, // 13: geminga.admin.v1.PreviewSeekResponse.segments:type_name -> geminga.admin.v1.SeekEffect
-	18, // 14: geminga.admin.v1.ListDeadLettersRequest.filter:type_name -> geminga.admin.v1.DeadLetterFilter
-	21, // 15: geminga.admin.v1.ListDeadLettersResponse.letters:type_name -> geminga.admin.v1.DeadLetter
-	14, // 16: geminga.admin.v1.DeadLetter.message:type_name -> geminga.admin.v1.FoundMessage
-	18, // 17: geminga.admin.v1.ReplayDeadLettersRequest.filter:type_name -> geminga.admin.v1.DeadLetterFilter
-	18, // 18: geminga.admin.v1.DiscardDeadLettersRequest.filter:type_name -> geminga.admin.v1.DeadLetterFilter
-	2,  // 19: geminga.admin.v1.Console.ListActions:input_type -> geminga.admin.v1.ListActionsRequest
-	4,  // 20: geminga.admin.v1.Console.ListTopicActivity:input_type -> geminga.admin.v1.ListTopicActivityRequest
-	7,  // 21: geminga.admin.v1.Console.ListLag:input_type -> geminga.admin.v1.ListLagRequest
-	12, // 22: geminga.admin.v1.Console.SearchMessages:input_type -> geminga.admin.v1.SearchMessagesRequest
-	15, // 23: geminga.admin.v1.Console.PreviewSeek:input_type -> geminga.admin.v1.PreviewSeekRequest
-	19, // 24: geminga.admin.v1.Console.ListDeadLetters:input_type -> geminga.admin.v1.ListDeadLettersRequest
-	22, // 25: geminga.admin.v1.Console.ReplayDeadLetters:input_type -> geminga.admin.v1.ReplayDeadLettersRequest
-	24, // 26: geminga.admin.v1.Console.DiscardDeadLetters:input_type -> geminga.admin.v1.DiscardDeadLettersRequest
-	3,  // 27: geminga.admin.v1.Console.ListActions:output_type -> geminga.admin.v1.ListActionsResponse
-	5,  // 28: geminga.admin.v1.Console.ListTopicActivity:output_type -> geminga.admin.v1.ListTopicActivityResponse
-	8,  // 29: geminga.admin.v1.Console.ListLag:output_type -> geminga.admin.v1.ListLagResponse
-	13, // 30: geminga.admin.v1.Console.SearchMessages:output_type -> geminga.admin.v1.SearchMessagesResponse
-	16, // 31: geminga.admin.v1.Console.PreviewSeek:output_type -> geminga.admin.v1.PreviewSeekResponse
-	20, // 32: geminga.admin.v1.Console.ListDeadLetters:output_type -> geminga.admin.v1.ListDeadLettersResponse
-	23, // 33: geminga.admin.v1.Console.ReplayDeadLetters:output_type -> geminga.admin.v1.ReplayDeadLettersResponse
-	25, // 34: geminga.admin.v1.Console.DiscardDeadLetters:output_type -> geminga.admin.v1.DiscardDeadLettersResponse
-	27, // [27:35] is the sub-list for method output_type
-	19, // [19:27] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	29, // 12: geminga.admin.v1.FoundMessage.decoded_key:type_name -> geminga.v1.Decoded
+	29, // 13: geminga.admin.v1.FoundMessage.decoded_value:type_name -> geminga.v1.Decoded
+	27, // 14: geminga.admin.v1.PreviewSeekRequest.to:type_name -> geminga.v1.ReadFrom
+	17, // 15: geminga.admin.v1.PreviewSeekResponse.segments:type_name -> geminga.admin.v1.SeekEffect
+	18, // 16: geminga.admin.v1.ListDeadLettersRequest.filter:type_name -> geminga.admin.v1.DeadLetterFilter
+	21, // 17: geminga.admin.v1.ListDeadLettersResponse.letters:type_name -> geminga.admin.v1.DeadLetter
+	14, // 18: geminga.admin.v1.DeadLetter.message:type_name -> geminga.admin.v1.FoundMessage
+	18, // 19: geminga.admin.v1.ReplayDeadLettersRequest.filter:type_name -> geminga.admin.v1.DeadLetterFilter
+	18, // 20: geminga.admin.v1.DiscardDeadLettersRequest.filter:type_name -> geminga.admin.v1.DeadLetterFilter
+	2,  // 21: geminga.admin.v1.Console.ListActions:input_type -> geminga.admin.v1.ListActionsRequest
+	4,  // 22: geminga.admin.v1.Console.ListTopicActivity:input_type -> geminga.admin.v1.ListTopicActivityRequest
+	7,  // 23: geminga.admin.v1.Console.ListLag:input_type -> geminga.admin.v1.ListLagRequest
+	12, // 24: geminga.admin.v1.Console.SearchMessages:input_type -> geminga.admin.v1.SearchMessagesRequest
+	15, // 25: geminga.admin.v1.Console.PreviewSeek:input_type -> geminga.admin.v1.PreviewSeekRequest
+	19, // 26: geminga.admin.v1.Console.ListDeadLetters:input_type -> geminga.admin.v1.ListDeadLettersRequest
+	22, // 27: geminga.admin.v1.Console.ReplayDeadLetters:input_type -> geminga.admin.v1.ReplayDeadLettersRequest
+	24, // 28: geminga.admin.v1.Console.DiscardDeadLetters:input_type -> geminga.admin.v1.DiscardDeadLettersRequest
+	3,  // 29: geminga.admin.v1.Console.ListActions:output_type -> geminga.admin.v1.ListActionsResponse
+	5,  // 30: geminga.admin.v1.Console.ListTopicActivity:output_type -> geminga.admin.v1.ListTopicActivityResponse
+	8,  // 31: geminga.admin.v1.Console.ListLag:output_type -> geminga.admin.v1.ListLagResponse
+	13, // 32: geminga.admin.v1.Console.SearchMessages:output_type -> geminga.admin.v1.SearchMessagesResponse
+	16, // 33: geminga.admin.v1.Console.PreviewSeek:output_type -> geminga.admin.v1.PreviewSeekResponse
+	20, // 34: geminga.admin.v1.Console.ListDeadLetters:output_type -> geminga.admin.v1.ListDeadLettersResponse
+	23, // 35: geminga.admin.v1.Console.ReplayDeadLetters:output_type -> geminga.admin.v1.ReplayDeadLettersResponse
+	25, // 36: geminga.admin.v1.Console.DiscardDeadLetters:output_type -> geminga.admin.v1.DiscardDeadLettersResponse
+	29, // [29:37] is the sub-list for method output_type
+	21, // [21:29] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_geminga_admin_v1_console_proto_init() }

@@ -33,6 +33,9 @@ const (
 	// A Kafka record batch, magic 2, as its producer sent it. It cannot be published through this API, and is delivered only if it
 	// cannot be converted to the native format.
 	PayloadFormat_PAYLOAD_FORMAT_KAFKA_V2 PayloadFormat = 2
+	// A Pulsar message or batch as its producer sent it, from the checksum's magic number on. It is delivered only to a reader that
+	// asks for it, or if it cannot be converted to the native format, as when it is encrypted. Since feature level 13.
+	PayloadFormat_PAYLOAD_FORMAT_PULSAR PayloadFormat = 3
 )
 
 // Enum value maps for PayloadFormat.
@@ -41,11 +44,13 @@ var (
 		0: "PAYLOAD_FORMAT_UNSPECIFIED",
 		1: "PAYLOAD_FORMAT_NATIVE",
 		2: "PAYLOAD_FORMAT_KAFKA_V2",
+		3: "PAYLOAD_FORMAT_PULSAR",
 	}
 	PayloadFormat_value = map[string]int32{
 		"PAYLOAD_FORMAT_UNSPECIFIED": 0,
 		"PAYLOAD_FORMAT_NATIVE":      1,
 		"PAYLOAD_FORMAT_KAFKA_V2":    2,
+		"PAYLOAD_FORMAT_PULSAR":      3,
 	}
 )
 
@@ -240,6 +245,9 @@ const (
 	// As Kafka's Java client does: the segment's number is (murmur2(key) & 0x7fffffff) modulo the number of segments. Such a topic
 	// can gain segments. Since feature level 9.
 	Partitioner_PARTITIONER_KAFKA Partitioner = 1
+	// As Pulsar's Java client does: (the key's String.hashCode() & 0x7fffffff) modulo the number of segments. A key that is not UTF-8
+	// is read as Latin-1. Such a topic can gain segments. Since feature level 13.
+	Partitioner_PARTITIONER_PULSAR Partitioner = 2
 )
 
 // Enum value maps for Partitioner.
@@ -247,10 +255,12 @@ var (
 	Partitioner_name = map[int32]string{
 		0: "PARTITIONER_UNSPECIFIED",
 		1: "PARTITIONER_KAFKA",
+		2: "PARTITIONER_PULSAR",
 	}
 	Partitioner_value = map[string]int32{
 		"PARTITIONER_UNSPECIFIED": 0,
 		"PARTITIONER_KAFKA":       1,
+		"PARTITIONER_PULSAR":      2,
 	}
 )
 
@@ -395,6 +405,58 @@ func (x BacklogAction) Number() protoreflect.EnumNumber {
 // Deprecated: Use BacklogAction.Descriptor instead.
 func (BacklogAction) EnumDescriptor() ([]byte, []int) {
 	return file_geminga_v1_common_proto_rawDescGZIP(), []int{6}
+}
+
+// One value that fails the check refuses its batch. Null values always pass.
+type SchemaValidation int32
+
+const (
+	SchemaValidation_SCHEMA_VALIDATION_UNSPECIFIED SchemaValidation = 0 // off
+	// Each value names a version of the subject.
+	SchemaValidation_SCHEMA_VALIDATION_ID SchemaValidation = 1
+	// Each value also matches that version's schema.
+	SchemaValidation_SCHEMA_VALIDATION_PAYLOAD SchemaValidation = 2
+)
+
+// Enum value maps for SchemaValidation.
+var (
+	SchemaValidation_name = map[int32]string{
+		0: "SCHEMA_VALIDATION_UNSPECIFIED",
+		1: "SCHEMA_VALIDATION_ID",
+		2: "SCHEMA_VALIDATION_PAYLOAD",
+	}
+	SchemaValidation_value = map[string]int32{
+		"SCHEMA_VALIDATION_UNSPECIFIED": 0,
+		"SCHEMA_VALIDATION_ID":          1,
+		"SCHEMA_VALIDATION_PAYLOAD":     2,
+	}
+)
+
+func (x SchemaValidation) Enum() *SchemaValidation {
+	p := new(SchemaValidation)
+	*p = x
+	return p
+}
+
+func (x SchemaValidation) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (SchemaValidation) Descriptor() protoreflect.EnumDescriptor {
+	return file_geminga_v1_common_proto_enumTypes[7].Descriptor()
+}
+
+func (SchemaValidation) Type() protoreflect.EnumType {
+	return &file_geminga_v1_common_proto_enumTypes[7]
+}
+
+func (x SchemaValidation) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use SchemaValidation.Descriptor instead.
+func (SchemaValidation) EnumDescriptor() ([]byte, []int) {
+	return file_geminga_v1_common_proto_rawDescGZIP(), []int{7}
 }
 
 // A position in a topic: `offset` is dense, 64-bit, per segment, assigned at append.
@@ -637,7 +699,10 @@ type RecordIndex struct {
 	HasKey []bool `protobuf:"varint,2,rep,packed,name=has_key,json=hasKey,proto3" json:"has_key,omitempty"`
 	// The earliest time at which shared subscriptions deliver the record, in milliseconds since the Unix epoch; 0 means at once, and
 	// empty means that no record is delayed. Exclusive and failover subscriptions guarantee order, and ignore the delay.
-	DeliverAtMs   []uint64 `protobuf:"varint,3,rep,packed,name=deliver_at_ms,json=deliverAtMs,proto3" json:"deliver_at_ms,omitempty"`
+	DeliverAtMs []uint64 `protobuf:"varint,3,rep,packed,name=deliver_at_ms,json=deliverAtMs,proto3" json:"deliver_at_ms,omitempty"`
+	// Only for a Pulsar batch, whose values do not name their schema: the header `__value_schema_id` that readers of other formats get
+	// with each value. At most 64 bytes. Since feature level 13.
+	ValueSchemaId []byte `protobuf:"bytes,4,opt,name=value_schema_id,json=valueSchemaId,proto3" json:"value_schema_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -689,6 +754,13 @@ func (x *RecordIndex) GetHasKey() []bool {
 func (x *RecordIndex) GetDeliverAtMs() []uint64 {
 	if x != nil {
 		return x.DeliverAtMs
+	}
+	return nil
+}
+
+func (x *RecordIndex) GetValueSchemaId() []byte {
+	if x != nil {
+		return x.ValueSchemaId
 	}
 	return nil
 }
@@ -1146,8 +1218,12 @@ type Policies struct {
 	TransactionTimeoutMsMax *uint64 `protobuf:"varint,19,opt,name=transaction_timeout_ms_max,json=transactionTimeoutMsMax,proto3,oneof" json:"transaction_timeout_ms_max,omitempty"`
 	// Maximum open transactions per tenant; can be set on the cluster or a tenant.
 	TransactionsMax *uint64 `protobuf:"varint,20,opt,name=transactions_max,json=transactionsMax,proto3,oneof" json:"transactions_max,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The check of published values against the subject TOPIC-value. Since feature level 13.
+	SchemaValidation *SchemaValidation `protobuf:"varint,22,opt,name=schema_validation,json=schemaValidation,proto3,enum=geminga.v1.SchemaValidation,oneof" json:"schema_validation,omitempty"`
+	// 1: a Pulsar producer's repeated sequence ids are stored once. 0 or absent: they are not compared. Since feature level 13.
+	Deduplication *uint64 `protobuf:"varint,21,opt,name=deduplication,proto3,oneof" json:"deduplication,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Policies) Reset() {
@@ -1320,6 +1396,20 @@ func (x *Policies) GetTransactionsMax() uint64 {
 	return 0
 }
 
+func (x *Policies) GetSchemaValidation() SchemaValidation {
+	if x != nil && x.SchemaValidation != nil {
+		return *x.SchemaValidation
+	}
+	return SchemaValidation_SCHEMA_VALIDATION_UNSPECIFIED
+}
+
+func (x *Policies) GetDeduplication() uint64 {
+	if x != nil && x.Deduplication != nil {
+		return *x.Deduplication
+	}
+	return 0
+}
+
 var File_geminga_v1_common_proto protoreflect.FileDescriptor
 
 const file_geminga_v1_common_proto_rawDesc = "" +
@@ -1345,11 +1435,12 @@ const file_geminga_v1_common_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\";\n" +
 	"\vRecordBatch\x12,\n" +
-	"\arecords\x18\x01 \x03(\v2\x12.geminga.v1.RecordR\arecords\"e\n" +
+	"\arecords\x18\x01 \x03(\v2\x12.geminga.v1.RecordR\arecords\"\x8d\x01\n" +
 	"\vRecordIndex\x12\x19\n" +
 	"\bkey_hash\x18\x01 \x03(\aR\akeyHash\x12\x17\n" +
 	"\ahas_key\x18\x02 \x03(\bR\x06hasKey\x12\"\n" +
-	"\rdeliver_at_ms\x18\x03 \x03(\x04R\vdeliverAtMs\"b\n" +
+	"\rdeliver_at_ms\x18\x03 \x03(\x04R\vdeliverAtMs\x12&\n" +
+	"\x0fvalue_schema_id\x18\x04 \x01(\fR\rvalueSchemaId\"b\n" +
 	"\tOwnerHint\x12\x18\n" +
 	"\asegment\x18\x01 \x01(\rR\asegment\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12!\n" +
@@ -1376,7 +1467,7 @@ const file_geminga_v1_common_proto_rawDesc = "" +
 	"\x14SubscriptionSettings\x120\n" +
 	"\x04type\x18\x01 \x01(\x0e2\x1c.geminga.v1.SubscriptionTypeR\x04type\x12-\n" +
 	"\x05retry\x18\x02 \x01(\v2\x17.geminga.v1.RetryPolicyR\x05retry\x12\x19\n" +
-	"\blease_ms\x18\x03 \x01(\x04R\aleaseMs\"\x8b\v\n" +
+	"\blease_ms\x18\x03 \x01(\x04R\aleaseMs\"\xae\f\n" +
 	"\bPolicies\x12-\n" +
 	"\x10offload_after_ms\x18\x01 \x01(\x04H\x00R\x0eoffloadAfterMs\x88\x01\x01\x123\n" +
 	"\x13offload_above_bytes\x18\x02 \x01(\x04H\x01R\x11offloadAboveBytes\x88\x01\x01\x12'\n" +
@@ -1400,7 +1491,9 @@ const file_geminga_v1_common_proto_rawDesc = "" +
 	"topics_max\x18\x11 \x01(\x04H\x10R\ttopicsMax\x88\x01\x01\x123\n" +
 	"\x13compact_after_bytes\x18\x12 \x01(\x04H\x11R\x11compactAfterBytes\x88\x01\x01\x12@\n" +
 	"\x1atransaction_timeout_ms_max\x18\x13 \x01(\x04H\x12R\x17transactionTimeoutMsMax\x88\x01\x01\x12.\n" +
-	"\x10transactions_max\x18\x14 \x01(\x04H\x13R\x0ftransactionsMax\x88\x01\x01B\x13\n" +
+	"\x10transactions_max\x18\x14 \x01(\x04H\x13R\x0ftransactionsMax\x88\x01\x01\x12N\n" +
+	"\x11schema_validation\x18\x16 \x01(\x0e2\x1c.geminga.v1.SchemaValidationH\x14R\x10schemaValidation\x88\x01\x01\x12)\n" +
+	"\rdeduplication\x18\x15 \x01(\x04H\x15R\rdeduplication\x88\x01\x01B\x13\n" +
 	"\x11_offload_after_msB\x16\n" +
 	"\x14_offload_above_bytesB\x10\n" +
 	"\x0e_delete_lag_msB\x0f\n" +
@@ -1420,11 +1513,14 @@ const file_geminga_v1_common_proto_rawDesc = "" +
 	"\v_topics_maxB\x16\n" +
 	"\x14_compact_after_bytesB\x1d\n" +
 	"\x1b_transaction_timeout_ms_maxB\x13\n" +
-	"\x11_transactions_max*g\n" +
+	"\x11_transactions_maxB\x14\n" +
+	"\x12_schema_validationB\x10\n" +
+	"\x0e_deduplication*\x82\x01\n" +
 	"\rPayloadFormat\x12\x1e\n" +
 	"\x1aPAYLOAD_FORMAT_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15PAYLOAD_FORMAT_NATIVE\x10\x01\x12\x1b\n" +
-	"\x17PAYLOAD_FORMAT_KAFKA_V2\x10\x02*=\n" +
+	"\x17PAYLOAD_FORMAT_KAFKA_V2\x10\x02\x12\x19\n" +
+	"\x15PAYLOAD_FORMAT_PULSAR\x10\x03*=\n" +
 	"\x05Codec\x12\x15\n" +
 	"\x11CODEC_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tCODEC_LZ4\x10\x01\x12\x0e\n" +
@@ -1439,10 +1535,11 @@ const file_geminga_v1_common_proto_rawDesc = "" +
 	"\fROUTE_DIRECT\x10\x01\x12\x0f\n" +
 	"\vROUTE_RELAY\x10\x02\x12\x0e\n" +
 	"\n" +
-	"ROUTE_AUTO\x10\x03*A\n" +
+	"ROUTE_AUTO\x10\x03*Y\n" +
 	"\vPartitioner\x12\x1b\n" +
 	"\x17PARTITIONER_UNSPECIFIED\x10\x00\x12\x15\n" +
-	"\x11PARTITIONER_KAFKA\x10\x01*\xb6\x01\n" +
+	"\x11PARTITIONER_KAFKA\x10\x01\x12\x16\n" +
+	"\x12PARTITIONER_PULSAR\x10\x02*\xb6\x01\n" +
 	"\x10SubscriptionType\x12!\n" +
 	"\x1dSUBSCRIPTION_TYPE_UNSPECIFIED\x10\x00\x12\x1f\n" +
 	"\x1bSUBSCRIPTION_TYPE_EXCLUSIVE\x10\x01\x12\x1e\n" +
@@ -1453,7 +1550,11 @@ const file_geminga_v1_common_proto_rawDesc = "" +
 	"\x1aBACKLOG_ACTION_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15BACKLOG_ACTION_REJECT\x10\x01\x12\x17\n" +
 	"\x13BACKLOG_ACTION_HOLD\x10\x02\x12\x1f\n" +
-	"\x1bBACKLOG_ACTION_EVICT_OLDEST\x10\x03b\x06proto3"
+	"\x1bBACKLOG_ACTION_EVICT_OLDEST\x10\x03*n\n" +
+	"\x10SchemaValidation\x12!\n" +
+	"\x1dSCHEMA_VALIDATION_UNSPECIFIED\x10\x00\x12\x18\n" +
+	"\x14SCHEMA_VALIDATION_ID\x10\x01\x12\x1d\n" +
+	"\x19SCHEMA_VALIDATION_PAYLOAD\x10\x02b\x06proto3"
 
 var (
 	file_geminga_v1_common_proto_rawDescOnce sync.Once
@@ -1467,7 +1568,7 @@ func file_geminga_v1_common_proto_rawDescGZIP() []byte {
 	return file_geminga_v1_common_proto_rawDescData
 }
 
-var file_geminga_v1_common_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
+var file_geminga_v1_common_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
 var file_geminga_v1_common_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_geminga_v1_common_proto_goTypes = []any{
 	(PayloadFormat)(0),           // 0: geminga.v1.PayloadFormat
@@ -1477,37 +1578,39 @@ var file_geminga_v1_common_proto_goTypes = []any{
 	(Partitioner)(0),             // 4: geminga.v1.Partitioner
 	(SubscriptionType)(0),        // 5: geminga.v1.SubscriptionType
 	(BacklogAction)(0),           // 6: geminga.v1.BacklogAction
-	(*MessageId)(nil),            // 7: geminga.v1.MessageId
-	(*Record)(nil),               // 8: geminga.v1.Record
-	(*Header)(nil),               // 9: geminga.v1.Header
-	(*RecordBatch)(nil),          // 10: geminga.v1.RecordBatch
-	(*RecordIndex)(nil),          // 11: geminga.v1.RecordIndex
-	(*OwnerHint)(nil),            // 12: geminga.v1.OwnerHint
-	(*KeyRange)(nil),             // 13: geminga.v1.KeyRange
-	(*SegmentInfo)(nil),          // 14: geminga.v1.SegmentInfo
-	(*Layout)(nil),               // 15: geminga.v1.Layout
-	(*GoAway)(nil),               // 16: geminga.v1.GoAway
-	(*RetryPolicy)(nil),          // 17: geminga.v1.RetryPolicy
-	(*SubscriptionSettings)(nil), // 18: geminga.v1.SubscriptionSettings
-	(*Policies)(nil),             // 19: geminga.v1.Policies
-	nil,                          // 20: geminga.v1.Record.HeadersEntry
+	(SchemaValidation)(0),        // 7: geminga.v1.SchemaValidation
+	(*MessageId)(nil),            // 8: geminga.v1.MessageId
+	(*Record)(nil),               // 9: geminga.v1.Record
+	(*Header)(nil),               // 10: geminga.v1.Header
+	(*RecordBatch)(nil),          // 11: geminga.v1.RecordBatch
+	(*RecordIndex)(nil),          // 12: geminga.v1.RecordIndex
+	(*OwnerHint)(nil),            // 13: geminga.v1.OwnerHint
+	(*KeyRange)(nil),             // 14: geminga.v1.KeyRange
+	(*SegmentInfo)(nil),          // 15: geminga.v1.SegmentInfo
+	(*Layout)(nil),               // 16: geminga.v1.Layout
+	(*GoAway)(nil),               // 17: geminga.v1.GoAway
+	(*RetryPolicy)(nil),          // 18: geminga.v1.RetryPolicy
+	(*SubscriptionSettings)(nil), // 19: geminga.v1.SubscriptionSettings
+	(*Policies)(nil),             // 20: geminga.v1.Policies
+	nil,                          // 21: geminga.v1.Record.HeadersEntry
 }
 var file_geminga_v1_common_proto_depIdxs = []int32{
-	20, // 0: geminga.v1.Record.headers:type_name -> geminga.v1.Record.HeadersEntry
-	9,  // 1: geminga.v1.Record.more_headers:type_name -> geminga.v1.Header
-	8,  // 2: geminga.v1.RecordBatch.records:type_name -> geminga.v1.Record
-	13, // 3: geminga.v1.SegmentInfo.keys:type_name -> geminga.v1.KeyRange
-	14, // 4: geminga.v1.Layout.segments:type_name -> geminga.v1.SegmentInfo
+	21, // 0: geminga.v1.Record.headers:type_name -> geminga.v1.Record.HeadersEntry
+	10, // 1: geminga.v1.Record.more_headers:type_name -> geminga.v1.Header
+	9,  // 2: geminga.v1.RecordBatch.records:type_name -> geminga.v1.Record
+	14, // 3: geminga.v1.SegmentInfo.keys:type_name -> geminga.v1.KeyRange
+	15, // 4: geminga.v1.Layout.segments:type_name -> geminga.v1.SegmentInfo
 	4,  // 5: geminga.v1.Layout.partitioner:type_name -> geminga.v1.Partitioner
-	12, // 6: geminga.v1.GoAway.owner:type_name -> geminga.v1.OwnerHint
+	13, // 6: geminga.v1.GoAway.owner:type_name -> geminga.v1.OwnerHint
 	5,  // 7: geminga.v1.SubscriptionSettings.type:type_name -> geminga.v1.SubscriptionType
-	17, // 8: geminga.v1.SubscriptionSettings.retry:type_name -> geminga.v1.RetryPolicy
+	18, // 8: geminga.v1.SubscriptionSettings.retry:type_name -> geminga.v1.RetryPolicy
 	6,  // 9: geminga.v1.Policies.backlog_action:type_name -> geminga.v1.BacklogAction
-	10, // [10:10] is the sub-list for method output_type
-	10, // [10:10] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	7,  // 10: geminga.v1.Policies.schema_validation:type_name -> geminga.v1.SchemaValidation
+	11, // [11:11] is the sub-list for method output_type
+	11, // [11:11] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_geminga_v1_common_proto_init() }
@@ -1522,7 +1625,7 @@ func file_geminga_v1_common_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_geminga_v1_common_proto_rawDesc), len(file_geminga_v1_common_proto_rawDesc)),
-			NumEnums:      7,
+			NumEnums:      8,
 			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   0,

@@ -31,6 +31,9 @@ const (
 	AccessMode_ACCESS_MODE_EXCLUSIVE AccessMode = 2
 	// Like exclusive, but connected producers are fenced. Needs a producer name.
 	AccessMode_ACCESS_MODE_EXCLUSIVE_WITH_FENCING AccessMode = 3
+	// Like exclusive, but the open waits for its turn instead of being refused. A pong before `PublishOpened` says that it waits. Since
+	// feature level 13.
+	AccessMode_ACCESS_MODE_WAIT_FOR_EXCLUSIVE AccessMode = 4
 )
 
 // Enum value maps for AccessMode.
@@ -40,12 +43,14 @@ var (
 		1: "ACCESS_MODE_SHARED",
 		2: "ACCESS_MODE_EXCLUSIVE",
 		3: "ACCESS_MODE_EXCLUSIVE_WITH_FENCING",
+		4: "ACCESS_MODE_WAIT_FOR_EXCLUSIVE",
 	}
 	AccessMode_value = map[string]int32{
 		"ACCESS_MODE_UNSPECIFIED":            0,
 		"ACCESS_MODE_SHARED":                 1,
 		"ACCESS_MODE_EXCLUSIVE":              2,
 		"ACCESS_MODE_EXCLUSIVE_WITH_FENCING": 3,
+		"ACCESS_MODE_WAIT_FOR_EXCLUSIVE":     4,
 	}
 )
 
@@ -94,7 +99,9 @@ type Batch struct {
 	// The batch is stored only if it gets this offset. Otherwise it is refused, with the offset that it would have had.
 	ExpectedOffset *uint64 `protobuf:"varint,11,opt,name=expected_offset,json=expectedOffset,proto3,oneof" json:"expected_offset,omitempty"`
 	// The transaction that the batch belongs to; empty: none. Not for named producers. Since feature level 12.
-	Txn           string `protobuf:"bytes,12,opt,name=txn,proto3" json:"txn,omitempty"`
+	Txn string `protobuf:"bytes,12,opt,name=txn,proto3" json:"txn,omitempty"`
+	// With `OpenPublish.unique_name`: at most 64 bytes that a later stream of this name gets back. Since feature level 13.
+	Checkpoint    []byte `protobuf:"bytes,13,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -211,6 +218,13 @@ func (x *Batch) GetTxn() string {
 		return x.Txn
 	}
 	return ""
+}
+
+func (x *Batch) GetCheckpoint() []byte {
+	if x != nil {
+		return x.Checkpoint
+	}
+	return nil
 }
 
 type PublishRequest struct {
@@ -451,8 +465,12 @@ type OpenPublish struct {
 	FeatureLevel uint32 `protobuf:"varint,11,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
 	// Refuse a missing topic, even if its namespace allows automatic creation.
 	TopicMustExist bool `protobuf:"varint,12,opt,name=topic_must_exist,json=topicMustExist,proto3" json:"topic_must_exist,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Instead of `producer_name`, for a client whose own sequence numbers are arbitrary: refused while a producer of this name is
+	// connected. The producer is a named one if it is exclusive or the policy `deduplication` is on, and else a session. Exclusive access
+	// fences the producers that had it before. Since feature level 13.
+	UniqueName    string `protobuf:"bytes,13,opt,name=unique_name,json=uniqueName,proto3" json:"unique_name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *OpenPublish) Reset() {
@@ -567,6 +585,13 @@ func (x *OpenPublish) GetTopicMustExist() bool {
 		return x.TopicMustExist
 	}
 	return false
+}
+
+func (x *OpenPublish) GetUniqueName() string {
+	if x != nil {
+		return x.UniqueName
+	}
+	return ""
 }
 
 type PublishFrame struct {
@@ -725,7 +750,12 @@ type PublishOpened struct {
 	GrantedBatches uint64 `protobuf:"varint,8,opt,name=granted_batches,json=grantedBatches,proto3" json:"granted_batches,omitempty"`
 	GrantedBytes   uint64 `protobuf:"varint,9,opt,name=granted_bytes,json=grantedBytes,proto3" json:"granted_bytes,omitempty"`
 	// As in `ConsumeOpened`.
-	FeatureLevel  uint32 `protobuf:"varint,10,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
+	FeatureLevel uint32 `protobuf:"varint,10,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
+	// With `unique_name`: the policy `deduplication` is on. The producer finds its repeats by the last `Batch.checkpoint` that is stored.
+	Deduplicates bool   `protobuf:"varint,11,opt,name=deduplicates,proto3" json:"deduplicates,omitempty"`
+	Checkpoint   []byte `protobuf:"bytes,12,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
+	// A producer that opens this number again continues the stream, and keeps its epoch. Since feature level 13.
+	StreamNumber  uint64 `protobuf:"varint,13,opt,name=stream_number,json=streamNumber,proto3" json:"stream_number,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -826,6 +856,27 @@ func (x *PublishOpened) GetGrantedBytes() uint64 {
 func (x *PublishOpened) GetFeatureLevel() uint32 {
 	if x != nil {
 		return x.FeatureLevel
+	}
+	return 0
+}
+
+func (x *PublishOpened) GetDeduplicates() bool {
+	if x != nil {
+		return x.Deduplicates
+	}
+	return false
+}
+
+func (x *PublishOpened) GetCheckpoint() []byte {
+	if x != nil {
+		return x.Checkpoint
+	}
+	return nil
+}
+
+func (x *PublishOpened) GetStreamNumber() uint64 {
+	if x != nil {
+		return x.StreamNumber
 	}
 	return 0
 }
@@ -1111,7 +1162,7 @@ var File_geminga_v1_publisher_proto protoreflect.FileDescriptor
 const file_geminga_v1_publisher_proto_rawDesc = "" +
 	"\n" +
 	"\x1ageminga/v1/publisher.proto\x12\n" +
-	"geminga.v1\x1a\x17geminga/v1/common.proto\"\xcc\x03\n" +
+	"geminga.v1\x1a\x17geminga/v1/common.proto\"\xec\x03\n" +
 	"\x05Batch\x12#\n" +
 	"\rprev_sequence\x18\x01 \x01(\x04R\fprevSequence\x12\x1f\n" +
 	"\vlo_sequence\x18\x02 \x01(\x04R\n" +
@@ -1127,7 +1178,10 @@ const file_geminga_v1_publisher_proto_rawDesc = "" +
 	"\vtraceparent\x18\n" +
 	" \x01(\tR\vtraceparent\x12,\n" +
 	"\x0fexpected_offset\x18\v \x01(\x04H\x00R\x0eexpectedOffset\x88\x01\x01\x12\x10\n" +
-	"\x03txn\x18\f \x01(\tR\x03txnB\x12\n" +
+	"\x03txn\x18\f \x01(\tR\x03txn\x12\x1e\n" +
+	"\n" +
+	"checkpoint\x18\r \x01(\fR\n" +
+	"checkpointB\x12\n" +
 	"\x10_expected_offset\"\xcf\x01\n" +
 	"\x0ePublishRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1d\n" +
@@ -1148,7 +1202,7 @@ const file_geminga_v1_publisher_proto_rawDesc = "" +
 	"\x05count\x18\x03 \x01(\rR\x05count\x121\n" +
 	"\x05level\x18\x04 \x01(\x0e2\x1b.geminga.v1.DurabilityLevelR\x05level\x12\x14\n" +
 	"\x05epoch\x18\x05 \x01(\x04R\x05epoch\x12\x1c\n" +
-	"\tduplicate\x18\x06 \x01(\bR\tduplicate\"\xcb\x03\n" +
+	"\tduplicate\x18\x06 \x01(\bR\tduplicate\"\xec\x03\n" +
 	"\vOpenPublish\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x18\n" +
 	"\asegment\x18\x02 \x01(\rR\asegment\x12!\n" +
@@ -1163,7 +1217,9 @@ const file_geminga_v1_publisher_proto_rawDesc = "" +
 	"\fheartbeat_ms\x18\n" +
 	" \x01(\rR\vheartbeatMs\x12#\n" +
 	"\rfeature_level\x18\v \x01(\rR\ffeatureLevel\x12(\n" +
-	"\x10topic_must_exist\x18\f \x01(\bR\x0etopicMustExistB\r\n" +
+	"\x10topic_must_exist\x18\f \x01(\bR\x0etopicMustExist\x12\x1f\n" +
+	"\vunique_name\x18\r \x01(\tR\n" +
+	"uniqueNameB\r\n" +
 	"\v_held_epoch\"\x99\x01\n" +
 	"\fPublishFrame\x12-\n" +
 	"\x04open\x18\x01 \x01(\v2\x17.geminga.v1.OpenPublishH\x00R\x04open\x12)\n" +
@@ -1171,7 +1227,7 @@ const file_geminga_v1_publisher_proto_rawDesc = "" +
 	"\x04ping\x18\x03 \x01(\v2\x10.geminga.v1.PingH\x00R\x04pingB\a\n" +
 	"\x05frame\"\x1c\n" +
 	"\x04Ping\x12\x14\n" +
-	"\x05token\x18\x01 \x01(\x04R\x05token\"\xa0\x03\n" +
+	"\x05token\x18\x01 \x01(\x04R\x05token\"\x89\x04\n" +
 	"\rPublishOpened\x12#\n" +
 	"\rproducer_name\x18\x01 \x01(\tR\fproducerName\x12!\n" +
 	"\fresume_token\x18\x02 \x01(\fR\vresumeToken\x12%\n" +
@@ -1183,7 +1239,12 @@ const file_geminga_v1_publisher_proto_rawDesc = "" +
 	"\x0fgranted_batches\x18\b \x01(\x04R\x0egrantedBatches\x12#\n" +
 	"\rgranted_bytes\x18\t \x01(\x04R\fgrantedBytes\x12#\n" +
 	"\rfeature_level\x18\n" +
-	" \x01(\rR\ffeatureLevel\"\xa9\x01\n" +
+	" \x01(\rR\ffeatureLevel\x12\"\n" +
+	"\fdeduplicates\x18\v \x01(\bR\fdeduplicates\x12\x1e\n" +
+	"\n" +
+	"checkpoint\x18\f \x01(\fR\n" +
+	"checkpoint\x12#\n" +
+	"\rstream_number\x18\r \x01(\x04R\fstreamNumber\"\xa9\x01\n" +
 	"\fBatchRefused\x12\x1f\n" +
 	"\vhi_sequence\x18\x01 \x01(\x04R\n" +
 	"hiSequence\x12\x16\n" +
@@ -1202,13 +1263,14 @@ const file_geminga_v1_publisher_proto_rawDesc = "" +
 	"\x06credit\x18\x04 \x01(\v2\x19.geminga.v1.PublishCreditH\x00R\x06credit\x12-\n" +
 	"\ago_away\x18\x05 \x01(\v2\x12.geminga.v1.GoAwayH\x00R\x06goAway\x12&\n" +
 	"\x04pong\x18\x06 \x01(\v2\x10.geminga.v1.PingH\x00R\x04pongB\a\n" +
-	"\x05reply*\x84\x01\n" +
+	"\x05reply*\xa8\x01\n" +
 	"\n" +
 	"AccessMode\x12\x1b\n" +
 	"\x17ACCESS_MODE_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12ACCESS_MODE_SHARED\x10\x01\x12\x19\n" +
 	"\x15ACCESS_MODE_EXCLUSIVE\x10\x02\x12&\n" +
-	"\"ACCESS_MODE_EXCLUSIVE_WITH_FENCING\x10\x032\x98\x01\n" +
+	"\"ACCESS_MODE_EXCLUSIVE_WITH_FENCING\x10\x03\x12\"\n" +
+	"\x1eACCESS_MODE_WAIT_FOR_EXCLUSIVE\x10\x042\x98\x01\n" +
 	"\tPublisher\x12B\n" +
 	"\aPublish\x12\x1a.geminga.v1.PublishRequest\x1a\x1b.geminga.v1.PublishResponse\x12G\n" +
 	"\rPublishStream\x12\x18.geminga.v1.PublishFrame\x1a\x18.geminga.v1.PublishReply(\x010\x01b\x06proto3"

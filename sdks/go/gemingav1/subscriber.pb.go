@@ -232,7 +232,8 @@ type OpenConsume struct {
 	// Instead of `subscription`: reads the segment from here on, without a cursor; nothing is settled.
 	Reader *ReadFrom `protobuf:"bytes,10,opt,name=reader,proto3" json:"reader,omitempty"`
 	// With `reader`: below the segment's compaction horizon, only the latest message of each key is delivered; above it, every
-	// message. Keys whose latest message has an empty value, and messages without a key, are omitted below the horizon.
+	// message. Keys whose latest message has an empty value, and messages without a key, are omitted below the horizon. Since feature
+	// level 13 also on an exclusive or failover subscription, which settles the omitted messages.
 	Compacted bool `protobuf:"varint,11,opt,name=compacted,proto3" json:"compacted,omitempty"`
 	// Both sides send a frame at least this often (a `Ping` if there is nothing else), and each ends the stream after three intervals
 	// without one. At least 1,000; 0: no heartbeats.
@@ -249,6 +250,17 @@ type OpenConsume struct {
 	// The client sends `Started` for each message of a delivery that has `suspect`, and extends the leases of the messages that it has
 	// prefetched. A loss then counts only for started messages (docs/clients/grpc.md).
 	ReportsStarts bool `protobuf:"varint,16,opt,name=reports_starts,json=reportsStarts,proto3" json:"reports_starts,omitempty"`
+	// For clients that treat a stored batch as one entry. Batches of this format come as they are stored, and are never cut: a delivery
+	// may exceed the credit, and later credit pays that back. Such a consumer has no leases and no claims, settles without a handle, and
+	// gets a suffix if its name is in use. Of `settings` only the type is compared. Since feature level 13, like the next two.
+	WholeBatches PayloadFormat `protobuf:"varint,17,opt,name=whole_batches,json=wholeBatches,proto3,enum=geminga.v1.PayloadFormat" json:"whole_batches,omitempty"`
+	// On a shared subscription the consumer gets messages only while no consumer with a lower number can take any.
+	Priority uint32 `protobuf:"varint,18,opt,name=priority,proto3" json:"priority,omitempty"`
+	// With `create_at`: the subscription is deleted when it has no consumers.
+	Temporary bool `protobuf:"varint,19,opt,name=temporary,proto3" json:"temporary,omitempty"`
+	// With `whole_batches`: the `instance` of an open stream that this one continues, with its name and all messages that it holds. That
+	// stream ends. Refused with CONSUMER_REPLACED if it has ended already, or a seek or a move is ending it. Since feature level 13.
+	Replaces      uint64 `protobuf:"fixed64,20,opt,name=replaces,proto3" json:"replaces,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -393,6 +405,34 @@ func (x *OpenConsume) GetReportsStarts() bool {
 		return x.ReportsStarts
 	}
 	return false
+}
+
+func (x *OpenConsume) GetWholeBatches() PayloadFormat {
+	if x != nil {
+		return x.WholeBatches
+	}
+	return PayloadFormat_PAYLOAD_FORMAT_UNSPECIFIED
+}
+
+func (x *OpenConsume) GetPriority() uint32 {
+	if x != nil {
+		return x.Priority
+	}
+	return 0
+}
+
+func (x *OpenConsume) GetTemporary() bool {
+	if x != nil {
+		return x.Temporary
+	}
+	return false
+}
+
+func (x *OpenConsume) GetReplaces() uint64 {
+	if x != nil {
+		return x.Replaces
+	}
+	return 0
 }
 
 // Makes a consumer that reads only its home segment a floating consumer: from now on it consumes all segments.
@@ -1473,7 +1513,9 @@ type ConsumeOpened struct {
 	// The newest frames and fields that the server knows: the client sends nothing newer.
 	FeatureLevel uint32 `protobuf:"varint,8,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
 	// With `home`: there are enough floating consumers, so this one leaves the other segments to them.
-	StaysHome     bool `protobuf:"varint,9,opt,name=stays_home,json=staysHome,proto3" json:"stays_home,omitempty"`
+	StaysHome bool `protobuf:"varint,9,opt,name=stays_home,json=staysHome,proto3" json:"stays_home,omitempty"`
+	// With `whole_batches`: identifies this stream for `OpenConsume.replaces`.
+	Instance      uint64 `protobuf:"fixed64,10,opt,name=instance,proto3" json:"instance,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1571,6 +1613,13 @@ func (x *ConsumeOpened) GetStaysHome() bool {
 	return false
 }
 
+func (x *ConsumeOpened) GetInstance() uint64 {
+	if x != nil {
+		return x.Instance
+	}
+	return 0
+}
+
 // Whether this consumer is the one that gets the segment's messages (failover). `epoch` rises with each change.
 type Assigned struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1627,9 +1676,11 @@ func (x *Assigned) GetEpoch() uint64 {
 // The consumer no longer holds these messages: their lease expired, an earlier message with the same key is being redelivered, or
 // the subscription was moved. Settling them is refused, and they are redelivered.
 type Revoked struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Ranges        []*OffsetRange         `protobuf:"bytes,1,rep,name=ranges,proto3" json:"ranges,omitempty"`
-	Handle        []byte                 `protobuf:"bytes,2,opt,name=handle,proto3" json:"handle,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Ranges []*OffsetRange         `protobuf:"bytes,1,rep,name=ranges,proto3" json:"ranges,omitempty"`
+	Handle []byte                 `protobuf:"bytes,2,opt,name=handle,proto3" json:"handle,omitempty"`
+	// With `OpenConsume.whole_batches`, the answer to a `Release` without ranges: it covers every delivery before this frame.
+	All           bool `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1676,6 +1727,13 @@ func (x *Revoked) GetHandle() []byte {
 		return x.Handle
 	}
 	return nil
+}
+
+func (x *Revoked) GetAll() bool {
+	if x != nil {
+		return x.All
+	}
+	return false
 }
 
 // A run of messages of one stored batch. `payload` is the whole stored batch; the consumer skips records that are not
@@ -2612,11 +2670,15 @@ func (x *SeekResponse) GetSegments() []*SeekResponse_Place {
 }
 
 type PeekRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Topic         string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
-	Segment       uint32                 `protobuf:"varint,2,opt,name=segment,proto3" json:"segment,omitempty"`
-	From          *ReadFrom              `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`
-	MessagesMax   uint32                 `protobuf:"varint,4,opt,name=messages_max,json=messagesMax,proto3" json:"messages_max,omitempty"` // 0: 1
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Topic       string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
+	Segment     uint32                 `protobuf:"varint,2,opt,name=segment,proto3" json:"segment,omitempty"`
+	From        *ReadFrom              `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`
+	MessagesMax uint32                 `protobuf:"varint,4,opt,name=messages_max,json=messagesMax,proto3" json:"messages_max,omitempty"` // 0: 1
+	// Batches of this format are returned as they are stored; all others are converted to the native one. Since feature level 13.
+	StoredFormat PayloadFormat `protobuf:"varint,5,opt,name=stored_format,json=storedFormat,proto3,enum=geminga.v1.PayloadFormat" json:"stored_format,omitempty"`
+	// Asks for the position of one message instead of for messages. Since feature level 13.
+	Locate        *Locate `protobuf:"bytes,6,opt,name=locate,proto3" json:"locate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2679,6 +2741,154 @@ func (x *PeekRequest) GetMessagesMax() uint32 {
 	return 0
 }
 
+func (x *PeekRequest) GetStoredFormat() PayloadFormat {
+	if x != nil {
+		return x.StoredFormat
+	}
+	return PayloadFormat_PAYLOAD_FORMAT_UNSPECIFIED
+}
+
+func (x *PeekRequest) GetLocate() *Locate {
+	if x != nil {
+		return x.Locate
+	}
+	return nil
+}
+
+// Finds the first message that a reader gets at or after `from`.
+type Locate struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Finds the last message that a reader gets instead, and ignores `from`.
+	Last bool `protobuf:"varint,1,opt,name=last,proto3" json:"last,omitempty"`
+	// The reader reads the compacted view, as with `OpenConsume.compacted`.
+	Compacted bool `protobuf:"varint,2,opt,name=compacted,proto3" json:"compacted,omitempty"`
+	// If set, the right to consume this subscription is enough for the call, and a position behind an open transaction is found too.
+	Subscription  string `protobuf:"bytes,3,opt,name=subscription,proto3" json:"subscription,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Locate) Reset() {
+	*x = Locate{}
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Locate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Locate) ProtoMessage() {}
+
+func (x *Locate) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Locate.ProtoReflect.Descriptor instead.
+func (*Locate) Descriptor() ([]byte, []int) {
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *Locate) GetLast() bool {
+	if x != nil {
+		return x.Last
+	}
+	return false
+}
+
+func (x *Locate) GetCompacted() bool {
+	if x != nil {
+		return x.Compacted
+	}
+	return false
+}
+
+func (x *Locate) GetSubscription() string {
+	if x != nil {
+		return x.Subscription
+	}
+	return ""
+}
+
+type Located struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Offset uint64                 `protobuf:"varint,1,opt,name=offset,proto3" json:"offset,omitempty"`
+	// The messages that are delivered together with it: its whole batch if a Pulsar producer sent it, else the message alone.
+	BaseOffset uint64 `protobuf:"varint,2,opt,name=base_offset,json=baseOffset,proto3" json:"base_offset,omitempty"`
+	Count      uint32 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
+	// Its Pulsar producer sent it in a batch, even if in one of a single message.
+	IsBatch       bool `protobuf:"varint,4,opt,name=is_batch,json=isBatch,proto3" json:"is_batch,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Located) Reset() {
+	*x = Located{}
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Located) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Located) ProtoMessage() {}
+
+func (x *Located) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Located.ProtoReflect.Descriptor instead.
+func (*Located) Descriptor() ([]byte, []int) {
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *Located) GetOffset() uint64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *Located) GetBaseOffset() uint64 {
+	if x != nil {
+		return x.BaseOffset
+	}
+	return 0
+}
+
+func (x *Located) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *Located) GetIsBatch() bool {
+	if x != nil {
+		return x.IsBatch
+	}
+	return false
+}
+
 // `handle` and `attempt` of the deliveries are empty.
 type PeekResponse struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -2691,14 +2901,16 @@ type PeekResponse struct {
 	StableOffset *uint64 `protobuf:"varint,4,opt,name=stable_offset,json=stableOffset,proto3,oneof" json:"stable_offset,omitempty"`
 	// The offset from which the next peek continues. Aborted messages are skipped, and a long run of them takes several peeks: an answer
 	// without deliveries is the end only if this is at least `stable_offset`. Since feature level 12.
-	ResumeOffset  *uint64 `protobuf:"varint,5,opt,name=resume_offset,json=resumeOffset,proto3,oneof" json:"resume_offset,omitempty"`
+	ResumeOffset *uint64 `protobuf:"varint,5,opt,name=resume_offset,json=resumeOffset,proto3,oneof" json:"resume_offset,omitempty"`
+	// The answer to `locate`; absent if there is no such message.
+	Located       *Located `protobuf:"bytes,6,opt,name=located,proto3" json:"located,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PeekResponse) Reset() {
 	*x = PeekResponse{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[31]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2710,7 +2922,7 @@ func (x *PeekResponse) String() string {
 func (*PeekResponse) ProtoMessage() {}
 
 func (x *PeekResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[31]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2723,7 +2935,7 @@ func (x *PeekResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeekResponse.ProtoReflect.Descriptor instead.
 func (*PeekResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{31}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *PeekResponse) GetDeliveries() []*Delivery {
@@ -2761,6 +2973,13 @@ func (x *PeekResponse) GetResumeOffset() uint64 {
 	return 0
 }
 
+func (x *PeekResponse) GetLocated() *Located {
+	if x != nil {
+		return x.Located
+	}
+	return nil
+}
+
 type ExplainRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Topic         string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
@@ -2772,7 +2991,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[32]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2784,7 +3003,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[32]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2797,7 +3016,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{32}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ExplainRequest) GetTopic() string {
@@ -2830,7 +3049,7 @@ type ExplainResponse struct {
 
 func (x *ExplainResponse) Reset() {
 	*x = ExplainResponse{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[33]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2842,7 +3061,7 @@ func (x *ExplainResponse) String() string {
 func (*ExplainResponse) ProtoMessage() {}
 
 func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[33]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2855,7 +3074,7 @@ func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainResponse.ProtoReflect.Descriptor instead.
 func (*ExplainResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{33}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ExplainResponse) GetSegments() []*SegmentExplained {
@@ -2892,7 +3111,7 @@ type SegmentExplained struct {
 
 func (x *SegmentExplained) Reset() {
 	*x = SegmentExplained{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[34]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2904,7 +3123,7 @@ func (x *SegmentExplained) String() string {
 func (*SegmentExplained) ProtoMessage() {}
 
 func (x *SegmentExplained) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[34]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2917,7 +3136,7 @@ func (x *SegmentExplained) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentExplained.ProtoReflect.Descriptor instead.
 func (*SegmentExplained) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{34}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *SegmentExplained) GetSegment() uint32 {
@@ -3022,7 +3241,7 @@ type Held struct {
 
 func (x *Held) Reset() {
 	*x = Held{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[35]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3034,7 +3253,7 @@ func (x *Held) String() string {
 func (*Held) ProtoMessage() {}
 
 func (x *Held) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[35]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3047,7 +3266,7 @@ func (x *Held) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Held.ProtoReflect.Descriptor instead.
 func (*Held) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{35}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Held) GetBy() HeldBy {
@@ -3113,7 +3332,7 @@ type ConsumerState struct {
 
 func (x *ConsumerState) Reset() {
 	*x = ConsumerState{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[36]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3125,7 +3344,7 @@ func (x *ConsumerState) String() string {
 func (*ConsumerState) ProtoMessage() {}
 
 func (x *ConsumerState) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[36]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3138,7 +3357,7 @@ func (x *ConsumerState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerState.ProtoReflect.Descriptor instead.
 func (*ConsumerState) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{36}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ConsumerState) GetName() string {
@@ -3193,7 +3412,7 @@ type SeekResponse_Place struct {
 
 func (x *SeekResponse_Place) Reset() {
 	*x = SeekResponse_Place{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[37]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3205,7 +3424,7 @@ func (x *SeekResponse_Place) String() string {
 func (*SeekResponse_Place) ProtoMessage() {}
 
 func (x *SeekResponse_Place) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[37]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3240,7 +3459,7 @@ var File_geminga_v1_subscriber_proto protoreflect.FileDescriptor
 const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\n" +
 	"\x1bgeminga/v1/subscriber.proto\x12\n" +
-	"geminga.v1\x1a\x17geminga/v1/common.proto\x1a\x1ageminga/v1/publisher.proto\"\x85\x05\n" +
+	"geminga.v1\x1a\x17geminga/v1/common.proto\x1a\x1ageminga/v1/publisher.proto\"\x9b\x06\n" +
 	"\vOpenConsume\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x18\n" +
 	"\asegment\x18\x02 \x01(\rR\asegment\x12!\n" +
@@ -3258,7 +3477,11 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\aresumes\x18\r \x01(\bR\aresumes\x12#\n" +
 	"\rfeature_level\x18\x0e \x01(\rR\ffeatureLevel\x12$\n" +
 	"\x04home\x18\x0f \x01(\x0e2\x10.geminga.v1.HomeR\x04home\x12%\n" +
-	"\x0ereports_starts\x18\x10 \x01(\bR\rreportsStartsB\f\n" +
+	"\x0ereports_starts\x18\x10 \x01(\bR\rreportsStarts\x12>\n" +
+	"\rwhole_batches\x18\x11 \x01(\x0e2\x19.geminga.v1.PayloadFormatR\fwholeBatches\x12\x1a\n" +
+	"\bpriority\x18\x12 \x01(\rR\bpriority\x12\x1c\n" +
+	"\ttemporary\x18\x13 \x01(\bR\ttemporary\x12\x1a\n" +
+	"\breplaces\x18\x14 \x01(\x06R\breplacesB\f\n" +
 	"\n" +
 	"_create_at\"\x06\n" +
 	"\x04Roam\"P\n" +
@@ -3323,7 +3546,7 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\x05flush\x18\x06 \x01(\v2\x11.geminga.v1.FlushH\x00R\x05flushB\a\n" +
 	"\x05frame\"\a\n" +
 	"\x05Flush\"\a\n" +
-	"\x05Leave\"\xfe\x02\n" +
+	"\x05Leave\"\x9a\x03\n" +
 	"\rConsumeOpened\x12(\n" +
 	"\x10mark_delete_next\x18\x01 \x01(\x04R\x0emarkDeleteNext\x12!\n" +
 	"\flayout_epoch\x18\x02 \x01(\x04R\vlayoutEpoch\x12\x14\n" +
@@ -3334,13 +3557,16 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\fcompacted_to\x18\a \x01(\x04R\vcompactedTo\x12#\n" +
 	"\rfeature_level\x18\b \x01(\rR\ffeatureLevel\x12\x1d\n" +
 	"\n" +
-	"stays_home\x18\t \x01(\bR\tstaysHome\"8\n" +
+	"stays_home\x18\t \x01(\bR\tstaysHome\x12\x1a\n" +
+	"\binstance\x18\n" +
+	" \x01(\x06R\binstance\"8\n" +
 	"\bAssigned\x12\x16\n" +
 	"\x06active\x18\x01 \x01(\bR\x06active\x12\x14\n" +
-	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"R\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"d\n" +
 	"\aRevoked\x12/\n" +
 	"\x06ranges\x18\x01 \x03(\v2\x17.geminga.v1.OffsetRangeR\x06ranges\x12\x16\n" +
-	"\x06handle\x18\x02 \x01(\fR\x06handle\"\xd2\x04\n" +
+	"\x06handle\x18\x02 \x01(\fR\x06handle\x12\x10\n" +
+	"\x03all\x18\x03 \x01(\bR\x03all\"\xd2\x04\n" +
 	"\bDelivery\x12\x1f\n" +
 	"\vbase_offset\x18\x01 \x01(\x04R\n" +
 	"baseOffset\x12\x14\n" +
@@ -3422,12 +3648,24 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\bsegments\x18\x01 \x03(\v2\x1e.geminga.v1.SeekResponse.PlaceR\bsegments\x1aK\n" +
 	"\x05Place\x12\x18\n" +
 	"\asegment\x18\x01 \x01(\rR\asegment\x12(\n" +
-	"\x10mark_delete_next\x18\x02 \x01(\x04R\x0emarkDeleteNext\"\x8a\x01\n" +
+	"\x10mark_delete_next\x18\x02 \x01(\x04R\x0emarkDeleteNext\"\xf6\x01\n" +
 	"\vPeekRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x18\n" +
 	"\asegment\x18\x02 \x01(\rR\asegment\x12(\n" +
 	"\x04from\x18\x03 \x01(\v2\x14.geminga.v1.ReadFromR\x04from\x12!\n" +
-	"\fmessages_max\x18\x04 \x01(\rR\vmessagesMax\"\x80\x02\n" +
+	"\fmessages_max\x18\x04 \x01(\rR\vmessagesMax\x12>\n" +
+	"\rstored_format\x18\x05 \x01(\x0e2\x19.geminga.v1.PayloadFormatR\fstoredFormat\x12*\n" +
+	"\x06locate\x18\x06 \x01(\v2\x12.geminga.v1.LocateR\x06locate\"^\n" +
+	"\x06Locate\x12\x12\n" +
+	"\x04last\x18\x01 \x01(\bR\x04last\x12\x1c\n" +
+	"\tcompacted\x18\x02 \x01(\bR\tcompacted\x12\"\n" +
+	"\fsubscription\x18\x03 \x01(\tR\fsubscription\"s\n" +
+	"\aLocated\x12\x16\n" +
+	"\x06offset\x18\x01 \x01(\x04R\x06offset\x12\x1f\n" +
+	"\vbase_offset\x18\x02 \x01(\x04R\n" +
+	"baseOffset\x12\x14\n" +
+	"\x05count\x18\x03 \x01(\rR\x05count\x12\x19\n" +
+	"\bis_batch\x18\x04 \x01(\bR\aisBatch\"\xaf\x02\n" +
 	"\fPeekResponse\x124\n" +
 	"\n" +
 	"deliveries\x18\x01 \x03(\v2\x14.geminga.v1.DeliveryR\n" +
@@ -3436,7 +3674,8 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\vnext_offset\x18\x03 \x01(\x04R\n" +
 	"nextOffset\x12(\n" +
 	"\rstable_offset\x18\x04 \x01(\x04H\x00R\fstableOffset\x88\x01\x01\x12(\n" +
-	"\rresume_offset\x18\x05 \x01(\x04H\x01R\fresumeOffset\x88\x01\x01B\x10\n" +
+	"\rresume_offset\x18\x05 \x01(\x04H\x01R\fresumeOffset\x88\x01\x01\x12-\n" +
+	"\alocated\x18\x06 \x01(\v2\x13.geminga.v1.LocatedR\alocatedB\x10\n" +
 	"\x0e_stable_offsetB\x10\n" +
 	"\x0e_resume_offset\"u\n" +
 	"\x0eExplainRequest\x12\x14\n" +
@@ -3527,7 +3766,7 @@ func file_geminga_v1_subscriber_proto_rawDescGZIP() []byte {
 }
 
 var file_geminga_v1_subscriber_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_geminga_v1_subscriber_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
+var file_geminga_v1_subscriber_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
 var file_geminga_v1_subscriber_proto_goTypes = []any{
 	(Home)(0),                    // 0: geminga.v1.Home
 	(SubscriptionStart)(0),       // 1: geminga.v1.SubscriptionStart
@@ -3563,91 +3802,97 @@ var file_geminga_v1_subscriber_proto_goTypes = []any{
 	(*SeekRequest)(nil),          // 31: geminga.v1.SeekRequest
 	(*SeekResponse)(nil),         // 32: geminga.v1.SeekResponse
 	(*PeekRequest)(nil),          // 33: geminga.v1.PeekRequest
-	(*PeekResponse)(nil),         // 34: geminga.v1.PeekResponse
-	(*ExplainRequest)(nil),       // 35: geminga.v1.ExplainRequest
-	(*ExplainResponse)(nil),      // 36: geminga.v1.ExplainResponse
-	(*SegmentExplained)(nil),     // 37: geminga.v1.SegmentExplained
-	(*Held)(nil),                 // 38: geminga.v1.Held
-	(*ConsumerState)(nil),        // 39: geminga.v1.ConsumerState
-	(*SeekResponse_Place)(nil),   // 40: geminga.v1.SeekResponse.Place
-	(Route)(0),                   // 41: geminga.v1.Route
-	(*SubscriptionSettings)(nil), // 42: geminga.v1.SubscriptionSettings
-	(*Ping)(nil),                 // 43: geminga.v1.Ping
-	(PayloadFormat)(0),           // 44: geminga.v1.PayloadFormat
-	(Codec)(0),                   // 45: geminga.v1.Codec
-	(*GoAway)(nil),               // 46: geminga.v1.GoAway
+	(*Locate)(nil),               // 34: geminga.v1.Locate
+	(*Located)(nil),              // 35: geminga.v1.Located
+	(*PeekResponse)(nil),         // 36: geminga.v1.PeekResponse
+	(*ExplainRequest)(nil),       // 37: geminga.v1.ExplainRequest
+	(*ExplainResponse)(nil),      // 38: geminga.v1.ExplainResponse
+	(*SegmentExplained)(nil),     // 39: geminga.v1.SegmentExplained
+	(*Held)(nil),                 // 40: geminga.v1.Held
+	(*ConsumerState)(nil),        // 41: geminga.v1.ConsumerState
+	(*SeekResponse_Place)(nil),   // 42: geminga.v1.SeekResponse.Place
+	(Route)(0),                   // 43: geminga.v1.Route
+	(*SubscriptionSettings)(nil), // 44: geminga.v1.SubscriptionSettings
+	(PayloadFormat)(0),           // 45: geminga.v1.PayloadFormat
+	(*Ping)(nil),                 // 46: geminga.v1.Ping
+	(Codec)(0),                   // 47: geminga.v1.Codec
+	(*GoAway)(nil),               // 48: geminga.v1.GoAway
 }
 var file_geminga_v1_subscriber_proto_depIdxs = []int32{
-	41, // 0: geminga.v1.OpenConsume.route:type_name -> geminga.v1.Route
+	43, // 0: geminga.v1.OpenConsume.route:type_name -> geminga.v1.Route
 	1,  // 1: geminga.v1.OpenConsume.create_at:type_name -> geminga.v1.SubscriptionStart
-	42, // 2: geminga.v1.OpenConsume.settings:type_name -> geminga.v1.SubscriptionSettings
+	44, // 2: geminga.v1.OpenConsume.settings:type_name -> geminga.v1.SubscriptionSettings
 	5,  // 3: geminga.v1.OpenConsume.claims:type_name -> geminga.v1.Claim
 	6,  // 4: geminga.v1.OpenConsume.reader:type_name -> geminga.v1.ReadFrom
 	0,  // 5: geminga.v1.OpenConsume.home:type_name -> geminga.v1.Home
-	15, // 6: geminga.v1.Claim.ranges:type_name -> geminga.v1.OffsetRange
-	1,  // 7: geminga.v1.ReadFrom.at:type_name -> geminga.v1.SubscriptionStart
-	9,  // 8: geminga.v1.Settle.accept:type_name -> geminga.v1.Accept
-	10, // 9: geminga.v1.Settle.accept_up_to:type_name -> geminga.v1.AcceptUpTo
-	11, // 10: geminga.v1.Settle.release:type_name -> geminga.v1.Release
-	12, // 11: geminga.v1.Settle.reject:type_name -> geminga.v1.Reject
-	13, // 12: geminga.v1.Settle.extend:type_name -> geminga.v1.Extend
-	14, // 13: geminga.v1.Settle.started:type_name -> geminga.v1.Started
-	15, // 14: geminga.v1.Accept.ranges:type_name -> geminga.v1.OffsetRange
-	15, // 15: geminga.v1.Release.ranges:type_name -> geminga.v1.OffsetRange
-	15, // 16: geminga.v1.Reject.ranges:type_name -> geminga.v1.OffsetRange
-	15, // 17: geminga.v1.Extend.ranges:type_name -> geminga.v1.OffsetRange
-	15, // 18: geminga.v1.Started.ranges:type_name -> geminga.v1.OffsetRange
-	3,  // 19: geminga.v1.ConsumeFrame.open:type_name -> geminga.v1.OpenConsume
-	7,  // 20: geminga.v1.ConsumeFrame.credit:type_name -> geminga.v1.Credit
-	8,  // 21: geminga.v1.ConsumeFrame.settle:type_name -> geminga.v1.Settle
-	43, // 22: geminga.v1.ConsumeFrame.ping:type_name -> geminga.v1.Ping
-	18, // 23: geminga.v1.ConsumeFrame.leave:type_name -> geminga.v1.Leave
-	17, // 24: geminga.v1.ConsumeFrame.flush:type_name -> geminga.v1.Flush
-	42, // 25: geminga.v1.ConsumeOpened.settings:type_name -> geminga.v1.SubscriptionSettings
-	5,  // 26: geminga.v1.ConsumeOpened.granted:type_name -> geminga.v1.Claim
-	15, // 27: geminga.v1.Revoked.ranges:type_name -> geminga.v1.OffsetRange
-	44, // 28: geminga.v1.Delivery.format:type_name -> geminga.v1.PayloadFormat
-	45, // 29: geminga.v1.Delivery.codec:type_name -> geminga.v1.Codec
-	15, // 30: geminga.v1.Delivery.deliver:type_name -> geminga.v1.OffsetRange
-	19, // 31: geminga.v1.ConsumeReply.opened:type_name -> geminga.v1.ConsumeOpened
-	22, // 32: geminga.v1.ConsumeReply.delivery:type_name -> geminga.v1.Delivery
-	23, // 33: geminga.v1.ConsumeReply.settled:type_name -> geminga.v1.Settled
-	24, // 34: geminga.v1.ConsumeReply.settle_refused:type_name -> geminga.v1.SettleRefused
-	46, // 35: geminga.v1.ConsumeReply.go_away:type_name -> geminga.v1.GoAway
-	43, // 36: geminga.v1.ConsumeReply.pong:type_name -> geminga.v1.Ping
-	20, // 37: geminga.v1.ConsumeReply.assigned:type_name -> geminga.v1.Assigned
-	21, // 38: geminga.v1.ConsumeReply.revoked:type_name -> geminga.v1.Revoked
-	25, // 39: geminga.v1.ConsumeReply.reader_at:type_name -> geminga.v1.ReaderAt
-	4,  // 40: geminga.v1.ConsumeReply.roam:type_name -> geminga.v1.Roam
-	8,  // 41: geminga.v1.SettleRequest.settle:type_name -> geminga.v1.Settle
-	23, // 42: geminga.v1.SettleResponse.settled:type_name -> geminga.v1.Settled
-	22, // 43: geminga.v1.PullResponse.deliveries:type_name -> geminga.v1.Delivery
-	6,  // 44: geminga.v1.SeekRequest.to:type_name -> geminga.v1.ReadFrom
-	40, // 45: geminga.v1.SeekResponse.segments:type_name -> geminga.v1.SeekResponse.Place
-	6,  // 46: geminga.v1.PeekRequest.from:type_name -> geminga.v1.ReadFrom
-	22, // 47: geminga.v1.PeekResponse.deliveries:type_name -> geminga.v1.Delivery
-	37, // 48: geminga.v1.ExplainResponse.segments:type_name -> geminga.v1.SegmentExplained
-	38, // 49: geminga.v1.SegmentExplained.held:type_name -> geminga.v1.Held
-	39, // 50: geminga.v1.SegmentExplained.consumers:type_name -> geminga.v1.ConsumerState
-	42, // 51: geminga.v1.SegmentExplained.settings:type_name -> geminga.v1.SubscriptionSettings
-	2,  // 52: geminga.v1.Held.by:type_name -> geminga.v1.HeldBy
-	16, // 53: geminga.v1.Subscriber.Consume:input_type -> geminga.v1.ConsumeFrame
-	27, // 54: geminga.v1.Subscriber.Settle:input_type -> geminga.v1.SettleRequest
-	29, // 55: geminga.v1.Subscriber.Pull:input_type -> geminga.v1.PullRequest
-	31, // 56: geminga.v1.Subscriber.Seek:input_type -> geminga.v1.SeekRequest
-	35, // 57: geminga.v1.Subscriber.Explain:input_type -> geminga.v1.ExplainRequest
-	33, // 58: geminga.v1.Subscriber.Peek:input_type -> geminga.v1.PeekRequest
-	26, // 59: geminga.v1.Subscriber.Consume:output_type -> geminga.v1.ConsumeReply
-	28, // 60: geminga.v1.Subscriber.Settle:output_type -> geminga.v1.SettleResponse
-	30, // 61: geminga.v1.Subscriber.Pull:output_type -> geminga.v1.PullResponse
-	32, // 62: geminga.v1.Subscriber.Seek:output_type -> geminga.v1.SeekResponse
-	36, // 63: geminga.v1.Subscriber.Explain:output_type -> geminga.v1.ExplainResponse
-	34, // 64: geminga.v1.Subscriber.Peek:output_type -> geminga.v1.PeekResponse
-	59, // [59:65] is the sub-list for method output_type
-	53, // [53:59] is the sub-list for method input_type
-	53, // [53:53] is the sub-list for extension type_name
-	53, // [53:53] is the sub-list for extension extendee
-	0,  // [0:53] is the sub-list for field type_name
+	45, // 6: geminga.v1.OpenConsume.whole_batches:type_name -> geminga.v1.PayloadFormat
+	15, // 7: geminga.v1.Claim.ranges:type_name -> geminga.v1.OffsetRange
+	1,  // 8: geminga.v1.ReadFrom.at:type_name -> geminga.v1.SubscriptionStart
+	9,  // 9: geminga.v1.Settle.accept:type_name -> geminga.v1.Accept
+	10, // 10: geminga.v1.Settle.accept_up_to:type_name -> geminga.v1.AcceptUpTo
+	11, // 11: geminga.v1.Settle.release:type_name -> geminga.v1.Release
+	12, // 12: geminga.v1.Settle.reject:type_name -> geminga.v1.Reject
+	13, // 13: geminga.v1.Settle.extend:type_name -> geminga.v1.Extend
+	14, // 14: geminga.v1.Settle.started:type_name -> geminga.v1.Started
+	15, // 15: geminga.v1.Accept.ranges:type_name -> geminga.v1.OffsetRange
+	15, // 16: geminga.v1.Release.ranges:type_name -> geminga.v1.OffsetRange
+	15, // 17: geminga.v1.Reject.ranges:type_name -> geminga.v1.OffsetRange
+	15, // 18: geminga.v1.Extend.ranges:type_name -> geminga.v1.OffsetRange
+	15, // 19: geminga.v1.Started.ranges:type_name -> geminga.v1.OffsetRange
+	3,  // 20: geminga.v1.ConsumeFrame.open:type_name -> geminga.v1.OpenConsume
+	7,  // 21: geminga.v1.ConsumeFrame.credit:type_name -> geminga.v1.Credit
+	8,  // 22: geminga.v1.ConsumeFrame.settle:type_name -> geminga.v1.Settle
+	46, // 23: geminga.v1.ConsumeFrame.ping:type_name -> geminga.v1.Ping
+	18, // 24: geminga.v1.ConsumeFrame.leave:type_name -> geminga.v1.Leave
+	17, // 25: geminga.v1.ConsumeFrame.flush:type_name -> geminga.v1.Flush
+	44, // 26: geminga.v1.ConsumeOpened.settings:type_name -> geminga.v1.SubscriptionSettings
+	5,  // 27: geminga.v1.ConsumeOpened.granted:type_name -> geminga.v1.Claim
+	15, // 28: geminga.v1.Revoked.ranges:type_name -> geminga.v1.OffsetRange
+	45, // 29: geminga.v1.Delivery.format:type_name -> geminga.v1.PayloadFormat
+	47, // 30: geminga.v1.Delivery.codec:type_name -> geminga.v1.Codec
+	15, // 31: geminga.v1.Delivery.deliver:type_name -> geminga.v1.OffsetRange
+	19, // 32: geminga.v1.ConsumeReply.opened:type_name -> geminga.v1.ConsumeOpened
+	22, // 33: geminga.v1.ConsumeReply.delivery:type_name -> geminga.v1.Delivery
+	23, // 34: geminga.v1.ConsumeReply.settled:type_name -> geminga.v1.Settled
+	24, // 35: geminga.v1.ConsumeReply.settle_refused:type_name -> geminga.v1.SettleRefused
+	48, // 36: geminga.v1.ConsumeReply.go_away:type_name -> geminga.v1.GoAway
+	46, // 37: geminga.v1.ConsumeReply.pong:type_name -> geminga.v1.Ping
+	20, // 38: geminga.v1.ConsumeReply.assigned:type_name -> geminga.v1.Assigned
+	21, // 39: geminga.v1.ConsumeReply.revoked:type_name -> geminga.v1.Revoked
+	25, // 40: geminga.v1.ConsumeReply.reader_at:type_name -> geminga.v1.ReaderAt
+	4,  // 41: geminga.v1.ConsumeReply.roam:type_name -> geminga.v1.Roam
+	8,  // 42: geminga.v1.SettleRequest.settle:type_name -> geminga.v1.Settle
+	23, // 43: geminga.v1.SettleResponse.settled:type_name -> geminga.v1.Settled
+	22, // 44: geminga.v1.PullResponse.deliveries:type_name -> geminga.v1.Delivery
+	6,  // 45: geminga.v1.SeekRequest.to:type_name -> geminga.v1.ReadFrom
+	42, // 46: geminga.v1.SeekResponse.segments:type_name -> geminga.v1.SeekResponse.Place
+	6,  // 47: geminga.v1.PeekRequest.from:type_name -> geminga.v1.ReadFrom
+	45, // 48: geminga.v1.PeekRequest.stored_format:type_name -> geminga.v1.PayloadFormat
+	34, // 49: geminga.v1.PeekRequest.locate:type_name -> geminga.v1.Locate
+	22, // 50: geminga.v1.PeekResponse.deliveries:type_name -> geminga.v1.Delivery
+	35, // 51: geminga.v1.PeekResponse.located:type_name -> geminga.v1.Located
+	39, // 52: geminga.v1.ExplainResponse.segments:type_name -> geminga.v1.SegmentExplained
+	40, // 53: geminga.v1.SegmentExplained.held:type_name -> geminga.v1.Held
+	41, // 54: geminga.v1.SegmentExplained.consumers:type_name -> geminga.v1.ConsumerState
+	44, // 55: geminga.v1.SegmentExplained.settings:type_name -> geminga.v1.SubscriptionSettings
+	2,  // 56: geminga.v1.Held.by:type_name -> geminga.v1.HeldBy
+	16, // 57: geminga.v1.Subscriber.Consume:input_type -> geminga.v1.ConsumeFrame
+	27, // 58: geminga.v1.Subscriber.Settle:input_type -> geminga.v1.SettleRequest
+	29, // 59: geminga.v1.Subscriber.Pull:input_type -> geminga.v1.PullRequest
+	31, // 60: geminga.v1.Subscriber.Seek:input_type -> geminga.v1.SeekRequest
+	37, // 61: geminga.v1.Subscriber.Explain:input_type -> geminga.v1.ExplainRequest
+	33, // 62: geminga.v1.Subscriber.Peek:input_type -> geminga.v1.PeekRequest
+	26, // 63: geminga.v1.Subscriber.Consume:output_type -> geminga.v1.ConsumeReply
+	28, // 64: geminga.v1.Subscriber.Settle:output_type -> geminga.v1.SettleResponse
+	30, // 65: geminga.v1.Subscriber.Pull:output_type -> geminga.v1.PullResponse
+	32, // 66: geminga.v1.Subscriber.Seek:output_type -> geminga.v1.SeekResponse
+	38, // 67: geminga.v1.Subscriber.Explain:output_type -> geminga.v1.ExplainResponse
+	36, // 68: geminga.v1.Subscriber.Peek:output_type -> geminga.v1.PeekResponse
+	63, // [63:69] is the sub-list for method output_type
+	57, // [57:63] is the sub-list for method input_type
+	57, // [57:57] is the sub-list for extension type_name
+	57, // [57:57] is the sub-list for extension extendee
+	0,  // [0:57] is the sub-list for field type_name
 }
 
 func init() { file_geminga_v1_subscriber_proto_init() }
@@ -3694,16 +3939,16 @@ func file_geminga_v1_subscriber_proto_init() {
 	}
 	file_geminga_v1_subscriber_proto_msgTypes[26].OneofWrappers = []any{}
 	file_geminga_v1_subscriber_proto_msgTypes[28].OneofWrappers = []any{}
-	file_geminga_v1_subscriber_proto_msgTypes[31].OneofWrappers = []any{}
-	file_geminga_v1_subscriber_proto_msgTypes[32].OneofWrappers = []any{}
+	file_geminga_v1_subscriber_proto_msgTypes[33].OneofWrappers = []any{}
 	file_geminga_v1_subscriber_proto_msgTypes[34].OneofWrappers = []any{}
+	file_geminga_v1_subscriber_proto_msgTypes[36].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_geminga_v1_subscriber_proto_rawDesc), len(file_geminga_v1_subscriber_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   38,
+			NumMessages:   40,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

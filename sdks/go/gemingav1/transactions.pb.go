@@ -636,13 +636,14 @@ func (x *RecoverTransactionsResponse) GetAborted() []string {
 }
 
 type Transaction struct {
-	state           protoimpl.MessageState `protogen:"open.v1"`
-	Txn             string                 `protobuf:"bytes,1,opt,name=txn,proto3" json:"txn,omitempty"`
-	Namespace       string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	TransactionalId string                 `protobuf:"bytes,3,opt,name=transactional_id,json=transactionalId,proto3" json:"transactional_id,omitempty"`
-	Principal       string                 `protobuf:"bytes,4,opt,name=principal,proto3" json:"principal,omitempty"`
-	State           TransactionState       `protobuf:"varint,5,opt,name=state,proto3,enum=geminga.v1.TransactionState" json:"state,omitempty"`
-	AbortReason     AbortReason            `protobuf:"varint,6,opt,name=abort_reason,json=abortReason,proto3,enum=geminga.v1.AbortReason" json:"abort_reason,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Txn   string                 `protobuf:"bytes,1,opt,name=txn,proto3" json:"txn,omitempty"`
+	// Empty for the transaction of a Pulsar client, which may use any tenant.
+	Namespace       string           `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	TransactionalId string           `protobuf:"bytes,3,opt,name=transactional_id,json=transactionalId,proto3" json:"transactional_id,omitempty"`
+	Principal       string           `protobuf:"bytes,4,opt,name=principal,proto3" json:"principal,omitempty"`
+	State           TransactionState `protobuf:"varint,5,opt,name=state,proto3,enum=geminga.v1.TransactionState" json:"state,omitempty"`
+	AbortReason     AbortReason      `protobuf:"varint,6,opt,name=abort_reason,json=abortReason,proto3,enum=geminga.v1.AbortReason" json:"abort_reason,omitempty"`
 	// Milliseconds since the Unix epoch.
 	BegunAtMs  uint64 `protobuf:"varint,7,opt,name=begun_at_ms,json=begunAtMs,proto3" json:"begun_at_ms,omitempty"`
 	DeadlineMs uint64 `protobuf:"varint,8,opt,name=deadline_ms,json=deadlineMs,proto3" json:"deadline_ms,omitempty"`

@@ -20,12 +20,14 @@ use super::evidence::WARY_LEASES;
 use crate::{catalog::Record, config::KAFKA, errors::Refusal};
 
 /// The advertised `host:port` of a broker's listeners other than gRPC, by protocol.
-pub(crate) type Addresses = BTreeMap<&'static str, String>;
+pub(crate) type Addresses = BTreeMap<String, String>;
 
-/// The addresses in a stored registration, which has one field for each protocol.
+/// The addresses in a stored registration. Kafka's has a field of its own, which older brokers read.
 pub(crate) fn addresses_of(broker: &Broker) -> Addresses {
-    let fields = [(KAFKA, broker.kafka_address.clone())];
-    fields.into_iter().filter(|(_, address)| !address.is_empty()).collect()
+    let mut addresses = broker.addresses.clone();
+    addresses.insert(KAFKA.to_owned(), broker.kafka_address.clone());
+    addresses.retain(|_, address| !address.is_empty());
+    addresses
 }
 
 /// Time for finding the addresses of a name.
@@ -114,6 +116,7 @@ impl Registration {
                 revoke(&self.store, dead).await?;
             }
         }
+        let mut addresses = self.me.addresses.clone();
         let value = Broker {
             format: 1,
             instance: self.me.instance.clone(),
@@ -125,7 +128,8 @@ impl Registration {
             own_address: self.me.own_address.map(|own| own.to_string()).unwrap_or_default(),
             survived: self.has_survived(lease),
             revoked: false,
-            kafka_address: self.me.addresses.get(KAFKA).cloned().unwrap_or_default(),
+            kafka_address: addresses.remove(KAFKA).unwrap_or_default(),
+            addresses,
         };
         let (value, lease) = (Bytes::from(value.encode_to_vec()), Some(lease));
         if found.is_some_and(|found| found.value == value && found.lease == lease) {

@@ -33,6 +33,7 @@ use tokio::time::timeout;
 use super::{key_search, unary::segments_of_keys};
 use crate::{
     catalog::Topic,
+    config::KAFKA,
     context::{Context, SharedContext},
     errors::Refusal,
     lifecycle,
@@ -235,14 +236,14 @@ pub(super) fn needs_admission(shared: &Context, segment: &Segment, batch: &Batch
             false
         }
         Some((.., false)) => true,
-        // Only other protocols misplace keys: a cluster without them writes no mark.
-        Some(_) | None => has_other_protocols(shared),
+        // Only Kafka clients misplace keys: a cluster without their listener writes no mark.
+        Some(_) | None => serves_kafka(shared),
     }
 }
 
-fn has_other_protocols(shared: &Context) -> bool {
+fn serves_kafka(shared: &Context) -> bool {
     let members = shared.ownership.members();
-    members.with(|view| view.brokers.values().any(|member| !member.addresses.is_empty()))
+    members.with(|view| view.brokers.values().any(|member| member.addresses.contains_key(KAFKA)))
 }
 
 /// Marks the topic as one with native keys.
@@ -297,7 +298,7 @@ fn check_not_switched(
     batch: &Batch,
 ) -> Result<(), Refusal> {
     if topic.kafka.was_native
-        && has_other_protocols(shared)
+        && serves_kafka(shared)
         && segments_of_keys(topic, batch)?.iter().any(|place| *place != id.segment)
     {
         return Err(Refusal::request(format!(

@@ -9,7 +9,7 @@ use crate::bounds::Budget;
 
 const EXCLUSIONS_MAX: usize = 100_000;
 
-/// How a subschema is used. A definition with several uses takes the last of them in this order.
+/// The use of a subschema. A definition with several uses takes the last of them in this order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Use {
     /// It is the whole description of a value, so it can be closed.

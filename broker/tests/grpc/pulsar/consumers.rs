@@ -277,7 +277,7 @@ async fn an_id_of_an_earlier_consumer_is_acknowledged_behind_an_open_transaction
 }
 
 #[tokio::test]
-async fn a_go_consumer_that_finds_its_own_earlier_stream_is_told_to_try_again() {
+async fn a_go_consumer_that_finds_its_own_earlier_stream_gets_an_error_that_it_retries() {
     let cluster = Cluster::start_with(listens).await;
     let named = |consumer_id: u64, name: &str| pb::Subscribe {
         name: Some(name.into()),

@@ -181,6 +181,7 @@ spec:
                       - ClusterChanged
                       - ParentNotFound
                       - Conflict
+                      - Incompatible
                       - NotEmpty
                       - Applying
                       - Starting

@@ -114,6 +114,7 @@ spec:
                       - ClusterChanged
                       - ParentNotFound
                       - Conflict
+                      - Incompatible
                       - NotEmpty
                       - Applying
                       - Starting

@@ -131,6 +131,7 @@ spec:
                       - ClusterChanged
                       - ParentNotFound
                       - Conflict
+                      - Incompatible
                       - NotEmpty
                       - Applying
                       - Starting

@@ -196,6 +196,7 @@ spec:
                       - ClusterChanged
                       - ParentNotFound
                       - Conflict
+                      - Incompatible
                       - NotEmpty
                       - Applying
                       - Starting

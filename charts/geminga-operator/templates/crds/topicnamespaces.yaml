@@ -126,6 +126,10 @@ spec:
                     minimum: 0.0
                     nullable: true
                     type: integer
+                  deduplication:
+                    description: Whether a Pulsar producer's messages are dropped if they repeat a sequence id.
+                    nullable: true
+                    type: boolean
                   deleteLagMs:
                     description: The delay between offloading a ledger and deleting it from the bookies.
                     format: int64
@@ -202,6 +206,16 @@ spec:
                     minimum: 0.0
                     nullable: true
                     type: integer
+                  schemaValidation:
+                    description: >-
+                      The check of published values against the topic's subject in the schema
+                      registry.
+                    enum:
+                    - Disabled
+                    - Id
+                    - Payload
+                    nullable: true
+                    type: string
                   subscriptionsMax:
                     description: Maximum subscriptions per topic.
                     format: int64
@@ -300,6 +314,7 @@ spec:
                       - ClusterChanged
                       - ParentNotFound
                       - Conflict
+                      - Incompatible
                       - NotEmpty
                       - Applying
                       - Starting

@@ -96,6 +96,7 @@ spec:
                 enum:
                 - Ranges
                 - Kafka
+                - Pulsar
                 nullable: true
                 type: string
                 x-kubernetes-validations:
@@ -147,6 +148,10 @@ spec:
                     minimum: 0.0
                     nullable: true
                     type: integer
+                  deduplication:
+                    description: Whether a Pulsar producer's messages are dropped if they repeat a sequence id.
+                    nullable: true
+                    type: boolean
                   deleteLagMs:
                     description: The delay between offloading a ledger and deleting it from the bookies.
                     format: int64
@@ -223,6 +228,16 @@ spec:
                     minimum: 0.0
                     nullable: true
                     type: integer
+                  schemaValidation:
+                    description: >-
+                      The check of published values against the topic's subject in the schema
+                      registry.
+                    enum:
+                    - Disabled
+                    - Id
+                    - Payload
+                    nullable: true
+                    type: string
                   subscriptionsMax:
                     description: Maximum subscriptions per topic.
                     format: int64
@@ -269,7 +284,7 @@ spec:
               segments:
                 description: |-
                   The number of segments (partitions); absent: one for a new topic, and an existing topic keeps its own. With partitioner
-                  Kafka it may be raised: keys then move, and their order does not hold across the change.
+                  Kafka or Pulsar it may be raised: keys then move, and their order does not hold across the change.
                 format: int32
                 maximum: 4000.0
                 minimum: 1.0
@@ -283,8 +298,10 @@ spec:
               rule: >-
                 has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name ==
                 oldSelf.name)
-            - message: the number of segments never falls, and rises only with partitioner Kafka
-              rule: "!has(self.segments) || !has(oldSelf.segments) || self.segments == oldSelf.segments || (self.segments > oldSelf.segments && has(self.partitioner) && self.partitioner == 'Kafka')"
+            - message: >-
+                the number of segments never falls, and rises only with partitioner Kafka or
+                Pulsar
+              rule: "!has(self.segments) || !has(oldSelf.segments) || self.segments == oldSelf.segments || (self.segments > oldSelf.segments && has(self.partitioner) && self.partitioner != 'Ranges')"
           status:
             default:
               observedGeneration: -1
@@ -322,6 +339,7 @@ spec:
                       - ClusterChanged
                       - ParentNotFound
                       - Conflict
+                      - Incompatible
                       - NotEmpty
                       - Applying
                       - Starting

@@ -56,6 +56,14 @@ __all__ = [
     "TxnFenced",
     "TxnConflict",
     "TooManyTransactions",
+    "SubjectNotFound",
+    "SchemaNotFound",
+    "InvalidSchema",
+    "IncompatibleSchema",
+    "SchemaInUse",
+    "SchemaChangeRefused",
+    "TooManySchemas",
+    "SchemaViolation",
 ]
 
 
@@ -534,3 +542,75 @@ class TooManyTransactions(Refused):
     retry = Retry.SAFE
     meaning = "The tenant has reached its limit of open transactions."
     advice = "End transactions sooner, abort abandoned ones, or change the policy: geminga txn ls, geminga policy set."
+
+
+class SubjectNotFound(Refused):
+    """The subject has no versions in the namespace's schema registry."""
+
+    reason = "SUBJECT_NOT_FOUND"
+    retry = Retry.NEVER
+    meaning = "The subject has no versions in the namespace's schema registry."
+    advice = "List the subjects, or register a schema: geminga schema ls, geminga schema add."
+
+
+class SchemaNotFound(Refused):
+    """The namespace's registry has no such schema, or the subject has no such version."""
+
+    reason = "SCHEMA_NOT_FOUND"
+    retry = Retry.NEVER
+    meaning = "The namespace's registry has no such schema, or the subject has no such version."
+    advice = "Check the namespace, since each has its own ids, and list the versions: geminga schema ls."
+
+
+class InvalidSchema(Refused):
+    """The schema cannot be parsed, exceeds a limit, or refers to a version that does not exist."""
+
+    reason = "INVALID_SCHEMA"
+    retry = Retry.NEVER
+    meaning = "The schema cannot be parsed, exceeds a limit, or refers to a version that does not exist."
+    advice = "Correct what the message names, and register the schemas that it refers to first."
+
+
+class IncompatibleSchema(Refused):
+    """The schema breaks the subject's compatibility mode; the message says which change breaks which reader."""
+
+    reason = "INCOMPATIBLE_SCHEMA"
+    retry = Retry.NEVER
+    meaning = "The schema breaks the subject's compatibility mode; the message says which change breaks which reader."
+    advice = "Change the schema, use another subject, or change the mode: geminga schema config."
+
+
+class SchemaInUse(Refused):
+    """Another schema refers to the version, so it was not deleted."""
+
+    reason = "SCHEMA_IN_USE"
+    retry = Retry.NEVER
+    meaning = "Another schema refers to the version, so it was not deleted."
+    advice = "Delete the versions that refer to it first."
+
+
+class SchemaChangeRefused(Refused):
+    """The subject's mode or the state of its versions does not allow this change."""
+
+    reason = "SCHEMA_CHANGE_REFUSED"
+    retry = Retry.NEVER
+    meaning = "The subject's mode or the state of its versions does not allow this change."
+    advice = "Do what the message names first, such as changing the mode: geminga schema config."
+
+
+class TooManySchemas(Refused):
+    """The namespace's schema registry has reached its size limit."""
+
+    reason = "TOO_MANY_SCHEMAS"
+    retry = Retry.NEVER
+    meaning = "The namespace's schema registry has reached its size limit."
+    advice = "Delete unused versions permanently, or use another namespace: geminga schema rm."
+
+
+class SchemaViolation(Refused):
+    """The topic validates messages, and a value names no version of its subject or does not match it; nothing of the batch was stored."""
+
+    reason = "SCHEMA_VIOLATION"
+    retry = Retry.NEVER
+    meaning = "The topic validates messages, and a value names no version of its subject or does not match it; nothing of the batch was stored."
+    advice = "Publish with a registered schema, or change the policy: geminga schema add, geminga policy set."

@@ -42,6 +42,8 @@ type Given = (u64, Vec<(u64, u64)>, u32);
 struct World {
     core: Core<Entry>,
     log: Vec<Entry>,
+    /// The only runs that may be revoked.
+    revocable: Vec<(u64, u64)>,
 }
 
 impl World {
@@ -50,7 +52,7 @@ impl World {
         let end = log.last().map_or(0, Batch::end);
         let mut core = Core::new(policy, LIMITS, OWNER, Restored::default(), (end, 1));
         assert!(core.on_whole_batches(true));
-        Self { core, log }
+        Self { core, log, revocable: Vec::new() }
     }
 
     /// With batches of three messages.
@@ -78,7 +80,8 @@ impl World {
                 }
                 Action::Deliver(one) => given.push((one.consumer, one.runs, one.attempt)),
                 Action::Record { id, .. } => self.core.on_recorded(id, Ok(0)),
-                Action::LogLeases(_) | Action::Revoke { .. } => panic!("{action:?}"),
+                Action::Revoke { runs, .. } => assert_eq!(runs, self.revocable),
+                Action::LogLeases(_) => panic!("{action:?}"),
                 _ => {}
             }
         }
@@ -131,6 +134,7 @@ fn a_transaction_takes_messages_of_an_earlier_stream_and_its_abort_brings_back_o
     assert_eq!(world.core.settle_in(txn_id(2), who, &up_to), Err(SettleRefused::Conflict(0)));
     world.core.on_credit(1, 100, u64::MAX);
     assert_eq!(world.run(), [(1, vec![(3, 6)], 1), (1, vec![(6, 9)], 1)]);
+    world.revocable = vec![(0, 3)];
     world.core.on_outcome(txn_id(1), geminga_proto::txn::TxnOutcome::Aborted, 0);
     assert_eq!(world.run(), [(1, vec![(0, 3)], 2)]);
 }

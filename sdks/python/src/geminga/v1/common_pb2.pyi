@@ -11,6 +11,7 @@ class PayloadFormat(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     PAYLOAD_FORMAT_UNSPECIFIED: _ClassVar[PayloadFormat]
     PAYLOAD_FORMAT_NATIVE: _ClassVar[PayloadFormat]
     PAYLOAD_FORMAT_KAFKA_V2: _ClassVar[PayloadFormat]
+    PAYLOAD_FORMAT_PULSAR: _ClassVar[PayloadFormat]
 
 class Codec(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -35,6 +36,7 @@ class Partitioner(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     PARTITIONER_UNSPECIFIED: _ClassVar[Partitioner]
     PARTITIONER_KAFKA: _ClassVar[Partitioner]
+    PARTITIONER_PULSAR: _ClassVar[Partitioner]
 
 class SubscriptionType(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -50,9 +52,16 @@ class BacklogAction(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     BACKLOG_ACTION_REJECT: _ClassVar[BacklogAction]
     BACKLOG_ACTION_HOLD: _ClassVar[BacklogAction]
     BACKLOG_ACTION_EVICT_OLDEST: _ClassVar[BacklogAction]
+
+class SchemaValidation(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    SCHEMA_VALIDATION_UNSPECIFIED: _ClassVar[SchemaValidation]
+    SCHEMA_VALIDATION_ID: _ClassVar[SchemaValidation]
+    SCHEMA_VALIDATION_PAYLOAD: _ClassVar[SchemaValidation]
 PAYLOAD_FORMAT_UNSPECIFIED: PayloadFormat
 PAYLOAD_FORMAT_NATIVE: PayloadFormat
 PAYLOAD_FORMAT_KAFKA_V2: PayloadFormat
+PAYLOAD_FORMAT_PULSAR: PayloadFormat
 CODEC_UNSPECIFIED: Codec
 CODEC_LZ4: Codec
 CODEC_ZSTD: Codec
@@ -65,6 +74,7 @@ ROUTE_RELAY: Route
 ROUTE_AUTO: Route
 PARTITIONER_UNSPECIFIED: Partitioner
 PARTITIONER_KAFKA: Partitioner
+PARTITIONER_PULSAR: Partitioner
 SUBSCRIPTION_TYPE_UNSPECIFIED: SubscriptionType
 SUBSCRIPTION_TYPE_EXCLUSIVE: SubscriptionType
 SUBSCRIPTION_TYPE_FAILOVER: SubscriptionType
@@ -74,6 +84,9 @@ BACKLOG_ACTION_UNSPECIFIED: BacklogAction
 BACKLOG_ACTION_REJECT: BacklogAction
 BACKLOG_ACTION_HOLD: BacklogAction
 BACKLOG_ACTION_EVICT_OLDEST: BacklogAction
+SCHEMA_VALIDATION_UNSPECIFIED: SchemaValidation
+SCHEMA_VALIDATION_ID: SchemaValidation
+SCHEMA_VALIDATION_PAYLOAD: SchemaValidation
 
 class MessageId(_message.Message):
     __slots__ = ("segment", "offset")
@@ -119,14 +132,16 @@ class RecordBatch(_message.Message):
     def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ...) -> None: ...
 
 class RecordIndex(_message.Message):
-    __slots__ = ("key_hash", "has_key", "deliver_at_ms")
+    __slots__ = ("key_hash", "has_key", "deliver_at_ms", "value_schema_id")
     KEY_HASH_FIELD_NUMBER: _ClassVar[int]
     HAS_KEY_FIELD_NUMBER: _ClassVar[int]
     DELIVER_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    VALUE_SCHEMA_ID_FIELD_NUMBER: _ClassVar[int]
     key_hash: _containers.RepeatedScalarFieldContainer[int]
     has_key: _containers.RepeatedScalarFieldContainer[bool]
     deliver_at_ms: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, key_hash: _Optional[_Iterable[int]] = ..., has_key: _Optional[_Iterable[bool]] = ..., deliver_at_ms: _Optional[_Iterable[int]] = ...) -> None: ...
+    value_schema_id: bytes
+    def __init__(self, key_hash: _Optional[_Iterable[int]] = ..., has_key: _Optional[_Iterable[bool]] = ..., deliver_at_ms: _Optional[_Iterable[int]] = ..., value_schema_id: _Optional[bytes] = ...) -> None: ...
 
 class OwnerHint(_message.Message):
     __slots__ = ("segment", "address", "layout_epoch")
@@ -195,7 +210,7 @@ class SubscriptionSettings(_message.Message):
     def __init__(self, type: _Optional[_Union[SubscriptionType, str]] = ..., retry: _Optional[_Union[RetryPolicy, _Mapping]] = ..., lease_ms: _Optional[int] = ...) -> None: ...
 
 class Policies(_message.Message):
-    __slots__ = ("offload_after_ms", "offload_above_bytes", "delete_lag_ms", "retention_ms", "retention_bytes", "ttl_ms", "backlog_quota_bytes", "backlog_quota_ms", "backlog_action", "publish_messages_per_s", "publish_bytes_per_s", "deliver_messages_per_s", "deliver_bytes_per_s", "producers_max", "consumers_max", "subscriptions_max", "topics_max", "compact_after_bytes", "transaction_timeout_ms_max", "transactions_max")
+    __slots__ = ("offload_after_ms", "offload_above_bytes", "delete_lag_ms", "retention_ms", "retention_bytes", "ttl_ms", "backlog_quota_bytes", "backlog_quota_ms", "backlog_action", "publish_messages_per_s", "publish_bytes_per_s", "deliver_messages_per_s", "deliver_bytes_per_s", "producers_max", "consumers_max", "subscriptions_max", "topics_max", "compact_after_bytes", "transaction_timeout_ms_max", "transactions_max", "schema_validation", "deduplication")
     OFFLOAD_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
     OFFLOAD_ABOVE_BYTES_FIELD_NUMBER: _ClassVar[int]
     DELETE_LAG_MS_FIELD_NUMBER: _ClassVar[int]
@@ -216,6 +231,8 @@ class Policies(_message.Message):
     COMPACT_AFTER_BYTES_FIELD_NUMBER: _ClassVar[int]
     TRANSACTION_TIMEOUT_MS_MAX_FIELD_NUMBER: _ClassVar[int]
     TRANSACTIONS_MAX_FIELD_NUMBER: _ClassVar[int]
+    SCHEMA_VALIDATION_FIELD_NUMBER: _ClassVar[int]
+    DEDUPLICATION_FIELD_NUMBER: _ClassVar[int]
     offload_after_ms: int
     offload_above_bytes: int
     delete_lag_ms: int
@@ -236,4 +253,6 @@ class Policies(_message.Message):
     compact_after_bytes: int
     transaction_timeout_ms_max: int
     transactions_max: int
-    def __init__(self, offload_after_ms: _Optional[int] = ..., offload_above_bytes: _Optional[int] = ..., delete_lag_ms: _Optional[int] = ..., retention_ms: _Optional[int] = ..., retention_bytes: _Optional[int] = ..., ttl_ms: _Optional[int] = ..., backlog_quota_bytes: _Optional[int] = ..., backlog_quota_ms: _Optional[int] = ..., backlog_action: _Optional[_Union[BacklogAction, str]] = ..., publish_messages_per_s: _Optional[int] = ..., publish_bytes_per_s: _Optional[int] = ..., deliver_messages_per_s: _Optional[int] = ..., deliver_bytes_per_s: _Optional[int] = ..., producers_max: _Optional[int] = ..., consumers_max: _Optional[int] = ..., subscriptions_max: _Optional[int] = ..., topics_max: _Optional[int] = ..., compact_after_bytes: _Optional[int] = ..., transaction_timeout_ms_max: _Optional[int] = ..., transactions_max: _Optional[int] = ...) -> None: ...
+    schema_validation: SchemaValidation
+    deduplication: int
+    def __init__(self, offload_after_ms: _Optional[int] = ..., offload_above_bytes: _Optional[int] = ..., delete_lag_ms: _Optional[int] = ..., retention_ms: _Optional[int] = ..., retention_bytes: _Optional[int] = ..., ttl_ms: _Optional[int] = ..., backlog_quota_bytes: _Optional[int] = ..., backlog_quota_ms: _Optional[int] = ..., backlog_action: _Optional[_Union[BacklogAction, str]] = ..., publish_messages_per_s: _Optional[int] = ..., publish_bytes_per_s: _Optional[int] = ..., deliver_messages_per_s: _Optional[int] = ..., deliver_bytes_per_s: _Optional[int] = ..., producers_max: _Optional[int] = ..., consumers_max: _Optional[int] = ..., subscriptions_max: _Optional[int] = ..., topics_max: _Optional[int] = ..., compact_after_bytes: _Optional[int] = ..., transaction_timeout_ms_max: _Optional[int] = ..., transactions_max: _Optional[int] = ..., schema_validation: _Optional[_Union[SchemaValidation, str]] = ..., deduplication: _Optional[int] = ...) -> None: ...

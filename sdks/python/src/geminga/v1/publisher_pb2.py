@@ -25,37 +25,37 @@ _sym_db = _symbol_database.Default()
 from geminga.v1 import common_pb2 as geminga_dot_v1_dot_common__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1ageminga/v1/publisher.proto\x12\ngeminga.v1\x1a\x17geminga/v1/common.proto\"\xcc\x02\n\x05\x42\x61tch\x12\x15\n\rprev_sequence\x18\x01 \x01(\x04\x12\x13\n\x0blo_sequence\x18\x02 \x01(\x04\x12\x13\n\x0bhi_sequence\x18\x03 \x01(\x04\x12)\n\x06\x66ormat\x18\x04 \x01(\x0e\x32\x19.geminga.v1.PayloadFormat\x12 \n\x05\x63odec\x18\x05 \x01(\x0e\x32\x11.geminga.v1.Codec\x12\x19\n\x11uncompressed_size\x18\x06 \x01(\r\x12&\n\x05index\x18\x07 \x01(\x0b\x32\x17.geminga.v1.RecordIndex\x12\r\n\x05\x63ount\x18\x08 \x01(\r\x12\x0f\n\x07payload\x18\t \x01(\x0c\x12\x13\n\x0btraceparent\x18\n \x01(\t\x12\x1c\n\x0f\x65xpected_offset\x18\x0b \x01(\x04H\x00\x88\x01\x01\x12\x0b\n\x03txn\x18\x0c \x01(\tB\x12\n\x10_expected_offset\"\x97\x01\n\x0ePublishRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x14\n\x07segment\x18\x02 \x01(\rH\x00\x88\x01\x01\x12\x15\n\rproducer_name\x18\x03 \x01(\t\x12 \n\x05\x62\x61tch\x18\x04 \x01(\x0b\x32\x11.geminga.v1.Batch\x12\x1b\n\x13sequences_have_gaps\x18\x05 \x01(\x08\x42\n\n\x08_segment\"H\n\x0fPublishResponse\x12\x0f\n\x07segment\x18\x01 \x01(\r\x12$\n\x07receipt\x18\x02 \x01(\x0b\x32\x13.geminga.v1.Receipt\"\x90\x01\n\x07Receipt\x12\x13\n\x0bhi_sequence\x18\x01 \x01(\x04\x12\x13\n\x0b\x62\x61se_offset\x18\x02 \x01(\x04\x12\r\n\x05\x63ount\x18\x03 \x01(\r\x12*\n\x05level\x18\x04 \x01(\x0e\x32\x1b.geminga.v1.DurabilityLevel\x12\r\n\x05\x65poch\x18\x05 \x01(\x04\x12\x11\n\tduplicate\x18\x06 \x01(\x08\"\xc0\x02\n\x0bOpenPublish\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x0f\n\x07segment\x18\x02 \x01(\r\x12\x14\n\x0clayout_epoch\x18\x03 \x01(\x04\x12\x15\n\rproducer_name\x18\x04 \x01(\t\x12\x14\n\x0cresume_token\x18\x05 \x01(\x0c\x12\x15\n\rstream_number\x18\x06 \x01(\x04\x12 \n\x05route\x18\x07 \x01(\x0e\x32\x11.geminga.v1.Route\x12&\n\x06\x61\x63\x63\x65ss\x18\x08 \x01(\x0e\x32\x16.geminga.v1.AccessMode\x12\x17\n\nheld_epoch\x18\t \x01(\x04H\x00\x88\x01\x01\x12\x14\n\x0cheartbeat_ms\x18\n \x01(\r\x12\x15\n\rfeature_level\x18\x0b \x01(\r\x12\x18\n\x10topic_must_exist\x18\x0c \x01(\x08\x42\r\n\x0b_held_epoch\"\x86\x01\n\x0cPublishFrame\x12\'\n\x04open\x18\x01 \x01(\x0b\x32\x17.geminga.v1.OpenPublishH\x00\x12\"\n\x05\x62\x61tch\x18\x02 \x01(\x0b\x32\x11.geminga.v1.BatchH\x00\x12 \n\x04ping\x18\x03 \x01(\x0b\x32\x10.geminga.v1.PingH\x00\x42\x07\n\x05\x66rame\"\x15\n\x04Ping\x12\r\n\x05token\x18\x01 \x01(\x04\"\x86\x02\n\rPublishOpened\x12\x15\n\rproducer_name\x18\x01 \x01(\t\x12\x14\n\x0cresume_token\x18\x02 \x01(\x0c\x12\x16\n\x0eproducer_epoch\x18\x03 \x01(\x04\x12\x1f\n\x17last_persisted_sequence\x18\x04 \x01(\x04\x12\x14\n\x0clayout_epoch\x18\x05 \x01(\x04\x12\x17\n\x0fmax_batch_bytes\x18\x06 \x01(\r\x12\x19\n\x11max_message_bytes\x18\x07 \x01(\r\x12\x17\n\x0fgranted_batches\x18\x08 \x01(\x04\x12\x15\n\rgranted_bytes\x18\t \x01(\x04\x12\x15\n\rfeature_level\x18\n \x01(\r\"q\n\x0c\x42\x61tchRefused\x12\x13\n\x0bhi_sequence\x18\x01 \x01(\x04\x12\x0e\n\x06reason\x18\x02 \x01(\t\x12\x0f\n\x07message\x18\x03 \x01(\t\x12\x12\n\nretry_safe\x18\x04 \x01(\x08\x12\x17\n\x0fpushed_sequence\x18\x05 \x01(\x04\"?\n\rPublishCredit\x12\x17\n\x0fgranted_batches\x18\x01 \x01(\x04\x12\x15\n\rgranted_bytes\x18\x02 \x01(\x04\"\x8f\x02\n\x0cPublishReply\x12+\n\x06opened\x18\x01 \x01(\x0b\x32\x19.geminga.v1.PublishOpenedH\x00\x12&\n\x07receipt\x18\x02 \x01(\x0b\x32\x13.geminga.v1.ReceiptH\x00\x12+\n\x07refused\x18\x03 \x01(\x0b\x32\x18.geminga.v1.BatchRefusedH\x00\x12+\n\x06\x63redit\x18\x04 \x01(\x0b\x32\x19.geminga.v1.PublishCreditH\x00\x12%\n\x07go_away\x18\x05 \x01(\x0b\x32\x12.geminga.v1.GoAwayH\x00\x12 \n\x04pong\x18\x06 \x01(\x0b\x32\x10.geminga.v1.PingH\x00\x42\x07\n\x05reply*\x84\x01\n\nAccessMode\x12\x1b\n\x17\x41\x43\x43\x45SS_MODE_UNSPECIFIED\x10\x00\x12\x16\n\x12\x41\x43\x43\x45SS_MODE_SHARED\x10\x01\x12\x19\n\x15\x41\x43\x43\x45SS_MODE_EXCLUSIVE\x10\x02\x12&\n\"ACCESS_MODE_EXCLUSIVE_WITH_FENCING\x10\x03\x32\x98\x01\n\tPublisher\x12\x42\n\x07Publish\x12\x1a.geminga.v1.PublishRequest\x1a\x1b.geminga.v1.PublishResponse\x12G\n\rPublishStream\x12\x18.geminga.v1.PublishFrame\x1a\x18.geminga.v1.PublishReply(\x01\x30\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1ageminga/v1/publisher.proto\x12\ngeminga.v1\x1a\x17geminga/v1/common.proto\"\xe0\x02\n\x05\x42\x61tch\x12\x15\n\rprev_sequence\x18\x01 \x01(\x04\x12\x13\n\x0blo_sequence\x18\x02 \x01(\x04\x12\x13\n\x0bhi_sequence\x18\x03 \x01(\x04\x12)\n\x06\x66ormat\x18\x04 \x01(\x0e\x32\x19.geminga.v1.PayloadFormat\x12 \n\x05\x63odec\x18\x05 \x01(\x0e\x32\x11.geminga.v1.Codec\x12\x19\n\x11uncompressed_size\x18\x06 \x01(\r\x12&\n\x05index\x18\x07 \x01(\x0b\x32\x17.geminga.v1.RecordIndex\x12\r\n\x05\x63ount\x18\x08 \x01(\r\x12\x0f\n\x07payload\x18\t \x01(\x0c\x12\x13\n\x0btraceparent\x18\n \x01(\t\x12\x1c\n\x0f\x65xpected_offset\x18\x0b \x01(\x04H\x00\x88\x01\x01\x12\x0b\n\x03txn\x18\x0c \x01(\t\x12\x12\n\ncheckpoint\x18\r \x01(\x0c\x42\x12\n\x10_expected_offset\"\x97\x01\n\x0ePublishRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x14\n\x07segment\x18\x02 \x01(\rH\x00\x88\x01\x01\x12\x15\n\rproducer_name\x18\x03 \x01(\t\x12 \n\x05\x62\x61tch\x18\x04 \x01(\x0b\x32\x11.geminga.v1.Batch\x12\x1b\n\x13sequences_have_gaps\x18\x05 \x01(\x08\x42\n\n\x08_segment\"H\n\x0fPublishResponse\x12\x0f\n\x07segment\x18\x01 \x01(\r\x12$\n\x07receipt\x18\x02 \x01(\x0b\x32\x13.geminga.v1.Receipt\"\x90\x01\n\x07Receipt\x12\x13\n\x0bhi_sequence\x18\x01 \x01(\x04\x12\x13\n\x0b\x62\x61se_offset\x18\x02 \x01(\x04\x12\r\n\x05\x63ount\x18\x03 \x01(\r\x12*\n\x05level\x18\x04 \x01(\x0e\x32\x1b.geminga.v1.DurabilityLevel\x12\r\n\x05\x65poch\x18\x05 \x01(\x04\x12\x11\n\tduplicate\x18\x06 \x01(\x08\"\xd5\x02\n\x0bOpenPublish\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x0f\n\x07segment\x18\x02 \x01(\r\x12\x14\n\x0clayout_epoch\x18\x03 \x01(\x04\x12\x15\n\rproducer_name\x18\x04 \x01(\t\x12\x14\n\x0cresume_token\x18\x05 \x01(\x0c\x12\x15\n\rstream_number\x18\x06 \x01(\x04\x12 \n\x05route\x18\x07 \x01(\x0e\x32\x11.geminga.v1.Route\x12&\n\x06\x61\x63\x63\x65ss\x18\x08 \x01(\x0e\x32\x16.geminga.v1.AccessMode\x12\x17\n\nheld_epoch\x18\t \x01(\x04H\x00\x88\x01\x01\x12\x14\n\x0cheartbeat_ms\x18\n \x01(\r\x12\x15\n\rfeature_level\x18\x0b \x01(\r\x12\x18\n\x10topic_must_exist\x18\x0c \x01(\x08\x12\x13\n\x0bunique_name\x18\r \x01(\tB\r\n\x0b_held_epoch\"\x86\x01\n\x0cPublishFrame\x12\'\n\x04open\x18\x01 \x01(\x0b\x32\x17.geminga.v1.OpenPublishH\x00\x12\"\n\x05\x62\x61tch\x18\x02 \x01(\x0b\x32\x11.geminga.v1.BatchH\x00\x12 \n\x04ping\x18\x03 \x01(\x0b\x32\x10.geminga.v1.PingH\x00\x42\x07\n\x05\x66rame\"\x15\n\x04Ping\x12\r\n\x05token\x18\x01 \x01(\x04\"\xc7\x02\n\rPublishOpened\x12\x15\n\rproducer_name\x18\x01 \x01(\t\x12\x14\n\x0cresume_token\x18\x02 \x01(\x0c\x12\x16\n\x0eproducer_epoch\x18\x03 \x01(\x04\x12\x1f\n\x17last_persisted_sequence\x18\x04 \x01(\x04\x12\x14\n\x0clayout_epoch\x18\x05 \x01(\x04\x12\x17\n\x0fmax_batch_bytes\x18\x06 \x01(\r\x12\x19\n\x11max_message_bytes\x18\x07 \x01(\r\x12\x17\n\x0fgranted_batches\x18\x08 \x01(\x04\x12\x15\n\rgranted_bytes\x18\t \x01(\x04\x12\x15\n\rfeature_level\x18\n \x01(\r\x12\x14\n\x0c\x64\x65\x64uplicates\x18\x0b \x01(\x08\x12\x12\n\ncheckpoint\x18\x0c \x01(\x0c\x12\x15\n\rstream_number\x18\r \x01(\x04\"q\n\x0c\x42\x61tchRefused\x12\x13\n\x0bhi_sequence\x18\x01 \x01(\x04\x12\x0e\n\x06reason\x18\x02 \x01(\t\x12\x0f\n\x07message\x18\x03 \x01(\t\x12\x12\n\nretry_safe\x18\x04 \x01(\x08\x12\x17\n\x0fpushed_sequence\x18\x05 \x01(\x04\"?\n\rPublishCredit\x12\x17\n\x0fgranted_batches\x18\x01 \x01(\x04\x12\x15\n\rgranted_bytes\x18\x02 \x01(\x04\"\x8f\x02\n\x0cPublishReply\x12+\n\x06opened\x18\x01 \x01(\x0b\x32\x19.geminga.v1.PublishOpenedH\x00\x12&\n\x07receipt\x18\x02 \x01(\x0b\x32\x13.geminga.v1.ReceiptH\x00\x12+\n\x07refused\x18\x03 \x01(\x0b\x32\x18.geminga.v1.BatchRefusedH\x00\x12+\n\x06\x63redit\x18\x04 \x01(\x0b\x32\x19.geminga.v1.PublishCreditH\x00\x12%\n\x07go_away\x18\x05 \x01(\x0b\x32\x12.geminga.v1.GoAwayH\x00\x12 \n\x04pong\x18\x06 \x01(\x0b\x32\x10.geminga.v1.PingH\x00\x42\x07\n\x05reply*\xa8\x01\n\nAccessMode\x12\x1b\n\x17\x41\x43\x43\x45SS_MODE_UNSPECIFIED\x10\x00\x12\x16\n\x12\x41\x43\x43\x45SS_MODE_SHARED\x10\x01\x12\x19\n\x15\x41\x43\x43\x45SS_MODE_EXCLUSIVE\x10\x02\x12&\n\"ACCESS_MODE_EXCLUSIVE_WITH_FENCING\x10\x03\x12\"\n\x1e\x41\x43\x43\x45SS_MODE_WAIT_FOR_EXCLUSIVE\x10\x04\x32\x98\x01\n\tPublisher\x12\x42\n\x07Publish\x12\x1a.geminga.v1.PublishRequest\x1a\x1b.geminga.v1.PublishResponse\x12G\n\rPublishStream\x12\x18.geminga.v1.PublishFrame\x1a\x18.geminga.v1.PublishReply(\x01\x30\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'geminga.v1.publisher_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_ACCESSMODE']._serialized_start=1980
-  _globals['_ACCESSMODE']._serialized_end=2112
+  _globals['_ACCESSMODE']._serialized_start=2086
+  _globals['_ACCESSMODE']._serialized_end=2254
   _globals['_BATCH']._serialized_start=68
-  _globals['_BATCH']._serialized_end=400
-  _globals['_PUBLISHREQUEST']._serialized_start=403
-  _globals['_PUBLISHREQUEST']._serialized_end=554
-  _globals['_PUBLISHRESPONSE']._serialized_start=556
-  _globals['_PUBLISHRESPONSE']._serialized_end=628
-  _globals['_RECEIPT']._serialized_start=631
-  _globals['_RECEIPT']._serialized_end=775
-  _globals['_OPENPUBLISH']._serialized_start=778
-  _globals['_OPENPUBLISH']._serialized_end=1098
-  _globals['_PUBLISHFRAME']._serialized_start=1101
-  _globals['_PUBLISHFRAME']._serialized_end=1235
-  _globals['_PING']._serialized_start=1237
-  _globals['_PING']._serialized_end=1258
-  _globals['_PUBLISHOPENED']._serialized_start=1261
-  _globals['_PUBLISHOPENED']._serialized_end=1523
-  _globals['_BATCHREFUSED']._serialized_start=1525
-  _globals['_BATCHREFUSED']._serialized_end=1638
-  _globals['_PUBLISHCREDIT']._serialized_start=1640
-  _globals['_PUBLISHCREDIT']._serialized_end=1703
-  _globals['_PUBLISHREPLY']._serialized_start=1706
-  _globals['_PUBLISHREPLY']._serialized_end=1977
-  _globals['_PUBLISHER']._serialized_start=2115
-  _globals['_PUBLISHER']._serialized_end=2267
+  _globals['_BATCH']._serialized_end=420
+  _globals['_PUBLISHREQUEST']._serialized_start=423
+  _globals['_PUBLISHREQUEST']._serialized_end=574
+  _globals['_PUBLISHRESPONSE']._serialized_start=576
+  _globals['_PUBLISHRESPONSE']._serialized_end=648
+  _globals['_RECEIPT']._serialized_start=651
+  _globals['_RECEIPT']._serialized_end=795
+  _globals['_OPENPUBLISH']._serialized_start=798
+  _globals['_OPENPUBLISH']._serialized_end=1139
+  _globals['_PUBLISHFRAME']._serialized_start=1142
+  _globals['_PUBLISHFRAME']._serialized_end=1276
+  _globals['_PING']._serialized_start=1278
+  _globals['_PING']._serialized_end=1299
+  _globals['_PUBLISHOPENED']._serialized_start=1302
+  _globals['_PUBLISHOPENED']._serialized_end=1629
+  _globals['_BATCHREFUSED']._serialized_start=1631
+  _globals['_BATCHREFUSED']._serialized_end=1744
+  _globals['_PUBLISHCREDIT']._serialized_start=1746
+  _globals['_PUBLISHCREDIT']._serialized_end=1809
+  _globals['_PUBLISHREPLY']._serialized_start=1812
+  _globals['_PUBLISHREPLY']._serialized_end=2083
+  _globals['_PUBLISHER']._serialized_start=2257
+  _globals['_PUBLISHER']._serialized_end=2409
 # @@protoc_insertion_point(module_scope)

@@ -12,13 +12,15 @@ class AccessMode(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ACCESS_MODE_SHARED: _ClassVar[AccessMode]
     ACCESS_MODE_EXCLUSIVE: _ClassVar[AccessMode]
     ACCESS_MODE_EXCLUSIVE_WITH_FENCING: _ClassVar[AccessMode]
+    ACCESS_MODE_WAIT_FOR_EXCLUSIVE: _ClassVar[AccessMode]
 ACCESS_MODE_UNSPECIFIED: AccessMode
 ACCESS_MODE_SHARED: AccessMode
 ACCESS_MODE_EXCLUSIVE: AccessMode
 ACCESS_MODE_EXCLUSIVE_WITH_FENCING: AccessMode
+ACCESS_MODE_WAIT_FOR_EXCLUSIVE: AccessMode
 
 class Batch(_message.Message):
-    __slots__ = ("prev_sequence", "lo_sequence", "hi_sequence", "format", "codec", "uncompressed_size", "index", "count", "payload", "traceparent", "expected_offset", "txn")
+    __slots__ = ("prev_sequence", "lo_sequence", "hi_sequence", "format", "codec", "uncompressed_size", "index", "count", "payload", "traceparent", "expected_offset", "txn", "checkpoint")
     PREV_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     LO_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     HI_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
@@ -31,6 +33,7 @@ class Batch(_message.Message):
     TRACEPARENT_FIELD_NUMBER: _ClassVar[int]
     EXPECTED_OFFSET_FIELD_NUMBER: _ClassVar[int]
     TXN_FIELD_NUMBER: _ClassVar[int]
+    CHECKPOINT_FIELD_NUMBER: _ClassVar[int]
     prev_sequence: int
     lo_sequence: int
     hi_sequence: int
@@ -43,7 +46,8 @@ class Batch(_message.Message):
     traceparent: str
     expected_offset: int
     txn: str
-    def __init__(self, prev_sequence: _Optional[int] = ..., lo_sequence: _Optional[int] = ..., hi_sequence: _Optional[int] = ..., format: _Optional[_Union[_common_pb2.PayloadFormat, str]] = ..., codec: _Optional[_Union[_common_pb2.Codec, str]] = ..., uncompressed_size: _Optional[int] = ..., index: _Optional[_Union[_common_pb2.RecordIndex, _Mapping]] = ..., count: _Optional[int] = ..., payload: _Optional[bytes] = ..., traceparent: _Optional[str] = ..., expected_offset: _Optional[int] = ..., txn: _Optional[str] = ...) -> None: ...
+    checkpoint: bytes
+    def __init__(self, prev_sequence: _Optional[int] = ..., lo_sequence: _Optional[int] = ..., hi_sequence: _Optional[int] = ..., format: _Optional[_Union[_common_pb2.PayloadFormat, str]] = ..., codec: _Optional[_Union[_common_pb2.Codec, str]] = ..., uncompressed_size: _Optional[int] = ..., index: _Optional[_Union[_common_pb2.RecordIndex, _Mapping]] = ..., count: _Optional[int] = ..., payload: _Optional[bytes] = ..., traceparent: _Optional[str] = ..., expected_offset: _Optional[int] = ..., txn: _Optional[str] = ..., checkpoint: _Optional[bytes] = ...) -> None: ...
 
 class PublishRequest(_message.Message):
     __slots__ = ("topic", "segment", "producer_name", "batch", "sequences_have_gaps")
@@ -84,7 +88,7 @@ class Receipt(_message.Message):
     def __init__(self, hi_sequence: _Optional[int] = ..., base_offset: _Optional[int] = ..., count: _Optional[int] = ..., level: _Optional[_Union[_common_pb2.DurabilityLevel, str]] = ..., epoch: _Optional[int] = ..., duplicate: bool = ...) -> None: ...
 
 class OpenPublish(_message.Message):
-    __slots__ = ("topic", "segment", "layout_epoch", "producer_name", "resume_token", "stream_number", "route", "access", "held_epoch", "heartbeat_ms", "feature_level", "topic_must_exist")
+    __slots__ = ("topic", "segment", "layout_epoch", "producer_name", "resume_token", "stream_number", "route", "access", "held_epoch", "heartbeat_ms", "feature_level", "topic_must_exist", "unique_name")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     SEGMENT_FIELD_NUMBER: _ClassVar[int]
     LAYOUT_EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -97,6 +101,7 @@ class OpenPublish(_message.Message):
     HEARTBEAT_MS_FIELD_NUMBER: _ClassVar[int]
     FEATURE_LEVEL_FIELD_NUMBER: _ClassVar[int]
     TOPIC_MUST_EXIST_FIELD_NUMBER: _ClassVar[int]
+    UNIQUE_NAME_FIELD_NUMBER: _ClassVar[int]
     topic: str
     segment: int
     layout_epoch: int
@@ -109,7 +114,8 @@ class OpenPublish(_message.Message):
     heartbeat_ms: int
     feature_level: int
     topic_must_exist: bool
-    def __init__(self, topic: _Optional[str] = ..., segment: _Optional[int] = ..., layout_epoch: _Optional[int] = ..., producer_name: _Optional[str] = ..., resume_token: _Optional[bytes] = ..., stream_number: _Optional[int] = ..., route: _Optional[_Union[_common_pb2.Route, str]] = ..., access: _Optional[_Union[AccessMode, str]] = ..., held_epoch: _Optional[int] = ..., heartbeat_ms: _Optional[int] = ..., feature_level: _Optional[int] = ..., topic_must_exist: bool = ...) -> None: ...
+    unique_name: str
+    def __init__(self, topic: _Optional[str] = ..., segment: _Optional[int] = ..., layout_epoch: _Optional[int] = ..., producer_name: _Optional[str] = ..., resume_token: _Optional[bytes] = ..., stream_number: _Optional[int] = ..., route: _Optional[_Union[_common_pb2.Route, str]] = ..., access: _Optional[_Union[AccessMode, str]] = ..., held_epoch: _Optional[int] = ..., heartbeat_ms: _Optional[int] = ..., feature_level: _Optional[int] = ..., topic_must_exist: bool = ..., unique_name: _Optional[str] = ...) -> None: ...
 
 class PublishFrame(_message.Message):
     __slots__ = ("open", "batch", "ping")
@@ -128,7 +134,7 @@ class Ping(_message.Message):
     def __init__(self, token: _Optional[int] = ...) -> None: ...
 
 class PublishOpened(_message.Message):
-    __slots__ = ("producer_name", "resume_token", "producer_epoch", "last_persisted_sequence", "layout_epoch", "max_batch_bytes", "max_message_bytes", "granted_batches", "granted_bytes", "feature_level")
+    __slots__ = ("producer_name", "resume_token", "producer_epoch", "last_persisted_sequence", "layout_epoch", "max_batch_bytes", "max_message_bytes", "granted_batches", "granted_bytes", "feature_level", "deduplicates", "checkpoint", "stream_number")
     PRODUCER_NAME_FIELD_NUMBER: _ClassVar[int]
     RESUME_TOKEN_FIELD_NUMBER: _ClassVar[int]
     PRODUCER_EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -139,6 +145,9 @@ class PublishOpened(_message.Message):
     GRANTED_BATCHES_FIELD_NUMBER: _ClassVar[int]
     GRANTED_BYTES_FIELD_NUMBER: _ClassVar[int]
     FEATURE_LEVEL_FIELD_NUMBER: _ClassVar[int]
+    DEDUPLICATES_FIELD_NUMBER: _ClassVar[int]
+    CHECKPOINT_FIELD_NUMBER: _ClassVar[int]
+    STREAM_NUMBER_FIELD_NUMBER: _ClassVar[int]
     producer_name: str
     resume_token: bytes
     producer_epoch: int
@@ -149,7 +158,10 @@ class PublishOpened(_message.Message):
     granted_batches: int
     granted_bytes: int
     feature_level: int
-    def __init__(self, producer_name: _Optional[str] = ..., resume_token: _Optional[bytes] = ..., producer_epoch: _Optional[int] = ..., last_persisted_sequence: _Optional[int] = ..., layout_epoch: _Optional[int] = ..., max_batch_bytes: _Optional[int] = ..., max_message_bytes: _Optional[int] = ..., granted_batches: _Optional[int] = ..., granted_bytes: _Optional[int] = ..., feature_level: _Optional[int] = ...) -> None: ...
+    deduplicates: bool
+    checkpoint: bytes
+    stream_number: int
+    def __init__(self, producer_name: _Optional[str] = ..., resume_token: _Optional[bytes] = ..., producer_epoch: _Optional[int] = ..., last_persisted_sequence: _Optional[int] = ..., layout_epoch: _Optional[int] = ..., max_batch_bytes: _Optional[int] = ..., max_message_bytes: _Optional[int] = ..., granted_batches: _Optional[int] = ..., granted_bytes: _Optional[int] = ..., feature_level: _Optional[int] = ..., deduplicates: bool = ..., checkpoint: _Optional[bytes] = ..., stream_number: _Optional[int] = ...) -> None: ...
 
 class BatchRefused(_message.Message):
     __slots__ = ("hi_sequence", "reason", "message", "retry_safe", "pushed_sequence")

@@ -64,7 +64,7 @@ HELD_BY_OPEN_TRANSACTION: HeldBy
 HELD_BY_PENDING_ACK: HeldBy
 
 class OpenConsume(_message.Message):
-    __slots__ = ("topic", "segment", "layout_epoch", "subscription", "consumer_name", "route", "create_at", "settings", "claims", "reader", "compacted", "heartbeat_ms", "resumes", "feature_level", "home", "reports_starts")
+    __slots__ = ("topic", "segment", "layout_epoch", "subscription", "consumer_name", "route", "create_at", "settings", "claims", "reader", "compacted", "heartbeat_ms", "resumes", "feature_level", "home", "reports_starts", "whole_batches", "priority", "temporary", "replaces")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     SEGMENT_FIELD_NUMBER: _ClassVar[int]
     LAYOUT_EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -81,6 +81,10 @@ class OpenConsume(_message.Message):
     FEATURE_LEVEL_FIELD_NUMBER: _ClassVar[int]
     HOME_FIELD_NUMBER: _ClassVar[int]
     REPORTS_STARTS_FIELD_NUMBER: _ClassVar[int]
+    WHOLE_BATCHES_FIELD_NUMBER: _ClassVar[int]
+    PRIORITY_FIELD_NUMBER: _ClassVar[int]
+    TEMPORARY_FIELD_NUMBER: _ClassVar[int]
+    REPLACES_FIELD_NUMBER: _ClassVar[int]
     topic: str
     segment: int
     layout_epoch: int
@@ -97,7 +101,11 @@ class OpenConsume(_message.Message):
     feature_level: int
     home: Home
     reports_starts: bool
-    def __init__(self, topic: _Optional[str] = ..., segment: _Optional[int] = ..., layout_epoch: _Optional[int] = ..., subscription: _Optional[str] = ..., consumer_name: _Optional[str] = ..., route: _Optional[_Union[_common_pb2.Route, str]] = ..., create_at: _Optional[_Union[SubscriptionStart, str]] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ..., claims: _Optional[_Iterable[_Union[Claim, _Mapping]]] = ..., reader: _Optional[_Union[ReadFrom, _Mapping]] = ..., compacted: bool = ..., heartbeat_ms: _Optional[int] = ..., resumes: bool = ..., feature_level: _Optional[int] = ..., home: _Optional[_Union[Home, str]] = ..., reports_starts: bool = ...) -> None: ...
+    whole_batches: _common_pb2.PayloadFormat
+    priority: int
+    temporary: bool
+    replaces: int
+    def __init__(self, topic: _Optional[str] = ..., segment: _Optional[int] = ..., layout_epoch: _Optional[int] = ..., subscription: _Optional[str] = ..., consumer_name: _Optional[str] = ..., route: _Optional[_Union[_common_pb2.Route, str]] = ..., create_at: _Optional[_Union[SubscriptionStart, str]] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ..., claims: _Optional[_Iterable[_Union[Claim, _Mapping]]] = ..., reader: _Optional[_Union[ReadFrom, _Mapping]] = ..., compacted: bool = ..., heartbeat_ms: _Optional[int] = ..., resumes: bool = ..., feature_level: _Optional[int] = ..., home: _Optional[_Union[Home, str]] = ..., reports_starts: bool = ..., whole_batches: _Optional[_Union[_common_pb2.PayloadFormat, str]] = ..., priority: _Optional[int] = ..., temporary: bool = ..., replaces: _Optional[int] = ...) -> None: ...
 
 class Roam(_message.Message):
     __slots__ = ()
@@ -244,7 +252,7 @@ class Leave(_message.Message):
     def __init__(self) -> None: ...
 
 class ConsumeOpened(_message.Message):
-    __slots__ = ("mark_delete_next", "layout_epoch", "epoch", "max_outstanding_messages", "settings", "granted", "compacted_to", "feature_level", "stays_home")
+    __slots__ = ("mark_delete_next", "layout_epoch", "epoch", "max_outstanding_messages", "settings", "granted", "compacted_to", "feature_level", "stays_home", "instance")
     MARK_DELETE_NEXT_FIELD_NUMBER: _ClassVar[int]
     LAYOUT_EPOCH_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -254,6 +262,7 @@ class ConsumeOpened(_message.Message):
     COMPACTED_TO_FIELD_NUMBER: _ClassVar[int]
     FEATURE_LEVEL_FIELD_NUMBER: _ClassVar[int]
     STAYS_HOME_FIELD_NUMBER: _ClassVar[int]
+    INSTANCE_FIELD_NUMBER: _ClassVar[int]
     mark_delete_next: int
     layout_epoch: int
     epoch: int
@@ -263,7 +272,8 @@ class ConsumeOpened(_message.Message):
     compacted_to: int
     feature_level: int
     stays_home: bool
-    def __init__(self, mark_delete_next: _Optional[int] = ..., layout_epoch: _Optional[int] = ..., epoch: _Optional[int] = ..., max_outstanding_messages: _Optional[int] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ..., granted: _Optional[_Iterable[_Union[Claim, _Mapping]]] = ..., compacted_to: _Optional[int] = ..., feature_level: _Optional[int] = ..., stays_home: bool = ...) -> None: ...
+    instance: int
+    def __init__(self, mark_delete_next: _Optional[int] = ..., layout_epoch: _Optional[int] = ..., epoch: _Optional[int] = ..., max_outstanding_messages: _Optional[int] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ..., granted: _Optional[_Iterable[_Union[Claim, _Mapping]]] = ..., compacted_to: _Optional[int] = ..., feature_level: _Optional[int] = ..., stays_home: bool = ..., instance: _Optional[int] = ...) -> None: ...
 
 class Assigned(_message.Message):
     __slots__ = ("active", "epoch")
@@ -274,12 +284,14 @@ class Assigned(_message.Message):
     def __init__(self, active: bool = ..., epoch: _Optional[int] = ...) -> None: ...
 
 class Revoked(_message.Message):
-    __slots__ = ("ranges", "handle")
+    __slots__ = ("ranges", "handle", "all")
     RANGES_FIELD_NUMBER: _ClassVar[int]
     HANDLE_FIELD_NUMBER: _ClassVar[int]
+    ALL_FIELD_NUMBER: _ClassVar[int]
     ranges: _containers.RepeatedCompositeFieldContainer[OffsetRange]
     handle: bytes
-    def __init__(self, ranges: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ..., handle: _Optional[bytes] = ...) -> None: ...
+    all: bool
+    def __init__(self, ranges: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ..., handle: _Optional[bytes] = ..., all: bool = ...) -> None: ...
 
 class Delivery(_message.Message):
     __slots__ = ("base_offset", "count", "format", "codec", "uncompressed_size", "publish_time_ms", "producer_name", "lo_sequence", "hi_sequence", "deliver", "attempt", "handle", "payload", "traceparent", "lease_ms", "suspect", "isolation_ms")
@@ -441,29 +453,57 @@ class SeekResponse(_message.Message):
     def __init__(self, segments: _Optional[_Iterable[_Union[SeekResponse.Place, _Mapping]]] = ...) -> None: ...
 
 class PeekRequest(_message.Message):
-    __slots__ = ("topic", "segment", "messages_max")
+    __slots__ = ("topic", "segment", "messages_max", "stored_format", "locate")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     SEGMENT_FIELD_NUMBER: _ClassVar[int]
     FROM_FIELD_NUMBER: _ClassVar[int]
     MESSAGES_MAX_FIELD_NUMBER: _ClassVar[int]
+    STORED_FORMAT_FIELD_NUMBER: _ClassVar[int]
+    LOCATE_FIELD_NUMBER: _ClassVar[int]
     topic: str
     segment: int
     messages_max: int
-    def __init__(self, topic: _Optional[str] = ..., segment: _Optional[int] = ..., messages_max: _Optional[int] = ..., **kwargs) -> None: ...
+    stored_format: _common_pb2.PayloadFormat
+    locate: Locate
+    def __init__(self, topic: _Optional[str] = ..., segment: _Optional[int] = ..., messages_max: _Optional[int] = ..., stored_format: _Optional[_Union[_common_pb2.PayloadFormat, str]] = ..., locate: _Optional[_Union[Locate, _Mapping]] = ..., **kwargs) -> None: ...
+
+class Locate(_message.Message):
+    __slots__ = ("last", "compacted", "subscription")
+    LAST_FIELD_NUMBER: _ClassVar[int]
+    COMPACTED_FIELD_NUMBER: _ClassVar[int]
+    SUBSCRIPTION_FIELD_NUMBER: _ClassVar[int]
+    last: bool
+    compacted: bool
+    subscription: str
+    def __init__(self, last: bool = ..., compacted: bool = ..., subscription: _Optional[str] = ...) -> None: ...
+
+class Located(_message.Message):
+    __slots__ = ("offset", "base_offset", "count", "is_batch")
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    BASE_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    IS_BATCH_FIELD_NUMBER: _ClassVar[int]
+    offset: int
+    base_offset: int
+    count: int
+    is_batch: bool
+    def __init__(self, offset: _Optional[int] = ..., base_offset: _Optional[int] = ..., count: _Optional[int] = ..., is_batch: bool = ...) -> None: ...
 
 class PeekResponse(_message.Message):
-    __slots__ = ("deliveries", "first_offset", "next_offset", "stable_offset", "resume_offset")
+    __slots__ = ("deliveries", "first_offset", "next_offset", "stable_offset", "resume_offset", "located")
     DELIVERIES_FIELD_NUMBER: _ClassVar[int]
     FIRST_OFFSET_FIELD_NUMBER: _ClassVar[int]
     NEXT_OFFSET_FIELD_NUMBER: _ClassVar[int]
     STABLE_OFFSET_FIELD_NUMBER: _ClassVar[int]
     RESUME_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    LOCATED_FIELD_NUMBER: _ClassVar[int]
     deliveries: _containers.RepeatedCompositeFieldContainer[Delivery]
     first_offset: int
     next_offset: int
     stable_offset: int
     resume_offset: int
-    def __init__(self, deliveries: _Optional[_Iterable[_Union[Delivery, _Mapping]]] = ..., first_offset: _Optional[int] = ..., next_offset: _Optional[int] = ..., stable_offset: _Optional[int] = ..., resume_offset: _Optional[int] = ...) -> None: ...
+    located: Located
+    def __init__(self, deliveries: _Optional[_Iterable[_Union[Delivery, _Mapping]]] = ..., first_offset: _Optional[int] = ..., next_offset: _Optional[int] = ..., stable_offset: _Optional[int] = ..., resume_offset: _Optional[int] = ..., located: _Optional[_Union[Located, _Mapping]] = ...) -> None: ...
 
 class ExplainRequest(_message.Message):
     __slots__ = ("topic", "subscription", "segment")
