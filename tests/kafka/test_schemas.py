@@ -70,8 +70,9 @@ def test_an_avro_reader_with_a_later_schema_reads_what_was_written(server: Stand
     settings = {"schema.id.serializer": header_schema_id_serializer} if place == "header" else {}
     serializer = AvroSerializer(registry(server), record(ID), conf=settings)
     deserializer = AvroDeserializer(registry(server), record(ID, {"name": "note", "type": "string", "default": "none"}))
-    assert round_trip(server, topic, serializer, deserializer, {"id": 7}) == {"id": 7, "note": "none"}
-    assert decoded(server, topic) == {"id": 7}
+    value = {"id": 1 << 40}  # the deserializer refuses fewer than six bytes, even with the id in a header
+    assert round_trip(server, topic, serializer, deserializer, value) == value | {"note": "none"}
+    assert decoded(server, topic) == value
     error = send(server, topic, b"no schema")
     assert error is not None and error.code() == KafkaError.INVALID_RECORD
 
