@@ -73,6 +73,14 @@ impl Bundle {
         }
         document
     }
+
+    /// The definition behind a subschema that is only a `$ref`. `shape.rs` has refused cycles of those.
+    pub(super) fn follow<'a>(&'a self, mut schema: &'a Value) -> &'a Value {
+        while let Some(number) = alias(schema) {
+            schema = &self.definitions[number];
+        }
+        schema
+    }
 }
 
 fn container(draft: Draft) -> &'static str {
@@ -82,6 +90,15 @@ fn container(draft: Draft) -> &'static str {
 /// The number of the definition that a bundle's subschema refers to.
 pub(super) fn target(schema: &Value) -> Option<usize> {
     schema.get("$ref")?.as_str()?.rsplit('/').next()?.parse().ok()
+}
+
+/// The `target` of a subschema that has no other keyword.
+pub(super) fn alias(schema: &Value) -> Option<usize> {
+    target(schema).filter(|_| schema.as_object().is_some_and(|object| object.len() == 1))
+}
+
+pub(super) fn refers(schema: &Value) -> bool {
+    target(schema).is_some() || subschemas(schema).into_iter().any(|(_, inner)| refers(inner))
 }
 
 /// Whether a keyword's subschemas apply to the value itself, and not to a part of it.
@@ -104,7 +121,7 @@ fn has_named_subschemas(keyword: &str) -> bool {
     matches!(keyword, "properties" | "patternProperties" | "dependencies" | "dependentSchemas")
 }
 
-fn has_subschemas(keyword: &str) -> bool {
+pub(super) fn has_subschemas(keyword: &str) -> bool {
     applies_in_place(keyword)
         || has_named_subschemas(keyword)
         || matches!(keyword, "items" | "prefixItems" | "additionalItems" | "unevaluatedItems")

@@ -1,5 +1,5 @@
-//! A reader is compatible if its JSON Schema accepts every value that the writer's does. `jsonschema` decides that; the rest of this
-//! file only finds the place of a difference, for the refusal.
+//! A reader is compatible if its JSON Schema accepts every value that the writer's does. `jsonschema` decides that, or else `proof.rs`;
+//! the rest of this file only finds the place of a difference, for the refusal.
 
 use std::collections::BTreeSet;
 
@@ -8,9 +8,10 @@ use serde_json::Value;
 
 use super::{
     PATTERN_BYTES_MAX,
-    bundle::{Bundle, applies_in_place, subschemas, target},
+    bundle::{Bundle, alias, applies_in_place, refers, subschemas},
     lenient::{allows_everything, is_open},
     patterns, place,
+    proof::Proof,
 };
 use crate::bounds::{add_reasons, clip};
 
@@ -29,6 +30,7 @@ pub(super) fn compare(
     let mut comparison = Comparison {
         reader: Side::new(reader, &read)?,
         writer: Side::new(writer, &written)?,
+        proof: Proof::new(reader, writer),
         suggests_lenient,
         seen: BTreeSet::new(),
         reasons: Vec::new(),
@@ -60,9 +62,7 @@ impl<'a> Side<'a> {
     /// The definition behind a part that is only a `$ref`. `shape.rs` has refused cycles of those.
     fn follow(&self, mut part: Part<'a>) -> Part<'a> {
         let bundle = self.bundle;
-        while let Some(number) = target(part.schema)
-            && part.schema.as_object().is_some_and(|object| object.len() == 1)
-        {
+        while let Some(number) = alias(part.schema) {
             let pointer = part.schema["$ref"].as_str().unwrap_or_default().replace('#', "");
             part = Part { schema: &bundle.definitions[number], pointer };
         }
@@ -100,13 +100,10 @@ impl<'a> Part<'a> {
     }
 }
 
-fn refers(schema: &Value) -> bool {
-    target(schema).is_some() || subschemas(schema).into_iter().any(|(_, inner)| refers(inner))
-}
-
 struct Comparison<'a> {
     reader: Side<'a>,
     writer: Side<'a>,
+    proof: Proof<'a>,
     suggests_lenient: bool,
     seen: BTreeSet<(String, String)>,
     reasons: Vec<String>,
@@ -125,11 +122,11 @@ impl<'a> Comparison<'a> {
 
     /// Adds at least one reason unless the reader's part accepts all that the writer's does. `path` is the place in a payload.
     fn parts(&mut self, reader: Part<'a>, writer: Part<'a>, path: &str) {
+        let (reader, writer) = (self.reader.follow(reader), self.writer.follow(writer));
         let verdict = self.covers(&reader, &writer);
-        if verdict == Some(true) {
+        if verdict.unwrap_or_else(|| self.proof.covers(reader.schema, writer.schema)) {
             return;
         }
-        let (reader, writer) = (self.reader.follow(reader), self.writer.follow(writer));
         let before = self.reasons.len();
         if reader.is_plain() && writer.is_plain() && reader.schema["type"] == writer.schema["type"]
         {

@@ -56,7 +56,7 @@ fn below(keyword: &str, outer: Use) -> Use {
     if matches!(keyword, "not" | "if") { Use::Tested } else { outer }
 }
 
-fn required(schema: &Value) -> impl Iterator<Item = &str> {
+pub(super) fn required(schema: &Value) -> impl Iterator<Item = &str> {
     schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str)
 }
 

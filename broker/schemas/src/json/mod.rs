@@ -5,6 +5,7 @@ mod bundle;
 mod compare;
 mod lenient;
 mod payload;
+mod proof;
 mod shape;
 
 use jsonschema::{PatternOptions, Validator};

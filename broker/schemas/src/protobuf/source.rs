@@ -28,8 +28,11 @@ pub(super) struct Source {
 
 impl Source {
     pub(super) fn parse(text: &str) -> Result<Self, String> {
-        // Only the debug form of the error has the line and column.
-        let file = File::from_source("schema", text).map_err(|error| format!("{error:?}"))?;
+        // Only the debug form of the error has the line and column. The parser words a bad import like a bad group.
+        let either = "an import must be a relative path without `.`, `..`, `//` or `\\`, \
+            and a group's name must begin with a capital letter";
+        let file = File::from_source("schema", text)
+            .map_err(|error| format!("{error:?}").replace("invalid group name", either))?;
         let file = FileDescriptorProto { source_code_info: None, ..file.into() };
         Self::decode(&file.encode_to_vec())
     }

@@ -16,6 +16,8 @@ use serde_json::{Value, json};
 
 use crate::{decoded, refusal};
 
+/// The values in one payload, and so also its depth.
+const VALUES_MAX: usize = 90;
 const PRIMITIVES: [&str; 8] =
     ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
 
@@ -157,7 +159,7 @@ struct Encoder<'a> {
     rng: SmallRng,
     records: BTreeMap<&'a str, &'a Value>,
     bytes: Vec<u8>,
-    values: u32,
+    values: usize,
 }
 
 impl<'a> Encoder<'a> {
@@ -183,7 +185,7 @@ impl<'a> Encoder<'a> {
     }
 
     fn value(&mut self, schema: &'a Value) -> Option<Value> {
-        self.values = Some(self.values + 1).filter(|values| *values < 90)?;
+        self.values = Some(self.values + 1).filter(|values| *values < VALUES_MAX)?;
         if let Some(branches) = schema.as_array() {
             let branch = self.below(branches.len());
             return self.value(&branches[branch]);
@@ -254,6 +256,8 @@ proptest! {
         assert_eq!(serde_json::from_str::<Value>(&json).ok(), Some(pair.value.clone()), "{json}");
         // The Rust library's reader is not relied on for aliases. Java's reads those pairs in the test below.
         if pair.is_compatible() && !pair.reader.text().contains("aliases") {
+            // The library's default is 32, and it counts a type's name as a level of its own.
+            apache_avro::util::max_decode_recursion_depth(4 * VALUES_MAX);
             let [reader, writer] = [&pair.reader, &pair.writer]
                 .map(|schema| apache_avro::Schema::parse_str(schema.text()).expect("a schema"));
             let decoder = GenericDatumReader::builder(&writer).reader_schema(&reader).build();

@@ -75,6 +75,60 @@ fn two_versions_may_mean_different_schemas_by_one_reference() {
 }
 
 #[test]
+fn a_wider_definition_is_accepted_wherever_it_only_allows_more() {
+    let (leaf, root) = (json!({"$ref": "#/$defs/leaf"}), json!({"$ref": "#"}));
+    let tagged = |tag: &str, value: &Value| {
+        with(object(json!({"tag": {"const": tag}, "value": value})), "required", json!(["tag"]))
+    };
+    let (same, never) = (json!({"not": {"required": ["x"]}}), json!({"const": 1.5}));
+    for (place, is_accepted) in [
+        (json!({"items": leaf}), true),
+        (json!({"prefixItems": [leaf, root], "items": false}), true),
+        (json!({"additionalProperties": leaf, "patternProperties": {"^a": root}}), true),
+        (json!({"anyOf": [leaf, root]}), true),
+        (json!({"oneOf": [{"type": "null"}, leaf]}), true),
+        (json!({"oneOf": [tagged("a", &leaf), tagged("b", &root)]}), true),
+        (json!({"allOf": [object(json!({"a": leaf})), same, root]}), true),
+        (json!({"$ref": "#/$defs/leaf", "minimum": 0}), true),
+        (json!({"if": {"required": ["a"]}, "then": object(json!({"a": leaf}))}), true),
+        (json!({"not": leaf}), false),
+        (json!({"oneOf": [leaf, never]}), false),
+        (json!({"oneOf": [tagged("a", &leaf), tagged("a", &never)]}), false),
+        (json!({"if": leaf, "then": {"minimum": 0}}), false),
+        (json!({"contains": leaf, "maxContains": 1}), false),
+    ] {
+        let [integer, number] = ["integer", "number"].map(|kind| {
+            schema(&json!({
+                "$schema": "https://json-schema.org/draft/2020-12/schema",
+                "$defs": {"leaf": {"type": kind}},
+                "type": "object",
+                "properties": {"place": place, "next": root},
+            }))
+        });
+        let widened = refusal(&number, &integer, false);
+        assert_eq!(widened.is_empty(), is_accepted, "{place}: {widened}");
+        assert!(!is_accepted || !refusal(&integer, &number, false).is_empty(), "{place}");
+    }
+}
+
+#[test]
+fn another_spelling_of_the_same_values_is_compatible_in_both_directions() {
+    let (text, to_tree) = (json!({"type": "string"}), json!({"$ref": "#/definitions/tree"}));
+    let tree = object(json!({"children": {"type": "array", "items": to_tree}}));
+    let forest =
+        |top: &Value| with(object(json!({"top": top})), "definitions", json!({"tree": tree}));
+    let texts = |declared: Value| with(object(declared), "additionalProperties", text.clone());
+    for (one, other) in [
+        (forest(&tree), forest(&to_tree)),
+        (texts(json!({"a": text})), texts(json!({"a": text, "b": text}))),
+    ] {
+        let (one, other) = (schema(&one), schema(&other));
+        assert_says(&refusal(&one, &other, false), "");
+        assert_says(&refusal(&other, &one, false), "");
+    }
+}
+
+#[test]
 fn a_reference_keeps_the_meaning_of_its_own_draft() {
     let old = json!({
         "$schema": "http://json-schema.org/draft-04/schema#",
@@ -96,26 +150,40 @@ fn a_payload_is_shown_as_written_even_if_it_breaks_the_schema() {
     assert_says(&decoded(&schema, b"{"), "not JSON");
 }
 
-fn schemas() -> impl Strategy<Value = Value> {
-    let leaves = select(vec![
+fn scalars() -> impl Strategy<Value = Value> {
+    select(vec![
         json!({}),
         json!({"type": "integer"}),
         json!({"type": "number", "minimum": 1}),
         json!({"type": ["string", "null"]}),
         json!({"enum": ["a", 1]}),
-    ]);
-    leaves.prop_recursive(2, 6, 2, |inner| {
+    ])
+}
+
+/// Schemas that may refer to themselves and to the definition `leaf`.
+fn schemas(combinators: &'static [&'static str]) -> impl Strategy<Value = Value> {
+    let leaves = prop_oneof![
+        2 => scalars(),
+        2 => Just(json!({"$ref": "#/definitions/leaf"})),
+        1 => Just(json!({"type": "array", "items": {"$ref": "#"}})),
+    ];
+    leaves.prop_recursive(2, 6, 2, move |inner| {
         let properties = collection::btree_map(select(vec!["a", "b"]), inner.clone(), 0..3);
         let objects = (properties, option::of(Just("a")), any::<bool>()).prop_map(|(properties, required, is_open)| {
             let required: Vec<&str> = required.into_iter().collect();
             json!({"type": "object", "properties": properties, "required": required, "additionalProperties": is_open})
         });
-        let choices = collection::vec(inner, 2).prop_map(|branches| json!({"anyOf": branches}));
+        let choices = (select(combinators), collection::vec(inner, 2))
+            .prop_map(|(keyword, branches)| with(json!({}), keyword, json!(branches)));
         prop_oneof![objects, choices]
     })
 }
 
-/// Scalars, and the objects of up to two of them.
+fn with_leaf(root: &Value, leaf: Value) -> Schema {
+    schema(&with(root.clone(), "definitions", json!({"leaf": leaf})))
+}
+
+/// Scalars, the objects of up to two of them, and each of those in an array.
 fn values() -> Vec<String> {
     let scalars = ["0", "1", "1.5", "null", "\"a\"", "\"b\"", "{}", "{\"a\":1}"];
     let mut values: Vec<String> = scalars.map(str::to_owned).to_vec();
@@ -123,17 +191,27 @@ fn values() -> Vec<String> {
         values.extend(["a", "b", "c"].map(|name| format!(r#"{{"{name}":{a}}}"#)));
         values.extend(scalars.map(|b| format!(r#"{{"a":{a},"b":{b}}}"#)));
     }
-    values
+    values.into_iter().flat_map(|value| [format!("[{value}]"), value]).collect()
 }
 
 proptest! {
     #[test]
-    fn what_a_writers_schema_allows_a_compatible_reader_accepts(read in schemas(), written in schemas()) {
-        let (reader, writer) = (schema(&read), schema(&written));
+    fn what_a_writers_schema_allows_a_compatible_reader_accepts(
+        read in schemas(&["anyOf", "oneOf", "allOf"]),
+        written in option::of(schemas(&["anyOf", "oneOf", "allOf"])),
+        leaves in (scalars(), scalars()),
+    ) {
+        let (reader, writer) = (with_leaf(&read, leaves.0), with_leaf(written.as_ref().unwrap_or(&read), leaves.1));
         if refusal(&reader, &writer, false).is_empty() {
             for value in values().iter().filter(|value| violation(&writer, value.as_bytes()).is_empty()) {
                 assert_says(&violation(&reader, value.as_bytes()), "");
             }
         }
+    }
+
+    #[test]
+    fn an_integer_behind_a_reference_may_become_a_number(root in schemas(&["anyOf", "allOf"])) {
+        let [reader, writer] = ["number", "integer"].map(|kind| with_leaf(&root, json!({"type": kind})));
+        assert_says(&refusal(&reader, &writer, false), "");
     }
 }

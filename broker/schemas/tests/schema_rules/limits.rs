@@ -22,7 +22,9 @@ fn a_schema_cannot_read_a_file() {
     std::fs::write(&proto, "message A {}").expect("a file");
     let by_uri = json!({"$ref": format!("file://{}", json.display())}).to_string();
     assert_invalid(Format::Json, &by_uri, "one of its references");
-    assert_invalid(Format::Protobuf, &format!("import {proto:?};"), "add a reference");
+    assert_invalid(Format::Protobuf, &format!("import {proto:?};"), "must be a relative path");
+    // Tests run in the crate's directory, where this file exists.
+    assert_invalid(Format::Protobuf, r#"import "Cargo.toml";"#, "add a reference");
 }
 
 #[test]
