@@ -110,8 +110,7 @@ def test_a_client_logs_in_over_tls(guarded: Guarded, topic: str, method: str) ->
 
 
 def test_a_wrong_token_and_a_missing_grant_are_refused(guarded: Guarded, topic: str) -> None:
-    refused = (pulsar.AuthenticationError, pulsar.ConnectError)
-    with connect(guarded, pulsar.AuthenticationToken("gmt_wrong")) as client, pytest.raises(refused):
+    with connect(guarded, pulsar.AuthenticationToken("gmt_wrong")) as client, pytest.raises(pulsar.AuthenticationError):
         client.create_producer(topic)
     with connect(guarded, pulsar.AuthenticationToken(guarded.token)) as client, pytest.raises(pulsar.AuthorizationError):
         client.create_producer(f"other/tenant/{topic}")

@@ -26,7 +26,8 @@ use crate::{
 pub const DEFAULT_NAMESPACE: &str = "public/default";
 /// Clients count the transaction coordinators as the partitions of this topic, which does not exist.
 const COORDINATORS_TOPIC: &str = "pulsar/system/transaction_coordinator_assign";
-pub const COORDINATOR_PARTITIONS: u32 = geminga_proto::txn::COORDINATORS as u32;
+/// They see one, behind which the broker chooses among its own.
+pub const COORDINATOR_PARTITIONS: u32 = 1;
 
 /// A topic, or one of its partitions, as Pulsar's clients name it.
 #[derive(Clone, Debug, PartialEq, Eq)]

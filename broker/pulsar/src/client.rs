@@ -20,6 +20,11 @@ pub(crate) const NO_REQUEST: u64 = u64::MAX;
 const RETRY_FOR: Duration = Duration::from_secs(20);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
+/// Whether a client's version is that of the C++ library, which Python's and Node's clients use too.
+pub(crate) fn is_cpp(version: &str) -> bool {
+    version.starts_with("Pulsar-CPP")
+}
+
 pub(crate) struct Client {
     pub pulsar: Arc<Pulsar>,
     pub out: Outgoing,

@@ -17,8 +17,8 @@ use tokio::{
 
 use crate::{
     Pulsar,
-    client::{Client, NO_REQUEST},
-    codec::{Kind, Malformed, pb, put},
+    client::{Client, NO_REQUEST, is_cpp},
+    codec::{Frame, Kind, Malformed, pb, put},
     failure::Failure,
     incoming::Incoming,
     outgoing::Outgoing,
@@ -51,8 +51,7 @@ pub(crate) async fn greet(
     socket: &mut Socket,
     incoming: &mut Incoming,
 ) -> io::Result<(Arc<Client>, Login)> {
-    let first = poll_fn(|context| incoming.poll_frame(context, &mut *socket, None));
-    let (frame, _) = timeout(pulsar.core.config().limits.open_deadline, first).await??;
+    let frame = next_frame(pulsar, socket, incoming).await?;
     if frame.kind != Kind::Connect {
         return Err(Malformed("the first command must be Connect".to_owned()).into());
     }
@@ -61,31 +60,16 @@ pub(crate) async fn greet(
     let session = match admit(pulsar, &accepted, &connect).await {
         Ok(session) => session,
         Err(refusal) => {
-            let Failure { code, message } = refusal.clone().into();
-            pulsar.metrics.error(code);
-            let mut bytes = BytesMut::new();
-            let error = pb::Error { request_id: NO_REQUEST, error: code.into(), message };
-            put(&mut bytes, Kind::Error, &error, 0);
-            socket.write_all(&bytes).await?;
-            socket.shutdown().await?;
+            let _or_it_has_left = refuse(pulsar, socket, incoming, &connect, &refusal).await;
             return Err(refused(&refusal));
         }
     };
     accepted.allow_streams(STREAMS_MAX);
-    let connected = pb::Connected {
-        server_version: SERVER_VERSION.to_owned(),
-        protocol_version: PROTOCOL_VERSION.min(connect.protocol_version()),
-        max_message_size: i32::try_from(pulsar.message_bytes).unwrap_or(i32::MAX),
-        // Without this flag Java's client gives its retry and dead-letter topics other names.
-        features: Some(pb::Features {
-            auth_refresh: None,
-            partitions_without_auto_creation: Some(true),
-        }),
-    };
     let can_renew = connect.features.as_ref().is_some_and(pb::Features::auth_refresh);
     let renews_by = can_renew.then(|| connect.auth_method().to_owned());
     let mut login = Login { accepted, renews_by, challenge_at: None };
     login.plan_challenge(&session);
+    let connected = connected(pulsar, &connect);
     let client = Client {
         pulsar: Arc::clone(pulsar),
         out: Outgoing::default(),
@@ -95,6 +79,76 @@ pub(crate) async fn greet(
     };
     client.out.reply(Kind::Connected, &connected);
     Ok((Arc::new(client), login))
+}
+
+async fn next_frame(
+    pulsar: &Pulsar,
+    socket: &mut Socket,
+    incoming: &mut Incoming,
+) -> io::Result<Frame> {
+    let next = poll_fn(|context| incoming.poll_frame(context, &mut *socket, None));
+    Ok(timeout(pulsar.core.config().limits.open_deadline, next).await??.0)
+}
+
+/// C++'s client ignores an error in the handshake, and reconnects until its operation times out. So its first lookup gets the error.
+async fn refuse(
+    pulsar: &Pulsar,
+    socket: &mut Socket,
+    incoming: &mut Incoming,
+    connect: &pb::Connect,
+    refusal: &Refusal,
+) -> io::Result<()> {
+    let Failure { code, message } = refusal.clone().into();
+    pulsar.metrics.error(code);
+    let (mut bytes, mut request) = (BytesMut::new(), None);
+    if is_cpp(&connect.client_version) && !refusal.retry_safe() {
+        put(&mut bytes, Kind::Connected, &connected(pulsar, connect), 0);
+        socket.write_all(&bytes.split()).await?;
+        socket.flush().await?;
+        request = Some(next_frame(pulsar, socket, incoming).await?);
+    }
+    let (error, text) = (Some(code.into()), Some(message.clone()));
+    match request {
+        Some(frame) if frame.kind == Kind::Partitions => {
+            let request_id = frame.decode::<pb::Partitions>()?.request_id;
+            let response = pb::PartitionsResponse {
+                request_id,
+                has_failed: true,
+                error,
+                message: text,
+                ..Default::default()
+            };
+            put(&mut bytes, Kind::PartitionsResponse, &response, 0);
+        }
+        Some(frame) if frame.kind == Kind::Lookup => {
+            let request_id = frame.decode::<pb::Lookup>()?.request_id;
+            let mut response =
+                pb::LookupResponse { request_id, error, message: text, ..Default::default() };
+            response.set_outcome(pb::lookup_response::Outcome::Failed);
+            put(&mut bytes, Kind::LookupResponse, &response, 0);
+        }
+        _ => put(
+            &mut bytes,
+            Kind::Error,
+            &pb::Error { request_id: NO_REQUEST, error: code.into(), message },
+            0,
+        ),
+    }
+    socket.write_all(&bytes).await?;
+    socket.shutdown().await
+}
+
+fn connected(pulsar: &Pulsar, connect: &pb::Connect) -> pb::Connected {
+    pb::Connected {
+        server_version: SERVER_VERSION.to_owned(),
+        protocol_version: PROTOCOL_VERSION.min(connect.protocol_version()),
+        max_message_size: i32::try_from(pulsar.message_bytes).unwrap_or(i32::MAX),
+        // Without this flag Java's client gives its retry and dead-letter topics other names.
+        features: Some(pb::Features {
+            auth_refresh: None,
+            partitions_without_auto_creation: Some(true),
+        }),
+    }
 }
 
 async fn admit(

@@ -1,14 +1,19 @@
 //! Pulsar's transaction commands, on the core's coordinators.
 //!
 //! ```text
-//! id   high: the coordinator    low: 0 │ generation: 8 bits │ epoch: 18 bits │ counter: 37 bits
+//! id   high: 0    low: 0 │ coordinator: 4 bits │ generation: 8 bits │ epoch: 18 bits │ counter: 33 bits
 //! ```
-//! Clients choose their handler by the high half, and Java's leaves out a low half that is negative.
+//! Clients see one coordinator, so that the broker can choose: Java's client drops an answer whose high half is not the coordinator
+//! that it has asked. It also leaves out a low half that is negative.
 
 use std::sync::Arc;
 
 use geminga_core::Refusal;
-use geminga_proto::{ids::Epoch, txn::TxnId, v1::EndTransactionRequest};
+use geminga_proto::{
+    ids::Epoch,
+    txn::{COORDINATORS, TxnId},
+    v1::EndTransactionRequest,
+};
 
 use crate::{
     client::Client,
@@ -16,12 +21,13 @@ use crate::{
 };
 
 const EPOCH_BITS: u32 = 18;
-const COUNTER_BITS: u32 = 37;
+const COUNTER_BITS: u32 = 33;
+const _: () = assert!(COORDINATORS <= 16);
 
 fn packed(TxnId { coordinator, generation, epoch, counter }: TxnId) -> Option<(u64, u64)> {
     let fits = epoch.0 >> EPOCH_BITS == 0 && counter >> COUNTER_BITS == 0;
-    let low = || (((u64::from(generation) << EPOCH_BITS) | epoch.0) << COUNTER_BITS) | counter;
-    fits.then(|| (coordinator.into(), low()))
+    let head = u64::from(u16::from_be_bytes([coordinator, generation]));
+    fits.then_some((0, (((head << EPOCH_BITS) | epoch.0) << COUNTER_BITS) | counter))
 }
 
 /// The native id of a command's transaction; empty without one. The core refuses an id that names no coordinator.
@@ -29,9 +35,10 @@ pub(crate) fn native_id(high: u64, low: u64) -> String {
     if (high, low) == (0, 0) {
         return String::new();
     }
+    let [coordinator, generation] = ((low >> (EPOCH_BITS + COUNTER_BITS)) as u16).to_be_bytes();
     let id = TxnId {
-        coordinator: u8::try_from(high).unwrap_or(u8::MAX),
-        generation: (low >> (EPOCH_BITS + COUNTER_BITS)) as u8,
+        coordinator: if high == 0 { coordinator } else { u8::MAX },
+        generation,
         epoch: Epoch((low >> COUNTER_BITS) & ((1 << EPOCH_BITS) - 1)),
         counter: low & ((1 << COUNTER_BITS) - 1),
     };
@@ -77,15 +84,15 @@ mod tests {
     proptest! {
         #[test]
         fn an_id_comes_back_as_it_was_or_is_refused(
-            coordinator in 0_u8..16, generation in any::<u8>(), epoch in 1_u64..1 << 19, counter in 0_u64..1 << 38,
+            coordinator in 0_u8..16, generation in any::<u8>(), epoch in 1_u64..1 << 19, counter in 0_u64..1 << 34,
         ) {
             let id = TxnId { coordinator, generation, epoch: Epoch(epoch), counter };
             match packed(id) {
                 Some((high, low)) => {
-                    prop_assert!(high == u64::from(coordinator) && low.cast_signed() > 0);
+                    prop_assert!(high == 0 && low.cast_signed() > 0);
                     prop_assert_eq!(native_id(high, low), id.to_string());
                 }
-                None => prop_assert!(epoch >= 1 << 18 || counter >= 1 << 37),
+                None => prop_assert!(epoch >= 1 << 18 || counter >= 1 << 33),
             }
         }
     }

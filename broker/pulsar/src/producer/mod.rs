@@ -25,7 +25,7 @@ use tokio::time::{sleep_until, timeout};
 
 use self::{open::PublishStream, sends::Sends};
 use crate::{
-    client::{Client, NO_REQUEST},
+    client::{Client, NO_REQUEST, is_cpp},
     codec::{
         Kind,
         pb::{self, ServerError},
@@ -334,7 +334,7 @@ fn fail_send(client: &Client, send: pb::Send, mut failure: Failure) -> Option<Fa
         failure.code = ServerError::ProducerBlockedQuotaExceededException;
         return (!is_damaged).then_some(failure);
     }
-    failure.code = match is_damaged || client.version.starts_with("Pulsar-CPP") {
+    failure.code = match is_damaged || is_cpp(&client.version) {
         true => ServerError::ChecksumError,
         false => ServerError::NotAllowedError,
     };

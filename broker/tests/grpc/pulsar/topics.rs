@@ -34,7 +34,7 @@ async fn topics_show_their_partitions_and_a_missing_one_is_created_on_first_use(
         ("new", false, Err(ServerError::TopicNotFound)),
         ("public/nowhere/t", true, Err(ServerError::TopicNotFound)),
         ("non-persistent://public/default/t", true, Err(ServerError::NotAllowedError)),
-        ("persistent://pulsar/system/transaction_coordinator_assign", true, Ok(16)),
+        ("persistent://pulsar/system/transaction_coordinator_assign", true, Ok(1)),
     ] {
         assert_eq!(partitions(&mut wire, topic, creates).await, expected, "{topic}");
     }
