@@ -61,7 +61,8 @@ class Cluster:
         return self._start(name, [os.environ["GEMINGA_EXECUTABLE"], role, f"--{role}-id={name}", *self._shared, *flags])
 
     def _start_broker(self, name: str) -> Running:
-        return self._start_role("broker", name, [f"--{flag}-listen={address}" for flag, address in self._addresses[name].items()])
+        flags = [f"--{flag}-listen={address}" for flag, address in self._addresses[name].items()]
+        return self._start_role("broker", name, [*flags, *(["--broker-auto-create-topics=true"] if self.pulsar else [])])
 
     def _wait_for_brokers(self) -> None:
         for name, broker in self._brokers.items():

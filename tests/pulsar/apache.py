@@ -40,7 +40,7 @@ def apache_pulsar(directory: Path) -> Iterator[Apache]:
     storage: Words = ["--metadata-dir", data / "metadata", "--bookkeeper-dir", data / "bookie", "--bookkeeper-port", bookie]
     command: Words = [home / "bin/pulsar", "standalone", "--no-functions-worker", "--no-stream-storage", *storage]
     started = Apache(f"127.0.0.1:{broker}", f"http://127.0.0.1:{web}")
-    last_made = f"{started.url}/admin/v2/persistent/pulsar/system/partitioned"
+    last_made = f"{started.url}/admin/v2/persistent/pulsar/system/partitioned?includeSystemTopic=true"
     try:
         with running(command, directory / "server", env) as server:
             server.until(lambda: "transaction_coordinator_assign" in (http(last_made) or ""), "Apache Pulsar is ready", limit=240)

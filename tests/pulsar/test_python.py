@@ -114,3 +114,12 @@ def test_a_wrong_token_and_a_missing_grant_are_refused(guarded: Guarded, topic: 
         client.create_producer(topic)
     with connect(guarded, pulsar.AuthenticationToken(guarded.token)) as client, pytest.raises(pulsar.AuthorizationError):
         client.create_producer(f"other/tenant/{topic}")
+
+
+def test_a_subscription_that_is_older_than_the_compaction_sees_no_deleted_key(server: Standalone, client: pulsar.Client, topic: str) -> None:
+    subscribe(client, topic, is_read_compacted=True).close()
+    producer = client.create_producer(topic)
+    for key, value in (("deleted", b"1"), ("deleted", None), ("kept", b"2")):
+        producer.send(value, partition_key=key)
+    geminga("--server", server.url, "topic", "compact", topic)
+    assert subscribe(client, topic, is_read_compacted=True).receive(WAIT_MS).partition_key() == "kept"

@@ -2,7 +2,7 @@
 
 use std::{
     cmp::Reverse,
-    collections::{BTreeSet, BinaryHeap},
+    collections::{BTreeMap, BTreeSet, BinaryHeap},
     fmt::Write,
 };
 
@@ -26,13 +26,13 @@ pub fn active_on<'a>(names: &[&'a str], segment: u32, segments: u32) -> Option<&
 pub(crate) struct Candidates {
     segment: u32,
     segments: u32,
-    /// Each name, preceded by the best rank of its pairs.
-    ranked: BTreeSet<(u32, String)>,
+    /// By priority: each name, preceded by the best rank of its pairs. Only those of the first priority get segments.
+    ranked: BTreeMap<u32, BTreeSet<(u32, String)>>,
 }
 
 impl Candidates {
     pub(crate) fn new(segment: u32, segments: u32) -> Self {
-        Self { segment, segments: segments.max(segment.saturating_add(1)), ranked: BTreeSet::new() }
+        Self { segment, segments: segments.max(segment.saturating_add(1)), ranked: BTreeMap::new() }
     }
 
     /// The segment, and how many there are.
@@ -40,12 +40,12 @@ impl Candidates {
         (self.segment, self.segments)
     }
 
-    pub(crate) fn set(&mut self, name: String, is_one: bool) {
-        let best = ranks(&name, self.segments).min().unwrap_or(0);
-        if is_one {
-            self.ranked.insert((best, name));
-        } else {
-            self.ranked.remove(&(best, name));
+    /// Without a priority the name is no candidate.
+    pub(crate) fn set(&mut self, name: String, priority: Option<u32>) {
+        let entry = (ranks(&name, self.segments).min().unwrap_or(0), name);
+        self.ranked.retain(|_, names| !(names.remove(&entry) && names.is_empty()));
+        if let Some(priority) = priority {
+            self.ranked.entry(priority).or_default().insert(entry);
         }
     }
 
@@ -54,13 +54,15 @@ impl Candidates {
         let more = segments > self.segments;
         if more {
             self.segments = segments;
-            std::mem::take(&mut self.ranked).into_iter().for_each(|(_, name)| self.set(name, true));
+            for (priority, names) in std::mem::take(&mut self.ranked) {
+                names.into_iter().for_each(|(_, name)| self.set(name, Some(priority)));
+            }
         }
         more
     }
 
     pub(crate) fn active(&self) -> Option<&str> {
-        let names = self.ranked.iter().map(|(best, name)| (*best, name.as_str()));
+        let names = self.ranked.values().next()?.iter().map(|(best, name)| (*best, name.as_str()));
         choose(names, self.segment, self.segments)
     }
 }
@@ -127,7 +129,7 @@ mod tests {
         ) {
             let (mut candidates, mut names, mut most) = (Candidates::new(segment, 1), BTreeSet::<String>::new(), 1u32);
             for (name, comes, segments) in steps {
-                candidates.set(name.to_string(), comes);
+                candidates.set(name.to_string(), comes.then_some(0));
                 candidates.share(segments);
                 most = most.max(segments);
                 if comes { names.insert(name.to_string()) } else { names.remove(&name.to_string()) };

@@ -90,7 +90,7 @@ async fn next_frame(
     Ok(timeout(pulsar.core.config().limits.open_deadline, next).await??.0)
 }
 
-/// C++'s client ignores an error in the handshake, and reconnects until its operation times out. So its first lookup gets the error.
+/// C++'s client ignores an error in the handshake, and reconnects until its operation times out. So its first request gets the error.
 async fn refuse(
     pulsar: &Pulsar,
     socket: &mut Socket,
@@ -127,12 +127,18 @@ async fn refuse(
             response.set_outcome(pb::lookup_response::Outcome::Failed);
             put(&mut bytes, Kind::LookupResponse, &response, 0);
         }
-        _ => put(
-            &mut bytes,
-            Kind::Error,
-            &pb::Error { request_id: NO_REQUEST, error: code.into(), message },
-            0,
-        ),
+        other => {
+            let request_id = match other {
+                Some(frame) if frame.kind == Kind::Producer => {
+                    frame.decode::<pb::Producer>()?.request_id
+                }
+                Some(frame) if frame.kind == Kind::Subscribe => {
+                    frame.decode::<pb::Subscribe>()?.request_id
+                }
+                _ => NO_REQUEST,
+            };
+            put(&mut bytes, Kind::Error, &pb::Error { request_id, error: code.into(), message }, 0);
+        }
     }
     socket.write_all(&bytes).await?;
     socket.shutdown().await

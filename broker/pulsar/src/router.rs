@@ -41,9 +41,15 @@ enum Done {
     Consumer(u64, Option<ReadFrom>),
 }
 
+enum Slot<C> {
+    Open(mpsc::Sender<(C, Held)>),
+    /// It is ending. A request for the same id replaces it, and waits here unless the client has closed that one too.
+    Replaced(Option<(Frame, Held)>),
+}
+
 /// The producers or the consumers of a connection, by the client's id.
 struct Table<C, M> {
-    open: BTreeMap<u64, mpsc::Sender<(C, Held)>>,
+    open: BTreeMap<u64, Slot<C>>,
     /// The notes that closed ones have left for their reconnection.
     notes: BTreeMap<u64, M>,
 }
@@ -53,11 +59,14 @@ impl<C, M> Table<C, M> {
         Self { open: BTreeMap::new(), notes: BTreeMap::new() }
     }
 
+    /// Returns the request's share if its id is free. Otherwise the client is reconnecting, so the one that has the id ends first.
+    fn unless_open(&mut self, id: u64, request: &Frame, held: Held) -> Option<Held> {
+        let Some(slot) = self.open.get_mut(&id) else { return Some(held) };
+        *slot = Slot::Replaced(Some((request.clone(), held)));
+        None
+    }
+
     fn add(&mut self, id: u64, others: usize) -> Result<(Inbox<C>, Option<M>), Failure> {
-        if self.open.contains_key(&id) {
-            let why = "this id is still in use on the connection; try again";
-            return Err(Failure::new(ServerError::ServiceNotReady, why));
-        }
         if self.open.len() + others >= STREAMS_MAX {
             let why = format!(
                 "the connection is at its limit of {STREAMS_MAX} producers and consumers; close unused ones, or use another client"
@@ -65,21 +74,31 @@ impl<C, M> Table<C, M> {
             return Err(Failure::new(ServerError::NotAllowedError, why));
         }
         let (commands, inbox) = mpsc::channel(QUEUE_MAX);
-        self.open.insert(id, commands);
+        self.open.insert(id, Slot::Open(commands));
         Ok((inbox, self.notes.remove(&id)))
     }
 
-    fn remove(&mut self, id: u64, note: Option<M>) {
-        self.open.remove(&id);
+    /// Returns the request that has waited for the id.
+    fn remove(&mut self, id: u64, note: Option<M>) -> Option<(Frame, Held)> {
         self.notes.extend(note.map(|note| (id, note)));
         if self.notes.len() > STREAMS_MAX {
             self.notes.pop_first();
+        }
+        match self.open.remove(&id)? {
+            Slot::Open(_) => None,
+            Slot::Replaced(request) => request,
+        }
+    }
+
+    fn cancel_waiting(&mut self, id: u64) {
+        if let Some(Slot::Replaced(request)) = self.open.get_mut(&id) {
+            *request = None;
         }
     }
 
     /// Returns the command if nobody takes it.
     fn send(&self, id: u64, command: C, held: Held) -> Option<C> {
-        let Some(commands) = self.open.get(&id) else { return Some(command) };
+        let Some(Slot::Open(commands)) = self.open.get(&id) else { return Some(command) };
         commands.try_send((command, held)).err().map(|unsent| unsent.into_inner().0)
     }
 }
@@ -116,11 +135,14 @@ impl Router {
     /// Runs the work that can go on.
     pub(crate) fn poll(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         while let Poll::Ready(Some(done)) = self.work.poll_next_unpin(context) {
-            match done {
-                Done::Request => {}
-                Done::Renewal(result) => self.login.renewed(&self.client, result)?,
+            let waited = match done {
+                Done::Request => None,
+                Done::Renewal(result) => self.login.renewed(&self.client, result).map(|()| None)?,
                 Done::Producer(id, note) => self.producers.remove(id, note),
                 Done::Consumer(id, note) => self.consumers.remove(id, note),
+            };
+            if let Some((frame, held)) = waited {
+                self.request(&frame, held)?;
             }
         }
         Ok(())
@@ -155,6 +177,7 @@ impl Router {
             Kind::CloseProducer => {
                 let pb::CloseProducer { producer_id, request_id } = frame.decode()?;
                 let command = producer::Command::Close(request_id);
+                self.producers.cancel_waiting(producer_id);
                 if self.producers.send(producer_id, command, held).is_some() {
                     self.client.succeed(request_id);
                 }
@@ -166,7 +189,10 @@ impl Router {
             Kind::LastId => to_consumer!(LastId),
             Kind::ConsumerStats => to_consumer!(ConsumerStats),
             Kind::Unsubscribe => to_consumer!(Unsubscribe),
-            Kind::CloseConsumer => to_consumer!(CloseConsumer),
+            Kind::CloseConsumer => {
+                self.consumers.cancel_waiting(frame.decode::<pb::CloseConsumer>()?.consumer_id);
+                to_consumer!(CloseConsumer);
+            }
             Kind::Ping => self.client.out.reply(Kind::Pong, &pb::Pong {}),
             Kind::Pong => {}
             Kind::AuthResponse => {
@@ -212,6 +238,7 @@ impl Router {
             Kind::Producer => {
                 let request: pb::Producer = frame.decode()?;
                 let id = request.producer_id;
+                let Some(held) = self.producers.unless_open(id, frame, held) else { return Ok(()) };
                 match self.producers.add(id, self.consumers.open.len()) {
                     Err(failure) => client.fail(request.request_id, failure),
                     Ok((inbox, note)) => {
@@ -223,6 +250,7 @@ impl Router {
             Kind::Subscribe => {
                 let request: pb::Subscribe = frame.decode()?;
                 let id = request.consumer_id;
+                let Some(held) = self.consumers.unless_open(id, frame, held) else { return Ok(()) };
                 match self.consumers.add(id, self.producers.open.len()) {
                     Err(failure) => client.fail(request.request_id, failure),
                     Ok((inbox, note)) => {

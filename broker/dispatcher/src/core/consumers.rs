@@ -16,7 +16,7 @@ impl<B: Batch> Core<B> {
     }
 
     /// Sets a consumer's priority before its first credit. On a shared subscription it gets messages only while no consumer with a
-    /// lower number can take any.
+    /// lower number can take any; on a failover subscription, only while none with a lower number is attached.
     pub fn on_priority(&mut self, consumer: u64, priority: u32) {
         self.change_consumer(consumer, |known| known.set_priority(priority));
     }
@@ -100,7 +100,9 @@ impl<B: Batch> Core<B> {
             if self.terms.by_key() {
                 self.keys.set_candidate(name, is_one);
             } else {
-                self.assignment.set_candidate(name, is_one);
+                let known = self.members.named(&name).and_then(|id| self.members.get(id));
+                let priority = is_one.then(|| known.map_or(0, |known| known.priority()));
+                self.assignment.set_candidate(name, priority);
             }
         }
     }

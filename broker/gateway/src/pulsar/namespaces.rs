@@ -75,8 +75,9 @@ pub(super) async fn serve(asked: &Asked<'_>, path: &[&str]) -> Answer {
             if session.describe_namespace(described).await.is_ok() {
                 return Err(exists(format!("namespace {name}")));
             }
+            // As in Pulsar, the broker's setting alone decides.
             session
-                .create_namespace(CreateNamespaceRequest { name, auto_create_topics: None })
+                .create_namespace(CreateNamespaceRequest { name, auto_create_topics: Some(true) })
                 .await?;
             initial.apply(asked, level).await
         }

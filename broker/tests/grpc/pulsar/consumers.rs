@@ -291,6 +291,16 @@ async fn a_go_consumer_that_finds_its_own_earlier_stream_gets_an_error_that_it_r
 }
 
 #[tokio::test]
+async fn a_second_request_with_the_id_of_an_open_consumer_replaces_it() {
+    let (_cluster, mut wire) = start().await;
+    for _ in 0..3 {
+        wire.subscribe(&consumer(0, "t", Sharing::Exclusive), 1).await.expect("subscribed");
+    }
+    let other = wire.subscribe(&consumer(1, "t", Sharing::Exclusive), 1).await;
+    assert_eq!(code(other), ServerError::ConsumerBusy);
+}
+
+#[tokio::test]
 async fn a_non_durable_consumer_starts_over_after_a_crash_and_gets_its_nacks_after_a_reconnect() {
     let (cluster, mut wire) = start().await;
     let ledger = four_entries(&mut wire).await;

@@ -36,7 +36,8 @@ impl Dispatcher {
     }
 
     pub(super) fn enter_mode(&mut self, mode: Mode) -> Result<(), Refusal> {
-        if mode == self.mode {
+        // The first consumer of the view also decides which tombstones are read.
+        if mode == self.mode && !(mode.compacted && self.members.is_empty()) {
             return Ok(());
         }
         if !self.core.on_whole_batches(mode.takes_whole_batches()) {

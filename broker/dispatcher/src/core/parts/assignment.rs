@@ -64,8 +64,8 @@ impl Assignment {
     }
 
     /// Records that a consumer joined or left, so that another one may have to become active.
-    pub(crate) fn set_candidate(&mut self, name: String, is_one: bool) {
-        self.candidates.set(name, is_one);
+    pub(crate) fn set_candidate(&mut self, name: String, priority: Option<u32>) {
+        self.candidates.set(name, priority);
         self.wanted = None;
     }
 
@@ -75,7 +75,7 @@ impl Assignment {
         }
     }
 
-    /// The consumer that should be active. It depends only on the names of the attached consumers and on the segment.
+    /// The consumer that should be active. It depends only on the names and priorities of the attached consumers and on the segment.
     pub(crate) fn wanted(&mut self, members: &Members) -> Option<u64> {
         *self
             .wanted

@@ -158,6 +158,18 @@ fn a_lower_priority_gets_only_what_the_higher_ones_have_no_credit_for() {
 }
 
 #[test]
+fn a_failover_consumer_of_a_lower_priority_is_active_only_without_the_higher_ones() {
+    for (preferred, standby) in [(1, 2), (2, 1)] {
+        let mut world = World::of_batches(Kind::Failover, 1);
+        world.attach(standby, 1, 100);
+        world.attach(preferred, 0, 100);
+        assert_eq!(world.run(), [(preferred, vec![(0, 3)], 1)]);
+        world.core.detach(preferred, true);
+        assert_eq!(world.run(), [(standby, vec![(0, 3)], 1)]);
+    }
+}
+
+#[test]
 fn interleaved_chunks_stay_with_one_consumer_and_come_again_in_order() {
     let chunks = [(7, true), (8, true), (8, false), (7, false), (7, false)];
     let log = (0..).zip(chunks).map(|(base, (message, is_first))| Entry {

@@ -379,6 +379,10 @@ impl Consumer {
         self.lot.gave(messages);
     }
 
+    pub(crate) fn priority(&self) -> u32 {
+        self.priority
+    }
+
     pub(crate) fn set_priority(&mut self, priority: u32) {
         if self.wants.0 == 0 {
             self.priority = priority;
