@@ -9,7 +9,7 @@ use crate::bounds::Budget;
 
 const EXCLUSIONS_MAX: usize = 100_000;
 
-/// How a subschema is used. A definition with several uses takes the last of them in this order.
+/// The use of a subschema. A definition with several uses takes the last of them in this order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Use {
     /// It is the whole description of a value, so it can be closed.
@@ -56,7 +56,7 @@ fn below(keyword: &str, outer: Use) -> Use {
     if matches!(keyword, "not" | "if") { Use::Tested } else { outer }
 }
 
-fn required(schema: &Value) -> impl Iterator<Item = &str> {
+pub(super) fn required(schema: &Value) -> impl Iterator<Item = &str> {
     schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str)
 }
 

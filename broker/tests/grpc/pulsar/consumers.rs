@@ -318,7 +318,7 @@ async fn an_id_of_an_earlier_consumer_is_acknowledged_behind_an_open_transaction
 }
 
 #[tokio::test]
-async fn a_go_consumer_that_finds_its_own_earlier_stream_is_told_to_try_again() {
+async fn a_go_consumer_that_finds_its_own_earlier_stream_gets_an_error_that_it_retries() {
     let cluster = Cluster::start_with(listens).await;
     let named = |consumer_id: u64, name: &str| pb::Subscribe {
         name: Some(name.into()),
@@ -329,6 +329,16 @@ async fn a_go_consumer_that_finds_its_own_earlier_stream_is_told_to_try_again() 
     wire.subscribe(&named(0, "a"), 1).await.expect("subscribed");
     assert_eq!(code(wire.subscribe(&named(1, "a"), 1).await), ServerError::ServiceNotReady);
     assert_eq!(code(wire.subscribe(&named(2, "b"), 1).await), ServerError::ConsumerBusy);
+}
+
+#[tokio::test]
+async fn a_second_request_with_the_id_of_an_open_consumer_replaces_it() {
+    let (_cluster, mut wire) = start().await;
+    for _ in 0..3 {
+        wire.subscribe(&consumer(0, "t", Sharing::Exclusive), 1).await.expect("subscribed");
+    }
+    let other = wire.subscribe(&consumer(1, "t", Sharing::Exclusive), 1).await;
+    assert_eq!(code(other), ServerError::ConsumerBusy);
 }
 
 #[tokio::test]
