@@ -159,13 +159,13 @@ pub struct Receipt {
     pub duplicate: bool,
 }
 
-/// Parses `tenant/namespace/topic`, or a bare `topic` of `public/default`.
+/// Parses `tenant/namespace/topic`, also behind Pulsar's `persistent://`, or a bare `topic` of `public/default`.
 ///
 /// # Errors
 /// [`NameError`] for anything else.
 pub fn topic_name(text: &str) -> Result<TopicName, NameError> {
     if text.contains('/') {
-        TopicName::parse(text)
+        TopicName::parse(text.strip_prefix("persistent://").unwrap_or(text))
     } else {
         TopicName::parse(&format!("public/default/{text}"))
     }
@@ -190,6 +190,7 @@ mod tests {
     #[test]
     fn a_bare_topic_lives_in_public_default() {
         assert_eq!(topic_name("orders").expect("valid").to_string(), "public/default/orders");
+        assert_eq!(topic_name("persistent://a/b/c").expect("valid").to_string(), "a/b/c");
         assert_eq!(topic_name("a/b/c").expect("valid").to_string(), "a/b/c");
         for bad in ["", "..", "a/b", "a/b/c/d", "a b", "/orders"] {
             assert!(topic_name(bad).is_err(), "{bad:?}");

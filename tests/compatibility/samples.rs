@@ -65,6 +65,9 @@ pub(crate) const UPGRADE_MARKS: [Sample; 2] =
 /// The stored forms of feature level 12.
 pub(crate) const TRANSACTIONS: Sample = sample!("e94ef01", "transactions");
 
+/// The stored forms of feature level 13.
+pub(crate) const PULSAR: Sample = sample!("fbc0e26", "pulsar");
+
 const BLOCK: usize = 512;
 static ZEROES: [u8; 256 * 1024] = [0; 256 * 1024];
 

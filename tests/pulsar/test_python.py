@@ -3,11 +3,13 @@
 import json
 import os
 import random
+import sys
 from contextlib import closing
 from pathlib import Path
 
 import pulsar
 import pytest
+from pulsar.schema import AvroSchema
 
 from access import USER, Guarded
 from cluster import http
@@ -123,3 +125,28 @@ def test_a_subscription_that_is_older_than_the_compaction_sees_no_deleted_key(se
         producer.send(value, partition_key=key)
     geminga("--server", server.url, "topic", "compact", topic)
     assert subscribe(client, topic, is_read_compacted=True).receive(WAIT_MS).partition_key() == "kept"
+
+
+def test_the_manuals_copier_keeps_schemas_keys_order_and_large_messages(server: Standalone, client: pulsar.Client, topic: str, tmp_path: Path) -> None:
+    page = (Path(__file__).parents[2] / "docs/clients/pulsar-migration.md").read_text()
+    program = page.split("## Copying a topic's history")[1].split("```python\n")[1].split("```")[0]
+    fields = [{"name": "text", "type": "string"}, {"name": "count", "type": "long", "default": 0}]
+    old, new = (AvroSchema(None, {"type": "record", "name": "Note", "fields": fields[:count]}) for count in (1, 2))
+    large = "x" * (6 << 20)
+    notes = [(old, {"text": "first"}), (new, {"text": large, "count": 2}), (old, {"text": "third"}), (new, None), (old, {"text": large})]
+    with standalone(tmp_path) as other, closing(pulsar.Client(f"pulsar://{other.pulsar}")) as target:
+        for url in (server.url, other.url):
+            geminga("--server", url, "topic", "create", topic)
+        geminga("--server", other.url, "policy", "set", f"public/default/{topic}", "--schema-validation", "id")
+        for n, (schema, note) in enumerate(notes):
+            producer = client.create_producer(topic, schema=schema, chunking_enabled=True)
+            producer.send(note, {"n": str(n)}, partition_key=f"key-{n}", ordering_key=f"order-{n}", event_timestamp=n + 1)
+        program = program.replace("pulsar.example:6650", server.pulsar).replace("geminga.example:6650", other.pulsar)
+        run([sys.executable, "-c", program, topic]).lines()
+        with pytest.raises(AssertionError, match="is not empty"):
+            run([sys.executable, "-c", program, topic]).lines()
+        reader = target.create_reader(topic, pulsar.MessageId.earliest, schema=new)
+        for n, (_, note) in enumerate(notes):
+            copy = reader.read_next(WAIT_MS)
+            assert (copy.properties(), copy.partition_key(), copy.ordering_key(), copy.event_timestamp()) == ({"n": str(n)}, f"key-{n}", f"order-{n}", n + 1)
+            assert copy.has_null_value() if note is None else copy.value() == {"count": 0} | note

@@ -1335,7 +1335,7 @@ func (x *DeleteSchemaVersionsResponse) GetVersions() []uint32 {
 // A field that a subject does not set is inherited from its namespace.
 type SchemaSettings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The default is BACKWARD, and FULL for a subject whose latest version came from a Pulsar client.
+	// The default is BACKWARD, and FULL for a subject with a version from a Pulsar client.
 	Compatibility Compatibility `protobuf:"varint,1,opt,name=compatibility,proto3,enum=geminga.v1.Compatibility" json:"compatibility,omitempty"`
 	// JSON Schema: assumes that messages have only the properties that their schema names, so that optional ones can be added.
 	Lenient *bool      `protobuf:"varint,2,opt,name=lenient,proto3,oneof" json:"lenient,omitempty"`

@@ -254,7 +254,8 @@ type OpenConsume struct {
 	// may exceed the credit, and later credit pays that back. Such a consumer has no leases and no claims, settles without a handle, and
 	// gets a suffix if its name is in use. Of `settings` only the type is compared. Since feature level 13, like the next two.
 	WholeBatches PayloadFormat `protobuf:"varint,17,opt,name=whole_batches,json=wholeBatches,proto3,enum=geminga.v1.PayloadFormat" json:"whole_batches,omitempty"`
-	// On a shared subscription the consumer gets messages only while no consumer with a lower number can take any.
+	// On a shared subscription the consumer gets messages only while no consumer with a lower number can take any. On a failover
+	// subscription only those with the lowest number get segments.
 	Priority uint32 `protobuf:"varint,18,opt,name=priority,proto3" json:"priority,omitempty"`
 	// With `create_at`: the subscription is deleted when it has no consumers.
 	Temporary bool `protobuf:"varint,19,opt,name=temporary,proto3" json:"temporary,omitempty"`

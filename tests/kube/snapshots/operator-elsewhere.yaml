@@ -47,7 +47,7 @@ metadata:
 rules:
   # Custom resources. The operator never writes a spec: it changes only status and, on the last six, finalizers.
   - apiGroups: [geminga.io]
-    resources: [gemingaclusters, bookiepools, gemingaconnections, tenants, topicnamespaces, topics, subscriptions, grants, principals]
+    resources: [gemingaclusters, bookiepools, gemingaconnections, schemas, tenants, topicnamespaces, topics, subscriptions, grants, principals]
     verbs: [get, list, watch]
   - apiGroups: [geminga.io]
     resources: [tenants, topicnamespaces, topics, subscriptions, grants, principals]
@@ -57,6 +57,7 @@ rules:
       - gemingaclusters/status
       - bookiepools/status
       - gemingaconnections/status
+      - schemas/status
       - tenants/status
       - topicnamespaces/status
       - topics/status
@@ -76,7 +77,7 @@ rules:
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [delete]
-  # Those for Kafka clients go when they leave the spec.
+  # Those for Kafka and Pulsar clients go when they leave the spec.
   - apiGroups: [""]
     resources: [services]
     verbs: [get, list, watch, create, patch, delete]

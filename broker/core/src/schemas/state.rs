@@ -249,9 +249,8 @@ impl State {
         let (own, above) = (self.own_settings(subject), self.own_settings(""));
         let first_set =
             |values: [i32; 3]| values.into_iter().find(|value| *value != 0).unwrap_or(0);
-        let latest = self.versions(subject, false).next_back();
-        // Pulsar's default.
-        let compatibility = match latest.is_some_and(|version| version.pulsar.is_some()) {
+        // Pulsar's default, on which its consumers rely whoever adds later versions.
+        let compatibility = match self.versions(subject, false).any(|one| one.pulsar.is_some()) {
             true => Compatibility::Full,
             false => Compatibility::Backward,
         };

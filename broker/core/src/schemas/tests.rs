@@ -7,8 +7,8 @@ use geminga_proto::{
     reason::Reason,
     storage::v1::{SchemaChange, StoredSchema},
     v1::{
-        DeleteSchemaVersionsRequest, PulsarSchema, Schema, SchemaMode, SchemaReference,
-        SchemaSettings, SchemaType, SetSchemaSettingsRequest,
+        Compatibility, DeleteSchemaVersionsRequest, PulsarSchema, Schema, SchemaMode,
+        SchemaReference, SchemaSettings, SchemaType, SetSchemaSettingsRequest,
     },
 };
 use geminga_schemas::SchemaKey;
@@ -180,6 +180,17 @@ proptest! {
         prop_assert_eq!((behind.has_gap, behind.snapshot_at), (false, begins_at));
         prop_assert_eq!(behind.state, whole.state);
     }
+}
+
+#[test]
+fn a_subject_keeps_pulsars_default_when_another_client_adds_a_version() {
+    let mut replay = Replay::default();
+    for (mark, pulsar) in [(1, Some(PulsarSchema::default())), (2, None)] {
+        let wanted = Wanted { pulsar, ..wanted("a", [mark, 0, 0], Schema::default()) };
+        replay.apply(decide::register(&replay.state, &wanted, 0, BYTES_MAX).expect("new"));
+    }
+    let modes = ["a", "b"].map(|subject| replay.state.settings(subject).compatibility());
+    assert_eq!(modes, [Compatibility::Full, Compatibility::Backward]);
 }
 
 #[test]
