@@ -118,7 +118,9 @@ def test_a_wrong_token_and_a_missing_grant_are_refused(guarded: Guarded, topic: 
         client.create_producer(f"other/tenant/{topic}")
 
 
-def test_a_subscription_that_is_older_than_the_compaction_sees_no_deleted_key(server: Standalone, client: pulsar.Client, topic: str) -> None:
+def test_a_subscription_that_is_older_than_the_compaction_sees_no_deleted_key(
+    server: Standalone, client: pulsar.Client, topic: str
+) -> None:
     subscribe(client, topic, is_read_compacted=True).close()
     producer = client.create_producer(topic)
     for key, value in (("deleted", b"1"), ("deleted", None), ("kept", b"2")):
@@ -127,13 +129,21 @@ def test_a_subscription_that_is_older_than_the_compaction_sees_no_deleted_key(se
     assert subscribe(client, topic, is_read_compacted=True).receive(WAIT_MS).partition_key() == "kept"
 
 
-def test_the_manuals_copier_keeps_schemas_keys_order_and_large_messages(server: Standalone, client: pulsar.Client, topic: str, tmp_path: Path) -> None:
+def test_the_manuals_copier_keeps_schemas_keys_order_and_large_messages(
+    server: Standalone, client: pulsar.Client, topic: str, tmp_path: Path
+) -> None:
     page = (Path(__file__).parents[2] / "docs/clients/pulsar-migration.md").read_text()
     program = page.split("## Copying a topic's history")[1].split("```python\n")[1].split("```")[0]
     fields = [{"name": "text", "type": "string"}, {"name": "count", "type": "long", "default": 0}]
     old, new = (AvroSchema(None, {"type": "record", "name": "Note", "fields": fields[:count]}) for count in (1, 2))
     large = "x" * (6 << 20)
-    notes = [(old, {"text": "first"}), (new, {"text": large, "count": 2}), (old, {"text": "third"}), (new, None), (old, {"text": large})]
+    notes: list[tuple[AvroSchema, dict[str, object] | None]] = [
+        (old, {"text": "first"}),
+        (new, {"text": large, "count": 2}),
+        (old, {"text": "third"}),
+        (new, None),
+        (old, {"text": large}),
+    ]
     with standalone(tmp_path) as other, closing(pulsar.Client(f"pulsar://{other.pulsar}")) as target:
         for url in (server.url, other.url):
             geminga("--server", url, "topic", "create", topic)
@@ -148,5 +158,6 @@ def test_the_manuals_copier_keeps_schemas_keys_order_and_large_messages(server: 
         reader = target.create_reader(topic, pulsar.MessageId.earliest, schema=new)
         for n, (_, note) in enumerate(notes):
             copy = reader.read_next(WAIT_MS)
-            assert (copy.properties(), copy.partition_key(), copy.ordering_key(), copy.event_timestamp()) == ({"n": str(n)}, f"key-{n}", f"order-{n}", n + 1)
+            assert (copy.partition_key(), copy.ordering_key()) == (f"key-{n}", f"order-{n}")
+            assert (copy.properties(), copy.event_timestamp()) == ({"n": str(n)}, n + 1)
             assert copy.has_null_value() if note is None else copy.value() == {"count": 0} | note
