@@ -1,4 +1,4 @@
-import { readFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Page } from '@playwright/test';
 import { parse } from 'yaml';
@@ -30,6 +30,7 @@ test('every command that a page offers runs in a shell', async ({ page, sandbox 
     for (const text of await snippets(page)) if (!text.startsWith('apiVersion')) commands.add(text);
   }
   expect(commands.size).toBeGreaterThan(20);
+  writeFileSync(join(sandbox.dir, 'schema.avsc'), '"string"');
   // A reader would follow its topic for ever.
   for (const line of commands) await sandbox.shell(line.includes('--reader') ? `${line} --exit-when-empty` : line);
 });

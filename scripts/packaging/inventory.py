@@ -87,14 +87,17 @@ def license_texts(package: Json) -> list[str]:
 
 
 def substitute_texts(package: Json, packages: list[Json]) -> list[str]:
-    """For a crate without a licence file: Apache's text, or those of a crate with the same repository and licence."""
+    """For a crate without a licence file: Apache's text, a sibling crate's, or our copy of its repository's."""
     if package["license"] == "Apache-2.0":
         return [(ROOT / "LICENSE").read_text().strip()]
     for other in packages:
         is_sibling = package["repository"] and all(other[key] == package[key] for key in ("repository", "license"))
         if is_sibling and (texts := license_texts(other)):
             return texts
-    sys.exit(f"the crate {package['name']} has no licence file: add its text in {__file__}")
+    copy = Path(__file__).parent / "licenses" / f"{Path(package['repository'] or package['name']).name}.txt"
+    if not copy.exists():
+        sys.exit(f"the crate {package['name']} has no licence file: put its text in {copy}")
+    return [copy.read_text().strip()]
 
 
 def licenses(machine: str) -> str:

@@ -88,7 +88,7 @@ class Admin:
     async def create_topic(
         self, topic: str, *, segments: int = 1, partitioner: Literal["ranges", "kafka", "pulsar"] = "ranges"
     ) -> wire.Topic:
-        """With `partitioner="kafka"` or `"pulsar"` keys are placed as by that system's Java client, and the topic can grow."""
+        """The partitioners "kafka" and "pulsar" place keys as those Java clients do, and let the topic grow."""
         request = wire.CreateTopicRequest(
             name=topic_name(topic),
             segments=unsigned("segments", segments, 32),
