@@ -16,7 +16,11 @@ test('an exchange is added, bound to a queue that leads to its subscription, unb
   await look(page, '/exchanges', 'light');
 
   await link(page, 'Bindings').click();
-  await change(page, 'Add a binding', { 'From exchange': 'shop/orders & more', Destination: 'billing', 'Routing key': 'order.#' });
+  await change(page, 'Add a binding', {
+    'From exchange': 'shop/orders & more',
+    Destination: 'billing',
+    'Routing key': 'order.#',
+  });
   await expect(rows(page, 'Bindings')).toHaveText([/^shop\/orders & moreorder\.#queuebilling/]);
   await look(page, '/bindings', 'light');
 

@@ -1283,7 +1283,8 @@ type Subscription struct {
 	Cursors  []*CursorState                  `protobuf:"bytes,6,rep,name=cursors,proto3" json:"cursors,omitempty"`
 	Settings *gemingav1.SubscriptionSettings `protobuf:"bytes,7,opt,name=settings,proto3" json:"settings,omitempty"`
 	// Only from DescribeSubscription, and only if a Kafka consumer group uses the subscription.
-	KafkaGroup    *KafkaGroup `protobuf:"bytes,8,opt,name=kafka_group,json=kafkaGroup,proto3" json:"kafka_group,omitempty"`
+	KafkaGroup    *KafkaGroup              `protobuf:"bytes,8,opt,name=kafka_group,json=kafkaGroup,proto3" json:"kafka_group,omitempty"`
+	Queue         *gemingav1.QueueSettings `protobuf:"bytes,9,opt,name=queue,proto3" json:"queue,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1370,6 +1371,13 @@ func (x *Subscription) GetSettings() *gemingav1.SubscriptionSettings {
 func (x *Subscription) GetKafkaGroup() *KafkaGroup {
 	if x != nil {
 		return x.KafkaGroup
+	}
+	return nil
+}
+
+func (x *Subscription) GetQueue() *gemingav1.QueueSettings {
+	if x != nil {
+		return x.Queue
 	}
 	return nil
 }
@@ -1636,11 +1644,13 @@ func (x *CursorState) GetDeadLetters() uint64 {
 
 // Without `settings`: exclusive, no limit of attempts.
 type CreateSubscriptionRequest struct {
-	state         protoimpl.MessageState          `protogen:"open.v1"`
-	Topic         string                          `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
-	Name          string                          `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Start         gemingav1.SubscriptionStart     `protobuf:"varint,3,opt,name=start,proto3,enum=geminga.v1.SubscriptionStart" json:"start,omitempty"`
-	Settings      *gemingav1.SubscriptionSettings `protobuf:"bytes,4,opt,name=settings,proto3" json:"settings,omitempty"`
+	state    protoimpl.MessageState          `protogen:"open.v1"`
+	Topic    string                          `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
+	Name     string                          `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Start    gemingav1.SubscriptionStart     `protobuf:"varint,3,opt,name=start,proto3,enum=geminga.v1.SubscriptionStart" json:"start,omitempty"`
+	Settings *gemingav1.SubscriptionSettings `protobuf:"bytes,4,opt,name=settings,proto3" json:"settings,omitempty"`
+	// Absent: a new subscription has none, and those of an existing one are accepted.
+	Queue         *gemingav1.QueueSettings `protobuf:"bytes,5,opt,name=queue,proto3" json:"queue,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1703,11 +1713,19 @@ func (x *CreateSubscriptionRequest) GetSettings() *gemingav1.SubscriptionSetting
 	return nil
 }
 
+func (x *CreateSubscriptionRequest) GetQueue() *gemingav1.QueueSettings {
+	if x != nil {
+		return x.Queue
+	}
+	return nil
+}
+
 type UpdateSubscriptionRequest struct {
 	state         protoimpl.MessageState          `protogen:"open.v1"`
 	Topic         string                          `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
 	Name          string                          `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Settings      *gemingav1.SubscriptionSettings `protobuf:"bytes,3,opt,name=settings,proto3" json:"settings,omitempty"`
+	Queue         *gemingav1.QueueSettings        `protobuf:"bytes,4,opt,name=queue,proto3" json:"queue,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1759,6 +1777,13 @@ func (x *UpdateSubscriptionRequest) GetName() string {
 func (x *UpdateSubscriptionRequest) GetSettings() *gemingav1.SubscriptionSettings {
 	if x != nil {
 		return x.Settings
+	}
+	return nil
+}
+
+func (x *UpdateSubscriptionRequest) GetQueue() *gemingav1.QueueSettings {
+	if x != nil {
+		return x.Queue
 	}
 	return nil
 }
@@ -2063,6 +2088,102 @@ func (x *CancelDelayedResponse) GetCancelled() uint64 {
 	return 0
 }
 
+type PurgeSubscriptionRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Topic         string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PurgeSubscriptionRequest) Reset() {
+	*x = PurgeSubscriptionRequest{}
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PurgeSubscriptionRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PurgeSubscriptionRequest) ProtoMessage() {}
+
+func (x *PurgeSubscriptionRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PurgeSubscriptionRequest.ProtoReflect.Descriptor instead.
+func (*PurgeSubscriptionRequest) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *PurgeSubscriptionRequest) GetTopic() string {
+	if x != nil {
+		return x.Topic
+	}
+	return ""
+}
+
+func (x *PurgeSubscriptionRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type PurgeSubscriptionResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Purged        uint64                 `protobuf:"varint,1,opt,name=purged,proto3" json:"purged,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PurgeSubscriptionResponse) Reset() {
+	*x = PurgeSubscriptionResponse{}
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PurgeSubscriptionResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PurgeSubscriptionResponse) ProtoMessage() {}
+
+func (x *PurgeSubscriptionResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PurgeSubscriptionResponse.ProtoReflect.Descriptor instead.
+func (*PurgeSubscriptionResponse) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *PurgeSubscriptionResponse) GetPurged() uint64 {
+	if x != nil {
+		return x.Purged
+	}
+	return 0
+}
+
 type CountDueMessagesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Topic         string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
@@ -2073,7 +2194,7 @@ type CountDueMessagesRequest struct {
 
 func (x *CountDueMessagesRequest) Reset() {
 	*x = CountDueMessagesRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[34]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2085,7 +2206,7 @@ func (x *CountDueMessagesRequest) String() string {
 func (*CountDueMessagesRequest) ProtoMessage() {}
 
 func (x *CountDueMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[34]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2098,7 +2219,7 @@ func (x *CountDueMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountDueMessagesRequest.ProtoReflect.Descriptor instead.
 func (*CountDueMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{34}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *CountDueMessagesRequest) GetTopic() string {
@@ -2126,7 +2247,7 @@ type CountDueMessagesResponse struct {
 
 func (x *CountDueMessagesResponse) Reset() {
 	*x = CountDueMessagesResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[35]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2138,7 +2259,7 @@ func (x *CountDueMessagesResponse) String() string {
 func (*CountDueMessagesResponse) ProtoMessage() {}
 
 func (x *CountDueMessagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[35]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2151,7 +2272,7 @@ func (x *CountDueMessagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountDueMessagesResponse.ProtoReflect.Descriptor instead.
 func (*CountDueMessagesResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{35}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *CountDueMessagesResponse) GetDueMessages() uint64 {
@@ -2172,7 +2293,7 @@ type ListSubscriptionsRequest struct {
 
 func (x *ListSubscriptionsRequest) Reset() {
 	*x = ListSubscriptionsRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[36]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2184,7 +2305,7 @@ func (x *ListSubscriptionsRequest) String() string {
 func (*ListSubscriptionsRequest) ProtoMessage() {}
 
 func (x *ListSubscriptionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[36]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2197,7 +2318,7 @@ func (x *ListSubscriptionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSubscriptionsRequest.ProtoReflect.Descriptor instead.
 func (*ListSubscriptionsRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{36}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ListSubscriptionsRequest) GetTopic() string {
@@ -2231,7 +2352,7 @@ type ListSubscriptionsResponse struct {
 
 func (x *ListSubscriptionsResponse) Reset() {
 	*x = ListSubscriptionsResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[37]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2243,7 +2364,7 @@ func (x *ListSubscriptionsResponse) String() string {
 func (*ListSubscriptionsResponse) ProtoMessage() {}
 
 func (x *ListSubscriptionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[37]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2256,7 +2377,7 @@ func (x *ListSubscriptionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSubscriptionsResponse.ProtoReflect.Descriptor instead.
 func (*ListSubscriptionsResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{37}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ListSubscriptionsResponse) GetSubscriptions() []*Subscription {
@@ -2283,7 +2404,7 @@ type DescribeSubscriptionRequest struct {
 
 func (x *DescribeSubscriptionRequest) Reset() {
 	*x = DescribeSubscriptionRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[38]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2295,7 +2416,7 @@ func (x *DescribeSubscriptionRequest) String() string {
 func (*DescribeSubscriptionRequest) ProtoMessage() {}
 
 func (x *DescribeSubscriptionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[38]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2308,7 +2429,7 @@ func (x *DescribeSubscriptionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeSubscriptionRequest.ProtoReflect.Descriptor instead.
 func (*DescribeSubscriptionRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{38}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *DescribeSubscriptionRequest) GetTopic() string {
@@ -2335,7 +2456,7 @@ type DeleteSubscriptionRequest struct {
 
 func (x *DeleteSubscriptionRequest) Reset() {
 	*x = DeleteSubscriptionRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[39]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2347,7 +2468,7 @@ func (x *DeleteSubscriptionRequest) String() string {
 func (*DeleteSubscriptionRequest) ProtoMessage() {}
 
 func (x *DeleteSubscriptionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[39]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2360,7 +2481,7 @@ func (x *DeleteSubscriptionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSubscriptionRequest.ProtoReflect.Descriptor instead.
 func (*DeleteSubscriptionRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{39}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *DeleteSubscriptionRequest) GetTopic() string {
@@ -2385,7 +2506,7 @@ type DeleteSubscriptionResponse struct {
 
 func (x *DeleteSubscriptionResponse) Reset() {
 	*x = DeleteSubscriptionResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[40]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2397,7 +2518,7 @@ func (x *DeleteSubscriptionResponse) String() string {
 func (*DeleteSubscriptionResponse) ProtoMessage() {}
 
 func (x *DeleteSubscriptionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[40]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2410,7 +2531,7 @@ func (x *DeleteSubscriptionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSubscriptionResponse.ProtoReflect.Descriptor instead.
 func (*DeleteSubscriptionResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{40}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{42}
 }
 
 type DescribeClusterRequest struct {
@@ -2421,7 +2542,7 @@ type DescribeClusterRequest struct {
 
 func (x *DescribeClusterRequest) Reset() {
 	*x = DescribeClusterRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[41]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2433,7 +2554,7 @@ func (x *DescribeClusterRequest) String() string {
 func (*DescribeClusterRequest) ProtoMessage() {}
 
 func (x *DescribeClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[41]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2446,7 +2567,7 @@ func (x *DescribeClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeClusterRequest.ProtoReflect.Descriptor instead.
 func (*DescribeClusterRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{41}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{43}
 }
 
 type Cluster struct {
@@ -2477,7 +2598,7 @@ type Cluster struct {
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[42]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2489,7 +2610,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[42]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2502,7 +2623,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{42}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Cluster) GetId() string {
@@ -2631,7 +2752,7 @@ type Broker struct {
 
 func (x *Broker) Reset() {
 	*x = Broker{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[43]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2643,7 +2764,7 @@ func (x *Broker) String() string {
 func (*Broker) ProtoMessage() {}
 
 func (x *Broker) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[43]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2656,7 +2777,7 @@ func (x *Broker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Broker.ProtoReflect.Descriptor instead.
 func (*Broker) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{43}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Broker) GetId() string {
@@ -2709,7 +2830,7 @@ type ListBrokersRequest struct {
 
 func (x *ListBrokersRequest) Reset() {
 	*x = ListBrokersRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[44]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2721,7 +2842,7 @@ func (x *ListBrokersRequest) String() string {
 func (*ListBrokersRequest) ProtoMessage() {}
 
 func (x *ListBrokersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[44]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2734,7 +2855,7 @@ func (x *ListBrokersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBrokersRequest.ProtoReflect.Descriptor instead.
 func (*ListBrokersRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{44}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{46}
 }
 
 type ListBrokersResponse struct {
@@ -2746,7 +2867,7 @@ type ListBrokersResponse struct {
 
 func (x *ListBrokersResponse) Reset() {
 	*x = ListBrokersResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[45]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2758,7 +2879,7 @@ func (x *ListBrokersResponse) String() string {
 func (*ListBrokersResponse) ProtoMessage() {}
 
 func (x *ListBrokersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[45]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2771,7 +2892,7 @@ func (x *ListBrokersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBrokersResponse.ProtoReflect.Descriptor instead.
 func (*ListBrokersResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{45}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ListBrokersResponse) GetBrokers() []*Broker {
@@ -2792,7 +2913,7 @@ type DrainBrokerRequest struct {
 
 func (x *DrainBrokerRequest) Reset() {
 	*x = DrainBrokerRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[46]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2804,7 +2925,7 @@ func (x *DrainBrokerRequest) String() string {
 func (*DrainBrokerRequest) ProtoMessage() {}
 
 func (x *DrainBrokerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[46]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2817,7 +2938,7 @@ func (x *DrainBrokerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBrokerRequest.ProtoReflect.Descriptor instead.
 func (*DrainBrokerRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{46}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *DrainBrokerRequest) GetId() string {
@@ -2843,7 +2964,7 @@ type DrainBrokerResponse struct {
 
 func (x *DrainBrokerResponse) Reset() {
 	*x = DrainBrokerResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[47]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2855,7 +2976,7 @@ func (x *DrainBrokerResponse) String() string {
 func (*DrainBrokerResponse) ProtoMessage() {}
 
 func (x *DrainBrokerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[47]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2868,7 +2989,7 @@ func (x *DrainBrokerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBrokerResponse.ProtoReflect.Descriptor instead.
 func (*DrainBrokerResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{47}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *DrainBrokerResponse) GetBundlesLeft() uint32 {
@@ -2899,7 +3020,7 @@ type Bookie struct {
 
 func (x *Bookie) Reset() {
 	*x = Bookie{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[48]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2911,7 +3032,7 @@ func (x *Bookie) String() string {
 func (*Bookie) ProtoMessage() {}
 
 func (x *Bookie) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[48]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2924,7 +3045,7 @@ func (x *Bookie) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bookie.ProtoReflect.Descriptor instead.
 func (*Bookie) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{48}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Bookie) GetId() string {
@@ -3026,7 +3147,7 @@ type ListBookiesRequest struct {
 
 func (x *ListBookiesRequest) Reset() {
 	*x = ListBookiesRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[49]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3038,7 +3159,7 @@ func (x *ListBookiesRequest) String() string {
 func (*ListBookiesRequest) ProtoMessage() {}
 
 func (x *ListBookiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[49]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3051,7 +3172,7 @@ func (x *ListBookiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBookiesRequest.ProtoReflect.Descriptor instead.
 func (*ListBookiesRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{49}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{51}
 }
 
 type ListBookiesResponse struct {
@@ -3063,7 +3184,7 @@ type ListBookiesResponse struct {
 
 func (x *ListBookiesResponse) Reset() {
 	*x = ListBookiesResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[50]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3075,7 +3196,7 @@ func (x *ListBookiesResponse) String() string {
 func (*ListBookiesResponse) ProtoMessage() {}
 
 func (x *ListBookiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[50]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3088,7 +3209,7 @@ func (x *ListBookiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBookiesResponse.ProtoReflect.Descriptor instead.
 func (*ListBookiesResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{50}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ListBookiesResponse) GetBookies() []*Bookie {
@@ -3108,7 +3229,7 @@ type DrainBookieRequest struct {
 
 func (x *DrainBookieRequest) Reset() {
 	*x = DrainBookieRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[51]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3120,7 +3241,7 @@ func (x *DrainBookieRequest) String() string {
 func (*DrainBookieRequest) ProtoMessage() {}
 
 func (x *DrainBookieRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[51]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3133,7 +3254,7 @@ func (x *DrainBookieRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBookieRequest.ProtoReflect.Descriptor instead.
 func (*DrainBookieRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{51}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *DrainBookieRequest) GetId() string {
@@ -3159,7 +3280,7 @@ type DrainBookieResponse struct {
 
 func (x *DrainBookieResponse) Reset() {
 	*x = DrainBookieResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[52]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3171,7 +3292,7 @@ func (x *DrainBookieResponse) String() string {
 func (*DrainBookieResponse) ProtoMessage() {}
 
 func (x *DrainBookieResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[52]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3184,7 +3305,7 @@ func (x *DrainBookieResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBookieResponse.ProtoReflect.Descriptor instead.
 func (*DrainBookieResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{52}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *DrainBookieResponse) GetBookie() *Bookie {
@@ -3203,7 +3324,7 @@ type LocateTopicRequest struct {
 
 func (x *LocateTopicRequest) Reset() {
 	*x = LocateTopicRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[53]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3215,7 +3336,7 @@ func (x *LocateTopicRequest) String() string {
 func (*LocateTopicRequest) ProtoMessage() {}
 
 func (x *LocateTopicRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[53]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3228,7 +3349,7 @@ func (x *LocateTopicRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateTopicRequest.ProtoReflect.Descriptor instead.
 func (*LocateTopicRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{53}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *LocateTopicRequest) GetName() string {
@@ -3247,7 +3368,7 @@ type LocateTopicResponse struct {
 
 func (x *LocateTopicResponse) Reset() {
 	*x = LocateTopicResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[54]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3259,7 +3380,7 @@ func (x *LocateTopicResponse) String() string {
 func (*LocateTopicResponse) ProtoMessage() {}
 
 func (x *LocateTopicResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[54]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3272,7 +3393,7 @@ func (x *LocateTopicResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateTopicResponse.ProtoReflect.Descriptor instead.
 func (*LocateTopicResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{54}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *LocateTopicResponse) GetSegments() []*SegmentPlace {
@@ -3297,7 +3418,7 @@ type SegmentPlace struct {
 
 func (x *SegmentPlace) Reset() {
 	*x = SegmentPlace{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[55]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3309,7 +3430,7 @@ func (x *SegmentPlace) String() string {
 func (*SegmentPlace) ProtoMessage() {}
 
 func (x *SegmentPlace) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[55]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3322,7 +3443,7 @@ func (x *SegmentPlace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentPlace.ProtoReflect.Descriptor instead.
 func (*SegmentPlace) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{55}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *SegmentPlace) GetSegment() uint32 {
@@ -3380,7 +3501,7 @@ type Ledger struct {
 
 func (x *Ledger) Reset() {
 	*x = Ledger{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[56]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3392,7 +3513,7 @@ func (x *Ledger) String() string {
 func (*Ledger) ProtoMessage() {}
 
 func (x *Ledger) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[56]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3405,7 +3526,7 @@ func (x *Ledger) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ledger.ProtoReflect.Descriptor instead.
 func (*Ledger) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{56}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Ledger) GetId() uint64 {
@@ -3505,7 +3626,7 @@ type ListLedgersRequest struct {
 
 func (x *ListLedgersRequest) Reset() {
 	*x = ListLedgersRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[57]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3517,7 +3638,7 @@ func (x *ListLedgersRequest) String() string {
 func (*ListLedgersRequest) ProtoMessage() {}
 
 func (x *ListLedgersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[57]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3530,7 +3651,7 @@ func (x *ListLedgersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLedgersRequest.ProtoReflect.Descriptor instead.
 func (*ListLedgersRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{57}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ListLedgersRequest) GetPageSize() uint32 {
@@ -3571,7 +3692,7 @@ type ListLedgersResponse struct {
 
 func (x *ListLedgersResponse) Reset() {
 	*x = ListLedgersResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[58]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3583,7 +3704,7 @@ func (x *ListLedgersResponse) String() string {
 func (*ListLedgersResponse) ProtoMessage() {}
 
 func (x *ListLedgersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[58]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3596,7 +3717,7 @@ func (x *ListLedgersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLedgersResponse.ProtoReflect.Descriptor instead.
 func (*ListLedgersResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{58}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ListLedgersResponse) GetLedgers() []*Ledger {
@@ -3622,7 +3743,7 @@ type DescribeLedgerRequest struct {
 
 func (x *DescribeLedgerRequest) Reset() {
 	*x = DescribeLedgerRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[59]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3634,7 +3755,7 @@ func (x *DescribeLedgerRequest) String() string {
 func (*DescribeLedgerRequest) ProtoMessage() {}
 
 func (x *DescribeLedgerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[59]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3647,7 +3768,7 @@ func (x *DescribeLedgerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeLedgerRequest.ProtoReflect.Descriptor instead.
 func (*DescribeLedgerRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{59}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *DescribeLedgerRequest) GetId() uint64 {
@@ -3667,7 +3788,7 @@ type GetPoliciesRequest struct {
 
 func (x *GetPoliciesRequest) Reset() {
 	*x = GetPoliciesRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[60]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3679,7 +3800,7 @@ func (x *GetPoliciesRequest) String() string {
 func (*GetPoliciesRequest) ProtoMessage() {}
 
 func (x *GetPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[60]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3692,7 +3813,7 @@ func (x *GetPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*GetPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{60}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *GetPoliciesRequest) GetScope() string {
@@ -3714,7 +3835,7 @@ type SetPoliciesRequest struct {
 
 func (x *SetPoliciesRequest) Reset() {
 	*x = SetPoliciesRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[61]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3726,7 +3847,7 @@ func (x *SetPoliciesRequest) String() string {
 func (*SetPoliciesRequest) ProtoMessage() {}
 
 func (x *SetPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[61]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3739,7 +3860,7 @@ func (x *SetPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*SetPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{61}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *SetPoliciesRequest) GetScope() string {
@@ -3776,7 +3897,7 @@ type PoliciesResponse struct {
 
 func (x *PoliciesResponse) Reset() {
 	*x = PoliciesResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[62]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3788,7 +3909,7 @@ func (x *PoliciesResponse) String() string {
 func (*PoliciesResponse) ProtoMessage() {}
 
 func (x *PoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[62]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3801,7 +3922,7 @@ func (x *PoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoliciesResponse.ProtoReflect.Descriptor instead.
 func (*PoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{62}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *PoliciesResponse) GetOwn() *gemingav1.Policies {
@@ -3834,7 +3955,7 @@ type TierStatusRequest struct {
 
 func (x *TierStatusRequest) Reset() {
 	*x = TierStatusRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[63]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3846,7 +3967,7 @@ func (x *TierStatusRequest) String() string {
 func (*TierStatusRequest) ProtoMessage() {}
 
 func (x *TierStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[63]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3859,7 +3980,7 @@ func (x *TierStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierStatusRequest.ProtoReflect.Descriptor instead.
 func (*TierStatusRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{63}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *TierStatusRequest) GetTopic() string {
@@ -3878,7 +3999,7 @@ type TierStatusResponse struct {
 
 func (x *TierStatusResponse) Reset() {
 	*x = TierStatusResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[64]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3890,7 +4011,7 @@ func (x *TierStatusResponse) String() string {
 func (*TierStatusResponse) ProtoMessage() {}
 
 func (x *TierStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[64]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3903,7 +4024,7 @@ func (x *TierStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierStatusResponse.ProtoReflect.Descriptor instead.
 func (*TierStatusResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{64}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *TierStatusResponse) GetSegments() []*SegmentTier {
@@ -3933,7 +4054,7 @@ type SegmentTier struct {
 
 func (x *SegmentTier) Reset() {
 	*x = SegmentTier{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[65]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3945,7 +4066,7 @@ func (x *SegmentTier) String() string {
 func (*SegmentTier) ProtoMessage() {}
 
 func (x *SegmentTier) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[65]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3958,7 +4079,7 @@ func (x *SegmentTier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentTier.ProtoReflect.Descriptor instead.
 func (*SegmentTier) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{65}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *SegmentTier) GetSegment() uint32 {
@@ -4049,7 +4170,7 @@ type OffloadTopicRequest struct {
 
 func (x *OffloadTopicRequest) Reset() {
 	*x = OffloadTopicRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[66]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4061,7 +4182,7 @@ func (x *OffloadTopicRequest) String() string {
 func (*OffloadTopicRequest) ProtoMessage() {}
 
 func (x *OffloadTopicRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[66]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4074,7 +4195,7 @@ func (x *OffloadTopicRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OffloadTopicRequest.ProtoReflect.Descriptor instead.
 func (*OffloadTopicRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{66}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *OffloadTopicRequest) GetTopic() string {
@@ -4100,7 +4221,7 @@ type VerifyTierRequest struct {
 
 func (x *VerifyTierRequest) Reset() {
 	*x = VerifyTierRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[67]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4112,7 +4233,7 @@ func (x *VerifyTierRequest) String() string {
 func (*VerifyTierRequest) ProtoMessage() {}
 
 func (x *VerifyTierRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[67]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4125,7 +4246,7 @@ func (x *VerifyTierRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyTierRequest.ProtoReflect.Descriptor instead.
 func (*VerifyTierRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{67}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *VerifyTierRequest) GetTopic() string {
@@ -4149,7 +4270,7 @@ type TierProgress struct {
 
 func (x *TierProgress) Reset() {
 	*x = TierProgress{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[68]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4161,7 +4282,7 @@ func (x *TierProgress) String() string {
 func (*TierProgress) ProtoMessage() {}
 
 func (x *TierProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[68]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4174,7 +4295,7 @@ func (x *TierProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierProgress.ProtoReflect.Descriptor instead.
 func (*TierProgress) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{68}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *TierProgress) GetSegment() uint32 {
@@ -4221,7 +4342,7 @@ type CompactTopicRequest struct {
 
 func (x *CompactTopicRequest) Reset() {
 	*x = CompactTopicRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[69]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4233,7 +4354,7 @@ func (x *CompactTopicRequest) String() string {
 func (*CompactTopicRequest) ProtoMessage() {}
 
 func (x *CompactTopicRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[69]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4246,7 +4367,7 @@ func (x *CompactTopicRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactTopicRequest.ProtoReflect.Descriptor instead.
 func (*CompactTopicRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{69}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *CompactTopicRequest) GetTopic() string {
@@ -4271,7 +4392,7 @@ type Bookie_Drain struct {
 
 func (x *Bookie_Drain) Reset() {
 	*x = Bookie_Drain{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[70]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4283,7 +4404,7 @@ func (x *Bookie_Drain) String() string {
 func (*Bookie_Drain) ProtoMessage() {}
 
 func (x *Bookie_Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[70]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4296,7 +4417,7 @@ func (x *Bookie_Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bookie_Drain.ProtoReflect.Descriptor instead.
 func (*Bookie_Drain) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{48, 0}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{50, 0}
 }
 
 func (x *Bookie_Drain) GetSinceMs() uint64 {
@@ -4351,7 +4472,7 @@ type Ledger_Fragment struct {
 
 func (x *Ledger_Fragment) Reset() {
 	*x = Ledger_Fragment{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[71]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4363,7 +4484,7 @@ func (x *Ledger_Fragment) String() string {
 func (*Ledger_Fragment) ProtoMessage() {}
 
 func (x *Ledger_Fragment) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[71]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4376,7 +4497,7 @@ func (x *Ledger_Fragment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ledger_Fragment.ProtoReflect.Descriptor instead.
 func (*Ledger_Fragment) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{56, 0}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{58, 0}
 }
 
 func (x *Ledger_Fragment) GetFirstEntry() uint64 {
@@ -4404,7 +4525,7 @@ type Ledger_Slot struct {
 
 func (x *Ledger_Slot) Reset() {
 	*x = Ledger_Slot{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[72]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4416,7 +4537,7 @@ func (x *Ledger_Slot) String() string {
 func (*Ledger_Slot) ProtoMessage() {}
 
 func (x *Ledger_Slot) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[72]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4429,7 +4550,7 @@ func (x *Ledger_Slot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ledger_Slot.ProtoReflect.Descriptor instead.
 func (*Ledger_Slot) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{56, 1}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{58, 1}
 }
 
 func (x *Ledger_Slot) GetIncarnation() uint32 {
@@ -4538,7 +4659,7 @@ const file_geminga_admin_v1_admin_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"(\n" +
 	"\x12DeleteTopicRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x15\n" +
-	"\x13DeleteTopicResponse\"\xd7\x02\n" +
+	"\x13DeleteTopicResponse\"\x88\x03\n" +
 	"\fSubscription\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x0e\n" +
@@ -4548,7 +4669,8 @@ const file_geminga_admin_v1_admin_proto_rawDesc = "" +
 	"\acursors\x18\x06 \x03(\v2\x1d.geminga.admin.v1.CursorStateR\acursors\x12<\n" +
 	"\bsettings\x18\a \x01(\v2 .geminga.v1.SubscriptionSettingsR\bsettings\x12=\n" +
 	"\vkafka_group\x18\b \x01(\v2\x1c.geminga.admin.v1.KafkaGroupR\n" +
-	"kafkaGroup\"\xd6\x01\n" +
+	"kafkaGroup\x12/\n" +
+	"\x05queue\x18\t \x01(\v2\x19.geminga.v1.QueueSettingsR\x05queue\"\xd6\x01\n" +
 	"\n" +
 	"KafkaGroup\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x1a\n" +
@@ -4574,16 +4696,18 @@ const file_geminga_admin_v1_admin_proto_rawDesc = "" +
 	"\bconsumer\x18\x05 \x01(\tH\x00R\bconsumer\x88\x01\x01\x12\x1c\n" +
 	"\tconsumers\x18\x06 \x01(\rR\tconsumers\x12!\n" +
 	"\fdead_letters\x18\a \x01(\x04R\vdeadLettersB\v\n" +
-	"\t_consumer\"\xb8\x01\n" +
+	"\t_consumer\"\xe9\x01\n" +
 	"\x19CreateSubscriptionRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x123\n" +
 	"\x05start\x18\x03 \x01(\x0e2\x1d.geminga.v1.SubscriptionStartR\x05start\x12<\n" +
-	"\bsettings\x18\x04 \x01(\v2 .geminga.v1.SubscriptionSettingsR\bsettings\"\x83\x01\n" +
+	"\bsettings\x18\x04 \x01(\v2 .geminga.v1.SubscriptionSettingsR\bsettings\x12/\n" +
+	"\x05queue\x18\x05 \x01(\v2\x19.geminga.v1.QueueSettingsR\x05queue\"\xb4\x01\n" +
 	"\x19UpdateSubscriptionRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12<\n" +
-	"\bsettings\x18\x03 \x01(\v2 .geminga.v1.SubscriptionSettingsR\bsettings\"\xa4\x01\n" +
+	"\bsettings\x18\x03 \x01(\v2 .geminga.v1.SubscriptionSettingsR\bsettings\x12/\n" +
+	"\x05queue\x18\x04 \x01(\v2\x19.geminga.v1.QueueSettingsR\x05queue\"\xa4\x01\n" +
 	"\x12ListDelayedRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\"\n" +
 	"\fsubscription\x18\x02 \x01(\tR\fsubscription\x12\x18\n" +
@@ -4604,7 +4728,12 @@ const file_geminga_admin_v1_admin_proto_rawDesc = "" +
 	"\asegment\x18\x03 \x01(\rR\asegment\x12/\n" +
 	"\x06ranges\x18\x04 \x03(\v2\x17.geminga.v1.OffsetRangeR\x06ranges\"5\n" +
 	"\x15CancelDelayedResponse\x12\x1c\n" +
-	"\tcancelled\x18\x01 \x01(\x04R\tcancelled\"S\n" +
+	"\tcancelled\x18\x01 \x01(\x04R\tcancelled\"D\n" +
+	"\x18PurgeSubscriptionRequest\x12\x14\n" +
+	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"3\n" +
+	"\x19PurgeSubscriptionResponse\x12\x16\n" +
+	"\x06purged\x18\x01 \x01(\x04R\x06purged\"S\n" +
 	"\x17CountDueMessagesRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\"\n" +
 	"\fsubscription\x18\x02 \x01(\tR\fsubscription\"=\n" +
@@ -4787,7 +4916,7 @@ const file_geminga_admin_v1_admin_proto_rawDesc = "" +
 	"bytesTotal\x12\x18\n" +
 	"\aproblem\x18\x05 \x01(\tR\aproblem\"+\n" +
 	"\x13CompactTopicRequest\x12\x14\n" +
-	"\x05topic\x18\x01 \x01(\tR\x05topic2\xac\x19\n" +
+	"\x05topic\x18\x01 \x01(\tR\x05topic2\x9a\x1a\n" +
 	"\x05Admin\x12O\n" +
 	"\fCreateTenant\x12%.geminga.admin.v1.CreateTenantRequest\x1a\x18.geminga.admin.v1.Tenant\x12Z\n" +
 	"\vListTenants\x12$.geminga.admin.v1.ListTenantsRequest\x1a%.geminga.admin.v1.ListTenantsResponse\x12S\n" +
@@ -4807,7 +4936,8 @@ const file_geminga_admin_v1_admin_proto_rawDesc = "" +
 	"\x11ListSubscriptions\x12*.geminga.admin.v1.ListSubscriptionsRequest\x1a+.geminga.admin.v1.ListSubscriptionsResponse\x12e\n" +
 	"\x14DescribeSubscription\x12-.geminga.admin.v1.DescribeSubscriptionRequest\x1a\x1e.geminga.admin.v1.Subscription\x12o\n" +
 	"\x12DeleteSubscription\x12+.geminga.admin.v1.DeleteSubscriptionRequest\x1a,.geminga.admin.v1.DeleteSubscriptionResponse\x12a\n" +
-	"\x12UpdateSubscription\x12+.geminga.admin.v1.UpdateSubscriptionRequest\x1a\x1e.geminga.admin.v1.Subscription\x12Z\n" +
+	"\x12UpdateSubscription\x12+.geminga.admin.v1.UpdateSubscriptionRequest\x1a\x1e.geminga.admin.v1.Subscription\x12l\n" +
+	"\x11PurgeSubscription\x12*.geminga.admin.v1.PurgeSubscriptionRequest\x1a+.geminga.admin.v1.PurgeSubscriptionResponse\x12Z\n" +
 	"\vListDelayed\x12$.geminga.admin.v1.ListDelayedRequest\x1a%.geminga.admin.v1.ListDelayedResponse\x12`\n" +
 	"\rCancelDelayed\x12&.geminga.admin.v1.CancelDelayedRequest\x1a'.geminga.admin.v1.CancelDelayedResponse\x12i\n" +
 	"\x10CountDueMessages\x12).geminga.admin.v1.CountDueMessagesRequest\x1a*.geminga.admin.v1.CountDueMessagesResponse\x12V\n" +
@@ -4840,7 +4970,7 @@ func file_geminga_admin_v1_admin_proto_rawDescGZIP() []byte {
 	return file_geminga_admin_v1_admin_proto_rawDescData
 }
 
-var file_geminga_admin_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 74)
+var file_geminga_admin_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 76)
 var file_geminga_admin_v1_admin_proto_goTypes = []any{
 	(*Tenant)(nil),                         // 0: geminga.admin.v1.Tenant
 	(*CreateTenantRequest)(nil),            // 1: geminga.admin.v1.CreateTenantRequest
@@ -4876,161 +5006,169 @@ var file_geminga_admin_v1_admin_proto_goTypes = []any{
 	(*DelayedMessage)(nil),                 // 31: geminga.admin.v1.DelayedMessage
 	(*CancelDelayedRequest)(nil),           // 32: geminga.admin.v1.CancelDelayedRequest
 	(*CancelDelayedResponse)(nil),          // 33: geminga.admin.v1.CancelDelayedResponse
-	(*CountDueMessagesRequest)(nil),        // 34: geminga.admin.v1.CountDueMessagesRequest
-	(*CountDueMessagesResponse)(nil),       // 35: geminga.admin.v1.CountDueMessagesResponse
-	(*ListSubscriptionsRequest)(nil),       // 36: geminga.admin.v1.ListSubscriptionsRequest
-	(*ListSubscriptionsResponse)(nil),      // 37: geminga.admin.v1.ListSubscriptionsResponse
-	(*DescribeSubscriptionRequest)(nil),    // 38: geminga.admin.v1.DescribeSubscriptionRequest
-	(*DeleteSubscriptionRequest)(nil),      // 39: geminga.admin.v1.DeleteSubscriptionRequest
-	(*DeleteSubscriptionResponse)(nil),     // 40: geminga.admin.v1.DeleteSubscriptionResponse
-	(*DescribeClusterRequest)(nil),         // 41: geminga.admin.v1.DescribeClusterRequest
-	(*Cluster)(nil),                        // 42: geminga.admin.v1.Cluster
-	(*Broker)(nil),                         // 43: geminga.admin.v1.Broker
-	(*ListBrokersRequest)(nil),             // 44: geminga.admin.v1.ListBrokersRequest
-	(*ListBrokersResponse)(nil),            // 45: geminga.admin.v1.ListBrokersResponse
-	(*DrainBrokerRequest)(nil),             // 46: geminga.admin.v1.DrainBrokerRequest
-	(*DrainBrokerResponse)(nil),            // 47: geminga.admin.v1.DrainBrokerResponse
-	(*Bookie)(nil),                         // 48: geminga.admin.v1.Bookie
-	(*ListBookiesRequest)(nil),             // 49: geminga.admin.v1.ListBookiesRequest
-	(*ListBookiesResponse)(nil),            // 50: geminga.admin.v1.ListBookiesResponse
-	(*DrainBookieRequest)(nil),             // 51: geminga.admin.v1.DrainBookieRequest
-	(*DrainBookieResponse)(nil),            // 52: geminga.admin.v1.DrainBookieResponse
-	(*LocateTopicRequest)(nil),             // 53: geminga.admin.v1.LocateTopicRequest
-	(*LocateTopicResponse)(nil),            // 54: geminga.admin.v1.LocateTopicResponse
-	(*SegmentPlace)(nil),                   // 55: geminga.admin.v1.SegmentPlace
-	(*Ledger)(nil),                         // 56: geminga.admin.v1.Ledger
-	(*ListLedgersRequest)(nil),             // 57: geminga.admin.v1.ListLedgersRequest
-	(*ListLedgersResponse)(nil),            // 58: geminga.admin.v1.ListLedgersResponse
-	(*DescribeLedgerRequest)(nil),          // 59: geminga.admin.v1.DescribeLedgerRequest
-	(*GetPoliciesRequest)(nil),             // 60: geminga.admin.v1.GetPoliciesRequest
-	(*SetPoliciesRequest)(nil),             // 61: geminga.admin.v1.SetPoliciesRequest
-	(*PoliciesResponse)(nil),               // 62: geminga.admin.v1.PoliciesResponse
-	(*TierStatusRequest)(nil),              // 63: geminga.admin.v1.TierStatusRequest
-	(*TierStatusResponse)(nil),             // 64: geminga.admin.v1.TierStatusResponse
-	(*SegmentTier)(nil),                    // 65: geminga.admin.v1.SegmentTier
-	(*OffloadTopicRequest)(nil),            // 66: geminga.admin.v1.OffloadTopicRequest
-	(*VerifyTierRequest)(nil),              // 67: geminga.admin.v1.VerifyTierRequest
-	(*TierProgress)(nil),                   // 68: geminga.admin.v1.TierProgress
-	(*CompactTopicRequest)(nil),            // 69: geminga.admin.v1.CompactTopicRequest
-	(*Bookie_Drain)(nil),                   // 70: geminga.admin.v1.Bookie.Drain
-	(*Ledger_Fragment)(nil),                // 71: geminga.admin.v1.Ledger.Fragment
-	(*Ledger_Slot)(nil),                    // 72: geminga.admin.v1.Ledger.Slot
-	nil,                                    // 73: geminga.admin.v1.PoliciesResponse.SourcesEntry
-	(*gemingav1.Layout)(nil),               // 74: geminga.v1.Layout
-	(gemingav1.Partitioner)(0),             // 75: geminga.v1.Partitioner
-	(gemingav1.SubscriptionStart)(0),       // 76: geminga.v1.SubscriptionStart
-	(*gemingav1.SubscriptionSettings)(nil), // 77: geminga.v1.SubscriptionSettings
-	(*gemingav1.OffsetRange)(nil),          // 78: geminga.v1.OffsetRange
-	(*gemingav1.Policies)(nil),             // 79: geminga.v1.Policies
+	(*PurgeSubscriptionRequest)(nil),       // 34: geminga.admin.v1.PurgeSubscriptionRequest
+	(*PurgeSubscriptionResponse)(nil),      // 35: geminga.admin.v1.PurgeSubscriptionResponse
+	(*CountDueMessagesRequest)(nil),        // 36: geminga.admin.v1.CountDueMessagesRequest
+	(*CountDueMessagesResponse)(nil),       // 37: geminga.admin.v1.CountDueMessagesResponse
+	(*ListSubscriptionsRequest)(nil),       // 38: geminga.admin.v1.ListSubscriptionsRequest
+	(*ListSubscriptionsResponse)(nil),      // 39: geminga.admin.v1.ListSubscriptionsResponse
+	(*DescribeSubscriptionRequest)(nil),    // 40: geminga.admin.v1.DescribeSubscriptionRequest
+	(*DeleteSubscriptionRequest)(nil),      // 41: geminga.admin.v1.DeleteSubscriptionRequest
+	(*DeleteSubscriptionResponse)(nil),     // 42: geminga.admin.v1.DeleteSubscriptionResponse
+	(*DescribeClusterRequest)(nil),         // 43: geminga.admin.v1.DescribeClusterRequest
+	(*Cluster)(nil),                        // 44: geminga.admin.v1.Cluster
+	(*Broker)(nil),                         // 45: geminga.admin.v1.Broker
+	(*ListBrokersRequest)(nil),             // 46: geminga.admin.v1.ListBrokersRequest
+	(*ListBrokersResponse)(nil),            // 47: geminga.admin.v1.ListBrokersResponse
+	(*DrainBrokerRequest)(nil),             // 48: geminga.admin.v1.DrainBrokerRequest
+	(*DrainBrokerResponse)(nil),            // 49: geminga.admin.v1.DrainBrokerResponse
+	(*Bookie)(nil),                         // 50: geminga.admin.v1.Bookie
+	(*ListBookiesRequest)(nil),             // 51: geminga.admin.v1.ListBookiesRequest
+	(*ListBookiesResponse)(nil),            // 52: geminga.admin.v1.ListBookiesResponse
+	(*DrainBookieRequest)(nil),             // 53: geminga.admin.v1.DrainBookieRequest
+	(*DrainBookieResponse)(nil),            // 54: geminga.admin.v1.DrainBookieResponse
+	(*LocateTopicRequest)(nil),             // 55: geminga.admin.v1.LocateTopicRequest
+	(*LocateTopicResponse)(nil),            // 56: geminga.admin.v1.LocateTopicResponse
+	(*SegmentPlace)(nil),                   // 57: geminga.admin.v1.SegmentPlace
+	(*Ledger)(nil),                         // 58: geminga.admin.v1.Ledger
+	(*ListLedgersRequest)(nil),             // 59: geminga.admin.v1.ListLedgersRequest
+	(*ListLedgersResponse)(nil),            // 60: geminga.admin.v1.ListLedgersResponse
+	(*DescribeLedgerRequest)(nil),          // 61: geminga.admin.v1.DescribeLedgerRequest
+	(*GetPoliciesRequest)(nil),             // 62: geminga.admin.v1.GetPoliciesRequest
+	(*SetPoliciesRequest)(nil),             // 63: geminga.admin.v1.SetPoliciesRequest
+	(*PoliciesResponse)(nil),               // 64: geminga.admin.v1.PoliciesResponse
+	(*TierStatusRequest)(nil),              // 65: geminga.admin.v1.TierStatusRequest
+	(*TierStatusResponse)(nil),             // 66: geminga.admin.v1.TierStatusResponse
+	(*SegmentTier)(nil),                    // 67: geminga.admin.v1.SegmentTier
+	(*OffloadTopicRequest)(nil),            // 68: geminga.admin.v1.OffloadTopicRequest
+	(*VerifyTierRequest)(nil),              // 69: geminga.admin.v1.VerifyTierRequest
+	(*TierProgress)(nil),                   // 70: geminga.admin.v1.TierProgress
+	(*CompactTopicRequest)(nil),            // 71: geminga.admin.v1.CompactTopicRequest
+	(*Bookie_Drain)(nil),                   // 72: geminga.admin.v1.Bookie.Drain
+	(*Ledger_Fragment)(nil),                // 73: geminga.admin.v1.Ledger.Fragment
+	(*Ledger_Slot)(nil),                    // 74: geminga.admin.v1.Ledger.Slot
+	nil,                                    // 75: geminga.admin.v1.PoliciesResponse.SourcesEntry
+	(*gemingav1.Layout)(nil),               // 76: geminga.v1.Layout
+	(gemingav1.Partitioner)(0),             // 77: geminga.v1.Partitioner
+	(gemingav1.SubscriptionStart)(0),       // 78: geminga.v1.SubscriptionStart
+	(*gemingav1.SubscriptionSettings)(nil), // 79: geminga.v1.SubscriptionSettings
+	(*gemingav1.QueueSettings)(nil),        // 80: geminga.v1.QueueSettings
+	(*gemingav1.OffsetRange)(nil),          // 81: geminga.v1.OffsetRange
+	(*gemingav1.Policies)(nil),             // 82: geminga.v1.Policies
 }
 var file_geminga_admin_v1_admin_proto_depIdxs = []int32{
 	0,  // 0: geminga.admin.v1.ListTenantsResponse.tenants:type_name -> geminga.admin.v1.Tenant
 	7,  // 1: geminga.admin.v1.ListNamespacesResponse.namespaces:type_name -> geminga.admin.v1.Namespace
-	74, // 2: geminga.admin.v1.Topic.layout:type_name -> geminga.v1.Layout
+	76, // 2: geminga.admin.v1.Topic.layout:type_name -> geminga.v1.Layout
 	15, // 3: geminga.admin.v1.Topic.segments:type_name -> geminga.admin.v1.SegmentState
-	75, // 4: geminga.admin.v1.CreateTopicRequest.partitioner:type_name -> geminga.v1.Partitioner
-	75, // 5: geminga.admin.v1.UpdateTopicRequest.partitioner:type_name -> geminga.v1.Partitioner
+	77, // 4: geminga.admin.v1.CreateTopicRequest.partitioner:type_name -> geminga.v1.Partitioner
+	77, // 5: geminga.admin.v1.UpdateTopicRequest.partitioner:type_name -> geminga.v1.Partitioner
 	14, // 6: geminga.admin.v1.ListTopicsResponse.topics:type_name -> geminga.admin.v1.Topic
-	76, // 7: geminga.admin.v1.Subscription.start:type_name -> geminga.v1.SubscriptionStart
+	78, // 7: geminga.admin.v1.Subscription.start:type_name -> geminga.v1.SubscriptionStart
 	26, // 8: geminga.admin.v1.Subscription.cursors:type_name -> geminga.admin.v1.CursorState
-	77, // 9: geminga.admin.v1.Subscription.settings:type_name -> geminga.v1.SubscriptionSettings
+	79, // 9: geminga.admin.v1.Subscription.settings:type_name -> geminga.v1.SubscriptionSettings
 	24, // 10: geminga.admin.v1.Subscription.kafka_group:type_name -> geminga.admin.v1.KafkaGroup
-	25, // 11: geminga.admin.v1.KafkaGroup.members:type_name -> geminga.admin.v1.KafkaMember
-	76, // 12: geminga.admin.v1.CreateSubscriptionRequest.start:type_name -> geminga.v1.SubscriptionStart
-	77, // 13: geminga.admin.v1.CreateSubscriptionRequest.settings:type_name -> geminga.v1.SubscriptionSettings
-	77, // 14: geminga.admin.v1.UpdateSubscriptionRequest.settings:type_name -> geminga.v1.SubscriptionSettings
-	31, // 15: geminga.admin.v1.ListDelayedResponse.messages:type_name -> geminga.admin.v1.DelayedMessage
-	78, // 16: geminga.admin.v1.CancelDelayedRequest.ranges:type_name -> geminga.v1.OffsetRange
-	23, // 17: geminga.admin.v1.ListSubscriptionsResponse.subscriptions:type_name -> geminga.admin.v1.Subscription
-	43, // 18: geminga.admin.v1.ListBrokersResponse.brokers:type_name -> geminga.admin.v1.Broker
-	70, // 19: geminga.admin.v1.Bookie.drain:type_name -> geminga.admin.v1.Bookie.Drain
-	48, // 20: geminga.admin.v1.ListBookiesResponse.bookies:type_name -> geminga.admin.v1.Bookie
-	48, // 21: geminga.admin.v1.DrainBookieResponse.bookie:type_name -> geminga.admin.v1.Bookie
-	55, // 22: geminga.admin.v1.LocateTopicResponse.segments:type_name -> geminga.admin.v1.SegmentPlace
-	71, // 23: geminga.admin.v1.Ledger.fragments:type_name -> geminga.admin.v1.Ledger.Fragment
-	56, // 24: geminga.admin.v1.ListLedgersResponse.ledgers:type_name -> geminga.admin.v1.Ledger
-	79, // 25: geminga.admin.v1.SetPoliciesRequest.policies:type_name -> geminga.v1.Policies
-	79, // 26: geminga.admin.v1.PoliciesResponse.own:type_name -> geminga.v1.Policies
-	79, // 27: geminga.admin.v1.PoliciesResponse.effective:type_name -> geminga.v1.Policies
-	73, // 28: geminga.admin.v1.PoliciesResponse.sources:type_name -> geminga.admin.v1.PoliciesResponse.SourcesEntry
-	65, // 29: geminga.admin.v1.TierStatusResponse.segments:type_name -> geminga.admin.v1.SegmentTier
-	79, // 30: geminga.admin.v1.SegmentTier.in_force:type_name -> geminga.v1.Policies
-	72, // 31: geminga.admin.v1.Ledger.Fragment.slots:type_name -> geminga.admin.v1.Ledger.Slot
-	1,  // 32: geminga.admin.v1.Admin.CreateTenant:input_type -> geminga.admin.v1.CreateTenantRequest
-	2,  // 33: geminga.admin.v1.Admin.ListTenants:input_type -> geminga.admin.v1.ListTenantsRequest
-	4,  // 34: geminga.admin.v1.Admin.DescribeTenant:input_type -> geminga.admin.v1.DescribeTenantRequest
-	5,  // 35: geminga.admin.v1.Admin.DeleteTenant:input_type -> geminga.admin.v1.DeleteTenantRequest
-	8,  // 36: geminga.admin.v1.Admin.CreateNamespace:input_type -> geminga.admin.v1.CreateNamespaceRequest
-	9,  // 37: geminga.admin.v1.Admin.ListNamespaces:input_type -> geminga.admin.v1.ListNamespacesRequest
-	11, // 38: geminga.admin.v1.Admin.DescribeNamespace:input_type -> geminga.admin.v1.DescribeNamespaceRequest
-	12, // 39: geminga.admin.v1.Admin.DeleteNamespace:input_type -> geminga.admin.v1.DeleteNamespaceRequest
-	16, // 40: geminga.admin.v1.Admin.CreateTopic:input_type -> geminga.admin.v1.CreateTopicRequest
-	18, // 41: geminga.admin.v1.Admin.ListTopics:input_type -> geminga.admin.v1.ListTopicsRequest
-	20, // 42: geminga.admin.v1.Admin.DescribeTopic:input_type -> geminga.admin.v1.DescribeTopicRequest
-	17, // 43: geminga.admin.v1.Admin.UpdateTopic:input_type -> geminga.admin.v1.UpdateTopicRequest
-	21, // 44: geminga.admin.v1.Admin.DeleteTopic:input_type -> geminga.admin.v1.DeleteTopicRequest
-	27, // 45: geminga.admin.v1.Admin.CreateSubscription:input_type -> geminga.admin.v1.CreateSubscriptionRequest
-	36, // 46: geminga.admin.v1.Admin.ListSubscriptions:input_type -> geminga.admin.v1.ListSubscriptionsRequest
-	38, // 47: geminga.admin.v1.Admin.DescribeSubscription:input_type -> geminga.admin.v1.DescribeSubscriptionRequest
-	39, // 48: geminga.admin.v1.Admin.DeleteSubscription:input_type -> geminga.admin.v1.DeleteSubscriptionRequest
-	28, // 49: geminga.admin.v1.Admin.UpdateSubscription:input_type -> geminga.admin.v1.UpdateSubscriptionRequest
-	29, // 50: geminga.admin.v1.Admin.ListDelayed:input_type -> geminga.admin.v1.ListDelayedRequest
-	32, // 51: geminga.admin.v1.Admin.CancelDelayed:input_type -> geminga.admin.v1.CancelDelayedRequest
-	34, // 52: geminga.admin.v1.Admin.CountDueMessages:input_type -> geminga.admin.v1.CountDueMessagesRequest
-	41, // 53: geminga.admin.v1.Admin.DescribeCluster:input_type -> geminga.admin.v1.DescribeClusterRequest
-	44, // 54: geminga.admin.v1.Admin.ListBrokers:input_type -> geminga.admin.v1.ListBrokersRequest
-	46, // 55: geminga.admin.v1.Admin.DrainBroker:input_type -> geminga.admin.v1.DrainBrokerRequest
-	49, // 56: geminga.admin.v1.Admin.ListBookies:input_type -> geminga.admin.v1.ListBookiesRequest
-	51, // 57: geminga.admin.v1.Admin.DrainBookie:input_type -> geminga.admin.v1.DrainBookieRequest
-	53, // 58: geminga.admin.v1.Admin.LocateTopic:input_type -> geminga.admin.v1.LocateTopicRequest
-	57, // 59: geminga.admin.v1.Admin.ListLedgers:input_type -> geminga.admin.v1.ListLedgersRequest
-	59, // 60: geminga.admin.v1.Admin.DescribeLedger:input_type -> geminga.admin.v1.DescribeLedgerRequest
-	60, // 61: geminga.admin.v1.Admin.GetPolicies:input_type -> geminga.admin.v1.GetPoliciesRequest
-	61, // 62: geminga.admin.v1.Admin.SetPolicies:input_type -> geminga.admin.v1.SetPoliciesRequest
-	63, // 63: geminga.admin.v1.Admin.TierStatus:input_type -> geminga.admin.v1.TierStatusRequest
-	66, // 64: geminga.admin.v1.Admin.OffloadTopic:input_type -> geminga.admin.v1.OffloadTopicRequest
-	67, // 65: geminga.admin.v1.Admin.VerifyTier:input_type -> geminga.admin.v1.VerifyTierRequest
-	69, // 66: geminga.admin.v1.Admin.CompactTopic:input_type -> geminga.admin.v1.CompactTopicRequest
-	0,  // 67: geminga.admin.v1.Admin.CreateTenant:output_type -> geminga.admin.v1.Tenant
-	3,  // 68: geminga.admin.v1.Admin.ListTenants:output_type -> geminga.admin.v1.ListTenantsResponse
-	0,  // 69: geminga.admin.v1.Admin.DescribeTenant:output_type -> geminga.admin.v1.Tenant
-	6,  // 70: geminga.admin.v1.Admin.DeleteTenant:output_type -> geminga.admin.v1.DeleteTenantResponse
-	7,  // 71: geminga.admin.v1.Admin.CreateNamespace:output_type -> geminga.admin.v1.Namespace
-	10, // 72: geminga.admin.v1.Admin.ListNamespaces:output_type -> geminga.admin.v1.ListNamespacesResponse
-	7,  // 73: geminga.admin.v1.Admin.DescribeNamespace:output_type -> geminga.admin.v1.Namespace
-	13, // 74: geminga.admin.v1.Admin.DeleteNamespace:output_type -> geminga.admin.v1.DeleteNamespaceResponse
-	14, // 75: geminga.admin.v1.Admin.CreateTopic:output_type -> geminga.admin.v1.Topic
-	19, // 76: geminga.admin.v1.Admin.ListTopics:output_type -> geminga.admin.v1.ListTopicsResponse
-	14, // 77: geminga.admin.v1.Admin.DescribeTopic:output_type -> geminga.admin.v1.Topic
-	14, // 78: geminga.admin.v1.Admin.UpdateTopic:output_type -> geminga.admin.v1.Topic
-	22, // 79: geminga.admin.v1.Admin.DeleteTopic:output_type -> geminga.admin.v1.DeleteTopicResponse
-	23, // 80: geminga.admin.v1.Admin.CreateSubscription:output_type -> geminga.admin.v1.Subscription
-	37, // 81: geminga.admin.v1.Admin.ListSubscriptions:output_type -> geminga.admin.v1.ListSubscriptionsResponse
-	23, // 82: geminga.admin.v1.Admin.DescribeSubscription:output_type -> geminga.admin.v1.Subscription
-	40, // 83: geminga.admin.v1.Admin.DeleteSubscription:output_type -> geminga.admin.v1.DeleteSubscriptionResponse
-	23, // 84: geminga.admin.v1.Admin.UpdateSubscription:output_type -> geminga.admin.v1.Subscription
-	30, // 85: geminga.admin.v1.Admin.ListDelayed:output_type -> geminga.admin.v1.ListDelayedResponse
-	33, // 86: geminga.admin.v1.Admin.CancelDelayed:output_type -> geminga.admin.v1.CancelDelayedResponse
-	35, // 87: geminga.admin.v1.Admin.CountDueMessages:output_type -> geminga.admin.v1.CountDueMessagesResponse
-	42, // 88: geminga.admin.v1.Admin.DescribeCluster:output_type -> geminga.admin.v1.Cluster
-	45, // 89: geminga.admin.v1.Admin.ListBrokers:output_type -> geminga.admin.v1.ListBrokersResponse
-	47, // 90: geminga.admin.v1.Admin.DrainBroker:output_type -> geminga.admin.v1.DrainBrokerResponse
-	50, // 91: geminga.admin.v1.Admin.ListBookies:output_type -> geminga.admin.v1.ListBookiesResponse
-	52, // 92: geminga.admin.v1.Admin.DrainBookie:output_type -> geminga.admin.v1.DrainBookieResponse
-	54, // 93: geminga.admin.v1.Admin.LocateTopic:output_type -> geminga.admin.v1.LocateTopicResponse
-	58, // 94: geminga.admin.v1.Admin.ListLedgers:output_type -> geminga.admin.v1.ListLedgersResponse
-	56, // 95: geminga.admin.v1.Admin.DescribeLedger:output_type -> geminga.admin.v1.Ledger
-	62, // 96: geminga.admin.v1.Admin.GetPolicies:output_type -> geminga.admin.v1.PoliciesResponse
-	62, // 97: geminga.admin.v1.Admin.SetPolicies:output_type -> geminga.admin.v1.PoliciesResponse
-	64, // 98: geminga.admin.v1.Admin.TierStatus:output_type -> geminga.admin.v1.TierStatusResponse
-	68, // 99: geminga.admin.v1.Admin.OffloadTopic:output_type -> geminga.admin.v1.TierProgress
-	68, // 100: geminga.admin.v1.Admin.VerifyTier:output_type -> geminga.admin.v1.TierProgress
-	68, // 101: geminga.admin.v1.Admin.CompactTopic:output_type -> geminga.admin.v1.TierProgress
-	67, // [67:102] is the sub-list for method output_type
-	32, // [32:67] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	80, // 11: geminga.admin.v1.Subscription.queue:type_name -> geminga.v1.QueueSettings
+	25, // 12: geminga.admin.v1.KafkaGroup.members:type_name -> geminga.admin.v1.KafkaMember
+	78, // 13: geminga.admin.v1.CreateSubscriptionRequest.start:type_name -> geminga.v1.SubscriptionStart
+	79, // 14: geminga.admin.v1.CreateSubscriptionRequest.settings:type_name -> geminga.v1.SubscriptionSettings
+	80, // 15: geminga.admin.v1.CreateSubscriptionRequest.queue:type_name -> geminga.v1.QueueSettings
+	79, // 16: geminga.admin.v1.UpdateSubscriptionRequest.settings:type_name -> geminga.v1.SubscriptionSettings
+	80, // 17: geminga.admin.v1.UpdateSubscriptionRequest.queue:type_name -> geminga.v1.QueueSettings
+	31, // 18: geminga.admin.v1.ListDelayedResponse.messages:type_name -> geminga.admin.v1.DelayedMessage
+	81, // 19: geminga.admin.v1.CancelDelayedRequest.ranges:type_name -> geminga.v1.OffsetRange
+	23, // 20: geminga.admin.v1.ListSubscriptionsResponse.subscriptions:type_name -> geminga.admin.v1.Subscription
+	45, // 21: geminga.admin.v1.ListBrokersResponse.brokers:type_name -> geminga.admin.v1.Broker
+	72, // 22: geminga.admin.v1.Bookie.drain:type_name -> geminga.admin.v1.Bookie.Drain
+	50, // 23: geminga.admin.v1.ListBookiesResponse.bookies:type_name -> geminga.admin.v1.Bookie
+	50, // 24: geminga.admin.v1.DrainBookieResponse.bookie:type_name -> geminga.admin.v1.Bookie
+	57, // 25: geminga.admin.v1.LocateTopicResponse.segments:type_name -> geminga.admin.v1.SegmentPlace
+	73, // 26: geminga.admin.v1.Ledger.fragments:type_name -> geminga.admin.v1.Ledger.Fragment
+	58, // 27: geminga.admin.v1.ListLedgersResponse.ledgers:type_name -> geminga.admin.v1.Ledger
+	82, // 28: geminga.admin.v1.SetPoliciesRequest.policies:type_name -> geminga.v1.Policies
+	82, // 29: geminga.admin.v1.PoliciesResponse.own:type_name -> geminga.v1.Policies
+	82, // 30: geminga.admin.v1.PoliciesResponse.effective:type_name -> geminga.v1.Policies
+	75, // 31: geminga.admin.v1.PoliciesResponse.sources:type_name -> geminga.admin.v1.PoliciesResponse.SourcesEntry
+	67, // 32: geminga.admin.v1.TierStatusResponse.segments:type_name -> geminga.admin.v1.SegmentTier
+	82, // 33: geminga.admin.v1.SegmentTier.in_force:type_name -> geminga.v1.Policies
+	74, // 34: geminga.admin.v1.Ledger.Fragment.slots:type_name -> geminga.admin.v1.Ledger.Slot
+	1,  // 35: geminga.admin.v1.Admin.CreateTenant:input_type -> geminga.admin.v1.CreateTenantRequest
+	2,  // 36: geminga.admin.v1.Admin.ListTenants:input_type -> geminga.admin.v1.ListTenantsRequest
+	4,  // 37: geminga.admin.v1.Admin.DescribeTenant:input_type -> geminga.admin.v1.DescribeTenantRequest
+	5,  // 38: geminga.admin.v1.Admin.DeleteTenant:input_type -> geminga.admin.v1.DeleteTenantRequest
+	8,  // 39: geminga.admin.v1.Admin.CreateNamespace:input_type -> geminga.admin.v1.CreateNamespaceRequest
+	9,  // 40: geminga.admin.v1.Admin.ListNamespaces:input_type -> geminga.admin.v1.ListNamespacesRequest
+	11, // 41: geminga.admin.v1.Admin.DescribeNamespace:input_type -> geminga.admin.v1.DescribeNamespaceRequest
+	12, // 42: geminga.admin.v1.Admin.DeleteNamespace:input_type -> geminga.admin.v1.DeleteNamespaceRequest
+	16, // 43: geminga.admin.v1.Admin.CreateTopic:input_type -> geminga.admin.v1.CreateTopicRequest
+	18, // 44: geminga.admin.v1.Admin.ListTopics:input_type -> geminga.admin.v1.ListTopicsRequest
+	20, // 45: geminga.admin.v1.Admin.DescribeTopic:input_type -> geminga.admin.v1.DescribeTopicRequest
+	17, // 46: geminga.admin.v1.Admin.UpdateTopic:input_type -> geminga.admin.v1.UpdateTopicRequest
+	21, // 47: geminga.admin.v1.Admin.DeleteTopic:input_type -> geminga.admin.v1.DeleteTopicRequest
+	27, // 48: geminga.admin.v1.Admin.CreateSubscription:input_type -> geminga.admin.v1.CreateSubscriptionRequest
+	38, // 49: geminga.admin.v1.Admin.ListSubscriptions:input_type -> geminga.admin.v1.ListSubscriptionsRequest
+	40, // 50: geminga.admin.v1.Admin.DescribeSubscription:input_type -> geminga.admin.v1.DescribeSubscriptionRequest
+	41, // 51: geminga.admin.v1.Admin.DeleteSubscription:input_type -> geminga.admin.v1.DeleteSubscriptionRequest
+	28, // 52: geminga.admin.v1.Admin.UpdateSubscription:input_type -> geminga.admin.v1.UpdateSubscriptionRequest
+	34, // 53: geminga.admin.v1.Admin.PurgeSubscription:input_type -> geminga.admin.v1.PurgeSubscriptionRequest
+	29, // 54: geminga.admin.v1.Admin.ListDelayed:input_type -> geminga.admin.v1.ListDelayedRequest
+	32, // 55: geminga.admin.v1.Admin.CancelDelayed:input_type -> geminga.admin.v1.CancelDelayedRequest
+	36, // 56: geminga.admin.v1.Admin.CountDueMessages:input_type -> geminga.admin.v1.CountDueMessagesRequest
+	43, // 57: geminga.admin.v1.Admin.DescribeCluster:input_type -> geminga.admin.v1.DescribeClusterRequest
+	46, // 58: geminga.admin.v1.Admin.ListBrokers:input_type -> geminga.admin.v1.ListBrokersRequest
+	48, // 59: geminga.admin.v1.Admin.DrainBroker:input_type -> geminga.admin.v1.DrainBrokerRequest
+	51, // 60: geminga.admin.v1.Admin.ListBookies:input_type -> geminga.admin.v1.ListBookiesRequest
+	53, // 61: geminga.admin.v1.Admin.DrainBookie:input_type -> geminga.admin.v1.DrainBookieRequest
+	55, // 62: geminga.admin.v1.Admin.LocateTopic:input_type -> geminga.admin.v1.LocateTopicRequest
+	59, // 63: geminga.admin.v1.Admin.ListLedgers:input_type -> geminga.admin.v1.ListLedgersRequest
+	61, // 64: geminga.admin.v1.Admin.DescribeLedger:input_type -> geminga.admin.v1.DescribeLedgerRequest
+	62, // 65: geminga.admin.v1.Admin.GetPolicies:input_type -> geminga.admin.v1.GetPoliciesRequest
+	63, // 66: geminga.admin.v1.Admin.SetPolicies:input_type -> geminga.admin.v1.SetPoliciesRequest
+	65, // 67: geminga.admin.v1.Admin.TierStatus:input_type -> geminga.admin.v1.TierStatusRequest
+	68, // 68: geminga.admin.v1.Admin.OffloadTopic:input_type -> geminga.admin.v1.OffloadTopicRequest
+	69, // 69: geminga.admin.v1.Admin.VerifyTier:input_type -> geminga.admin.v1.VerifyTierRequest
+	71, // 70: geminga.admin.v1.Admin.CompactTopic:input_type -> geminga.admin.v1.CompactTopicRequest
+	0,  // 71: geminga.admin.v1.Admin.CreateTenant:output_type -> geminga.admin.v1.Tenant
+	3,  // 72: geminga.admin.v1.Admin.ListTenants:output_type -> geminga.admin.v1.ListTenantsResponse
+	0,  // 73: geminga.admin.v1.Admin.DescribeTenant:output_type -> geminga.admin.v1.Tenant
+	6,  // 74: geminga.admin.v1.Admin.DeleteTenant:output_type -> geminga.admin.v1.DeleteTenantResponse
+	7,  // 75: geminga.admin.v1.Admin.CreateNamespace:output_type -> geminga.admin.v1.Namespace
+	10, // 76: geminga.admin.v1.Admin.ListNamespaces:output_type -> geminga.admin.v1.ListNamespacesResponse
+	7,  // 77: geminga.admin.v1.Admin.DescribeNamespace:output_type -> geminga.admin.v1.Namespace
+	13, // 78: geminga.admin.v1.Admin.DeleteNamespace:output_type -> geminga.admin.v1.DeleteNamespaceResponse
+	14, // 79: geminga.admin.v1.Admin.CreateTopic:output_type -> geminga.admin.v1.Topic
+	19, // 80: geminga.admin.v1.Admin.ListTopics:output_type -> geminga.admin.v1.ListTopicsResponse
+	14, // 81: geminga.admin.v1.Admin.DescribeTopic:output_type -> geminga.admin.v1.Topic
+	14, // 82: geminga.admin.v1.Admin.UpdateTopic:output_type -> geminga.admin.v1.Topic
+	22, // 83: geminga.admin.v1.Admin.DeleteTopic:output_type -> geminga.admin.v1.DeleteTopicResponse
+	23, // 84: geminga.admin.v1.Admin.CreateSubscription:output_type -> geminga.admin.v1.Subscription
+	39, // 85: geminga.admin.v1.Admin.ListSubscriptions:output_type -> geminga.admin.v1.ListSubscriptionsResponse
+	23, // 86: geminga.admin.v1.Admin.DescribeSubscription:output_type -> geminga.admin.v1.Subscription
+	42, // 87: geminga.admin.v1.Admin.DeleteSubscription:output_type -> geminga.admin.v1.DeleteSubscriptionResponse
+	23, // 88: geminga.admin.v1.Admin.UpdateSubscription:output_type -> geminga.admin.v1.Subscription
+	35, // 89: geminga.admin.v1.Admin.PurgeSubscription:output_type -> geminga.admin.v1.PurgeSubscriptionResponse
+	30, // 90: geminga.admin.v1.Admin.ListDelayed:output_type -> geminga.admin.v1.ListDelayedResponse
+	33, // 91: geminga.admin.v1.Admin.CancelDelayed:output_type -> geminga.admin.v1.CancelDelayedResponse
+	37, // 92: geminga.admin.v1.Admin.CountDueMessages:output_type -> geminga.admin.v1.CountDueMessagesResponse
+	44, // 93: geminga.admin.v1.Admin.DescribeCluster:output_type -> geminga.admin.v1.Cluster
+	47, // 94: geminga.admin.v1.Admin.ListBrokers:output_type -> geminga.admin.v1.ListBrokersResponse
+	49, // 95: geminga.admin.v1.Admin.DrainBroker:output_type -> geminga.admin.v1.DrainBrokerResponse
+	52, // 96: geminga.admin.v1.Admin.ListBookies:output_type -> geminga.admin.v1.ListBookiesResponse
+	54, // 97: geminga.admin.v1.Admin.DrainBookie:output_type -> geminga.admin.v1.DrainBookieResponse
+	56, // 98: geminga.admin.v1.Admin.LocateTopic:output_type -> geminga.admin.v1.LocateTopicResponse
+	60, // 99: geminga.admin.v1.Admin.ListLedgers:output_type -> geminga.admin.v1.ListLedgersResponse
+	58, // 100: geminga.admin.v1.Admin.DescribeLedger:output_type -> geminga.admin.v1.Ledger
+	64, // 101: geminga.admin.v1.Admin.GetPolicies:output_type -> geminga.admin.v1.PoliciesResponse
+	64, // 102: geminga.admin.v1.Admin.SetPolicies:output_type -> geminga.admin.v1.PoliciesResponse
+	66, // 103: geminga.admin.v1.Admin.TierStatus:output_type -> geminga.admin.v1.TierStatusResponse
+	70, // 104: geminga.admin.v1.Admin.OffloadTopic:output_type -> geminga.admin.v1.TierProgress
+	70, // 105: geminga.admin.v1.Admin.VerifyTier:output_type -> geminga.admin.v1.TierProgress
+	70, // 106: geminga.admin.v1.Admin.CompactTopic:output_type -> geminga.admin.v1.TierProgress
+	71, // [71:107] is the sub-list for method output_type
+	35, // [35:71] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_geminga_admin_v1_admin_proto_init() }
@@ -5043,14 +5181,14 @@ func file_geminga_admin_v1_admin_proto_init() {
 	file_geminga_admin_v1_admin_proto_msgTypes[8].OneofWrappers = []any{}
 	file_geminga_admin_v1_admin_proto_msgTypes[15].OneofWrappers = []any{}
 	file_geminga_admin_v1_admin_proto_msgTypes[26].OneofWrappers = []any{}
-	file_geminga_admin_v1_admin_proto_msgTypes[56].OneofWrappers = []any{}
+	file_geminga_admin_v1_admin_proto_msgTypes[58].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_geminga_admin_v1_admin_proto_rawDesc), len(file_geminga_admin_v1_admin_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   74,
+			NumMessages:   76,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

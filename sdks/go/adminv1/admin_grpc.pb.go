@@ -37,6 +37,7 @@ const (
 	Admin_DescribeSubscription_FullMethodName = "/geminga.admin.v1.Admin/DescribeSubscription"
 	Admin_DeleteSubscription_FullMethodName   = "/geminga.admin.v1.Admin/DeleteSubscription"
 	Admin_UpdateSubscription_FullMethodName   = "/geminga.admin.v1.Admin/UpdateSubscription"
+	Admin_PurgeSubscription_FullMethodName    = "/geminga.admin.v1.Admin/PurgeSubscription"
 	Admin_ListDelayed_FullMethodName          = "/geminga.admin.v1.Admin/ListDelayed"
 	Admin_CancelDelayed_FullMethodName        = "/geminga.admin.v1.Admin/CancelDelayed"
 	Admin_CountDueMessages_FullMethodName     = "/geminga.admin.v1.Admin/CountDueMessages"
@@ -80,8 +81,10 @@ type AdminClient interface {
 	ListSubscriptions(ctx context.Context, in *ListSubscriptionsRequest, opts ...grpc.CallOption) (*ListSubscriptionsResponse, error)
 	DescribeSubscription(ctx context.Context, in *DescribeSubscriptionRequest, opts ...grpc.CallOption) (*Subscription, error)
 	DeleteSubscription(ctx context.Context, in *DeleteSubscriptionRequest, opts ...grpc.CallOption) (*DeleteSubscriptionResponse, error)
-	// Changes the retry policy and the lease, but not the type. Takes effect within seconds.
+	// Replaces `settings`, `queue` or both; one that is absent is kept, and so is the type. Takes effect within seconds.
 	UpdateSubscription(ctx context.Context, in *UpdateSubscriptionRequest, opts ...grpc.CallOption) (*Subscription, error)
+	// Settles every message that no consumer holds. Unlike a seek, it revokes nothing. Since feature level 14.
+	PurgeSubscription(ctx context.Context, in *PurgeSubscriptionRequest, opts ...grpc.CallOption) (*PurgeSubscriptionResponse, error)
 	// Messages that wait for a time (deliver-at, delay, backoff), the next due first; `CancelDelayed` settles them.
 	ListDelayed(ctx context.Context, in *ListDelayedRequest, opts ...grpc.CallOption) (*ListDelayedResponse, error)
 	CancelDelayed(ctx context.Context, in *CancelDelayedRequest, opts ...grpc.CallOption) (*CancelDelayedResponse, error)
@@ -289,6 +292,16 @@ func (c *adminClient) UpdateSubscription(ctx context.Context, in *UpdateSubscrip
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(Subscription)
 	err := c.cc.Invoke(ctx, Admin_UpdateSubscription_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) PurgeSubscription(ctx context.Context, in *PurgeSubscriptionRequest, opts ...grpc.CallOption) (*PurgeSubscriptionResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PurgeSubscriptionResponse)
+	err := c.cc.Invoke(ctx, Admin_PurgeSubscription_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -516,8 +529,10 @@ type AdminServer interface {
 	ListSubscriptions(context.Context, *ListSubscriptionsRequest) (*ListSubscriptionsResponse, error)
 	DescribeSubscription(context.Context, *DescribeSubscriptionRequest) (*Subscription, error)
 	DeleteSubscription(context.Context, *DeleteSubscriptionRequest) (*DeleteSubscriptionResponse, error)
-	// Changes the retry policy and the lease, but not the type. Takes effect within seconds.
+	// Replaces `settings`, `queue` or both; one that is absent is kept, and so is the type. Takes effect within seconds.
 	UpdateSubscription(context.Context, *UpdateSubscriptionRequest) (*Subscription, error)
+	// Settles every message that no consumer holds. Unlike a seek, it revokes nothing. Since feature level 14.
+	PurgeSubscription(context.Context, *PurgeSubscriptionRequest) (*PurgeSubscriptionResponse, error)
 	// Messages that wait for a time (deliver-at, delay, backoff), the next due first; `CancelDelayed` settles them.
 	ListDelayed(context.Context, *ListDelayedRequest) (*ListDelayedResponse, error)
 	CancelDelayed(context.Context, *CancelDelayedRequest) (*CancelDelayedResponse, error)
@@ -604,6 +619,9 @@ func (UnimplementedAdminServer) DeleteSubscription(context.Context, *DeleteSubsc
 }
 func (UnimplementedAdminServer) UpdateSubscription(context.Context, *UpdateSubscriptionRequest) (*Subscription, error) {
 	return nil, status.Error(codes.Unimplemented, "method UpdateSubscription not implemented")
+}
+func (UnimplementedAdminServer) PurgeSubscription(context.Context, *PurgeSubscriptionRequest) (*PurgeSubscriptionResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method PurgeSubscription not implemented")
 }
 func (UnimplementedAdminServer) ListDelayed(context.Context, *ListDelayedRequest) (*ListDelayedResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListDelayed not implemented")
@@ -1001,6 +1019,24 @@ func _Admin_UpdateSubscription_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Admin_PurgeSubscription_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PurgeSubscriptionRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).PurgeSubscription(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_PurgeSubscription_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).PurgeSubscription(ctx, req.(*PurgeSubscriptionRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Admin_ListDelayed_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListDelayedRequest)
 	if err := dec(in); err != nil {
@@ -1364,6 +1400,10 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "UpdateSubscription",
 			Handler:    _Admin_UpdateSubscription_Handler,
+		},
+		{
+			MethodName: "PurgeSubscription",
+			Handler:    _Admin_PurgeSubscription_Handler,
 		},
 		{
 			MethodName: "ListDelayed",

@@ -1145,7 +1145,10 @@ type FoundMessage struct {
 	DecodedKey   *gemingav1.Decoded `protobuf:"bytes,11,opt,name=decoded_key,json=decodedKey,proto3" json:"decoded_key,omitempty"`
 	DecodedValue *gemingav1.Decoded `protobuf:"bytes,12,opt,name=decoded_value,json=decodedValue,proto3" json:"decoded_value,omitempty"`
 	// The size of the value's whole JSON.
-	JsonBytes     uint64 `protobuf:"varint,13,opt,name=json_bytes,json=jsonBytes,proto3" json:"json_bytes,omitempty"`
+	JsonBytes uint64 `protobuf:"varint,13,opt,name=json_bytes,json=jsonBytes,proto3" json:"json_bytes,omitempty"`
+	// As the message was published.
+	Priority      uint32  `protobuf:"varint,14,opt,name=priority,proto3" json:"priority,omitempty"`
+	TtlMs         *uint64 `protobuf:"varint,15,opt,name=ttl_ms,json=ttlMs,proto3,oneof" json:"ttl_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1267,6 +1270,20 @@ func (x *FoundMessage) GetDecodedValue() *gemingav1.Decoded {
 func (x *FoundMessage) GetJsonBytes() uint64 {
 	if x != nil {
 		return x.JsonBytes
+	}
+	return 0
+}
+
+func (x *FoundMessage) GetPriority() uint32 {
+	if x != nil {
+		return x.Priority
+	}
+	return 0
+}
+
+func (x *FoundMessage) GetTtlMs() uint64 {
+	if x != nil && x.TtlMs != nil {
+		return *x.TtlMs
 	}
 	return 0
 }
@@ -2186,7 +2203,7 @@ const file_geminga_admin_v1_console_proto_rawDesc = "" +
 	"\vnext_offset\x18\x04 \x01(\x04R\n" +
 	"nextOffset\x12+\n" +
 	"\x11searched_messages\x18\x05 \x01(\x04R\x10searchedMessages\x12%\n" +
-	"\x0esearched_bytes\x18\x06 \x01(\x04R\rsearchedBytes\"\x84\x04\n" +
+	"\x0esearched_bytes\x18\x06 \x01(\x04R\rsearchedBytes\"\xc7\x04\n" +
 	"\fFoundMessage\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x04R\x06offset\x12&\n" +
 	"\x0fpublish_time_ms\x18\x02 \x01(\x04R\rpublishTimeMs\x12#\n" +
@@ -2204,10 +2221,13 @@ const file_geminga_admin_v1_console_proto_rawDesc = "" +
 	"decodedKey\x128\n" +
 	"\rdecoded_value\x18\f \x01(\v2\x13.geminga.v1.DecodedR\fdecodedValue\x12\x1d\n" +
 	"\n" +
-	"json_bytes\x18\r \x01(\x04R\tjsonBytesB\x10\n" +
+	"json_bytes\x18\r \x01(\x04R\tjsonBytes\x12\x1a\n" +
+	"\bpriority\x18\x0e \x01(\rR\bpriority\x12\x1a\n" +
+	"\x06ttl_ms\x18\x0f \x01(\x04H\x03R\x05ttlMs\x88\x01\x01B\x10\n" +
 	"\x0e_event_time_msB\x06\n" +
 	"\x04_keyB\b\n" +
-	"\x06_value\"\x9f\x01\n" +
+	"\x06_valueB\t\n" +
+	"\a_ttl_ms\"\x9f\x01\n" +
 	"\x12PreviewSeekRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1d\n" +
 	"\asegment\x18\x02 \x01(\rH\x00R\asegment\x88\x01\x01\x12\"\n" +

@@ -459,6 +459,107 @@ func (SchemaValidation) EnumDescriptor() ([]byte, []int) {
 	return file_geminga_v1_common_proto_rawDescGZIP(), []int{7}
 }
 
+type ExpiredAction int32
+
+const (
+	ExpiredAction_EXPIRED_ACTION_UNSPECIFIED ExpiredAction = 0 // DROP
+	ExpiredAction_EXPIRED_ACTION_DROP        ExpiredAction = 1
+	ExpiredAction_EXPIRED_ACTION_DEAD_LETTER ExpiredAction = 2
+)
+
+// Enum value maps for ExpiredAction.
+var (
+	ExpiredAction_name = map[int32]string{
+		0: "EXPIRED_ACTION_UNSPECIFIED",
+		1: "EXPIRED_ACTION_DROP",
+		2: "EXPIRED_ACTION_DEAD_LETTER",
+	}
+	ExpiredAction_value = map[string]int32{
+		"EXPIRED_ACTION_UNSPECIFIED": 0,
+		"EXPIRED_ACTION_DROP":        1,
+		"EXPIRED_ACTION_DEAD_LETTER": 2,
+	}
+)
+
+func (x ExpiredAction) Enum() *ExpiredAction {
+	p := new(ExpiredAction)
+	*p = x
+	return p
+}
+
+func (x ExpiredAction) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ExpiredAction) Descriptor() protoreflect.EnumDescriptor {
+	return file_geminga_v1_common_proto_enumTypes[8].Descriptor()
+}
+
+func (ExpiredAction) Type() protoreflect.EnumType {
+	return &file_geminga_v1_common_proto_enumTypes[8]
+}
+
+func (x ExpiredAction) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ExpiredAction.Descriptor instead.
+func (ExpiredAction) EnumDescriptor() ([]byte, []int) {
+	return file_geminga_v1_common_proto_rawDescGZIP(), []int{8}
+}
+
+// The action taken when a subscription reaches a length limit.
+type Overflow int32
+
+const (
+	Overflow_OVERFLOW_UNSPECIFIED Overflow = 0 // DROP_OLDEST
+	// The oldest waiting messages are removed.
+	Overflow_OVERFLOW_DROP_OLDEST Overflow = 1
+	// Batches that do not fit are refused with SUBSCRIPTION_FULL, so no subscription of the topic gets them.
+	Overflow_OVERFLOW_REJECT Overflow = 2
+)
+
+// Enum value maps for Overflow.
+var (
+	Overflow_name = map[int32]string{
+		0: "OVERFLOW_UNSPECIFIED",
+		1: "OVERFLOW_DROP_OLDEST",
+		2: "OVERFLOW_REJECT",
+	}
+	Overflow_value = map[string]int32{
+		"OVERFLOW_UNSPECIFIED": 0,
+		"OVERFLOW_DROP_OLDEST": 1,
+		"OVERFLOW_REJECT":      2,
+	}
+)
+
+func (x Overflow) Enum() *Overflow {
+	p := new(Overflow)
+	*p = x
+	return p
+}
+
+func (x Overflow) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Overflow) Descriptor() protoreflect.EnumDescriptor {
+	return file_geminga_v1_common_proto_enumTypes[9].Descriptor()
+}
+
+func (Overflow) Type() protoreflect.EnumType {
+	return &file_geminga_v1_common_proto_enumTypes[9]
+}
+
+func (x Overflow) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Overflow.Descriptor instead.
+func (Overflow) EnumDescriptor() ([]byte, []int) {
+	return file_geminga_v1_common_proto_rawDescGZIP(), []int{9}
+}
+
 // A position in a topic: `offset` is dense, 64-bit, per segment, assigned at append.
 type MessageId struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -703,6 +804,12 @@ type RecordIndex struct {
 	// Only for a Pulsar batch, whose values do not name their schema: the header `__value_schema_id` that readers of other formats get
 	// with each value. At most 64 bytes. Since feature level 13.
 	ValueSchemaId []byte `protobuf:"bytes,4,opt,name=value_schema_id,json=valueSchemaId,proto3" json:"value_schema_id,omitempty"`
+	// From 0 to 31; a shared subscription with `priority_max` delivers the highest first. Empty means that all have 0. Since feature
+	// level 14, like the next.
+	Priority []uint32 `protobuf:"varint,5,rep,packed,name=priority,proto3" json:"priority,omitempty"`
+	// The time to live in milliseconds, counted from the publish time, or from `deliver_at_ms` if that is later. No subscription
+	// delivers the record after it. -1 means none, and empty means that no record has one. At most 100 years.
+	TtlMs         []int64 `protobuf:"zigzag64,6,rep,packed,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -761,6 +868,20 @@ func (x *RecordIndex) GetDeliverAtMs() []uint64 {
 func (x *RecordIndex) GetValueSchemaId() []byte {
 	if x != nil {
 		return x.ValueSchemaId
+	}
+	return nil
+}
+
+func (x *RecordIndex) GetPriority() []uint32 {
+	if x != nil {
+		return x.Priority
+	}
+	return nil
+}
+
+func (x *RecordIndex) GetTtlMs() []int64 {
+	if x != nil {
+		return x.TtlMs
 	}
 	return nil
 }
@@ -1180,6 +1301,125 @@ func (x *SubscriptionSettings) GetLeaseMs() uint64 {
 	return 0
 }
 
+// A subscription's filter, priorities, expiry and length limits. They travel beside its `SubscriptionSettings`, so that a client that does
+// not know them cannot erase them. Answers leave the message out if all its fields are unset. Since feature level 14.
+type QueueSettings struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Only messages for which this condition is true are delivered; the others are settled. Empty: all. A change applies to the messages
+	// that are neither settled nor held.
+	Filter string `protobuf:"bytes,1,opt,name=filter,proto3" json:"filter,omitempty"`
+	// Shared subscriptions deliver messages with a higher priority first; one above this counts as this. At most 31. 0: priorities are ignored.
+	PriorityMax uint32 `protobuf:"varint,2,opt,name=priority_max,json=priorityMax,proto3" json:"priority_max,omitempty"`
+	// A message expires if no consumer holds it this long after it was published or became due. If it has a TTL of its own, the smaller
+	// one counts. 0: it expires unless a consumer can take it at once.
+	TtlMs *uint64 `protobuf:"varint,3,opt,name=ttl_ms,json=ttlMs,proto3,oneof" json:"ttl_ms,omitempty"`
+	// The action for messages that expire, or that OVERFLOW_DROP_OLDEST removes.
+	Expired ExpiredAction `protobuf:"varint,4,opt,name=expired,proto3,enum=geminga.v1.ExpiredAction" json:"expired,omitempty"`
+	// Length limits for each segment: the messages that wait for a consumer, and their bytes. Held messages do not count.
+	BacklogMaxMessages *uint64  `protobuf:"varint,5,opt,name=backlog_max_messages,json=backlogMaxMessages,proto3,oneof" json:"backlog_max_messages,omitempty"`
+	BacklogMaxBytes    *uint64  `protobuf:"varint,6,opt,name=backlog_max_bytes,json=backlogMaxBytes,proto3,oneof" json:"backlog_max_bytes,omitempty"`
+	Overflow           Overflow `protobuf:"varint,7,opt,name=overflow,proto3,enum=geminga.v1.Overflow" json:"overflow,omitempty"`
+	// The subscription is deleted after this long without a consumer or a pull. 0: never.
+	ExpiresMs uint64 `protobuf:"varint,8,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
+	// Failover and shared: only the consumer that has been connected for the longest time gets messages, on every segment.
+	KeepsActive   bool `protobuf:"varint,9,opt,name=keeps_active,json=keepsActive,proto3" json:"keeps_active,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QueueSettings) Reset() {
+	*x = QueueSettings{}
+	mi := &file_geminga_v1_common_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QueueSettings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QueueSettings) ProtoMessage() {}
+
+func (x *QueueSettings) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_v1_common_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QueueSettings.ProtoReflect.Descriptor instead.
+func (*QueueSettings) Descriptor() ([]byte, []int) {
+	return file_geminga_v1_common_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *QueueSettings) GetFilter() string {
+	if x != nil {
+		return x.Filter
+	}
+	return ""
+}
+
+func (x *QueueSettings) GetPriorityMax() uint32 {
+	if x != nil {
+		return x.PriorityMax
+	}
+	return 0
+}
+
+func (x *QueueSettings) GetTtlMs() uint64 {
+	if x != nil && x.TtlMs != nil {
+		return *x.TtlMs
+	}
+	return 0
+}
+
+func (x *QueueSettings) GetExpired() ExpiredAction {
+	if x != nil {
+		return x.Expired
+	}
+	return ExpiredAction_EXPIRED_ACTION_UNSPECIFIED
+}
+
+func (x *QueueSettings) GetBacklogMaxMessages() uint64 {
+	if x != nil && x.BacklogMaxMessages != nil {
+		return *x.BacklogMaxMessages
+	}
+	return 0
+}
+
+func (x *QueueSettings) GetBacklogMaxBytes() uint64 {
+	if x != nil && x.BacklogMaxBytes != nil {
+		return *x.BacklogMaxBytes
+	}
+	return 0
+}
+
+func (x *QueueSettings) GetOverflow() Overflow {
+	if x != nil {
+		return x.Overflow
+	}
+	return Overflow_OVERFLOW_UNSPECIFIED
+}
+
+func (x *QueueSettings) GetExpiresMs() uint64 {
+	if x != nil {
+		return x.ExpiresMs
+	}
+	return 0
+}
+
+func (x *QueueSettings) GetKeepsActive() bool {
+	if x != nil {
+		return x.KeepsActive
+	}
+	return false
+}
+
 // The policies for a topic, set on the topic, its namespace, its tenant or the cluster. An absent field is inherited from the level
 // above (topic, namespace, tenant, cluster, built-in default).
 type Policies struct {
@@ -1228,7 +1468,7 @@ type Policies struct {
 
 func (x *Policies) Reset() {
 	*x = Policies{}
-	mi := &file_geminga_v1_common_proto_msgTypes[12]
+	mi := &file_geminga_v1_common_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1240,7 +1480,7 @@ func (x *Policies) String() string {
 func (*Policies) ProtoMessage() {}
 
 func (x *Policies) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_common_proto_msgTypes[12]
+	mi := &file_geminga_v1_common_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1253,7 +1493,7 @@ func (x *Policies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policies.ProtoReflect.Descriptor instead.
 func (*Policies) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_common_proto_rawDescGZIP(), []int{12}
+	return file_geminga_v1_common_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Policies) GetOffloadAfterMs() uint64 {
@@ -1435,12 +1675,14 @@ const file_geminga_v1_common_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\";\n" +
 	"\vRecordBatch\x12,\n" +
-	"\arecords\x18\x01 \x03(\v2\x12.geminga.v1.RecordR\arecords\"\x8d\x01\n" +
+	"\arecords\x18\x01 \x03(\v2\x12.geminga.v1.RecordR\arecords\"\xc0\x01\n" +
 	"\vRecordIndex\x12\x19\n" +
 	"\bkey_hash\x18\x01 \x03(\aR\akeyHash\x12\x17\n" +
 	"\ahas_key\x18\x02 \x03(\bR\x06hasKey\x12\"\n" +
 	"\rdeliver_at_ms\x18\x03 \x03(\x04R\vdeliverAtMs\x12&\n" +
-	"\x0fvalue_schema_id\x18\x04 \x01(\fR\rvalueSchemaId\"b\n" +
+	"\x0fvalue_schema_id\x18\x04 \x01(\fR\rvalueSchemaId\x12\x1a\n" +
+	"\bpriority\x18\x05 \x03(\rR\bpriority\x12\x15\n" +
+	"\x06ttl_ms\x18\x06 \x03(\x12R\x05ttlMs\"b\n" +
 	"\tOwnerHint\x12\x18\n" +
 	"\asegment\x18\x01 \x01(\rR\asegment\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12!\n" +
@@ -1467,7 +1709,21 @@ const file_geminga_v1_common_proto_rawDesc = "" +
 	"\x14SubscriptionSettings\x120\n" +
 	"\x04type\x18\x01 \x01(\x0e2\x1c.geminga.v1.SubscriptionTypeR\x04type\x12-\n" +
 	"\x05retry\x18\x02 \x01(\v2\x17.geminga.v1.RetryPolicyR\x05retry\x12\x19\n" +
-	"\blease_ms\x18\x03 \x01(\x04R\aleaseMs\"\xae\f\n" +
+	"\blease_ms\x18\x03 \x01(\x04R\aleaseMs\"\xb1\x03\n" +
+	"\rQueueSettings\x12\x16\n" +
+	"\x06filter\x18\x01 \x01(\tR\x06filter\x12!\n" +
+	"\fpriority_max\x18\x02 \x01(\rR\vpriorityMax\x12\x1a\n" +
+	"\x06ttl_ms\x18\x03 \x01(\x04H\x00R\x05ttlMs\x88\x01\x01\x123\n" +
+	"\aexpired\x18\x04 \x01(\x0e2\x19.geminga.v1.ExpiredActionR\aexpired\x125\n" +
+	"\x14backlog_max_messages\x18\x05 \x01(\x04H\x01R\x12backlogMaxMessages\x88\x01\x01\x12/\n" +
+	"\x11backlog_max_bytes\x18\x06 \x01(\x04H\x02R\x0fbacklogMaxBytes\x88\x01\x01\x120\n" +
+	"\boverflow\x18\a \x01(\x0e2\x14.geminga.v1.OverflowR\boverflow\x12\x1d\n" +
+	"\n" +
+	"expires_ms\x18\b \x01(\x04R\texpiresMs\x12!\n" +
+	"\fkeeps_active\x18\t \x01(\bR\vkeepsActiveB\t\n" +
+	"\a_ttl_msB\x17\n" +
+	"\x15_backlog_max_messagesB\x14\n" +
+	"\x12_backlog_max_bytes\"\xae\f\n" +
 	"\bPolicies\x12-\n" +
 	"\x10offload_after_ms\x18\x01 \x01(\x04H\x00R\x0eoffloadAfterMs\x88\x01\x01\x123\n" +
 	"\x13offload_above_bytes\x18\x02 \x01(\x04H\x01R\x11offloadAboveBytes\x88\x01\x01\x12'\n" +
@@ -1554,7 +1810,15 @@ const file_geminga_v1_common_proto_rawDesc = "" +
 	"\x10SchemaValidation\x12!\n" +
 	"\x1dSCHEMA_VALIDATION_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14SCHEMA_VALIDATION_ID\x10\x01\x12\x1d\n" +
-	"\x19SCHEMA_VALIDATION_PAYLOAD\x10\x02b\x06proto3"
+	"\x19SCHEMA_VALIDATION_PAYLOAD\x10\x02*h\n" +
+	"\rExpiredAction\x12\x1e\n" +
+	"\x1aEXPIRED_ACTION_UNSPECIFIED\x10\x00\x12\x17\n" +
+	"\x13EXPIRED_ACTION_DROP\x10\x01\x12\x1e\n" +
+	"\x1aEXPIRED_ACTION_DEAD_LETTER\x10\x02*S\n" +
+	"\bOverflow\x12\x18\n" +
+	"\x14OVERFLOW_UNSPECIFIED\x10\x00\x12\x18\n" +
+	"\x14OVERFLOW_DROP_OLDEST\x10\x01\x12\x13\n" +
+	"\x0fOVERFLOW_REJECT\x10\x02b\x06proto3"
 
 var (
 	file_geminga_v1_common_proto_rawDescOnce sync.Once
@@ -1568,8 +1832,8 @@ func file_geminga_v1_common_proto_rawDescGZIP() []byte {
 	return file_geminga_v1_common_proto_rawDescData
 }
 
-var file_geminga_v1_common_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_geminga_v1_common_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_geminga_v1_common_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
+var file_geminga_v1_common_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_geminga_v1_common_proto_goTypes = []any{
 	(PayloadFormat)(0),           // 0: geminga.v1.PayloadFormat
 	(Codec)(0),                   // 1: geminga.v1.Codec
@@ -1579,38 +1843,43 @@ var file_geminga_v1_common_proto_goTypes = []any{
 	(SubscriptionType)(0),        // 5: geminga.v1.SubscriptionType
 	(BacklogAction)(0),           // 6: geminga.v1.BacklogAction
 	(SchemaValidation)(0),        // 7: geminga.v1.SchemaValidation
-	(*MessageId)(nil),            // 8: geminga.v1.MessageId
-	(*Record)(nil),               // 9: geminga.v1.Record
-	(*Header)(nil),               // 10: geminga.v1.Header
-	(*RecordBatch)(nil),          // 11: geminga.v1.RecordBatch
-	(*RecordIndex)(nil),          // 12: geminga.v1.RecordIndex
-	(*OwnerHint)(nil),            // 13: geminga.v1.OwnerHint
-	(*KeyRange)(nil),             // 14: geminga.v1.KeyRange
-	(*SegmentInfo)(nil),          // 15: geminga.v1.SegmentInfo
-	(*Layout)(nil),               // 16: geminga.v1.Layout
-	(*GoAway)(nil),               // 17: geminga.v1.GoAway
-	(*RetryPolicy)(nil),          // 18: geminga.v1.RetryPolicy
-	(*SubscriptionSettings)(nil), // 19: geminga.v1.SubscriptionSettings
-	(*Policies)(nil),             // 20: geminga.v1.Policies
-	nil,                          // 21: geminga.v1.Record.HeadersEntry
+	(ExpiredAction)(0),           // 8: geminga.v1.ExpiredAction
+	(Overflow)(0),                // 9: geminga.v1.Overflow
+	(*MessageId)(nil),            // 10: geminga.v1.MessageId
+	(*Record)(nil),               // 11: geminga.v1.Record
+	(*Header)(nil),               // 12: geminga.v1.Header
+	(*RecordBatch)(nil),          // 13: geminga.v1.RecordBatch
+	(*RecordIndex)(nil),          // 14: geminga.v1.RecordIndex
+	(*OwnerHint)(nil),            // 15: geminga.v1.OwnerHint
+	(*KeyRange)(nil),             // 16: geminga.v1.KeyRange
+	(*SegmentInfo)(nil),          // 17: geminga.v1.SegmentInfo
+	(*Layout)(nil),               // 18: geminga.v1.Layout
+	(*GoAway)(nil),               // 19: geminga.v1.GoAway
+	(*RetryPolicy)(nil),          // 20: geminga.v1.RetryPolicy
+	(*SubscriptionSettings)(nil), // 21: geminga.v1.SubscriptionSettings
+	(*QueueSettings)(nil),        // 22: geminga.v1.QueueSettings
+	(*Policies)(nil),             // 23: geminga.v1.Policies
+	nil,                          // 24: geminga.v1.Record.HeadersEntry
 }
 var file_geminga_v1_common_proto_depIdxs = []int32{
-	21, // 0: geminga.v1.Record.headers:type_name -> geminga.v1.Record.HeadersEntry
-	10, // 1: geminga.v1.Record.more_headers:type_name -> geminga.v1.Header
-	9,  // 2: geminga.v1.RecordBatch.records:type_name -> geminga.v1.Record
-	14, // 3: geminga.v1.SegmentInfo.keys:type_name -> geminga.v1.KeyRange
-	15, // 4: geminga.v1.Layout.segments:type_name -> geminga.v1.SegmentInfo
+	24, // 0: geminga.v1.Record.headers:type_name -> geminga.v1.Record.HeadersEntry
+	12, // 1: geminga.v1.Record.more_headers:type_name -> geminga.v1.Header
+	11, // 2: geminga.v1.RecordBatch.records:type_name -> geminga.v1.Record
+	16, // 3: geminga.v1.SegmentInfo.keys:type_name -> geminga.v1.KeyRange
+	17, // 4: geminga.v1.Layout.segments:type_name -> geminga.v1.SegmentInfo
 	4,  // 5: geminga.v1.Layout.partitioner:type_name -> geminga.v1.Partitioner
-	13, // 6: geminga.v1.GoAway.owner:type_name -> geminga.v1.OwnerHint
+	15, // 6: geminga.v1.GoAway.owner:type_name -> geminga.v1.OwnerHint
 	5,  // 7: geminga.v1.SubscriptionSettings.type:type_name -> geminga.v1.SubscriptionType
-	18, // 8: geminga.v1.SubscriptionSettings.retry:type_name -> geminga.v1.RetryPolicy
-	6,  // 9: geminga.v1.Policies.backlog_action:type_name -> geminga.v1.BacklogAction
-	7,  // 10: geminga.v1.Policies.schema_validation:type_name -> geminga.v1.SchemaValidation
-	11, // [11:11] is the sub-list for method output_type
-	11, // [11:11] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	20, // 8: geminga.v1.SubscriptionSettings.retry:type_name -> geminga.v1.RetryPolicy
+	8,  // 9: geminga.v1.QueueSettings.expired:type_name -> geminga.v1.ExpiredAction
+	9,  // 10: geminga.v1.QueueSettings.overflow:type_name -> geminga.v1.Overflow
+	6,  // 11: geminga.v1.Policies.backlog_action:type_name -> geminga.v1.BacklogAction
+	7,  // 12: geminga.v1.Policies.schema_validation:type_name -> geminga.v1.SchemaValidation
+	13, // [13:13] is the sub-list for method output_type
+	13, // [13:13] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_geminga_v1_common_proto_init() }
@@ -1620,13 +1889,14 @@ func file_geminga_v1_common_proto_init() {
 	}
 	file_geminga_v1_common_proto_msgTypes[1].OneofWrappers = []any{}
 	file_geminga_v1_common_proto_msgTypes[12].OneofWrappers = []any{}
+	file_geminga_v1_common_proto_msgTypes[13].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_geminga_v1_common_proto_rawDesc), len(file_geminga_v1_common_proto_rawDesc)),
-			NumEnums:      8,
-			NumMessages:   14,
+			NumEnums:      10,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -36,7 +36,13 @@ type Message struct {
 	// Shared and key-shared subscriptions do not get the message before this time. Absent in received messages.
 	DeliverAtMs *uint64 `protobuf:"varint,5,opt,name=deliver_at_ms,json=deliverAtMs,proto3,oneof" json:"deliver_at_ms,omitempty"`
 	// Headers that the map cannot hold: repeated names, and values that are not text.
-	OtherHeaders  []*Header `protobuf:"bytes,6,rep,name=other_headers,json=otherHeaders,proto3" json:"other_headers,omitempty"`
+	OtherHeaders []*Header `protobuf:"bytes,6,rep,name=other_headers,json=otherHeaders,proto3" json:"other_headers,omitempty"`
+	// From 0 to 31; a shared subscription with `priority_max` delivers the highest first. Absent in received messages, and since
+	// feature level 14, like the next.
+	Priority *uint32 `protobuf:"varint,7,opt,name=priority,proto3,oneof" json:"priority,omitempty"`
+	// The time to live, counted from the publish time, or from `deliver_at_ms` if that is later. With 0 the message is delivered
+	// only if a consumer can take it at once.
+	TtlMs         *uint64 `protobuf:"varint,8,opt,name=ttl_ms,json=ttlMs,proto3,oneof" json:"ttl_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -111,6 +117,20 @@ func (x *Message) GetOtherHeaders() []*Header {
 		return x.OtherHeaders
 	}
 	return nil
+}
+
+func (x *Message) GetPriority() uint32 {
+	if x != nil && x.Priority != nil {
+		return *x.Priority
+	}
+	return 0
+}
+
+func (x *Message) GetTtlMs() uint64 {
+	if x != nil && x.TtlMs != nil {
+		return *x.TtlMs
+	}
+	return 0
 }
 
 type SendRequest struct {
@@ -361,6 +381,114 @@ func (x *Sent) GetDetails() map[string]string {
 	return nil
 }
 
+// A refusal that is safe to retry, or has the detail `not_sent`, has stored nothing. After any other failure a consumer may get the request.
+type RequestCall struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Topic string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"` // must exist
+	// It gets the header `correlation-id` unless it has one, and a TTL of at most the timeout.
+	Message *Message `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
+	// The call fails with NO_REPLY after this time. At most an hour; 0: 30,000.
+	TimeoutMs     uint64 `protobuf:"varint,3,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RequestCall) Reset() {
+	*x = RequestCall{}
+	mi := &file_geminga_v1_messages_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RequestCall) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RequestCall) ProtoMessage() {}
+
+func (x *RequestCall) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_v1_messages_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RequestCall.ProtoReflect.Descriptor instead.
+func (*RequestCall) Descriptor() ([]byte, []int) {
+	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *RequestCall) GetTopic() string {
+	if x != nil {
+		return x.Topic
+	}
+	return ""
+}
+
+func (x *RequestCall) GetMessage() *Message {
+	if x != nil {
+		return x.Message
+	}
+	return nil
+}
+
+func (x *RequestCall) GetTimeoutMs() uint64 {
+	if x != nil {
+		return x.TimeoutMs
+	}
+	return 0
+}
+
+// A reply may have 5 MiB, which is above the default limit of gRPC clients.
+type RequestReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Message       *Message               `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RequestReply) Reset() {
+	*x = RequestReply{}
+	mi := &file_geminga_v1_messages_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RequestReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RequestReply) ProtoMessage() {}
+
+func (x *RequestReply) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_v1_messages_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RequestReply.ProtoReflect.Descriptor instead.
+func (*RequestReply) Descriptor() ([]byte, []int) {
+	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *RequestReply) GetMessage() *Message {
+	if x != nil {
+		return x.Message
+	}
+	return nil
+}
+
 type ReceiveRequest struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	Topic        string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
@@ -378,7 +506,7 @@ type ReceiveRequest struct {
 
 func (x *ReceiveRequest) Reset() {
 	*x = ReceiveRequest{}
-	mi := &file_geminga_v1_messages_proto_msgTypes[4]
+	mi := &file_geminga_v1_messages_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -390,7 +518,7 @@ func (x *ReceiveRequest) String() string {
 func (*ReceiveRequest) ProtoMessage() {}
 
 func (x *ReceiveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_messages_proto_msgTypes[4]
+	mi := &file_geminga_v1_messages_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -403,7 +531,7 @@ func (x *ReceiveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveRequest.ProtoReflect.Descriptor instead.
 func (*ReceiveRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{4}
+	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ReceiveRequest) GetTopic() string {
@@ -458,7 +586,7 @@ type ReceiveResponse struct {
 
 func (x *ReceiveResponse) Reset() {
 	*x = ReceiveResponse{}
-	mi := &file_geminga_v1_messages_proto_msgTypes[5]
+	mi := &file_geminga_v1_messages_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -470,7 +598,7 @@ func (x *ReceiveResponse) String() string {
 func (*ReceiveResponse) ProtoMessage() {}
 
 func (x *ReceiveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_messages_proto_msgTypes[5]
+	mi := &file_geminga_v1_messages_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -483,7 +611,7 @@ func (x *ReceiveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveResponse.ProtoReflect.Descriptor instead.
 func (*ReceiveResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{5}
+	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ReceiveResponse) GetMessages() []*Received {
@@ -510,7 +638,7 @@ type Received struct {
 
 func (x *Received) Reset() {
 	*x = Received{}
-	mi := &file_geminga_v1_messages_proto_msgTypes[6]
+	mi := &file_geminga_v1_messages_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -522,7 +650,7 @@ func (x *Received) String() string {
 func (*Received) ProtoMessage() {}
 
 func (x *Received) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_messages_proto_msgTypes[6]
+	mi := &file_geminga_v1_messages_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -535,7 +663,7 @@ func (x *Received) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Received.ProtoReflect.Descriptor instead.
 func (*Received) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{6}
+	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Received) GetMessage() *Message {
@@ -604,7 +732,7 @@ type DoneRequest struct {
 
 func (x *DoneRequest) Reset() {
 	*x = DoneRequest{}
-	mi := &file_geminga_v1_messages_proto_msgTypes[7]
+	mi := &file_geminga_v1_messages_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -616,7 +744,7 @@ func (x *DoneRequest) String() string {
 func (*DoneRequest) ProtoMessage() {}
 
 func (x *DoneRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_messages_proto_msgTypes[7]
+	mi := &file_geminga_v1_messages_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -629,7 +757,7 @@ func (x *DoneRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DoneRequest.ProtoReflect.Descriptor instead.
 func (*DoneRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{7}
+	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *DoneRequest) GetTopic() string {
@@ -690,7 +818,7 @@ type DoneResponse struct {
 
 func (x *DoneResponse) Reset() {
 	*x = DoneResponse{}
-	mi := &file_geminga_v1_messages_proto_msgTypes[8]
+	mi := &file_geminga_v1_messages_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -702,7 +830,7 @@ func (x *DoneResponse) String() string {
 func (*DoneResponse) ProtoMessage() {}
 
 func (x *DoneResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_messages_proto_msgTypes[8]
+	mi := &file_geminga_v1_messages_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -715,7 +843,7 @@ func (x *DoneResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DoneResponse.ProtoReflect.Descriptor instead.
 func (*DoneResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{8}
+	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *DoneResponse) GetOutcomes() []*Outcome {
@@ -739,7 +867,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_geminga_v1_messages_proto_msgTypes[9]
+	mi := &file_geminga_v1_messages_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -751,7 +879,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_messages_proto_msgTypes[9]
+	mi := &file_geminga_v1_messages_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -764,7 +892,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{9}
+	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Outcome) GetId() string {
@@ -811,7 +939,7 @@ type DoneRequest_Release struct {
 
 func (x *DoneRequest_Release) Reset() {
 	*x = DoneRequest_Release{}
-	mi := &file_geminga_v1_messages_proto_msgTypes[12]
+	mi := &file_geminga_v1_messages_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -823,7 +951,7 @@ func (x *DoneRequest_Release) String() string {
 func (*DoneRequest_Release) ProtoMessage() {}
 
 func (x *DoneRequest_Release) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_messages_proto_msgTypes[12]
+	mi := &file_geminga_v1_messages_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -836,7 +964,7 @@ func (x *DoneRequest_Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DoneRequest_Release.ProtoReflect.Descriptor instead.
 func (*DoneRequest_Release) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{7, 0}
+	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{9, 0}
 }
 
 func (x *DoneRequest_Release) GetId() string {
@@ -878,7 +1006,7 @@ type DoneRequest_Reject struct {
 
 func (x *DoneRequest_Reject) Reset() {
 	*x = DoneRequest_Reject{}
-	mi := &file_geminga_v1_messages_proto_msgTypes[13]
+	mi := &file_geminga_v1_messages_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -890,7 +1018,7 @@ func (x *DoneRequest_Reject) String() string {
 func (*DoneRequest_Reject) ProtoMessage() {}
 
 func (x *DoneRequest_Reject) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_messages_proto_msgTypes[13]
+	mi := &file_geminga_v1_messages_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -903,7 +1031,7 @@ func (x *DoneRequest_Reject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DoneRequest_Reject.ProtoReflect.Descriptor instead.
 func (*DoneRequest_Reject) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{7, 1}
+	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{9, 1}
 }
 
 func (x *DoneRequest_Reject) GetId() string {
@@ -931,7 +1059,7 @@ type DoneRequest_Extend struct {
 
 func (x *DoneRequest_Extend) Reset() {
 	*x = DoneRequest_Extend{}
-	mi := &file_geminga_v1_messages_proto_msgTypes[14]
+	mi := &file_geminga_v1_messages_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -943,7 +1071,7 @@ func (x *DoneRequest_Extend) String() string {
 func (*DoneRequest_Extend) ProtoMessage() {}
 
 func (x *DoneRequest_Extend) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_messages_proto_msgTypes[14]
+	mi := &file_geminga_v1_messages_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -956,7 +1084,7 @@ func (x *DoneRequest_Extend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DoneRequest_Extend.ProtoReflect.Descriptor instead.
 func (*DoneRequest_Extend) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{7, 2}
+	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{9, 2}
 }
 
 func (x *DoneRequest_Extend) GetId() string {
@@ -978,21 +1106,25 @@ var File_geminga_v1_messages_proto protoreflect.FileDescriptor
 const file_geminga_v1_messages_proto_rawDesc = "" +
 	"\n" +
 	"\x19geminga/v1/messages.proto\x12\n" +
-	"geminga.v1\x1a\x17geminga/v1/common.proto\"\xf4\x02\n" +
+	"geminga.v1\x1a\x17geminga/v1/common.proto\"\xc9\x03\n" +
 	"\aMessage\x12\x15\n" +
 	"\x03key\x18\x01 \x01(\fH\x00R\x03key\x88\x01\x01\x12\x19\n" +
 	"\x05value\x18\x02 \x01(\fH\x01R\x05value\x88\x01\x01\x12:\n" +
 	"\aheaders\x18\x03 \x03(\v2 .geminga.v1.Message.HeadersEntryR\aheaders\x12'\n" +
 	"\revent_time_ms\x18\x04 \x01(\x04H\x02R\veventTimeMs\x88\x01\x01\x12'\n" +
 	"\rdeliver_at_ms\x18\x05 \x01(\x04H\x03R\vdeliverAtMs\x88\x01\x01\x127\n" +
-	"\rother_headers\x18\x06 \x03(\v2\x12.geminga.v1.HeaderR\fotherHeaders\x1a:\n" +
+	"\rother_headers\x18\x06 \x03(\v2\x12.geminga.v1.HeaderR\fotherHeaders\x12\x1f\n" +
+	"\bpriority\x18\a \x01(\rH\x04R\bpriority\x88\x01\x01\x12\x1a\n" +
+	"\x06ttl_ms\x18\b \x01(\x04H\x05R\x05ttlMs\x88\x01\x01\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x06\n" +
 	"\x04_keyB\b\n" +
 	"\x06_valueB\x10\n" +
 	"\x0e_event_time_msB\x10\n" +
-	"\x0e_deliver_at_ms\"\xdd\x01\n" +
+	"\x0e_deliver_at_msB\v\n" +
+	"\t_priorityB\t\n" +
+	"\a_ttl_ms\"\xdd\x01\n" +
 	"\vSendRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12/\n" +
 	"\bmessages\x18\x02 \x03(\v2\x13.geminga.v1.MessageR\bmessages\x12#\n" +
@@ -1018,7 +1150,14 @@ const file_geminga_v1_messages_proto_rawDesc = "" +
 	"\fDetailsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\t\n" +
-	"\a_offset\"\xc6\x01\n" +
+	"\a_offset\"q\n" +
+	"\vRequestCall\x12\x14\n" +
+	"\x05topic\x18\x01 \x01(\tR\x05topic\x12-\n" +
+	"\amessage\x18\x02 \x01(\v2\x13.geminga.v1.MessageR\amessage\x12\x1d\n" +
+	"\n" +
+	"timeout_ms\x18\x03 \x01(\x04R\ttimeoutMs\"=\n" +
+	"\fRequestReply\x12-\n" +
+	"\amessage\x18\x01 \x01(\v2\x13.geminga.v1.MessageR\amessage\"\xc6\x01\n" +
 	"\x0eReceiveRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\"\n" +
 	"\fsubscription\x18\x02 \x01(\tR\fsubscription\x12!\n" +
@@ -1063,11 +1202,12 @@ const file_geminga_v1_messages_proto_rawDesc = "" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x1d\n" +
 	"\n" +
-	"retry_safe\x18\x04 \x01(\bR\tretrySafe2\xc4\x01\n" +
+	"retry_safe\x18\x04 \x01(\bR\tretrySafe2\x82\x02\n" +
 	"\bMessages\x129\n" +
 	"\x04Send\x12\x17.geminga.v1.SendRequest\x1a\x18.geminga.v1.SendResponse\x12B\n" +
 	"\aReceive\x12\x1a.geminga.v1.ReceiveRequest\x1a\x1b.geminga.v1.ReceiveResponse\x129\n" +
-	"\x04Done\x12\x17.geminga.v1.DoneRequest\x1a\x18.geminga.v1.DoneResponseB\x02P\x01b\x06proto3"
+	"\x04Done\x12\x17.geminga.v1.DoneRequest\x1a\x18.geminga.v1.DoneResponse\x12<\n" +
+	"\aRequest\x12\x17.geminga.v1.RequestCall\x1a\x18.geminga.v1.RequestReplyB\x02P\x01b\x06proto3"
 
 var (
 	file_geminga_v1_messages_proto_rawDescOnce sync.Once
@@ -1081,50 +1221,56 @@ func file_geminga_v1_messages_proto_rawDescGZIP() []byte {
 	return file_geminga_v1_messages_proto_rawDescData
 }
 
-var file_geminga_v1_messages_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_geminga_v1_messages_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_geminga_v1_messages_proto_goTypes = []any{
 	(*Message)(nil),             // 0: geminga.v1.Message
 	(*SendRequest)(nil),         // 1: geminga.v1.SendRequest
 	(*SendResponse)(nil),        // 2: geminga.v1.SendResponse
 	(*Sent)(nil),                // 3: geminga.v1.Sent
-	(*ReceiveRequest)(nil),      // 4: geminga.v1.ReceiveRequest
-	(*ReceiveResponse)(nil),     // 5: geminga.v1.ReceiveResponse
-	(*Received)(nil),            // 6: geminga.v1.Received
-	(*DoneRequest)(nil),         // 7: geminga.v1.DoneRequest
-	(*DoneResponse)(nil),        // 8: geminga.v1.DoneResponse
-	(*Outcome)(nil),             // 9: geminga.v1.Outcome
-	nil,                         // 10: geminga.v1.Message.HeadersEntry
-	nil,                         // 11: geminga.v1.Sent.DetailsEntry
-	(*DoneRequest_Release)(nil), // 12: geminga.v1.DoneRequest.Release
-	(*DoneRequest_Reject)(nil),  // 13: geminga.v1.DoneRequest.Reject
-	(*DoneRequest_Extend)(nil),  // 14: geminga.v1.DoneRequest.Extend
-	(*Header)(nil),              // 15: geminga.v1.Header
-	(DurabilityLevel)(0),        // 16: geminga.v1.DurabilityLevel
+	(*RequestCall)(nil),         // 4: geminga.v1.RequestCall
+	(*RequestReply)(nil),        // 5: geminga.v1.RequestReply
+	(*ReceiveRequest)(nil),      // 6: geminga.v1.ReceiveRequest
+	(*ReceiveResponse)(nil),     // 7: geminga.v1.ReceiveResponse
+	(*Received)(nil),            // 8: geminga.v1.Received
+	(*DoneRequest)(nil),         // 9: geminga.v1.DoneRequest
+	(*DoneResponse)(nil),        // 10: geminga.v1.DoneResponse
+	(*Outcome)(nil),             // 11: geminga.v1.Outcome
+	nil,                         // 12: geminga.v1.Message.HeadersEntry
+	nil,                         // 13: geminga.v1.Sent.DetailsEntry
+	(*DoneRequest_Release)(nil), // 14: geminga.v1.DoneRequest.Release
+	(*DoneRequest_Reject)(nil),  // 15: geminga.v1.DoneRequest.Reject
+	(*DoneRequest_Extend)(nil),  // 16: geminga.v1.DoneRequest.Extend
+	(*Header)(nil),              // 17: geminga.v1.Header
+	(DurabilityLevel)(0),        // 18: geminga.v1.DurabilityLevel
 }
 var file_geminga_v1_messages_proto_depIdxs = []int32{
-	10, // 0: geminga.v1.Message.headers:type_name -> geminga.v1.Message.HeadersEntry
-	15, // 1: geminga.v1.Message.other_headers:type_name -> geminga.v1.Header
+	12, // 0: geminga.v1.Message.headers:type_name -> geminga.v1.Message.HeadersEntry
+	17, // 1: geminga.v1.Message.other_headers:type_name -> geminga.v1.Header
 	0,  // 2: geminga.v1.SendRequest.messages:type_name -> geminga.v1.Message
 	3,  // 3: geminga.v1.SendResponse.receipts:type_name -> geminga.v1.Sent
-	16, // 4: geminga.v1.Sent.level:type_name -> geminga.v1.DurabilityLevel
-	11, // 5: geminga.v1.Sent.details:type_name -> geminga.v1.Sent.DetailsEntry
-	6,  // 6: geminga.v1.ReceiveResponse.messages:type_name -> geminga.v1.Received
-	0,  // 7: geminga.v1.Received.message:type_name -> geminga.v1.Message
-	12, // 8: geminga.v1.DoneRequest.release:type_name -> geminga.v1.DoneRequest.Release
-	13, // 9: geminga.v1.DoneRequest.reject:type_name -> geminga.v1.DoneRequest.Reject
-	14, // 10: geminga.v1.DoneRequest.extend:type_name -> geminga.v1.DoneRequest.Extend
-	9,  // 11: geminga.v1.DoneResponse.outcomes:type_name -> geminga.v1.Outcome
-	1,  // 12: geminga.v1.Messages.Send:input_type -> geminga.v1.SendRequest
-	4,  // 13: geminga.v1.Messages.Receive:input_type -> geminga.v1.ReceiveRequest
-	7,  // 14: geminga.v1.Messages.Done:input_type -> geminga.v1.DoneRequest
-	2,  // 15: geminga.v1.Messages.Send:output_type -> geminga.v1.SendResponse
-	5,  // 16: geminga.v1.Messages.Receive:output_type -> geminga.v1.ReceiveResponse
-	8,  // 17: geminga.v1.Messages.Done:output_type -> geminga.v1.DoneResponse
-	15, // [15:18] is the sub-list for method output_type
-	12, // [12:15] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	18, // 4: geminga.v1.Sent.level:type_name -> geminga.v1.DurabilityLevel
+	13, // 5: geminga.v1.Sent.details:type_name -> geminga.v1.Sent.DetailsEntry
+	0,  // 6: geminga.v1.RequestCall.message:type_name -> geminga.v1.Message
+	0,  // 7: geminga.v1.RequestReply.message:type_name -> geminga.v1.Message
+	8,  // 8: geminga.v1.ReceiveResponse.messages:type_name -> geminga.v1.Received
+	0,  // 9: geminga.v1.Received.message:type_name -> geminga.v1.Message
+	14, // 10: geminga.v1.DoneRequest.release:type_name -> geminga.v1.DoneRequest.Release
+	15, // 11: geminga.v1.DoneRequest.reject:type_name -> geminga.v1.DoneRequest.Reject
+	16, // 12: geminga.v1.DoneRequest.extend:type_name -> geminga.v1.DoneRequest.Extend
+	11, // 13: geminga.v1.DoneResponse.outcomes:type_name -> geminga.v1.Outcome
+	1,  // 14: geminga.v1.Messages.Send:input_type -> geminga.v1.SendRequest
+	6,  // 15: geminga.v1.Messages.Receive:input_type -> geminga.v1.ReceiveRequest
+	9,  // 16: geminga.v1.Messages.Done:input_type -> geminga.v1.DoneRequest
+	4,  // 17: geminga.v1.Messages.Request:input_type -> geminga.v1.RequestCall
+	2,  // 18: geminga.v1.Messages.Send:output_type -> geminga.v1.SendResponse
+	7,  // 19: geminga.v1.Messages.Receive:output_type -> geminga.v1.ReceiveResponse
+	10, // 20: geminga.v1.Messages.Done:output_type -> geminga.v1.DoneResponse
+	5,  // 21: geminga.v1.Messages.Request:output_type -> geminga.v1.RequestReply
+	18, // [18:22] is the sub-list for method output_type
+	14, // [14:18] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_geminga_v1_messages_proto_init() }
@@ -1136,14 +1282,14 @@ func file_geminga_v1_messages_proto_init() {
 	file_geminga_v1_messages_proto_msgTypes[0].OneofWrappers = []any{}
 	file_geminga_v1_messages_proto_msgTypes[1].OneofWrappers = []any{}
 	file_geminga_v1_messages_proto_msgTypes[3].OneofWrappers = []any{}
-	file_geminga_v1_messages_proto_msgTypes[12].OneofWrappers = []any{}
+	file_geminga_v1_messages_proto_msgTypes[14].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_geminga_v1_messages_proto_rawDesc), len(file_geminga_v1_messages_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   15,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -24,6 +24,7 @@ const (
 	Messages_Send_FullMethodName    = "/geminga.v1.Messages/Send"
 	Messages_Receive_FullMethodName = "/geminga.v1.Messages/Receive"
 	Messages_Done_FullMethodName    = "/geminga.v1.Messages/Done"
+	Messages_Request_FullMethodName = "/geminga.v1.Messages/Request"
 )
 
 // MessagesClient is the client API for Messages service.
@@ -39,6 +40,9 @@ type MessagesClient interface {
 	Receive(ctx context.Context, in *ReceiveRequest, opts ...grpc.CallOption) (*ReceiveResponse, error)
 	// Settles received messages. Returns an outcome for each id, once it is durable.
 	Done(ctx context.Context, in *DoneRequest, opts ...grpc.CallOption) (*DoneResponse, error)
+	// Stores a message with the address of an inbox in its header `reply-to`, and returns the first message that is sent there. A
+	// consumer replies with `Send`, with that address as the topic. Since feature level 14.
+	Request(ctx context.Context, in *RequestCall, opts ...grpc.CallOption) (*RequestReply, error)
 }
 
 type messagesClient struct {
@@ -79,6 +83,16 @@ func (c *messagesClient) Done(ctx context.Context, in *DoneRequest, opts ...grpc
 	return out, nil
 }
 
+func (c *messagesClient) Request(ctx context.Context, in *RequestCall, opts ...grpc.CallOption) (*RequestReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RequestReply)
+	err := c.cc.Invoke(ctx, Messages_Request_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // MessagesServer is the server API for Messages service.
 // All implementations must embed UnimplementedMessagesServer
 // for forward compatibility.
@@ -92,6 +106,9 @@ type MessagesServer interface {
 	Receive(context.Context, *ReceiveRequest) (*ReceiveResponse, error)
 	// Settles received messages. Returns an outcome for each id, once it is durable.
 	Done(context.Context, *DoneRequest) (*DoneResponse, error)
+	// Stores a message with the address of an inbox in its header `reply-to`, and returns the first message that is sent there. A
+	// consumer replies with `Send`, with that address as the topic. Since feature level 14.
+	Request(context.Context, *RequestCall) (*RequestReply, error)
 	mustEmbedUnimplementedMessagesServer()
 }
 
@@ -110,6 +127,9 @@ func (UnimplementedMessagesServer) Receive(context.Context, *ReceiveRequest) (*R
 }
 func (UnimplementedMessagesServer) Done(context.Context, *DoneRequest) (*DoneResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Done not implemented")
+}
+func (UnimplementedMessagesServer) Request(context.Context, *RequestCall) (*RequestReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method Request not implemented")
 }
 func (UnimplementedMessagesServer) mustEmbedUnimplementedMessagesServer() {}
 func (UnimplementedMessagesServer) testEmbeddedByValue()                  {}
@@ -186,6 +206,24 @@ func _Messages_Done_Handler(srv interface{}, ctx context.Context, dec func(inter
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Messages_Request_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RequestCall)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MessagesServer).Request(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Messages_Request_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MessagesServer).Request(ctx, req.(*RequestCall))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Messages_ServiceDesc is the grpc.ServiceDesc for Messages service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -204,6 +242,10 @@ var Messages_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Done",
 			Handler:    _Messages_Done_Handler,
+		},
+		{
+			MethodName: "Request",
+			Handler:    _Messages_Request_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -143,6 +143,8 @@ const (
 	HeldBy_HELD_BY_ORDER            HeldBy = 14 // exclusive and failover: an earlier message waits for its time, or for its end to be recorded
 	HeldBy_HELD_BY_OPEN_TRANSACTION HeldBy = 15 // published in a transaction that is still open, or behind such a message
 	HeldBy_HELD_BY_PENDING_ACK      HeldBy = 16 // acknowledged in a transaction that is still open, or behind such a message
+	HeldBy_HELD_BY_NOT_SCOUTED      HeldBy = 17 // not yet read ahead for its filter or priority
+	HeldBy_HELD_BY_SCOUT_LIMIT      HeldBy = 18 // reading ahead has reached its memory limit, and continues as messages are settled
 )
 
 // Enum value maps for HeldBy.
@@ -165,6 +167,8 @@ var (
 		14: "HELD_BY_ORDER",
 		15: "HELD_BY_OPEN_TRANSACTION",
 		16: "HELD_BY_PENDING_ACK",
+		17: "HELD_BY_NOT_SCOUTED",
+		18: "HELD_BY_SCOUT_LIMIT",
 	}
 	HeldBy_value = map[string]int32{
 		"HELD_BY_UNSPECIFIED":      0,
@@ -184,6 +188,8 @@ var (
 		"HELD_BY_ORDER":            14,
 		"HELD_BY_OPEN_TRANSACTION": 15,
 		"HELD_BY_PENDING_ACK":      16,
+		"HELD_BY_NOT_SCOUTED":      17,
+		"HELD_BY_SCOUT_LIMIT":      18,
 	}
 )
 
@@ -261,7 +267,21 @@ type OpenConsume struct {
 	Temporary bool `protobuf:"varint,19,opt,name=temporary,proto3" json:"temporary,omitempty"`
 	// With `whole_batches`: the `instance` of an open stream that this one continues, with its name and all messages that it holds. That
 	// stream ends. Refused with CONSUMER_REPLACED if it has ended already, or a seek or a move is ending it. Since feature level 13.
-	Replaces      uint64 `protobuf:"fixed64,20,opt,name=replaces,proto3" json:"replaces,omitempty"`
+	Replaces uint64 `protobuf:"fixed64,20,opt,name=replaces,proto3" json:"replaces,omitempty"`
+	// Instead of `subscription`: opens an inbox in the namespace that `topic` names (TENANT/NAMESPACE), with `settings` and `queue`, and
+	// consumes it. The inbox is in this broker's memory, and ends with the stream. Since feature level 14.
+	Inbox bool `protobuf:"varint,30,opt,name=inbox,proto3" json:"inbox,omitempty"`
+	// With `reader`: only messages for which this condition is true are delivered. Since feature level 14, like the next two.
+	Filter string `protobuf:"bytes,21,opt,name=filter,proto3" json:"filter,omitempty"`
+	// This consumer must be the segment's only one. It is refused with CONSUMER_EXISTS beside others, and so are others beside it.
+	Alone bool `protobuf:"varint,22,opt,name=alone,proto3" json:"alone,omitempty"`
+	// With `create_at`: as `settings`. Absent: any are accepted.
+	Queue *QueueSettings `protobuf:"bytes,23,opt,name=queue,proto3" json:"queue,omitempty"`
+	// The stream begins as after `Stop`, without the answer. Since feature level 14, like the next.
+	Stopped bool `protobuf:"varint,24,opt,name=stopped,proto3" json:"stopped,omitempty"`
+	// For clients that expect a classic queue: this consumer's credit is not limited by a prefetch window, its deliveries have
+	// `redelivered`, and from now on no new message of the segment overtakes a redelivery that is due.
+	AsQueue       bool `protobuf:"varint,25,opt,name=as_queue,json=asQueue,proto3" json:"as_queue,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -434,6 +454,48 @@ func (x *OpenConsume) GetReplaces() uint64 {
 		return x.Replaces
 	}
 	return 0
+}
+
+func (x *OpenConsume) GetInbox() bool {
+	if x != nil {
+		return x.Inbox
+	}
+	return false
+}
+
+func (x *OpenConsume) GetFilter() string {
+	if x != nil {
+		return x.Filter
+	}
+	return ""
+}
+
+func (x *OpenConsume) GetAlone() bool {
+	if x != nil {
+		return x.Alone
+	}
+	return false
+}
+
+func (x *OpenConsume) GetQueue() *QueueSettings {
+	if x != nil {
+		return x.Queue
+	}
+	return nil
+}
+
+func (x *OpenConsume) GetStopped() bool {
+	if x != nil {
+		return x.Stopped
+	}
+	return false
+}
+
+func (x *OpenConsume) GetAsQueue() bool {
+	if x != nil {
+		return x.AsQueue
+	}
+	return false
 }
 
 // Makes a consumer that reads only its home segment a floating consumer: from now on it consumes all segments.
@@ -1288,6 +1350,8 @@ type ConsumeFrame struct {
 	//	*ConsumeFrame_Ping
 	//	*ConsumeFrame_Leave
 	//	*ConsumeFrame_Flush
+	//	*ConsumeFrame_Stop
+	//	*ConsumeFrame_Take
 	Frame         isConsumeFrame_Frame `protobuf_oneof:"frame"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1384,6 +1448,24 @@ func (x *ConsumeFrame) GetFlush() *Flush {
 	return nil
 }
 
+func (x *ConsumeFrame) GetStop() *Stop {
+	if x != nil {
+		if x, ok := x.Frame.(*ConsumeFrame_Stop); ok {
+			return x.Stop
+		}
+	}
+	return nil
+}
+
+func (x *ConsumeFrame) GetTake() *Take {
+	if x != nil {
+		if x, ok := x.Frame.(*ConsumeFrame_Take); ok {
+			return x.Take
+		}
+	}
+	return nil
+}
+
 type isConsumeFrame_Frame interface {
 	isConsumeFrame_Frame()
 }
@@ -1412,6 +1494,14 @@ type ConsumeFrame_Flush struct {
 	Flush *Flush `protobuf:"bytes,6,opt,name=flush,proto3,oneof"`
 }
 
+type ConsumeFrame_Stop struct {
+	Stop *Stop `protobuf:"bytes,7,opt,name=stop,proto3,oneof"`
+}
+
+type ConsumeFrame_Take struct {
+	Take *Take `protobuf:"bytes,8,opt,name=take,proto3,oneof"`
+}
+
 func (*ConsumeFrame_Open) isConsumeFrame_Frame() {}
 
 func (*ConsumeFrame_Credit) isConsumeFrame_Frame() {}
@@ -1423,6 +1513,10 @@ func (*ConsumeFrame_Ping) isConsumeFrame_Frame() {}
 func (*ConsumeFrame_Leave) isConsumeFrame_Frame() {}
 
 func (*ConsumeFrame_Flush) isConsumeFrame_Frame() {}
+
+func (*ConsumeFrame_Stop) isConsumeFrame_Frame() {}
+
+func (*ConsumeFrame_Take) isConsumeFrame_Frame() {}
 
 // Asks the server to write the records of this stream's unawaited accepts now. It has no answer of its own. Since feature level 11.
 type Flush struct {
@@ -1461,6 +1555,163 @@ func (*Flush) Descriptor() ([]byte, []int) {
 	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{14}
 }
 
+// The consumer takes no more messages, whatever its credit. It keeps those that it holds, and can settle them. Since feature level 14.
+type Stop struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Stop) Reset() {
+	*x = Stop{}
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Stop) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Stop) ProtoMessage() {}
+
+func (x *Stop) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Stop.ProtoReflect.Descriptor instead.
+func (*Stop) Descriptor() ([]byte, []int) {
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{15}
+}
+
+// The answer to `Stop`: no delivery follows.
+type Stopped struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Stopped) Reset() {
+	*x = Stopped{}
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Stopped) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Stopped) ProtoMessage() {}
+
+func (x *Stopped) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Stopped.ProtoReflect.Descriptor instead.
+func (*Stopped) Descriptor() ([]byte, []int) {
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{16}
+}
+
+// After `Stop`: asks for one message, without waiting for one to be published. Send the next only after the answer. Since feature level 14.
+type Take struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Take) Reset() {
+	*x = Take{}
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Take) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Take) ProtoMessage() {}
+
+func (x *Take) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Take.ProtoReflect.Descriptor instead.
+func (*Take) Descriptor() ([]byte, []int) {
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{17}
+}
+
+// The answer to `Take`. It follows the delivery, if there is one.
+type Taken struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The segment's messages that no consumer holds.
+	Waiting       uint64 `protobuf:"varint,1,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Taken) Reset() {
+	*x = Taken{}
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Taken) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Taken) ProtoMessage() {}
+
+func (x *Taken) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Taken.ProtoReflect.Descriptor instead.
+func (*Taken) Descriptor() ([]byte, []int) {
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *Taken) GetWaiting() uint64 {
+	if x != nil {
+		return x.Waiting
+	}
+	return 0
+}
+
 // The consumer leaves permanently. The messages that it holds are redelivered to other consumers at once, without counting as an
 // attempt. A stream that ends without this frame may be resumed within the grace period.
 type Leave struct {
@@ -1471,7 +1722,7 @@ type Leave struct {
 
 func (x *Leave) Reset() {
 	*x = Leave{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[15]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1483,7 +1734,7 @@ func (x *Leave) String() string {
 func (*Leave) ProtoMessage() {}
 
 func (x *Leave) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[15]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1496,7 +1747,7 @@ func (x *Leave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leave.ProtoReflect.Descriptor instead.
 func (*Leave) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{15}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{19}
 }
 
 type ConsumeOpened struct {
@@ -1516,14 +1767,17 @@ type ConsumeOpened struct {
 	// With `home`: there are enough floating consumers, so this one leaves the other segments to them.
 	StaysHome bool `protobuf:"varint,9,opt,name=stays_home,json=staysHome,proto3" json:"stays_home,omitempty"`
 	// With `whole_batches`: identifies this stream for `OpenConsume.replaces`.
-	Instance      uint64 `protobuf:"fixed64,10,opt,name=instance,proto3" json:"instance,omitempty"`
+	Instance uint64 `protobuf:"fixed64,10,opt,name=instance,proto3" json:"instance,omitempty"`
+	// Of an inbox: its address. `Publisher.Publish` and `Messages.Send` take it as a topic, at any broker.
+	Inbox         string         `protobuf:"bytes,20,opt,name=inbox,proto3" json:"inbox,omitempty"`
+	Queue         *QueueSettings `protobuf:"bytes,11,opt,name=queue,proto3" json:"queue,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ConsumeOpened) Reset() {
 	*x = ConsumeOpened{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[16]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1535,7 +1789,7 @@ func (x *ConsumeOpened) String() string {
 func (*ConsumeOpened) ProtoMessage() {}
 
 func (x *ConsumeOpened) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[16]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1548,7 +1802,7 @@ func (x *ConsumeOpened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumeOpened.ProtoReflect.Descriptor instead.
 func (*ConsumeOpened) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{16}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ConsumeOpened) GetMarkDeleteNext() uint64 {
@@ -1621,6 +1875,20 @@ func (x *ConsumeOpened) GetInstance() uint64 {
 	return 0
 }
 
+func (x *ConsumeOpened) GetInbox() string {
+	if x != nil {
+		return x.Inbox
+	}
+	return ""
+}
+
+func (x *ConsumeOpened) GetQueue() *QueueSettings {
+	if x != nil {
+		return x.Queue
+	}
+	return nil
+}
+
 // Whether this consumer is the one that gets the segment's messages (failover). `epoch` rises with each change.
 type Assigned struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1632,7 +1900,7 @@ type Assigned struct {
 
 func (x *Assigned) Reset() {
 	*x = Assigned{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[17]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1644,7 +1912,7 @@ func (x *Assigned) String() string {
 func (*Assigned) ProtoMessage() {}
 
 func (x *Assigned) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[17]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1657,7 +1925,7 @@ func (x *Assigned) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assigned.ProtoReflect.Descriptor instead.
 func (*Assigned) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{17}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Assigned) GetActive() bool {
@@ -1688,7 +1956,7 @@ type Revoked struct {
 
 func (x *Revoked) Reset() {
 	*x = Revoked{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[18]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1700,7 +1968,7 @@ func (x *Revoked) String() string {
 func (*Revoked) ProtoMessage() {}
 
 func (x *Revoked) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[18]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1713,7 +1981,7 @@ func (x *Revoked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revoked.ProtoReflect.Descriptor instead.
 func (*Revoked) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{18}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Revoked) GetRanges() []*OffsetRange {
@@ -1762,14 +2030,21 @@ type Delivery struct {
 	// Only with `OpenConsume.reports_starts`: a consumer was lost while it held these messages, so each needs `Started`.
 	Suspect bool `protobuf:"varint,16,opt,name=suspect,proto3" json:"suspect,omitempty"`
 	// With `suspect`: the time for which each message should be the only one that its process works on; 0: it needs no isolation.
-	IsolationMs   uint32 `protobuf:"varint,17,opt,name=isolation_ms,json=isolationMs,proto3" json:"isolation_ms,omitempty"`
+	IsolationMs uint32 `protobuf:"varint,17,opt,name=isolation_ms,json=isolationMs,proto3" json:"isolation_ms,omitempty"`
+	// Only in the answer to a peek: as in the batch's `RecordIndex`, one element for each of its `count` messages, or none. Since
+	// feature level 14, like the next.
+	Priority []uint32 `protobuf:"varint,18,rep,packed,name=priority,proto3" json:"priority,omitempty"`
+	TtlMs    []int64  `protobuf:"zigzag64,19,rep,packed,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
+	// Only with `OpenConsume.as_queue`: a consumer may have seen these messages, even if `attempt` is 1. That is so if their consumer
+	// was lost, or if they were stored before this broker loaded the segment.
+	Redelivered   bool `protobuf:"varint,20,opt,name=redelivered,proto3" json:"redelivered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Delivery) Reset() {
 	*x = Delivery{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[19]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1781,7 +2056,7 @@ func (x *Delivery) String() string {
 func (*Delivery) ProtoMessage() {}
 
 func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[19]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1794,7 +2069,7 @@ func (x *Delivery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delivery.ProtoReflect.Descriptor instead.
 func (*Delivery) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{19}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Delivery) GetBaseOffset() uint64 {
@@ -1916,6 +2191,27 @@ func (x *Delivery) GetIsolationMs() uint32 {
 	return 0
 }
 
+func (x *Delivery) GetPriority() []uint32 {
+	if x != nil {
+		return x.Priority
+	}
+	return nil
+}
+
+func (x *Delivery) GetTtlMs() []int64 {
+	if x != nil {
+		return x.TtlMs
+	}
+	return nil
+}
+
+func (x *Delivery) GetRedelivered() bool {
+	if x != nil {
+		return x.Redelivered
+	}
+	return false
+}
+
 type Settled struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Token          uint64                 `protobuf:"varint,1,opt,name=token,proto3" json:"token,omitempty"`
@@ -1926,7 +2222,7 @@ type Settled struct {
 
 func (x *Settled) Reset() {
 	*x = Settled{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[20]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1938,7 +2234,7 @@ func (x *Settled) String() string {
 func (*Settled) ProtoMessage() {}
 
 func (x *Settled) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[20]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1951,7 +2247,7 @@ func (x *Settled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settled.ProtoReflect.Descriptor instead.
 func (*Settled) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{20}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Settled) GetToken() uint64 {
@@ -1980,7 +2276,7 @@ type SettleRefused struct {
 
 func (x *SettleRefused) Reset() {
 	*x = SettleRefused{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[21]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1992,7 +2288,7 @@ func (x *SettleRefused) String() string {
 func (*SettleRefused) ProtoMessage() {}
 
 func (x *SettleRefused) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[21]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2005,7 +2301,7 @@ func (x *SettleRefused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleRefused.ProtoReflect.Descriptor instead.
 func (*SettleRefused) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{21}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SettleRefused) GetToken() uint64 {
@@ -2047,7 +2343,7 @@ type ReaderAt struct {
 
 func (x *ReaderAt) Reset() {
 	*x = ReaderAt{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[22]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2059,7 +2355,7 @@ func (x *ReaderAt) String() string {
 func (*ReaderAt) ProtoMessage() {}
 
 func (x *ReaderAt) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[22]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2072,7 +2368,7 @@ func (x *ReaderAt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReaderAt.ProtoReflect.Descriptor instead.
 func (*ReaderAt) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{22}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ReaderAt) GetNextOffset() uint64 {
@@ -2096,6 +2392,8 @@ type ConsumeReply struct {
 	//	*ConsumeReply_Revoked
 	//	*ConsumeReply_ReaderAt
 	//	*ConsumeReply_Roam
+	//	*ConsumeReply_Stopped
+	//	*ConsumeReply_Taken
 	Reply         isConsumeReply_Reply `protobuf_oneof:"reply"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2103,7 +2401,7 @@ type ConsumeReply struct {
 
 func (x *ConsumeReply) Reset() {
 	*x = ConsumeReply{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[23]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2115,7 +2413,7 @@ func (x *ConsumeReply) String() string {
 func (*ConsumeReply) ProtoMessage() {}
 
 func (x *ConsumeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[23]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2128,7 +2426,7 @@ func (x *ConsumeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumeReply.ProtoReflect.Descriptor instead.
 func (*ConsumeReply) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{23}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ConsumeReply) GetReply() isConsumeReply_Reply {
@@ -2228,6 +2526,24 @@ func (x *ConsumeReply) GetRoam() *Roam {
 	return nil
 }
 
+func (x *ConsumeReply) GetStopped() *Stopped {
+	if x != nil {
+		if x, ok := x.Reply.(*ConsumeReply_Stopped); ok {
+			return x.Stopped
+		}
+	}
+	return nil
+}
+
+func (x *ConsumeReply) GetTaken() *Taken {
+	if x != nil {
+		if x, ok := x.Reply.(*ConsumeReply_Taken); ok {
+			return x.Taken
+		}
+	}
+	return nil
+}
+
 type isConsumeReply_Reply interface {
 	isConsumeReply_Reply()
 }
@@ -2272,6 +2588,14 @@ type ConsumeReply_Roam struct {
 	Roam *Roam `protobuf:"bytes,10,opt,name=roam,proto3,oneof"`
 }
 
+type ConsumeReply_Stopped struct {
+	Stopped *Stopped `protobuf:"bytes,11,opt,name=stopped,proto3,oneof"`
+}
+
+type ConsumeReply_Taken struct {
+	Taken *Taken `protobuf:"bytes,12,opt,name=taken,proto3,oneof"`
+}
+
 func (*ConsumeReply_Opened) isConsumeReply_Reply() {}
 
 func (*ConsumeReply_Delivery) isConsumeReply_Reply() {}
@@ -2292,6 +2616,10 @@ func (*ConsumeReply_ReaderAt) isConsumeReply_Reply() {}
 
 func (*ConsumeReply_Roam) isConsumeReply_Reply() {}
 
+func (*ConsumeReply_Stopped) isConsumeReply_Reply() {}
+
+func (*ConsumeReply_Taken) isConsumeReply_Reply() {}
+
 type SettleRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Topic         string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
@@ -2304,7 +2632,7 @@ type SettleRequest struct {
 
 func (x *SettleRequest) Reset() {
 	*x = SettleRequest{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[24]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2316,7 +2644,7 @@ func (x *SettleRequest) String() string {
 func (*SettleRequest) ProtoMessage() {}
 
 func (x *SettleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[24]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2329,7 +2657,7 @@ func (x *SettleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleRequest.ProtoReflect.Descriptor instead.
 func (*SettleRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{24}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *SettleRequest) GetTopic() string {
@@ -2369,7 +2697,7 @@ type SettleResponse struct {
 
 func (x *SettleResponse) Reset() {
 	*x = SettleResponse{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[25]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2381,7 +2709,7 @@ func (x *SettleResponse) String() string {
 func (*SettleResponse) ProtoMessage() {}
 
 func (x *SettleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[25]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2394,7 +2722,7 @@ func (x *SettleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleResponse.ProtoReflect.Descriptor instead.
 func (*SettleResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{25}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *SettleResponse) GetSettled() *Settled {
@@ -2422,7 +2750,7 @@ type PullRequest struct {
 
 func (x *PullRequest) Reset() {
 	*x = PullRequest{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[26]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2434,7 +2762,7 @@ func (x *PullRequest) String() string {
 func (*PullRequest) ProtoMessage() {}
 
 func (x *PullRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[26]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2447,7 +2775,7 @@ func (x *PullRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullRequest.ProtoReflect.Descriptor instead.
 func (*PullRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{26}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *PullRequest) GetTopic() string {
@@ -2516,7 +2844,7 @@ type PullResponse struct {
 
 func (x *PullResponse) Reset() {
 	*x = PullResponse{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[27]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2528,7 +2856,7 @@ func (x *PullResponse) String() string {
 func (*PullResponse) ProtoMessage() {}
 
 func (x *PullResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[27]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2541,7 +2869,7 @@ func (x *PullResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullResponse.ProtoReflect.Descriptor instead.
 func (*PullResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{27}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *PullResponse) GetSegment() uint32 {
@@ -2570,7 +2898,7 @@ type SeekRequest struct {
 
 func (x *SeekRequest) Reset() {
 	*x = SeekRequest{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[28]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2582,7 +2910,7 @@ func (x *SeekRequest) String() string {
 func (*SeekRequest) ProtoMessage() {}
 
 func (x *SeekRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[28]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2595,7 +2923,7 @@ func (x *SeekRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeekRequest.ProtoReflect.Descriptor instead.
 func (*SeekRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{28}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *SeekRequest) GetTopic() string {
@@ -2635,7 +2963,7 @@ type SeekResponse struct {
 
 func (x *SeekResponse) Reset() {
 	*x = SeekResponse{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[29]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2647,7 +2975,7 @@ func (x *SeekResponse) String() string {
 func (*SeekResponse) ProtoMessage() {}
 
 func (x *SeekResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[29]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2660,7 +2988,7 @@ func (x *SeekResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeekResponse.ProtoReflect.Descriptor instead.
 func (*SeekResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{29}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *SeekResponse) GetSegments() []*SeekResponse_Place {
@@ -2686,7 +3014,7 @@ type PeekRequest struct {
 
 func (x *PeekRequest) Reset() {
 	*x = PeekRequest{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[30]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2698,7 +3026,7 @@ func (x *PeekRequest) String() string {
 func (*PeekRequest) ProtoMessage() {}
 
 func (x *PeekRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[30]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2711,7 +3039,7 @@ func (x *PeekRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeekRequest.ProtoReflect.Descriptor instead.
 func (*PeekRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{30}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *PeekRequest) GetTopic() string {
@@ -2771,7 +3099,7 @@ type Locate struct {
 
 func (x *Locate) Reset() {
 	*x = Locate{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[31]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2783,7 +3111,7 @@ func (x *Locate) String() string {
 func (*Locate) ProtoMessage() {}
 
 func (x *Locate) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[31]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2796,7 +3124,7 @@ func (x *Locate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Locate.ProtoReflect.Descriptor instead.
 func (*Locate) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{31}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Locate) GetLast() bool {
@@ -2834,7 +3162,7 @@ type Located struct {
 
 func (x *Located) Reset() {
 	*x = Located{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[32]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2846,7 +3174,7 @@ func (x *Located) String() string {
 func (*Located) ProtoMessage() {}
 
 func (x *Located) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[32]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2859,7 +3187,7 @@ func (x *Located) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Located.ProtoReflect.Descriptor instead.
 func (*Located) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{32}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Located) GetOffset() uint64 {
@@ -2911,7 +3239,7 @@ type PeekResponse struct {
 
 func (x *PeekResponse) Reset() {
 	*x = PeekResponse{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[33]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2923,7 +3251,7 @@ func (x *PeekResponse) String() string {
 func (*PeekResponse) ProtoMessage() {}
 
 func (x *PeekResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[33]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2936,7 +3264,7 @@ func (x *PeekResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeekResponse.ProtoReflect.Descriptor instead.
 func (*PeekResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{33}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *PeekResponse) GetDeliveries() []*Delivery {
@@ -2992,7 +3320,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[34]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3004,7 +3332,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[34]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3017,7 +3345,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{34}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ExplainRequest) GetTopic() string {
@@ -3050,7 +3378,7 @@ type ExplainResponse struct {
 
 func (x *ExplainResponse) Reset() {
 	*x = ExplainResponse{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[35]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3062,7 +3390,7 @@ func (x *ExplainResponse) String() string {
 func (*ExplainResponse) ProtoMessage() {}
 
 func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[35]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3075,7 +3403,7 @@ func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainResponse.ProtoReflect.Descriptor instead.
 func (*ExplainResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{35}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ExplainResponse) GetSegments() []*SegmentExplained {
@@ -3105,14 +3433,19 @@ type SegmentExplained struct {
 	// the broker has seen them since it loaded the segment.
 	DelaysIgnored uint64 `protobuf:"varint,11,opt,name=delays_ignored,json=delaysIgnored,proto3" json:"delays_ignored,omitempty"`
 	// As in `PeekResponse`.
-	StableOffset  *uint64 `protobuf:"varint,12,opt,name=stable_offset,json=stableOffset,proto3,oneof" json:"stable_offset,omitempty"`
+	StableOffset *uint64 `protobuf:"varint,12,opt,name=stable_offset,json=stableOffset,proto3,oneof" json:"stable_offset,omitempty"`
+	// Messages that the filter did not match, that expired, and that a length limit removed, since this broker loaded the segment.
+	Filtered      uint64         `protobuf:"varint,13,opt,name=filtered,proto3" json:"filtered,omitempty"`
+	Expired       uint64         `protobuf:"varint,14,opt,name=expired,proto3" json:"expired,omitempty"`
+	Overflowed    uint64         `protobuf:"varint,15,opt,name=overflowed,proto3" json:"overflowed,omitempty"`
+	Queue         *QueueSettings `protobuf:"bytes,16,opt,name=queue,proto3" json:"queue,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SegmentExplained) Reset() {
 	*x = SegmentExplained{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[36]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3124,7 +3457,7 @@ func (x *SegmentExplained) String() string {
 func (*SegmentExplained) ProtoMessage() {}
 
 func (x *SegmentExplained) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[36]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3137,7 +3470,7 @@ func (x *SegmentExplained) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentExplained.ProtoReflect.Descriptor instead.
 func (*SegmentExplained) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{36}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SegmentExplained) GetSegment() uint32 {
@@ -3224,6 +3557,34 @@ func (x *SegmentExplained) GetStableOffset() uint64 {
 	return 0
 }
 
+func (x *SegmentExplained) GetFiltered() uint64 {
+	if x != nil {
+		return x.Filtered
+	}
+	return 0
+}
+
+func (x *SegmentExplained) GetExpired() uint64 {
+	if x != nil {
+		return x.Expired
+	}
+	return 0
+}
+
+func (x *SegmentExplained) GetOverflowed() uint64 {
+	if x != nil {
+		return x.Overflowed
+	}
+	return 0
+}
+
+func (x *SegmentExplained) GetQueue() *QueueSettings {
+	if x != nil {
+		return x.Queue
+	}
+	return nil
+}
+
 type Held struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	By          HeldBy                 `protobuf:"varint,1,opt,name=by,proto3,enum=geminga.v1.HeldBy" json:"by,omitempty"`
@@ -3242,7 +3603,7 @@ type Held struct {
 
 func (x *Held) Reset() {
 	*x = Held{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[37]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3254,7 +3615,7 @@ func (x *Held) String() string {
 func (*Held) ProtoMessage() {}
 
 func (x *Held) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[37]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3267,7 +3628,7 @@ func (x *Held) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Held.ProtoReflect.Descriptor instead.
 func (*Held) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{37}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Held) GetBy() HeldBy {
@@ -3333,7 +3694,7 @@ type ConsumerState struct {
 
 func (x *ConsumerState) Reset() {
 	*x = ConsumerState{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[38]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3345,7 +3706,7 @@ func (x *ConsumerState) String() string {
 func (*ConsumerState) ProtoMessage() {}
 
 func (x *ConsumerState) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[38]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3358,7 +3719,7 @@ func (x *ConsumerState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerState.ProtoReflect.Descriptor instead.
 func (*ConsumerState) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{38}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ConsumerState) GetName() string {
@@ -3413,7 +3774,7 @@ type SeekResponse_Place struct {
 
 func (x *SeekResponse_Place) Reset() {
 	*x = SeekResponse_Place{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[39]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3425,7 +3786,7 @@ func (x *SeekResponse_Place) String() string {
 func (*SeekResponse_Place) ProtoMessage() {}
 
 func (x *SeekResponse_Place) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[39]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3438,7 +3799,7 @@ func (x *SeekResponse_Place) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeekResponse_Place.ProtoReflect.Descriptor instead.
 func (*SeekResponse_Place) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{29, 0}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{33, 0}
 }
 
 func (x *SeekResponse_Place) GetSegment() uint32 {
@@ -3460,7 +3821,7 @@ var File_geminga_v1_subscriber_proto protoreflect.FileDescriptor
 const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\n" +
 	"\x1bgeminga/v1/subscriber.proto\x12\n" +
-	"geminga.v1\x1a\x17geminga/v1/common.proto\x1a\x1ageminga/v1/publisher.proto\"\x9b\x06\n" +
+	"geminga.v1\x1a\x17geminga/v1/common.proto\x1a\x1ageminga/v1/publisher.proto\"\xc5\a\n" +
 	"\vOpenConsume\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x18\n" +
 	"\asegment\x18\x02 \x01(\rR\asegment\x12!\n" +
@@ -3482,7 +3843,13 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\rwhole_batches\x18\x11 \x01(\x0e2\x19.geminga.v1.PayloadFormatR\fwholeBatches\x12\x1a\n" +
 	"\bpriority\x18\x12 \x01(\rR\bpriority\x12\x1c\n" +
 	"\ttemporary\x18\x13 \x01(\bR\ttemporary\x12\x1a\n" +
-	"\breplaces\x18\x14 \x01(\x06R\breplacesB\f\n" +
+	"\breplaces\x18\x14 \x01(\x06R\breplaces\x12\x14\n" +
+	"\x05inbox\x18\x1e \x01(\bR\x05inbox\x12\x16\n" +
+	"\x06filter\x18\x15 \x01(\tR\x06filter\x12\x14\n" +
+	"\x05alone\x18\x16 \x01(\bR\x05alone\x12/\n" +
+	"\x05queue\x18\x17 \x01(\v2\x19.geminga.v1.QueueSettingsR\x05queue\x12\x18\n" +
+	"\astopped\x18\x18 \x01(\bR\astopped\x12\x19\n" +
+	"\bas_queue\x18\x19 \x01(\bR\aasQueueB\f\n" +
 	"\n" +
 	"_create_at\"\x06\n" +
 	"\x04Roam\"P\n" +
@@ -3537,17 +3904,24 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\bisolated\x18\x03 \x01(\bR\bisolated\"7\n" +
 	"\vOffsetRange\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\x04R\x05first\x12\x12\n" +
-	"\x04last\x18\x02 \x01(\x04R\x04last\"\xa0\x02\n" +
+	"\x04last\x18\x02 \x01(\x04R\x04last\"\xf0\x02\n" +
 	"\fConsumeFrame\x12-\n" +
 	"\x04open\x18\x01 \x01(\v2\x17.geminga.v1.OpenConsumeH\x00R\x04open\x12,\n" +
 	"\x06credit\x18\x02 \x01(\v2\x12.geminga.v1.CreditH\x00R\x06credit\x12,\n" +
 	"\x06settle\x18\x03 \x01(\v2\x12.geminga.v1.SettleH\x00R\x06settle\x12&\n" +
 	"\x04ping\x18\x04 \x01(\v2\x10.geminga.v1.PingH\x00R\x04ping\x12)\n" +
 	"\x05leave\x18\x05 \x01(\v2\x11.geminga.v1.LeaveH\x00R\x05leave\x12)\n" +
-	"\x05flush\x18\x06 \x01(\v2\x11.geminga.v1.FlushH\x00R\x05flushB\a\n" +
+	"\x05flush\x18\x06 \x01(\v2\x11.geminga.v1.FlushH\x00R\x05flush\x12&\n" +
+	"\x04stop\x18\a \x01(\v2\x10.geminga.v1.StopH\x00R\x04stop\x12&\n" +
+	"\x04take\x18\b \x01(\v2\x10.geminga.v1.TakeH\x00R\x04takeB\a\n" +
 	"\x05frame\"\a\n" +
-	"\x05Flush\"\a\n" +
-	"\x05Leave\"\x9a\x03\n" +
+	"\x05Flush\"\x06\n" +
+	"\x04Stop\"\t\n" +
+	"\aStopped\"\x06\n" +
+	"\x04Take\"!\n" +
+	"\x05Taken\x12\x18\n" +
+	"\awaiting\x18\x01 \x01(\x04R\awaiting\"\a\n" +
+	"\x05Leave\"\xe1\x03\n" +
 	"\rConsumeOpened\x12(\n" +
 	"\x10mark_delete_next\x18\x01 \x01(\x04R\x0emarkDeleteNext\x12!\n" +
 	"\flayout_epoch\x18\x02 \x01(\x04R\vlayoutEpoch\x12\x14\n" +
@@ -3560,14 +3934,16 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\n" +
 	"stays_home\x18\t \x01(\bR\tstaysHome\x12\x1a\n" +
 	"\binstance\x18\n" +
-	" \x01(\x06R\binstance\"8\n" +
+	" \x01(\x06R\binstance\x12\x14\n" +
+	"\x05inbox\x18\x14 \x01(\tR\x05inbox\x12/\n" +
+	"\x05queue\x18\v \x01(\v2\x19.geminga.v1.QueueSettingsR\x05queue\"8\n" +
 	"\bAssigned\x12\x16\n" +
 	"\x06active\x18\x01 \x01(\bR\x06active\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"d\n" +
 	"\aRevoked\x12/\n" +
 	"\x06ranges\x18\x01 \x03(\v2\x17.geminga.v1.OffsetRangeR\x06ranges\x12\x16\n" +
 	"\x06handle\x18\x02 \x01(\fR\x06handle\x12\x10\n" +
-	"\x03all\x18\x03 \x01(\bR\x03all\"\xd2\x04\n" +
+	"\x03all\x18\x03 \x01(\bR\x03all\"\xa7\x05\n" +
 	"\bDelivery\x12\x1f\n" +
 	"\vbase_offset\x18\x01 \x01(\x04R\n" +
 	"baseOffset\x12\x14\n" +
@@ -3589,7 +3965,10 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\vtraceparent\x18\x0e \x01(\tR\vtraceparent\x12\x19\n" +
 	"\blease_ms\x18\x0f \x01(\x04R\aleaseMs\x12\x18\n" +
 	"\asuspect\x18\x10 \x01(\bR\asuspect\x12!\n" +
-	"\fisolation_ms\x18\x11 \x01(\rR\visolationMs\"I\n" +
+	"\fisolation_ms\x18\x11 \x01(\rR\visolationMs\x12\x1a\n" +
+	"\bpriority\x18\x12 \x03(\rR\bpriority\x12\x15\n" +
+	"\x06ttl_ms\x18\x13 \x03(\x12R\x05ttlMs\x12 \n" +
+	"\vredelivered\x18\x14 \x01(\bR\vredelivered\"I\n" +
 	"\aSettled\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x04R\x05token\x12(\n" +
 	"\x10mark_delete_next\x18\x02 \x01(\x04R\x0emarkDeleteNext\"v\n" +
@@ -3601,7 +3980,7 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"retry_safe\x18\x04 \x01(\bR\tretrySafe\"+\n" +
 	"\bReaderAt\x12\x1f\n" +
 	"\vnext_offset\x18\x01 \x01(\x04R\n" +
-	"nextOffset\"\x8e\x04\n" +
+	"nextOffset\"\xea\x04\n" +
 	"\fConsumeReply\x123\n" +
 	"\x06opened\x18\x01 \x01(\v2\x19.geminga.v1.ConsumeOpenedH\x00R\x06opened\x122\n" +
 	"\bdelivery\x18\x02 \x01(\v2\x14.geminga.v1.DeliveryH\x00R\bdelivery\x12/\n" +
@@ -3613,7 +3992,9 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\arevoked\x18\b \x01(\v2\x13.geminga.v1.RevokedH\x00R\arevoked\x123\n" +
 	"\treader_at\x18\t \x01(\v2\x14.geminga.v1.ReaderAtH\x00R\breaderAt\x12&\n" +
 	"\x04roam\x18\n" +
-	" \x01(\v2\x10.geminga.v1.RoamH\x00R\x04roamB\a\n" +
+	" \x01(\v2\x10.geminga.v1.RoamH\x00R\x04roam\x12/\n" +
+	"\astopped\x18\v \x01(\v2\x13.geminga.v1.StoppedH\x00R\astopped\x12)\n" +
+	"\x05taken\x18\f \x01(\v2\x11.geminga.v1.TakenH\x00R\x05takenB\a\n" +
 	"\x05reply\"\x8f\x01\n" +
 	"\rSettleRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x18\n" +
@@ -3686,7 +4067,7 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\n" +
 	"\b_segment\"K\n" +
 	"\x0fExplainResponse\x128\n" +
-	"\bsegments\x18\x01 \x03(\v2\x1c.geminga.v1.SegmentExplainedR\bsegments\"\xe6\x03\n" +
+	"\bsegments\x18\x01 \x03(\v2\x1c.geminga.v1.SegmentExplainedR\bsegments\"\xed\x04\n" +
 	"\x10SegmentExplained\x12\x18\n" +
 	"\asegment\x18\x01 \x01(\rR\asegment\x12\x16\n" +
 	"\x06broker\x18\x02 \x01(\tR\x06broker\x12!\n" +
@@ -3701,7 +4082,13 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\aevicted\x18\n" +
 	" \x01(\x04R\aevicted\x12%\n" +
 	"\x0edelays_ignored\x18\v \x01(\x04R\rdelaysIgnored\x12(\n" +
-	"\rstable_offset\x18\f \x01(\x04H\x00R\fstableOffset\x88\x01\x01B\x10\n" +
+	"\rstable_offset\x18\f \x01(\x04H\x00R\fstableOffset\x88\x01\x01\x12\x1a\n" +
+	"\bfiltered\x18\r \x01(\x04R\bfiltered\x12\x18\n" +
+	"\aexpired\x18\x0e \x01(\x04R\aexpired\x12\x1e\n" +
+	"\n" +
+	"overflowed\x18\x0f \x01(\x04R\n" +
+	"overflowed\x12/\n" +
+	"\x05queue\x18\x10 \x01(\v2\x19.geminga.v1.QueueSettingsR\x05queueB\x10\n" +
 	"\x0e_stable_offset\"\xd0\x01\n" +
 	"\x04Held\x12\"\n" +
 	"\x02by\x18\x01 \x01(\x0e2\x12.geminga.v1.HeldByR\x02by\x12\x1a\n" +
@@ -3725,7 +4112,7 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\x11SubscriptionStart\x12\"\n" +
 	"\x1eSUBSCRIPTION_START_UNSPECIFIED\x10\x00\x12\x1f\n" +
 	"\x1bSUBSCRIPTION_START_EARLIEST\x10\x01\x12\x1d\n" +
-	"\x19SUBSCRIPTION_START_LATEST\x10\x02*\x8e\x03\n" +
+	"\x19SUBSCRIPTION_START_LATEST\x10\x02*\xc0\x03\n" +
 	"\x06HeldBy\x12\x17\n" +
 	"\x13HELD_BY_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fHELD_BY_NOTHING\x10\x01\x12\x17\n" +
@@ -3744,7 +4131,9 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\x12HELD_BY_RATE_LIMIT\x10\r\x12\x11\n" +
 	"\rHELD_BY_ORDER\x10\x0e\x12\x1c\n" +
 	"\x18HELD_BY_OPEN_TRANSACTION\x10\x0f\x12\x17\n" +
-	"\x13HELD_BY_PENDING_ACK\x10\x102\x85\x03\n" +
+	"\x13HELD_BY_PENDING_ACK\x10\x10\x12\x17\n" +
+	"\x13HELD_BY_NOT_SCOUTED\x10\x11\x12\x17\n" +
+	"\x13HELD_BY_SCOUT_LIMIT\x10\x122\x85\x03\n" +
 	"\n" +
 	"Subscriber\x12A\n" +
 	"\aConsume\x12\x18.geminga.v1.ConsumeFrame\x1a\x18.geminga.v1.ConsumeReply(\x010\x01\x12?\n" +
@@ -3767,7 +4156,7 @@ func file_geminga_v1_subscriber_proto_rawDescGZIP() []byte {
 }
 
 var file_geminga_v1_subscriber_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_geminga_v1_subscriber_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
+var file_geminga_v1_subscriber_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
 var file_geminga_v1_subscriber_proto_goTypes = []any{
 	(Home)(0),                    // 0: geminga.v1.Home
 	(SubscriptionStart)(0),       // 1: geminga.v1.SubscriptionStart
@@ -3787,113 +4176,125 @@ var file_geminga_v1_subscriber_proto_goTypes = []any{
 	(*OffsetRange)(nil),          // 15: geminga.v1.OffsetRange
 	(*ConsumeFrame)(nil),         // 16: geminga.v1.ConsumeFrame
 	(*Flush)(nil),                // 17: geminga.v1.Flush
-	(*Leave)(nil),                // 18: geminga.v1.Leave
-	(*ConsumeOpened)(nil),        // 19: geminga.v1.ConsumeOpened
-	(*Assigned)(nil),             // 20: geminga.v1.Assigned
-	(*Revoked)(nil),              // 21: geminga.v1.Revoked
-	(*Delivery)(nil),             // 22: geminga.v1.Delivery
-	(*Settled)(nil),              // 23: geminga.v1.Settled
-	(*SettleRefused)(nil),        // 24: geminga.v1.SettleRefused
-	(*ReaderAt)(nil),             // 25: geminga.v1.ReaderAt
-	(*ConsumeReply)(nil),         // 26: geminga.v1.ConsumeReply
-	(*SettleRequest)(nil),        // 27: geminga.v1.SettleRequest
-	(*SettleResponse)(nil),       // 28: geminga.v1.SettleResponse
-	(*PullRequest)(nil),          // 29: geminga.v1.PullRequest
-	(*PullResponse)(nil),         // 30: geminga.v1.PullResponse
-	(*SeekRequest)(nil),          // 31: geminga.v1.SeekRequest
-	(*SeekResponse)(nil),         // 32: geminga.v1.SeekResponse
-	(*PeekRequest)(nil),          // 33: geminga.v1.PeekRequest
-	(*Locate)(nil),               // 34: geminga.v1.Locate
-	(*Located)(nil),              // 35: geminga.v1.Located
-	(*PeekResponse)(nil),         // 36: geminga.v1.PeekResponse
-	(*ExplainRequest)(nil),       // 37: geminga.v1.ExplainRequest
-	(*ExplainResponse)(nil),      // 38: geminga.v1.ExplainResponse
-	(*SegmentExplained)(nil),     // 39: geminga.v1.SegmentExplained
-	(*Held)(nil),                 // 40: geminga.v1.Held
-	(*ConsumerState)(nil),        // 41: geminga.v1.ConsumerState
-	(*SeekResponse_Place)(nil),   // 42: geminga.v1.SeekResponse.Place
-	(Route)(0),                   // 43: geminga.v1.Route
-	(*SubscriptionSettings)(nil), // 44: geminga.v1.SubscriptionSettings
-	(PayloadFormat)(0),           // 45: geminga.v1.PayloadFormat
-	(*Ping)(nil),                 // 46: geminga.v1.Ping
-	(Codec)(0),                   // 47: geminga.v1.Codec
-	(*GoAway)(nil),               // 48: geminga.v1.GoAway
+	(*Stop)(nil),                 // 18: geminga.v1.Stop
+	(*Stopped)(nil),              // 19: geminga.v1.Stopped
+	(*Take)(nil),                 // 20: geminga.v1.Take
+	(*Taken)(nil),                // 21: geminga.v1.Taken
+	(*Leave)(nil),                // 22: geminga.v1.Leave
+	(*ConsumeOpened)(nil),        // 23: geminga.v1.ConsumeOpened
+	(*Assigned)(nil),             // 24: geminga.v1.Assigned
+	(*Revoked)(nil),              // 25: geminga.v1.Revoked
+	(*Delivery)(nil),             // 26: geminga.v1.Delivery
+	(*Settled)(nil),              // 27: geminga.v1.Settled
+	(*SettleRefused)(nil),        // 28: geminga.v1.SettleRefused
+	(*ReaderAt)(nil),             // 29: geminga.v1.ReaderAt
+	(*ConsumeReply)(nil),         // 30: geminga.v1.ConsumeReply
+	(*SettleRequest)(nil),        // 31: geminga.v1.SettleRequest
+	(*SettleResponse)(nil),       // 32: geminga.v1.SettleResponse
+	(*PullRequest)(nil),          // 33: geminga.v1.PullRequest
+	(*PullResponse)(nil),         // 34: geminga.v1.PullResponse
+	(*SeekRequest)(nil),          // 35: geminga.v1.SeekRequest
+	(*SeekResponse)(nil),         // 36: geminga.v1.SeekResponse
+	(*PeekRequest)(nil),          // 37: geminga.v1.PeekRequest
+	(*Locate)(nil),               // 38: geminga.v1.Locate
+	(*Located)(nil),              // 39: geminga.v1.Located
+	(*PeekResponse)(nil),         // 40: geminga.v1.PeekResponse
+	(*ExplainRequest)(nil),       // 41: geminga.v1.ExplainRequest
+	(*ExplainResponse)(nil),      // 42: geminga.v1.ExplainResponse
+	(*SegmentExplained)(nil),     // 43: geminga.v1.SegmentExplained
+	(*Held)(nil),                 // 44: geminga.v1.Held
+	(*ConsumerState)(nil),        // 45: geminga.v1.ConsumerState
+	(*SeekResponse_Place)(nil),   // 46: geminga.v1.SeekResponse.Place
+	(Route)(0),                   // 47: geminga.v1.Route
+	(*SubscriptionSettings)(nil), // 48: geminga.v1.SubscriptionSettings
+	(PayloadFormat)(0),           // 49: geminga.v1.PayloadFormat
+	(*QueueSettings)(nil),        // 50: geminga.v1.QueueSettings
+	(*Ping)(nil),                 // 51: geminga.v1.Ping
+	(Codec)(0),                   // 52: geminga.v1.Codec
+	(*GoAway)(nil),               // 53: geminga.v1.GoAway
 }
 var file_geminga_v1_subscriber_proto_depIdxs = []int32{
-	43, // 0: geminga.v1.OpenConsume.route:type_name -> geminga.v1.Route
+	47, // 0: geminga.v1.OpenConsume.route:type_name -> geminga.v1.Route
 	1,  // 1: geminga.v1.OpenConsume.create_at:type_name -> geminga.v1.SubscriptionStart
-	44, // 2: geminga.v1.OpenConsume.settings:type_name -> geminga.v1.SubscriptionSettings
+	48, // 2: geminga.v1.OpenConsume.settings:type_name -> geminga.v1.SubscriptionSettings
 	5,  // 3: geminga.v1.OpenConsume.claims:type_name -> geminga.v1.Claim
 	6,  // 4: geminga.v1.OpenConsume.reader:type_name -> geminga.v1.ReadFrom
 	0,  // 5: geminga.v1.OpenConsume.home:type_name -> geminga.v1.Home
-	45, // 6: geminga.v1.OpenConsume.whole_batches:type_name -> geminga.v1.PayloadFormat
-	15, // 7: geminga.v1.Claim.ranges:type_name -> geminga.v1.OffsetRange
-	1,  // 8: geminga.v1.ReadFrom.at:type_name -> geminga.v1.SubscriptionStart
-	9,  // 9: geminga.v1.Settle.accept:type_name -> geminga.v1.Accept
-	10, // 10: geminga.v1.Settle.accept_up_to:type_name -> geminga.v1.AcceptUpTo
-	11, // 11: geminga.v1.Settle.release:type_name -> geminga.v1.Release
-	12, // 12: geminga.v1.Settle.reject:type_name -> geminga.v1.Reject
-	13, // 13: geminga.v1.Settle.extend:type_name -> geminga.v1.Extend
-	14, // 14: geminga.v1.Settle.started:type_name -> geminga.v1.Started
-	15, // 15: geminga.v1.Accept.ranges:type_name -> geminga.v1.OffsetRange
-	15, // 16: geminga.v1.Release.ranges:type_name -> geminga.v1.OffsetRange
-	15, // 17: geminga.v1.Reject.ranges:type_name -> geminga.v1.OffsetRange
-	15, // 18: geminga.v1.Extend.ranges:type_name -> geminga.v1.OffsetRange
-	15, // 19: geminga.v1.Started.ranges:type_name -> geminga.v1.OffsetRange
-	3,  // 20: geminga.v1.ConsumeFrame.open:type_name -> geminga.v1.OpenConsume
-	7,  // 21: geminga.v1.ConsumeFrame.credit:type_name -> geminga.v1.Credit
-	8,  // 22: geminga.v1.ConsumeFrame.settle:type_name -> geminga.v1.Settle
-	46, // 23: geminga.v1.ConsumeFrame.ping:type_name -> geminga.v1.Ping
-	18, // 24: geminga.v1.ConsumeFrame.leave:type_name -> geminga.v1.Leave
-	17, // 25: geminga.v1.ConsumeFrame.flush:type_name -> geminga.v1.Flush
-	44, // 26: geminga.v1.ConsumeOpened.settings:type_name -> geminga.v1.SubscriptionSettings
-	5,  // 27: geminga.v1.ConsumeOpened.granted:type_name -> geminga.v1.Claim
-	15, // 28: geminga.v1.Revoked.ranges:type_name -> geminga.v1.OffsetRange
-	45, // 29: geminga.v1.Delivery.format:type_name -> geminga.v1.PayloadFormat
-	47, // 30: geminga.v1.Delivery.codec:type_name -> geminga.v1.Codec
-	15, // 31: geminga.v1.Delivery.deliver:type_name -> geminga.v1.OffsetRange
-	19, // 32: geminga.v1.ConsumeReply.opened:type_name -> geminga.v1.ConsumeOpened
-	22, // 33: geminga.v1.ConsumeReply.delivery:type_name -> geminga.v1.Delivery
-	23, // 34: geminga.v1.ConsumeReply.settled:type_name -> geminga.v1.Settled
-	24, // 35: geminga.v1.ConsumeReply.settle_refused:type_name -> geminga.v1.SettleRefused
-	48, // 36: geminga.v1.ConsumeReply.go_away:type_name -> geminga.v1.GoAway
-	46, // 37: geminga.v1.ConsumeReply.pong:type_name -> geminga.v1.Ping
-	20, // 38: geminga.v1.ConsumeReply.assigned:type_name -> geminga.v1.Assigned
-	21, // 39: geminga.v1.ConsumeReply.revoked:type_name -> geminga.v1.Revoked
-	25, // 40: geminga.v1.ConsumeReply.reader_at:type_name -> geminga.v1.ReaderAt
-	4,  // 41: geminga.v1.ConsumeReply.roam:type_name -> geminga.v1.Roam
-	8,  // 42: geminga.v1.SettleRequest.settle:type_name -> geminga.v1.Settle
-	23, // 43: geminga.v1.SettleResponse.settled:type_name -> geminga.v1.Settled
-	22, // 44: geminga.v1.PullResponse.deliveries:type_name -> geminga.v1.Delivery
-	6,  // 45: geminga.v1.SeekRequest.to:type_name -> geminga.v1.ReadFrom
-	42, // 46: geminga.v1.SeekResponse.segments:type_name -> geminga.v1.SeekResponse.Place
-	6,  // 47: geminga.v1.PeekRequest.from:type_name -> geminga.v1.ReadFrom
-	45, // 48: geminga.v1.PeekRequest.stored_format:type_name -> geminga.v1.PayloadFormat
-	34, // 49: geminga.v1.PeekRequest.locate:type_name -> geminga.v1.Locate
-	22, // 50: geminga.v1.PeekResponse.deliveries:type_name -> geminga.v1.Delivery
-	35, // 51: geminga.v1.PeekResponse.located:type_name -> geminga.v1.Located
-	39, // 52: geminga.v1.ExplainResponse.segments:type_name -> geminga.v1.SegmentExplained
-	40, // 53: geminga.v1.SegmentExplained.held:type_name -> geminga.v1.Held
-	41, // 54: geminga.v1.SegmentExplained.consumers:type_name -> geminga.v1.ConsumerState
-	44, // 55: geminga.v1.SegmentExplained.settings:type_name -> geminga.v1.SubscriptionSettings
-	2,  // 56: geminga.v1.Held.by:type_name -> geminga.v1.HeldBy
-	16, // 57: geminga.v1.Subscriber.Consume:input_type -> geminga.v1.ConsumeFrame
-	27, // 58: geminga.v1.Subscriber.Settle:input_type -> geminga.v1.SettleRequest
-	29, // 59: geminga.v1.Subscriber.Pull:input_type -> geminga.v1.PullRequest
-	31, // 60: geminga.v1.Subscriber.Seek:input_type -> geminga.v1.SeekRequest
-	37, // 61: geminga.v1.Subscriber.Explain:input_type -> geminga.v1.ExplainRequest
-	33, // 62: geminga.v1.Subscriber.Peek:input_type -> geminga.v1.PeekRequest
-	26, // 63: geminga.v1.Subscriber.Consume:output_type -> geminga.v1.ConsumeReply
-	28, // 64: geminga.v1.Subscriber.Settle:output_type -> geminga.v1.SettleResponse
-	30, // 65: geminga.v1.Subscriber.Pull:output_type -> geminga.v1.PullResponse
-	32, // 66: geminga.v1.Subscriber.Seek:output_type -> geminga.v1.SeekResponse
-	38, // 67: geminga.v1.Subscriber.Explain:output_type -> geminga.v1.ExplainResponse
-	36, // 68: geminga.v1.Subscriber.Peek:output_type -> geminga.v1.PeekResponse
-	63, // [63:69] is the sub-list for method output_type
-	57, // [57:63] is the sub-list for method input_type
-	57, // [57:57] is the sub-list for extension type_name
-	57, // [57:57] is the sub-list for extension extendee
-	0,  // [0:57] is the sub-list for field type_name
+	49, // 6: geminga.v1.OpenConsume.whole_batches:type_name -> geminga.v1.PayloadFormat
+	50, // 7: geminga.v1.OpenConsume.queue:type_name -> geminga.v1.QueueSettings
+	15, // 8: geminga.v1.Claim.ranges:type_name -> geminga.v1.OffsetRange
+	1,  // 9: geminga.v1.ReadFrom.at:type_name -> geminga.v1.SubscriptionStart
+	9,  // 10: geminga.v1.Settle.accept:type_name -> geminga.v1.Accept
+	10, // 11: geminga.v1.Settle.accept_up_to:type_name -> geminga.v1.AcceptUpTo
+	11, // 12: geminga.v1.Settle.release:type_name -> geminga.v1.Release
+	12, // 13: geminga.v1.Settle.reject:type_name -> geminga.v1.Reject
+	13, // 14: geminga.v1.Settle.extend:type_name -> geminga.v1.Extend
+	14, // 15: geminga.v1.Settle.started:type_name -> geminga.v1.Started
+	15, // 16: geminga.v1.Accept.ranges:type_name -> geminga.v1.OffsetRange
+	15, // 17: geminga.v1.Release.ranges:type_name -> geminga.v1.OffsetRange
+	15, // 18: geminga.v1.Reject.ranges:type_name -> geminga.v1.OffsetRange
+	15, // 19: geminga.v1.Extend.ranges:type_name -> geminga.v1.OffsetRange
+	15, // 20: geminga.v1.Started.ranges:type_name -> geminga.v1.OffsetRange
+	3,  // 21: geminga.v1.ConsumeFrame.open:type_name -> geminga.v1.OpenConsume
+	7,  // 22: geminga.v1.ConsumeFrame.credit:type_name -> geminga.v1.Credit
+	8,  // 23: geminga.v1.ConsumeFrame.settle:type_name -> geminga.v1.Settle
+	51, // 24: geminga.v1.ConsumeFrame.ping:type_name -> geminga.v1.Ping
+	22, // 25: geminga.v1.ConsumeFrame.leave:type_name -> geminga.v1.Leave
+	17, // 26: geminga.v1.ConsumeFrame.flush:type_name -> geminga.v1.Flush
+	18, // 27: geminga.v1.ConsumeFrame.stop:type_name -> geminga.v1.Stop
+	20, // 28: geminga.v1.ConsumeFrame.take:type_name -> geminga.v1.Take
+	48, // 29: geminga.v1.ConsumeOpened.settings:type_name -> geminga.v1.SubscriptionSettings
+	5,  // 30: geminga.v1.ConsumeOpened.granted:type_name -> geminga.v1.Claim
+	50, // 31: geminga.v1.ConsumeOpened.queue:type_name -> geminga.v1.QueueSettings
+	15, // 32: geminga.v1.Revoked.ranges:type_name -> geminga.v1.OffsetRange
+	49, // 33: geminga.v1.Delivery.format:type_name -> geminga.v1.PayloadFormat
+	52, // 34: geminga.v1.Delivery.codec:type_name -> geminga.v1.Codec
+	15, // 35: geminga.v1.Delivery.deliver:type_name -> geminga.v1.OffsetRange
+	23, // 36: geminga.v1.ConsumeReply.opened:type_name -> geminga.v1.ConsumeOpened
+	26, // 37: geminga.v1.ConsumeReply.delivery:type_name -> geminga.v1.Delivery
+	27, // 38: geminga.v1.ConsumeReply.settled:type_name -> geminga.v1.Settled
+	28, // 39: geminga.v1.ConsumeReply.settle_refused:type_name -> geminga.v1.SettleRefused
+	53, // 40: geminga.v1.ConsumeReply.go_away:type_name -> geminga.v1.GoAway
+	51, // 41: geminga.v1.ConsumeReply.pong:type_name -> geminga.v1.Ping
+	24, // 42: geminga.v1.ConsumeReply.assigned:type_name -> geminga.v1.Assigned
+	25, // 43: geminga.v1.ConsumeReply.revoked:type_name -> geminga.v1.Revoked
+	29, // 44: geminga.v1.ConsumeReply.reader_at:type_name -> geminga.v1.ReaderAt
+	4,  // 45: geminga.v1.ConsumeReply.roam:type_name -> geminga.v1.Roam
+	19, // 46: geminga.v1.ConsumeReply.stopped:type_name -> geminga.v1.Stopped
+	21, // 47: geminga.v1.ConsumeReply.taken:type_name -> geminga.v1.Taken
+	8,  // 48: geminga.v1.SettleRequest.settle:type_name -> geminga.v1.Settle
+	27, // 49: geminga.v1.SettleResponse.settled:type_name -> geminga.v1.Settled
+	26, // 50: geminga.v1.PullResponse.deliveries:type_name -> geminga.v1.Delivery
+	6,  // 51: geminga.v1.SeekRequest.to:type_name -> geminga.v1.ReadFrom
+	46, // 52: geminga.v1.SeekResponse.segments:type_name -> geminga.v1.SeekResponse.Place
+	6,  // 53: geminga.v1.PeekRequest.from:type_name -> geminga.v1.ReadFrom
+	49, // 54: geminga.v1.PeekRequest.stored_format:type_name -> geminga.v1.PayloadFormat
+	38, // 55: geminga.v1.PeekRequest.locate:type_name -> geminga.v1.Locate
+	26, // 56: geminga.v1.PeekResponse.deliveries:type_name -> geminga.v1.Delivery
+	39, // 57: geminga.v1.PeekResponse.located:type_name -> geminga.v1.Located
+	43, // 58: geminga.v1.ExplainResponse.segments:type_name -> geminga.v1.SegmentExplained
+	44, // 59: geminga.v1.SegmentExplained.held:type_name -> geminga.v1.Held
+	45, // 60: geminga.v1.SegmentExplained.consumers:type_name -> geminga.v1.ConsumerState
+	48, // 61: geminga.v1.SegmentExplained.settings:type_name -> geminga.v1.SubscriptionSettings
+	50, // 62: geminga.v1.SegmentExplained.queue:type_name -> geminga.v1.QueueSettings
+	2,  // 63: geminga.v1.Held.by:type_name -> geminga.v1.HeldBy
+	16, // 64: geminga.v1.Subscriber.Consume:input_type -> geminga.v1.ConsumeFrame
+	31, // 65: geminga.v1.Subscriber.Settle:input_type -> geminga.v1.SettleRequest
+	33, // 66: geminga.v1.Subscriber.Pull:input_type -> geminga.v1.PullRequest
+	35, // 67: geminga.v1.Subscriber.Seek:input_type -> geminga.v1.SeekRequest
+	41, // 68: geminga.v1.Subscriber.Explain:input_type -> geminga.v1.ExplainRequest
+	37, // 69: geminga.v1.Subscriber.Peek:input_type -> geminga.v1.PeekRequest
+	30, // 70: geminga.v1.Subscriber.Consume:output_type -> geminga.v1.ConsumeReply
+	32, // 71: geminga.v1.Subscriber.Settle:output_type -> geminga.v1.SettleResponse
+	34, // 72: geminga.v1.Subscriber.Pull:output_type -> geminga.v1.PullResponse
+	36, // 73: geminga.v1.Subscriber.Seek:output_type -> geminga.v1.SeekResponse
+	42, // 74: geminga.v1.Subscriber.Explain:output_type -> geminga.v1.ExplainResponse
+	40, // 75: geminga.v1.Subscriber.Peek:output_type -> geminga.v1.PeekResponse
+	70, // [70:76] is the sub-list for method output_type
+	64, // [64:70] is the sub-list for method input_type
+	64, // [64:64] is the sub-list for extension type_name
+	64, // [64:64] is the sub-list for extension extendee
+	0,  // [0:64] is the sub-list for field type_name
 }
 
 func init() { file_geminga_v1_subscriber_proto_init() }
@@ -3925,8 +4326,10 @@ func file_geminga_v1_subscriber_proto_init() {
 		(*ConsumeFrame_Ping)(nil),
 		(*ConsumeFrame_Leave)(nil),
 		(*ConsumeFrame_Flush)(nil),
+		(*ConsumeFrame_Stop)(nil),
+		(*ConsumeFrame_Take)(nil),
 	}
-	file_geminga_v1_subscriber_proto_msgTypes[23].OneofWrappers = []any{
+	file_geminga_v1_subscriber_proto_msgTypes[27].OneofWrappers = []any{
 		(*ConsumeReply_Opened)(nil),
 		(*ConsumeReply_Delivery)(nil),
 		(*ConsumeReply_Settled)(nil),
@@ -3937,19 +4340,21 @@ func file_geminga_v1_subscriber_proto_init() {
 		(*ConsumeReply_Revoked)(nil),
 		(*ConsumeReply_ReaderAt)(nil),
 		(*ConsumeReply_Roam)(nil),
+		(*ConsumeReply_Stopped)(nil),
+		(*ConsumeReply_Taken)(nil),
 	}
-	file_geminga_v1_subscriber_proto_msgTypes[26].OneofWrappers = []any{}
-	file_geminga_v1_subscriber_proto_msgTypes[28].OneofWrappers = []any{}
-	file_geminga_v1_subscriber_proto_msgTypes[33].OneofWrappers = []any{}
-	file_geminga_v1_subscriber_proto_msgTypes[34].OneofWrappers = []any{}
-	file_geminga_v1_subscriber_proto_msgTypes[36].OneofWrappers = []any{}
+	file_geminga_v1_subscriber_proto_msgTypes[30].OneofWrappers = []any{}
+	file_geminga_v1_subscriber_proto_msgTypes[32].OneofWrappers = []any{}
+	file_geminga_v1_subscriber_proto_msgTypes[37].OneofWrappers = []any{}
+	file_geminga_v1_subscriber_proto_msgTypes[38].OneofWrappers = []any{}
+	file_geminga_v1_subscriber_proto_msgTypes[40].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_geminga_v1_subscriber_proto_rawDesc), len(file_geminga_v1_subscriber_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   40,
+			NumMessages:   44,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

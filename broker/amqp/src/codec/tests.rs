@@ -141,7 +141,7 @@ proptest! {
     fn a_content_header_has_the_properties_of_an_independent_codec(seed: u64) {
         let ours = properties(&Random::from_seed(seed));
         let frame = header_frame(&ours);
-        let AMQPFrame::Header(7, theirs) = read_by_other(&frame) else { panic!("no header") };
+        let AMQPFrame::Header(7, _, theirs) = read_by_other(&frame) else { panic!("no header") };
         prop_assert_eq!((theirs.body_size, *theirs.properties.priority()), (1 << 20, ours.priority));
         let kind = theirs.properties.kind().as_ref().map(|kind| kind.as_str().as_bytes());
         prop_assert_eq!(kind, ours.kind.as_deref());

@@ -28,7 +28,7 @@ export function VirtualHost({ namespace, part }: { namespace: string; part?: str
   }
   const commands = () => ({
     'List them': command('amqp ls', [kind], { namespace }),
-    "Import RabbitMQ's definitions": command('amqp import', ['FILE'], { namespace }),
+    "Import RabbitMQ's definitions": command('amqp import', ['definitions.json'], { namespace }),
   });
   return (
     <Page

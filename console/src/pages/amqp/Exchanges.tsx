@@ -22,7 +22,11 @@ export function Exchanges({ namespace, mayDelete }: { namespace: string; mayDele
               { title: 'Type', cell: (x) => x.type },
               { title: 'Flags', look: 'minor', cell: flags },
               { title: 'Arguments', look: 'least words', cell: (x) => <Arguments of={x.arguments} /> },
-              exchanges.some((x) => x.policy) && { title: 'Policy', look: 'least words', cell: (x) => <Arguments of={x.policy} /> },
+              exchanges.some((x) => x.policy) && {
+                title: 'Policy',
+                look: 'least words',
+                cell: (x) => <Arguments of={x.policy} />,
+              },
               {
                 title: 'Bindings',
                 look: 'number',
@@ -54,7 +58,12 @@ function Delete({ namespace, name }: { namespace: string; name: string }) {
 export function AddExchange({ namespace }: { namespace: string }) {
   async function run(form: Form) {
     const name = form.text('name');
-    await post(amqpPath(namespace, 'exchanges'), { name, type: form.text('type'), durable: true, arguments: form.text('arguments') });
+    await post(amqpPath(namespace, 'exchanges'), {
+      name,
+      type: form.text('type'),
+      durable: true,
+      arguments: form.text('arguments'),
+    });
     return `Declared the exchange ${name}.`;
   }
   return (

@@ -6,7 +6,11 @@ import type { Exchange, Queue } from './api';
 export const Arguments = ({ of }: { of: string }) => (of && of !== '{}' ? <code>{of}</code> : null);
 
 export const flags = (of: Exchange | Queue) =>
-  [of.durable && 'durable', of.auto_delete && 'auto-delete', 'internal' in of ? of.internal && 'internal' : of.exclusive && 'exclusive']
+  [
+    of.durable && 'durable',
+    of.auto_delete && 'auto-delete',
+    'internal' in of ? of.internal && 'internal' : of.exclusive && 'exclusive',
+  ]
     .filter(Boolean)
     .join(', ');
 

@@ -35,7 +35,11 @@ export function SettingsFields({ sub }: { sub?: Subscription }) {
       </Field>
       <div class="fields">
         <Field label="Attempts" hint="After that, a message goes to the dead-letter queue." wide>
-          <input name="attempts" placeholder="no limit" defaultValue={writeOptional(settings?.retry?.attempts_max || null, 'count')} />
+          <input
+            name="attempts"
+            placeholder="no limit"
+            defaultValue={writeOptional(settings?.retry?.attempts_max || null, 'count')}
+          />
         </Field>
         <Field label="Backoff" hint="Such as 1s; doubled each time." wide>
           <input name="backoff" placeholder="none" defaultValue={time(settings?.retry?.backoff_ms)} />
@@ -45,7 +49,11 @@ export function SettingsFields({ sub }: { sub?: Subscription }) {
         </Field>
         {mayBe('SHARED') && (
           <Field label="Highest priority" hint="Up to 31; for shared subscriptions." wide>
-            <input name="priority_max" placeholder="no priorities" defaultValue={writeOptional(queue?.priority_max || null, 'count')} />
+            <input
+              name="priority_max"
+              placeholder="no priorities"
+              defaultValue={writeOptional(queue?.priority_max || null, 'count')}
+            />
           </Field>
         )}
         <Field label="TTL" hint="Such as 10m; older messages expire." wide>
@@ -57,14 +65,21 @@ export function SettingsFields({ sub }: { sub?: Subscription }) {
           </select>
         </Field>
         <Field label="Maximum messages" hint="Waiting in each segment." wide>
-          <input name="backlog_max_messages" placeholder="no limit" defaultValue={writeOptional(queue?.backlog_max_messages, 'count')} />
+          <input
+            name="backlog_max_messages"
+            placeholder="no limit"
+            defaultValue={writeOptional(queue?.backlog_max_messages, 'count')}
+          />
         </Field>
         <Field label="Maximum bytes" hint="Such as 100MiB." wide>
           <input name="backlog_max_bytes" placeholder="no limit" defaultValue={writeOptional(queue?.backlog_max_bytes, 'size')} />
         </Field>
         <Field label="When full" hint="A refusal affects all subscriptions of the topic." wide>
           <select name="overflow">
-            {options({ UNSPECIFIED: 'remove the oldest', REJECT: 'refuse producers' }, rejectsWhenFull(queue) ? 'REJECT' : undefined)}
+            {options(
+              { UNSPECIFIED: 'remove the oldest', REJECT: 'refuse producers' },
+              rejectsWhenFull(queue) ? 'REJECT' : undefined,
+            )}
           </select>
         </Field>
         <Field label="Delete when idle for" hint="Such as 1h without a consumer." wide>

@@ -129,7 +129,11 @@ function HeldUp({ topic, segments, reads }: { topic: string; segments: Explained
           { title: 'Next offset', look: 'number least', cell: (s) => s.next_offset },
           segments.some((s) => s.filtered) && { title: 'Filtered out', look: 'number minor', cell: (s) => count(s.filtered) },
           segments.some((s) => s.expired) && { title: 'Expired', look: 'number minor', cell: (s) => count(s.expired) },
-          segments.some((s) => s.overflowed) && { title: 'Over the limit', look: 'number minor', cell: (s) => count(s.overflowed) },
+          segments.some((s) => s.overflowed) && {
+            title: 'Over the limit',
+            look: 'number minor',
+            cell: (s) => count(s.overflowed),
+          },
           { title: 'Backlog', look: 'number', cell: (s) => count(backlog(s)) },
         ]}
       />

@@ -58,6 +58,18 @@ class SchemaValidation(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     SCHEMA_VALIDATION_UNSPECIFIED: _ClassVar[SchemaValidation]
     SCHEMA_VALIDATION_ID: _ClassVar[SchemaValidation]
     SCHEMA_VALIDATION_PAYLOAD: _ClassVar[SchemaValidation]
+
+class ExpiredAction(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    EXPIRED_ACTION_UNSPECIFIED: _ClassVar[ExpiredAction]
+    EXPIRED_ACTION_DROP: _ClassVar[ExpiredAction]
+    EXPIRED_ACTION_DEAD_LETTER: _ClassVar[ExpiredAction]
+
+class Overflow(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    OVERFLOW_UNSPECIFIED: _ClassVar[Overflow]
+    OVERFLOW_DROP_OLDEST: _ClassVar[Overflow]
+    OVERFLOW_REJECT: _ClassVar[Overflow]
 PAYLOAD_FORMAT_UNSPECIFIED: PayloadFormat
 PAYLOAD_FORMAT_NATIVE: PayloadFormat
 PAYLOAD_FORMAT_KAFKA_V2: PayloadFormat
@@ -87,6 +99,12 @@ BACKLOG_ACTION_EVICT_OLDEST: BacklogAction
 SCHEMA_VALIDATION_UNSPECIFIED: SchemaValidation
 SCHEMA_VALIDATION_ID: SchemaValidation
 SCHEMA_VALIDATION_PAYLOAD: SchemaValidation
+EXPIRED_ACTION_UNSPECIFIED: ExpiredAction
+EXPIRED_ACTION_DROP: ExpiredAction
+EXPIRED_ACTION_DEAD_LETTER: ExpiredAction
+OVERFLOW_UNSPECIFIED: Overflow
+OVERFLOW_DROP_OLDEST: Overflow
+OVERFLOW_REJECT: Overflow
 
 class MessageId(_message.Message):
     __slots__ = ("segment", "offset")
@@ -132,16 +150,20 @@ class RecordBatch(_message.Message):
     def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ...) -> None: ...
 
 class RecordIndex(_message.Message):
-    __slots__ = ("key_hash", "has_key", "deliver_at_ms", "value_schema_id")
+    __slots__ = ("key_hash", "has_key", "deliver_at_ms", "value_schema_id", "priority", "ttl_ms")
     KEY_HASH_FIELD_NUMBER: _ClassVar[int]
     HAS_KEY_FIELD_NUMBER: _ClassVar[int]
     DELIVER_AT_MS_FIELD_NUMBER: _ClassVar[int]
     VALUE_SCHEMA_ID_FIELD_NUMBER: _ClassVar[int]
+    PRIORITY_FIELD_NUMBER: _ClassVar[int]
+    TTL_MS_FIELD_NUMBER: _ClassVar[int]
     key_hash: _containers.RepeatedScalarFieldContainer[int]
     has_key: _containers.RepeatedScalarFieldContainer[bool]
     deliver_at_ms: _containers.RepeatedScalarFieldContainer[int]
     value_schema_id: bytes
-    def __init__(self, key_hash: _Optional[_Iterable[int]] = ..., has_key: _Optional[_Iterable[bool]] = ..., deliver_at_ms: _Optional[_Iterable[int]] = ..., value_schema_id: _Optional[bytes] = ...) -> None: ...
+    priority: _containers.RepeatedScalarFieldContainer[int]
+    ttl_ms: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, key_hash: _Optional[_Iterable[int]] = ..., has_key: _Optional[_Iterable[bool]] = ..., deliver_at_ms: _Optional[_Iterable[int]] = ..., value_schema_id: _Optional[bytes] = ..., priority: _Optional[_Iterable[int]] = ..., ttl_ms: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class OwnerHint(_message.Message):
     __slots__ = ("segment", "address", "layout_epoch")
@@ -208,6 +230,28 @@ class SubscriptionSettings(_message.Message):
     retry: RetryPolicy
     lease_ms: int
     def __init__(self, type: _Optional[_Union[SubscriptionType, str]] = ..., retry: _Optional[_Union[RetryPolicy, _Mapping]] = ..., lease_ms: _Optional[int] = ...) -> None: ...
+
+class QueueSettings(_message.Message):
+    __slots__ = ("filter", "priority_max", "ttl_ms", "expired", "backlog_max_messages", "backlog_max_bytes", "overflow", "expires_ms", "keeps_active")
+    FILTER_FIELD_NUMBER: _ClassVar[int]
+    PRIORITY_MAX_FIELD_NUMBER: _ClassVar[int]
+    TTL_MS_FIELD_NUMBER: _ClassVar[int]
+    EXPIRED_FIELD_NUMBER: _ClassVar[int]
+    BACKLOG_MAX_MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    BACKLOG_MAX_BYTES_FIELD_NUMBER: _ClassVar[int]
+    OVERFLOW_FIELD_NUMBER: _ClassVar[int]
+    EXPIRES_MS_FIELD_NUMBER: _ClassVar[int]
+    KEEPS_ACTIVE_FIELD_NUMBER: _ClassVar[int]
+    filter: str
+    priority_max: int
+    ttl_ms: int
+    expired: ExpiredAction
+    backlog_max_messages: int
+    backlog_max_bytes: int
+    overflow: Overflow
+    expires_ms: int
+    keeps_active: bool
+    def __init__(self, filter: _Optional[str] = ..., priority_max: _Optional[int] = ..., ttl_ms: _Optional[int] = ..., expired: _Optional[_Union[ExpiredAction, str]] = ..., backlog_max_messages: _Optional[int] = ..., backlog_max_bytes: _Optional[int] = ..., overflow: _Optional[_Union[Overflow, str]] = ..., expires_ms: _Optional[int] = ..., keeps_active: bool = ...) -> None: ...
 
 class Policies(_message.Message):
     __slots__ = ("offload_after_ms", "offload_above_bytes", "delete_lag_ms", "retention_ms", "retention_bytes", "ttl_ms", "backlog_quota_bytes", "backlog_quota_ms", "backlog_action", "publish_messages_per_s", "publish_bytes_per_s", "deliver_messages_per_s", "deliver_bytes_per_s", "producers_max", "consumers_max", "subscriptions_max", "topics_max", "compact_after_bytes", "transaction_timeout_ms_max", "transactions_max", "schema_validation", "deduplication")

@@ -7,7 +7,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Message(_message.Message):
-    __slots__ = ("key", "value", "headers", "event_time_ms", "deliver_at_ms", "other_headers")
+    __slots__ = ("key", "value", "headers", "event_time_ms", "deliver_at_ms", "other_headers", "priority", "ttl_ms")
     class HeadersEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -21,13 +21,17 @@ class Message(_message.Message):
     EVENT_TIME_MS_FIELD_NUMBER: _ClassVar[int]
     DELIVER_AT_MS_FIELD_NUMBER: _ClassVar[int]
     OTHER_HEADERS_FIELD_NUMBER: _ClassVar[int]
+    PRIORITY_FIELD_NUMBER: _ClassVar[int]
+    TTL_MS_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     value: bytes
     headers: _containers.ScalarMap[str, str]
     event_time_ms: int
     deliver_at_ms: int
     other_headers: _containers.RepeatedCompositeFieldContainer[_common_pb2.Header]
-    def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., headers: _Optional[_Mapping[str, str]] = ..., event_time_ms: _Optional[int] = ..., deliver_at_ms: _Optional[int] = ..., other_headers: _Optional[_Iterable[_Union[_common_pb2.Header, _Mapping]]] = ...) -> None: ...
+    priority: int
+    ttl_ms: int
+    def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., headers: _Optional[_Mapping[str, str]] = ..., event_time_ms: _Optional[int] = ..., deliver_at_ms: _Optional[int] = ..., other_headers: _Optional[_Iterable[_Union[_common_pb2.Header, _Mapping]]] = ..., priority: _Optional[int] = ..., ttl_ms: _Optional[int] = ...) -> None: ...
 
 class SendRequest(_message.Message):
     __slots__ = ("topic", "messages", "producer_name", "first_sequence", "segment", "txn")
@@ -79,6 +83,22 @@ class Sent(_message.Message):
     level: _common_pb2.DurabilityLevel
     details: _containers.ScalarMap[str, str]
     def __init__(self, reason: _Optional[str] = ..., message: _Optional[str] = ..., retry_safe: bool = ..., retry_after_ms: _Optional[int] = ..., segment: _Optional[int] = ..., offset: _Optional[int] = ..., duplicate: bool = ..., level: _Optional[_Union[_common_pb2.DurabilityLevel, str]] = ..., details: _Optional[_Mapping[str, str]] = ...) -> None: ...
+
+class RequestCall(_message.Message):
+    __slots__ = ("topic", "message", "timeout_ms")
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    topic: str
+    message: Message
+    timeout_ms: int
+    def __init__(self, topic: _Optional[str] = ..., message: _Optional[_Union[Message, _Mapping]] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
+
+class RequestReply(_message.Message):
+    __slots__ = ("message",)
+    MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    message: Message
+    def __init__(self, message: _Optional[_Union[Message, _Mapping]] = ...) -> None: ...
 
 class ReceiveRequest(_message.Message):
     __slots__ = ("topic", "subscription", "messages_max", "wait_ms", "lease_ms", "consumer_name")

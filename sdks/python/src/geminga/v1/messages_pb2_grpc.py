@@ -50,6 +50,11 @@ class MessagesStub(object):
                 request_serializer=geminga_dot_v1_dot_messages__pb2.DoneRequest.SerializeToString,
                 response_deserializer=geminga_dot_v1_dot_messages__pb2.DoneResponse.FromString,
                 _registered_method=True)
+        self.Request = channel.unary_unary(
+                '/geminga.v1.Messages/Request',
+                request_serializer=geminga_dot_v1_dot_messages__pb2.RequestCall.SerializeToString,
+                response_deserializer=geminga_dot_v1_dot_messages__pb2.RequestReply.FromString,
+                _registered_method=True)
 
 
 class MessagesServicer(object):
@@ -78,6 +83,14 @@ class MessagesServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Request(self, request, context):
+        """Stores a message with the address of an inbox in its header `reply-to`, and returns the first message that is sent there. A
+        consumer replies with `Send`, with that address as the topic. Since feature level 14.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_MessagesServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -95,6 +108,11 @@ def add_MessagesServicer_to_server(servicer, server):
                     servicer.Done,
                     request_deserializer=geminga_dot_v1_dot_messages__pb2.DoneRequest.FromString,
                     response_serializer=geminga_dot_v1_dot_messages__pb2.DoneResponse.SerializeToString,
+            ),
+            'Request': grpc.unary_unary_rpc_method_handler(
+                    servicer.Request,
+                    request_deserializer=geminga_dot_v1_dot_messages__pb2.RequestCall.FromString,
+                    response_serializer=geminga_dot_v1_dot_messages__pb2.RequestReply.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -179,6 +197,33 @@ class Messages(object):
             '/geminga.v1.Messages/Done',
             geminga_dot_v1_dot_messages__pb2.DoneRequest.SerializeToString,
             geminga_dot_v1_dot_messages__pb2.DoneResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Request(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/geminga.v1.Messages/Request',
+            geminga_dot_v1_dot_messages__pb2.RequestCall.SerializeToString,
+            geminga_dot_v1_dot_messages__pb2.RequestReply.FromString,
             options,
             channel_credentials,
             insecure,

@@ -39,6 +39,8 @@ class HeldBy(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     HELD_BY_ORDER: _ClassVar[HeldBy]
     HELD_BY_OPEN_TRANSACTION: _ClassVar[HeldBy]
     HELD_BY_PENDING_ACK: _ClassVar[HeldBy]
+    HELD_BY_NOT_SCOUTED: _ClassVar[HeldBy]
+    HELD_BY_SCOUT_LIMIT: _ClassVar[HeldBy]
 HOME_UNSPECIFIED: Home
 HOME_READY_TO_ROAM: Home
 HOME_STAYED: Home
@@ -62,9 +64,11 @@ HELD_BY_RATE_LIMIT: HeldBy
 HELD_BY_ORDER: HeldBy
 HELD_BY_OPEN_TRANSACTION: HeldBy
 HELD_BY_PENDING_ACK: HeldBy
+HELD_BY_NOT_SCOUTED: HeldBy
+HELD_BY_SCOUT_LIMIT: HeldBy
 
 class OpenConsume(_message.Message):
-    __slots__ = ("topic", "segment", "layout_epoch", "subscription", "consumer_name", "route", "create_at", "settings", "claims", "reader", "compacted", "heartbeat_ms", "resumes", "feature_level", "home", "reports_starts", "whole_batches", "priority", "temporary", "replaces")
+    __slots__ = ("topic", "segment", "layout_epoch", "subscription", "consumer_name", "route", "create_at", "settings", "claims", "reader", "compacted", "heartbeat_ms", "resumes", "feature_level", "home", "reports_starts", "whole_batches", "priority", "temporary", "replaces", "inbox", "filter", "alone", "queue", "stopped", "as_queue")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     SEGMENT_FIELD_NUMBER: _ClassVar[int]
     LAYOUT_EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -85,6 +89,12 @@ class OpenConsume(_message.Message):
     PRIORITY_FIELD_NUMBER: _ClassVar[int]
     TEMPORARY_FIELD_NUMBER: _ClassVar[int]
     REPLACES_FIELD_NUMBER: _ClassVar[int]
+    INBOX_FIELD_NUMBER: _ClassVar[int]
+    FILTER_FIELD_NUMBER: _ClassVar[int]
+    ALONE_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
+    STOPPED_FIELD_NUMBER: _ClassVar[int]
+    AS_QUEUE_FIELD_NUMBER: _ClassVar[int]
     topic: str
     segment: int
     layout_epoch: int
@@ -105,7 +115,13 @@ class OpenConsume(_message.Message):
     priority: int
     temporary: bool
     replaces: int
-    def __init__(self, topic: _Optional[str] = ..., segment: _Optional[int] = ..., layout_epoch: _Optional[int] = ..., subscription: _Optional[str] = ..., consumer_name: _Optional[str] = ..., route: _Optional[_Union[_common_pb2.Route, str]] = ..., create_at: _Optional[_Union[SubscriptionStart, str]] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ..., claims: _Optional[_Iterable[_Union[Claim, _Mapping]]] = ..., reader: _Optional[_Union[ReadFrom, _Mapping]] = ..., compacted: bool = ..., heartbeat_ms: _Optional[int] = ..., resumes: bool = ..., feature_level: _Optional[int] = ..., home: _Optional[_Union[Home, str]] = ..., reports_starts: bool = ..., whole_batches: _Optional[_Union[_common_pb2.PayloadFormat, str]] = ..., priority: _Optional[int] = ..., temporary: bool = ..., replaces: _Optional[int] = ...) -> None: ...
+    inbox: bool
+    filter: str
+    alone: bool
+    queue: _common_pb2.QueueSettings
+    stopped: bool
+    as_queue: bool
+    def __init__(self, topic: _Optional[str] = ..., segment: _Optional[int] = ..., layout_epoch: _Optional[int] = ..., subscription: _Optional[str] = ..., consumer_name: _Optional[str] = ..., route: _Optional[_Union[_common_pb2.Route, str]] = ..., create_at: _Optional[_Union[SubscriptionStart, str]] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ..., claims: _Optional[_Iterable[_Union[Claim, _Mapping]]] = ..., reader: _Optional[_Union[ReadFrom, _Mapping]] = ..., compacted: bool = ..., heartbeat_ms: _Optional[int] = ..., resumes: bool = ..., feature_level: _Optional[int] = ..., home: _Optional[_Union[Home, str]] = ..., reports_starts: bool = ..., whole_batches: _Optional[_Union[_common_pb2.PayloadFormat, str]] = ..., priority: _Optional[int] = ..., temporary: bool = ..., replaces: _Optional[int] = ..., inbox: bool = ..., filter: _Optional[str] = ..., alone: bool = ..., queue: _Optional[_Union[_common_pb2.QueueSettings, _Mapping]] = ..., stopped: bool = ..., as_queue: bool = ...) -> None: ...
 
 class Roam(_message.Message):
     __slots__ = ()
@@ -228,31 +244,53 @@ class OffsetRange(_message.Message):
     def __init__(self, first: _Optional[int] = ..., last: _Optional[int] = ...) -> None: ...
 
 class ConsumeFrame(_message.Message):
-    __slots__ = ("open", "credit", "settle", "ping", "leave", "flush")
+    __slots__ = ("open", "credit", "settle", "ping", "leave", "flush", "stop", "take")
     OPEN_FIELD_NUMBER: _ClassVar[int]
     CREDIT_FIELD_NUMBER: _ClassVar[int]
     SETTLE_FIELD_NUMBER: _ClassVar[int]
     PING_FIELD_NUMBER: _ClassVar[int]
     LEAVE_FIELD_NUMBER: _ClassVar[int]
     FLUSH_FIELD_NUMBER: _ClassVar[int]
+    STOP_FIELD_NUMBER: _ClassVar[int]
+    TAKE_FIELD_NUMBER: _ClassVar[int]
     open: OpenConsume
     credit: Credit
     settle: Settle
     ping: _publisher_pb2.Ping
     leave: Leave
     flush: Flush
-    def __init__(self, open: _Optional[_Union[OpenConsume, _Mapping]] = ..., credit: _Optional[_Union[Credit, _Mapping]] = ..., settle: _Optional[_Union[Settle, _Mapping]] = ..., ping: _Optional[_Union[_publisher_pb2.Ping, _Mapping]] = ..., leave: _Optional[_Union[Leave, _Mapping]] = ..., flush: _Optional[_Union[Flush, _Mapping]] = ...) -> None: ...
+    stop: Stop
+    take: Take
+    def __init__(self, open: _Optional[_Union[OpenConsume, _Mapping]] = ..., credit: _Optional[_Union[Credit, _Mapping]] = ..., settle: _Optional[_Union[Settle, _Mapping]] = ..., ping: _Optional[_Union[_publisher_pb2.Ping, _Mapping]] = ..., leave: _Optional[_Union[Leave, _Mapping]] = ..., flush: _Optional[_Union[Flush, _Mapping]] = ..., stop: _Optional[_Union[Stop, _Mapping]] = ..., take: _Optional[_Union[Take, _Mapping]] = ...) -> None: ...
 
 class Flush(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
+
+class Stop(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class Stopped(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class Take(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class Taken(_message.Message):
+    __slots__ = ("waiting",)
+    WAITING_FIELD_NUMBER: _ClassVar[int]
+    waiting: int
+    def __init__(self, waiting: _Optional[int] = ...) -> None: ...
 
 class Leave(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
 
 class ConsumeOpened(_message.Message):
-    __slots__ = ("mark_delete_next", "layout_epoch", "epoch", "max_outstanding_messages", "settings", "granted", "compacted_to", "feature_level", "stays_home", "instance")
+    __slots__ = ("mark_delete_next", "layout_epoch", "epoch", "max_outstanding_messages", "settings", "granted", "compacted_to", "feature_level", "stays_home", "instance", "inbox", "queue")
     MARK_DELETE_NEXT_FIELD_NUMBER: _ClassVar[int]
     LAYOUT_EPOCH_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -263,6 +301,8 @@ class ConsumeOpened(_message.Message):
     FEATURE_LEVEL_FIELD_NUMBER: _ClassVar[int]
     STAYS_HOME_FIELD_NUMBER: _ClassVar[int]
     INSTANCE_FIELD_NUMBER: _ClassVar[int]
+    INBOX_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
     mark_delete_next: int
     layout_epoch: int
     epoch: int
@@ -273,7 +313,9 @@ class ConsumeOpened(_message.Message):
     feature_level: int
     stays_home: bool
     instance: int
-    def __init__(self, mark_delete_next: _Optional[int] = ..., layout_epoch: _Optional[int] = ..., epoch: _Optional[int] = ..., max_outstanding_messages: _Optional[int] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ..., granted: _Optional[_Iterable[_Union[Claim, _Mapping]]] = ..., compacted_to: _Optional[int] = ..., feature_level: _Optional[int] = ..., stays_home: bool = ..., instance: _Optional[int] = ...) -> None: ...
+    inbox: str
+    queue: _common_pb2.QueueSettings
+    def __init__(self, mark_delete_next: _Optional[int] = ..., layout_epoch: _Optional[int] = ..., epoch: _Optional[int] = ..., max_outstanding_messages: _Optional[int] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ..., granted: _Optional[_Iterable[_Union[Claim, _Mapping]]] = ..., compacted_to: _Optional[int] = ..., feature_level: _Optional[int] = ..., stays_home: bool = ..., instance: _Optional[int] = ..., inbox: _Optional[str] = ..., queue: _Optional[_Union[_common_pb2.QueueSettings, _Mapping]] = ...) -> None: ...
 
 class Assigned(_message.Message):
     __slots__ = ("active", "epoch")
@@ -294,7 +336,7 @@ class Revoked(_message.Message):
     def __init__(self, ranges: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ..., handle: _Optional[bytes] = ..., all: bool = ...) -> None: ...
 
 class Delivery(_message.Message):
-    __slots__ = ("base_offset", "count", "format", "codec", "uncompressed_size", "publish_time_ms", "producer_name", "lo_sequence", "hi_sequence", "deliver", "attempt", "handle", "payload", "traceparent", "lease_ms", "suspect", "isolation_ms")
+    __slots__ = ("base_offset", "count", "format", "codec", "uncompressed_size", "publish_time_ms", "producer_name", "lo_sequence", "hi_sequence", "deliver", "attempt", "handle", "payload", "traceparent", "lease_ms", "suspect", "isolation_ms", "priority", "ttl_ms", "redelivered")
     BASE_OFFSET_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
     FORMAT_FIELD_NUMBER: _ClassVar[int]
@@ -312,6 +354,9 @@ class Delivery(_message.Message):
     LEASE_MS_FIELD_NUMBER: _ClassVar[int]
     SUSPECT_FIELD_NUMBER: _ClassVar[int]
     ISOLATION_MS_FIELD_NUMBER: _ClassVar[int]
+    PRIORITY_FIELD_NUMBER: _ClassVar[int]
+    TTL_MS_FIELD_NUMBER: _ClassVar[int]
+    REDELIVERED_FIELD_NUMBER: _ClassVar[int]
     base_offset: int
     count: int
     format: _common_pb2.PayloadFormat
@@ -329,7 +374,10 @@ class Delivery(_message.Message):
     lease_ms: int
     suspect: bool
     isolation_ms: int
-    def __init__(self, base_offset: _Optional[int] = ..., count: _Optional[int] = ..., format: _Optional[_Union[_common_pb2.PayloadFormat, str]] = ..., codec: _Optional[_Union[_common_pb2.Codec, str]] = ..., uncompressed_size: _Optional[int] = ..., publish_time_ms: _Optional[int] = ..., producer_name: _Optional[str] = ..., lo_sequence: _Optional[int] = ..., hi_sequence: _Optional[int] = ..., deliver: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ..., attempt: _Optional[int] = ..., handle: _Optional[bytes] = ..., payload: _Optional[bytes] = ..., traceparent: _Optional[str] = ..., lease_ms: _Optional[int] = ..., suspect: bool = ..., isolation_ms: _Optional[int] = ...) -> None: ...
+    priority: _containers.RepeatedScalarFieldContainer[int]
+    ttl_ms: _containers.RepeatedScalarFieldContainer[int]
+    redelivered: bool
+    def __init__(self, base_offset: _Optional[int] = ..., count: _Optional[int] = ..., format: _Optional[_Union[_common_pb2.PayloadFormat, str]] = ..., codec: _Optional[_Union[_common_pb2.Codec, str]] = ..., uncompressed_size: _Optional[int] = ..., publish_time_ms: _Optional[int] = ..., producer_name: _Optional[str] = ..., lo_sequence: _Optional[int] = ..., hi_sequence: _Optional[int] = ..., deliver: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ..., attempt: _Optional[int] = ..., handle: _Optional[bytes] = ..., payload: _Optional[bytes] = ..., traceparent: _Optional[str] = ..., lease_ms: _Optional[int] = ..., suspect: bool = ..., isolation_ms: _Optional[int] = ..., priority: _Optional[_Iterable[int]] = ..., ttl_ms: _Optional[_Iterable[int]] = ..., redelivered: bool = ...) -> None: ...
 
 class Settled(_message.Message):
     __slots__ = ("token", "mark_delete_next")
@@ -358,7 +406,7 @@ class ReaderAt(_message.Message):
     def __init__(self, next_offset: _Optional[int] = ...) -> None: ...
 
 class ConsumeReply(_message.Message):
-    __slots__ = ("opened", "delivery", "settled", "settle_refused", "go_away", "pong", "assigned", "revoked", "reader_at", "roam")
+    __slots__ = ("opened", "delivery", "settled", "settle_refused", "go_away", "pong", "assigned", "revoked", "reader_at", "roam", "stopped", "taken")
     OPENED_FIELD_NUMBER: _ClassVar[int]
     DELIVERY_FIELD_NUMBER: _ClassVar[int]
     SETTLED_FIELD_NUMBER: _ClassVar[int]
@@ -369,6 +417,8 @@ class ConsumeReply(_message.Message):
     REVOKED_FIELD_NUMBER: _ClassVar[int]
     READER_AT_FIELD_NUMBER: _ClassVar[int]
     ROAM_FIELD_NUMBER: _ClassVar[int]
+    STOPPED_FIELD_NUMBER: _ClassVar[int]
+    TAKEN_FIELD_NUMBER: _ClassVar[int]
     opened: ConsumeOpened
     delivery: Delivery
     settled: Settled
@@ -379,7 +429,9 @@ class ConsumeReply(_message.Message):
     revoked: Revoked
     reader_at: ReaderAt
     roam: Roam
-    def __init__(self, opened: _Optional[_Union[ConsumeOpened, _Mapping]] = ..., delivery: _Optional[_Union[Delivery, _Mapping]] = ..., settled: _Optional[_Union[Settled, _Mapping]] = ..., settle_refused: _Optional[_Union[SettleRefused, _Mapping]] = ..., go_away: _Optional[_Union[_common_pb2.GoAway, _Mapping]] = ..., pong: _Optional[_Union[_publisher_pb2.Ping, _Mapping]] = ..., assigned: _Optional[_Union[Assigned, _Mapping]] = ..., revoked: _Optional[_Union[Revoked, _Mapping]] = ..., reader_at: _Optional[_Union[ReaderAt, _Mapping]] = ..., roam: _Optional[_Union[Roam, _Mapping]] = ...) -> None: ...
+    stopped: Stopped
+    taken: Taken
+    def __init__(self, opened: _Optional[_Union[ConsumeOpened, _Mapping]] = ..., delivery: _Optional[_Union[Delivery, _Mapping]] = ..., settled: _Optional[_Union[Settled, _Mapping]] = ..., settle_refused: _Optional[_Union[SettleRefused, _Mapping]] = ..., go_away: _Optional[_Union[_common_pb2.GoAway, _Mapping]] = ..., pong: _Optional[_Union[_publisher_pb2.Ping, _Mapping]] = ..., assigned: _Optional[_Union[Assigned, _Mapping]] = ..., revoked: _Optional[_Union[Revoked, _Mapping]] = ..., reader_at: _Optional[_Union[ReaderAt, _Mapping]] = ..., roam: _Optional[_Union[Roam, _Mapping]] = ..., stopped: _Optional[_Union[Stopped, _Mapping]] = ..., taken: _Optional[_Union[Taken, _Mapping]] = ...) -> None: ...
 
 class SettleRequest(_message.Message):
     __slots__ = ("topic", "segment", "subscription", "settle")
@@ -522,7 +574,7 @@ class ExplainResponse(_message.Message):
     def __init__(self, segments: _Optional[_Iterable[_Union[SegmentExplained, _Mapping]]] = ...) -> None: ...
 
 class SegmentExplained(_message.Message):
-    __slots__ = ("segment", "broker", "first_offset", "mark_delete_next", "next_offset", "held", "consumers", "settings", "summary", "evicted", "delays_ignored", "stable_offset")
+    __slots__ = ("segment", "broker", "first_offset", "mark_delete_next", "next_offset", "held", "consumers", "settings", "summary", "evicted", "delays_ignored", "stable_offset", "filtered", "expired", "overflowed", "queue")
     SEGMENT_FIELD_NUMBER: _ClassVar[int]
     BROKER_FIELD_NUMBER: _ClassVar[int]
     FIRST_OFFSET_FIELD_NUMBER: _ClassVar[int]
@@ -535,6 +587,10 @@ class SegmentExplained(_message.Message):
     EVICTED_FIELD_NUMBER: _ClassVar[int]
     DELAYS_IGNORED_FIELD_NUMBER: _ClassVar[int]
     STABLE_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    FILTERED_FIELD_NUMBER: _ClassVar[int]
+    EXPIRED_FIELD_NUMBER: _ClassVar[int]
+    OVERFLOWED_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
     segment: int
     broker: str
     first_offset: int
@@ -547,7 +603,11 @@ class SegmentExplained(_message.Message):
     evicted: int
     delays_ignored: int
     stable_offset: int
-    def __init__(self, segment: _Optional[int] = ..., broker: _Optional[str] = ..., first_offset: _Optional[int] = ..., mark_delete_next: _Optional[int] = ..., next_offset: _Optional[int] = ..., held: _Optional[_Iterable[_Union[Held, _Mapping]]] = ..., consumers: _Optional[_Iterable[_Union[ConsumerState, _Mapping]]] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ..., summary: _Optional[str] = ..., evicted: _Optional[int] = ..., delays_ignored: _Optional[int] = ..., stable_offset: _Optional[int] = ...) -> None: ...
+    filtered: int
+    expired: int
+    overflowed: int
+    queue: _common_pb2.QueueSettings
+    def __init__(self, segment: _Optional[int] = ..., broker: _Optional[str] = ..., first_offset: _Optional[int] = ..., mark_delete_next: _Optional[int] = ..., next_offset: _Optional[int] = ..., held: _Optional[_Iterable[_Union[Held, _Mapping]]] = ..., consumers: _Optional[_Iterable[_Union[ConsumerState, _Mapping]]] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ..., summary: _Optional[str] = ..., evicted: _Optional[int] = ..., delays_ignored: _Optional[int] = ..., stable_offset: _Optional[int] = ..., filtered: _Optional[int] = ..., expired: _Optional[int] = ..., overflowed: _Optional[int] = ..., queue: _Optional[_Union[_common_pb2.QueueSettings, _Mapping]] = ...) -> None: ...
 
 class Held(_message.Message):
     __slots__ = ("by", "messages", "first_offset", "consumer", "until_ms", "txn", "principal")

@@ -204,7 +204,7 @@ class DeleteTopicResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class Subscription(_message.Message):
-    __slots__ = ("topic", "name", "id", "created_at_ms", "start", "cursors", "settings", "kafka_group")
+    __slots__ = ("topic", "name", "id", "created_at_ms", "start", "cursors", "settings", "kafka_group", "queue")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
@@ -213,6 +213,7 @@ class Subscription(_message.Message):
     CURSORS_FIELD_NUMBER: _ClassVar[int]
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
     KAFKA_GROUP_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
     topic: str
     name: str
     id: int
@@ -221,7 +222,8 @@ class Subscription(_message.Message):
     cursors: _containers.RepeatedCompositeFieldContainer[CursorState]
     settings: _common_pb2.SubscriptionSettings
     kafka_group: KafkaGroup
-    def __init__(self, topic: _Optional[str] = ..., name: _Optional[str] = ..., id: _Optional[int] = ..., created_at_ms: _Optional[int] = ..., start: _Optional[_Union[_subscriber_pb2.SubscriptionStart, str]] = ..., cursors: _Optional[_Iterable[_Union[CursorState, _Mapping]]] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ..., kafka_group: _Optional[_Union[KafkaGroup, _Mapping]] = ...) -> None: ...
+    queue: _common_pb2.QueueSettings
+    def __init__(self, topic: _Optional[str] = ..., name: _Optional[str] = ..., id: _Optional[int] = ..., created_at_ms: _Optional[int] = ..., start: _Optional[_Union[_subscriber_pb2.SubscriptionStart, str]] = ..., cursors: _Optional[_Iterable[_Union[CursorState, _Mapping]]] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ..., kafka_group: _Optional[_Union[KafkaGroup, _Mapping]] = ..., queue: _Optional[_Union[_common_pb2.QueueSettings, _Mapping]] = ...) -> None: ...
 
 class KafkaGroup(_message.Message):
     __slots__ = ("state", "protocol", "assignor", "generation", "member_count", "members")
@@ -272,26 +274,30 @@ class CursorState(_message.Message):
     def __init__(self, segment: _Optional[int] = ..., mark_delete_next: _Optional[int] = ..., backlog_messages: _Optional[int] = ..., holes: _Optional[int] = ..., consumer: _Optional[str] = ..., consumers: _Optional[int] = ..., dead_letters: _Optional[int] = ...) -> None: ...
 
 class CreateSubscriptionRequest(_message.Message):
-    __slots__ = ("topic", "name", "start", "settings")
+    __slots__ = ("topic", "name", "start", "settings", "queue")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     START_FIELD_NUMBER: _ClassVar[int]
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
     topic: str
     name: str
     start: _subscriber_pb2.SubscriptionStart
     settings: _common_pb2.SubscriptionSettings
-    def __init__(self, topic: _Optional[str] = ..., name: _Optional[str] = ..., start: _Optional[_Union[_subscriber_pb2.SubscriptionStart, str]] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ...) -> None: ...
+    queue: _common_pb2.QueueSettings
+    def __init__(self, topic: _Optional[str] = ..., name: _Optional[str] = ..., start: _Optional[_Union[_subscriber_pb2.SubscriptionStart, str]] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ..., queue: _Optional[_Union[_common_pb2.QueueSettings, _Mapping]] = ...) -> None: ...
 
 class UpdateSubscriptionRequest(_message.Message):
-    __slots__ = ("topic", "name", "settings")
+    __slots__ = ("topic", "name", "settings", "queue")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
     topic: str
     name: str
     settings: _common_pb2.SubscriptionSettings
-    def __init__(self, topic: _Optional[str] = ..., name: _Optional[str] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ...) -> None: ...
+    queue: _common_pb2.QueueSettings
+    def __init__(self, topic: _Optional[str] = ..., name: _Optional[str] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ..., queue: _Optional[_Union[_common_pb2.QueueSettings, _Mapping]] = ...) -> None: ...
 
 class ListDelayedRequest(_message.Message):
     __slots__ = ("topic", "subscription", "segment", "page_size", "page_token")
@@ -342,6 +348,20 @@ class CancelDelayedResponse(_message.Message):
     CANCELLED_FIELD_NUMBER: _ClassVar[int]
     cancelled: int
     def __init__(self, cancelled: _Optional[int] = ...) -> None: ...
+
+class PurgeSubscriptionRequest(_message.Message):
+    __slots__ = ("topic", "name")
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    topic: str
+    name: str
+    def __init__(self, topic: _Optional[str] = ..., name: _Optional[str] = ...) -> None: ...
+
+class PurgeSubscriptionResponse(_message.Message):
+    __slots__ = ("purged",)
+    PURGED_FIELD_NUMBER: _ClassVar[int]
+    purged: int
+    def __init__(self, purged: _Optional[int] = ...) -> None: ...
 
 class CountDueMessagesRequest(_message.Message):
     __slots__ = ("topic", "subscription")

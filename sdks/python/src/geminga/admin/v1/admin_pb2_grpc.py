@@ -125,6 +125,11 @@ class AdminStub(object):
                 request_serializer=geminga_dot_admin_dot_v1_dot_admin__pb2.UpdateSubscriptionRequest.SerializeToString,
                 response_deserializer=geminga_dot_admin_dot_v1_dot_admin__pb2.Subscription.FromString,
                 _registered_method=True)
+        self.PurgeSubscription = channel.unary_unary(
+                '/geminga.admin.v1.Admin/PurgeSubscription',
+                request_serializer=geminga_dot_admin_dot_v1_dot_admin__pb2.PurgeSubscriptionRequest.SerializeToString,
+                response_deserializer=geminga_dot_admin_dot_v1_dot_admin__pb2.PurgeSubscriptionResponse.FromString,
+                _registered_method=True)
         self.ListDelayed = channel.unary_unary(
                 '/geminga.admin.v1.Admin/ListDelayed',
                 request_serializer=geminga_dot_admin_dot_v1_dot_admin__pb2.ListDelayedRequest.SerializeToString,
@@ -320,7 +325,14 @@ class AdminServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def UpdateSubscription(self, request, context):
-        """Changes the retry policy and the lease, but not the type. Takes effect within seconds.
+        """Replaces `settings`, `queue` or both; one that is absent is kept, and so is the type. Takes effect within seconds.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def PurgeSubscription(self, request, context):
+        """Settles every message that no consumer holds. Unlike a seek, it revokes nothing. Since feature level 14.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -526,6 +538,11 @@ def add_AdminServicer_to_server(servicer, server):
                     servicer.UpdateSubscription,
                     request_deserializer=geminga_dot_admin_dot_v1_dot_admin__pb2.UpdateSubscriptionRequest.FromString,
                     response_serializer=geminga_dot_admin_dot_v1_dot_admin__pb2.Subscription.SerializeToString,
+            ),
+            'PurgeSubscription': grpc.unary_unary_rpc_method_handler(
+                    servicer.PurgeSubscription,
+                    request_deserializer=geminga_dot_admin_dot_v1_dot_admin__pb2.PurgeSubscriptionRequest.FromString,
+                    response_serializer=geminga_dot_admin_dot_v1_dot_admin__pb2.PurgeSubscriptionResponse.SerializeToString,
             ),
             'ListDelayed': grpc.unary_unary_rpc_method_handler(
                     servicer.ListDelayed,
@@ -1100,6 +1117,33 @@ class Admin(object):
             '/geminga.admin.v1.Admin/UpdateSubscription',
             geminga_dot_admin_dot_v1_dot_admin__pb2.UpdateSubscriptionRequest.SerializeToString,
             geminga_dot_admin_dot_v1_dot_admin__pb2.Subscription.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PurgeSubscription(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/geminga.admin.v1.Admin/PurgeSubscription',
+            geminga_dot_admin_dot_v1_dot_admin__pb2.PurgeSubscriptionRequest.SerializeToString,
+            geminga_dot_admin_dot_v1_dot_admin__pb2.PurgeSubscriptionResponse.FromString,
             options,
             channel_credentials,
             insecure,
