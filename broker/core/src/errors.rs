@@ -99,6 +99,12 @@ impl Refusal {
         )
     }
 
+    /// Whether a queue is full, and no consumer is about to change that.
+    pub(crate) fn stays_full(&self) -> bool {
+        matches!(self.reason, Reason::SubscriptionFull | Reason::InboxFull)
+            && self.fact("draining").is_none()
+    }
+
     /// The fact of this name.
     #[must_use]
     pub fn fact(&self, name: &str) -> Option<&str> {

@@ -585,12 +585,12 @@ mod tests {
 
     #[test]
     fn messages_with_a_priority_or_ttl_share_a_batch_only_if_the_server_takes_them() {
-        let now = Instant::now();
+        let (now, budget) = (Instant::now(), ByteBudget::new(1_000));
         let cuts = |server_level: u32| {
             let mut batcher = Batcher::new(settings(1_000, 100));
             batcher.on_opened(0, server_level, now);
             for (priority, ttl_ms) in [(0, None), (9, None), (0, Some(0)), (0, None)] {
-                let mut queued = queued(vec![1], false, now);
+                let mut queued = queued_of(&budget, vec![1], false, now);
                 (queued.record.priority, queued.record.ttl_ms) = (priority, ttl_ms);
                 batcher.push(queued, now);
             }

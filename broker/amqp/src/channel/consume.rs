@@ -149,6 +149,7 @@ impl Channel {
         if client.out.is_muted() {
             return Ok(());
         }
+        self.during(client.host.await_dead_letters()).await;
         // A stream from an earlier call ends if its queue has been deleted, and one of the same name may exist again.
         let known = self
             .consumers
@@ -216,17 +217,22 @@ impl Channel {
         self.failure.take().map_or(Ok(false), Err)
     }
 
+    /// Call this only between commands: py-amqp fails a `queue.delete` if the cancel comes before its answer.
+    pub(super) fn notify_cancelled(&mut self) {
+        for consumer_tag in self.cancelled.drain(..) {
+            self.client.out.reply(self.id, &BasicCancel { consumer_tag, nowait: true });
+        }
+    }
+
     pub(super) fn poll_consumers(&mut self, context: &mut Context<'_>) {
-        let Self { client, id, consumers, tags, failure, .. } = self;
+        let Self { client, id, consumers, cancelled, tags, failure, .. } = self;
         let (before, out) = (tags.last(), &client.out);
         let mut sink = Sink { out, channel: *id, tags };
         consumers.retain_mut(|consumer| {
             match consumer.poll(context, &mut sink) {
                 Ok(()) => return !consumer.has_ended(),
                 Err(Interruption::QueueDeleted) => {
-                    if let Some(tag) = consumer.tag().filter(|_| client.library.reads_cancel) {
-                        out.reply(*id, &BasicCancel { consumer_tag: tag.clone(), nowait: true });
-                    }
+                    cancelled.extend(consumer.tag().filter(|_| client.library.reads_cancel).cloned());
                 }
                 Err(Interruption::Revoked) => {
                     let why = format!(

@@ -28,7 +28,8 @@ use self::{
 use crate::{
     client::{Client, Part},
     codec::{
-        AccessRequestOk, BasicPublish, ChannelCloseOk, ChannelFlowOk, ChannelOpenOk, Fields, Method,
+        AccessRequestOk, BasicPublish, ChannelCloseOk, ChannelFlowOk, ChannelOpenOk, Fields,
+        Method, ShortBytes,
     },
     consumer::Consumer,
     content::Publish,
@@ -75,6 +76,8 @@ struct Channel {
     was_refused: bool,
     consumers: VecDeque<Consumer>,
     last_consumer: u64,
+    /// The consumers whose queues were deleted, until the client is notified.
+    cancelled: Vec<ShortBytes>,
     tags: Tags,
     /// The limit for new consumers; 0: none.
     prefetch: u16,
@@ -105,6 +108,7 @@ pub(crate) async fn serve(
         was_refused: false,
         consumers: VecDeque::new(),
         last_consumer: 0,
+        cancelled: Vec::new(),
         tags: Tags::default(),
         prefetch: 0,
         last_declared: String::new(),
@@ -181,10 +185,12 @@ impl Channel {
         commands: &mut mpsc::Receiver<Queued>,
     ) -> Poll<Result<Option<Queued>, Failure>> {
         if self.failure.is_none() {
+            self.notify_cancelled();
             if let Poll::Ready(next) = commands.poll_recv(context) {
                 return Poll::Ready(Ok(next));
             }
             self.poll_background(context);
+            self.notify_cancelled();
         }
         self.failure.take().map_or(Poll::Pending, |failure| Poll::Ready(Err(failure)))
     }

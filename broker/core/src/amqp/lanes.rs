@@ -59,7 +59,7 @@ const PLACE_BYTES: u64 = 16;
 /// Pauses between the attempts to store a batch.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// After this long a message is refused, unless it waits for storage, a move or a rate limit.
+/// After this long a message is refused, unless it waits for storage, a move, a rate limit or an inbox's consumer.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(300);
 
 /// The result of a publish.
@@ -264,11 +264,11 @@ async fn store_all(shared: &SharedContext, queue: &Destination, messages: &[Arc<
                         message.stored.fetch_add(1, Relaxed);
                     }
                     metrics.count_routed("stored", count as u64);
-                    done += count;
+                    (done, pause) = (done + count, PAUSE_MIN);
                     continue;
                 }
             };
-        let is_full = matches!(refusal.reason, Reason::SubscriptionFull | Reason::InboxFull);
+        let is_full = refusal.stays_full();
         let may_return = refusal.fact("broker_unregistered").is_some()
             && Replica::of(shared).has_router_of(&queue.topic);
         let refused = match refusal.reason {
@@ -308,7 +308,8 @@ async fn store_all(shared: &SharedContext, queue: &Destination, messages: &[Arc<
 
 /// A publisher without confirms never hears of a refusal. So in an outage it is blocked, however long that lasts.
 fn keeps_trying(refusal: &Refusal, waited: Duration) -> bool {
-    refusal.is_transient() || refusal.reason == Reason::RateLimited || waited < GIVE_UP_AFTER
+    let passes = matches!(refusal.reason, Reason::RateLimited | Reason::InboxFull);
+    refusal.is_transient() || passes || waited < GIVE_UP_AFTER
 }
 
 /// The queue has a later sequence of this lane. That can only be an unanswered attempt with these messages and more.

@@ -44,7 +44,7 @@ use crate::{
 /// The topology of a namespace that has no keys.
 static EMPTY: LazyLock<Topology> = LazyLock::new(Topology::default);
 
-/// Who has granted the lease under which a broker routes.
+/// The grantor of the lease under which a broker routes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lease {
     Store,

@@ -39,6 +39,11 @@ impl Inbox {
         self.0.purge()
     }
 
+    /// Resolves when none of its dead letters is on the way to its queues.
+    pub(super) async fn dead_letters_routed(&self) {
+        self.0.dead_letters_routed().await;
+    }
+
     /// The time since it was last used; none while it has a consumer.
     #[must_use]
     pub fn idle_for(&self) -> Option<Duration> {

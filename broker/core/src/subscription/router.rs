@@ -150,7 +150,7 @@ async fn store_new(
             }
             Err(refusal) => refusal,
         };
-        let is_full = matches!(refusal.reason, Reason::SubscriptionFull | Reason::InboxFull);
+        let is_full = refusal.stays_full();
         if !is_full && refusal.reason != Reason::MessageTooLarge {
             return Err(refusal);
         }

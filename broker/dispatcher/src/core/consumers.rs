@@ -70,7 +70,14 @@ impl<B: Batch> Core<B> {
             return;
         };
         let (messages, now) = (held().map(|run| run.1 - run.0).sum(), self.terms.now());
-        self.change_consumer(by, |known| known.settles(messages, (end - 1, until), now));
+        // A full cursor may refuse the settle again and again, until the consumer gets the first unsettled message.
+        let renews_lot = self.offsets.cursor_has_space_for(0);
+        self.change_consumer(by, |known| {
+            known.settles(messages, (end - 1, until), now);
+            if renews_lot {
+                known.renew_lot(now);
+            }
+        });
         self.size_window(by);
     }
 

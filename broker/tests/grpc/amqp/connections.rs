@@ -175,6 +175,32 @@ async fn a_publisher_is_blocked_while_its_messages_cannot_be_stored_and_loses_no
     tokio::join!(Box::pin(publish_without_bookies(1)), Box::pin(publish_without_bookies(1 << 20)));
 }
 
+#[tokio::test]
+async fn a_slow_consumer_of_a_full_exclusive_queue_blocks_its_publisher_and_misses_nothing() {
+    let cluster = Cluster::start_with(|config| {
+        listens(config);
+        config.limits.inbox_bytes_max = 10_000;
+    })
+    .await;
+    let (mut slow, mut publisher) =
+        (Wire::to(cluster.broker()).await, Wire::to(cluster.broker()).await);
+    slow.ok(1, &QueueDeclare { exclusive: true, ..queue("own") }).await;
+    let body = "x".repeat(4_000);
+    publisher.ok(2, &ConfirmSelect::default()).await;
+    publisher.publish(2, "own", &[body.as_str(); 3]).await;
+    assert_eq!(publisher.confirmed(2, 3).await, Ok(false), "without a consumer nobody waits");
+
+    slow.ok(1, &prefetch(1)).await;
+    slow.ok(1, &consumer("own")).await;
+    publisher.publish(1, "own", &[body.as_str(); 8]).await;
+    publisher.next(0, &[ConnectionBlocked::ID]).await.expect("blocked");
+    for tag in 1..=10 {
+        assert_eq!(slow.deliveries(1, 1).await, [format!("{tag}:{body}")]);
+        slow.send(1, &ack(tag)).await;
+    }
+    publisher.next(0, &[ConnectionUnblocked::ID]).await.expect("unblocked");
+}
+
 async fn publish_without_bookies(bytes: usize) {
     let (cluster, mut wire) = start().await;
     wire.ok(1, &queue("q")).await;

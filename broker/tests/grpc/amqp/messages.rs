@@ -180,6 +180,36 @@ async fn an_exclusive_consumer_is_alone_and_a_queue_and_its_consumers_end_togeth
 }
 
 #[tokio::test]
+async fn a_channel_that_deletes_its_consumers_queue_gets_the_answer_before_the_cancel() {
+    let (_cluster, mut wire) = start().await;
+    for declare in both_kinds() {
+        wire.ok(1, &declare).await;
+        wire.ok(1, &consumer("")).await;
+        wire.send(1, &QueueDelete { queue: declare.queue, ..QueueDelete::default() }).await;
+        let order = [QueueDeleteOk::ID, BasicCancel::ID];
+        for id in order {
+            assert_eq!(wire.next(1, &order).await.expect("a method").method.id(), id);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_get_finds_the_dead_letter_of_an_exclusive_queue_at_once() {
+    let (_cluster, mut wire) = start().await;
+    let arguments = table(&[
+        ("x-max-length", Value::I32(0)),
+        ("x-dead-letter-exchange", Value::text("")),
+        ("x-dead-letter-routing-key", Value::text("dead")),
+    ]);
+    wire.ok(1, &queue("dead")).await;
+    wire.ok(1, &QueueDeclare { exclusive: true, arguments, ..queue("own") }).await;
+    for tag in 1..=20 {
+        wire.publish(1, "own", &["m"]).await;
+        assert_eq!(wire.get(1, "dead").await, Ok(format!("{tag}:m")));
+    }
+}
+
+#[tokio::test]
 async fn a_consumer_of_a_native_topic_reads_all_its_segments_within_one_prefetch() {
     let (cluster, mut wire) = start().await;
     let client = cluster.client().await;

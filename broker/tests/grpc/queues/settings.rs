@@ -10,6 +10,7 @@ use super::{create, filtered, refusing, started_with, update};
 use crate::{
     access::on,
     harness::{Cluster, fact, open_consume, reason, refused},
+    newer::set_level,
     types::{TOPIC, retrying, started},
 };
 
@@ -67,7 +68,10 @@ async fn invalid_queue_settings_are_refused_and_a_syntax_error_has_its_position(
 
 #[tokio::test]
 async fn queue_settings_wait_for_feature_level_14() {
-    let cluster = Cluster::start_with(|config| config.feature_level_max = 13).await;
+    let mut cluster = Cluster::start().await;
+    cluster.kill().await;
+    set_level(&cluster, 13).await;
+    cluster.start_broker(|settings| settings.broker.feature_level_max = 13).await;
     let client = cluster.client().await;
     client.topic(TOPIC, 1).await;
     let early =

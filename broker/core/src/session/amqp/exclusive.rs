@@ -13,7 +13,7 @@ use std::{
 
 use futures::future::BoxFuture;
 use geminga_proto::{inbox::InboxAddress, reason::Reason, storage::v1::AmqpQueue};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{Host, VirtualHost, queues::new_queue};
@@ -27,6 +27,8 @@ use crate::{
 
 /// The shortest pause between two checks of an idle time.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
+/// The longest wait for dead letters, whose queue may be unavailable.
+const LETTERS_WAIT_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct Exclusive {
@@ -64,6 +66,18 @@ impl Drop for Exclusive {
 impl VirtualHost {
     pub(super) fn own(&self, name: &str) -> Option<Arc<Exclusive>> {
         self.0.exclusive.lock().get(name).cloned()
+    }
+
+    /// Waits until the dead letters of this connection's exclusive queues are stored, so that a `basic.get` finds them as in RabbitMQ.
+    pub fn await_dead_letters(&self) -> BoxFuture<'_, ()> {
+        let routes = |queue: &&Arc<Exclusive>| queue.definition.dead_letter_exchange().is_some();
+        let queues: Vec<_> = self.0.exclusive.lock().values().filter(routes).cloned().collect();
+        let routed = async move {
+            for queue in queues {
+                queue.inbox.dead_letters_routed().await;
+            }
+        };
+        Box::pin(async move { timeout(LETTERS_WAIT_MAX, routed).await.unwrap_or(()) })
     }
 
     pub(super) async fn create_exclusive(

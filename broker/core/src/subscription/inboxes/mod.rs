@@ -107,6 +107,11 @@ impl Opened {
         self.inbox.change(|queue| queue.core.purge().map_or(0, |(purged, _)| purged))
     }
 
+    pub(crate) async fn dead_letters_routed(&self) {
+        let mut is_routing = self.inbox.change(|queue| queue.is_routing.subscribe());
+        let _never_closed = is_routing.wait_for(|is_routing| !is_routing).await;
+    }
+
     pub(crate) fn idle_for(&self) -> Option<Duration> {
         self.inbox.queue.lock().idle_for()
     }
@@ -204,8 +209,7 @@ async fn keep(shared: SharedContext, inbox: Arc<Inbox>, route: Option<Route>) {
         let mut queue = inbox.queue.lock();
         queue.follow_clock();
         if let Some(number) = routed {
-            queue.core.on_published(number);
-            queue.run();
+            queue.on_routed(number);
         }
     }
 }

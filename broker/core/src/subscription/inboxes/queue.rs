@@ -15,7 +15,7 @@ use geminga_proto::{
 };
 use geminga_records::StoredBatch;
 use geminga_runtime::budget::Permit;
-use tokio::time::Instant;
+use tokio::{sync::watch, time::Instant};
 
 use super::{
     super::{
@@ -42,6 +42,8 @@ const INBOX_BYTES: u64 = 4 << 10;
 const BATCH_BYTES: u64 = 256;
 const MESSAGE_BYTES: u64 = 64;
 const SLEEP_MS_MAX: u64 = 3_600_000;
+/// A consumer that has settled nothing for this long is stuck, and senders no longer wait for it.
+const STUCK_AFTER_MS: u64 = 60_000;
 
 /// Dead letters with the batches of their messages.
 pub(super) type Dead = Vec<(DeadLetter, Arc<StoredBatch>)>;
@@ -63,10 +65,14 @@ pub(super) struct Queue {
     /// Its clock is the wall clock at its start plus the time since, so it never jumps.
     began: (Instant, u64),
     now_ms: u64,
+    /// The last time at which a message was settled, or the inbox was empty.
+    progress_ms: u64,
     /// The time at which its task wakes.
     alarm: Instant,
     routes_dead_letters: bool,
     dead: Dead,
+    /// Whether dead letters are on their way to their queues.
+    pub(super) is_routing: watch::Sender<bool>,
 }
 
 /// A part of the broker's memory for inboxes, and of a tenant's share of it.
@@ -126,9 +132,11 @@ impl Queue {
             tenant,
             began: (now, now_ms),
             now_ms,
+            progress_ms: now_ms,
             alarm: now,
             routes_dead_letters: new.routes_dead_letters,
             dead: Vec::new(),
+            is_routing: watch::Sender::new(false),
         })
     }
 
@@ -146,13 +154,7 @@ impl Queue {
             return Ok(Receipt { base_offset: u64::MAX, duplicate: true, ..receipt });
         }
         let bytes = batch.payload.len() as u64 + BATCH_BYTES + MESSAGE_BYTES * u64::from(count);
-        let (held, most) = (self.log.bytes(), self.shared.config.limits.inbox_bytes_max);
-        if held + bytes > most {
-            let words =
-                format!("the inbox has {held} of at most {most} bytes, and the batch has {bytes}");
-            return Err(Refusal::new(Reason::InboxFull, words).with("inbox_bytes_max", most));
-        }
-        let memory = Memory::take(&self.shared, &self.tenant, bytes)?;
+        let memory = self.reserve(bytes)?;
         let header = EntryHeader {
             base_offset,
             count,
@@ -174,6 +176,26 @@ impl Queue {
         self.core.on_end(self.log.end());
         self.shared.metrics.inboxes.messages.inc_by(count.into());
         Ok(receipt)
+    }
+
+    /// A refusal has the fact `draining` if a consumer is freeing memory, so that waiting helps.
+    fn reserve(&mut self, bytes: u64) -> Result<Memory, Refusal> {
+        let (held, most) = (self.log.bytes(), self.shared.config.limits.inbox_bytes_max);
+        if held == 0 {
+            self.progress_ms = self.now_ms;
+        }
+        let memory = if held + bytes > most {
+            let words =
+                format!("the inbox has {held} of at most {most} bytes, and the batch has {bytes}");
+            Err(Refusal::new(Reason::InboxFull, words).with("inbox_bytes_max", most))
+        } else {
+            Memory::take(&self.shared, &self.tenant, bytes)
+        };
+        memory.map_err(|refusal| {
+            let is_active = self.now_ms - self.progress_ms < STUCK_AFTER_MS;
+            let drains = bytes <= most && is_active && self.idle_for().is_none();
+            if drains { refusal.with("draining", true) } else { refusal }
+        })
     }
 
     fn check_length(&self, batch: &Queued) -> Result<(), Refusal> {
@@ -220,6 +242,9 @@ impl Queue {
                     self.read((of, generation), from, (bytes_max, messages_max));
                 }
                 Action::Record { id, change } => {
+                    if matches!(change, Change::Accept(_) | Change::UpTo(_)) {
+                        self.progress_ms = self.now_ms;
+                    }
                     match change {
                         Change::Accept(runs) => {
                             runs.iter().for_each(|run| self.log.settle(run.0, run.1))
@@ -274,7 +299,16 @@ impl Queue {
         }
         if self.dead.is_empty() {
             self.core.on_published(last);
+        } else {
+            self.is_routing.send_replace(true);
         }
+    }
+
+    /// For its task: the dead letters up to this number are routed.
+    pub(super) fn on_routed(&mut self, number: u64) {
+        self.core.on_published(number);
+        self.run();
+        self.is_routing.send_replace(!self.dead.is_empty());
     }
 
     fn next_time(&self) -> Option<Instant> {

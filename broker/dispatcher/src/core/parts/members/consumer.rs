@@ -258,10 +258,14 @@ impl Consumer {
     pub(crate) fn settles(&mut self, messages: u64, last: (u64, u64), now_ms: u64) {
         self.last_settled = Some(last);
         self.late_settle_ms = self.timeout_to_outlast(now_ms);
-        self.lot.settled(now_ms);
         if let Some(window) = &mut self.window {
             window.settled(messages, now_ms);
         }
+    }
+
+    /// Starts the timeout of its lot again, after a settle.
+    pub(crate) fn renew_lot(&mut self, now_ms: u64) {
+        self.lot.settled(now_ms);
     }
 
     /// Among its messages whose lease ends at `until`, those below the returned offset have left its stream's prefetch buffer,
