@@ -152,8 +152,7 @@ impl Replier {
     /// Sends only to an inbox: otherwise a requester could use the replier's grants to publish to any topic.
     async fn send(&self, address: Option<InboxAddress>, reply: Record) -> Result<bool, Error> {
         let Some(address) = address else {
-            let words =
-                "a reply needs the address of an inbox, which a request has in its header reply-to";
+            let words = "the header reply-to has no address of an inbox: publish the reply to the queue it names";
             return Err(Error::refused(Reason::InvalidRequest, words));
         };
         let messages = vec![on_the_wire(reply)];

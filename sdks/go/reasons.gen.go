@@ -20,6 +20,8 @@ const (
 	ReasonTopicNotFound Reason = "TOPIC_NOT_FOUND"
 	// ReasonSubscriptionNotFound: The subscription does not exist.
 	ReasonSubscriptionNotFound Reason = "SUBSCRIPTION_NOT_FOUND"
+	// ReasonExchangeNotFound: The namespace has no AMQP exchange of this name.
+	ReasonExchangeNotFound Reason = "EXCHANGE_NOT_FOUND"
 	// ReasonSegmentNotFound: The topic has no segment with this number.
 	ReasonSegmentNotFound Reason = "SEGMENT_NOT_FOUND"
 	// ReasonAlreadyExists: A resource with this name already exists with different parameters.
@@ -60,6 +62,10 @@ const (
 	ReasonBusy Reason = "BUSY"
 	// ReasonBacklogQuota: The backlog of the segment's slowest subscription exceeds its quota; nothing of the batch was stored.
 	ReasonBacklogQuota Reason = "BACKLOG_QUOTA"
+	// ReasonSubscriptionFull: The batch does not fit within a subscription's length limit; nothing of it was stored, and the error details say how much fits.
+	ReasonSubscriptionFull Reason = "SUBSCRIPTION_FULL"
+	// ReasonInvalidFilter: The filter has a syntax error, or is too long; the error details give the position.
+	ReasonInvalidFilter Reason = "INVALID_FILTER"
 	// ReasonRateLimited: The topic's publish rate limit is exceeded; nothing of the batch was stored.
 	ReasonRateLimited Reason = "RATE_LIMITED"
 	// ReasonTooManyTopics: The namespace has reached its limit of topics.
@@ -98,6 +104,12 @@ const (
 	ReasonUnauthenticated Reason = "UNAUTHENTICATED"
 	// ReasonAccessEnded: The token or grant used to open the stream expired or was revoked; the outcome of in-flight requests is unknown.
 	ReasonAccessEnded Reason = "ACCESS_ENDED"
+	// ReasonInboxGone: The inbox has ended: its request was answered or timed out, its client has left, or its broker has stopped.
+	ReasonInboxGone Reason = "INBOX_GONE"
+	// ReasonInboxFull: The inbox, or the memory for inboxes, is at its limit; nothing of the batch was stored.
+	ReasonInboxFull Reason = "INBOX_FULL"
+	// ReasonNoReply: No reply arrived within the request's timeout; a consumer may have processed the request.
+	ReasonNoReply Reason = "NO_REPLY"
 	// ReasonTxnNotOpen: The transaction has ended or timed out, so the batch or ack was not stored.
 	ReasonTxnNotOpen Reason = "TXN_NOT_OPEN"
 	// ReasonTxnAborted: The transaction was aborted; none of its messages and acks take effect.
@@ -138,6 +150,7 @@ var reasons = map[Reason]reasonFacts{
 	ReasonNamespaceNotFound:    {codes.NotFound, RetryNever, "The namespace does not exist.", "Create it: geminga namespace create TENANT/NAMESPACE."},
 	ReasonTopicNotFound:        {codes.NotFound, RetryNever, "The topic does not exist, and its namespace does not create topics on first use.", "Create it: geminga topic create TENANT/NAMESPACE/TOPIC."},
 	ReasonSubscriptionNotFound: {codes.NotFound, RetryNever, "The subscription does not exist.", "Create it: geminga sub create TOPIC NAME."},
+	ReasonExchangeNotFound:     {codes.NotFound, RetryNever, "The namespace has no AMQP exchange of this name.", "Declare the exchange first, or check the namespace."},
 	ReasonSegmentNotFound:      {codes.NotFound, RetryNever, "The topic has no segment with this number.", "Read the layout again: it may have changed."},
 	ReasonAlreadyExists:        {codes.AlreadyExists, RetryNever, "A resource with this name already exists with different parameters.", "Describe the existing resource and compare its parameters, or choose another name."},
 	ReasonNotEmpty:             {codes.FailedPrecondition, RetryNever, "The resource is not empty, so it was not deleted.", "Delete its contents first."},
@@ -158,6 +171,8 @@ var reasons = map[Reason]reasonFacts{
 	ReasonCreditExceeded:       {codes.ResourceExhausted, RetryNever, "The client sent more than its flow-control credit allows.", "Wait for credit; use an SDK that follows the protocol."},
 	ReasonBusy:                 {codes.ResourceExhausted, RetrySafe, "The server is overloaded: one of its byte or request budgets is exhausted.", "Retry after the given delay."},
 	ReasonBacklogQuota:         {codes.ResourceExhausted, RetrySafe, "The backlog of the segment's slowest subscription exceeds its quota; nothing of the batch was stored.", "Let the subscription catch up, delete it, or change the policy: geminga sub explain, geminga policy set."},
+	ReasonSubscriptionFull:     {codes.ResourceExhausted, RetrySafe, "The batch does not fit within a subscription's length limit; nothing of it was stored, and the error details say how much fits.", "Let the subscription catch up, or change its limit: geminga sub explain, geminga sub update."},
+	ReasonInvalidFilter:        {codes.InvalidArgument, RetryNever, "The filter has a syntax error, or is too long; the error details give the position.", "Correct the filter at the position that the message names."},
 	ReasonRateLimited:          {codes.ResourceExhausted, RetrySafe, "The topic's publish rate limit is exceeded; nothing of the batch was stored.", "Retry after the given delay, publish on a stream (which is throttled instead), or change the policy: geminga policy set."},
 	ReasonTooManyTopics:        {codes.ResourceExhausted, RetrySafe, "The namespace has reached its limit of topics.", "Delete unused topics, or change the policy: geminga policy set."},
 	ReasonTooManySubscriptions: {codes.ResourceExhausted, RetrySafe, "The topic has reached its limit of subscriptions.", "Delete unused subscriptions, or change the policy: geminga policy set."},
@@ -177,6 +192,9 @@ var reasons = map[Reason]reasonFacts{
 	ReasonInternal:             {codes.Internal, RetrySameSequence, "The server hit an internal error.", "Report it with the server's log."},
 	ReasonUnauthenticated:      {codes.Unauthenticated, RetryNever, "Authentication failed: the token or certificate is missing or invalid, or the connection lacks TLS; the message says which.", "Correct what the message names: the token, a certificate, the CA or the server's address."},
 	ReasonAccessEnded:          {codes.Unavailable, RetrySameSequence, "The token or grant used to open the stream expired or was revoked; the outcome of in-flight requests is unknown.", "Reopen the stream with the current token: it either resumes, or the error names the missing grant."},
+	ReasonInboxGone:            {codes.NotFound, RetryNever, "The inbox has ended: its request was answered or timed out, its client has left, or its broker has stopped.", "Drop the message, since nobody waits for it."},
+	ReasonInboxFull:            {codes.ResourceExhausted, RetrySafe, "The inbox, or the memory for inboxes, is at its limit; nothing of the batch was stored.", "Let the inbox's consumer catch up, or use a topic for a backlog."},
+	ReasonNoReply:              {codes.DeadlineExceeded, RetrySameSequence, "No reply arrived within the request's timeout; a consumer may have processed the request.", "Check that a subscription of the topic has a consumer that replies: geminga sub explain. Repeat the request only if it may be processed twice."},
 	ReasonTxnNotOpen:           {codes.FailedPrecondition, RetryNever, "The transaction has ended or timed out, so the batch or ack was not stored.", "Abort the transaction and repeat its work in a new one; if it timed out, ask for a longer timeout."},
 	ReasonTxnAborted:           {codes.Aborted, RetryNever, "The transaction was aborted; none of its messages and acks take effect.", "Repeat its work in a new transaction; geminga txn describe gives the cause."},
 	ReasonTxnCommitted:         {codes.FailedPrecondition, RetryNever, "The transaction is committed, so it cannot be aborted.", "Treat its messages as published and its acks as applied."},

@@ -98,7 +98,7 @@ func (c *Client) reply(ctx context.Context, topic string, request *Message, repl
 	to, _ := request.Header(headerReplyTo)
 	address := inboxAddress.FindStringSubmatch(string(to))
 	if address == nil {
-		return false, refusal(ReasonInvalidRequest, "a reply needs the address of an inbox, which a request has in its header reply-to")
+		return false, refusal(ReasonInvalidRequest, "the header reply-to has no address of an inbox: publish the reply to the queue it names")
 	}
 	if id, given := request.Header(headerCorrelationID); given {
 		others := slices.DeleteFunc(slices.Clone(reply.Headers), func(h Header) bool { return h.Name == headerCorrelationID })

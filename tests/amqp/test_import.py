@@ -52,7 +52,8 @@ def test_an_export_is_imported_repeatably_and_routes_as_before(reference: Rabbit
     report = amqp("import", file)
     assert created(report) == [1, 2, 3, 3], "the dry run has changed nothing"
     assert {"permission", "user"} <= {row["kind"] for row in report["not_imported"]}
-    assert created(amqp("import", file)) == [0, 0, 0, 0]
+    report = amqp("import", file)
+    assert (created(report), report["changed_policies"]) == ([0, 0, 0, 0], [])
 
     for address in (reference.amqp, server.amqp):
         with connect(address, HOST) as connection:
@@ -67,8 +68,11 @@ def test_an_export_is_imported_repeatably_and_routes_as_before(reference: Rabbit
 
     definitions = json.loads(file.read_text())
     definitions["queues"] += [{"vhost": HOST, "name": "log", "arguments": {"x-queue-type": "stream"}}, {"vhost": HOST, "name": "later"}]
+    definitions["policies"][0]["definition"]["max-length"] = 8
     file.write_text(json.dumps(definitions))
     report = amqp("import", file, status=4)
+    lengths = [(row["name"], row["from"]["x-max-length"], row["to"]["x-max-length"]) for row in report["changed_policies"]]
+    assert lengths == [("large", 9, 8)]
     assert created(report) == [0, 0, 1, 0]
     assert [row["name"] for row in report["not_imported"] if row["failed"]] == ["log"]
 

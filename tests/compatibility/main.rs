@@ -75,6 +75,12 @@ async fn data_of_a_standalone_with_pulsar_clients_and_schemas_opens_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn data_of_a_standalone_with_exchanges_and_queue_settings_opens_whole() {
+    let directory = samples::AMQP.unpacked();
+    compare(&samples::AMQP, &Server::standalone(directory.path()).await.expect("it opens"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an etcd: cargo cluster"]
 async fn data_of_a_cluster_opens_whole() {
     for version in VERSIONS {

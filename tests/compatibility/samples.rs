@@ -68,6 +68,9 @@ pub(crate) const TRANSACTIONS: Sample = sample!("e94ef01", "transactions");
 /// The stored forms of feature level 13.
 pub(crate) const PULSAR: Sample = sample!("fbc0e26", "pulsar");
 
+/// The stored forms of feature level 14.
+pub(crate) const AMQP: Sample = sample!("e9a9b39", "amqp");
+
 const BLOCK: usize = 512;
 static ZEROES: [u8; 256 * 1024] = [0; 256 * 1024];
 

@@ -1,7 +1,7 @@
 //! `geminga amqp import`: reads the file, declares each virtual host's plan, and reports.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fs::File,
     io::{self, Read},
     path::{Path, PathBuf},
@@ -28,7 +28,7 @@ const DECLARED_AT_ONCE: usize = 16;
 pub(crate) struct ImportArgs {
     /// The JSON file of `rabbitmqctl export_definitions` or of the management UI, for all virtual hosts or one; - is standard input.
     file: PathBuf,
-    /// Change nothing: show what would be created and what would be refused.
+    /// Change nothing: show what would be created or changed, and what would be refused.
     #[arg(long)]
     dry_run: bool,
     /// Import only this virtual host. For a file that does not name its virtual host: that name.
@@ -43,6 +43,8 @@ pub(crate) struct ImportArgs {
 #[derive(Default)]
 struct Report {
     imported: Vec<Value>,
+    /// The existing exchanges and queues that get another policy.
+    changed: Vec<Value>,
     /// With their virtual host, if they have one.
     notes: Vec<(Option<String>, Note)>,
 }
@@ -77,6 +79,7 @@ pub(super) async fn run(args: ImportArgs, global: &Global) -> Result<(), Failure
                     host,
                     namespace: &namespace,
                     imported: &mut report.imported,
+                    changed: &mut report.changed,
                     notes: Vec::new(),
                 };
                 import.run(&admin, plan, args.dry_run).await?;
@@ -156,11 +159,15 @@ async fn ensure_namespace(
     Ok(true)
 }
 
+/// The policy of each exchange or queue, as JSON; empty if it has none.
+type Policies = BTreeMap<String, String>;
+
 /// The import of one virtual host.
 struct Import<'a> {
     host: &'a str,
     namespace: &'a NamespaceName,
     imported: &'a mut Vec<Value>,
+    changed: &'a mut Vec<Value>,
     notes: Vec<Note>,
 }
 
@@ -172,16 +179,23 @@ impl Import<'_> {
         if self.declare("namespace", [creation]).await?.is_empty() {
             return Ok(());
         }
+        // In a dry run the namespace may be missing.
+        let existing = refusal(admin.exchanges(namespace).await)?.unwrap_or_default();
+        let existing: Policies = existing.into_iter().map(|one| (one.name, one.policy)).collect();
+        let planned = exchanges.iter().map(|one| (one.name.clone(), one.policy.clone())).collect();
         let calls =
             exchanges.into_iter().map(|one| (one.name.clone(), admin.declare_exchange(one)));
         let mut exchanges = self.declare("exchange", calls).await?;
+        self.note_changes("exchange", &exchanges, (&existing, &planned));
+        exchanges.extend(existing.into_keys().chain(BUILT_IN.map(str::to_owned)));
+
+        let existing = refusal(admin.queues(namespace).await)?.unwrap_or_default();
+        let existing = existing.into_iter().map(|one| (one.name, one.policy)).collect();
+        let planned = queues.iter().map(|one| (one.name.clone(), one.policy.clone())).collect();
         let calls = queues.into_iter().map(|one| (one.name.clone(), admin.declare_queue(one)));
         let queues = self.declare("queue", calls).await?;
+        self.note_changes("queue", &queues, (&existing, &planned));
 
-        // In a dry run the namespace may be missing.
-        let existing = refusal(admin.exchanges(namespace).await)?.unwrap_or_default();
-        exchanges
-            .extend(existing.into_iter().map(|one| one.name).chain(BUILT_IN.map(str::to_owned)));
         let mut calls = Vec::new();
         for binding in bindings {
             let ends = [Some(&binding.source), binding.to_exchange.then_some(&binding.destination)];
@@ -205,6 +219,23 @@ impl Import<'_> {
         .await?;
         self.notes.extend(notes);
         Ok(())
+    }
+
+    fn note_changes(
+        &mut self,
+        kind: &str,
+        names: &BTreeSet<String>,
+        (old, new): (&Policies, &Policies),
+    ) {
+        let parsed = |text: &String| serde_json::from_str(text).unwrap_or_else(|_| json!({}));
+        for name in names {
+            if let (Some(from), Some(to)) = (old.get(name).map(parsed), new.get(name).map(parsed))
+                && from != to
+            {
+                let host = self.host;
+                self.changed.push(json!({"virtual_host": host, "kind": kind, "name": name, "from": from, "to": to}));
+            }
+        }
     }
 
     /// Runs calls that answer whether their object is new. Returns the names of the objects that were not refused.
@@ -247,6 +278,14 @@ impl Report {
                 &["virtual_host", "namespace", "kind", "new", "existing"],
                 &self.imported,
             )?;
+            if !self.changed.is_empty() {
+                output::line("\nChanged policies:")?;
+                output::list(
+                    format,
+                    &["virtual_host", "kind", "name", "from", "to"],
+                    &self.changed,
+                )?;
+            }
             if !left_out.is_empty() {
                 output::line("\nNot imported:")?;
                 output::list(
@@ -256,8 +295,7 @@ impl Report {
                 )?;
             }
         } else {
-            let report =
-                json!({"dry_run": is_dry_run, "imported": self.imported, "not_imported": left_out});
+            let report = json!({"dry_run": is_dry_run, "imported": self.imported, "changed_policies": self.changed, "not_imported": left_out});
             output::document(format, &report)?;
         }
         if is_dry_run {

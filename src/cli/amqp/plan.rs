@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use geminga_proto::admin::v1::{
-    DeclareBindingRequest, DeclareExchangeRequest, DeclareQueueRequest,
+use geminga_proto::{
+    admin::v1::{DeclareBindingRequest, DeclareExchangeRequest, DeclareQueueRequest},
+    index::PRIORITY_MAX,
 };
 use serde_json::Value;
 
@@ -180,6 +181,11 @@ fn tables(
     let overflows = arguments.get("x-overflow").zip(policy.get("x-overflow"));
     if kind == "quorum" && overflows.is_some_and(|(declared, of_policy)| declared != of_policy) {
         let why = "its argument x-overflow applies, while RabbitMQ prefers its policy's overflow";
+        notes.push(Note::new("queue", &queue.name, why));
+    }
+    let priorities = arguments.get("x-max-priority").and_then(Value::as_u64);
+    if priorities.is_some_and(|max| max > PRIORITY_MAX.into()) {
+        let why = format!("its priorities above {PRIORITY_MAX} count as {PRIORITY_MAX}");
         notes.push(Note::new("queue", &queue.name, why));
     }
     (arguments, policy)

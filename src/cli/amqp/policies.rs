@@ -16,12 +16,11 @@ pub(super) const EXCHANGE: &str = "exchange";
 
 /// As arguments these begin with `x-`.
 const OF_QUEUES: &str = "message-ttl expires max-length max-length-bytes overflow dead-letter-exchange dead-letter-routing-key \
-    delivery-limit consumer-timeout";
+    dead-letter-strategy delivery-limit consumer-timeout";
 const OF_EXCHANGES: &str = "alternate-exchange";
-/// These arrange RabbitMQ's replicas and storage. Here every queue is replicated and on disk, and no dead letter is lost.
+/// These arrange RabbitMQ's replicas and storage. Here every queue is replicated and on disk.
 const NEEDLESS: &str = "ha-mode ha-params ha-sync-mode ha-sync-batch-size ha-promote-on-shutdown ha-promote-on-failure queue-mode \
-    queue-version queue-master-locator queue-leader-locator max-in-memory-length max-in-memory-bytes target-group-size \
-    dead-letter-strategy";
+    queue-version queue-master-locator queue-leader-locator max-in-memory-length max-in-memory-bytes target-group-size";
 /// A policy with one of these keys does not match a queue of that type at all.
 const NOT_FOR_CLASSIC: &str = "max-age stream-max-segment-size-bytes initial-cluster-size delivery-limit dead-letter-strategy \
     max-in-memory-length max-in-memory-bytes target-group-size";

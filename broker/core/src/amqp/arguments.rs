@@ -28,6 +28,7 @@ const CONSUMER_TIMEOUT_MS_MAX: u64 = 7 * 24 * 3_600_000;
 const TYPE: &str = "x-queue-type";
 const DEAD_LETTER_EXCHANGE: &str = "x-dead-letter-exchange";
 const DEAD_LETTER_KEY: &str = "x-dead-letter-routing-key";
+const DEAD_LETTER_STRATEGY: &str = "x-dead-letter-strategy";
 
 /// The values that an argument may have.
 #[derive(Clone, Copy)]
@@ -39,10 +40,11 @@ enum Allowed {
 }
 
 /// The arguments that have an effect. All others are kept, but neither checked nor compared.
-const KNOWN: [(&str, Allowed); 12] = [
+const KNOWN: [(&str, Allowed); 13] = [
     (TYPE, Allowed::OneOf(&["classic", "quorum"])),
     (DEAD_LETTER_EXCHANGE, Allowed::Name),
     (DEAD_LETTER_KEY, Allowed::Name),
+    (DEAD_LETTER_STRATEGY, Allowed::OneOf(&["at-most-once", "at-least-once"])),
     ("x-message-ttl", Allowed::Integer(0, TTL_MS_MAX as i64)),
     ("x-expires", Allowed::Integer(1, TTL_MS_MAX as i64)),
     ("x-max-length", Allowed::Integer(0, i64::MAX)),
@@ -217,6 +219,11 @@ impl Definition {
 
     pub(crate) fn dead_letter_key(&self) -> Option<&str> {
         self.text(DEAD_LETTER_KEY)
+    }
+
+    /// Whether a dead letter waits while it has no queue, or a full one.
+    pub(super) fn keeps_dead_letters(&self) -> bool {
+        self.text(DEAD_LETTER_STRATEGY) == Some("at-least-once")
     }
 
     /// The priority of a message that has none.

@@ -7,7 +7,7 @@ use std::{
 
 use futures::future::BoxFuture;
 use geminga_dispatcher::Cause;
-use geminga_proto::{index::Schedule, names::TopicName};
+use geminga_proto::{index::Schedule, names::TopicName, reason::Reason};
 
 use super::{
     arguments::Definition,
@@ -19,6 +19,7 @@ use super::{
 };
 use crate::{
     auth::{Caller, Pass},
+    catalog::Subscription,
     context::{Context, SharedContext, shutting_down},
     errors::{Refusal, newer},
     listener::NOWHERE,
@@ -35,6 +36,11 @@ impl DeadLetterRouter for DeadLetterExchanges {
     fn route(&self, letters: Letters) -> BoxFuture<'static, Result<Routes, Refusal>> {
         let shared = self.0.upgrade();
         Box::pin(async move { route(&shared.ok_or_else(shutting_down)?, letters).await })
+    }
+
+    fn waits_for_capacity(&self, subscription: &Subscription) -> bool {
+        Definition::of_attributes(&subscription.attributes)
+            .is_some_and(|is| is.keeps_dead_letters())
     }
 
     fn may_return(&self, inbox: &TopicName) -> bool {
@@ -87,6 +93,13 @@ async fn route(shared: &SharedContext, letters: Letters) -> Result<Routes, Refus
         .await?;
         if queues.is_empty() && lease == Lease::Brokers {
             return Err(outdated());
+        }
+        if queues.is_empty() && definition.keeps_dead_letters() {
+            let key = &message.routing_key;
+            let why = format!(
+                "the dead-letter exchange {exchange:?} has no queue for the routing key {key:?}: bind one"
+            );
+            return Err(Refusal::new(Reason::TopicNotFound, why));
         }
         queues.retain(|to| !copies.passed.contains(&to.queue));
         if let Some(declarer) = &declarer {

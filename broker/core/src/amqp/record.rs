@@ -6,6 +6,8 @@
 //! geminga-amqp = 1 | exchange | routing key | table with CC, BCC and the queues that it has passed | property flags and values
 //! ```
 
+use std::collections::BTreeSet;
+
 use bytes::{Buf, Bytes};
 use geminga_proto::{
     SUBJECT_HEADER,
@@ -145,80 +147,114 @@ impl Message {
         let mut record = Record {
             value: Some(self.body.clone()),
             event_time_ms: properties.timestamp.and_then(|seconds| seconds.checked_mul(1_000)),
-            ..Record::default()
+            ..with_headers(properties, self.routing_key.as_bytes())
         };
-        let fields = properties.headers.iter().flat_map(|headers| &headers.0);
-        for (name, value) in
-            fields.filter(|field| ![ENVELOPE_HEADER, SUBJECT_HEADER].contains(&&*field.0))
-        {
-            match value {
-                Value::Array(_) | Value::Table(_) | Value::Void => {}
-                Value::Text(bytes) | Value::Bytes(bytes) => add_header(&mut record, name, bytes),
-                scalar => drop(record.headers.insert(name.clone(), scalar.to_json().to_string())),
-            }
-        }
-        for (name, value) in text_properties!(&properties) {
-            value.iter().for_each(|bytes| add_header(&mut record, name, bytes));
-        }
-        if !self.routing_key.is_empty() {
-            record.headers.insert(SUBJECT_HEADER.to_owned(), self.routing_key.clone());
-        }
         record
             .more_headers
             .push(Header { name: ENVELOPE_HEADER.to_owned(), value: envelope.into() });
         record
     }
 
-    /// The message in a record of this queue, whoever published it.
-    pub(crate) fn of_record(record: Record, queue: &str) -> (Self, Copies) {
-        let Some(envelope) = Envelope::of(&record) else {
-            return (Self::of_foreign(record, queue), Copies::default());
-        };
+    /// The message in a record of this queue, whoever published it. A record of another protocol is taken as published to the default
+    /// exchange. If such a client has changed the headers of an AMQP message, its changes count.
+    pub(crate) fn of_record(mut record: Record, queue: &str) -> (Self, Copies) {
         let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-        let message = Self {
-            exchange: text(&envelope.exchange),
-            routing_key: text(&envelope.routing_key),
-            properties: envelope.decoded,
-            body: record.value.unwrap_or_default(),
+        let body = record.value.take().unwrap_or_default();
+        let (mut message, copies, original) = match Envelope::of(&record) {
+            Some(Envelope { exchange, routing_key, copies, decoded: properties, .. }) => {
+                let original = fields_of(with_headers(&properties, &routing_key));
+                let (exchange, routing_key) = (text(&exchange), text(&routing_key));
+                let copies = Copies::of_stored(&Table::of_stored(&copies));
+                record.headers.remove(ENVELOPE_HEADER);
+                record.more_headers.retain(|header| header.name != ENVELOPE_HEADER);
+                (Self { exchange, routing_key, properties, body }, copies, original)
+            }
+            None => {
+                let properties = Properties {
+                    delivery_mode: Some(PERSISTENT),
+                    timestamp: record.event_time_ms.map(|ms| ms / 1_000),
+                    ..Properties::default()
+                };
+                let (exchange, routing_key) = (String::new(), queue.to_owned());
+                (Self { exchange, routing_key, properties, body }, Copies::default(), Vec::new())
+            }
         };
-        (message, Copies::of_stored(&Table::of_stored(&envelope.copies)))
+        let mut fields = fields_of(record);
+        let (before, now) = (BTreeSet::from_iter(&original), BTreeSet::from_iter(&fields));
+        let removed: BTreeSet<&str> =
+            original.iter().filter(|field| !now.contains(field)).map(|field| &*field.0).collect();
+        message.remove_fields(&removed);
+        fields.retain(|field| !before.contains(field));
+        message.add_fields(fields);
+        (message, copies)
     }
 
-    /// A record of another protocol, as if it had been published to the default exchange.
-    fn of_foreign(record: Record, queue: &str) -> Self {
-        let mut fields: Vec<(String, Bytes)> =
-            record.headers.into_iter().map(|(name, value)| (name, value.into())).collect();
-        fields.sort();
-        fields.extend(record.more_headers.into_iter().map(|header| (header.name, header.value)));
-        fields.extend(record.key.map(|key| (KEY_HEADER.to_owned(), key)));
+    fn remove_fields(&mut self, names: &BTreeSet<&str>) {
+        if names.contains(SUBJECT_HEADER) {
+            self.routing_key.clear();
+        }
+        for (name, property) in text_properties!(&mut self.properties) {
+            property.take_if(|_| names.contains(name));
+        }
+        if let Some(headers) = &mut self.properties.headers {
+            headers.0.retain(|field| !names.contains(&*field.0));
+        }
+    }
+
+    /// Takes a record's headers as the routing key, as properties, and else as headers.
+    fn add_fields(&mut self, mut fields: Vec<(String, Bytes)>) {
         let mut take = |name: &str| {
             let fits =
                 |field: &(String, Bytes)| field.0 == name && field.1.len() <= SHORT_BYTES_MAX;
             fields.iter().position(fits).map(|at| fields.remove(at).1)
         };
-        let mut properties = Properties {
-            delivery_mode: Some(PERSISTENT),
-            timestamp: record.event_time_ms.map(|ms| ms / 1_000),
-            ..Properties::default()
-        };
-        for (name, property) in text_properties!(&mut properties) {
-            *property = take(name);
+        for (name, property) in text_properties!(&mut self.properties) {
+            *property = take(name).or(property.take());
         }
-        let subject =
-            take(SUBJECT_HEADER).and_then(|subject| String::from_utf8(subject.into()).ok());
-        fields.retain(|(name, _)| name.len() <= SHORT_BYTES_MAX);
-        let fields = fields.into_iter().map(|(name, value)| match std::str::from_utf8(&value) {
-            Ok(_) => (name, Value::Text(value)),
-            Err(_) => (name, Value::Bytes(value)),
-        });
-        properties.headers = Some(Table(fields.collect())).filter(|table| !table.0.is_empty());
-        Self {
-            exchange: String::new(),
-            routing_key: subject.unwrap_or_else(|| queue.to_owned()),
-            properties,
-            body: record.value.unwrap_or_default(),
+        if let Some(Ok(subject)) = take(SUBJECT_HEADER).map(|text| String::from_utf8(text.into())) {
+            self.routing_key = subject;
+        }
+        for (name, value) in fields.into_iter().filter(|field| field.0.len() <= SHORT_BYTES_MAX) {
+            let value = match std::str::from_utf8(&value) {
+                Ok(_) => Value::Text(value),
+                Err(_) => Value::Bytes(value),
+            };
+            self.properties.headers.get_or_insert_default().0.push((name, value));
         }
     }
+}
+
+/// A record with only the headers that filters and other protocols see of a message.
+fn with_headers(properties: &Properties, routing_key: &[u8]) -> Record {
+    let mut record = Record::default();
+    let fields = properties.headers.iter().flat_map(|headers| &headers.0);
+    for (name, value) in
+        fields.filter(|field| ![ENVELOPE_HEADER, SUBJECT_HEADER, BCC].contains(&&*field.0))
+    {
+        match value {
+            Value::Array(_) | Value::Table(_) | Value::Void => {}
+            Value::Text(bytes) | Value::Bytes(bytes) => add_header(&mut record, name, bytes),
+            scalar => drop(record.headers.insert(name.clone(), scalar.to_json().to_string())),
+        }
+    }
+    for (name, value) in text_properties!(&properties) {
+        value.iter().for_each(|bytes| add_header(&mut record, name, bytes));
+    }
+    if !routing_key.is_empty() {
+        let subject = String::from_utf8_lossy(routing_key).into_owned();
+        record.headers.insert(SUBJECT_HEADER.to_owned(), subject);
+    }
+    record
+}
+
+/// All headers of a record, and its key.
+fn fields_of(record: Record) -> Vec<(String, Bytes)> {
+    let mut fields: Vec<(String, Bytes)> =
+        record.headers.into_iter().map(|(name, value)| (name, value.into())).collect();
+    fields.sort();
+    fields.extend(record.more_headers.into_iter().map(|header| (header.name, header.value)));
+    fields.extend(record.key.map(|key| (KEY_HEADER.to_owned(), key)));
+    fields
 }
 
 fn add_header(record: &mut Record, name: &str, value: &Bytes) {
@@ -233,7 +269,8 @@ impl Delivered {
     /// The message in a record of this queue, whoever published it.
     #[must_use]
     pub fn of(record: Record, queue: &str) -> Self {
-        if let Some(Envelope { exchange, routing_key, properties, .. }) = Envelope::of(&record) {
+        let unchanged = Envelope::of(&record).filter(|envelope| envelope.describes(&record));
+        if let Some(Envelope { exchange, routing_key, properties, .. }) = unchanged {
             return Self {
                 exchange,
                 routing_key,
@@ -241,9 +278,10 @@ impl Delivered {
                 body: record.value.unwrap_or_default(),
             };
         }
-        let Message { routing_key, properties, body, .. } = Message::of_foreign(record, queue);
+        let (Message { exchange, routing_key, properties, body }, _) =
+            Message::of_record(record, queue);
         Self {
-            exchange: Bytes::new(),
+            exchange: exchange.into(),
             routing_key: routing_key.into(),
             properties: properties.encode(),
             body,
@@ -277,6 +315,15 @@ impl Envelope {
         // A copy through another protocol turns the header into text if it happens to be UTF-8.
         let text = || record.headers.get(ENVELOPE_HEADER).map(|text| Bytes::from(text.clone()));
         Self::read(binary.map(|header| header.value.clone()).or_else(text)?).ok()
+    }
+
+    /// Whether the record is still as an AMQP client's publish has left it.
+    fn describes(&self, record: &Record) -> bool {
+        let original = with_headers(&self.decoded, &self.routing_key);
+        let binary = record.more_headers.split_last().map(|(_envelope, others)| others);
+        record.key.is_none()
+            && original.headers == record.headers
+            && binary == Some(&original.more_headers[..])
     }
 
     fn read(mut rest: Bytes) -> Result<Self, Malformed> {

@@ -151,6 +151,32 @@ fn other_protocols_read_scalars_as_headers_and_their_records_become_messages() {
 }
 
 #[test]
+fn the_changes_of_another_protocols_client_reach_amqp_consumers() {
+    let headers = |json| Some(table(json));
+    let properties = Properties {
+        headers: headers(r#"{"retry": 1, "kept": 2, "gone": 3, "list": [1]}"#),
+        reply_to: Some("r".into()),
+        priority: Some(2),
+        ..Properties::default()
+    };
+    let message = Message { routing_key: "a".into(), properties, ..Message::default() };
+    let mut record = message.record(&Copies::default());
+    record.headers.retain(|name, _| name != "gone" && name != "reply-to");
+    for (name, value) in [("retry", "2"), ("geminga-subject", "b"), ("type", "t")] {
+        record.headers.insert(name.into(), value.into());
+    }
+    let delivered = Delivered::of(record, "q");
+    let expected = Properties {
+        headers: headers(r#"{"kept": 2, "list": [1], "retry": "2"}"#),
+        kind: Some("t".into()),
+        priority: Some(2),
+        ..Properties::default()
+    };
+    assert_eq!(delivered.routing_key, "b");
+    assert_eq!(Properties::decode(delivered.properties), Ok(expected));
+}
+
+#[test]
 fn deaths_are_counted_by_queue_and_reason_and_only_a_reject_breaks_a_cycle() {
     let properties = Properties { expiration: Some("100".into()), ..Properties::default() };
     let mut message =

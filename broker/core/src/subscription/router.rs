@@ -64,6 +64,9 @@ pub trait DeadLetterRouter: Send + Sync + 'static {
     /// A letter that goes to no queue is dropped. After an error the same letters come again.
     fn route(&self, letters: Letters) -> BoxFuture<'static, Result<Routes, Refusal>>;
 
+    /// Whether this subscription's letters wait for a queue that is full. Otherwise that queue does not get them.
+    fn waits_for_capacity(&self, subscription: &Subscription) -> bool;
+
     /// Whether this inbox, whose broker is not registered, may still have its client. Its letters then wait.
     fn may_return(&self, inbox: &TopicName) -> bool;
 }
@@ -81,22 +84,32 @@ pub(super) async fn route(shared: &SharedContext, letters: Letters) -> Result<()
     let router =
         router.ok_or_else(|| Refusal::new(Reason::Busy, "the broker is still starting"))?;
     let producer = letters.producer.clone();
+    let from =
+        Origin { producer: &producer, waits: router.waits_for_capacity(&letters.subscription) };
     let routes = router.route(letters).await?.into_iter();
     let stores: Vec<_> =
-        routes.map(|(to, copies)| store(shared, &*router, &producer, to, copies)).collect();
+        routes.map(|(to, copies)| store(shared, &*router, from, to, copies)).collect();
     let stored: Vec<_> = stream::iter(stores).buffer_unordered(TARGETS_AT_ONCE).collect().await;
     stored.into_iter().collect()
+}
+
+/// The subscription that the letters come from.
+#[derive(Clone, Copy)]
+struct Origin<'a> {
+    producer: &'a str,
+    /// Its letters wait for a queue that is full.
+    waits: bool,
 }
 
 /// A queue that is gone takes nothing, and that is no error.
 async fn store(
     shared: &SharedContext,
     router: &dyn DeadLetterRouter,
-    producer: &str,
+    from: Origin<'_>,
     to: TopicName,
     copies: Vec<RoutedLetter>,
 ) -> Result<(), Refusal> {
-    match Box::pin(store_new(shared, producer, &to, &copies)).await {
+    match Box::pin(store_new(shared, from, &to, &copies)).await {
         Err(refusal) if refusal.fact("broker_unregistered").is_some() && router.may_return(&to) => {
             Err(refusal)
         }
@@ -121,11 +134,11 @@ async fn store(
     }
 }
 
-/// Stores the copies that the queue does not have yet. One that the queue refuses by itself is dropped, or a full queue would hold
-/// up the letters for all others.
+/// Stores the copies that the queue does not have yet. One that the queue refuses by itself is dropped unless the letters wait,
+/// because a full queue then holds up the letters for all others.
 async fn store_new(
     shared: &SharedContext,
-    producer: &str,
+    Origin { producer, waits }: Origin<'_>,
     to: &TopicName,
     copies: &[RoutedLetter],
 ) -> Result<(), Refusal> {
@@ -157,6 +170,9 @@ async fn store_new(
         if count > 1 {
             count /= 2;
             continue;
+        }
+        if is_full && waits {
+            return Err(refusal);
         }
         let dropped = if is_full { left.len() } else { 1 };
         tracing::debug!(topic = %to, dropped, %refusal, "a queue refused dead letters; they are dropped");

@@ -243,7 +243,7 @@ fn tell(segment: &Segment, set: Option<&SetPolicies>) {
     if segment.ledger().policy() == policy {
         return;
     }
-    tracing::info!(
+    tracing::debug!(
         topic = %segment.topic(),
         segment = segment.id().segment,
         ?policy,

@@ -193,6 +193,7 @@ fn an_error_names_its_position_in_characters_and_its_cause() {
         ("colour = \"red\"", 10, "near `\"red\"`: expected text in single quotes"),
         ("a = 'open", 5, "closing single quote"),
         ("x-test = 1", 2, "needs double quotes"),
+        ("a = 1 && b = 2", 7, "write AND or OR"),
         ("a = 12abc", 5, "not a number"),
         ("a = 1e999", 5, "not a number"),
         ("a = NULL", 5, "write IS NULL"),

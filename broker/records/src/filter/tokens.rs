@@ -75,6 +75,9 @@ fn first(text: &str) -> Result<(Token, &str), &'static str> {
             .ok_or("this is not a number such as 12, -0.5 or 1e6; put text in single quotes")?;
         return Ok((Token::Number(number), rest));
     }
+    if text.starts_with(['&', '|']) {
+        return Err("write AND or OR");
+    }
     Err(
         "unexpected character; a header name with characters other than letters, digits and _ needs double quotes",
     )

@@ -53,6 +53,28 @@ async fn each_queue_gets_a_dead_letter_once_through_a_crash_and_neither_a_full_q
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn at_least_once_a_dead_letter_waits_for_a_missing_queue_and_for_a_full_one() {
+    let cluster = Cluster::start().await;
+    let host = connect(cluster.broker()).await;
+    let expiring = [
+        ("x-message-ttl", Value::U8(0)),
+        ("x-dead-letter-exchange", Value::text("")),
+        ("x-dead-letter-routing-key", Value::text("small")),
+        ("x-dead-letter-strategy", Value::text("at-least-once")),
+    ];
+    host.declare_queue(durable("source", &expiring)).await.expect("declared");
+    assert_eq!(publish_numbers(&host, "source", 2).await, [Outcome::Stored; 2]);
+    let was_refused = |reason: &str| cluster.registry.encode().contains(reason);
+    eventually("they have no queue", async || was_refused("TOPIC_NOT_FOUND")).await;
+    let full = [("x-max-length", Value::U8(1)), ("x-overflow", Value::text("reject-publish"))];
+    host.declare_queue(durable("small", &full)).await.expect("declared");
+    eventually("the second does not fit", async || was_refused("SUBSCRIPTION_FULL")).await;
+    for body in numbers(2) {
+        assert_eq!(bodies(&receive(&host, "small", 1).await), [body]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_exclusive_queue_sends_and_receives_dead_letters() {
     let cluster = Cluster::start().await;
     let host = connect(cluster.broker()).await;

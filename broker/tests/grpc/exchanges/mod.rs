@@ -162,6 +162,7 @@ async fn a_native_topic_can_be_bound_and_outlives_its_queue() {
     assert_eq!(publish(&host, "amq.direct", "k").await, Outcome::Stored);
     let received = receive(&host, "events", 1).await.remove(0).message.expect("a message");
     assert_eq!(received.headers["geminga-subject"], "k");
+    host.declare_queue(durable("events:amqp", &[])).await.expect("it is the subscription");
     assert_eq!(host.queue("events:amqp").await.expect("found").segments, 2);
     host.delete_queue("events", false, false).await.expect("deleted");
     assert_eq!(publish(&host, "amq.direct", "k").await, Outcome::Unroutable);

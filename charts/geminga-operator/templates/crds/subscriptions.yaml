@@ -49,6 +49,18 @@ spec:
                 maximum: 1000000.0
                 minimum: 0.0
                 type: integer
+              backlogMaxBytes:
+                description: "The most bytes that may wait for a consumer in each segment; absent: no limit."
+                format: int64
+                minimum: 0.0
+                nullable: true
+                type: integer
+              backlogMaxMessages:
+                description: "The most messages that may wait for a consumer in each segment; absent: no limit."
+                format: int64
+                minimum: 0.0
+                nullable: true
+                type: integer
               backoffMaxMs:
                 default: 0
                 description: "The maximum delay between deliveries; 0: ten minutes."
@@ -99,6 +111,32 @@ spec:
                 - Retain
                 - Delete
                 type: string
+              expired:
+                description: The action for messages that expire, or that a length limit removes.
+                enum:
+                - Drop
+                - DeadLetter
+                nullable: true
+                type: string
+              expiresMs:
+                description: |-
+                  The server deletes the subscription and its backlog after this long without a consumer or a pull, and the operator creates it
+                  again at its start position; absent or 0: never.
+                format: int64
+                minimum: 0.0
+                nullable: true
+                type: integer
+              filter:
+                description: "Only messages for which this condition is true are delivered, such as subject MATCHES 'order.*.eu'; absent: all."
+                maxLength: 4096
+                nullable: true
+                type: string
+              keepsActive:
+                description: >-
+                  Whether the longest connected consumer is the active one, on every segment.
+                  Only for the types Failover and Shared.
+                nullable: true
+                type: boolean
               leaseMs:
                 default: 0
                 description: "The ack timeout: the time that a consumer holds a delivered message unless it extends the lease; 0: five minutes."
@@ -113,6 +151,20 @@ spec:
                 nullable: true
                 pattern: ^[A-Za-z0-9._~-]+$
                 type: string
+              overflow:
+                description: The action at a length limit.
+                enum:
+                - DropOldest
+                - Reject
+                nullable: true
+                type: string
+              priorityMax:
+                description: "Higher priorities are delivered first, up to this one; absent or 0: priorities are ignored. Only for the type Shared."
+                format: int32
+                maximum: 31.0
+                minimum: 0.0
+                nullable: true
+                type: integer
               start:
                 default: Latest
                 description: The start position when the subscription is created. It cannot be changed.
@@ -134,6 +186,12 @@ spec:
                 x-kubernetes-validations:
                 - message: it cannot move to another topic
                   rule: self == oldSelf
+              ttlMs:
+                description: "Messages expire if no consumer has taken them after this long; absent: only by their own TTL."
+                format: int64
+                minimum: 0.0
+                nullable: true
+                type: integer
               type:
                 default: Exclusive
                 description: >-
@@ -159,6 +217,10 @@ spec:
                 oldSelf.name)
             - message: backoffMaxMs is smaller than backoffMs
               rule: self.backoffMaxMs == 0 || self.backoffMaxMs >= self.backoffMs
+            - message: priorityMax needs the type Shared
+              rule: "!has(self.priorityMax) || self.priorityMax == 0 || self.type == 'Shared'"
+            - message: keepsActive needs the type Failover or Shared
+              rule: "!has(self.keepsActive) || !self.keepsActive || self.type == 'Failover' || self.type == 'Shared'"
           status:
             default:
               observedGeneration: -1

@@ -110,7 +110,7 @@ async def send_reply(connections: Connections, topic: str, request: dict[str, st
     # Only to an inbox: otherwise a requester could use the replier's grants to publish to any topic.
     address = _ADDRESS.fullmatch(request.get("reply-to", ""))
     if address is None:
-        raise InvalidRequest("a reply needs the address of an inbox, which a request has in its header reply-to")
+        raise InvalidRequest("the header reply-to has no address of an inbox: publish the reply to the queue it names")
     if "correlation-id" in request:
         message.headers["correlation-id"] = request["correlation-id"]
     namespace = address[1] or topic.rpartition("/")[0]

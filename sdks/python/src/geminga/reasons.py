@@ -10,6 +10,7 @@ __all__ = [
     "NamespaceNotFound",
     "TopicNotFound",
     "SubscriptionNotFound",
+    "ExchangeNotFound",
     "SegmentNotFound",
     "AlreadyExists",
     "NotEmpty",
@@ -30,6 +31,8 @@ __all__ = [
     "CreditExceeded",
     "Busy",
     "BacklogQuota",
+    "SubscriptionFull",
+    "InvalidFilter",
     "RateLimited",
     "TooManyTopics",
     "TooManySubscriptions",
@@ -49,6 +52,9 @@ __all__ = [
     "Internal",
     "Unauthenticated",
     "AccessEnded",
+    "InboxGone",
+    "InboxFull",
+    "NoReply",
     "TxnNotOpen",
     "TxnAborted",
     "TxnCommitted",
@@ -128,6 +134,15 @@ class SubscriptionNotFound(Refused):
     retry = Retry.NEVER
     meaning = "The subscription does not exist."
     advice = "Create it: geminga sub create TOPIC NAME."
+
+
+class ExchangeNotFound(Refused):
+    """The namespace has no AMQP exchange of this name."""
+
+    reason = "EXCHANGE_NOT_FOUND"
+    retry = Retry.NEVER
+    meaning = "The namespace has no AMQP exchange of this name."
+    advice = "Declare the exchange first, or check the namespace."
 
 
 class SegmentNotFound(Refused):
@@ -310,6 +325,24 @@ class BacklogQuota(Refused):
     advice = "Let the subscription catch up, delete it, or change the policy: geminga sub explain, geminga policy set."
 
 
+class SubscriptionFull(Refused):
+    """The batch does not fit within a subscription's length limit; nothing of it was stored, and the error details say how much fits."""
+
+    reason = "SUBSCRIPTION_FULL"
+    retry = Retry.SAFE
+    meaning = "The batch does not fit within a subscription's length limit; nothing of it was stored, and the error details say how much fits."
+    advice = "Let the subscription catch up, or change its limit: geminga sub explain, geminga sub update."
+
+
+class InvalidFilter(Refused):
+    """The filter has a syntax error, or is too long; the error details give the position."""
+
+    reason = "INVALID_FILTER"
+    retry = Retry.NEVER
+    meaning = "The filter has a syntax error, or is too long; the error details give the position."
+    advice = "Correct the filter at the position that the message names."
+
+
 class RateLimited(Refused):
     """The topic's publish rate limit is exceeded; nothing of the batch was stored."""
 
@@ -479,6 +512,33 @@ class AccessEnded(Refused):
     retry = Retry.SAME_SEQUENCE
     meaning = "The token or grant used to open the stream expired or was revoked; the outcome of in-flight requests is unknown."
     advice = "Reopen the stream with the current token: it either resumes, or the error names the missing grant."
+
+
+class InboxGone(Refused):
+    """The inbox has ended: its request was answered or timed out, its client has left, or its broker has stopped."""
+
+    reason = "INBOX_GONE"
+    retry = Retry.NEVER
+    meaning = "The inbox has ended: its request was answered or timed out, its client has left, or its broker has stopped."
+    advice = "Drop the message, since nobody waits for it."
+
+
+class InboxFull(Refused):
+    """The inbox, or the memory for inboxes, is at its limit; nothing of the batch was stored."""
+
+    reason = "INBOX_FULL"
+    retry = Retry.SAFE
+    meaning = "The inbox, or the memory for inboxes, is at its limit; nothing of the batch was stored."
+    advice = "Let the inbox's consumer catch up, or use a topic for a backlog."
+
+
+class NoReply(Refused):
+    """No reply arrived within the request's timeout; a consumer may have processed the request."""
+
+    reason = "NO_REPLY"
+    retry = Retry.SAME_SEQUENCE
+    meaning = "No reply arrived within the request's timeout; a consumer may have processed the request."
+    advice = "Check that a subscription of the topic has a consumer that replies: geminga sub explain. Repeat the request only if it may be processed twice."
 
 
 class TxnNotOpen(Refused):

@@ -166,7 +166,10 @@ impl VirtualHost {
     /// Creates a queue, or checks that the existing one is equivalent. On a topic of another protocol it adds the subscription.
     pub fn declare_queue(&self, asked: QueueDeclaration) -> Call<'_, Declared> {
         Box::pin(async move {
-            if asked.name.starts_with(REPLY_TO) {
+            // Some clients declare every queue before they consume it.
+            if asked.name.starts_with(REPLY_TO)
+                || (!asked.exclusive && self.named_subscription(&asked.name).await?.is_some())
+            {
                 return self.find_queue(&asked.name).await;
             }
             if asked.name.starts_with(GENERATED)

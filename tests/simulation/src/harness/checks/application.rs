@@ -274,9 +274,10 @@ impl Subscription {
             "subscription {subscription} gets message {number} as attempt {attempt}, though it was done with it"
         );
         let due_ms = message.due_ms;
+        // A length limit also removes delayed messages, and a replay has no delay.
         must!(
             "due",
-            now_ms >= due_ms,
+            now_ms >= due_ms || message.replays > 0,
             "subscription {subscription} gets message {number} before it is due at {due_ms}"
         );
         Ok(())
