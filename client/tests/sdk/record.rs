@@ -141,7 +141,7 @@ async fn a_processor_hands_on_what_it_received_whole() {
             }
         }
     };
-    let (processed, ()) = soon(async { tokio::join!(running, script) }).await;
+    let (processed, ()) = Box::pin(soon(async { tokio::join!(running, script) })).await;
     assert_eq!(processed.expect("no error").outputs, 3);
 }
 

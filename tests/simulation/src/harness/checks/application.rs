@@ -58,6 +58,8 @@ struct Subscription {
     letters: Vec<u64>,
     replayed_letters: Vec<u64>,
     is_replaying: bool,
+    /// The broker has restarted, and the grace period begins when a worker starts the dispatcher.
+    awaits_grace: bool,
     /// By key: the last accepted message that has neither a delay nor a replay, and when it was sent.
     accepted: BTreeMap<u64, (u64, u64)>,
     sought_ms: Option<u64>,
@@ -144,7 +146,10 @@ impl ApplicationChecks {
             AppEvent::ReplayEnded { subscription, whole } => {
                 all[subscription].replay_ended(now_ms, whole);
             }
-            AppEvent::BrokerRestarted => all.iter_mut().for_each(|one| one.disturbed(now_ms)),
+            AppEvent::BrokerRestarted => all.iter_mut().for_each(|one| {
+                one.awaits_grace = true;
+                one.disturbed(now_ms);
+            }),
             AppEvent::Inspected => return all.iter().try_for_each(|one| one.inspect(now_ms)),
             AppEvent::Drained => return all.iter().try_for_each(|one| one.drained(now_ms)),
             AppEvent::TableRead { ref messages } => return self.table(messages),
@@ -168,6 +173,7 @@ impl Subscription {
         Self {
             number,
             terms,
+            awaits_grace: false,
             messages: BTreeMap::new(),
             workers: BTreeMap::new(),
             letters: Vec::new(),
@@ -218,7 +224,12 @@ impl Subscription {
     fn of_worker(&mut self, now_ms: u64, number: usize, event: WorkerEvent) -> Verdict {
         let worker = self.workers.entry(number).or_default();
         match event {
-            WorkerEvent::Connected => (worker.is_connected, worker.active_ms) = (true, now_ms),
+            WorkerEvent::Connected => {
+                (worker.is_connected, worker.active_ms) = (true, now_ms);
+                if std::mem::take(&mut self.awaits_grace) {
+                    self.disturbed(now_ms);
+                }
+            }
             WorkerEvent::Disconnected => worker.is_connected = false,
             WorkerEvent::Received { delivery, message, attempt } => {
                 if worker.held.is_empty() {
