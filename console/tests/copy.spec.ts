@@ -1,4 +1,4 @@
-import { readFileSync, writeFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Page } from '@playwright/test';
 import { parse } from 'yaml';
@@ -30,9 +30,12 @@ test('every command that a page offers runs in a shell', async ({ page, sandbox 
     for (const text of await snippets(page)) if (!text.startsWith('apiVersion')) commands.add(text);
   }
   expect(commands.size).toBeGreaterThan(20);
-  writeFileSync(join(sandbox.dir, 'schema.avsc'), '"string"');
-  // A reader would follow its topic for ever.
-  for (const line of commands) await sandbox.shell(line.includes('--reader') ? `${line} --exit-when-empty` : line);
+  for (const line of commands) {
+    // A reader would follow its topic for ever.
+    const ran = sandbox.shell(line.includes('--reader') ? `${line} --exit-when-empty` : line);
+    // Only the user has the file that this word stands for.
+    await (line.includes(' FILE') ? expect(ran).rejects.toThrow('FILE cannot be used') : ran);
+  }
 });
 
 test('a copied command carries quotes, line ends and names that begin with a dash', async ({

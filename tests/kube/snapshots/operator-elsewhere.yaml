@@ -77,7 +77,7 @@ rules:
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [delete]
-  # Those for Kafka and Pulsar clients go when they leave the spec.
+  # Those for Kafka, Pulsar and AMQP clients go when they leave the spec.
   - apiGroups: [""]
     resources: [services]
     verbs: [get, list, watch, create, patch, delete]

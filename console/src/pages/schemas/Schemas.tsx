@@ -29,7 +29,7 @@ export function NamespaceSchemas({ namespace }: { namespace: string }) {
   const commands = () => ({
     'List them': command('schema ls', subject ? [subject] : [], { namespace }),
     'Print it': !!subject && command('schema get', [subject], { namespace, version: query.number('version') || undefined }),
-    'Add a version': command('schema add', [subject || 'SUBJECT', 'schema.avsc'], { namespace }),
+    'Add a version': command('schema add', [subject || 'SUBJECT', 'FILE'], { namespace }),
   });
   function body() {
     if (!mayRead) return <NotGranted role="view" scope={namespace} />;
@@ -86,7 +86,7 @@ export function TopicSchemas({ namespace, name }: { namespace: string; name: str
         ) : (
           <>
             <Empty>This topic has no schema.</Empty>
-            <Snippet title="Register one" text={command('schema add', [`${name}-value`, 'schema.avsc'], { namespace })} />
+            <Snippet title="Register one" text={command('schema add', [`${name}-value`, 'FILE'], { namespace })} />
           </>
         )
       }
