@@ -156,7 +156,8 @@ fn metrics_need_a_grant_and_have_no_secret() {
     .unwrap();
     let token = directory.path().join("admin-token").display().to_string();
     for scope in ["public", "/"] {
-        assert!(server.metrics().contains("UNAUTHENTICATED"));
+        let refusal = server.metrics();
+        assert!(refusal.contains("UNAUTHENTICATED") && !refusal.contains("# TYPE"), "{refusal}");
         server.ok(&["grant", "add", "anonymous", "view", scope, "--token-file", &token]);
     }
     let metrics = server.metrics();

@@ -103,6 +103,8 @@ pub struct Limits {
     /// The unsettled messages of one inbox, and all inboxes with their messages, bytes.
     pub inbox_bytes_max: u64,
     pub inboxes_bytes_max: u64,
+    /// The time for which senders wait for a full inbox whose consumers settle nothing.
+    pub inbox_wait_max: Duration,
     /// Largest payload of one batch, bytes, compressed and uncompressed alike.
     pub batch_bytes_max: u64,
     /// Most records of one batch.
@@ -267,6 +269,7 @@ impl Default for Limits {
             http_bodies_bytes_max: 256 * MIB,
             schemas_bytes_max: 256 * MIB,
             inbox_bytes_max: 16 * MIB,
+            inbox_wait_max: Duration::from_secs(60),
             inboxes_bytes_max: 256 * MIB,
             batch_bytes_max: 6 * MIB,
             batch_records_max: 65_536,

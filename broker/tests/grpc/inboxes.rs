@@ -1,17 +1,20 @@
 //! Inboxes, and requests that wait for their reply in one.
 
+use std::time::Duration;
+
 use geminga_metadata::{MetadataStore, keys};
 use geminga_proto::{
     admin::v1::CreateTopicRequest,
     inbox::{CORRELATION_ID, REPLY_TO},
     reason::Reason,
     v1::{
-        DoneRequest, Message, OpenConsume, QueueSettings, Received, Reject, RequestCall,
+        DoneRequest, Message, OpenConsume, Ping, QueueSettings, Received, Reject, RequestCall,
         SendRequest, Sent, Stop, SubscriptionType, Take, consume_frame::Frame,
         consume_reply::Reply, messages_client::MessagesClient, settle::Verb,
     },
 };
 use tonic::Status;
+use tonic_types::StatusExt;
 
 use crate::{
     access::on,
@@ -211,6 +214,38 @@ async fn memory_is_bounded_and_freed_behind_a_held_message_and_with_the_stream()
     .await;
     assert_eq!(refused(send_to(&client, &address, of_bytes(1)).await), Reason::InboxGone);
     assert!(cluster.registry.encode().contains("geminga_inboxes_open 1\n"));
+}
+
+#[tokio::test]
+async fn senders_stop_waiting_for_an_inbox_that_only_expiry_or_other_inboxes_could_free() {
+    let cluster = Cluster::start_with(|config| {
+        (config.limits.inbox_bytes_max, config.limits.inboxes_bytes_max) = (100_000, 150_000);
+        config.limits.inbox_wait_max = Duration::from_secs(2);
+    })
+    .await;
+    let client = cluster.client().await;
+    let stays_full = async |address: &str| {
+        let Err(status) = send_to(&client, address, of_bytes(60_000)).await else { return false };
+        !status.get_details_error_info().expect("typed").metadata.contains_key("draining")
+    };
+    let expiring = QueueSettings { ttl_ms: Some(200), ..QueueSettings::default() };
+    let (mut stream, stuck) = open_inbox(&client, expiring).await.expect("opened");
+    stream.credit(1, 1 << 40).await;
+    // The answer shows that the credit has arrived, so the first message is delivered before it expires.
+    stream.send(Frame::Ping(Ping::default())).await;
+    assert!(matches!(stream.reply().await, Ok(Some(Reply::Pong(_)))));
+    send_to(&client, &stuck, of_bytes(1)).await.expect("stored");
+    let held = delivery(&mut stream).await;
+    eventually("expiry does not count as progress", async || stays_full(&stuck).await).await;
+    settle(&mut stream, accept(&held)).await.expect("accepted");
+    assert!(!stays_full(&stuck).await, "its consumer is back");
+    drop(stream);
+
+    let (_full, full) = open_inbox(&client, QueueSettings::default()).await.expect("opened");
+    eventually("it is filled", async || send_to(&client, &full, of_bytes(90_000)).await.is_ok())
+        .await;
+    let (_empty, empty) = open_inbox(&client, QueueSettings::default()).await.expect("opened");
+    eventually("an empty inbox is given up too", async || stays_full(&empty).await).await;
 }
 
 #[tokio::test]

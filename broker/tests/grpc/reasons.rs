@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures::{FutureExt, future::BoxFuture};
+use futures::{FutureExt, StreamExt, future::BoxFuture};
 use geminga_metadata::{MetadataStore, Op, Txn, keys};
 use geminga_proto::{
     admin::v1::{
@@ -29,11 +29,12 @@ const TOPIC: &str = "public/default/t";
 
 #[tokio::test]
 async fn every_reason_can_be_forced_and_arrives_typed() {
-    let forced = Reason::ALL.iter().map(|wanted| async move {
+    // Each reason has its own broker, and all share one thread: too many at once miss their leases on a slow machine.
+    let forced = futures::stream::iter(Reason::ALL).for_each_concurrent(3, |wanted| async move {
         let status = force(*wanted).await;
         assert_eq!(reason(&status), *wanted, "{status:?}");
     });
-    futures::future::join_all(forced).await;
+    forced.await;
 }
 
 /// The requests that force each reason; a reason without a line does not compile.

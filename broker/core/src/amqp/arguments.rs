@@ -221,9 +221,12 @@ impl Definition {
         self.text(DEAD_LETTER_KEY)
     }
 
-    /// Whether a dead letter waits while it has no queue, or a full one.
+    /// Whether a dead letter waits while it has no queue, or a full one. The conditions are RabbitMQ's: a length limit with
+    /// `drop-head` could not hold while the dropped messages wait.
     pub(super) fn keeps_dead_letters(&self) -> bool {
         self.text(DEAD_LETTER_STRATEGY) == Some("at-least-once")
+            && self.is_quorum()
+            && self.text("x-overflow") == Some("reject-publish")
     }
 
     /// The priority of a message that has none.

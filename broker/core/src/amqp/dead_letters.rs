@@ -38,7 +38,7 @@ impl DeadLetterRouter for DeadLetterExchanges {
         Box::pin(async move { route(&shared.ok_or_else(shutting_down)?, letters).await })
     }
 
-    fn waits_for_capacity(&self, subscription: &Subscription) -> bool {
+    fn keeps_letters(&self, subscription: &Subscription) -> bool {
         Definition::of_attributes(&subscription.attributes)
             .is_some_and(|is| is.keeps_dead_letters())
     }

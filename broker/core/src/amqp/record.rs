@@ -183,30 +183,36 @@ impl Message {
         let (before, now) = (BTreeSet::from_iter(&original), BTreeSet::from_iter(&fields));
         let removed: BTreeSet<&str> =
             original.iter().filter(|field| !now.contains(field)).map(|field| &*field.0).collect();
-        message.remove_fields(&removed);
+        let were_headers = message.remove_fields(removed);
         fields.retain(|field| !before.contains(field));
-        message.add_fields(fields);
+        message.add_fields(fields, &were_headers);
         (message, copies)
     }
 
-    fn remove_fields(&mut self, names: &BTreeSet<&str>) {
-        if names.contains(SUBJECT_HEADER) {
+    /// Returns the names that were headers.
+    fn remove_fields<'a>(&mut self, mut names: BTreeSet<&'a str>) -> BTreeSet<&'a str> {
+        if names.remove(SUBJECT_HEADER) {
             self.routing_key.clear();
         }
         for (name, property) in text_properties!(&mut self.properties) {
-            property.take_if(|_| names.contains(name));
+            property.take_if(|_| names.remove(name));
         }
         if let Some(headers) = &mut self.properties.headers {
             headers.0.retain(|field| !names.contains(&*field.0));
         }
+        names
     }
 
-    /// Takes a record's headers as the routing key, as properties, and else as headers.
-    fn add_fields(&mut self, mut fields: Vec<(String, Bytes)>) {
+    /// Takes a record's headers as the routing key, as properties, and else as headers. Those that `were_headers` stay headers.
+    fn add_fields(&mut self, mut fields: Vec<(String, Bytes)>, were_headers: &BTreeSet<&str>) {
         let mut take = |name: &str| {
             let fits =
                 |field: &(String, Bytes)| field.0 == name && field.1.len() <= SHORT_BYTES_MAX;
-            fields.iter().position(fits).map(|at| fields.remove(at).1)
+            fields
+                .iter()
+                .position(fits)
+                .filter(|_| !were_headers.contains(name))
+                .map(|at| fields.remove(at).1)
         };
         for (name, property) in text_properties!(&mut self.properties) {
             *property = take(name).or(property.take());

@@ -152,9 +152,8 @@ fn other_protocols_read_scalars_as_headers_and_their_records_become_messages() {
 
 #[test]
 fn the_changes_of_another_protocols_client_reach_amqp_consumers() {
-    let headers = |json| Some(table(json));
     let properties = Properties {
-        headers: headers(r#"{"retry": 1, "kept": 2, "gone": 3, "list": [1]}"#),
+        headers: Some(table(r#"{"retry": 1, "kept": 2, "gone": 3, "list": [1], "app-id": "x"}"#)),
         reply_to: Some("r".into()),
         priority: Some(2),
         ..Properties::default()
@@ -162,12 +161,15 @@ fn the_changes_of_another_protocols_client_reach_amqp_consumers() {
     let message = Message { routing_key: "a".into(), properties, ..Message::default() };
     let mut record = message.record(&Copies::default());
     record.headers.retain(|name, _| name != "gone" && name != "reply-to");
-    for (name, value) in [("retry", "2"), ("geminga-subject", "b"), ("type", "t")] {
+    for (name, value) in [("retry", "2"), ("geminga-subject", "b"), ("type", "t"), ("app-id", "y")]
+    {
         record.headers.insert(name.into(), value.into());
     }
     let delivered = Delivered::of(record, "q");
+    let mut changed = table(r#"{"kept": 2, "list": [1]}"#);
+    changed.0.extend(table(r#"{"app-id": "y", "retry": "2"}"#).0);
     let expected = Properties {
-        headers: headers(r#"{"kept": 2, "list": [1], "retry": "2"}"#),
+        headers: Some(changed),
         kind: Some("t".into()),
         priority: Some(2),
         ..Properties::default()

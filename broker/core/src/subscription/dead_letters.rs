@@ -118,8 +118,7 @@ impl DeadLetters {
                 };
                 // This also happens after a crash: a batch whose beginning was stored before is a conflict, while that beginning
                 // alone is a duplicate.
-                let is_too_long = refusal.reason == Reason::SubscriptionFull;
-                if letters.len() > 1 && (is_too_long || is_its_own(refusal.reason)) {
+                if letters.len() > 1 && may_spare_earlier_ones(refusal.reason) {
                     letters = &letters[..letters.len() / 2];
                     continue;
                 }
@@ -344,6 +343,12 @@ async fn read(segment: &Segment, offset: u64) -> Result<Option<StoredBatch>, Ref
         Err(_) if offset < ledger.first_offset_with_view() => Ok(None),
         Err(error) => Err(storage_errors::of_read(&error)),
     }
+}
+
+/// Whether the first letters of a refused batch may pass alone: they may fit, or go to another queue.
+fn may_spare_earlier_ones(reason: Reason) -> bool {
+    use Reason::{InboxFull, InboxGone, SubscriptionFull, TopicNotFound};
+    is_its_own(reason) || matches!(reason, SubscriptionFull | InboxFull | InboxGone | TopicNotFound)
 }
 
 /// Whether a refusal concerns only some dead letters, so that others may pass.

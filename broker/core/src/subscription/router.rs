@@ -64,8 +64,8 @@ pub trait DeadLetterRouter: Send + Sync + 'static {
     /// A letter that goes to no queue is dropped. After an error the same letters come again.
     fn route(&self, letters: Letters) -> BoxFuture<'static, Result<Routes, Refusal>>;
 
-    /// Whether this subscription's letters wait for a queue that is full. Otherwise that queue does not get them.
-    fn waits_for_capacity(&self, subscription: &Subscription) -> bool;
+    /// Whether this subscription's letters wait for a queue that refuses them or is gone. Otherwise that queue does not get them.
+    fn keeps_letters(&self, subscription: &Subscription) -> bool;
 
     /// Whether this inbox, whose broker is not registered, may still have its client. Its letters then wait.
     fn may_return(&self, inbox: &TopicName) -> bool;
@@ -84,8 +84,7 @@ pub(super) async fn route(shared: &SharedContext, letters: Letters) -> Result<()
     let router =
         router.ok_or_else(|| Refusal::new(Reason::Busy, "the broker is still starting"))?;
     let producer = letters.producer.clone();
-    let from =
-        Origin { producer: &producer, waits: router.waits_for_capacity(&letters.subscription) };
+    let from = Origin { producer: &producer, waits: router.keeps_letters(&letters.subscription) };
     let routes = router.route(letters).await?.into_iter();
     let stores: Vec<_> =
         routes.map(|(to, copies)| store(shared, &*router, from, to, copies)).collect();
@@ -97,11 +96,11 @@ pub(super) async fn route(shared: &SharedContext, letters: Letters) -> Result<()
 #[derive(Clone, Copy)]
 struct Origin<'a> {
     producer: &'a str,
-    /// Its letters wait for a queue that is full.
+    /// Its letters wait for a queue that refuses them or is gone.
     waits: bool,
 }
 
-/// A queue that is gone takes nothing, and that is no error.
+/// A queue that is gone takes nothing, and that is no error unless the letters wait.
 async fn store(
     shared: &SharedContext,
     router: &dyn DeadLetterRouter,
@@ -114,13 +113,14 @@ async fn store(
             Err(refusal)
         }
         Err(refusal)
-            if matches!(
-                refusal.reason,
-                Reason::TopicNotFound
-                    | Reason::NamespaceNotFound
-                    | Reason::TenantNotFound
-                    | Reason::InboxGone
-            ) =>
+            if !from.waits
+                && matches!(
+                    refusal.reason,
+                    Reason::TopicNotFound
+                        | Reason::NamespaceNotFound
+                        | Reason::TenantNotFound
+                        | Reason::InboxGone
+                ) =>
         {
             Ok(())
         }
@@ -171,7 +171,7 @@ async fn store_new(
             count /= 2;
             continue;
         }
-        if is_full && waits {
+        if waits {
             return Err(refusal);
         }
         let dropped = if is_full { left.len() } else { 1 };

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use futures::{FutureExt, future::join_all};
 use geminga_broker::{
     BrokerConfig,
-    amqp::{Delivered, Outcome, Properties, Value},
+    amqp::{Delivered, Outcome, Properties, QueueDeclaration, Value},
 };
 use geminga_metadata::{MetadataStore, Op, Txn, keys};
 use geminga_proto::v1::{Received, Record};
@@ -52,26 +53,65 @@ async fn each_queue_gets_a_dead_letter_once_through_a_crash_and_neither_a_full_q
     assert_eq!(host.find_queue("full").await.expect("found").messages, 2);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn at_least_once_a_dead_letter_waits_for_a_missing_queue_and_for_a_full_one() {
-    let cluster = Cluster::start().await;
-    let host = connect(cluster.broker()).await;
-    let expiring = [
+/// A queue whose messages expire at once, and go to the queue that their routing key names.
+fn at_least_once(name: &str, overflow: &str) -> QueueDeclaration {
+    let arguments = [
+        ("x-queue-type", Value::text("quorum")),
         ("x-message-ttl", Value::U8(0)),
+        ("x-overflow", Value::text(overflow)),
         ("x-dead-letter-exchange", Value::text("")),
-        ("x-dead-letter-routing-key", Value::text("small")),
         ("x-dead-letter-strategy", Value::text("at-least-once")),
     ];
-    host.declare_queue(durable("source", &expiring)).await.expect("declared");
-    assert_eq!(publish_numbers(&host, "source", 2).await, [Outcome::Stored; 2]);
-    let was_refused = |reason: &str| cluster.registry.encode().contains(reason);
-    eventually("they have no queue", async || was_refused("TOPIC_NOT_FOUND")).await;
+    durable(name, &arguments)
+}
+
+async fn until_refused(cluster: &Cluster, reason: &str) {
+    let counts = |line: &str| line.contains(reason) && !line.ends_with(" 0");
+    eventually(reason, async || cluster.registry.encode().lines().any(counts)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn at_least_once_a_dead_letter_waits_for_a_missing_queue_a_full_one_and_one_that_has_ended() {
+    let cluster = Cluster::start().await;
+    let host = connect(cluster.broker()).await;
+    let ended = host.declare_queue(exclusive("")).await.expect("declared").name;
+    host.delete_queue(&ended, false, false).await.expect("deleted");
+    host.declare_queue(durable("first", &[])).await.expect("declared");
+    host.declare_queue(at_least_once("source", "reject-publish")).await.expect("declared");
+    let mut messages = Vec::new();
+    for (key, body) in [("first", "a"), ("first", "b"), ("small", "0"), ("small", "1")] {
+        host.bind(binding("amq.direct", "source", key)).await.expect("bound");
+        messages.push(message("amq.direct", key, body));
+    }
+    host.bind(binding("amq.direct", "source", &ended)).await.expect("bound");
+    messages.push(message("amq.direct", &ended, "last"));
+    let mut outcomes = Vec::new();
+    for message in &messages {
+        outcomes.push(host.publish(message).await.expect("accepted"));
+    }
+    assert_eq!(join_all(outcomes).await, [Outcome::Stored; 5]);
+    until_refused(&cluster, "TOPIC_NOT_FOUND").await;
+    assert_eq!(bodies(&receive(&host, "first", 2).await), ["a", "b"], "earlier ones do not wait");
     let full = [("x-max-length", Value::U8(1)), ("x-overflow", Value::text("reject-publish"))];
     host.declare_queue(durable("small", &full)).await.expect("declared");
-    eventually("the second does not fit", async || was_refused("SUBSCRIPTION_FULL")).await;
+    until_refused(&cluster, "SUBSCRIPTION_FULL").await;
     for body in numbers(2) {
         assert_eq!(bodies(&receive(&host, "small", 1).await), [body]);
     }
+    until_refused(&cluster, "INBOX_GONE").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn at_least_once_is_ignored_with_drop_head() {
+    let cluster = Cluster::start().await;
+    let host = connect(cluster.broker()).await;
+    host.declare_queue(at_least_once("source", "drop-head")).await.expect("declared");
+    host.declare_queue(durable("there", &[])).await.expect("declared");
+    for key in ["missing", "there"] {
+        host.bind(binding("amq.direct", "source", key)).await.expect("bound");
+        assert_eq!(publish(&host, "amq.direct", key).await, Outcome::Stored);
+    }
+    assert_eq!(bodies(&receive(&host, "there", 1).await), ["body"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -133,6 +173,10 @@ async fn a_dead_letter_waits_while_the_broker_of_its_exclusive_queue_is_unregist
     let before = failures();
     assert_eq!(publish(&here, "", "source").await, Outcome::Stored);
     eventually("the letter has failed once", async || failures() != before).await;
+    eventually("a get does not wait for it", async || {
+        here.await_dead_letters().now_or_never().is_some()
+    })
+    .await;
     cluster.store.txn(Txn::new().then(Op::put(key, registration))).await.expect("registered");
     eventually("it arrives", async || {
         there.find_queue(&target).await.expect("found").messages == 1

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use geminga_dispatcher::{Action, AttachRefused, Claimed, Decision, Presented};
+use geminga_dispatcher::{Action, AttachRefused, Claimed, Decision, Presented, Verb};
 use geminga_proto::{
     FEATURE_LEVEL,
     ids::Epoch,
@@ -177,7 +177,10 @@ impl Queue {
         if who.consumer != id {
             return Err(invalid("the handle belongs to another consumer"));
         }
+        let frees_memory =
+            matches!(wanted.verb, Verb::Accept { .. } | Verb::UpTo { .. } | Verb::Reject { .. });
         let decided = self.core.settle(who, wanted.verb).map_err(|refused| refusal(&refused))?;
+        self.full_since.take_if(|_| frees_memory);
         if let Decision::Recorded(record) = decided {
             self.run_until(Some(record));
         }

@@ -82,6 +82,7 @@ impl Route {
                 return dead.last().map_or(last, |(letter, _)| letter.number);
             }
             tracing::warn!(%refusal, "failed to store the dead letters of an inbox; will retry");
+            inbox.queue.lock().is_routing.send_replace(false);
             sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }

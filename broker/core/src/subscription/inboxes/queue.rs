@@ -42,8 +42,6 @@ const INBOX_BYTES: u64 = 4 << 10;
 const BATCH_BYTES: u64 = 256;
 const MESSAGE_BYTES: u64 = 64;
 const SLEEP_MS_MAX: u64 = 3_600_000;
-/// A consumer that has settled nothing for this long is stuck, and senders no longer wait for it.
-const STUCK_AFTER_MS: u64 = 60_000;
 
 /// Dead letters with the batches of their messages.
 pub(super) type Dead = Vec<(DeadLetter, Arc<StoredBatch>)>;
@@ -65,13 +63,13 @@ pub(super) struct Queue {
     /// Its clock is the wall clock at its start plus the time since, so it never jumps.
     began: (Instant, u64),
     now_ms: u64,
-    /// The last time at which a message was settled, or the inbox was empty.
-    progress_ms: u64,
+    /// The first refusal for memory since a consumer last settled a message, or the empty inbox took a batch.
+    pub(super) full_since: Option<Instant>,
     /// The time at which its task wakes.
     alarm: Instant,
     routes_dead_letters: bool,
     dead: Dead,
-    /// Whether dead letters are on their way to their queues.
+    /// Whether dead letters are on their way to their queues, in their first attempt.
     pub(super) is_routing: watch::Sender<bool>,
 }
 
@@ -132,7 +130,7 @@ impl Queue {
             tenant,
             began: (now, now_ms),
             now_ms,
-            progress_ms: now_ms,
+            full_since: None,
             alarm: now,
             routes_dead_letters: new.routes_dead_letters,
             dead: Vec::new(),
@@ -178,12 +176,9 @@ impl Queue {
         Ok(receipt)
     }
 
-    /// A refusal has the fact `draining` if a consumer is freeing memory, so that waiting helps.
+    /// A refusal has the fact `draining` while a consumer may still free memory, so that waiting helps.
     fn reserve(&mut self, bytes: u64) -> Result<Memory, Refusal> {
         let (held, most) = (self.log.bytes(), self.shared.config.limits.inbox_bytes_max);
-        if held == 0 {
-            self.progress_ms = self.now_ms;
-        }
         let memory = if held + bytes > most {
             let words =
                 format!("the inbox has {held} of at most {most} bytes, and the batch has {bytes}");
@@ -191,8 +186,12 @@ impl Queue {
         } else {
             Memory::take(&self.shared, &self.tenant, bytes)
         };
+        if held == 0 && memory.is_ok() {
+            self.full_since = None;
+        }
         memory.map_err(|refusal| {
-            let is_active = self.now_ms - self.progress_ms < STUCK_AFTER_MS;
+            let waited = self.full_since.get_or_insert_with(Instant::now).elapsed();
+            let is_active = waited < self.shared.config.limits.inbox_wait_max;
             let drains = bytes <= most && is_active && self.idle_for().is_none();
             if drains { refusal.with("draining", true) } else { refusal }
         })
@@ -242,9 +241,6 @@ impl Queue {
                     self.read((of, generation), from, (bytes_max, messages_max));
                 }
                 Action::Record { id, change } => {
-                    if matches!(change, Change::Accept(_) | Change::UpTo(_)) {
-                        self.progress_ms = self.now_ms;
-                    }
                     match change {
                         Change::Accept(runs) => {
                             runs.iter().for_each(|run| self.log.settle(run.0, run.1))
