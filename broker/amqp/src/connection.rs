@@ -230,11 +230,17 @@ impl Connection {
             let _or_dropped = timeout(LINGER_MAX, router.finish()).await;
             let _or_later = timeout(LINGER_MAX, client.host.close()).await;
         };
+        let is_asked = matches!(end, End::Asked);
         let last_frames = async {
             poll_fn(|context| client.out.poll_write(context, &mut socket)).await?;
+            if is_asked {
+                // The client closes first: Go's reports an error if the stream ends right after `close-ok`.
+                socket.flush().await?;
+                tokio::io::copy(&mut socket, &mut tokio::io::sink()).await?;
+            }
             hang_up(&mut socket).await
         };
-        if matches!(end, End::Asked) {
+        if is_asked {
             finish.await;
             client.out.last(&ConnectionCloseOk {});
             let _closed_anyway = timeout(CLOSE_MAX, last_frames).await;

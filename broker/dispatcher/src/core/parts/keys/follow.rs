@@ -38,6 +38,12 @@ impl Keys {
         for (offset, hash) in &known {
             let key = (*hash, *offset);
             let was_held = self.held.remove(&key).is_some();
+            match state {
+                Some(State::Acked { by, .. }) if self.allows_overtaking => {
+                    self.acked.insert(key, by)
+                }
+                _ => self.acked.remove(&key),
+            };
             let waits = match state {
                 // The settle of a consumer that left may still fail, so later messages wait for its result.
                 Some(
@@ -78,6 +84,7 @@ impl Keys {
     pub(crate) fn forget_messages(&mut self) {
         self.hash_of.clear();
         self.held.clear();
+        self.acked.clear();
         self.waiting.clear();
         self.looked_past = 0;
         self.head_of.clear();
