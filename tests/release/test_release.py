@@ -34,7 +34,7 @@ unittest.addModuleCleanup(RESERVED.close)
 
 
 def attempt(*command: str | Path, **options: Any) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(command, capture_output=True, text=True, errors="replace", timeout=600, check=False, **options)
+    return subprocess.run(command, capture_output=True, errors="replace", timeout=600, check=False, **options)
 
 
 def run(*command: str | Path, **options: Any) -> str:
