@@ -195,21 +195,21 @@ impl Session {
         Ok(self.shared.catalog.subscription_of(topic.id, name).await?.is_some())
     }
 
-    /// Whether a consumer of the subscription has ever acknowledged a part of a batch.
+    /// The client libraries that have ever acknowledged a part of a batch on the subscription, one bit each.
     ///
     /// # Errors
     /// As [`Self::lookup`].
-    pub async fn has_batch_index_acks(
+    pub async fn batch_index_clients(
         &self,
         topic: &TopicName,
         name: &SubscriptionName,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<u32, Refusal> {
         let topic = self.lookup(topic, 0).await?;
         let found = self.shared.catalog.subscription_of(topic.id, name).await?;
-        Ok(found.is_some_and(|found| found.flags.has_batch_index_acks))
+        Ok(found.map_or(0, |found| found.flags.batch_index_clients))
     }
 
-    /// Records that for a consumer that the caller has open.
+    /// Adds the library of a consumer that the caller has open.
     ///
     /// # Errors
     /// As [`Self::lookup`].
@@ -217,9 +217,10 @@ impl Session {
         &self,
         topic: &TopicName,
         name: &SubscriptionName,
+        library: u32,
     ) -> Result<(), Refusal> {
         let topic = self.lookup(topic, 0).await?;
-        self.shared.catalog.note_batch_index_acks(topic.id, name).await
+        self.shared.catalog.note_batch_index_acks(topic.id, name, library).await
     }
 }
 

@@ -44,6 +44,21 @@ impl Client {
         self.version.starts_with("Pulsar-Go") || self.version.starts_with("Pulsar Go")
     }
 
+    /// The bit of its library in a subscription's `batch_index_clients`. Java has batch-index acks by default since 4.1.
+    pub(crate) fn library(&self) -> u32 {
+        let java = self.version.strip_prefix("Pulsar-Java-v").map(|version| {
+            let mut numbers = version.split('.').map(|number| number.parse::<u32>().unwrap_or(0));
+            (numbers.next(), numbers.next()) >= (Some(4), Some(1))
+        });
+        match java {
+            Some(false) => 2,
+            Some(true) => 4,
+            None if is_cpp(&self.version) => 8,
+            None if self.is_go() => 16,
+            None => 1,
+        }
+    }
+
     pub(crate) fn succeed(&self, request_id: u64) {
         self.out.reply(Kind::Success, &pb::Success { request_id });
     }

@@ -59,8 +59,8 @@ pub struct Flags {
     pub is_temporary: bool,
     /// Its earliest position is the start of the compacted view.
     pub reads_view: bool,
-    /// One of its Pulsar consumers has acknowledged a part of a batch.
-    pub has_batch_index_acks: bool,
+    /// The Pulsar client libraries that have acknowledged a part of a batch, one bit each.
+    pub batch_index_clients: u32,
     /// Its topic is deleted with it, unless that has other subscriptions.
     pub owns_topic: bool,
     /// Its dead letters go to the broker's router instead of a topic.
@@ -161,7 +161,10 @@ impl Subscription {
                 is_untyped: value.is_untyped,
                 is_temporary: value.is_temporary,
                 reads_view: value.reads_view,
-                has_batch_index_acks: value.has_batch_index_acks,
+                batch_index_clients: match value.batch_index_clients {
+                    0 if value.has_batch_index_acks => u32::MAX,
+                    clients => clients,
+                },
                 owns_topic: value.owns_topic,
                 routes_dead_letters: value.routes_dead_letters,
             },
@@ -237,7 +240,8 @@ impl Subscription {
             is_untyped: self.flags.is_untyped,
             is_temporary: self.flags.is_temporary,
             reads_view: self.flags.reads_view,
-            has_batch_index_acks: self.flags.has_batch_index_acks,
+            has_batch_index_acks: self.flags.batch_index_clients != 0,
+            batch_index_clients: self.flags.batch_index_clients,
             owns_topic: self.flags.owns_topic,
             routes_dead_letters: self.flags.routes_dead_letters,
             attributes: self.attributes.clone(),
@@ -408,7 +412,7 @@ impl Catalog {
         self.commit(&txn.then(put(key, &changed.value()))).await.map(drop)
     }
 
-    /// Sets [`Flags::has_batch_index_acks`], if the subscription exists.
+    /// Adds a library to [`Flags::batch_index_clients`], if the subscription exists.
     ///
     /// # Errors
     /// An error of the metadata store.
@@ -416,14 +420,17 @@ impl Catalog {
         &self,
         topic: TopicId,
         name: &SubscriptionName,
+        library: u32,
     ) -> Result<(), Refusal> {
         let key = keys::subscription(topic, name);
         for _ in 0..TRIES_MAX {
             let found = self.find_subscription(topic, name).await?;
-            let Some(mut found) = found.filter(|found| !found.flags.has_batch_index_acks) else {
+            let Some(mut found) =
+                found.filter(|found| found.flags.batch_index_clients & library == 0)
+            else {
                 return Ok(());
             };
-            found.flags.has_batch_index_acks = true;
+            found.flags.batch_index_clients |= library;
             let txn = Txn::new().when(Compare::ModRevision(key.clone(), found.revision));
             if self.commit(&txn.then(put(key.clone(), &found.value()))).await? {
                 return Ok(());

@@ -40,10 +40,8 @@ impl Consumer {
         if let Some(code) = ack.validation_error {
             tracing::warn!(topic = %self.log.partition.name, code, "a Pulsar consumer has discarded a message that it cannot decode or decrypt");
         }
-        if self.has_batch_index_acks != Some(true)
-            && ack.ids.iter().any(|id| id.ack_set.iter().any(|word| *word != 0))
-        {
-            Box::pin(self.note_batch_index_ack()).await;
+        if ack.ids.iter().any(|id| id.ack_set.iter().any(|word| *word != 0)) {
+            self.note_batch_index_ack().await;
         }
         let txn = transactions::native_id(ack.txn_high(), ack.txn_low());
         let verbs = match ack.is_cumulative {

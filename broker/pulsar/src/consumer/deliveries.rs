@@ -45,11 +45,13 @@ impl Consumer {
         if self.schemas.load_missing().await? {
             found = self.entries_of(delivery);
         }
-        if found.first().is_some_and(|entry| !entry.ack_set.is_empty())
-            && self.log.splits_batches()
-            && let Some(split) = split_entries(delivery, self.log.client.pulsar.message_bytes)
-        {
-            found = split;
+        let mut hides_settled = true;
+        if found.first().is_some_and(|entry| !entry.ack_set.is_empty()) {
+            let form = Box::pin(self.form_of_partly_settled()).await;
+            let bytes_max = self.log.client.pulsar.message_bytes;
+            found =
+                form.splits.then(|| split_entries(delivery, bytes_max)).flatten().unwrap_or(found);
+            hides_settled = form.hides_settled;
         }
         let redelivery_count = delivery.attempt.checked_sub(1).filter(|count| *count > 0);
         for Entry { offset, count, ack_set, frame, is_extra_chunk } in found {
@@ -67,7 +69,7 @@ impl Consumer {
             };
             self.permits_owed += i64::from(is_extra_chunk);
             self.unacked.insert(offset, count, &message.ack_set);
-            if !message.ack_set.is_empty() && !Box::pin(self.hides_settled()).await {
+            if !message.ack_set.is_empty() && !hides_settled {
                 message.ack_set.clear();
                 self.permits_owed += i64::from(count) - messages.cast_signed();
             }

@@ -81,8 +81,8 @@ struct Consumer {
     /// A reader has got the entries below this offset before, and gets only the unacknowledged ones again.
     rewound_from: u64,
     unacked: Unacked,
-    /// Whether the subscription's consumers acknowledge parts of batches; none until that is needed.
-    has_batch_index_acks: Option<bool>,
+    /// The libraries that acknowledge parts of batches on the subscription; none until that is needed.
+    batch_index_clients: Option<u32>,
     last_token: u64,
     answered_token: u64,
     /// The answers that the client waits for, by the token of their settle.

@@ -127,7 +127,7 @@ pub(super) async fn open(
         delivered_below: opened.mark_delete_next,
         rewound_from: 0,
         unacked: Unacked::default(),
-        has_batch_index_acks: None,
+        batch_index_clients: None,
         last_token: 0,
         answered_token: 0,
         awaited: BTreeMap::new(),

@@ -59,7 +59,7 @@ impl Log {
         let from = position_of(self.partition.ledger.cast_unsigned(), (id.ledger, id.entry));
         let Some(Place::Offset(offset)) = from.from else { return Ok(from) };
         Ok(at(match self.entry_around(offset).await? {
-            (Some(entry), _) if entry.base_offset < offset && self.splits_batches() => {
+            (Some(entry), _) if entry.base_offset < offset && self.may_have_split() => {
                 Place::Offset(offset)
             }
             (Some(entry), _) if entry.base_offset < offset => {

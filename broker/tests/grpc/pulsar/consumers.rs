@@ -104,6 +104,36 @@ async fn a_partly_settled_batch_comes_whole_until_the_subscription_has_batch_ind
 }
 
 #[tokio::test]
+async fn a_library_that_has_used_no_batch_index_acks_gets_the_rest_of_a_batch_singly() {
+    let cluster = start().await.0;
+    let connect = async |version| Wire::connect(cluster.broker(), version, None).await;
+    let mut first = connect("Pulsar-Java-v4.1.0").await.expect("connected");
+    let (ledger, shared) = (four_entries(&mut first).await, consumer(0, "t", Sharing::Shared));
+    let backlog = async || cluster.subscription(TOPIC, "s").await.cursors[0].backlog_messages;
+    first.subscribe(&shared, 1).await.expect("subscribed");
+    assert_eq!(next(&mut first).await, (0, vec![]));
+    assert_eq!(first.ack(ack(false, id((ledger, 0), &[0b1101]))).await, None);
+    first.close_consumer(0).await.expect("closed");
+
+    for version in ["Pulsar-CPP-v3.7.0", "Pulsar-Java-v4.0.8"] {
+        let mut other = connect(version).await.expect("connected");
+        other.subscribe(&shared, 3).await.expect("subscribed");
+        for offset in [0, 2, 3] {
+            assert_eq!(next(&mut other).await, (offset, vec![]), "{version}");
+        }
+        other.close_consumer(0).await.expect("closed");
+    }
+    let mut other = connect("Pulsar-CPP-v3.7.0").await.expect("connected");
+    other.subscribe(&shared, 0).await.expect("subscribed");
+    assert_eq!((other.ack(ack(false, id((ledger, 0), &[]))).await, backlog().await), (None, 8));
+    other.close_consumer(0).await.expect("closed");
+
+    let mut upgraded = connect("Pulsar-Java-v4.2.1").await.expect("connected");
+    upgraded.subscribe(&shared, 1).await.expect("subscribed");
+    assert_eq!(next(&mut upgraded).await, (0, vec![0b1100]));
+}
+
+#[tokio::test]
 async fn the_matches_in_a_batch_come_singly_and_no_ack_or_seek_of_one_skips_another() {
     use geminga_proto::{
         admin::v1::CreateSubscriptionRequest,
