@@ -37,13 +37,10 @@ impl Keys {
         let known: Vec<(u64, u32)> = known.map(|(offset, hash)| (*offset, *hash)).collect();
         for (offset, hash) in &known {
             let key = (*hash, *offset);
-            let was_held = self.held.remove(&key).is_some();
-            match state {
-                Some(State::Acked { by, .. }) if self.allows_overtaking => {
-                    self.acked.insert(key, by)
-                }
-                _ => self.acked.remove(&key),
-            };
+            let holder = self.held.remove(&key);
+            if let Some(by) = holder {
+                self.acked.remove(&(*hash, by, *offset));
+            }
             let waits = match state {
                 // The settle of a consumer that left may still fail, so later messages wait for its result.
                 Some(
@@ -52,6 +49,9 @@ impl Keys {
                     | State::Acked { by, .. },
                 ) if !orphaned => {
                     self.held.insert(key, by);
+                    if self.allows_overtaking && matches!(state, Some(State::Acked { .. })) {
+                        self.acked.insert((*hash, by, *offset));
+                    }
                     None
                 }
                 // A delayed message takes its place in its key when it is due. A cancellation may fail, so the hash is kept.
@@ -62,7 +62,7 @@ impl Keys {
                 }
                 Some(state) => Some(state.is_ready()),
             };
-            if !was_held || waits.is_some() {
+            if holder.is_none() || waits.is_some() {
                 self.set_waiting(key, waits);
             }
         }

@@ -37,8 +37,8 @@ pub(crate) struct Keys {
     hash_of: BTreeMap<u64, u32>,
     /// Index: messages with a consumer, as (hash, offset), and that consumer.
     held: BTreeMap<(u32, u64), u64>,
-    /// Those of `held` that are acknowledged in an open transaction, if consumers take whole batches.
-    acked: BTreeMap<(u32, u64), u64>,
+    /// Those of `held` that are acknowledged in an open transaction, if consumers take whole batches, as (hash, consumer, offset).
+    acked: BTreeSet<(u32, u64, u64)>,
     /// Index: messages with no consumer, which come before all later ones of their hash; and whether each is ready.
     waiting: BTreeMap<(u32, u64), bool>,
     /// Count: those of `waiting` that are ready.
@@ -67,7 +67,7 @@ impl Keys {
             seats,
             hash_of: BTreeMap::new(),
             held: BTreeMap::new(),
-            acked: BTreeMap::new(),
+            acked: BTreeSet::new(),
             waiting: BTreeMap::new(),
             looked_past: 0,
             head_of: BTreeMap::new(),
@@ -103,8 +103,12 @@ impl Keys {
     /// is delivered before a later pending ack of its key is scanned. The rest of a whole batch is delivered around such an ack.
     fn has_holder(&self, hash: u32, is_other: impl Fn(u64) -> bool) -> bool {
         let mut held = self.held.range((hash, 0)..=(hash, u64::MAX)).map(|(_, by)| *by);
-        let acked = self.acked.range((hash, 0)..=(hash, u64::MAX)).map(|(_, by)| *by);
-        held.next().into_iter().chain(held.next_back()).chain(acked).any(is_other)
+        let mut acked =
+            self.acked.range((hash, 0, 0)..=(hash, u64::MAX, u64::MAX)).map(|key| key.1);
+        [held.next(), held.next_back(), acked.next(), acked.next_back()]
+            .into_iter()
+            .flatten()
+            .any(is_other)
     }
 
     /// The first message with this message's key that a consumer holds or has acknowledged in a transaction, and that consumer.
