@@ -35,6 +35,8 @@ use crate::{
 const PASS_BYTES: u64 = 256 << 10;
 /// A connection counts as blocked when its publishes have waited this long.
 const BLOCKED_AFTER: Duration = Duration::from_secs(1);
+/// The longest time between two checks of a connection's token and exclusive queues.
+const TICK_MAX: Duration = Duration::from_secs(5);
 /// The time for a silent client to answer `connection.close`, and to read the last frames.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
 /// A client that still sends frames gets this many times as long.
@@ -103,13 +105,18 @@ fn log(amqp: &Amqp, end: &End) {
 }
 
 /// Closing a socket with unread data resets it, and the client would lose the frames that it has not read.
-async fn hang_up(socket: &mut Socket) -> io::Result<u64> {
+/// A client that asked to close goes first: Go's reports an error if the stream ends right after `close-ok`.
+async fn hang_up(socket: &mut Socket, is_asked: bool) -> io::Result<u64> {
+    if is_asked {
+        socket.flush().await?;
+        tokio::io::copy(socket, &mut tokio::io::sink()).await?;
+    }
     socket.shutdown().await?;
     tokio::io::copy(socket, &mut tokio::io::sink()).await
 }
 
 async fn refuse(mut socket: Socket, end: End) {
-    let mut last = BytesMut::new();
+    let (mut last, is_asked) = (BytesMut::new(), matches!(end, End::Asked));
     match end {
         End::Asked => put_method(&mut last, 0, &ConnectionCloseOk {}),
         End::Failed(failure) => put_method(&mut last, 0, &failure.connection_close()),
@@ -117,7 +124,7 @@ async fn refuse(mut socket: Socket, end: End) {
     }
     let closing = async {
         socket.write_all(&last).await?;
-        hang_up(&mut socket).await
+        hang_up(&mut socket, is_asked).await
     };
     let _closed_anyway = timeout(CLOSE_MAX, closing).await;
 }
@@ -146,7 +153,9 @@ async fn run(
         }
     };
     let beat = tuning.heartbeat.map_or(Duration::MAX, |heartbeat| heartbeat / 2);
-    let (tick, now) = (beat.min(limits.keepalive_interval), Instant::now());
+    let (beat, now) = (beat.min(limits.keepalive_interval), Instant::now());
+    let ticks_per_beat = beat.div_duration_f32(TICK_MAX).ceil().max(1.0) as u32;
+    let tick = beat / ticks_per_beat;
     let mut connection = Connection {
         router: Router::new(Arc::clone(&client), accepted, tuning.channel_max),
         client,
@@ -157,10 +166,12 @@ async fn run(
         alarm: Alarm::default(),
         tick,
         tick_at: now + tick,
+        ticks: (0, ticks_per_beat),
         heartbeat: tuning.heartbeat,
         heard: (0, now),
         blocked_at: None,
         blocked: None,
+        unread_since: None,
     };
     let end = connection.serve(acks_until).await;
     log(amqp, &end);
@@ -179,12 +190,16 @@ struct Connection {
     alarm: Alarm,
     tick: Duration,
     tick_at: Instant,
+    /// The ticks since the last heartbeat, and their number between two.
+    ticks: (u32, u32),
     heartbeat: Option<Duration>,
     /// The bytes that were read by the last tick that found more, and its time.
     heard: (u64, Instant),
     /// While publishes wait: the time from which the connection counts as blocked.
     blocked_at: Option<Instant>,
     blocked: Option<Counted>,
+    /// The time since which the client has had all its messages, and none of its frames was taken.
+    unread_since: Option<Instant>,
 }
 
 impl Connection {
@@ -233,12 +248,7 @@ impl Connection {
         let is_asked = matches!(end, End::Asked);
         let last_frames = async {
             poll_fn(|context| client.out.poll_write(context, &mut socket)).await?;
-            if is_asked {
-                // The client closes first: Go's reports an error if the stream ends right after `close-ok`.
-                socket.flush().await?;
-                tokio::io::copy(&mut socket, &mut tokio::io::sink()).await?;
-            }
-            hang_up(&mut socket).await
+            hang_up(&mut socket, is_asked).await
         };
         if is_asked {
             finish.await;
@@ -317,6 +327,11 @@ impl Connection {
     }
 
     fn follow_blocking(&mut self) {
+        if self.router.takes_frames() || !self.client.out.takes_deliveries() {
+            self.unread_since = None;
+        } else {
+            self.unread_since.get_or_insert_with(Instant::now);
+        }
         if self.router.takes_frames() && self.client.waiting_publishes.get() == 0 {
             self.blocked_at = None;
             if self.blocked.take().is_some() && self.client.library.reads_blocked {
@@ -342,8 +357,13 @@ impl Connection {
         let is_valid = self.client.host.session().check_credentials();
         is_valid.map_err(|refusal| Failure::new(CONNECTION_FORCED, refusal.message))?;
         self.router.check_large_messages(now)?;
+        let unread_for = self.unread_since.map_or(Duration::ZERO, |since| now - since);
+        self.client.host.check_exclusive(unread_for).map_err(Failure::from)?;
         let Some(heartbeat) = self.heartbeat else { return Ok(()) };
-        self.client.out.heartbeat();
+        self.ticks.0 = (self.ticks.0 + 1) % self.ticks.1;
+        if self.ticks.0 == 0 {
+            self.client.out.heartbeat();
+        }
         // Any byte counts, and so does the time in which the broker does not read.
         if self.incoming.total > self.heard.0 || !self.reads() {
             self.heard = (self.incoming.total, now);

@@ -226,7 +226,11 @@ impl Definition {
     pub(super) fn keeps_dead_letters(&self) -> bool {
         self.text(DEAD_LETTER_STRATEGY) == Some("at-least-once")
             && self.is_quorum()
-            && self.text("x-overflow") == Some("reject-publish")
+            && self.rejects_publishes()
+    }
+
+    fn rejects_publishes(&self) -> bool {
+        self.text("x-overflow") == Some("reject-publish")
     }
 
     /// The priority of a message that has none.
@@ -272,7 +276,7 @@ impl Definition {
             ExpiredAction::Drop
         });
         let is_limited = queue.backlog_max_messages.or(queue.backlog_max_bytes).is_some();
-        if is_limited && self.text("x-overflow") == Some("reject-publish") {
+        if is_limited && self.rejects_publishes() {
             queue.set_overflow(Overflow::Reject);
         }
         (settings, queue)

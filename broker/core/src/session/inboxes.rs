@@ -44,6 +44,11 @@ impl Inbox {
         self.0.dead_letters_routed().await;
     }
 
+    /// Whether it has lost a message for lack of memory, and the time for which it has been full without an ack.
+    pub(super) fn fullness(&self) -> (bool, Duration) {
+        self.0.fullness()
+    }
+
     /// The time since it was last used; none while it has a consumer.
     #[must_use]
     pub fn idle_for(&self) -> Option<Duration> {

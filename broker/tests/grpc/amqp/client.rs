@@ -189,6 +189,16 @@ impl Wire {
         self.next(channel, &[]).await.expect_err("only an end is awaited")
     }
 
+    /// Skips everything before the broker's `connection.close`.
+    pub(crate) async fn connection_close(&mut self) -> ConnectionClose {
+        loop {
+            let read = timeout(TIMEOUT, self.read()).await.expect("the broker closes it");
+            if let Method::ConnectionClose(close) = read.expect("before the stream ends").method {
+                return close;
+            }
+        }
+    }
+
     /// Answers the broker's `channel.close`, and opens the channel again without waiting in between.
     pub(crate) async fn reopen(&mut self, channel: u16) {
         self.send(channel, &ChannelCloseOk {}).await;

@@ -175,24 +175,52 @@ async fn a_publisher_is_blocked_while_its_messages_cannot_be_stored_and_loses_no
     tokio::join!(Box::pin(publish_without_bookies(1)), Box::pin(publish_without_bookies(1 << 20)));
 }
 
-#[tokio::test]
-async fn a_slow_consumer_of_a_full_exclusive_queue_blocks_its_publisher_and_misses_nothing() {
+/// A connection with the exclusive queue `own`, which holds two of the returned body, and a second connection.
+async fn small_exclusive_queue() -> (Cluster, [Wire; 2], String) {
     let cluster = Cluster::start_with(|config| {
         listens(config);
         config.limits.inbox_bytes_max = 10_000;
     })
     .await;
-    let (mut slow, mut publisher) =
-        (Wire::to(cluster.broker()).await, Wire::to(cluster.broker()).await);
-    slow.ok(1, &QueueDeclare { exclusive: true, ..queue("own") }).await;
-    let body = "x".repeat(4_000);
+    let mut wires = [Wire::to(cluster.broker()).await, Wire::to(cluster.broker()).await];
+    wires[0].ok(1, &QueueDeclare { exclusive: true, ..queue("own") }).await;
+    (cluster, wires, "x".repeat(4_000))
+}
+
+/// The text with which the broker closes the connection for lack of a resource.
+async fn resource_error(wire: &mut Wire) -> String {
+    let close = wire.connection_close().await;
+    assert_eq!(close.reply_code, 506);
+    String::from_utf8_lossy(&close.reply_text.0).into_owned()
+}
+
+#[tokio::test]
+async fn the_owner_of_an_exclusive_queue_is_told_that_it_has_lost_messages() {
+    let (_cluster, [mut owner, mut publisher], body) = small_exclusive_queue().await;
     publisher.ok(2, &ConfirmSelect::default()).await;
     publisher.publish(2, "own", &[body.as_str(); 3]).await;
     assert_eq!(publisher.confirmed(2, 3).await, Ok(false), "without a consumer nobody waits");
+    let text = resource_error(&mut owner).await;
+    assert!(text.contains("has lost messages") && text.contains("'own'"), "{text}");
+    publisher.ok(1, &queue("q")).await;
+}
 
+#[tokio::test]
+async fn a_connection_whose_publishes_block_its_own_acks_is_closed_with_the_reason() {
+    let (_cluster, [mut wire, _], body) = small_exclusive_queue().await;
+    wire.ok(1, &consumer("own")).await;
+    // More than the broker and the sockets hold, so the writes end only when the broker closes the connection.
+    wire.publish(2, "own", &vec![body.as_str(); 30_000]).await;
+    let text = resource_error(&mut wire).await;
+    assert!(text.contains("publish on another connection"), "{text}");
+}
+
+#[tokio::test]
+async fn a_slow_consumer_of_a_full_exclusive_queue_blocks_its_publisher_and_misses_nothing() {
+    let (_cluster, [mut slow, mut publisher], body) = small_exclusive_queue().await;
     slow.ok(1, &prefetch(1)).await;
     slow.ok(1, &consumer("own")).await;
-    publisher.publish(1, "own", &[body.as_str(); 8]).await;
+    publisher.publish(1, "own", &[body.as_str(); 10]).await;
     publisher.next(0, &[ConnectionBlocked::ID]).await.expect("blocked");
     for tag in 1..=10 {
         assert_eq!(slow.deliveries(1, 1).await, [format!("{tag}:{body}")]);

@@ -29,6 +29,8 @@ use crate::{
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 /// The longest wait for dead letters, whose queue may be unavailable.
 const LETTERS_WAIT_MAX: Duration = Duration::from_secs(1);
+/// A full queue and its unread connection wait for each other if neither has moved for this long.
+const DEADLOCK_AFTER: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(super) struct Exclusive {
@@ -174,6 +176,29 @@ impl VirtualHost {
                 tracing::debug!(%refusal, "failed to remove a connection's exclusive queues from the topology; will retry");
             }
         })
+    }
+
+    /// Checks that this connection's exclusive queues get their messages. `unread_for` is the time for which its acks could not be read.
+    ///
+    /// # Errors
+    /// INBOX_FULL. The connection must close then, so that its client does not miss messages unawares and its publishers go on.
+    pub fn check_exclusive(&self, unread_for: Duration) -> Result<(), Refusal> {
+        for queue in self.0.exclusive.lock().values() {
+            let why = match queue.inbox.fullness() {
+                (true, _) => "has lost messages: consume it sooner",
+                (_, full_for) if full_for.min(unread_for) >= DEADLOCK_AFTER => {
+                    "its acks are behind this connection's publishes: publish on another connection"
+                }
+                _ => continue,
+            };
+            // The name is last, because a reply text is cut at 255 bytes.
+            let message = format!(
+                "an exclusive queue is full, and {why}, or use a queue that is not exclusive (queue '{}')",
+                queue.name()
+            );
+            return Err(Refusal::new(Reason::InboxFull, message));
+        }
+        Ok(())
     }
 
     /// Resolves if the cluster has dropped the names and bindings of this connection's exclusive queues, because it had lost this

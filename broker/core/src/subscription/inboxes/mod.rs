@@ -112,6 +112,12 @@ impl Opened {
         let _never_closed = is_routing.wait_for(|is_routing| !is_routing).await;
     }
 
+    /// Whether it has lost a message for lack of memory, and the time for which it has been full without an ack.
+    pub(crate) fn fullness(&self) -> (bool, Duration) {
+        let queue = self.inbox.queue.lock();
+        (queue.has_overflowed, queue.full_since.map_or(Duration::ZERO, |since| since.elapsed()))
+    }
+
     pub(crate) fn idle_for(&self) -> Option<Duration> {
         self.inbox.queue.lock().idle_for()
     }

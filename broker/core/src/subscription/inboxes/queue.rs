@@ -65,6 +65,8 @@ pub(super) struct Queue {
     now_ms: u64,
     /// The first refusal for memory since a consumer last settled a message, or the empty inbox took a batch.
     pub(super) full_since: Option<Instant>,
+    /// It has refused a single message for memory, and told the sender not to wait.
+    pub(super) has_overflowed: bool,
     /// The time at which its task wakes.
     alarm: Instant,
     routes_dead_letters: bool,
@@ -131,6 +133,7 @@ impl Queue {
             began: (now, now_ms),
             now_ms,
             full_since: None,
+            has_overflowed: false,
             alarm: now,
             routes_dead_letters: new.routes_dead_letters,
             dead: Vec::new(),
@@ -152,7 +155,10 @@ impl Queue {
             return Ok(Receipt { base_offset: u64::MAX, duplicate: true, ..receipt });
         }
         let bytes = batch.payload.len() as u64 + BATCH_BYTES + MESSAGE_BYTES * u64::from(count);
-        let memory = self.reserve(bytes)?;
+        // A sender may split a larger batch, and try again.
+        let memory = self
+            .reserve(bytes)
+            .inspect_err(|refusal| self.has_overflowed |= count == 1 && refusal.stays_full())?;
         let header = EntryHeader {
             base_offset,
             count,
