@@ -24,7 +24,7 @@ use crate::{
     channel::Command,
     client::Client,
     codec::{ConnectionBlocked, ConnectionCloseOk, ConnectionUnblocked, put_method},
-    failure::{CONNECTION_FORCED, Failure},
+    failure::{CONNECTION_FORCED, Failure, RESOURCE_ERROR},
     incoming::Incoming,
     login::{FIRST_FRAME_MAX, Handshake},
     metrics::Counted,
@@ -236,7 +236,8 @@ impl Connection {
             let _or_later = timeout(CLOSE_MAX, client.host.close()).await;
             client.out.last(&failure.connection_close());
             // A publisher without confirms takes everything for stored that it has sent before it reads this.
-            self.router.drops_frames = failure.code != CONNECTION_FORCED.0;
+            self.router.drops_frames =
+                ![CONNECTION_FORCED.0, RESOURCE_ERROR.0].contains(&failure.code);
             (self.router.is_closing, self.is_paused) = (true, false);
             end = self.await_answer().await;
         }
@@ -357,8 +358,11 @@ impl Connection {
         let is_valid = self.client.host.session().check_credentials();
         is_valid.map_err(|refusal| Failure::new(CONNECTION_FORCED, refusal.message))?;
         self.router.check_large_messages(now)?;
-        let unread_for = self.unread_since.map_or(Duration::ZERO, |since| now - since);
-        self.client.host.check_exclusive(unread_for).map_err(Failure::from)?;
+        // A broker that stops has stopped the consumers, and gives its own reason.
+        if self.client.amqp.acks_until.borrow().is_none() {
+            let unread_for = self.unread_since.map_or(Duration::ZERO, |since| now - since);
+            self.client.host.check_exclusive(unread_for).map_err(Failure::from)?;
+        }
         let Some(heartbeat) = self.heartbeat else { return Ok(()) };
         self.ticks.0 = (self.ticks.0 + 1) % self.ticks.1;
         if self.ticks.0 == 0 {

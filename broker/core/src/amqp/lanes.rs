@@ -48,7 +48,7 @@ use crate::{
     limits::{Pool, Share, Tenant},
     listener::Connection,
     relay,
-    subscription::publish_anywhere,
+    subscription::{inboxes::LANE_PRODUCER, publish_anywhere},
 };
 
 /// A batch of several messages has at most this size.
@@ -143,7 +143,7 @@ impl Lanes {
         let instance: String = instance.iter().map(|byte| format!("{byte:02x}")).collect();
         Arc::new(Self {
             waiting: Mutex::default(),
-            producer: format!("amqp~{instance}"),
+            producer: format!("{LANE_PRODUCER}{instance}"),
             next_sequence: AtomicU64::new(1),
             messages: ByteBudget::new(limits.broker_bytes_max),
             batches: ByteBudget::new(limits.broker_bytes_max / 2),

@@ -191,14 +191,14 @@ impl Message {
 
     /// Returns the names that were headers.
     fn remove_fields<'a>(&mut self, mut names: BTreeSet<&'a str>) -> BTreeSet<&'a str> {
+        if let Some(headers) = &mut self.properties.headers {
+            headers.0.retain(|field| !names.contains(&*field.0));
+        }
         if names.remove(SUBJECT_HEADER) {
             self.routing_key.clear();
         }
         for (name, property) in text_properties!(&mut self.properties) {
             property.take_if(|_| names.remove(name));
-        }
-        if let Some(headers) = &mut self.properties.headers {
-            headers.0.retain(|field| !names.contains(&*field.0));
         }
         names
     }

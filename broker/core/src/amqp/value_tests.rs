@@ -153,7 +153,9 @@ fn other_protocols_read_scalars_as_headers_and_their_records_become_messages() {
 #[test]
 fn the_changes_of_another_protocols_client_reach_amqp_consumers() {
     let properties = Properties {
-        headers: Some(table(r#"{"retry": 1, "kept": 2, "gone": 3, "list": [1], "app-id": "x"}"#)),
+        headers: Some(table(
+            r#"{"retry": 1, "kept": 2, "gone": 3, "list": [1], "app-id": "x", "reply-to": "h"}"#,
+        )),
         reply_to: Some("r".into()),
         priority: Some(2),
         ..Properties::default()

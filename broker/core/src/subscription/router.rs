@@ -1,7 +1,10 @@
 //! Sends dead letters to the queues that a router from a higher layer chooses, as AMQP's dead-letter exchanges do. A letter's number
 //! is its sequence at each queue, so each stores it once, also if the letters are sent again in other batches after a crash (L1).
 
-use std::sync::{Arc, OnceLock};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+};
 
 use futures::{StreamExt, future::BoxFuture, stream};
 use geminga_proto::{
@@ -85,11 +88,39 @@ pub(super) async fn route(shared: &SharedContext, letters: Letters) -> Result<()
         router.ok_or_else(|| Refusal::new(Reason::Busy, "the broker is still starting"))?;
     let producer = letters.producer.clone();
     let from = Origin { producer: &producer, waits: router.keeps_letters(&letters.subscription) };
-    let routes = router.route(letters).await?.into_iter();
-    let stores: Vec<_> =
-        routes.map(|(to, copies)| store(shared, &*router, from, to, copies)).collect();
-    let stored: Vec<_> = stream::iter(stores).buffer_unordered(TARGETS_AT_ONCE).collect().await;
-    stored.into_iter().collect()
+    let routes = router.route(letters).await?;
+    for step in if from.waits { in_order(routes) } else { vec![routes] } {
+        let stores: Vec<_> = step
+            .into_iter()
+            .map(|(to, copies)| store(shared, &*router, from, to, copies))
+            .collect();
+        let stored: Vec<_> = stream::iter(stores).buffer_unordered(TARGETS_AT_ONCE).collect().await;
+        stored.into_iter().collect::<Result<(), _>>()?;
+    }
+    Ok(())
+}
+
+/// Runs of consecutive letters with the same queues. A letter that waits may get another queue, which would take it for a repeat if it
+/// had a later one.
+fn in_order(routes: Routes) -> Vec<Routes> {
+    let mut by_number: BTreeMap<u64, Routes> = BTreeMap::new();
+    for (to, copies) in routes {
+        for copy in copies {
+            by_number.entry(copy.number).or_default().push((to.clone(), vec![copy]));
+        }
+    }
+    let mut runs: Vec<Routes> = Vec::new();
+    for letter in by_number.into_values() {
+        match runs.last_mut() {
+            Some(run)
+                if run.iter().map(|route| &route.0).eq(letter.iter().map(|route| &route.0)) =>
+            {
+                run.iter_mut().zip(letter).for_each(|(route, (_, copy))| route.1.extend(copy));
+            }
+            _ => runs.push(letter),
+        }
+    }
+    runs
 }
 
 /// The subscription that the letters come from.

@@ -41,7 +41,7 @@ impl Consumer {
             tracing::warn!(topic = %self.log.partition.name, code, "a Pulsar consumer has discarded a message that it cannot decode or decrypt");
         }
         if ack.ids.iter().any(|id| id.ack_set.iter().any(|word| *word != 0)) {
-            self.note_batch_index_ack().await;
+            self.log.note_batch_index_ack().await;
         }
         let txn = transactions::native_id(ack.txn_high(), ack.txn_low());
         let verbs = match ack.is_cumulative {
@@ -59,7 +59,7 @@ impl Consumer {
                 self.awaited.extend(response.map(|response| (self.last_token, response)));
             }
             (Err(refusal), Some(response)) => {
-                self.unacked = Unacked::default();
+                self.unacked.forget_acks();
                 respond(&self.log.client, response, Some(refusal.into()));
             }
             (Err(refusal), None) => return Err(refusal),
@@ -213,8 +213,8 @@ impl Consumer {
     /// As [`Self::on_ack`].
     pub(super) fn on_settle_refused(&mut self, refused: SettleRefused) -> Result<(), Refusal> {
         self.answered_token = self.answered_token.max(refused.token);
-        // The table has counted the refused ack. Without it, a repeated ack names all its messages.
-        self.unacked = Unacked::default();
+        // The table has counted the refused ack. A repeated ack must name all its messages again.
+        self.unacked.forget_acks();
         let reason = Reason::parse(&refused.reason).unwrap_or(Reason::Internal);
         let refusal = Refusal::new(reason, refused.message);
         let Some(response) = self.awaited.remove(&refused.token) else { return Err(refusal) };

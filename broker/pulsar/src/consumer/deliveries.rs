@@ -45,13 +45,13 @@ impl Consumer {
         if self.schemas.load_missing().await? {
             found = self.entries_of(delivery);
         }
-        let mut hides_settled = true;
-        if found.first().is_some_and(|entry| !entry.ack_set.is_empty()) {
-            let form = Box::pin(self.form_of_partly_settled()).await;
-            let bytes_max = self.log.client.pulsar.message_bytes;
-            found =
-                form.splits.then(|| split_entries(delivery, bytes_max)).flatten().unwrap_or(found);
-            hides_settled = form.hides_settled;
+        let is_partial = found.first().is_some_and(|entry| !entry.ack_set.is_empty());
+        let hides_settled = !is_partial || Box::pin(self.log.hides_settled()).await;
+        if is_partial
+            && self.log.splits_batches()
+            && let Some(split) = split_entries(delivery, self.log.client.pulsar.message_bytes)
+        {
+            found = split;
         }
         let redelivery_count = delivery.attempt.checked_sub(1).filter(|count| *count > 0);
         for Entry { offset, count, ack_set, frame, is_extra_chunk } in found {

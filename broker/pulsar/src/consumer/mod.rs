@@ -81,8 +81,6 @@ struct Consumer {
     /// A reader has got the entries below this offset before, and gets only the unacknowledged ones again.
     rewound_from: u64,
     unacked: Unacked,
-    /// The libraries that acknowledge parts of batches on the subscription; none until that is needed.
-    batch_index_clients: Option<u32>,
     last_token: u64,
     answered_token: u64,
     /// The answers that the client waits for, by the token of their settle.

@@ -66,6 +66,7 @@ pub(super) async fn open(
         subscription: if is_reader { String::new() } else { subscription },
         compacted: request.read_compacted(),
         had_queue_settings: false,
+        batch_index_clients: None,
     };
     let from = match (start, request.rollback_s()) {
         (None, _) => sought,
@@ -127,7 +128,6 @@ pub(super) async fn open(
         delivered_below: opened.mark_delete_next,
         rewound_from: 0,
         unacked: Unacked::default(),
-        batch_index_clients: None,
         last_token: 0,
         answered_token: 0,
         awaited: BTreeMap::new(),

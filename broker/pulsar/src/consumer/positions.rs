@@ -20,6 +20,8 @@ pub(super) struct Log {
     pub compacted: bool,
     /// The subscription had queue settings when the consumer opened it.
     pub had_queue_settings: bool,
+    /// The libraries that acknowledge parts of batches on the subscription; none until that is needed.
+    pub batch_index_clients: Option<u32>,
 }
 
 pub(super) fn at(place: Place) -> ReadFrom {
@@ -59,7 +61,7 @@ impl Log {
         let from = position_of(self.partition.ledger.cast_unsigned(), (id.ledger, id.entry));
         let Some(Place::Offset(offset)) = from.from else { return Ok(from) };
         Ok(at(match self.entry_around(offset).await? {
-            (Some(entry), _) if entry.base_offset < offset && self.may_have_split() => {
+            (Some(entry), _) if entry.base_offset < offset && self.splits_batches() => {
                 Place::Offset(offset)
             }
             (Some(entry), _) if entry.base_offset < offset => {

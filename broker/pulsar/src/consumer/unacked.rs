@@ -95,6 +95,11 @@ impl Unacked {
         has_acked
     }
 
+    /// Counts all messages of the remaining entries as not acknowledged.
+    pub(super) fn forget_acks(&mut self) {
+        self.0.values_mut().for_each(|entry| entry.open.clear());
+    }
+
     pub(super) fn forget(&mut self, entry: u64) {
         self.0.remove(&entry);
     }

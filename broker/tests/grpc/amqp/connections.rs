@@ -197,12 +197,16 @@ async fn resource_error(wire: &mut Wire) -> String {
 #[tokio::test]
 async fn the_owner_of_an_exclusive_queue_is_told_that_it_has_lost_messages() {
     let (_cluster, [mut owner, mut publisher], body) = small_exclusive_queue().await;
+    publisher.ok(1, &queue("q")).await;
     publisher.ok(2, &ConfirmSelect::default()).await;
     publisher.publish(2, "own", &[body.as_str(); 3]).await;
     assert_eq!(publisher.confirmed(2, 3).await, Ok(false), "without a consumer nobody waits");
     let text = resource_error(&mut owner).await;
     assert!(text.contains("has lost messages") && text.contains("'own'"), "{text}");
-    publisher.ok(1, &queue("q")).await;
+    // A publisher without confirms has sent this before it read the error.
+    owner.publish(1, "q", &["late"]).await;
+    publisher.ok(1, &consumer("q")).await;
+    assert_eq!(publisher.deliveries(1, 1).await, ["1:late"]);
 }
 
 #[tokio::test]

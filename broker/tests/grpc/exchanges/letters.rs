@@ -53,13 +53,13 @@ async fn each_queue_gets_a_dead_letter_once_through_a_crash_and_neither_a_full_q
     assert_eq!(host.find_queue("full").await.expect("found").messages, 2);
 }
 
-/// A queue whose messages expire at once, and go to the queue that their routing key names.
-fn at_least_once(name: &str, overflow: &str) -> QueueDeclaration {
+/// A queue whose messages expire at once, and go to the queue that this exchange chooses.
+fn at_least_once(name: &str, overflow: &str, exchange: &str) -> QueueDeclaration {
     let arguments = [
         ("x-queue-type", Value::text("quorum")),
         ("x-message-ttl", Value::U8(0)),
         ("x-overflow", Value::text(overflow)),
-        ("x-dead-letter-exchange", Value::text("")),
+        ("x-dead-letter-exchange", Value::text(exchange)),
         ("x-dead-letter-strategy", Value::text("at-least-once")),
     ];
     durable(name, &arguments)
@@ -77,7 +77,7 @@ async fn at_least_once_a_dead_letter_waits_for_a_missing_queue_a_full_one_and_on
     let ended = host.declare_queue(exclusive("")).await.expect("declared").name;
     host.delete_queue(&ended, false, false).await.expect("deleted");
     host.declare_queue(durable("first", &[])).await.expect("declared");
-    host.declare_queue(at_least_once("source", "reject-publish")).await.expect("declared");
+    host.declare_queue(at_least_once("source", "reject-publish", "")).await.expect("declared");
     let mut messages = Vec::new();
     for (key, body) in [("first", "a"), ("first", "b"), ("small", "0"), ("small", "1")] {
         host.bind(binding("amq.direct", "source", key)).await.expect("bound");
@@ -102,10 +102,37 @@ async fn at_least_once_a_dead_letter_waits_for_a_missing_queue_a_full_one_and_on
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn at_least_once_a_waiting_letter_reaches_a_new_queue_that_later_letters_go_to() {
+    let cluster = Cluster::start().await;
+    let host = connect(cluster.broker()).await;
+    let full = [("x-max-length", Value::U8(0)), ("x-overflow", Value::text("reject-publish"))];
+    let source = at_least_once("source", "reject-publish", "amq.topic");
+    for queue in [source, durable("full", &full), durable("all", &[])] {
+        host.declare_queue(queue).await.expect("declared");
+    }
+    for (exchange, queue, key) in
+        [("amq.fanout", "source", ""), ("amq.topic", "full", "1"), ("amq.topic", "all", "2")]
+    {
+        host.bind(binding(exchange, queue, key)).await.expect("bound");
+    }
+    // The first has no queue yet, so the others gather into one batch.
+    for key in numbers(3) {
+        let confirm = host.publish(&message("amq.fanout", &key, &key)).await.expect("accepted");
+        assert_eq!(confirm.await, Outcome::Stored);
+    }
+    until_refused(&cluster, "TOPIC_NOT_FOUND").await;
+    host.bind(binding("amq.topic", "all", "0")).await.expect("bound");
+    until_refused(&cluster, "SUBSCRIPTION_FULL").await;
+    host.bind(binding("amq.topic", "all", "1")).await.expect("bound");
+    host.delete_queue("full", false, false).await.expect("deleted");
+    assert_eq!(bodies(&receive(&host, "all", 3).await), numbers(3));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn at_least_once_is_ignored_with_drop_head() {
     let cluster = Cluster::start().await;
     let host = connect(cluster.broker()).await;
-    host.declare_queue(at_least_once("source", "drop-head")).await.expect("declared");
+    host.declare_queue(at_least_once("source", "drop-head", "")).await.expect("declared");
     host.declare_queue(durable("there", &[])).await.expect("declared");
     for key in ["missing", "there"] {
         host.bind(binding("amq.direct", "source", key)).await.expect("bound");

@@ -108,29 +108,48 @@ async fn a_library_that_has_used_no_batch_index_acks_gets_the_rest_of_a_batch_si
     let cluster = start().await.0;
     let connect = async |version| Wire::connect(cluster.broker(), version, None).await;
     let mut first = connect("Pulsar-Java-v4.1.0").await.expect("connected");
-    let (ledger, shared) = (four_entries(&mut first).await, consumer(0, "t", Sharing::Shared));
+    let (ledger, ordered) = (four_entries(&mut first).await, consumer(0, "t", Sharing::Exclusive));
     let backlog = async || cluster.subscription(TOPIC, "s").await.cursors[0].backlog_messages;
-    first.subscribe(&shared, 1).await.expect("subscribed");
+    first.subscribe(&ordered, 1).await.expect("subscribed");
     assert_eq!(next(&mut first).await, (0, vec![]));
     assert_eq!(first.ack(ack(false, id((ledger, 0), &[0b1101]))).await, None);
     first.close_consumer(0).await.expect("closed");
 
     for version in ["Pulsar-CPP-v3.7.0", "Pulsar-Java-v4.0.8"] {
         let mut other = connect(version).await.expect("connected");
-        other.subscribe(&shared, 3).await.expect("subscribed");
+        other.subscribe(&ordered, 3).await.expect("subscribed");
         for offset in [0, 2, 3] {
             assert_eq!(next(&mut other).await, (offset, vec![]), "{version}");
         }
         other.close_consumer(0).await.expect("closed");
     }
     let mut other = connect("Pulsar-CPP-v3.7.0").await.expect("connected");
-    other.subscribe(&shared, 0).await.expect("subscribed");
+    other.subscribe(&ordered, 0).await.expect("subscribed");
     assert_eq!((other.ack(ack(false, id((ledger, 0), &[]))).await, backlog().await), (None, 8));
     other.close_consumer(0).await.expect("closed");
 
     let mut upgraded = connect("Pulsar-Java-v4.2.1").await.expect("connected");
-    upgraded.subscribe(&shared, 1).await.expect("subscribed");
+    upgraded.subscribe(&ordered, 1).await.expect("subscribed");
     assert_eq!(next(&mut upgraded).await, (0, vec![0b1100]));
+    upgraded.close_consumer(0).await.expect("closed");
+
+    // A library that has got single messages keeps getting them. A refused ack does not shrink the next one to one message.
+    other.subscribe(&ordered, 6).await.expect("subscribed");
+    for entry in [2, 3, 4] {
+        assert_eq!(next(&mut other).await, (entry, vec![]));
+    }
+    assert_eq!(other.ack(ack(false, id((ledger, 4), &[0b1110]))).await, None);
+    reconnect(&mut other, &ordered, 5).await;
+    for entry in [2, 3, 5, 6, 7] {
+        assert_eq!(next(&mut other).await, (entry, vec![]));
+    }
+    let mut producing = Wire::to(cluster.broker()).await;
+    producing.open(&producer(0, "t")).await.expect("opened");
+    producing.publish(&batch(4)).await;
+    reconnect(&mut other, &consumer(0, "t", Sharing::Shared), 100).await;
+    while next(&mut other).await.0 != 10 {}
+    assert!(other.ack(ack(true, id((ledger, 10), &[]))).await.is_some());
+    assert_eq!((other.ack(ack(false, id((ledger, 10), &[]))).await, backlog().await), (None, 7));
 }
 
 #[tokio::test]

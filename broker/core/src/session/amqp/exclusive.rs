@@ -193,7 +193,7 @@ impl VirtualHost {
             };
             // The name is last, because a reply text is cut at 255 bytes.
             let message = format!(
-                "an exclusive queue is full, and {why}, or use a queue that is not exclusive (queue '{}')",
+                "an exclusive queue is out of memory, and {why}, or use a queue that is not exclusive (queue '{}')",
                 queue.name()
             );
             return Err(Refusal::new(Reason::InboxFull, message));

@@ -37,6 +37,9 @@ use crate::{
     listener::Connection,
 };
 
+/// The start of the producer name under which a broker stores the messages that it has routed.
+pub(crate) const LANE_PRODUCER: &str = "amqp~";
+
 /// The inboxes of this broker.
 #[derive(Clone)]
 pub(crate) struct Inboxes {

@@ -22,7 +22,7 @@ use super::{
         handle::Signer,
         task::{Marks, Queued, core_limits, queued},
     },
-    Inboxes, NewInbox,
+    Inboxes, LANE_PRODUCER, NewInbox,
     frames::Consumer,
     gone,
     log::Log,
@@ -65,7 +65,7 @@ pub(super) struct Queue {
     now_ms: u64,
     /// The first refusal for memory since a consumer last settled a message, or the empty inbox took a batch.
     pub(super) full_since: Option<Instant>,
-    /// It has refused a single message for memory, and told the sender not to wait.
+    /// A message that an exchange routed to it was dropped for lack of memory.
     pub(super) has_overflowed: bool,
     /// The time at which its task wakes.
     alarm: Instant,
@@ -155,10 +155,11 @@ impl Queue {
             return Ok(Receipt { base_offset: u64::MAX, duplicate: true, ..receipt });
         }
         let bytes = batch.payload.len() as u64 + BATCH_BYTES + MESSAGE_BYTES * u64::from(count);
-        // A sender may split a larger batch, and try again.
+        // A lane halves a larger batch, and tries again. Other senders keep what is refused, or count it as dropped.
+        let is_last_try = count == 1 && producer.starts_with(LANE_PRODUCER);
         let memory = self
             .reserve(bytes)
-            .inspect_err(|refusal| self.has_overflowed |= count == 1 && refusal.stays_full())?;
+            .inspect_err(|refusal| self.has_overflowed |= is_last_try && refusal.stays_full())?;
         let header = EntryHeader {
             base_offset,
             count,

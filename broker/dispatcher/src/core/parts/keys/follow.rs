@@ -49,7 +49,7 @@ impl Keys {
                     | State::Acked { by, .. },
                 ) if !orphaned => {
                     self.held.insert(key, by);
-                    if self.allows_overtaking && matches!(state, Some(State::Acked { .. })) {
+                    if matches!(state, Some(State::Acked { .. })) {
                         self.acked.insert((*hash, by, *offset));
                     }
                     None

@@ -37,7 +37,7 @@ pub(crate) struct Keys {
     hash_of: BTreeMap<u64, u32>,
     /// Index: messages with a consumer, as (hash, offset), and that consumer.
     held: BTreeMap<(u32, u64), u64>,
-    /// Those of `held` that are acknowledged in an open transaction, if consumers take whole batches, as (hash, consumer, offset).
+    /// Those of `held` that are acknowledged in an open transaction, as (hash, consumer, offset).
     acked: BTreeSet<(u32, u64, u64)>,
     /// Index: messages with no consumer, which come before all later ones of their hash; and whether each is ready.
     waiting: BTreeMap<(u32, u64), bool>,
