@@ -70,8 +70,10 @@ async fn data_of_a_standalone_with_the_marks_of_an_upgrade_opens_whole() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn data_of_a_standalone_with_pulsar_clients_and_schemas_opens_whole() {
-    let directory = samples::PULSAR.unpacked();
-    compare(&samples::PULSAR, &Server::standalone(directory.path()).await.expect("it opens"));
+    for sample in &samples::PULSAR {
+        let directory = sample.unpacked();
+        compare(sample, &Server::standalone(directory.path()).await.expect("it opens"));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

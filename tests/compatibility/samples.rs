@@ -65,8 +65,8 @@ pub(crate) const UPGRADE_MARKS: [Sample; 2] =
 /// The stored forms of feature level 12.
 pub(crate) const TRANSACTIONS: Sample = sample!("e94ef01", "transactions");
 
-/// The stored forms of feature level 13.
-pub(crate) const PULSAR: Sample = sample!("fbc0e26", "pulsar");
+/// The stored forms of feature level 13; the second with the client library that has used batch-index acks.
+pub(crate) const PULSAR: [Sample; 2] = [sample!("fbc0e26", "pulsar"), sample!("134c057", "pulsar")];
 
 /// The stored forms of feature level 14.
 pub(crate) const AMQP: Sample = sample!("e9a9b39", "amqp");
