@@ -195,7 +195,7 @@ async fn resource_error(wire: &mut Wire) -> String {
 }
 
 #[tokio::test]
-async fn the_owner_of_an_exclusive_queue_is_told_that_it_has_lost_messages() {
+async fn the_owner_of_an_exclusive_queue_is_notified_that_it_has_lost_messages() {
     let (_cluster, [mut owner, mut publisher], body) = small_exclusive_queue().await;
     publisher.ok(1, &queue("q")).await;
     publisher.ok(2, &ConfirmSelect::default()).await;
