@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 from cluster import Cluster
 from machine import TIMEOUT, Running
@@ -92,7 +92,13 @@ class Flow:
                 ends = (
                     [client.get_watermark_offsets(place, TIMEOUT)[1] for client in (uncommitted, self._consumer)] for place in self._places
                 )
-                is_open = any(stable < end for end, stable in ends)
+                try:
+                    is_open = any(stable < end for end, stable in ends)
+                except KafkaException as failure:
+                    # Partitions may still be moving after the faults, and this call does not retry.
+                    if failure.args[0].code() not in (KafkaError.NOT_LEADER_FOR_PARTITION, KafkaError.LEADER_NOT_AVAILABLE):
+                        raise
+                    is_open = False
                 process.process.send_signal(signal.SIGKILL if is_open else signal.SIGCONT)
                 return is_open
 
