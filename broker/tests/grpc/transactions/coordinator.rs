@@ -122,7 +122,8 @@ async fn only_a_begin_creates_the_coordinators_and_no_request_finds_their_topic(
 #[tokio::test]
 async fn a_timeout_fires_after_a_crash_without_any_request() {
     let (mut cluster, client) = started().await;
-    let (mut producer, txn) = (client.producer(TOPIC).await, client.begin_for(3_000).await);
+    // Longer than the killed broker's lease, so that the deadline is still ahead when its successor loads the transaction.
+    let (mut producer, txn) = (client.producer(TOPIC).await, client.begin_for(10_000).await);
     producer.publish_in(&txn, 1, "abandoned").await;
     let client = restart(&mut cluster).await;
     let timed_out = r#"geminga_transactions_ended_total{outcome="aborted",reason="timeout"} 1"#;
