@@ -114,7 +114,7 @@ async fn performed(
         Verb::Seek(asked) => {
             let segment = ownership.segment(id).await?;
             let sought = subscription::seek_here(context, &segment, &asked.name, asked.to).await?;
-            (reply.mark_delete_next, reply.split_epoch) = (sought, segment.ledger().split_epoch());
+            (reply.mark_delete_next, reply.split_epoch) = (sought, segment.split_epoch_max());
         }
         Verb::SkipOffsets(asked) => {
             let segment = ownership.segment(id).await?;

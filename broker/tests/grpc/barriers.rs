@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use geminga_core::amqp::Value;
 use geminga_managed_ledger::Settlement;
+use geminga_metadata::{Fault, FaultyStore, MetadataStore, keys};
 use geminga_proto::{
     admin::v1::{
         CreateSubscriptionRequest, DeleteSubscriptionRequest, SkipBarrierRequest,
@@ -236,8 +237,8 @@ async fn a_fenced_parent_does_not_open_the_barrier_after_its_successor_has_rewou
     assert_waits(&client, 1, (0, 0)).await;
 }
 
-#[tokio::test]
-async fn a_seek_through_a_broker_that_cannot_learn_of_a_split_is_refused() {
+/// The last two are a client of a second broker, which owns nothing and is cut off from the store, and that broker's store.
+async fn with_a_cut_off_broker() -> (Cluster, Client, impl Sized, Client, FaultyStore) {
     // With this lease no bundle moves to the second broker.
     let lease_ttl = Duration::from_secs(600);
     let cluster = Cluster::start_with(|config| config.lease_ttl = lease_ttl).await;
@@ -246,20 +247,46 @@ async fn a_seek_through_a_broker_that_cannot_learn_of_a_split_is_refused() {
     subscribe(&client, SubscriptionType::Exclusive, SubscriptionStart::Earliest, "").await;
     send(&client, 0, message("old")).await;
     let store = cluster.own_store();
-    let (other, _segments) =
+    let broker =
         cluster.broker_behind("broker-1", &store, |it| it.broker.lease_ttl = lease_ttl).await;
-    let (other, start) = (Client::of(&other).await, Place::Offset(0));
+    let other = Client::of(&broker.0).await;
     eventually("a seek works without the store", async || {
         store.set_partitioned(true);
-        let is_moved = seek(&other, start).await.is_ok();
+        let is_moved = seek(&other, Place::Offset(0)).await.is_ok();
         store.set_partitioned(is_moved);
         is_moved
     })
     .await;
+    (cluster, client, broker, other, store)
+}
+
+#[tokio::test]
+async fn a_seek_through_a_broker_that_cannot_learn_of_a_split_is_refused() {
+    let (_cluster, client, _broker, other, store) = with_a_cut_off_broker().await;
     split(&client, 0).await;
-    assert_eq!(refused(seek(&other, start).await), Reason::MetadataUnavailable);
+    assert_eq!(refused(seek(&other, Place::Offset(0)).await), Reason::MetadataUnavailable);
     store.set_partitioned(false);
-    seek(&other, start).await.expect("moved");
+    seek(&other, Place::Offset(0)).await.expect("moved");
+}
+
+#[tokio::test]
+async fn such_a_seek_is_also_refused_before_the_parent_learns_that_its_split_is_stored() {
+    let (cluster, client, _broker, other, _store) = with_a_cut_off_broker().await;
+    let key = keys::topic(cluster.topic_id(TOPIC).await);
+    let stored = async || {
+        let (_, found) = cluster.store.get(&key).await.expect("read");
+        found.expect("the topic").mod_revision
+    };
+    let before = stored().await;
+    cluster.store.inject_below(keys::topics(), Fault::SlowAnswer(Duration::from_secs(600)));
+    let sought = async {
+        eventually("the split is stored", async || stored().await != before).await;
+        seek(&other, Place::Offset(0)).await
+    };
+    tokio::select! {
+        _ = split(&client, 0) => panic!("the store's answer is withheld"),
+        sought = sought => assert_eq!(refused(sought), Reason::MetadataUnavailable),
+    }
 }
 
 #[tokio::test]

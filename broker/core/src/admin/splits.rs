@@ -119,6 +119,7 @@ pub(crate) async fn split_here(
     check_order(&topic, parent, &clients, unordered)?;
     let (child, layout_epoch) = (topic.segments.len(), topic.layout_epoch + 1);
     let plan = context.catalog.plan_split(topic, at).await?;
+    segment.note_split_begun(layout_epoch);
     let cut = segment.ledger().split(layout_epoch, plan).await.map_err(refused)?;
     context.metrics.segment_splits.inc();
     tracing::info!(

@@ -3,7 +3,10 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use bytes::Bytes;
@@ -48,6 +51,8 @@ pub(crate) struct Segment {
     exclusive_turn: tokio::sync::Mutex<()>,
     keys: KeyState,
     unordered: UnorderedClients,
+    /// The highest layout epoch that this broker has begun a split of the segment for, whatever its outcome.
+    split_begun: AtomicU64,
     participation: Participation,
     ended: watch::Sender<Option<Refusal>>,
     /// Number of publish streams on the segment.
@@ -107,6 +112,7 @@ impl Segment {
             exclusive_turn: tokio::sync::Mutex::default(),
             keys: KeyState::default(),
             unordered: UnorderedClients::default(),
+            split_begun: AtomicU64::new(0),
             participation: Participation::default(),
             ended: watch::Sender::new(None),
             streams: watch::Sender::new(0),
@@ -191,6 +197,16 @@ impl Segment {
     /// The split that created it.
     pub(crate) fn split(&self) -> Option<geminga_proto::v1::Split> {
         self.ledger.origin_split()
+    }
+
+    /// Called before a split's transaction is sent, because the store may commit it long before its answer arrives.
+    pub(crate) fn note_split_begun(&self, layout_epoch: u64) {
+        self.split_begun.fetch_max(layout_epoch, Ordering::AcqRel);
+    }
+
+    /// No stored split of this segment has a later layout epoch.
+    pub(crate) fn split_epoch_max(&self) -> u64 {
+        self.split_begun.load(Ordering::Acquire).max(self.ledger.split_epoch())
     }
 
     pub(crate) fn unordered_clients(&self) -> &UnorderedClients {

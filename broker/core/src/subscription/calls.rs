@@ -203,7 +203,7 @@ async fn admitted_seek(
     let mut ids = VecDeque::from(ids);
     let mut response = SeekResponse::default();
     let mut beyond = Vec::new();
-    // The latest split that the owners of the moved segments know.
+    // The latest split that the owners of the moved segments have begun.
     let split_epoch = AtomicU64::new(0);
     let seek = async |id: SegmentId, to| {
         let name = subscription.name.to_string();
@@ -230,11 +230,13 @@ async fn admitted_seek(
         }
         // A child that was split off meanwhile may have got its yes before its parent was moved.
         if ids.is_empty() && request.segment.is_none() {
-            let now = shared.catalog.topic(&topic.name).await?;
-            // While the metadata store does not answer, the topic comes from the cache.
+            let mut now = shared.catalog.topic(&topic.name).await?;
+            // That may have come from the cache. A split that the store itself does not show is committed after the move, or never.
             if now.id == topic.id && now.layout_epoch < split_epoch.load(Relaxed) {
-                let message = "a segment was split, and this broker cannot read the new layout from the metadata store; repeat the seek";
-                return Err(Refusal::new(Reason::MetadataUnavailable, message));
+                let message = "a segment may have been split, and this broker cannot read the layout from the metadata store; repeat the seek";
+                let stored = shared.catalog.topic_by_id(topic.id).await;
+                let stored = stored.map_err(|_| Refusal::new(Reason::MetadataUnavailable, message));
+                now = stored?.unwrap_or(now);
             }
             let count = if now.id == topic.id { now.segments.len() as u32 } else { 0 };
             ids.extend((id.segment + 1..count).map(|segment| SegmentId { segment, ..id }));
