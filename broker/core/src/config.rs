@@ -68,7 +68,8 @@ pub struct BrokerConfig {
     pub sweep_interval: Duration,
     /// Interval of the check for segments that have a policy but that no client has loaded.
     pub unasked_interval: Duration,
-    /// The interval between samples of each loaded segment's rates and backlog, for the console and the metrics.
+    /// The interval between samples of each loaded segment's rates and backlog, for the console and the metrics. It grows with
+    /// very many segments.
     pub sample_interval: Duration,
     /// A segment that is unused for this long, and has no pending work, is unloaded; zero means never.
     pub unload_after: Duration,

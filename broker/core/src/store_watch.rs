@@ -15,13 +15,18 @@ const RETRY: Duration = Duration::from_millis(200);
 
 /// The pause after a pass over few segments.
 const PASS_PAUSE: Duration = Duration::from_millis(200);
-/// The pause grows by [`PASS_PAUSE`] for this many segments.
+/// A pause grows by its shortest length for this many segments.
 const SEGMENTS_PER_PAUSE: usize = 10_000;
 
 /// The pause of a task that passes over all loaded segments after each change, so that many changes share one pass. It grows with
 /// the pass: with a fixed pause, the work of loading segments would grow with the square of their number.
 pub(crate) fn pause_after_pass(segments: usize) -> Duration {
     PASS_PAUSE * (1 + segments / SEGMENTS_PER_PAUSE) as u32
+}
+
+/// The pause between two samples of all loaded segments. It grows with their number, so that sampling takes a bounded share of a core.
+pub(crate) fn pause_after_sample(interval: Duration, segments: usize) -> Duration {
+    interval * (1 + segments / SEGMENTS_PER_PAUSE) as u32
 }
 
 /// An update of the range.
@@ -144,6 +149,8 @@ mod tests {
         for segments in [9_999, 10_000, 100_000, 1_000_000] {
             let per_second = segments as f64 / pause_after_pass(segments).as_secs_f64();
             assert!(per_second <= 50_000.0, "{per_second} with {segments}");
+            let pause = pause_after_sample(Duration::from_secs(5), segments);
+            assert!(segments as f64 / pause.as_secs_f64() <= 2_000.0, "{pause:?} with {segments}");
         }
     }
 }

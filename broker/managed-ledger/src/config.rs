@@ -87,7 +87,7 @@ pub struct ManagedLedgerConfig {
     /// The pause after a failed upload. It doubles with each further failure, up to 30 s, so that uploads resume soon after the
     /// store recovers.
     pub offload_retry: Duration,
-    /// The interval between a segment's checks of time-driven work.
+    /// The interval between a segment's checks of time-driven work. Among very many segments, idle ones check less often.
     pub tick: Duration,
     /// While the metadata store does not answer, an add that is unanswered for this long stops the segment (O3).
     pub probe_overdue: Duration,

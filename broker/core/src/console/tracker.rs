@@ -56,7 +56,7 @@ impl Tracker {
     /// Runs until it is dropped.
     pub(crate) async fn keep(self, shared: SharedContext) {
         loop {
-            sleep(shared.config.sample_interval).await;
+            sleep(shared.ownership.sample_pause()).await;
             let began = Instant::now();
             for segment in shared.ownership.served() {
                 consume_budget().await;

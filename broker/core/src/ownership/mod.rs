@@ -67,6 +67,7 @@ use crate::{
     presence::{
         Addresses, FailureDetector, FailureDetectorParts, GrpcDial, Identity, Registration,
     },
+    store_watch::pause_after_sample,
 };
 
 use backlog_gauges::BacklogGauges;
@@ -633,11 +634,16 @@ impl Ownership {
         // Otherwise the segment was taken out on purpose, and its streams end with that reason.
     }
 
+    /// The pause between two samples of all segments.
+    pub(crate) fn sample_pause(&self) -> Duration {
+        pause_after_sample(self.inner.parts.config.sample_interval, self.segment_count())
+    }
+
     async fn watch_backlog(self) {
         let metrics = &self.inner.parts.metrics;
         let (mut gauges, mut open) = (BacklogGauges::new(metrics), BTreeSet::new());
         loop {
-            sleep(self.inner.parts.config.sample_interval).await;
+            sleep(self.sample_pause()).await;
             let now_ms = self.inner.parts.catalog.now_ms();
             // Causes that block nothing are reported as 0; otherwise the gauge would keep its last value.
             for by in (2..).map_while(|number| HeldBy::try_from(number).ok()) {

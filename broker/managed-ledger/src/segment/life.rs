@@ -53,6 +53,10 @@ impl Life {
         self.wakes += u32::from(std::mem::take(&mut self.rests));
     }
 
+    pub(super) fn was_used_since(&self, at: Instant) -> bool {
+        self.last_activity >= at
+    }
+
     /// Whether the segment has been unused for this long. The time is multiplied by four each time the segment had to reopen its
     /// ledgers.
     pub(super) fn is_idle_for(&self, time: Duration) -> bool {

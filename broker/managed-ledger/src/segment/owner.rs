@@ -45,6 +45,8 @@ use crate::{
 const SMALL_PART: u64 = 64;
 /// A small ledger may span the age of the log divided by this.
 const REACH_PART: u32 = 16;
+/// An idle segment's pause between ticks grows by the configured one for this many loaded segments.
+const SEGMENTS_PER_TICK: i64 = 10_000;
 
 pub(super) struct Owner {
     pub(super) shared: Arc<Shared>,
@@ -71,7 +73,7 @@ struct Waits {
     lease_status: Seldom<'static, ()>,
     policy: Changed<Option<TierPolicy>>,
     alarm: Alarm,
-    tick_at: Instant,
+    ticked_at: Instant,
     due: (Instant, Due),
     /// An event was applied since the last [`Owner::progress`].
     has_changed: bool,
@@ -113,7 +115,7 @@ impl Owner {
         commands: mpsc::Receiver<Command>,
         policy: watch::Receiver<Option<TierPolicy>>,
     ) {
-        let tick_at = Instant::now() + self.shared.config().tick;
+        let ticked_at = Instant::now();
         let mut waits = Waits {
             commands,
             commands_filter: PollFilter::default(),
@@ -121,8 +123,8 @@ impl Owner {
             lease_status: self.lease_status_changes(),
             policy: Changed::new(policy),
             alarm: Alarm::default(),
-            tick_at,
-            due: (tick_at, Due::Tick),
+            ticked_at,
+            due: self.next_due(ticked_at),
             has_changed: true,
         };
         poll_fn(|context| self.poll(&mut waits, context)).await;
@@ -146,7 +148,7 @@ impl Owner {
                 if self.is_closed() {
                     break;
                 }
-                waits.due = self.next_due(waits.tick_at);
+                waits.due = self.next_due(waits.ticked_at);
             }
             waits.has_changed = self.poll_lanes(context) || self.poll_seldom(waits, context);
             let has_more = waits.has_changed || (has_commands && self.takes_commands());
@@ -240,7 +242,7 @@ impl Owner {
                 Due::Retry => {}
                 Due::Timeout => self.timed_out(),
                 Due::Tick => {
-                    waits.tick_at = Instant::now() + self.shared.config().tick;
+                    waits.ticked_at = Instant::now();
                     self.on_tick();
                 }
             }
@@ -250,7 +252,7 @@ impl Owner {
     }
 
     /// The work that is due first, and its time.
-    fn next_due(&self, tick_at: Instant) -> (Instant, Due) {
+    fn next_due(&self, ticked_at: Instant) -> (Instant, Due) {
         let others = [
             (self.quota.hold_ends(), Due::Held),
             (self.probe_at(), Due::Probe),
@@ -258,7 +260,19 @@ impl Owner {
             (self.timeout_at(), Due::Timeout),
         ];
         let others = others.into_iter().filter_map(|(at, due)| Some((at?, due)));
-        others.fold((tick_at, Due::Tick), Ord::min)
+        others.fold((ticked_at + self.tick_pause(ticked_at), Due::Tick), Ord::min)
+    }
+
+    /// The pause after the last tick. Idle segments without a policy share a fixed number of ticks a second, however many they are.
+    fn tick_pause(&self, ticked_at: Instant) -> Duration {
+        let tick = self.shared.config().tick;
+        let more = u32::try_from(self.shared.metrics().segments.get() / SEGMENTS_PER_TICK);
+        let more = more.unwrap_or(0);
+        let is_usual = more == 0
+            || self.life.was_used_since(ticked_at)
+            || self.publishing.takes_only_markers()
+            || self.shared.policy.borrow().is_some();
+        if is_usual { tick } else { tick * (1 + more) }
     }
 
     /// Whether more batches and changes may wait here. Beyond the limit the command queue fills up, and callers get `Busy`.
