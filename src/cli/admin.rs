@@ -387,15 +387,20 @@ fn describe(topic: &Topic, format: Format) -> Result<(), Failure> {
     let kept = sum(|state| state.next_offset.saturating_sub(state.first_offset));
     let (all, loaded) = (topic.segments.len(), topic.segments.iter().filter(|state| state.loaded));
     // The size of a segment that is not loaded is unknown.
-    let of = match loaded.count() {
-        loaded if loaded == all => String::new(),
-        0 => ", no segment is loaded yet".to_owned(),
-        loaded => format!(", on {loaded} of {all} segments: the others are not loaded yet"),
+    let counts = format!("{kept} of {} published", sum(|state| state.next_offset));
+    let stored = output::size(sum(|state| state.stored_bytes));
+    let (messages, stored) = match loaded.count() {
+        loaded if loaded == all => (counts, stored),
+        0 => ("unknown: no segment is loaded yet".to_owned(), "unknown".to_owned()),
+        loaded => (
+            format!("{counts}, on {loaded} of {all} segments: the others are not loaded yet"),
+            stored,
+        ),
     };
     output::fields(&[
         ("topic", topic.name.clone()),
-        ("messages", format!("{kept} of {} published{of}", sum(|state| state.next_offset))),
-        ("stored", output::size(sum(|state| state.stored_bytes))),
+        ("messages", messages),
+        ("stored", stored),
         ("created", output::time(topic.created_at_ms)),
         ("id", topic.id.to_string()),
         ("partitioner", row["partitioner"].as_str().unwrap_or_default().to_owned()),

@@ -32,6 +32,15 @@ fn consume_from_creates_a_missing_topic_with_a_note_unless_that_is_turned_off() 
 }
 
 #[test]
+fn describe_shows_no_zeros_for_a_topic_that_is_not_loaded() {
+    let data = tempfile::tempdir().expect("a temporary directory");
+    let server = Standalone::start(data.path(), 1);
+    server.ok(&["topic", "create", "orders"]);
+    let page = server.ok(&["topic", "describe", "orders"]);
+    assert!(page.contains("unknown: no segment is loaded yet") && !page.contains("0B"), "{page}");
+}
+
+#[test]
 fn headers_are_published_and_subscriptions_are_listed_with_their_backlog() {
     let data = tempfile::tempdir().expect("a temporary directory");
     let server = Standalone::start(data.path(), 1);
