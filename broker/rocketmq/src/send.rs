@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use geminga_core::{Refusal, messages::RecallHandle};
+use geminga_core::{
+    Refusal,
+    messages::{Outgoing, RecallHandle},
+};
 use geminga_proto::{
     access::{Action, Scope},
     names::TopicName,
@@ -88,8 +91,9 @@ async fn store(
 ) -> Result<Vec<pb::Receipt>, Refusal> {
     let session = &caller.session;
     let due: Vec<Option<u64>> = messages.iter().map(|message| message.deliver_at_ms).collect();
-    let request = v1::SendRequest { topic: topic.to_string(), messages, ..Default::default() };
-    let sent = through_outage(|| session.send(request.clone())).await?.receipts;
+    let messages: Vec<Outgoing> = messages.into_iter().map(Outgoing::from).collect();
+    let request = v1::SendRequest { topic: topic.to_string(), ..Default::default() };
+    let sent = through_outage(|| session.send_borrowed(&request, &messages)).await?.receipts;
     // The messages are stored, so a failed lookup costs only their recall handles.
     let found = match due.iter().any(Option::is_some) {
         true => session.topic_on_first_use(topic).await.ok(),

@@ -60,7 +60,7 @@ pub(crate) struct MetadataCache {
 
 #[derive(Debug, Default)]
 struct Cached {
-    topics: BTreeMap<TopicId, Topic>,
+    topics: BTreeMap<TopicId, Arc<Topic>>,
     names: BTreeMap<Arc<TopicName>, TopicId>,
     namespaces: BTreeMap<NamespaceName, Population>,
     /// The topic of the transaction coordinators exists. It is not among the others.
@@ -190,18 +190,18 @@ impl MetadataCache {
 
     /// A topic as last seen; none when it was never seen, or is deleted.
     pub(crate) fn topic(&self, id: TopicId) -> Option<Topic> {
-        self.store_watch.lock().topics.get(&id).cloned()
+        self.with_topic(id, Topic::clone)
     }
 
     /// Reads a part of a cached topic without copying the topic. `read` runs under the cache's lock.
     pub(crate) fn with_topic<T>(&self, id: TopicId, read: impl FnOnce(&Topic) -> T) -> Option<T> {
-        self.store_watch.lock().topics.get(&id).map(read)
+        self.store_watch.lock().topics.get(&id).map(|topic| read(topic))
     }
 
     /// The topic with the next higher id, or the first, as last seen.
     pub(crate) fn topic_after(&self, last: Option<TopicId>) -> Option<Topic> {
         let behind = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        self.store_watch.lock().topics.range(behind).next().map(|(_, topic)| topic.clone())
+        self.store_watch.lock().topics.range(behind).next().map(|(_, topic)| Topic::clone(topic))
     }
 
     /// The cached topics whose names follow `last`: about `rows` of them, counting their subscriptions too.
@@ -250,7 +250,19 @@ impl MetadataCache {
         let store_watch = self.store_watch.lock();
         let topics = announced::names_in(&store_watch.names, namespace, "", after)
             .filter_map(|(_, id)| store_watch.topics.get(&id));
-        topics.filter(|topic| !topic.deleting).take(most).cloned().collect()
+        topics.filter(|topic| !topic.deleting).take(most).map(|topic| Topic::clone(topic)).collect()
+    }
+
+    /// The cached topics of a namespace that have a subscription of this name.
+    pub(crate) fn topics_with(
+        &self,
+        namespace: &NamespaceName,
+        name: &SubscriptionName,
+    ) -> Vec<Arc<Topic>> {
+        let store_watch = self.store_watch.lock();
+        let named = store_watch.subscriptions.keys().filter(|(_, its)| its == name);
+        let topics = named.filter_map(|(id, _)| store_watch.topics.get(id));
+        topics.filter(|topic| topic.name.namespace() == namespace).cloned().collect()
     }
 
     /// The names of a topic's subscriptions, as last seen.
@@ -271,9 +283,14 @@ impl MetadataCache {
 
     /// A topic as last seen, by its name.
     pub(crate) fn topic_named(&self, name: &TopicName) -> Option<Topic> {
+        self.shared_topic_named(name).map(Arc::unwrap_or_clone)
+    }
+
+    /// As [`Self::topic_named`], without a copy.
+    pub(crate) fn shared_topic_named(&self, name: &TopicName) -> Option<Arc<Topic>> {
         let store_watch = self.store_watch.lock();
         let found = store_watch.topics.get(store_watch.names.get(name)?)?;
-        (!found.deleting).then(|| found.clone())
+        (!found.deleting).then(|| Arc::clone(found))
     }
 
     /// Whether everything committed to `topics/` up to this revision was seen.
@@ -492,7 +509,7 @@ impl Cached {
         if self.names.insert(Arc::new(topic.name.clone()), topic.id).is_none() {
             population.topics += 1;
         }
-        let was_known = self.topics.insert(topic.id, topic).is_some();
+        let was_known = self.topics.insert(topic.id, Arc::new(topic)).is_some();
         self.topics_changed += u64::from(was_known);
     }
 

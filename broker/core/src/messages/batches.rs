@@ -1,15 +1,15 @@
 //! Builds the batches to publish from single messages. Pure.
 
-use bytes::Bytes;
 use geminga_proto::{
     index::Schedule,
     key_hash::key_hash,
-    v1::{
-        self, Batch, Codec, PayloadFormat, PublishResponse, Record, RecordBatch, RecordIndex, Sent,
-    },
+    v1::{self, Batch, Codec, PayloadFormat, PublishResponse, Record, RecordIndex, Sent},
 };
 use geminga_runtime::telemetry::TraceContext;
-use prost::Message;
+use prost::encoding::message::{encode, encoded_len};
+
+/// The only field of a `RecordBatch`, which is what a payload encodes.
+const RECORDS_TAG: u32 = 1;
 
 /// A message to be published.
 #[derive(Debug, Default, PartialEq)]
@@ -24,7 +24,7 @@ impl Outgoing {
     /// The message's size in a payload.
     #[must_use]
     pub fn bytes(&self) -> u64 {
-        prost::encoding::message::encoded_len(1, &self.record) as u64
+        encoded_len(RECORDS_TAG, &self.record) as u64
     }
 
     /// The hash that selects the message's segment, if it has a key.
@@ -90,20 +90,28 @@ impl From<Outgoing> for v1::Message {
 
 /// One batch of these messages, with the sequences `lo` to `hi`.
 #[must_use]
-pub fn batch(messages: Vec<Outgoing>, (lo, hi): (u64, u64)) -> Batch {
-    let count = messages.len() as u32;
+pub fn batch(messages: Vec<Outgoing>, sequences: (u64, u64)) -> Batch {
+    batch_of(messages.iter(), sequences)
+}
+
+/// As [`batch`], for messages that the caller keeps.
+pub(super) fn batch_of<'a>(
+    messages: impl ExactSizeIterator<Item = &'a Outgoing> + Clone,
+    (lo, hi): (u64, u64),
+) -> Batch {
+    let (count, all) = (messages.len() as u32, || messages.clone());
     let mut index = RecordIndex {
-        key_hash: messages.iter().map(|message| message.key_hash().unwrap_or(0)).collect(),
-        has_key: messages.iter().map(|message| message.record.key.is_some()).collect(),
+        key_hash: all().map(|message| message.key_hash().unwrap_or(0)).collect(),
+        has_key: all().map(|message| message.record.key.is_some()).collect(),
         ..RecordIndex::default()
     };
     if !index.has_key.contains(&true) {
         index.has_key.clear();
     }
-    index.set_schedules(messages.iter().map(Outgoing::schedule));
-    let trace = messages.iter().find_map(Outgoing::recorded_trace);
-    let records = messages.into_iter().map(|message| message.record).collect();
-    let payload: Bytes = RecordBatch { records }.encode_to_vec().into();
+    index.set_schedules(all().map(Outgoing::schedule));
+    let trace = all().find_map(Outgoing::recorded_trace);
+    let mut payload = Vec::with_capacity(all().map(Outgoing::bytes).sum::<u64>() as usize);
+    all().for_each(|message| encode(RECORDS_TAG, &message.record, &mut payload));
     Batch {
         format: PayloadFormat::Native.into(),
         codec: Codec::Unspecified.into(),
@@ -113,7 +121,7 @@ pub fn batch(messages: Vec<Outgoing>, (lo, hi): (u64, u64)) -> Batch {
         prev_sequence: lo.saturating_sub(1),
         lo_sequence: lo,
         hi_sequence: hi,
-        payload,
+        payload: payload.into(),
         traceparent: trace.map(|trace| trace.to_string()).unwrap_or_default(),
         expected_offset: None,
         layout_epoch: 0,
@@ -137,6 +145,10 @@ pub fn sent(published: &PublishResponse, n: u64) -> Sent {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+    use geminga_proto::v1::RecordBatch;
+    use prost::Message;
+
     use super::*;
 
     fn keyed(key: Option<&'static str>) -> Outgoing {
@@ -148,7 +160,9 @@ mod tests {
         let urgent = Outgoing { priority: 3, ..keyed(Some("a")) };
         let mixed = vec![urgent, Outgoing { deliver_at_ms: 9, ttl_ms: Some(0), ..keyed(None) }];
         let bytes: u64 = mixed.iter().map(Outgoing::bytes).sum();
+        let records = mixed.iter().map(|message| message.record.clone()).collect();
         let mixed = batch(mixed, (4, 7));
+        assert_eq!(mixed.payload, RecordBatch { records }.encode_to_vec());
         assert_eq!(mixed.payload.len() as u64, bytes);
         let expected = RecordIndex {
             key_hash: vec![key_hash(b"a"), 0],

@@ -10,7 +10,9 @@ pub const FIELDS_MAX: usize = 100_000;
 #[must_use]
 pub fn count(mut message: &[u8], nested: Option<u32>) -> usize {
     let mut fields = 0;
-    while let Ok((tag, kind)) = decode_key(&mut message) {
+    while !message.is_empty()
+        && let Ok((tag, kind)) = decode_key(&mut message)
+    {
         fields += 1;
         if kind == WireType::LengthDelimited && Some(tag) == nested {
             let length = decode_varint(&mut message).ok().and_then(|n| usize::try_from(n).ok());

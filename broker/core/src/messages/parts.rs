@@ -4,26 +4,26 @@ use std::collections::BTreeMap;
 
 use super::Outgoing;
 
-/// The messages of one batch, with their indexes in the call.
+/// The messages of one batch, by their indexes in the call.
 #[derive(Debug, Default)]
 pub(super) struct Part {
     pub(super) places: Vec<usize>,
-    pub(super) messages: Vec<Outgoing>,
     bytes: u64,
 }
 
-/// For each segment its parts, in the order of the call.
+/// For each segment the parts of the messages at `places`, in that order.
 pub(super) fn split(
-    messages: Vec<Outgoing>,
+    messages: &[Outgoing],
+    places: &[usize],
     segment_of: impl Fn(&Outgoing) -> u32,
     bytes_max: u64,
 ) -> Vec<Vec<Part>> {
     let mut segments: BTreeMap<u32, Vec<Part>> = BTreeMap::new();
-    for (place, message) in messages.into_iter().enumerate() {
-        let (parts, bytes) = (segments.entry(segment_of(&message)).or_default(), message.bytes());
+    for &place in places {
+        let message = &messages[place];
+        let (parts, bytes) = (segments.entry(segment_of(message)).or_default(), message.bytes());
         let mut part = parts.pop_if(|last| last.bytes + bytes <= bytes_max).unwrap_or_default();
         part.places.push(place);
-        part.messages.push(message);
         part.bytes += bytes;
         parts.push(part);
     }
@@ -47,21 +47,20 @@ mod tests {
                 deliver_at_ms: *segment,
                 ..Outgoing::default()
             };
-            let messages = sent.iter().map(message).collect();
+            let messages: Vec<Outgoing> = sent.iter().map(message).collect();
+            let every_other: Vec<usize> = (0..sent.len()).step_by(2).collect();
             let mut all = Vec::new();
-            for parts in split(messages, |message| message.deliver_at_ms as u32, 100) {
+            for parts in split(&messages, &every_other, |message| message.deliver_at_ms as u32, 100) {
                 let places: Vec<usize> = parts.iter().flat_map(|part| part.places.clone()).collect();
                 prop_assert!(places.is_sorted());
                 prop_assert!(places.iter().all(|place| sent[*place].0 == sent[places[0]].0));
                 for part in parts {
-                    prop_assert!(part.messages.iter().map(Outgoing::bytes).sum::<u64>() <= 100);
-                    let expected = part.places.iter().map(|place| message(&sent[*place]));
-                    prop_assert!(part.messages.into_iter().eq(expected));
+                    prop_assert!(part.places.iter().map(|place| messages[*place].bytes()).sum::<u64>() <= 100);
                 }
                 all.extend(places);
             }
             all.sort_unstable();
-            prop_assert!(all.into_iter().eq(0..sent.len()));
+            prop_assert_eq!(all, every_other);
         }
     }
 }

@@ -81,9 +81,8 @@ async fn ask(
     let id = || format!("{:016x}", shared.random.u64());
     message.headers.entry(CORRELATION_ID.to_owned()).or_insert_with(id);
     message.ttl_ms = Some(message.ttl_ms.map_or(timeout_ms, |own| own.min(timeout_ms)));
-    let sending =
-        SendRequest { topic: topic.to_owned(), messages: vec![message], ..SendRequest::default() };
-    send(shared, connection, sending).await?;
+    let sending = SendRequest { topic: topic.to_owned(), ..SendRequest::default() };
+    send(shared, connection, &sending, &[message.into()]).await?;
     while let Some(delivery) = replies.next().await {
         if let Some(reply) = Delivered::of(0, &delivery).find_map(|seen| seen.content.ok()) {
             return Ok(Outgoing::from(reply).into());

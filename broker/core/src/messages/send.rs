@@ -1,6 +1,8 @@
 //! Implements `Send`: segments are written concurrently, and the batches of one segment in order. Messages that a split
 //! refuses are routed again once all batches of their layout have an outcome (SP3).
 
+use std::sync::Arc;
+
 use futures::{StreamExt, stream};
 use geminga_proto::{
     inbox::InboxAddress,
@@ -12,6 +14,7 @@ use geminga_proto::{
 
 use super::{
     CONCURRENT, at_most,
+    batches::batch_of,
     parts::{Part, split},
 };
 use crate::{
@@ -21,7 +24,7 @@ use crate::{
     errors::Refusal,
     lifecycle,
     listener::Connection,
-    messages::{Outgoing, batch, sent},
+    messages::{Outgoing, sent},
     subscription::publish_anywhere,
 };
 
@@ -31,36 +34,36 @@ const LAYOUTS_MAX: u32 = 16;
 /// The indexes of a batch's messages in the call, and the batch's outcome.
 type Ended = (Vec<usize>, Result<PublishResponse, Refusal>);
 
+/// Sends `messages`, and ignores those in `request`. They are borrowed, because a split or the caller may need them again.
 pub(crate) async fn send(
     shared: &SharedContext,
     connection: &Connection,
-    mut request: SendRequest,
+    request: &SendRequest,
+    messages: &[Outgoing],
 ) -> Result<SendResponse, Refusal> {
     let limits = &shared.config.limits;
-    // A split refuses batches, and their messages are then needed again.
-    let sent = std::mem::take(&mut request.messages);
-    let mut messages: Vec<Outgoing> = sent.iter().cloned().map(Outgoing::from).collect();
-    check(&request, &messages, limits)?;
+    check(request, messages, limits)?;
     let name = TopicName::parse(&request.topic)?;
     let count = messages.len();
+    let (mut places, mut ended): (Vec<usize>, Vec<Ended>) = ((0..count).collect(), Vec::new());
     if InboxAddress::of(&name).is_some() {
-        let parts = split(messages, |_| 0, limits.batch_bytes_max).into_iter().flatten().collect();
-        let ended = store(shared, connection, (&request, None, 0), parts).await;
+        let parts = split(messages, &places, |_| 0, limits.batch_bytes_max).pop();
+        let parts = (messages, parts.unwrap_or_default());
+        let ended = store(shared, connection, (request, None, 0), parts).await;
         return response(shared, count, ended);
     }
     // The cache is enough: a segment refuses a batch that was routed before its split.
-    let mut topic = match shared.metadata_cache.topic_named(&name) {
+    let mut topic = match shared.metadata_cache.shared_topic_named(&name) {
         Some(seen) => seen,
-        None => lifecycle::topic_for(shared, connection, &name, true).await?,
+        None => Arc::new(Box::pin(lifecycle::topic_for(shared, connection, &name, true)).await?),
     };
-    let (mut places, mut ended): (Vec<usize>, Vec<Ended>) = ((0..count).collect(), Vec::new());
     let is_misrouted = |(_, end): &Ended| {
         let reason = end.as_ref().err().map(|refusal| refusal.reason);
         request.segment.is_none()
             && matches!(reason, Some(Reason::LayoutChanged | Reason::SegmentNotFound))
     };
     for _ in 0..LAYOUTS_MAX {
-        let round = store_by(shared, connection, (&request, &topic), (messages, &places)).await;
+        let round = store_by(shared, connection, (request, &topic), (messages, &places)).await;
         // The refusals of the round before are replaced by this one's outcomes.
         ended.retain(|end| !is_misrouted(end));
         ended.extend(round);
@@ -69,21 +72,22 @@ pub(crate) async fn send(
         if places.is_empty() {
             break;
         }
-        let Ok(stored) = lifecycle::topic_for(shared, connection, &name, false).await else {
+        let Ok(stored) = Box::pin(lifecycle::topic_for(shared, connection, &name, false)).await
+        else {
             break;
         };
         places.sort_unstable();
-        (topic, messages) = (stored, places.iter().map(|at| sent[*at].clone().into()).collect());
+        topic = Arc::new(stored);
     }
     response(shared, count, ended)
 }
 
-/// Stores messages by one layout. `places` are their indexes in the call.
+/// Stores the messages at `places` by one layout.
 async fn store_by(
     shared: &SharedContext,
     connection: &Connection,
     (request, topic): (&SendRequest, &Topic),
-    (messages, places): (Vec<Outgoing>, &[usize]),
+    (messages, places): (&[Outgoing], &[usize]),
 ) -> Vec<Ended> {
     let is_named = !request.producer_name.is_empty();
     let keyless = match is_named {
@@ -103,22 +107,22 @@ async fn store_by(
             if is_named { topic.home_of_sequences(segment) } else { segment }
         })
     };
-    let mut segments = split(messages, segment_of, shared.config.limits.batch_bytes_max);
-    for place in segments.iter_mut().flatten().flat_map(|part| &mut part.places) {
-        *place = places[*place];
-    }
+    let segments = split(messages, places, segment_of, shared.config.limits.batch_bytes_max);
     // Each batch names its segment. The exception is a batch without a producer name and keys on a topic with ranges, which goes
     // round robin.
     let fixed = |parts: &[Part]| {
-        let mut all = parts.iter().flat_map(|part| &part.messages);
+        let mut all = parts.iter().flat_map(|part| &part.places);
         let is_fixed = is_named
             || topic.partitioner != Partitioner::Unspecified
-            || all.any(|message| message.record.key.is_some());
-        is_fixed.then(|| segment_of(&parts[0].messages[0])).or(request.segment)
+            || all.any(|place| messages[*place].record.key.is_some());
+        is_fixed.then(|| segment_of(&messages[parts[0].places[0]])).or(request.segment)
     };
-    let segments = segments
-        .into_iter()
-        .map(|parts| store(shared, connection, (&request, fixed(&parts), layout_epoch), parts));
+    let mut segments = segments.into_iter().map(|parts| {
+        store(shared, connection, (&request, fixed(&parts), layout_epoch), (messages, parts))
+    });
+    if segments.len() == 1 {
+        return segments.next().expect("counted").await;
+    }
     stream::iter(segments).buffer_unordered(CONCURRENT).concat().await
 }
 
@@ -185,10 +189,10 @@ async fn store(
     shared: &SharedContext,
     connection: &Connection,
     (request, segment, layout_epoch): (&SendRequest, Option<u32>, u64),
-    parts: Vec<Part>,
+    (messages, parts): (&[Outgoing], Vec<Part>),
 ) -> Vec<Ended> {
     let mut ended: Vec<Ended> = Vec::with_capacity(parts.len());
-    for Part { places, messages, .. } in parts {
+    for Part { places, .. } in parts {
         if let Some((_, Err(refusal))) = ended.last() {
             ended.push((places, Err(refusal.clone())));
             continue;
@@ -202,7 +206,7 @@ async fn store(
             batch: Some(geminga_proto::v1::Batch {
                 txn: request.txn.clone(),
                 layout_epoch,
-                ..batch(messages, sequences)
+                ..batch_of(places.iter().map(|place| &messages[*place]), sequences)
             }),
             sequences_have_gaps: !request.producer_name.is_empty(),
         };

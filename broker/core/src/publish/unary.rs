@@ -119,7 +119,7 @@ pub(crate) async fn admitted(
             }
             Found::Elsewhere(owner) => {
                 let request = PublishRequest { batch: Some(batch.clone()), ..request.clone() };
-                relay::publish_batch(shared, connection, (id, owner), request).await
+                Box::pin(relay::publish_batch(shared, connection, (id, owner), request)).await
             }
         };
         match stored {
@@ -153,7 +153,7 @@ pub(super) async fn store(
     }
     // A dead letter is a copy of a stored message, and must not be held back.
     if !connection.is_internal() && schemas::validates(segment) {
-        schemas::validate(shared, segment, batch.clone()).await?;
+        Box::pin(schemas::validate(shared, segment, batch.clone())).await?;
     }
     if !connection.is_internal() && keys::needs_admission(shared, segment, &batch) {
         Box::pin(keys::admit_native(shared, segment, &batch)).await?;
@@ -213,7 +213,7 @@ async fn route_to(
     let topic = TopicName::parse(&request.topic)?;
     let number = |topic: &Topic| request.segment.map_or_else(|| route(topic, batch, name), Ok);
     if uses_cache
-        && let Some(seen) = shared.metadata_cache.topic_named(&topic)
+        && let Some(seen) = shared.metadata_cache.shared_topic_named(&topic)
         && let Ok(id) = seen.segment(number(&seen)?)
     {
         if let Some(loaded) = shared.ownership.used(id) {
@@ -224,9 +224,10 @@ async fn route_to(
         }
     }
     // The broker that relays a batch has found its topic, so a missing one was deleted since.
-    let topic = lifecycle::topic_for(shared, connection, &topic, !connection.is_relayed()).await?;
+    let creates = !connection.is_relayed();
+    let topic = Box::pin(lifecycle::topic_for(shared, connection, &topic, creates)).await?;
     let id = topic.segment(number(&topic)?)?;
-    Ok((id, topic.layout_epoch, shared.ownership.find(id).await?))
+    Ok((id, topic.layout_epoch, Box::pin(shared.ownership.find(id)).await?))
 }
 
 /// Publishes under a producer name; `finish` may set fields of the batch that no client can set.

@@ -11,7 +11,7 @@ use crate::{
     auth::Authorized,
     errors::Refusal,
     listener::{Connection, Inbound, OutboxStream, inline},
-    messages,
+    messages::{self, Outgoing},
     metrics::CallOf,
     publish,
     subscription::publish_anywhere,
@@ -53,26 +53,35 @@ impl Session {
 
     /// Stores single messages. The broker routes them by key and batches them. A failure that cannot be retried aborts their
     /// transaction.
-    pub async fn send(&self, request: SendRequest) -> Result<SendResponse, Refusal> {
-        let txn = request.txn.clone();
+    pub async fn send(&self, mut request: SendRequest) -> Result<SendResponse, Refusal> {
+        let messages: Vec<_> = request.messages.drain(..).map(Outgoing::from).collect();
+        self.send_borrowed(&request, &messages).await
+    }
+
+    /// As [`Self::send`], for a caller that may repeat the call. It sends `messages`, and ignores those in `request`.
+    pub async fn send_borrowed(
+        &self,
+        request: &SendRequest,
+        messages: &[Outgoing],
+    ) -> Result<SendResponse, Refusal> {
         let admitted = match InboxAddress::parse(&request.topic) {
             Some(address) => {
                 self.shared.metrics.messages_calls.get_or_create(&CallOf { call: "send" }).inc();
                 let connection = self.connection.for_request();
                 self.counted(self.admit_to_inbox(&connection, &address)).map(|()| connection)
             }
-            None => self.admit_messages("send", &request),
+            None => self.admit_messages("send", request),
         };
         let sent = match admitted {
             Ok(connection) => {
-                self.counted(messages::send(&self.shared, &connection, request).await)
+                self.counted(messages::send(&self.shared, &connection, request, messages).await)
             }
             Err(refusal) => Err(refusal),
         };
         let has_failed = |sent: &SendResponse| {
             sent.receipts.iter().any(|one| !one.reason.is_empty() && !one.retry_safe)
         };
-        self.abort_after_failure(&txn, sent, has_failed).await
+        self.abort_after_failure(&request.txn, sent, has_failed).await
     }
 
     /// Counts and authorizes a call about single messages.

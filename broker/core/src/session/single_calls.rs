@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use geminga_proto::{
     admin::v1::LocateTopicRequest,
-    names::{SubscriptionName, TopicName},
+    names::{NamespaceName, SubscriptionName, TopicName},
     reason::Reason,
-    v1::{ReceiveRequest, SendRequest},
+    v1::{ReceiveRequest, SendRequest, SubscriptionType},
 };
 
 use super::{Call, Session, topics::WithDetail};
@@ -28,6 +28,22 @@ impl Session {
     #[must_use]
     pub fn has_other_subscriptions(&self, topic: &Topic, name: &SubscriptionName) -> bool {
         self.shared.metadata_cache.subscription_names(topic.id).iter().any(|other| other != name)
+    }
+
+    /// A cached key-shared subscription of this name in the namespace, even one that the caller may not describe. It scans all
+    /// subscriptions.
+    #[must_use]
+    pub fn key_shared_in(
+        &self,
+        namespace: &NamespaceName,
+        name: &SubscriptionName,
+    ) -> Option<(TopicName, Subscription)> {
+        let cache = &self.shared.metadata_cache;
+        cache.topics_with(namespace, name).into_iter().find_map(|topic| {
+            let found = cache.subscription(topic.id, name)?;
+            (found.settings.r#type() == SubscriptionType::KeyShared)
+                .then(|| (topic.name.clone(), found))
+        })
     }
 
     /// Takes a slot of the connection, the tenant and the broker.

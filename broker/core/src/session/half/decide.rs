@@ -28,11 +28,12 @@ use crate::{
     errors::Refusal,
     half::{HalfId, Logs, batch_of, first_check_ms},
     limits::Pool,
-    messages,
+    messages::{self, Outgoing},
     session::{Call, Session, call::too_late},
 };
 
-/// If this broker dies in a commit, the transaction holds up the ordered subscriptions of one segment for this long.
+/// If this broker dies in a commit, the transaction holds its message and the ordered subscriptions of one segment for at most this long.
+/// Usually its coordinator was here too, and the next one ends it sooner (HM3).
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The first and the longest pause while another call decides the same message.
 pub(super) const PAUSES: (Duration, Duration) =
@@ -254,14 +255,14 @@ impl Session {
             self.ask_half(logs.outcomes, Ask::Store(join)).await?;
             let request = SendRequest {
                 topic: topic.to_string(),
-                messages: vec![record.message.clone().unwrap_or_default()],
                 txn: txn.to_owned(),
                 ..SendRequest::default()
             };
             let mut pass = self.connection.pass().fork();
             pass.creates_no_topic = true;
             let sender = self.connection.with(pass, self.connection.tenant());
-            let sent = Box::pin(messages::send(&self.shared, &sender, request)).await?;
+            let message = [Outgoing::from(record.message.clone().unwrap_or_default())];
+            let sent = Box::pin(messages::send(&self.shared, &sender, &request, &message)).await?;
             let receipt = sent.receipts.into_iter().next().unwrap_or_default();
             outcome.committed = true;
             (outcome.segment, outcome.offset) = (receipt.segment, receipt.offset.unwrap_or(0));
