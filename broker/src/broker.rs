@@ -31,12 +31,6 @@ const PLAIN_HTTP: PlainHttp = PlainHttp {
     refuse: |path, refusal| geminga_gateway::refused_at(path, refusal).map(Body::new),
 };
 
-/// RocketMQ's clients share gRPC's port.
-const ROCKETMQ: Foreign = Foreign {
-    refused_status: geminga_rocketmq::refused_status,
-    refuse_binary: geminga_rocketmq::refuse_remoting,
-};
-
 /// Registers the metrics of the core and of every protocol, for [`BrokerParts::metrics`].
 pub fn register_metrics(registry: &mut prometheus_client::registry::Registry) -> Metrics {
     let (kafka, mut metrics) = (KafkaMetrics::default(), Metrics::register(registry));
@@ -90,19 +84,18 @@ impl Broker {
                 .broker_services()
                 .add_service(RelayService::server(handle.clone(), kafka.clone()));
             let (services, health) = geminga_grpc::routes(&handle, for_brokers);
-            let (services, rocketmq) = geminga_rocketmq::add_service(&handle, services);
+            let (answer, rocketmq) = geminga_rocketmq::service(&handle);
+            let foreign = Foreign {
+                service: geminga_rocketmq::SERVICE_NAME,
+                answer,
+                refused_status: geminga_rocketmq::refused_status,
+                refuse_binary: geminga_rocketmq::refuse_remoting,
+            };
             health.set_serving(true).await;
             let paths = geminga_gateway::router(&handle, services.clone().into_axum_router());
             core.serve_grpc(|connections, closing| {
                 let limits = &handle.config().limits;
-                geminga_grpc::serve(
-                    limits,
-                    paths.into(),
-                    PLAIN_HTTP,
-                    ROCKETMQ,
-                    connections,
-                    closing,
-                )
+                geminga_grpc::serve(limits, paths.into(), PLAIN_HTTP, foreign, connections, closing)
             });
             Ok(Self { core, health, services, kafka, rocketmq })
         })

@@ -1,8 +1,12 @@
 //! The limits on a standalone's work that docs/reference/performance.md states, as far as they need no valgrind.
 
+use geminga_rocketmq::{SERVICE_NAME, pb};
+use tonic::{Request, client::Grpc, transport::Channel};
+use tonic_prost::ProstCodec;
+
 use crate::{
     harness::Standalone,
-    work::{ALLOCATIONS, ENTRIES, POLLS, SmallTopics, metric, peak_megabytes},
+    work::{ALLOCATIONS, ENTRIES, POLLS, SmallTopics, VALUE_BYTES, metric, peak_megabytes},
 };
 
 #[tokio::test]
@@ -21,6 +25,39 @@ async fn a_small_message_takes_12_task_polls_30_allocations_and_little_more_than
     println!("{counts}");
     assert!(polls > 0.0 && allocations > 0.0 && entries > 0.0, "nothing is counted: {counts}");
     assert!(polls <= 12.0 && allocations <= 30.0 && entries <= 1.2, "{counts}");
+}
+
+#[tokio::test]
+async fn a_send_of_a_rocketmq_client_takes_120_allocations() {
+    const SENDS: u32 = 300;
+    let data = tempfile::tempdir().expect("a temporary directory");
+    let server = Standalone::start(data.path(), 1);
+    server.ok(&["topic", "create", "t", "--segments", "1"]);
+    let channel = Channel::from_shared(server.server.clone()).expect("a URL").connect().await;
+    let mut client = Grpc::new(channel.expect("it connects"));
+    let message = pb::Message {
+        topic: Some(pb::Resource { name: "t".into(), ..Default::default() }),
+        properties: (0..5).map(|n| (format!("name-{n}"), "value".to_owned())).collect(),
+        body: vec![7; VALUE_BYTES].into(),
+        ..Default::default()
+    };
+    let mut send = async || {
+        let request = Request::new(pb::SendRequest { messages: vec![message.clone()] });
+        let path = format!("/{SERVICE_NAME}/SendMessage").parse().expect("a path");
+        client.ready().await.expect("connected");
+        let sent = client.unary(request, path, ProstCodec::<_, pb::SendResponse>::default()).await;
+        let status = sent.expect("answered").into_inner().status.expect("a status");
+        assert_eq!(status.code(), pb::Code::Ok);
+    };
+    send().await;
+    let [first, before] = [(); 2].map(|()| metric(&server.metrics(), ALLOCATIONS));
+    for _ in 0..SENDS {
+        send().await;
+    }
+    let after = metric(&server.metrics(), ALLOCATIONS);
+    let allocations = (after - before - (before - first)) / f64::from(SENDS);
+    println!("{allocations:.1} allocations");
+    assert!(allocations > 0.0 && allocations <= 120.0, "{allocations:.1} allocations");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Answers one request on the gRPC port: authenticates it before its body is read, keeps its deadline, and routes it.
 
 use std::{
+    convert::Infallible,
     future::ready,
     pin::Pin,
     sync::Arc,
@@ -36,11 +37,16 @@ pub struct PlainHttp {
     pub refuse: fn(&str, Refusal) -> Response<tonic::body::Body>,
 }
 
-/// The rules for the clients of another system's service on the same port.
-#[derive(Clone, Copy, Debug)]
+type Answering = BoxFuture<'static, Result<Response<tonic::body::Body>, Infallible>>;
+
+/// Another system's gRPC service on the same port.
 pub struct Foreign {
-    /// For a call of this path that failed authentication: the encoded field 1 of a response, if its client expects refusals there.
-    pub refused_status: fn(&str, &Refusal) -> Option<Bytes>,
+    /// Its full name.
+    pub service: &'static str,
+    /// Answers one of its calls. These bypass the routes, whose layers would allocate for each message.
+    pub answer: Arc<dyn Fn(Request<tonic::body::Body>) -> Answering + Send + Sync>,
+    /// For a call that failed authentication: the encoded field 1 of a response, where its clients expect refusals.
+    pub refused_status: fn(Refusal) -> Bytes,
     /// Takes a connection whose first byte is zero, which neither HTTP nor TLS begins with.
     pub refuse_binary: fn(Socket) -> BoxFuture<'static, ()>,
 }
@@ -111,19 +117,21 @@ impl Calls {
         let path = request.uri().path();
         // A connection that is refused for being plain text gets no public page either: the page would ask for a token.
         if path.starts_with(HEALTH) || ((self.http.is_public)(path) && !accepted.lacks_tls()) {
-            return self.route(request).await;
+            return self.route(request, false).await;
         }
         let is_grpc = is_grpc(request.headers());
+        let is_foreign = is_grpc
+            && request.version() == Version::HTTP_2
+            && path.split('/').nth(1) == Some(self.foreign.service);
         let headers = MetadataMap::from_headers(std::mem::take(request.headers_mut()));
         let session = match accepted.authenticate(Credentials::Headers(&headers)).await {
             Ok(session) => session,
-            Err(refusal) if is_grpc => {
-                return match (self.foreign.refused_status)(request.uri().path(), &refusal) {
-                    // As a message, bytes are encoded as its field 1.
-                    Some(status) => self.replies(stream::once(ready(Ok(status)))),
-                    None => refused(refusal.into()),
-                };
+            Err(refusal) if is_foreign => {
+                // As a message, bytes are encoded as its field 1.
+                let status = (self.foreign.refused_status)(refusal);
+                return self.replies(stream::once(ready(Ok(status))));
             }
+            Err(refusal) if is_grpc => return refused(refusal.into()),
             Err(refusal) => {
                 return (self.http.refuse)(request.uri().path(), refusal).map(Answer::Routed);
             }
@@ -134,13 +142,16 @@ impl Calls {
         }
         *request.headers_mut() = headers.into_headers();
         session.attach_to(request.extensions_mut());
-        self.route(request).await
+        self.route(request, is_foreign).await
     }
 
     /// Adds a typed reason to the errors that tonic returns before a handler runs: a unary request that exceeds its frame limit, or
     /// that cannot be decoded.
-    async fn route(&self, request: Request<Incoming>) -> Response<Answer> {
-        let Ok(response) = self.routes.clone().oneshot(request).await;
+    async fn route(&self, request: Request<Incoming>, is_foreign: bool) -> Response<Answer> {
+        let Ok(response) = match is_foreign {
+            true => (self.foreign.answer)(request.map(tonic::body::Body::new)).await,
+            false => self.routes.clone().oneshot(request).await,
+        };
         // Only a refusal without a body carries its status in the headers; one of ours has details.
         match Status::from_header_map(response.headers()) {
             Some(status)

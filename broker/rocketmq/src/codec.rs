@@ -7,7 +7,7 @@ use geminga_core::messages::{FIELDS_MAX, MESSAGES_MAX, count_fields};
 use prost::Message;
 use tonic::{
     Status,
-    codec::{Codec, DecodeBuf, Decoder},
+    codec::{BufferSettings, Codec, DecodeBuf, Decoder},
 };
 use tonic_prost::ProstEncoder;
 
@@ -17,6 +17,10 @@ use crate::pb;
 const REQUEST_BYTES_MAX: usize = 256 * 1024;
 /// The field `system` of a message, which has its keys.
 const SYSTEM_TAG: u32 = 3;
+/// The first size of a call's two buffers. tonic's default of 8 KiB is slow to allocate, and most responses need a tenth of this.
+const BUFFER_BYTES: usize = 512;
+/// The frames of a response stream are written together up to this size, which is tonic's default.
+const GATHERED_BYTES: usize = 32 * 1024;
 
 /// A send whose messages are still encoded.
 #[derive(Message)]
@@ -47,7 +51,7 @@ impl<E: Message + Send + 'static, D: Message + Default + Send + 'static> Codec f
     type Decoder = Self;
 
     fn encoder(&mut self) -> Self::Encoder {
-        ProstEncoder::default()
+        ProstEncoder::new(self.buffer_settings())
     }
 
     fn decoder(&mut self) -> Self::Decoder {
@@ -58,6 +62,10 @@ impl<E: Message + Send + 'static, D: Message + Default + Send + 'static> Codec f
 impl<E, D: Message + Default + 'static> Decoder for Bounded<E, D> {
     type Item = D;
     type Error = Status;
+
+    fn buffer_settings(&self) -> BufferSettings {
+        BufferSettings::new(BUFFER_BYTES, GATHERED_BYTES)
+    }
 
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<D>, Status> {
         let length = buffer.remaining();

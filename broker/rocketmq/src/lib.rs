@@ -36,8 +36,9 @@ mod unordered;
 
 pub use self::{
     metrics::RocketMqMetrics,
+    pb::messaging_service_server::SERVICE_NAME,
     remoting::refuse_remoting,
-    service::{Stop, add_service, refused_status},
+    service::{Calls, Stop, refused_status, service},
 };
 
 #[allow(clippy::all, clippy::pedantic, missing_docs, unreachable_pub)]

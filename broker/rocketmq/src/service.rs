@@ -1,6 +1,6 @@
 //! The generated service: each call goes to its handler, and each failure into the response's status.
 
-use std::sync::Arc;
+use std::{convert::Infallible, sync::Arc};
 
 use bytes::Bytes;
 use futures::{
@@ -10,7 +10,11 @@ use futures::{
 use geminga_core::{CoreHandle, Refusal, config::FRAME_OVERHEAD_BYTES};
 use prost::Message;
 use tokio::{sync::watch, time::timeout};
-use tonic::{Request, Response, Status, Streaming, service::Routes};
+use tonic::{
+    Request, Response, Status, Streaming,
+    body::Body,
+    codegen::{BoxFuture, Service as _, http},
+};
 
 use crate::{
     caller::{Caller, Shared},
@@ -18,7 +22,7 @@ use crate::{
     heartbeats,
     pb::{
         self,
-        messaging_service_server::{MessagingService, MessagingServiceServer, SERVICE_NAME},
+        messaging_service_server::{MessagingService, MessagingServiceServer},
         receive_response::Content,
     },
     receive, routes, send, settle, telemetry,
@@ -38,9 +42,13 @@ impl Stop {
     }
 }
 
-/// Adds the service to those of the gRPC port.
+/// Answers a gRPC call of the service.
+pub type Calls =
+    Arc<dyn Fn(http::Request<Body>) -> BoxFuture<http::Response<Body>, Infallible> + Send + Sync>;
+
+/// Starts the service, for the gRPC port.
 #[must_use]
-pub fn add_service(core: &CoreHandle, routes: Routes) -> (Routes, Stop) {
+pub fn service(core: &CoreHandle) -> (Calls, Stop) {
     let stopping = watch::Sender::new(false);
     let metrics = core.metrics().protocols.get().cloned().unwrap_or_default();
     let shared = Shared {
@@ -53,14 +61,14 @@ pub fn add_service(core: &CoreHandle, routes: Routes) -> (Routes, Stop) {
     };
     let bytes_max = core.config().limits.batch_bytes_max as usize + FRAME_OVERHEAD_BYTES;
     let server = MessagingServiceServer::new(Service(Arc::new(shared)));
-    (routes.add_service(server.max_decoding_message_size(bytes_max)), Stop(stopping))
+    let server = server.max_decoding_message_size(bytes_max);
+    (Arc::new(move |request| server.clone().call(request)), Stop(stopping))
 }
 
-/// The encoded status for a call that failed authentication. None if the path is not one of this service.
+/// The encoded status for a call that failed authentication.
 #[must_use]
-pub fn refused_status(path: &str, refusal: &Refusal) -> Option<Bytes> {
-    let is_ours = path.split('/').nth(1) == Some(SERVICE_NAME);
-    is_ours.then(|| Failure::from(refusal.clone()).encode_to_vec().into())
+pub fn refused_status(refusal: Refusal) -> Bytes {
+    Failure::from(refusal).encode_to_vec().into()
 }
 
 struct Service(Arc<Shared>);

@@ -214,6 +214,11 @@ async fn a_page_reaches_neither_json_nor_grpc_under_a_name_that_the_broker_does_
         assert_eq!(sent.0, 415, "{kind}: {}", sent.2);
     }
     assert_eq!(get(&cluster, "/v1/topics/public/default/foreign").await.0, 404);
+    let route = "/apache.rocketmq.v2.MessagingService/QueryRoute";
+    for kind in ["text/plain", "application/grpc"] {
+        call(&cluster, "POST", route, &[("content-type", kind)], &[0; 5]).await;
+    }
+    assert_eq!(cluster.metric("geminga_broker_rocketmq_requests_total{call=\"query_route\"}"), 0);
 }
 
 #[tokio::test]
