@@ -26,6 +26,9 @@ use super::{outcomes::Decision, state::State};
 pub(super) const FORMAT: u32 = 1;
 /// A batch takes no further record beyond this size.
 const BATCH_BYTES: usize = 256 << 10;
+/// The time that is left to a half message's transaction after a takeover (HM3). A broker prefers its own coordinators, so the one that ran
+/// the transaction has probably died. After a move it lives, and repeats a transaction that is not done by then.
+pub(super) const HALF_GRACE_MS: u64 = 2_000;
 
 /// Work for the coordinator's task.
 #[derive(Debug, PartialEq)]
@@ -122,6 +125,9 @@ impl Machine {
                 // After a restore its participants may lack some of its batches.
                 None if log.lost > 0 || txn.generation < first.generation => {
                     this.decide(txn, Decision::Abort(AbortReason::Recovery), now_ms);
+                }
+                None if this.state.live[&txn].decides_half_message() => {
+                    this.state.shorten(txn, now_ms + HALF_GRACE_MS);
                 }
                 None => {}
             }

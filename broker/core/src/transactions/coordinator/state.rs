@@ -32,6 +32,13 @@ pub(super) struct Transaction {
     pub decision: Option<(Decision, u64)>,
 }
 
+impl Transaction {
+    /// Only a broker's own transactions can use the hidden topics.
+    pub(super) fn decides_half_message(&self) -> bool {
+        self.participants.iter().any(|(segment, _)| segment.topic.owner_of_half_log().is_some())
+    }
+}
+
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct State {
     pub live: BTreeMap<TxnId, Transaction>,
@@ -164,6 +171,15 @@ impl State {
         let Some(Transaction { begun, .. }) = self.live.remove(&txn) else { return };
         let owner = Owner { namespace: begun.namespace, principal: begun.principal };
         self.outcomes.insert(txn, decision, owner, at_ms);
+    }
+
+    /// Moves the deadline of an open transaction to this time, unless it is earlier. This needs no record, because the next owner does the same.
+    pub(super) fn shorten(&mut self, txn: TxnId, deadline_ms: u64) {
+        let Some(Transaction { begun, .. }) = self.live.get_mut(&txn) else { return };
+        if deadline_ms < begun.deadline_ms && self.deadlines.remove(&(begun.deadline_ms, txn)) {
+            begun.deadline_ms = deadline_ms;
+            self.deadlines.insert((deadline_ms, txn));
+        }
     }
 
     /// Forgets old outcomes and ids. This needs no record, because the next owner does the same.

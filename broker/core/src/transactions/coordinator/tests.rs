@@ -24,7 +24,7 @@ use proptest::prelude::*;
 use super::{
     calls::{PARTICIPANTS_MAX, PRODUCER_EPOCH_MAX, Step},
     ids::{Ids, PER_TENANT_MAX, TRANSACTIONAL_ID_KEPT_MS},
-    machine::{Event, Machine, Replayed},
+    machine::{Event, HALF_GRACE_MS, Machine, Replayed},
 };
 use crate::errors::Refusal;
 
@@ -223,6 +223,29 @@ fn a_begin_waits_for_no_write_and_a_takeover_aborts_it() {
     assert_eq!(world.resolve(txn), Some(Resolution::Aborted));
     let of_successor = TxnId { epoch: Epoch(3), ..txn };
     assert_eq!(world.resolve(of_successor), Some(Resolution::Unspecified));
+}
+
+#[test]
+fn a_takeover_leaves_little_time_to_the_transactions_of_half_messages_and_only_to_those() {
+    let mut world = World::new(1);
+    let [half_log, _] = TopicId(1).half_logs();
+    let [interrupted, finished, of_client] = [half_log, half_log, TopicId(1)].map(|topic| {
+        let (namespace, timeout_ms) = (NAMESPACE.to_owned(), 10 * HALF_GRACE_MS);
+        let begin = request(Kind::Begin(Begin { namespace, timeout_ms, ..Begin::default() }));
+        let txn: TxnId = world.found(begin).txn.parse().expect("an id");
+        let Call::Join(asked) = join(named(txn), 0, 0) else { panic!("a Join") };
+        let participant = Some(Participant { topic: topic.0, segment: 0 });
+        world.call(Call::Join(Join { participant, ..asked })).expect("joined");
+        txn
+    });
+    world.now_ms += 2 * HALF_GRACE_MS;
+    world.take_over();
+    world.now_ms += HALF_GRACE_MS - 1;
+    assert_eq!(world.refused(end(named(finished), true)), None);
+    world.now_ms += 1;
+    assert_eq!(world.resolve(interrupted), Some(Resolution::Aborted));
+    assert_eq!(world.refused(end(named(of_client), true)), None);
+    assert!(world.machine.state.deadlines.is_empty());
 }
 
 #[test]
