@@ -19,9 +19,12 @@ impl<B: Batch> Core<B> {
     /// Drops the messages of a batch that do not match the filter, and that no consumer holds.
     pub(super) fn drop_unwanted(&mut self, batch: &B) {
         self.offsets.log_ends_at(batch.end());
+        // A filter on demand may be wider by the time that a delayed message is due, so its delivery tests it.
+        let (waits, now) = (self.terms.rules().filters_on_demand, self.terms.now());
+        let is_kept = |at: u32| batch.is_wanted(at) || (waits && batch.deliver_at(at) > now);
         let mut passed = 0;
         for (mut at, end) in self.offsets.unheld(batch.base(), batch.end()) {
-            let is_wanted = |offset: &u64| batch.is_wanted(place(batch, *offset));
+            let is_wanted = |offset: &u64| is_kept(place(batch, *offset));
             while let Some(start) = (at..end).find(|offset| !is_wanted(offset)) {
                 at = (start..end).find(is_wanted).unwrap_or(end);
                 passed += at - start;

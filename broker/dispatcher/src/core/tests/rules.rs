@@ -160,6 +160,24 @@ fn a_filter_on_demand_settles_nothing_while_no_consumer_has_credit() {
 }
 
 #[test]
+fn a_filter_on_demand_tests_a_delayed_message_when_it_is_due() {
+    for (kind, priority_max) in [(Kind::Shared, 0), (Kind::Shared, 2), (Kind::KeyShared, 0)] {
+        let on_demand = |every| Rules { filters_on_demand: true, priority_max, ..filter(every) };
+        let mut run = Run::of(kind, LIMITS, on_demand(1));
+        run.log.append(4, 300, vec![9_000, 9_000, 0, 9_000], None);
+        run.log.report_to(&mut run.core);
+        assert_eq!(run.take(4), NONE);
+        run.wait(1_000);
+        assert_eq!(run.core.backlog(), 3, "{kind:?}");
+        run.set_rules(on_demand(3));
+        run.wait(10_000);
+        assert_eq!(run.take(4), [1], "{kind:?}");
+        run.wait(1_000);
+        assert_eq!(run.core.backlog(), 1, "{kind:?}");
+    }
+}
+
+#[test]
 fn a_changed_filter_applies_to_held_messages_only_when_they_come_back() {
     let mut run = Run::new(filter(3));
     run.publish(12);
