@@ -48,7 +48,6 @@ use geminga_runtime::{
     random::Random,
     tasks::Tasks,
     telemetry::{MetricsAccess, MetricsRegistry, serve_health},
-    tls::ServerTls,
 };
 use tokio::{
     sync::watch,
@@ -176,13 +175,7 @@ impl Standalone {
         settings.memory.size_broker(&mut settings.broker);
         settings.broker.spill_dir.get_or_insert_with(|| directory.clone());
         exposure::settle(directory, &mut settings.broker, settings.is_auth_chosen)?;
-        if settings.broker.links.tls.is_none() {
-            // RocketMQ's Java and Go clients speak TLS by default, and accept any certificate.
-            let made = ServerTls::self_signed().inspect_err(|error| {
-                tracing::warn!(%error, "cannot make a certificate: the gRPC port takes plain text only");
-            });
-            settings.broker.optional_tls = made.ok();
-        }
+        crate::roles::offer_tls(&mut settings.broker);
         let access =
             MetricsAccess { links: settings.broker.links.clone(), ..MetricsAccess::default() };
         let count = bookie_count(directory, settings.bookies)?;

@@ -148,3 +148,14 @@ fn issuers(settings: &Effective) -> Result<Vec<IssuerConfig>, SettingsError> {
     }
     Ok(issuers)
 }
+
+/// Lets the gRPC port of a broker without a certificate take TLS too. RocketMQ's Java and Go clients speak TLS by default, and accept
+/// any certificate.
+pub(crate) fn offer_tls(config: &mut BrokerConfig) {
+    if config.links.tls.is_none() {
+        let made = ServerTls::self_signed().inspect_err(|error| {
+            tracing::warn!(%error, "cannot make a certificate: the gRPC port takes plain text only");
+        });
+        config.optional_tls = made.ok();
+    }
+}

@@ -49,6 +49,7 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
         Process::start(tls::Member::Broker, &config.id.clone(), settings, "broker.health_listen")
             .await?;
     config.links = process.access.links.clone();
+    access::offer_tls(&mut config);
     let member = member(&process).await;
     let Some(cluster) = process.cluster(member).await? else { return Ok(()) };
     let begun = Instant::now();

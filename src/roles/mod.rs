@@ -52,7 +52,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-pub(crate) use self::access::{configure_access, links};
+pub(crate) use self::access::{configure_access, links, offer_tls};
 use crate::{
     cli::{
         exit::{Code, Failure},
