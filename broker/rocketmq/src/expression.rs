@@ -19,6 +19,8 @@ impl Wanted {
         let Some(expression) = expression else { return Ok(Self(None)) };
         let condition = match (expression.language(), expression.text.trim()) {
             (_, "" | "*") => return Ok(Self(None)),
+            // RocketMQ's manual subscribes to every message this way.
+            (Syntax::Sql, text) if text.eq_ignore_ascii_case("true") => return Ok(Self(None)),
             (Syntax::Sql, text) => of_sql(text),
             (Syntax::Tag | Syntax::Unspecified, text) => of_tags(text),
         };
@@ -88,6 +90,7 @@ mod tests {
     fn tags_and_sql_become_conditions_on_the_subject() {
         for (language, text, condition) in [
             (Syntax::Tag, " * ", ""),
+            (Syntax::Sql, "True", ""),
             (Syntax::Tag, "b || it's||b", "subject IN ('b', 'it''s')"),
             (
                 Syntax::Sql,
