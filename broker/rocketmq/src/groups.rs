@@ -21,6 +21,8 @@ use crate::{
 pub(crate) const ATTEMPTS: u32 = 17;
 /// The lease of a new group, and the longest one of a push consumer.
 pub(crate) const LEASE_MS: u64 = 60_000;
+/// Every new group of a topic that is younger starts at the earliest message. In RocketMQ it does while that message is in memory.
+const YOUNG_MS: u64 = 3_600_000;
 /// Each further try means that another caller changed the subscription meanwhile.
 const TRIES_MAX: u32 = 8;
 
@@ -44,10 +46,8 @@ pub(crate) fn cached(session: &Session, group: &Group) -> Option<(Topic, Subscri
 }
 
 /// The group's subscription, which is created if it is missing.
-pub(crate) async fn find(
-    session: &Session,
-    group: &Group,
-) -> Result<(Topic, Subscription), Refusal> {
+pub(crate) async fn find(caller: &Caller, group: &Group) -> Result<(Topic, Subscription), Refusal> {
+    let session = &caller.session;
     session.check_subscription(Action::Consume, &group.topic, &group.name)?;
     if let Some(found) = cached(session, group) {
         return Ok(found);
@@ -59,7 +59,7 @@ pub(crate) async fn find(
         {
             return Ok((topic, found));
         }
-        match session.create_subscription(new(session, &topic, group)).await {
+        match session.create_subscription(new(caller, &topic, group)).await {
             Ok(_) => session.until_subscriptions(|| cached(session, group).is_some()).await,
             Err(refusal) if refusal.reason == Reason::AlreadyExists => {}
             Err(refusal) => return Err(refusal),
@@ -68,10 +68,12 @@ pub(crate) async fn find(
     Err(contended())
 }
 
-/// It has no backoff, because a simple consumer's retry follows its invisible duration, and a push consumer's nack has its own delay.
-fn new(session: &Session, topic: &Topic, group: &Group) -> CreateSubscriptionRequest {
+/// A shared one has no backoff, because a simple consumer's retry follows its invisible duration, and a push consumer's nack has its own delay.
+fn new(caller: &Caller, topic: &Topic, group: &Group) -> CreateSubscriptionRequest {
+    let session = &caller.session;
+    let is_young = caller.now_ms().saturating_sub(topic.created_at_ms) < YOUNG_MS;
     let is_first = !session.has_other_subscriptions(topic, &group.name);
-    let start = match is_first || group.consumes_dead_letters() {
+    let start = match is_first || is_young || group.consumes_dead_letters() {
         true => SubscriptionStart::Earliest,
         false => SubscriptionStart::Latest,
     };
@@ -87,21 +89,32 @@ fn new(session: &Session, topic: &Topic, group: &Group) -> CreateSubscriptionReq
     }
     // A group's own dead letters have no further place to go.
     let is_of_own_letters = group.consumes_dead_letters() && group.dead_letter_topic().is_none();
-    let retry = RetryPolicy {
+    let mut retry = RetryPolicy {
         attempts_max: if is_of_own_letters { 0 } else { ATTEMPTS },
         dead_letter_topic: letters.map(|name| name.to_string()).unwrap_or_default(),
         ..RetryPolicy::default()
+    };
+    // As in RocketMQ, a FIFO group keeps order on all of its topics. Its clients retry by one policy on all of them.
+    let fifo = session.key_shared_in(topic.name.namespace(), &group.name);
+    let (kind, priority_max) = match fifo.filter(|_| !is_of_own_letters) {
+        Some((other, found)) => {
+            tracing::info!(topic = %group.topic, group = %group.name, %other, "a RocketMQ group is a FIFO group on this topic, because it is one on another");
+            let dead_letter_topic = retry.dead_letter_topic;
+            retry = RetryPolicy { dead_letter_topic, ..found.settings.retry.unwrap_or_default() };
+            (SubscriptionType::KeyShared, 0)
+        }
+        None => (SubscriptionType::Shared, PRIORITY_MAX),
     };
     CreateSubscriptionRequest {
         topic: group.topic.to_string(),
         name: group.name.to_string(),
         start: start.into(),
         settings: Some(SubscriptionSettings {
-            r#type: SubscriptionType::Shared.into(),
+            r#type: kind.into(),
             retry: Some(retry),
             lease_ms: LEASE_MS,
         }),
-        queue: Some(QueueSettings { priority_max: PRIORITY_MAX, ..QueueSettings::default() }),
+        queue: Some(QueueSettings { priority_max, ..QueueSettings::default() }),
     }
 }
 

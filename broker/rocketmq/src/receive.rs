@@ -65,7 +65,7 @@ pub(crate) async fn receive(
     let wanted = Wanted::of(request.filter.as_ref())?;
     let (is_push, attempt_id) = (request.auto_renew, request.attempt_id);
     let asked_ms = (!is_push).then(|| invisible_ms(request.invisible_for, 1)).transpose()?;
-    let found = Box::pin(groups::find(&caller.session, &group)).await?;
+    let found = Box::pin(groups::find(caller, &group)).await?;
     Box::pin(groups::join(caller, &found, wanted.condition())).await?;
     let lease_ms =
         asked_ms.unwrap_or(found.1.settings.lease_ms.clamp(PUSH_LEASE_MS_MIN, groups::LEASE_MS));

@@ -166,7 +166,7 @@ async fn subscribe(
     subscribed: &pb::Subscribed,
 ) -> Result<Option<Subscription>, Refusal> {
     let Ok(group) = caller.group(subscribed.topic.as_ref(), group) else { return Ok(None) };
-    match groups::find(&caller.session, &group).await {
+    match groups::find(caller, &group).await {
         Ok((_, found)) => Ok(Some(found)),
         Err(refusal) if refusal.is_transient() || refusal.reason == Reason::Unauthenticated => {
             Err(refusal)

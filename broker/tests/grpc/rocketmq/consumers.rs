@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
-use geminga_metadata::keys;
+use geminga_metadata::{MetadataStore, Op, Txn, keys};
 use geminga_proto::{
+    admin::v1::CreateNamespaceRequest,
     names::SubscriptionName,
+    storage::v1::TopicValue,
     v1::{SubscriptionSettings, SubscriptionType},
 };
 use geminga_rocketmq::pb::{self, Code, Role, System};
+use prost::Message;
 
 use super::{
     TOPIC,
@@ -16,7 +19,7 @@ use super::{
 };
 use crate::{
     harness::{Pair, TIMEOUT, eventually},
-    types::settings,
+    types::{retrying, settings},
 };
 
 fn push(attempt_id: &str) -> pb::ReceiveRequest {
@@ -45,8 +48,49 @@ async fn only(client: &Mq, request: pb::ReceiveRequest) -> pb::Message {
 }
 
 #[tokio::test]
-async fn the_first_group_begins_at_the_earliest_message_and_a_later_one_at_its_consumers_start() {
+async fn every_group_of_a_young_topic_begins_at_the_earliest_message() {
     let (_cluster, client) = started().await;
+    client.send("before", System::default()).await;
+    for group in ["first", "second"] {
+        assert_eq!(bodies(&client.receive(simple("t", group)).await), ["before"]);
+    }
+}
+
+#[tokio::test]
+async fn a_fifo_group_has_its_type_and_attempts_on_each_further_topic_of_its_namespace() {
+    use SubscriptionType::{KeyShared, Shared};
+    let (cluster, client) = started().await;
+    let admin = cluster.client().await;
+    let shop = CreateNamespaceRequest { name: "public/shop".into(), auto_create_topics: None };
+    admin.admin().create_namespace(shop).await.expect("created");
+    for (topic, group) in [("public/default/other", "fifo"), ("public/shop/other", "plain")] {
+        admin.topic(topic, 1).await;
+        create_group(&admin, topic, group, retrying(KeyShared, 3)).await;
+    }
+    // Its receive ends only when the cache has this group, and so the earlier ones.
+    client.receive(without_waiting(simple("t", "last"))).await;
+    for (name, topic, group, expected) in [
+        ("t", TOPIC, "fifo", (KeyShared, 3)),
+        ("t", TOPIC, "plain", (Shared, 17)),
+        ("%DLQ%fifo", "public/default/fifo~dlq", "fifo", (Shared, 0)),
+    ] {
+        client.receive(without_waiting(simple(name, group))).await;
+        let created = cluster.subscription(topic, group).await.settings.expect("settings");
+        assert_eq!((created.r#type(), created.retry.unwrap_or_default().attempts_max), expected);
+    }
+}
+
+#[tokio::test]
+async fn on_an_old_topic_only_the_first_group_begins_at_the_earliest_message() {
+    let (mut cluster, _) = started().await;
+    let (key, store) = (keys::topic(cluster.topic_id(TOPIC).await), cluster.own_store());
+    cluster.broker.take().expect("it runs").shutdown(TIMEOUT).await;
+    let stored = store.get(&key).await.expect("read").1.expect("there");
+    let mut topic = TopicValue::decode(stored.value).expect("a topic");
+    topic.created_at_ms -= 3_600_000;
+    store.txn(Txn::new().then(Op::put(key, topic.encode_to_vec()))).await.expect("stored");
+    cluster.start_broker(|_| {}).await;
+    let client = Mq::of(cluster.broker()).await;
     client.send("before", System::default()).await;
     assert_eq!(bodies(&client.receive(simple("t", "first")).await), ["before"]);
     let settings = client.telemetry(consumer_of("second")).await.command().await.settings;
