@@ -21,7 +21,7 @@ const SEGMENTS_PER_PAUSE: usize = 10_000;
 /// The pause of a task that passes over all loaded segments after each change, so that many changes share one pass. It grows with
 /// the pass: with a fixed pause, the work of loading segments would grow with the square of their number.
 pub(crate) fn pause_after_pass(segments: usize) -> Duration {
-    PASS_PAUSE * (1 + segments / SEGMENTS_PER_PAUSE) as u32
+    pause_after_sample(PASS_PAUSE, segments)
 }
 
 /// The pause between two samples of all loaded segments. It grows with their number, so that sampling takes a bounded share of a core.
