@@ -47,14 +47,11 @@ def the_access_key_is_a_token_and_its_grants_apply(test: Test) -> None:
 
 
 @scenario("guarded")
-def a_new_group_starts_at_the_latest_message_although_its_consumer_sees_no_other_group(test: Test) -> None:
+def a_grant_on_one_group_lets_its_consumer_create_it(test: Test) -> None:
     user, producer = f"user:{test.library.language}-later", test.producer(token=_token(test, "publish"))
     test.geminga("grant", "add", user, "consume", f"public/default/{test.name}:later")
     producer.send("old")
-    later = test.simple(group="later", token=test.geminga("token", "create", user)[0])
-    later.expect()
-    producer.send("new")
-    later.expect("new")
+    test.simple(group="later", token=test.geminga("token", "create", user)[0]).expect("old")
 
 
 @scenario("guarded")

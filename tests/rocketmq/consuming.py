@@ -19,19 +19,17 @@ def a_push_consumer_gets_each_message_once(test: Test) -> None:
     assert consumer.callbacks.empty()
 
 
-@scenario(*GEMINGA, group=None)
-def the_first_group_starts_at_the_earliest_message_and_a_later_one_at_the_latest(test: Test) -> None:
+@scenario(*EVERYWHERE, group=None)
+def every_group_of_a_young_topic_starts_at_its_first_message(test: Test) -> None:
+    """Several in each queue, because RocketMQ's latest position is before a queue's last message."""
     producer = test.producer()
-    producer.send("old")
-    first = test.simple()
-    first.expect("old")
-    later = test.simple(group=f"{test.name}-later")
-    later.expect()
-    producer.send("new")
-    first.expect("new")
-    later.expect("new")
-    created = test.json("sub", "describe", test.name, test.name)
-    assert (created["type"], created["attempts_max"]) == ("shared", 17), created
+    for body in numbers(12):
+        producer.send(body)
+    test.simple().expect(*numbers(12))
+    test.simple(group=f"{test.name}-inspect").expect(*numbers(12))
+    if test.server.admin:
+        created = test.json("sub", "describe", test.name, test.name)
+        assert (created["type"], created["attempts_max"]) == ("shared", 17), created
 
 
 @scenario(*GEMINGA, is_long=True)
@@ -61,7 +59,18 @@ def push_consumers_keep_each_message_groups_order_through_a_retry(test: Test) ->
 
 @scenario(*EVERYWHERE, group=Group(fifo=True))
 def a_message_group_waits_for_the_simple_consumer_that_holds_it(test: Test) -> None:
-    producer, holder, other = test.producer(), test.simple(), test.simple()
+    _second_waits_for_first(test, test.name)
+
+
+@scenario(*GEMINGA, group=Group(fifo=True))
+def a_fifo_group_keeps_its_order_on_a_further_topic(test: Test) -> None:
+    topic = f"{test.name}-further"
+    test.geminga("topic", "create", topic)
+    _second_waits_for_first(test, topic)
+
+
+def _second_waits_for_first(test: Test, topic: str) -> None:
+    producer, holder, other = test.producer(topic=topic), test.simple(topic=topic), test.simple(topic=topic)
     producer.send("first", group="a")
     [held] = holder.take(1)
     producer.send("second", group="a")
@@ -176,6 +185,22 @@ def an_sql_filter_selects_by_tags_and_properties(test: Test) -> None:
     assert sorted(consumer.next().body for _ in range(2)) == ["large", "sent"]
     test.backlog_empties()
     assert consumer.callbacks.empty()
+
+
+@scenario(*EVERYWHERE)
+def the_sql_filter_true_selects_every_message(test: Test) -> None:
+    _send_orders(test)
+    test.simple(filter="True", sql=True).expect("small", "large", "sent", "new", "untagged")
+
+
+@scenario(*EVERYWHERE, is_long=True)
+def a_delayed_message_meets_the_filter_of_its_delivery_time(test: Test) -> None:
+    producer, old = test.producer(), test.simple(filter="paid")
+    old.expect()
+    producer.send("later", tag="sent", due=int(time.time()) + 30)
+    producer.send("now", tag="paid")
+    old.expect("now")
+    test.simple(filter="paid || sent").expect("later")
 
 
 @scenario(*GEMINGA)
