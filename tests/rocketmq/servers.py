@@ -59,7 +59,7 @@ def balanced_cluster(directory: Path, lease_ms: int = 15_000) -> Iterator[tuple[
     """Clients know only the load balancer."""
     directory.mkdir()
     with started_cluster(directory, lease_ms) as cluster, balanced(cluster.url.split(",")) as balancer:
-        yield Server(balancer.address, ["--server", cluster.url], cluster.kafka, {"tls": False}), cluster
+        yield Server(balancer.address, ["--server", cluster.url], cluster.kafka), cluster
 
 
 class Restartable:
