@@ -13,6 +13,8 @@ class Balancer:
     def __init__(self, listener: socket.socket, backends: Sequence[str]) -> None:
         self.address = f"127.0.0.1:{listener.getsockname()[1]}"
         self.forwarded_bytes = 0
+        # The first connection that carries these bytes is cut instead.
+        self.cut_at: bytes | None = None
         self._backends = [("127.0.0.1", int(backend.rpartition(":")[2])) for backend in backends]
         threading.Thread(target=self._accept, args=[listener], daemon=True).start()
 
@@ -33,6 +35,9 @@ class Balancer:
         with suppress(OSError):
             target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while data := source.recv(1 << 16):
+                if self.cut_at and self.cut_at in data:
+                    self.cut_at = None
+                    break
                 self.forwarded_bytes += len(data)
                 target.sendall(data)
         with suppress(OSError):

@@ -8,7 +8,7 @@ import confluent_kafka
 from balancer import balanced
 from clients import SOON
 from machine import HERE
-from scenario import GEMINGA, Test, refused, scenario
+from scenario import GEMINGA, GUARDED, Test, refused, scenario
 
 # Python's client only logs why it got no route.
 NO_ROUTE = "|failed to fetch topic"
@@ -23,13 +23,24 @@ def with_default_tls_settings_all_traffic_stays_on_the_load_balancer(test: Test)
     assert balancer.forwarded_bytes > 2 * len(body)
 
 
+@scenario("standalone")
+def a_push_consumer_that_repeats_a_receive_gets_the_messages_of_the_lost_answer(test: Test) -> None:
+    """Java's client repeats an attempt id only after a timeout."""
+    if test.library.language == "python":
+        balancer = test.cleanup.enter_context(balanced([test.server.endpoints]))
+        balancer.cut_at = b"lost on its way"
+        test.producer().send("lost on its way")
+        message = test.push(endpoints=balancer.address).next(within=45)  # less than the lease
+        assert (message.body, message.attempt) == ("lost on its way", 1) and not balancer.cut_at, message
+
+
 def _token(test: Test, role: str) -> str:
     user = f"user:{test.library.language}-{role}-{abs(hash(test.name))}"
     test.geminga("grant", "add", user, role, f"public/default/{test.name}")
     return test.geminga("token", "create", user)[0]
 
 
-@scenario("guarded", group=None)
+@scenario(*GUARDED, group=None)
 def the_access_key_is_a_token_and_its_grants_apply(test: Test) -> None:
     publishes, consumes = _token(test, "publish"), _token(test, "consume")
     producer = test.producer(token=publishes)
@@ -46,7 +57,7 @@ def the_access_key_is_a_token_and_its_grants_apply(test: Test) -> None:
     test.backlog_empties()
 
 
-@scenario("guarded")
+@scenario(*GUARDED)
 def a_grant_on_one_group_lets_its_consumer_create_it(test: Test) -> None:
     user, producer = f"user:{test.library.language}-later", test.producer(token=_token(test, "publish"))
     test.geminga("grant", "add", user, "consume", f"public/default/{test.name}:later")
@@ -54,7 +65,7 @@ def a_grant_on_one_group_lets_its_consumer_create_it(test: Test) -> None:
     test.simple(group="later", token=test.geminga("token", "create", user)[0]).expect("old")
 
 
-@scenario("guarded")
+@scenario(*GUARDED)
 def a_client_without_a_valid_token_is_refused(test: Test) -> None:
     for credentials in ({}, {"token": "wrong"}, {"token": _token(test, "publish"), "tls": False}):
         with refused("40100" + NO_ROUTE):

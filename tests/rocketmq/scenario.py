@@ -14,7 +14,9 @@ from machine import run
 from servers import Group, Server
 
 Kind = TypeVar("Kind", bound=Client)
+Result = TypeVar("Result")
 GEMINGA = ("standalone", "cluster")
+GUARDED = ("guarded", "guarded-cluster")
 EVERYWHERE = (*GEMINGA, "reference")
 
 
@@ -49,9 +51,9 @@ class Test:
         lines = self.geminga("consume", self.name, "--reader", "--from", "earliest", "--exit-when-empty", "-o", "json")
         return [json.loads(line) for line in lines]
 
-    def backlog_empties(self) -> None:
+    def backlog_empties(self, group: str = "") -> None:
         if self.server.admin:
-            eventually("the backlog is empty", lambda: self.json("sub", "describe", self.name, self.name)["backlog_messages"] == 0)
+            eventually("the backlog is empty", lambda: self.json("sub", "describe", self.name, group or self.name)["backlog_messages"] == 0)
 
     def producer(self, **settings: Any) -> Producer:
         return self._start(Producer, "producer", **settings)
@@ -103,6 +105,17 @@ def eventually(what: str, holds: Callable[[], object], within: int = SOON) -> No
     while not holds():
         assert time.monotonic() < deadline, f"waited in vain until {what}"
         time.sleep(0.5)
+
+
+def retried(call: Callable[[], Result]) -> Result:
+    deadline = time.monotonic() + SOON
+    while True:
+        try:
+            return call()
+        except ClientError:
+            if time.monotonic() > deadline:
+                raise
+            time.sleep(0.2)
 
 
 @contextmanager

@@ -2,6 +2,7 @@
 
 import json
 import os
+import secrets
 import shutil
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
@@ -60,6 +61,37 @@ def balanced_cluster(directory: Path, lease_ms: int = 15_000) -> Iterator[tuple[
     directory.mkdir()
     with started_cluster(directory, lease_ms) as cluster, balanced(cluster.url.split(",")) as balancer:
         yield Server(balancer.address, ["--server", cluster.url], cluster.kafka), cluster
+
+
+class GuardedCluster(Cluster):
+    """With TLS and grants."""
+
+    def __init__(self, directory: Path, processes: ExitStack, certs: Path) -> None:
+        self._certs, self._token = certs, directory / "admin-token"
+        self._token.write_text(secrets.token_hex())  # or both brokers would create it at once
+        super().__init__(directory, processes, 15_000, "kafka")
+
+    @property
+    def admin(self) -> Words:
+        return ["--server", self.url.replace("http:", "https:"), "--ca-file", self._certs / "ca.crt", "--token-file", self._token]
+
+    def _start_role(self, role: str, name: str, flags: Words) -> Running:
+        files = {"ca": "ca.crt", "cert": f"{role}.crt", "key": f"{role}.key"}
+        tls = [f"--tls-{flag}-file={self._certs / file}" for flag, file in files.items()]
+        auth = ["--auth=on", f"--auth-admin-token-file={self._token}"] if role == "broker" else []
+        return super()._start_role(role, name, [*flags, *tls, *auth])
+
+    def geminga(self, *words: str | int | Path) -> list[str]:
+        return geminga(*self.admin, *words)
+
+
+@contextmanager
+def guarded_cluster(directory: Path, certs: Path) -> Iterator[Server]:
+    directory.mkdir()
+    with ExitStack() as processes:
+        processes.callback(shutil.rmtree, directory / "data", ignore_errors=True)
+        cluster = GuardedCluster(directory, processes, certs)
+        yield Server(processes.enter_context(balanced(cluster.url.split(","))).address, cluster.admin, settings={"tls": True})
 
 
 class Restartable:

@@ -18,7 +18,7 @@ from clients import Driver, Library, started_driver
 from machine import install
 from outcomes import Outcome, State
 from runner import Suite, main
-from scenario import SCENARIOS, Scenario, Test
+from scenario import GEMINGA, GUARDED, SCENARIOS, Scenario, Test
 from servers import Group, Server
 
 LANGUAGES = ("java", "python")
@@ -102,7 +102,7 @@ def _through_faults(shape: str, directory: Path, clients: Clients) -> None:
 
 
 def in_geminga(work: Path, part: str) -> list[Outcome]:
-    cases, certs = _cases(("standalone", "cluster", "guarded"), part), work / "certs"
+    cases, certs = _cases((*GEMINGA, *GUARDED), part), work / "certs"
     install("etcd")
     servers.issue_certificates(certs)
     with ExitStack() as processes:
@@ -110,6 +110,7 @@ def in_geminga(work: Path, part: str) -> list[Outcome]:
             "standalone": lambda: processes.enter_context(servers.open_standalone(work / "standalone")),
             "cluster": lambda: processes.enter_context(servers.balanced_cluster(work / "cluster"))[0],
             "guarded": lambda: processes.enter_context(servers.guarded_standalone(work / "guarded", certs)),
+            "guarded-cluster": lambda: processes.enter_context(servers.guarded_cluster(work / "guarded-cluster", certs)),
         }
         started = {name: starts[name]() for name in {case.server for case in cases}}
         clients = _clients(work, processes, certs / "ca.crt")
