@@ -3,7 +3,7 @@
 import time
 
 from clients import Message
-from scenario import EVERYWHERE, GEMINGA, Test, numbers, refused, scenario
+from scenario import EVERYWHERE, GEMINGA, Test, numbers, refused, retried, scenario
 from servers import Group
 
 
@@ -101,6 +101,19 @@ def a_failing_message_is_retried_and_then_a_dead_letter(test: Test) -> None:
         consumer.answer(message, "FAILURE")
     letter = _dead_letter(test, "poison")
     assert (letter.id, letter.tag) == (sent.id, "paid"), letter
+
+
+@scenario(*GEMINGA, group=None, is_long=True)
+def a_push_consumer_with_default_settings_gets_a_failed_message_again_after_10_s(test: Test) -> None:
+    """On a busy machine its start may take longer than the clients' default timeout."""
+    sent, consumer = test.producer().send("order"), retried(lambda: test.push(timeout=3))
+    first = consumer.next()
+    failed = time.time()
+    consumer.answer(first, "FAILURE")
+    second = consumer.next(within=45)  # less than the lease: the failure releases it
+    assert (second.id, second.attempt) == (sent.id, 2) and second.arrived >= failed + 10, (second, failed)
+    consumer.answer(second)
+    test.backlog_empties()
 
 
 @scenario(*GEMINGA, group=None)
