@@ -40,6 +40,8 @@ impl Model {
                 "L3: the record before the delivery, and no skip: {offset}"
             );
             prop_assert!(due <= self.now || beyond > 0, "never early");
+            // A delivery with its whole batch ends a message's pause.
+            self.durable.pending.entry(offset).and_modify(|(_, due)| *due = self.now.min(*due));
             let max = self.policy.attempts_max;
             prop_assert!(max == 0 || attempt <= max);
             if self.policy.kind.is_shared()
